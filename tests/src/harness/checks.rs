@@ -5,6 +5,9 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
+/// Each failure is repeated above the totals, cut to this length.
+const SUMMARY_CHARS: usize = 300;
+
 /// Distributes `parts` over `workers` threads. `check` returns `Ok(name)` for each passed check and
 /// `Err(description)` for each failed one. Returns whether at least one check ran and all passed.
 pub fn run<T, V>(
@@ -17,25 +20,30 @@ where
     V: IntoIterator<Item = Result<String, String>>,
 {
     let parts = Mutex::new(parts);
-    let (passed, failed) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let (passed, failures) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     let next = || parts.lock().expect("no thread panics with the lock").next();
     std::thread::scope(|scope| {
         for _ in 0..workers {
             scope.spawn(|| {
-                while let Some(part) = next() {
-                    for result in check(part) {
-                        let (count, line) = match result {
-                            Ok(name) => (&passed, format!("ok {name}")),
-                            Err(wrong) => (&failed, format!("FAILED {wrong}")),
-                        };
-                        count.fetch_add(1, Ordering::Relaxed);
-                        println!("{line}");
+                for result in std::iter::from_fn(next).flat_map(&check) {
+                    match result {
+                        Ok(name) => {
+                            passed.fetch_add(1, Ordering::Relaxed);
+                            println!("ok {name}");
+                        }
+                        Err(wrong) => {
+                            println!("FAILED {wrong}");
+                            failures.lock().expect("no thread panics with the lock").push(wrong);
+                        }
                     }
                 }
             });
         }
     });
-    let (passed, failed) = (passed.into_inner(), failed.into_inner());
-    println!("{suite}: {passed} passed, {failed} failed");
-    failed == 0 && passed > 0
+    let (passed, failures) = (passed.into_inner(), failures.into_inner().expect("no thread has panicked"));
+    for wrong in &failures {
+        println!("failed: {:.SUMMARY_CHARS$}", wrong.lines().next().unwrap_or_default());
+    }
+    println!("{suite}: {passed} passed, {} failed", failures.len());
+    failures.is_empty() && passed > 0
 }

@@ -16,10 +16,14 @@ use std::{
     fs::File,
     net::TcpListener,
     ops::Range,
+    os::{
+        linux::net::SocketAddrExt,
+        unix::net::{SocketAddr, UnixListener},
+    },
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
     sync::{
-        Arc,
+        Arc, LazyLock,
         atomic::{AtomicU32, Ordering},
     },
     time::{Duration, Instant},
@@ -112,18 +116,29 @@ pub struct Cluster {
 
 /// Below the range of ephemeral ports, so that no connection takes a free port before a member listens on it.
 const PORTS: Range<u32> = 10_000..32_000;
+/// Number of ports that one suite reserves.
+const SUITE_PORTS: u32 = 2_000;
 
-/// Returns a free port.
+/// Returns a free port. No other suite takes it, not even while its member is stopped.
 pub fn free_port() -> std::io::Result<u16> {
+    static RESERVED: LazyLock<Option<(u32, UnixListener)>> = LazyLock::new(reserve_ports);
     static TAKEN: AtomicU32 = AtomicU32::new(0);
-    let ports = PORTS.end - PORTS.start;
-    // Suites that run concurrently start at different ports.
-    let first = std::process::id().wrapping_mul(997) % ports;
-    let next = || PORTS.start + (first + TAKEN.fetch_add(1, Ordering::Relaxed)) % ports;
-    let mut tried = (0..ports).map(|_| u16::try_from(next()).expect("below 32,000"));
+    let (first, _) =
+        RESERVED.as_ref().ok_or_else(|| std::io::Error::other("other suites have reserved all ports"))?;
+    let next = || first + TAKEN.fetch_add(1, Ordering::Relaxed) % SUITE_PORTS;
+    let mut tried = (0..SUITE_PORTS).map(|_| u16::try_from(next()).expect("below 32,000"));
     tried
         .find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok())
         .ok_or_else(|| std::io::ErrorKind::AddrInUse.into())
+}
+
+/// Returns the first of [`SUITE_PORTS`] ports, and the lock for them. The lock is an abstract socket, because
+/// it belongs to the same network namespace as the ports and ends with the process.
+fn reserve_ports() -> Option<(u32, UnixListener)> {
+    PORTS.step_by(SUITE_PORTS as usize).find_map(|first| {
+        let name = SocketAddr::from_abstract_name(format!("quorate-tests-ports-{first}")).ok()?;
+        Some((first, UnixListener::bind_addr(&name).ok()?))
+    })
 }
 
 /// The member ID that etcd derives from a peer URL and the default cluster token.
