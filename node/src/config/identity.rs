@@ -2,7 +2,7 @@
 
 use crate::url::Url;
 pub use quorate_core::joining::Place;
-use quorate_core::types::{ClusterId, MemberId};
+use quorate_core::types::{ClusterId, MemberId, Revision};
 use sha1::{Digest, Sha1};
 use std::{collections::BTreeMap, time::Duration};
 
@@ -38,6 +38,14 @@ pub fn cluster_id(members: &[MemberId]) -> ClusterId {
     for member in members {
         hash.update(member.0.to_be_bytes());
     }
+    ClusterId(first_eight(hash))
+}
+
+/// The id of a cluster that is restored at `revision`, and whose flags lead to the id `founded`. It differs
+/// from that id, so that the members reject those of the old cluster and those with another revision.
+#[must_use]
+pub fn restored_cluster_id(founded: ClusterId, revision: Revision) -> ClusterId {
+    let hash = Sha1::new().chain_update(founded.0.to_be_bytes()).chain_update(revision.0.to_be_bytes());
     ClusterId(first_eight(hash))
 }
 

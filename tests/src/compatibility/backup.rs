@@ -24,7 +24,7 @@ use std::{
 pub type Outcome = Result<(), Box<dyn Error>>;
 pub type Claim = fn() -> Outcome;
 
-const CLAIMS: [(&str, Claim); 12] = [
+const CLAIMS: &[(&str, Claim)] = &[
     (
         "quorate_starts_on_data_of_killed_older_releases",
         older::quorate_starts_on_data_of_killed_older_releases,
@@ -45,6 +45,7 @@ const CLAIMS: [(&str, Claim); 12] = [
     ),
     ("data_of_a_running_etcd_is_rejected", data_of_a_running_etcd_is_rejected),
     ("a_changed_byte_in_a_snapshot_is_detected", a_changed_byte_in_a_snapshot_is_detected),
+    ("a_restored_cluster_has_a_new_id", a_restored_cluster_has_a_new_id),
 ];
 
 const ENCRYPTION: &str = "--encryption-key-file";
@@ -70,7 +71,7 @@ pub fn run(options: &Options) -> Result<bool, Box<dyn Error>> {
     let check = |(name, claim): (&'static str, Claim)| {
         [claim().map(|()| name.to_owned()).map_err(|error| format!("{name}: {error}"))]
     };
-    Ok(checks::run("backup", 2, CLAIMS.into_iter().chain(history::CLAIMS), check))
+    Ok(checks::run("backup", 2, CLAIMS.iter().chain(history::CLAIMS).copied(), check))
 }
 
 /// Writes a history with transactions, deletions, a compaction, leases, users and roles.
@@ -451,4 +452,20 @@ fn a_changed_byte_in_a_snapshot_is_detected() -> Outcome {
         }
     }
     if restored.data_dir.exists() { Err("a failed restore has left a data directory".into()) } else { Ok(()) }
+}
+
+fn a_restored_cluster_has_a_new_id() -> Outcome {
+    let mut cluster = Cluster::start(Server::Quorate, 1, &[])?;
+    let snapshot = save(&cluster.members[0], cluster.folder(), "snapshot")?;
+    let id = |member: &Member| -> Result<Value, Box<dyn Error>> {
+        let found: Value = serde_json::from_str(&member.etcdctl(&["get", "a", "-w", "json"])?)?;
+        Ok(found["header"]["cluster_id"].clone())
+    };
+    let member = &mut cluster.members[0];
+    let old = id(member)?;
+    member.kill()?;
+    std::fs::remove_dir_all(&member.data_dir)?;
+    restore(&Server::Quorate.binary()?, &snapshot, member)?;
+    start(member, Server::Quorate)?;
+    if id(member)? == old { Err(format!("both clusters have the ID {old}").into()) } else { Ok(()) }
 }

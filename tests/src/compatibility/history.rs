@@ -20,7 +20,7 @@ use std::{
 };
 use tokio::runtime::Runtime;
 
-pub const CLAIMS: [(&str, Claim); 6] = [
+pub const CLAIMS: &[(&str, Claim)] = &[
     ("any_revision_of_etcd_is_restored_though_the_backup_was_killed", || {
         any_revision_is_restored(Server::Etcd)
     }),

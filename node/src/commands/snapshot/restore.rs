@@ -5,11 +5,12 @@ use crate::{
         new_member::{self, NewMember},
         output::report,
     },
+    config::identity::restored_cluster_id,
     storage::backup::{Moment, RestoredFrom, Source, show_time},
 };
 use clap::{ArgAction, Args};
 use indicatif::{ProgressBar, ProgressStyle};
-use quorate_core::backup::Destination;
+use quorate_core::{backup::Destination, types::Revision};
 use std::{error::Error, fmt, path::PathBuf};
 
 #[derive(Args, Debug)]
@@ -55,7 +56,7 @@ pub fn run(options: &Options) -> Result<(), Box<dyn Error>> {
         (false, true) => return Err(BadFlags("--mark-compacted requires --bump-revision > 0").into()),
         _ => {}
     }
-    let member = NewMember::new(&options.member)?;
+    let mut member = NewMember::new(&options.member)?;
     let path = options.file.display();
     let source = if options.file.is_dir() {
         Source::backup(&options.file, options.at.unwrap_or(Moment::Newest))?
@@ -65,6 +66,8 @@ pub fn run(options: &Options) -> Result<(), Box<dyn Error>> {
         Source::file(&options.file, options.skip_hash_check)?
     };
 
+    let revision = Revision(source.revision().0.saturating_add(options.bump_revision));
+    member.founding.cluster = restored_cluster_id(member.founding.cluster, revision);
     let destination = Destination {
         bump_revision: options.bump_revision,
         mark_compacted: options.mark_compacted,

@@ -97,6 +97,12 @@ impl Source {
         Ok(source)
     }
 
+    /// The revision of the data.
+    #[must_use]
+    pub fn revision(&self) -> Revision {
+        self.newest.max(self.state.compact_revision).max(Revision(1))
+    }
+
     /// About the number of bytes that [`Self::import`] will report as progress.
     #[must_use]
     pub fn bytes(&self) -> u64 {
