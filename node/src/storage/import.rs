@@ -4,7 +4,7 @@
 use super::{
     data_dir::DataDir,
     durable::{self, parent},
-    state::{FjallReader, Receiver},
+    state::{FjallReader, Receiver, StateStore},
     wal::{self, Wal, WalError, WalListener},
 };
 use crate::limits::memory::MemoryBudget;
@@ -224,7 +224,7 @@ pub fn require_finished_restore(root: &Path) -> Result<(), String> {
 }
 
 /// The data directory of a new member whose rows arrive step by step. Without [`Import::finish`], no member
-/// starts on it: the log comes last, and without a log, a start knows no state.
+/// starts on it: the log comes last, and a member rejects a state without a log.
 #[derive(Debug)]
 pub struct Import<'a> {
     directory: &'a DataDir,
@@ -269,6 +269,8 @@ impl<'a> Import<'a> {
     ) -> Result<Self, String> {
         let mut receiver = Receiver::new(directory.states(), MemoryBudget::of_process(None));
         receiver.begin(IMPORTED_STATE, true).map_err(|error| error.to_string())?;
+        // A start that finds no log reads the oldest state. With an empty one, it would begin without data.
+        StateStore::delete(&directory.states().path(StateNumber(0))).map_err(|error| error.to_string())?;
         let root = directory.root().to_owned();
         let store = Store { receiver, root, written: 0, error: None };
         Ok(Self { directory, importer: Importer::begin(state, to, newest), store })

@@ -46,6 +46,7 @@ const CLAIMS: &[(&str, Claim)] = &[
     ("data_of_a_running_etcd_is_rejected", data_of_a_running_etcd_is_rejected),
     ("a_changed_byte_in_a_snapshot_is_detected", a_changed_byte_in_a_snapshot_is_detected),
     ("a_restored_cluster_has_a_new_id", a_restored_cluster_has_a_new_id),
+    ("a_restored_member_rejects_a_wrong_wal_dir", a_restored_member_rejects_a_wrong_wal_dir),
 ];
 
 const ENCRYPTION: &str = "--encryption-key-file";
@@ -468,4 +469,18 @@ fn a_restored_cluster_has_a_new_id() -> Outcome {
     restore(&Server::Quorate.binary()?, &snapshot, member)?;
     start(member, Server::Quorate)?;
     if id(member)? == old { Err(format!("both clusters have the ID {old}").into()) } else { Ok(()) }
+}
+
+fn a_restored_member_rejects_a_wrong_wal_dir() -> Outcome {
+    let cluster = Cluster::start(Server::Quorate, 1, &[])?;
+    let snapshot = save(&cluster.members[0], cluster.folder(), "snapshot")?;
+    let mut member = cluster.single_member("restored")?;
+    restore(&Server::Quorate.binary()?, &snapshot, &member)?;
+    member.set("--wal-dir", text(&cluster.folder().join("elsewhere"))?);
+    member.start()?;
+    if member.wait_ready_or_end()? || !member.log_text()?.contains("check --wal-dir") {
+        return Err(format!("the member did not miss its log: {}", member.log_text()?).into());
+    }
+    member.unset("--wal-dir");
+    start(&mut member, Server::Quorate)
 }
