@@ -52,6 +52,15 @@ impl HistoryRecord {
         codec::decode(FORMAT, bytes, RECORD_BYTES_MAX)
     }
 
+    /// Whether `bytes` are the beginning of a record, as an interrupted write leaves it. A record with a
+    /// damaged length also seems too short, but its body is complete.
+    #[must_use]
+    pub fn is_cut(bytes: &[u8]) -> bool {
+        let body = bytes.get(FRAME_HEADER..).unwrap_or_default();
+        matches!(Self::decode(bytes), Err(FrameError::Short { .. }))
+            && postcard::from_bytes::<Self>(body) == Err(postcard::Error::DeserializeUnexpectedEnd)
+    }
+
     /// Length of the smallest part of a file that must be read to learn a record's length.
     pub const HEADER_BYTES: usize = FRAME_HEADER;
 }
@@ -148,10 +157,13 @@ mod tests {
         record.encode(&mut file);
         assert_eq!(HistoryRecord::decode(&file), Ok((record, file.len())));
         for at in 0..file.len() {
-            assert!(matches!(HistoryRecord::decode(&file[..at]), Err(FrameError::Short { .. })));
+            assert!(HistoryRecord::is_cut(&file[..at]), "{at} bytes");
             let mut changed = file.clone();
             changed[at] ^= 1;
-            assert!(HistoryRecord::decode(&changed).is_err(), "byte {at}");
+            assert!(
+                HistoryRecord::decode(&changed).is_err() && !HistoryRecord::is_cut(&changed),
+                "byte {at}"
+            );
         }
     }
 }

@@ -254,14 +254,24 @@ impl History {
     /// The last revision of this history. `None` without data.
     ///
     /// # Errors
-    /// A file cannot be opened. An incomplete record at the end is no error.
+    /// A file cannot be opened. A damaged record is no error: see [`End::damage`].
     pub fn end(&self) -> Result<Option<End>, String> {
         let base = self.bases.last();
         let mut end = End::default();
-        for (_, path) in self.changes.iter().rev() {
+        for (place, (_, path)) in self.changes.iter().enumerate().rev() {
+            let next = self.changes.get(place + 1).zip(base);
+            let is_in_snapshot = next.is_some_and(|((next, _), base)| *next <= base.revision.next());
             let mut reader = ChangeReader::open(path)?;
             let mut time = WallMs(0);
-            while let Ok(Some(record)) = reader.read() {
+            loop {
+                let record = match reader.read() {
+                    Ok(Some(record)) => record,
+                    Ok(None) => break,
+                    Err(damage) => {
+                        end.damage = end.damage.or((!is_in_snapshot).then_some(damage));
+                        break;
+                    }
+                };
                 match record {
                     HistoryRecord::Changes { revision, time: at, rows } => {
                         time = at;
@@ -298,6 +308,8 @@ pub struct End {
     pub rows: Vec<(Bytes, Bytes)>,
     /// Leases of the last changes whose TTL was not saved.
     pub leases: BTreeSet<LeaseId>,
+    /// A damaged record that may hide later revisions.
+    pub damage: Option<String>,
 }
 
 impl End {

@@ -1,6 +1,6 @@
 //! `quorate backup`: any moment can be restored, also after interruptions.
 
-use super::backup::{Claim, Outcome, fill, restore_arguments, start, text, tool};
+use super::backup::{Claim, Outcome, fill, restore, restore_arguments, start, text, tool};
 use crate::harness::{
     client::Client,
     message,
@@ -31,6 +31,7 @@ pub const CLAIMS: &[(&str, Claim)] = &[
     ("a_cluster_with_other_data_begins_a_new_history", a_cluster_with_other_data_begins_a_new_history),
     ("one_snapshot_is_saved_and_verified", one_snapshot_is_saved_and_verified),
     ("a_backup_continues_after_its_disk_was_full", a_backup_continues_after_its_disk_was_full),
+    ("damage_in_the_newest_changes_is_reported", damage_in_the_newest_changes_is_reported),
 ];
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -187,8 +188,7 @@ fn any_revision_is_restored(server: Server) -> Outcome {
     Ok(())
 }
 
-/// Cuts the newest file in its last record, like a crash during a write.
-fn tear_newest_changes(directory: &Path) -> Outcome {
+fn newest_changes(directory: &Path) -> Result<PathBuf, Box<dyn Error>> {
     let mut files = Vec::new();
     for file in fs::read_dir(directory.join("history-0001"))? {
         let path = file?.path();
@@ -196,8 +196,12 @@ fn tear_newest_changes(directory: &Path) -> Outcome {
             files.push(path);
         }
     }
-    files.sort();
-    let newest = File::options().write(true).open(files.last().ok_or("no changes")?)?;
+    Ok(files.into_iter().max().ok_or("no changes")?)
+}
+
+/// Cuts the newest file in its last record, like a crash during a write.
+fn tear_newest_changes(directory: &Path) -> Outcome {
+    let newest = File::options().write(true).open(newest_changes(directory)?)?;
     let bytes = newest.metadata()?.len();
     Ok(newest.set_len(bytes.saturating_sub(5))?)
 }
@@ -293,4 +297,27 @@ fn a_backup_continues_after_its_disk_was_full() -> Outcome {
     disk.resize(&folder, 64)?;
     let spans = wait_saved(source, &directory, &wrapper, 62)?;
     if spans.len() == 1 { Ok(()) } else { Err(format!("the history has gaps: {spans:?}").into()) }
+}
+
+fn damage_in_the_newest_changes_is_reported() -> Outcome {
+    let cluster = Cluster::start(Server::Quorate, 1, &[])?;
+    let source = &cluster.members[0];
+    let directory = cluster.folder().join("backup");
+    let backup = Backup::start(source, &directory, &[], &["--verify-interval", "0"])?;
+    wait_saved(source, &directory, &[], 1)?;
+    for value in ["first", "second", "third"] {
+        source.etcdctl(&["put", "a", value])?;
+    }
+    wait_saved(source, &directory, &[], 4)?;
+    drop(backup);
+    let path = newest_changes(&directory)?;
+    let mut bytes = fs::read(&path)?;
+    let at = bytes.windows(6).position(|window| window == b"second").ok_or("the put was not saved")?;
+    bytes[at] ^= 1;
+    fs::write(&path, bytes)?;
+    match restore(&Server::Quorate.binary()?, &directory, &cluster.single_member("newest")?) {
+        Err(error) if error.to_string().contains("use --at 2") && status(&directory, &[]).is_err() => {}
+        other => return Err(format!("the restore returned {other:?}").into()),
+    }
+    restored(&cluster, &Runtime::new()?, &directory, "2").map(drop)
 }

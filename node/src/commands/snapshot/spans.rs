@@ -56,7 +56,7 @@ impl Contents {
     /// The changes without the snapshots. An incomplete record at the end of the newest file is no damage.
     fn changes(&mut self, history: &History) -> Result<Vec<Span>, String> {
         let mut found: Vec<Span> = Vec::new();
-        for (place, (_, path)) in history.changes.iter().enumerate() {
+        for (place, (first, path)) in history.changes.iter().enumerate() {
             let mut reader = ChangeReader::open(path)?;
             let damage = loop {
                 match reader.read() {
@@ -84,14 +84,17 @@ impl Contents {
                     Err(damage) => break Some(damage),
                 }
             };
+            let expected = found.last().map_or(*first, |last| last.last.next().max(*first));
             // After a crash, the next file continues with the next revision, so nothing is lost.
-            let newest = found.last().map(|last| last.last);
-            let is_continued = match history.changes.get(place + 1) {
-                Some((next, _)) => newest.is_some_and(|newest| *next <= newest.next()),
-                None => true,
-            };
-            self.damage.extend(damage.filter(|_| !is_continued));
+            if let Some((next, _)) = history.changes.get(place + 1).filter(|(next, _)| *next > expected) {
+                // A backup that was killed before it had saved a change continues after its snapshot.
+                let follows_snapshot = history.bases.iter().any(|base| base.revision.next() == *next);
+                let cut = format!("{} ends before revision {expected}", path.display());
+                self.damage.extend(damage.or((!follows_snapshot).then_some(cut)));
+            }
         }
+        self.damage.extend(history.end()?.and_then(|end| end.damage));
+        self.damage.dedup();
         Ok(found)
     }
 

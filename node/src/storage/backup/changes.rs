@@ -29,18 +29,15 @@ impl ChangeReader {
         Ok(Self { file, path: path.to_owned(), offset: 0, buffer: Vec::new() })
     }
 
-    /// The next record; `None` at the end of the file.
+    /// The next record; `None` at the end of the file, and at a last record that is incomplete.
     ///
     /// # Errors
-    /// The record is incomplete or damaged. The file cannot be read further.
+    /// The record is damaged, or the disk fails. The file cannot be read further.
     pub fn read(&mut self) -> Result<Option<HistoryRecord>, String> {
         self.buffer.clear();
         let mut needed = HistoryRecord::HEADER_BYTES;
         loop {
             self.fill(needed)?;
-            if self.buffer.is_empty() {
-                return Ok(None);
-            }
             match HistoryRecord::decode(&self.buffer) {
                 Ok((record, length)) => {
                     self.offset += length as u64;
@@ -49,6 +46,7 @@ impl ChangeReader {
                 Err(FrameError::Short { needed: more }) if self.buffer.len() == needed && more > needed => {
                     needed = more;
                 }
+                Err(_) if HistoryRecord::is_cut(&self.buffer) => return Ok(None),
                 Err(error) => {
                     return Err(format!("{} at offset {}: {error}", self.path.display(), self.offset));
                 }

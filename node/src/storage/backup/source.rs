@@ -74,10 +74,21 @@ impl Source {
         let histories = History::all(root)?;
         for history in histories.iter().rev() {
             let Some(end) = history.end()? else { continue };
+            let is_before_end = match moment {
+                Moment::Newest => false,
+                Moment::Revision(revision) => revision <= end.revision,
+                Moment::Time(time) => time <= end.time,
+            };
+            if let Some(damage) = end.damage.filter(|_| !is_before_end) {
+                return Err(format!(
+                    "{damage}: changes after revision {0} cannot be read. To restore without them, use --at {0}",
+                    end.revision
+                ));
+            }
             let found = match moment {
                 Moment::Newest => Some(end.revision),
-                Moment::Revision(revision) => Some(revision).filter(|revision| *revision <= end.revision),
-                Moment::Time(time) if time > end.time => None,
+                _ if !is_before_end => None,
+                Moment::Revision(revision) => Some(revision),
                 Moment::Time(time) => revision_at(history, time)?,
             };
             let base = found.and_then(|found| base_for(&history.bases, found));
@@ -89,7 +100,9 @@ impl Source {
     }
 
     fn in_history(history: &History, base: &Base, revision: Revision) -> Result<Self, String> {
-        let mut source = Self::file(&history.snapshot(base), false)?;
+        let mut source = Self::file(&history.snapshot(base), false).map_err(|damage| {
+            format!("{damage}. To restore from another snapshot of the backup, move this file away")
+        })?;
         let first = history.changes.iter().rposition(|(first, _)| *first <= base.revision.next());
         let files = history.changes[first.unwrap_or(0)..].iter().map(|(_, path)| path.clone()).collect();
         source.newest = revision;
@@ -217,14 +230,25 @@ impl Replay {
 
 /// The newest revision at a time. `None` if the history began later.
 fn revision_at(history: &History, time: WallMs) -> Result<Option<Revision>, String> {
-    for (_, path) in history.changes.iter().rev() {
+    for (place, (first, path)) in history.changes.iter().enumerate().rev() {
+        let next_file = history.changes.get(place + 1).map(|(first, _)| *first);
         let mut reader = ChangeReader::open(path)?;
         let mut found = None;
-        while let Ok(Some(record)) = reader.read() {
-            match record {
-                HistoryRecord::Changes { revision, time: at, .. } if at <= time => found = Some(revision),
-                HistoryRecord::Changes { .. } => break,
-                _ => {}
+        loop {
+            match reader.read() {
+                Ok(Some(HistoryRecord::Changes { revision, time: at, .. })) if at <= time => {
+                    found = Some(revision)
+                }
+                Ok(Some(HistoryRecord::Changes { .. }) | None) => break,
+                Ok(Some(_)) => {}
+                // After a crash, the next file continues with the next revision, so nothing is lost.
+                Err(_) if next_file == Some(found.map_or(*first, Revision::next)) => break,
+                Err(damage) => {
+                    return Err(format!(
+                        "{damage}: the revision of that time is unknown. Use --at with a revision that \
+                         `quorate snapshot status` lists"
+                    ));
+                }
             }
         }
         if found.is_some() {
