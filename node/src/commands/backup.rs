@@ -50,7 +50,7 @@ use std::{
 };
 use tokio::{
     signal::unix::{SignalKind, signal},
-    time::sleep,
+    time::{sleep, timeout},
 };
 use tonic::{Code, Status};
 
@@ -65,6 +65,8 @@ const CHECK_ATTEMPTS: u32 = 20;
 const CHECKS_PER_AUTH_STATUS: u32 = 15;
 /// TTLs that are requested at the same time.
 const LEASE_REQUESTS: usize = 32;
+/// Time that a stopping backup waits for TTLs.
+const LAST_TTLS_LIMIT: Duration = Duration::from_secs(5);
 
 #[derive(Args, Debug)]
 pub struct Options {
@@ -145,6 +147,8 @@ pub async fn run(client: &Client, options: Options) -> Outcome {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }
+    // The next start asks for the rest.
+    let _ = timeout(LAST_TTLS_LIMIT, backup.ask_for_ttls()).await;
     backup.recorder.borrow_mut().sync()?;
     backup.write_metrics();
     Ok(ExitCode::SUCCESS)
@@ -215,10 +219,19 @@ impl Backup<'_> {
         }
     }
 
-    /// Asks for the TTLs of leases that changes name. The changes do not contain them.
     async fn save_leases(&self) {
         loop {
             sleep(PAUSE).await;
+            self.ask_for_ttls().await;
+        }
+    }
+
+    /// Asks for the TTLs of leases that changes name, until all are known or a request fails. The changes do
+    /// not contain them.
+    async fn ask_for_ttls(&self) {
+        let mut answered = LEASE_REQUESTS;
+        while answered == LEASE_REQUESTS {
+            answered = 0;
             let leases = self.recorder.borrow().unknown_leases(LEASE_REQUESTS);
             let ttls = leases.into_iter().map(|lease| async move {
                 let ask = async |channel| {
@@ -231,6 +244,7 @@ impl Backup<'_> {
             });
             for (lease, ttl_s) in futures::future::join_all(ttls).await.into_iter().flatten() {
                 self.recorder.borrow_mut().record_lease(lease, ttl_s);
+                answered += 1;
             }
         }
     }

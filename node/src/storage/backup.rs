@@ -14,7 +14,7 @@ mod changes;
 mod source;
 
 pub use changes::{ChangeReader, ChangeWriter};
-pub use source::{RestoredFrom, Source, changes_in_snapshot};
+pub use source::{ENDED_LEASE_TTL_S, RestoredFrom, Source, changes_in_snapshot};
 
 use crate::{
     clock::Clock,

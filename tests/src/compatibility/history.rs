@@ -8,6 +8,11 @@ use crate::harness::{
     random::Random,
     small_disk::SmallDisk,
 };
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+use quorate_web::proto::etcdserverpb::PutRequest;
 use serde_json::Value;
 use std::{
     collections::BTreeMap,
@@ -32,6 +37,7 @@ pub const CLAIMS: &[(&str, Claim)] = &[
     ("one_snapshot_is_saved_and_verified", one_snapshot_is_saved_and_verified),
     ("a_backup_continues_after_its_disk_was_full", a_backup_continues_after_its_disk_was_full),
     ("damage_in_the_newest_changes_is_reported", damage_in_the_newest_changes_is_reported),
+    ("many_new_leases_keep_their_ttl", many_new_leases_keep_their_ttl),
 ];
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -320,4 +326,32 @@ fn damage_in_the_newest_changes_is_reported() -> Outcome {
         other => return Err(format!("the restore returned {other:?}").into()),
     }
     restored(&cluster, &Runtime::new()?, &directory, "2").map(drop)
+}
+
+fn many_new_leases_keep_their_ttl() -> Outcome {
+    const LEASES: i64 = 500;
+    const TTL_S: i64 = 86_400;
+    let cluster = Cluster::start(Server::Quorate, 1, &[])?;
+    let source = &cluster.members[0];
+    let directory = cluster.folder().join("backup");
+    let mut backup = Backup::start(source, &directory, &[], &["--verify-interval", "0"])?;
+    wait_saved(source, &directory, &[], 1)?;
+    let runtime = Runtime::new()?;
+    let _context = runtime.enter();
+    let client = Client::new(&source.client, LIMIT)?;
+    let lease_key = async |lease: i64| {
+        client.grant(lease, TTL_S).await?;
+        client.put(PutRequest { lease, ..message::put(&lease.to_string(), "") }).await
+    };
+    runtime.block_on(futures::future::try_join_all((1..=LEASES).map(&lease_key)))?;
+    wait_saved(source, &directory, &[], 1 + LEASES)?;
+    kill(Pid::from_raw(backup.process.id().try_into()?), Signal::SIGTERM)?;
+    backup.process.wait()?;
+    let mut member = cluster.single_member("restored")?;
+    restore(&Server::Quorate.binary()?, &directory, &member)?;
+    start(&mut member, Server::Quorate)?;
+    match runtime.block_on(Client::new(&member.client, LIMIT)?.time_to_live(LEASES))?.granted_ttl {
+        TTL_S => Ok(()),
+        other => Err(format!("the last lease has a TTL of {other} s").into()),
+    }
 }

@@ -6,7 +6,7 @@ use crate::{
         output::report,
     },
     config::identity::restored_cluster_id,
-    storage::backup::{Moment, RestoredFrom, Source, show_time},
+    storage::backup::{ENDED_LEASE_TTL_S, Moment, RestoredFrom, Source, show_time},
 };
 use clap::{ArgAction, Args};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -89,7 +89,7 @@ pub fn run(options: &Options) -> Result<(), Box<dyn Error>> {
         // They may have filled the disk.
         let _ = member.unfinished.remove();
     }
-    let RestoredFrom { keys: imported, time } = imported?;
+    let RestoredFrom { keys: imported, time, unknown_ttls } = imported?;
     report(format_args!(
         "restored revision {}{} with {} changes to {}, as member {} of cluster {}",
         imported.revision,
@@ -99,6 +99,12 @@ pub fn run(options: &Options) -> Result<(), Box<dyn Error>> {
         member.founding.member,
         member.founding.cluster
     ));
+    if unknown_ttls > 0 {
+        report(format_args!(
+            "the backup lacks the TTL of {unknown_ttls} leases; they expire after {ENDED_LEASE_TTL_S} s unless \
+             their clients renew them"
+        ));
+    }
     if imported.orphans > 0 {
         report(format_args!(
             "{} keys name leases that do not exist; they were restored without a lease",

@@ -16,7 +16,7 @@ use std::{
 };
 
 /// TTL of a lease that had ended before the backup could ask for its TTL. Its keys must not stay for ever.
-const ENDED_LEASE_TTL_S: i64 = 60;
+pub const ENDED_LEASE_TTL_S: i64 = 60;
 
 /// The data of a restore.
 #[derive(Debug)]
@@ -44,6 +44,8 @@ pub struct RestoredFrom {
     pub keys: ImportedKeys,
     /// The time of the newest change, if it is known.
     pub time: Option<WallMs>,
+    /// Number of leases that got [`ENDED_LEASE_TTL_S`], because the backup lacks their TTL.
+    pub unknown_ttls: u64,
 }
 
 impl Source {
@@ -138,17 +140,18 @@ impl Source {
     ) -> Result<RestoredFrom, String> {
         let mut import = Import::begin(directory, &self.state, to, self.newest)?;
         import.take_all(&self.database, progress)?;
-        let mut time = None;
+        let (mut time, mut unknown_ttls) = (None, 0);
         if let Some(changes) = &self.changes {
             let mut replay = Replay { newest: changes.after, time: changes.time, leases: BTreeMap::new() };
             replay.run(&changes.files, self.newest, &mut import, progress)?;
             for lease in import.new_leases() {
                 let ttl = replay.leases.get(&lease).copied().filter(|ttl| *ttl > 0);
+                unknown_ttls += u64::from(ttl.is_none());
                 self.state.grant(lease, ttl.unwrap_or(ENDED_LEASE_TTL_S));
             }
             time = (changes.after <= self.newest).then_some(replay.time);
         }
-        Ok(RestoredFrom { keys: import.finish(log, &self.state, to)?, time })
+        Ok(RestoredFrom { keys: import.finish(log, &self.state, to)?, time, unknown_ttls })
     }
 }
 
@@ -202,16 +205,18 @@ impl Replay {
                         (self.newest, self.time) = (revision, time);
                         progress(import.written_bytes());
                         if revision == last {
-                            wanted = Some(import.new_leases());
+                            let mut leases = import.new_leases();
+                            leases.retain(|lease| !self.leases.contains_key(lease));
+                            wanted = Some(leases);
                         }
                     }
                     HistoryRecord::Lease { lease, ttl_s } => {
                         self.leases.insert(lease, ttl_s);
+                        if let Some(wanted) = &mut wanted {
+                            wanted.remove(&lease);
+                        }
                     }
                     HistoryRecord::Changes { .. } | HistoryRecord::Unchanged { .. } => {}
-                }
-                if let Some(wanted) = &mut wanted {
-                    wanted.retain(|lease| !self.leases.contains_key(lease));
                 }
             }
         }
