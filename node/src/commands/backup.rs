@@ -170,7 +170,7 @@ impl Backup<'_> {
                 }
                 Ok(Stop::Gap(reason)) => {
                     self.recorder.borrow_mut().end_history();
-                    format!("changes were lost: {reason}; beginning a new history with a new snapshot")
+                    format!("changes may be missing: {reason}; beginning a new history with a snapshot")
                 }
                 Err(status) => format!("cannot follow the changes of the cluster: {}", next_step(&status)),
             };
@@ -195,6 +195,9 @@ impl Backup<'_> {
             self.recorder.borrow_mut().record(events, now)
         };
         let watch = async |channel| {
+            if let ControlFlow::Break(stop) = self.recorder.borrow_mut().prepare_watch() {
+                return Ok(stop);
+            }
             let from = self.recorder.borrow().watch_from();
             watch_member(self.client, channel, &every_key(), from.0, record).await
         };

@@ -38,6 +38,7 @@ pub const CLAIMS: &[(&str, Claim)] = &[
     ("a_backup_continues_after_its_disk_was_full", a_backup_continues_after_its_disk_was_full),
     ("damage_in_the_newest_changes_is_reported", damage_in_the_newest_changes_is_reported),
     ("many_new_leases_keep_their_ttl", many_new_leases_keep_their_ttl),
+    ("a_backup_without_changes_notices_other_data", a_backup_without_changes_notices_other_data),
 ];
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -354,4 +355,25 @@ fn many_new_leases_keep_their_ttl() -> Outcome {
         TTL_S => Ok(()),
         other => Err(format!("the last lease has a TTL of {other} s").into()),
     }
+}
+
+fn a_backup_without_changes_notices_other_data() -> Outcome {
+    let mut cluster = Cluster::start(Server::Quorate, 1, &[])?;
+    let directory = cluster.folder().join("backup");
+    let mut other = cluster.single_member("other")?;
+    start(&mut other, Server::Quorate)?;
+    for key in ["a", "b"] {
+        other.etcdctl(&["put", key, "new"])?;
+    }
+    other.kill()?;
+    let source = &mut cluster.members[0];
+    source.etcdctl(&["put", "a", "old"])?;
+    let _backup = Backup::start(source, &directory, &[], &["--verify-interval", "0"])?;
+    wait_saved(source, &directory, &[], 2)?;
+    source.kill()?;
+    source.set("--data-dir", text(&other.data_dir)?);
+    start(source, Server::Quorate)?;
+    wait_saved(source, &directory, &[], 3)?;
+    let (_, keys) = restored(&cluster, &Runtime::new()?, &directory, "3")?;
+    if keys["a"] == "new" { Ok(()) } else { Err(format!("restored {keys:?}").into()) }
 }

@@ -125,6 +125,27 @@ impl Recorder {
         }
     }
 
+    /// Prepares for a new watch, which may reach a cluster with other data. Before the first change, only
+    /// the snapshot has changes that the watch can compare.
+    pub fn prepare_watch(&mut self) -> ControlFlow<Stop> {
+        let open = self.open.as_mut().filter(|open| open.rows.is_empty());
+        // At revision 1, all clusters have the same keys.
+        let base = open.as_ref().and_then(|open| open.history.bases.last().copied());
+        let Some((open, base)) = open.zip(base.filter(|base| base.revision > Revision(1))) else {
+            return ControlFlow::Continue(());
+        };
+        match changes_in_snapshot(&open.history.snapshot(&base), open.newest) {
+            Ok(rows) if !rows.is_empty() && base.revision == open.newest => {
+                open.rows = rows;
+                ControlFlow::Continue(())
+            }
+            Ok(_) => {
+                ControlFlow::Break(Stop::Gap("the cluster may have other data than the snapshot".into()))
+            }
+            Err(damage) => ControlFlow::Break(Stop::Gap(damage)),
+        }
+    }
+
     /// Records the changes of whole revisions.
     pub fn record(&mut self, events: &[Event], now: WallMs) -> ControlFlow<Stop> {
         let Some(open) = &mut self.open else { return ControlFlow::Continue(()) };
