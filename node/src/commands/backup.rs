@@ -118,7 +118,8 @@ pub async fn run(client: &Client, options: Options) -> Outcome {
     {
         recorder = Recorder::resume(history)?;
     }
-    let progress = Progress::of(&histories);
+    let mut progress = Progress::of(&histories);
+    progress.saved_auth_revision = recorder.history().as_ref().and_then(snapshots::auth_revision);
     let backup = Backup {
         client,
         options: &options,
@@ -217,6 +218,8 @@ impl Backup<'_> {
                     Task::Changes,
                     &format!("{error}; trying again. If the disk is full, free space"),
                 );
+                // Old data may have filled the disk. The next snapshot reports an error of this.
+                let _ = self.prune();
                 sleep(PAUSE).await;
             }
         }
@@ -285,6 +288,8 @@ impl Backup<'_> {
 
     /// Saves and verifies one snapshot.
     async fn save_once(&self) -> Result<(), String> {
+        // Old data may have filled the disk.
+        self.prune()?;
         let history = self.directory.begin_history()?;
         let saved = self.save_snapshot(&history, Revision(0)).await;
         let base = saved.inspect_err(|_| {
@@ -293,7 +298,7 @@ impl Backup<'_> {
         if !self.options.verify_interval.is_zero() {
             self.verify(&history, base, base.revision).await?;
         }
-        self.directory.prune(self.cutoff())?;
+        self.prune()?;
         let path = history.snapshot(&base);
         say(&format!("saved revision {} to {}", base.revision, path.display()));
         Ok(())
@@ -314,9 +319,11 @@ impl Backup<'_> {
         }
     }
 
-    fn cutoff(&self) -> WallMs {
+    /// Deletes data that is older than the retention.
+    fn prune(&self) -> Result<(), String> {
         let retention = u64::try_from(self.options.retention.as_millis()).unwrap_or(u64::MAX);
-        WallMs(Clock.now().wall.0.saturating_sub(retention))
+        let cutoff = WallMs(Clock.now().wall.0.saturating_sub(retention));
+        self.directory.prune(cutoff, !self.options.verify_interval.is_zero())
     }
 }
 

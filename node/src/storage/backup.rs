@@ -138,12 +138,18 @@ impl BackupDir {
     }
 
     /// Deletes snapshots and changes that no restore to a time since `cutoff` needs. The newest verified
-    /// snapshot stays, and so does the newest history.
+    /// snapshot stays, and so does the newest history. Unless the backup `verifies`, all snapshots count as
+    /// verified.
     ///
     /// # Errors
     /// The disk fails.
-    pub fn prune(&self, cutoff: WallMs) -> Result<(), String> {
-        let histories = History::all(&self.root)?;
+    pub fn prune(&self, cutoff: WallMs, verifies: bool) -> Result<(), String> {
+        let mut histories = History::all(&self.root)?;
+        if !verifies {
+            for base in histories.iter_mut().flat_map(|history| &mut history.bases) {
+                base.verified = Some(base.time);
+            }
+        }
         let verified =
             histories.iter().rposition(|history| history.bases.iter().any(|base| base.verified.is_some()));
         for (place, history) in histories.iter().enumerate() {
@@ -328,6 +334,23 @@ fn number_in(path: &Path, prefix: &str) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn old_snapshots_wait_for_a_verified_one_only_with_verification() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = BackupDir::open(root.path()).unwrap();
+        let history = directory.begin_history().unwrap();
+        for revision in [Revision(2), Revision(3)] {
+            fs::write(history.unfinished_snapshot(), []).unwrap();
+            history
+                .add(&Base { revision, compact_revision: Revision(-1), time: WallMs(1), verified: None })
+                .unwrap();
+        }
+        for (verifies, kept) in [(true, 2), (false, 1)] {
+            directory.prune(WallMs(9), verifies).unwrap();
+            assert_eq!(History::all(root.path()).unwrap()[0].bases.len(), kept);
+        }
+    }
 
     #[test]
     fn a_moment_is_a_revision_a_time_or_a_duration() {

@@ -19,7 +19,7 @@ use std::{
     error::Error,
     fs::{self, File},
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::{Child, Command},
     thread::sleep,
     time::{Duration, Instant},
 };
@@ -39,6 +39,10 @@ pub const CLAIMS: &[(&str, Claim)] = &[
     ("damage_in_the_newest_changes_is_reported", damage_in_the_newest_changes_is_reported),
     ("many_new_leases_keep_their_ttl", many_new_leases_keep_their_ttl),
     ("a_backup_without_changes_notices_other_data", a_backup_without_changes_notices_other_data),
+    (
+        "a_restarted_backup_saves_new_users_and_keeps_old_times",
+        a_restarted_backup_saves_new_users_and_keeps_old_times,
+    ),
 ];
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -68,7 +72,7 @@ impl Backup {
             .args(["--endpoints", &source.client, "--patience", "5", "backup", "--to", text(directory)?])
             .args(["--sync-interval", "100ms"])
             .args(flags)
-            .stdout(Stdio::null())
+            .stdout(log.try_clone()?)
             .stderr(log)
             .spawn()?;
         Ok(Self { process })
@@ -85,6 +89,18 @@ impl Drop for Backup {
 
 fn log_of(source: &Member) -> PathBuf {
     source.log.with_extension("backup")
+}
+
+/// Waits until the backups of a member have printed a text so many times.
+fn wait_printed(source: &Member, text: &str, times: usize) -> Outcome {
+    let deadline = Instant::now() + LIMIT;
+    while fs::read_to_string(log_of(source))?.matches(text).count() < times {
+        if Instant::now() > deadline {
+            return Err(format!("the backup has not printed {text:?} {times} times").into());
+        }
+        sleep(Duration::from_millis(100));
+    }
+    Ok(())
 }
 
 fn status(directory: &Path, wrapper: &[String]) -> Result<Vec<Value>, Box<dyn Error>> {
@@ -294,13 +310,7 @@ fn a_backup_continues_after_its_disk_was_full() -> Outcome {
     for _ in 0..60 {
         source.etcdctl(&["put", "a", &value])?;
     }
-    let deadline = Instant::now() + LIMIT;
-    while !fs::read_to_string(log_of(source))?.contains("No space left on device") {
-        if Instant::now() > deadline {
-            return Err("the full disk was not reported".into());
-        }
-        sleep(Duration::from_millis(100));
-    }
+    wait_printed(source, "No space left on device", 1)?;
     disk.resize(&folder, 64)?;
     let spans = wait_saved(source, &directory, &wrapper, 62)?;
     if spans.len() == 1 { Ok(()) } else { Err(format!("the history has gaps: {spans:?}").into()) }
@@ -376,4 +386,20 @@ fn a_backup_without_changes_notices_other_data() -> Outcome {
     wait_saved(source, &directory, &[], 3)?;
     let (_, keys) = restored(&cluster, &Runtime::new()?, &directory, "3")?;
     if keys["a"] == "new" { Ok(()) } else { Err(format!("restored {keys:?}").into()) }
+}
+
+fn a_restarted_backup_saves_new_users_and_keeps_old_times() -> Outcome {
+    let cluster = Cluster::start(Server::Quorate, 1, &[])?;
+    let source = &cluster.members[0];
+    let directory = cluster.folder().join("backup");
+    source.etcdctl(&["put", "a", "1"])?;
+    let backup = Backup::start(source, &directory, &[], &["--verify-interval", "0"])?;
+    wait_printed(source, "saved a snapshot", 1)?;
+    drop(backup);
+    let before = status(&directory, &[])?;
+    source.etcdctl(&["user", "add", "late:secret"])?;
+    let _backup = Backup::start(source, &directory, &[], &["--verify-interval", "0"])?;
+    wait_printed(source, "saved a snapshot", 2)?;
+    let time = before[0]["from"].as_str().ok_or("no time")?;
+    restored(&cluster, &Runtime::new()?, &directory, time).map(drop)
 }

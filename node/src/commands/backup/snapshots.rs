@@ -30,11 +30,9 @@ impl Backup<'_> {
             let newest = history.bases.last().map_or(Revision(0), |base| base.revision);
             let least = newest.max(self.recorder.borrow().first_reached());
             let saved = self.save_snapshot(&history, least).await;
-            let saved = saved.and_then(|saved| {
-                self.directory.prune(self.cutoff())?;
-                Ok(saved)
-            });
-            match saved {
+            // Also after a failure, because old data may have filled the disk.
+            let pruned = self.prune();
+            match saved.and_then(|base| pruned.map(|()| base)) {
                 Ok(base) => {
                     self.progress.borrow_mut().succeed(Task::Snapshots);
                     say(&format!("saved a snapshot of revision {}", base.revision));
@@ -51,7 +49,8 @@ impl Backup<'_> {
     fn is_due(&self, history: &History) -> bool {
         let Some(newest) = history.bases.last() else { return true };
         let snapshot_bytes = fs::metadata(history.snapshot(newest)).map_or(0, |file| file.len());
-        let age = Clock.now().wall.0.saturating_sub(newest.time.0);
+        let saved = self.progress.borrow().snapshot.unwrap_or(newest.time);
+        let age = Clock.now().wall.0.saturating_sub(saved.0);
         u128::from(age) >= self.options.base_interval.as_millis()
             || self.recorder.borrow().bytes() > snapshot_bytes.max(SMALL_BYTES)
             || self.progress.borrow().auth_changed()
@@ -73,7 +72,7 @@ impl Backup<'_> {
             }
             Err(error) => Err(error),
         };
-        let described = described.and_then(|(base, state)| {
+        let described = described.and_then(|(mut base, state)| {
             if base.revision < least {
                 return Err(format!(
                     "the member is behind: it has revision {}, but {least} is needed",
@@ -84,6 +83,10 @@ impl Backup<'_> {
             let current = self.recorder.borrow().history().map(|current| current.number);
             if !self.options.once && current != Some(history.number) {
                 return Err("the changes could not be followed in the meantime".into());
+            }
+            // This file replaces one of the same revision, and must serve restores to its time, too.
+            if let Some(same) = history.bases.last().filter(|last| last.revision == base.revision) {
+                base.time = same.time;
             }
             history.add(&base)?;
             Ok((base, state))
@@ -96,11 +99,20 @@ impl Backup<'_> {
         })?;
         self.recorder.borrow_mut().add_snapshot(base, state.leases())?;
         let mut progress = self.progress.borrow_mut();
-        progress.snapshot = Some(base.time);
+        progress.snapshot = Some(begun);
         progress.is_wrong = false;
         progress.saved_auth_revision = Some(state.auth_revision().0);
+        // The snapshot may be newer than the last check of the cluster.
+        progress.auth_revision = None;
         Ok(base)
     }
+}
+
+/// The revision of users and roles in the newest snapshot, if that can be read.
+pub(super) fn auth_revision(history: &History) -> Option<u64> {
+    let base = history.bases.last()?;
+    let (_, state) = describe(&history.snapshot(base), base.time).ok()?;
+    Some(state.auth_revision().0)
 }
 
 /// Reads the revisions of a snapshot.
