@@ -86,7 +86,7 @@ pub async fn run(connection: &Connection, options: Options) -> Outcome {
     keep_files_private();
     let client = Client::new(&connection.to(&options.from))?;
     if options.hold_fence {
-        return fence::hold(&client).await;
+        return fence::hold(&client, Duration::from_secs(options.max_pause)).await;
     }
     let mut stops =
         [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?];

@@ -1,11 +1,18 @@
 //! The confirmation of the switch-over by an operator.
 
 use super::input;
-use std::io;
+use std::{
+    io::{self, IsTerminal as _},
+    time::Duration,
+};
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
     sync::mpsc,
+    time::timeout,
 };
+
+/// Time to read the lines that wait in the terminal.
+const DISCARDING: Duration = Duration::from_millis(100);
 
 /// The ways in which an operator confirms the switch-over.
 #[derive(Debug)]
@@ -22,6 +29,13 @@ impl Confirmation {
     /// The system cannot report signals.
     pub fn new() -> io::Result<Self> {
         Ok(Self { signal: signal(SignalKind::user_defined1())?, lines: input::lines(), has_input: true })
+    }
+
+    /// Ignores keys that the operator has pressed before the question. Input of a script counts.
+    pub async fn discard_typed(&mut self) {
+        if io::stdin().is_terminal() {
+            let _ = timeout(DISCARDING, async { while self.lines.recv().await.is_some() {} }).await;
+        }
     }
 
     /// Waits until the operator presses Enter or sends the signal.

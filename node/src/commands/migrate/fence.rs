@@ -26,7 +26,7 @@ use std::{
 };
 use tokio::{
     signal::unix::{SignalKind, signal},
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 use tonic::Status;
 
@@ -106,12 +106,12 @@ impl Drop for Fence {
     }
 }
 
-/// Runs the guard.
-pub async fn hold(client: &Client) -> Outcome {
-    // Only the end of the first process counts.
+/// Runs the guard. It also lowers the fence if the first process hangs for longer than `max_pause`.
+pub async fn hold(client: &Client, max_pause: Duration) -> Outcome {
+    // A signal for both processes must not leave the fence up.
     let ignore = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()].map(signal);
     let mut requests = input::lines();
-    while let Some(request) = requests.recv().await {
+    while let Ok(Some(request)) = timeout(max_pause + PAUSE, requests.recv()).await {
         let kept = request.strip_prefix(KEEP).and_then(|revision| revision.trim().parse().ok());
         let done = match kept {
             Some(revision) => keep(client, revision).await,

@@ -68,7 +68,8 @@ impl LiveCopy<'_> {
         }
         Err(format!(
             "the copy differs from the source at revision {revision}: its hash is {copy} instead of {}. Check \
-             that all members of the source have the same hash: etcdctl endpoint hashkv --cluster",
+             that all members of the source have the same hash: etcdctl endpoint hashkv --cluster. If the source \
+             is Quorate, move it with `etcdctl member add` or with a snapshot instead",
             source.hash
         )
         .into())
@@ -90,6 +91,7 @@ impl LiveCopy<'_> {
     pub async fn confirm(&mut self, confirmation: &mut Confirmation) -> Result<bool, Box<dyn Error>> {
         let Migration { client, options, .. } = self.migration;
         if !options.yes {
+            confirmation.discard_typed().await;
             self.migration.say(
                 "ready. Press Enter (or send SIGUSR1) to switch over: the source will refuse writes from then \
                  on. If the new cluster has several members, wait until all commands are ready, and confirm \
