@@ -6,6 +6,7 @@ use crate::{
     storage::{
         data_dir::{self, DataDir},
         import::{self, LogToContinue, RESTORING, Unfinished},
+        wal::LOST_AND_FOUND,
     },
 };
 use clap::Args;
@@ -71,6 +72,8 @@ impl NewMember {
         let founding = Founding::new(&members, &options.name, &options.initial_cluster_token)?;
         let data_dir = options.data_dir.clone().unwrap_or_else(|| format!("{}.etcd", options.name).into());
         require_absent(&data_dir, "--data-dir")?;
+        // The files of an earlier attempt will be deleted, so it must have ended.
+        data_dir::lock_to_read(&data_dir.join(RESTORING)).map_err(|error| error.to_string())?;
         let wal_dir = data_dir::separate_wal(&data_dir, options.wal_dir.as_deref())?;
         wal_dir.map_or(Ok(()), |wal| require_absent(wal, "--wal-dir"))?;
         Ok(Self {
@@ -121,7 +124,9 @@ impl NewMember {
 /// An empty directory may exist already: it may be the mount point of a volume. So the files are moved into
 /// it when all are complete.
 fn require_absent(path: &Path, flag: &str) -> Result<(), String> {
-    let is_foreign = |file: io::Result<fs::DirEntry>| Ok::<_, io::Error>(file?.file_name() != RESTORING);
+    let is_foreign = |file: io::Result<fs::DirEntry>| {
+        file.map(|file| file.file_name() != RESTORING && file.file_name() != LOST_AND_FOUND)
+    };
     match fs::read_dir(path).and_then(|files| files.map(is_foreign).collect::<Result<Vec<_>, _>>()) {
         Ok(found) if found.contains(&true) => {
             Err(format!("{flag} {path:?} is not empty; choose another directory, or delete it"))
@@ -129,5 +134,22 @@ fn require_absent(path: &Path, flag: &str) -> Result<(), String> {
         Ok(_) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(format!("cannot read {flag} {path:?}: {error}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::{Command, FromArgMatches as _};
+
+    #[test]
+    fn a_new_volume_accepts_one_restore_at_a_time() {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir(root.path().join(LOST_AND_FOUND)).unwrap();
+        let arguments = ["restore", "--data-dir", root.path().to_str().unwrap()];
+        let matches = Flags::augment_args(Command::new("restore")).get_matches_from(arguments);
+        let flags = Flags::from_arg_matches(&matches).unwrap();
+        let _first = NewMember::new(&flags).unwrap().create().unwrap();
+        assert!(NewMember::new(&flags).unwrap_err().contains("in use by another process"));
     }
 }

@@ -51,7 +51,7 @@ pub const KEPT_LOG_ALARM_BYTES: u64 = 3 << 31;
 /// Minimum interval between two such warnings.
 const ALARM_INTERVAL: Duration = Duration::from_secs(60);
 /// Ignored in the log directory: `mkfs` creates it in the root of a file system, which may be mounted here.
-const LOST_AND_FOUND: &str = "lost+found";
+pub const LOST_AND_FOUND: &str = "lost+found";
 /// Prefix of directories with segments that were moved aside.
 const ASIDE: &str = "aside-";
 /// Where etcd's log files are kept after an import, if the log has a directory of its own.
