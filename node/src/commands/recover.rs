@@ -11,9 +11,11 @@ use super::{
 };
 use crate::startup::{self, inspect::Source};
 use clap::{Args, ValueEnum};
+use nix::unistd::{Uid, geteuid};
 use quorate_core::survivors::{Choice, Objection, choose};
 use quorate_web::url::Url;
 use std::{
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     process::ExitCode,
 };
@@ -118,12 +120,10 @@ pub async fn run(connection: &Connection, options: Options) -> Outcome {
         return Ok(ExitCode::SUCCESS);
     }
     let Origin::Directory = chosen.origin else {
-        return Err(format!(
-            "the data of the best survivor is on another machine: run `quorate recover {} --yes` there",
-            chosen.report.directory.display()
-        )
-        .into());
+        print(&survey.steps(chosen, &options))?;
+        return Err("nothing was changed, because the data of the best survivor is on another machine".into());
     };
+    require_owner(&chosen.report.directory, geteuid())?;
     continue_alone(chosen.report.directory.clone(), options).await?;
     print(&survey.remaining_steps(survivors[choice.position].member))?;
     Ok(ExitCode::SUCCESS)
@@ -141,6 +141,20 @@ fn refuses(survey: &Survey, choice: &Choice, accepted: &[Reason]) -> bool {
         report(format_args!("nothing was changed; to continue anyway, add --accept {}", reasons.join(",")));
     }
     !open.is_empty()
+}
+
+/// New files are private, so the member could not read those of another user.
+fn require_owner(root: &Path, user: Uid) -> Result<(), String> {
+    let files = root.join("member");
+    let owner = files.metadata().map_err(|error| format!("cannot read {}: {error}", files.display()))?.uid();
+    if owner == user.as_raw() {
+        return Ok(());
+    }
+    Err(format!(
+        "nothing was changed, because {} belongs to user {owner}, and the member could not read files \
+         of user {user}: run this command with sudo -u '#{owner}'",
+        files.display()
+    ))
 }
 
 /// Changes the data directory, on a thread that may wait for the disk.
@@ -170,4 +184,18 @@ async fn continue_alone(root: PathBuf, options: Options) -> Result<(), String> {
         None => "this member is the only one of its cluster already: start it as usual".into(),
     });
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_owner_of_the_data_may_recover_it() {
+        let root = tempfile::tempdir().unwrap();
+        std::fs::create_dir(root.path().join("member")).unwrap();
+        assert_eq!(require_owner(root.path(), geteuid()), Ok(()));
+        let other = Uid::from_raw(geteuid().as_raw() + 1);
+        assert!(require_owner(root.path(), other).unwrap_err().contains("sudo -u"));
+    }
 }
