@@ -173,12 +173,13 @@ pub fn etcdutl() -> Result<PathBuf, Box<dyn Error>> {
     Ok(programs::etcd_tools()?.join("etcdutl"))
 }
 
-/// etcd's hash of the keys in a snapshot at its newest revision, with both revisions. etcdutl writes to the
-/// file, so it gets a copy.
+/// etcd's hashes of the keys in a snapshot of [`fill`], at several revisions; 0 is the newest. etcdutl writes
+/// to the file, so it gets a copy.
 fn hash(snapshot: &Path) -> Result<String, Box<dyn Error>> {
     let copy = snapshot.with_extension("copy");
     std::fs::copy(snapshot, &copy)?;
-    tool(&etcdutl()?, &["hashkv", text(&copy)?])
+    let at = |revision| tool(&etcdutl()?, &["hashkv", text(&copy)?, "--rev", revision]);
+    ["5", "7", "9", "0"].into_iter().map(at).collect()
 }
 
 pub fn save(member: &Member, folder: &Path, name: &str) -> Result<PathBuf, Box<dyn Error>> {
@@ -385,7 +386,9 @@ fn quorate_starts_on_data_restored_by_etcdutl() -> Outcome {
     let mut restored = cluster.single_member("restored")?;
     restore(&etcdutl()?, &snapshot, &restored)?;
     start(&mut restored, Server::Quorate)?;
-    require_equal("quorate on data restored by etcdutl", &expected, &content(&restored)?)
+    require_equal("quorate on data restored by etcdutl", &expected, &content(&restored)?)?;
+    let again = save(&restored, cluster.folder(), "again")?;
+    require_equal("etcdutl hashkv", &[hash(&snapshot)?.into()], &[hash(&again)?.into()])
 }
 
 fn three_members_restored_from_one_snapshot_form_a_cluster() -> Outcome {

@@ -37,6 +37,8 @@ const ATTEMPTS: usize = 10;
 /// Time limit for everything else.
 const LIMIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(5);
+/// A forgotten fence is lowered after this time. It must suffice for a switch-over on a busy machine.
+const MAX_PAUSE_S: &str = "8";
 const READY: &str = "ready.";
 
 #[derive(clap::Args, Debug)]
@@ -218,7 +220,7 @@ fn an_aborted_migration_leaves_the_source_unharmed() -> Outcome {
     migration.wait_for(READY)?;
     migration.signal(Signal::SIGTERM)?;
     is_unharmed("before the switch-over", &mut migration)?;
-    for signal in [Signal::SIGINT, Signal::SIGKILL] {
+    for signal in [Signal::SIGINT, Signal::SIGKILL, Signal::SIGSTOP] {
         let mut migration = interrupted(source, signal, &start, &root, &target.data_dir)?;
         is_unharmed("during the switch-over", &mut migration)?;
     }
@@ -227,7 +229,7 @@ fn an_aborted_migration_leaves_the_source_unharmed() -> Outcome {
     let (_, login) = client.post("/v3/auth/authenticate", r#"{"name":"root","password":"secret"}"#)?;
     let token = login["token"].as_str().ok_or("no token")?;
     client.post_with("/v3/maintenance/alarm", ("authorization", token), fence)?;
-    let mut migration = start(&["--yes", "--max-pause", "1"])?;
+    let mut migration = start(&["--yes", "--max-pause", MAX_PAUSE_S])?;
     migration.wait_for("they are resumed")?;
     if !migration.wait()? {
         return Err(migration.output().into());
@@ -253,12 +255,17 @@ fn interrupted(
     data_dir: &Path,
 ) -> Result<Migration, Box<dyn Error>> {
     for _ in 0..ATTEMPTS {
-        let mut migration = start(&["--yes"])?;
+        let mut migration = start(&["--yes", "--max-pause", MAX_PAUSE_S])?;
         // A member with an alarm is not ready.
         wait_until("the fence", || !source.is_ready())?;
         migration.signal(signal)?;
+        let mut lowered = Ok(());
+        if signal == Signal::SIGSTOP {
+            lowered = wait_until("lowering the fence of a suspended command", || source.is_ready());
+            migration.signal(Signal::SIGCONT)?;
+        }
         if !migration.wait()? {
-            return Ok(migration);
+            return lowered.map(|()| migration);
         }
         // The signal came too late.
         root(&["alarm", "disarm"])?;
