@@ -140,7 +140,8 @@ fn field_table(files: &FileDescriptorSet) -> Result<String, Box<dyn Error>> {
             let names = format!("name: {:?}, json_name: {:?}", field.name(), field.json_name());
             writeln!(
                 table,
-                "Field {{ {names}, tag: {}, kind: {kind}, is_repeated: {is_repeated}, is_choice: {is_choice} }},",
+                "Field {{ {names}, tag: {}, kind: {kind}, is_repeated: {is_repeated}, is_choice: {is_choice} \
+                 }},",
                 field.number()
             )?;
         }

@@ -143,8 +143,8 @@ impl fmt::Display for AdmissionError {
                 f,
                 "member {member} runs on an old copy of its data directory: its log ends at entry {}, and \
                  entries that it has acknowledged are missing. Restore the newest data directory, or run \
-                 `etcdctl member remove {member}` and `etcdctl member add`, and start the member with an empty \
-                 data directory",
+                 `etcdctl member remove {member}` and `etcdctl member add`, and start the member with an \
+                 empty data directory",
                 log_end.index
             ),
             Self::OldIncarnation { member, seen, incarnation } => write!(

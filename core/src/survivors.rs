@@ -153,14 +153,14 @@ impl fmt::Display for Objection {
         match self {
             Self::MajorityAlive(members) => write!(
                 f,
-                "a majority of the members is alive ({}): start or connect these members as usual, and the cluster \
-                 continues without any loss",
+                "a majority of the members is alive ({}): start or connect these members as usual, and the \
+                 cluster continues without any loss",
                 list(members)
             ),
             Self::Continued { member, cluster } => write!(
                 f,
-                "member {member} runs in cluster {cluster}: it has continued alone already. Add this member to that \
-                 cluster instead, with an empty data directory"
+                "member {member} runs in cluster {cluster}: it has continued alone already. Add this member \
+                 to that cluster instead, with an empty data directory"
             ),
             Self::Older { better, end } => write!(
                 f,

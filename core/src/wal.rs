@@ -126,8 +126,8 @@ impl Recovered {
     /// everything below, unless it is 0. [`crate::survivors::continue_alone`] checks first whether the
     /// member can do this.
     ///
-    /// `level` is the newest feature level of this release. The last announcement of this member may come from
-    /// a later release, and the member alone decides the level of the new cluster.
+    /// `level` is the newest feature level of this release. The last announcement of this member may come
+    /// from a later release, and the member alone decides the level of the new cluster.
     ///
     /// Another member that starts again with its old data may have committed different entries. It still
     /// belongs to the old cluster, so members of the new one reject it from the first moment on. The id

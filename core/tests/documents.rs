@@ -254,8 +254,8 @@ fn limits_have_the_values_of_the_code() {
     assert_none(&wrong, "correct the values in docs/reference/limits.md");
 }
 
-/// Operators search this page for the text of an error or of a log line, which begins a row. The complete list
-/// has all of its values, and is compared with the code.
+/// Operators search this page for the text of an error or of a log line, which begins a row. The complete
+/// list has all of its values, and is compared with the code.
 #[test]
 fn errors_and_flags_in_the_guide_to_limits_exist() {
     let page = document("docs/guides/limits.md");

@@ -647,8 +647,8 @@ fn number<T: std::str::FromStr>(given: &Given, name: &'static str) -> Result<T, 
     given.text(name).parse().map_err(|_| invalid(given, name, "parse error"))
 }
 
-/// The number to add to the revision of a cluster that one member continues. Both the revision and the number are
-/// limited, so that their sum has no overflow.
+/// The number to add to the revision of a cluster that one member continues. Both the revision and the number
+/// are limited, so that their sum has no overflow.
 fn bump_amount(given: &Given) -> Result<i64, Invalid> {
     const NAME: &str = "force-new-cluster-bump-amount";
     let amount: i64 = number(given, NAME)?;

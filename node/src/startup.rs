@@ -71,8 +71,8 @@ pub fn run(config: Config) -> Result<(), String> {
         if leave_others(&mut recovered, Some(peer_urls), bump_revision)? {
             tracing::warn!(
                 target: "quorate", member_id = %recovered.identity.member, cluster_id = %recovered.identity.cluster,
-                "continuing as a new cluster of one (--force-new-cluster): never start the other members with their \
-                 old data again, and remove the flag before you add members"
+                "continuing as a new cluster of one (--force-new-cluster): never start the other members \
+                 with their old data again, and remove the flag before you add members"
             );
         }
     }

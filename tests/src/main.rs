@@ -88,7 +88,8 @@ enum Suite {
     Examples(examples::Options),
     /// Start members with deployment commands and variables published for etcd, each in its own container.
     Deployments(deployments::Options),
-    /// Start new clusters of etcd and Quorate whose members find each other by DNS or through another cluster.
+    /// Start new clusters of etcd and Quorate whose members find each other by DNS or through another
+    /// cluster.
     Discovery,
     /// Compare the OpenTelemetry spans of requests to etcd and Quorate, and check the phases of a write.
     Tracing,

@@ -22,7 +22,8 @@ pub struct LoggedRequest {
     pub command: Command,
 }
 
-/// etcd's `InternalRaftRequest`, with only the bytes of requests that change nothing or that are not supported.
+/// etcd's `InternalRaftRequest`, with only the bytes of requests that change nothing or that are not
+/// supported.
 #[derive(Clone, PartialEq, Message)]
 struct InternalRequest {
     #[prost(message, optional, tag = "100")]

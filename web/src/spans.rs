@@ -35,7 +35,8 @@ use tonic::Code;
 const PARENT: &str = "traceparent";
 const STATE: &str = "tracestate";
 
-/// Makes the spans of a process. The host decides which requests are sampled, and sends the spans to a collector.
+/// Makes the spans of a process. The host decides which requests are sampled, and sends the spans to a
+/// collector.
 #[derive(Clone)]
 pub struct SpanSource {
     pub tracer: SdkTracer,
@@ -91,8 +92,8 @@ impl Extractor for TraceHeaders<'_> {
 }
 
 impl RequestSpan {
-    /// Begins the span of an RPC. `method`: such as `etcdserverpb.KV/Put`. `header` returns a value by its lower-case
-    /// name. `client`: the address of the client, unless it uses a Unix socket.
+    /// Begins the span of an RPC. `method`: such as `etcdserverpb.KV/Put`. `header` returns a value by its
+    /// lower-case name. `client`: the address of the client, unless it uses a Unix socket.
     pub fn of_rpc<'a>(
         source: Option<&SpanSource>,
         method: &'static str,
@@ -124,7 +125,8 @@ impl RequestSpan {
         self.0.is_some()
     }
 
-    /// Begins the span of an operation that etcd traces, too. For other requests, this is the span of the RPC.
+    /// Begins the span of an operation that etcd traces, too. For other requests, this is the span of the
+    /// RPC.
     pub fn operation(&self, request: &dyn Any) -> Self {
         let Some(Recorded { source, context }) = self.0.as_deref() else { return Self::default() };
         let Some((name, attributes)) = operation::describe(request) else { return self.clone() };
@@ -154,7 +156,8 @@ impl RequestSpan {
         begin(context, state, decided).end_with_timestamp(at(ended));
     }
 
-    /// Records the status of a response. As in other gRPC servers, only errors of the server mark the span as failed.
+    /// Records the status of a response. As in other gRPC servers, only errors of the server mark the span as
+    /// failed.
     pub fn responded(&self, status: &tonic::Status) {
         let Some(Recorded { context, .. }) = self.0.as_deref() else { return };
         if matches!(

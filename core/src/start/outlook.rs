@@ -39,16 +39,17 @@ pub fn outlook(
         Start::Replay => (
             Severity::Repairable,
             format!(
-                "the state store in {} cannot be used ({}). The next start moves it aside and rebuilds it from the \
-                 log, which has every entry: start this member as usual",
+                "the state store in {} cannot be used ({}). The next start moves it aside and rebuilds it \
+                 from the log, which has every entry: start this member as usual",
                 state_place.directory, state_place.found
             ),
         ),
         Start::AwaitState => (
             Severity::Repairable,
             format!(
-                "the state store in {} cannot be used ({}), and the log in {} {}, which is not enough to rebuild it. \
-                 Start this member as usual while a majority of the other members runs: they send it their state",
+                "the state store in {} cannot be used ({}), and the log in {} {}, which is not enough to \
+                 rebuild it. Start this member as usual while a majority of the other members runs: they \
+                 send it their state",
                 state_place.directory, state_place.found, log_place.directory, log_place.found
             ),
         ),

@@ -14,8 +14,8 @@ pub struct StateLost;
 impl fmt::Display for StateLost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(
-            "this member has lost its state, so it cannot continue alone: use the data of another member, or restore a \
-             snapshot",
+            "this member has lost its state, so it cannot continue alone: use the data of another member, or \
+             restore a snapshot",
         )
     }
 }

@@ -102,7 +102,8 @@ pub struct Connection {
         hide_default_value = true
     )]
     discovery_srv_name: String,
-    /// Accept http:// endpoints and any host from --discovery-srv. With `false`, members need certificates for the domain
+    /// Accept http:// endpoints and any host from --discovery-srv. With `false`, members need certificates
+    /// for the domain
     #[arg(global = true, help_heading = HEADING)]
     #[arg(long, value_name = "BOOLEAN", env = "ETCDCTL_INSECURE_DISCOVERY", default_value_t = true)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
@@ -150,8 +151,8 @@ impl Connection {
         Self { endpoints: endpoints.to_vec(), ..self.clone() }
     }
 
-    /// The connection of a starting member to the cluster in which new members register. It waits as long as the
-    /// registry is unreachable.
+    /// The connection of a starting member to the cluster in which new members register. It waits as long as
+    /// the registry is unreachable.
     pub fn to_registry(registry: &Registry) -> Self {
         let registry = registry.clone();
         Self {

@@ -210,7 +210,8 @@ fn require_own(directory: &std::path::Path) -> Result<(), String> {
     let shown = directory.display();
     if directory.join("member/snap/db").exists() {
         return Err(format!(
-            "{shown} has data of etcd: start `quorate` on it, which imports the data, or use the etcdutl of etcd"
+            "{shown} has data of etcd: start `quorate` on it, which imports the data, or use the etcdutl of \
+             etcd"
         ));
     }
     if data_dir::has_state(directory) {
@@ -230,8 +231,8 @@ fn migrate(target: &str) -> Result<(), Box<dyn Error>> {
             Ok(())
         }
         Some((3, 5 | 6)) => Err(format!(
-            "etcd {target} cannot use the data directory of Quorate: save a snapshot, restore it with the etcdutl \
-             of etcd 3.7, and migrate that directory"
+            "etcd {target} cannot use the data directory of Quorate: save a snapshot, restore it with the \
+             etcdutl of etcd 3.7, and migrate that directory"
         )
         .into()),
         Some(version) if version < (3_u32, 5_u32) => {

@@ -1,5 +1,5 @@
-//! `quorate recover`: chooses the member that continues after a majority of the members is lost for good, and makes
-//! its data a new cluster of one.
+//! `quorate recover`: chooses the member that continues after a majority of the members is lost for good, and
+//! makes its data a new cluster of one.
 
 mod survey;
 mod text;
@@ -21,8 +21,8 @@ use std::{
 };
 use survey::{Origin, Survey};
 
-/// Number to add to the revision that the printed commands suggest. No cluster writes so much between the last write
-/// of a survivor and the loss.
+/// Number to add to the revision that the printed commands suggest. No cluster writes so much between the
+/// last write of a survivor and the loss.
 const SUGGESTED_BUMP: i64 = 1_000_000_000;
 
 #[derive(Args, Debug)]
@@ -30,22 +30,22 @@ const SUGGESTED_BUMP: i64 = 1_000_000_000;
     after_help = "Exit code: 0 a member can continue or does, 1 it must not, 2 the command line is wrong."
 )]
 pub struct Options {
-    /// Data directories of stopped members, files written by `quorate check -w json`, and client URLs of running
-    /// members
+    /// Data directories of stopped members, files written by `quorate check -w json`, and client URLs of
+    /// running members
     #[arg(value_name = "DIRECTORY|FILE|URL", required = true)]
     survivors: Vec<String>,
     /// Name or ID of the member that continues (default: the one with the newest log)
     #[arg(long, value_name = "NAME|ID")]
     member: Option<String>,
-    /// Change the data of the chosen member, so that it starts as a new cluster of one. Without this option, nothing
-    /// is changed
+    /// Change the data of the chosen member, so that it starts as a new cluster of one. Without this option,
+    /// nothing is changed
     #[arg(long)]
     yes: bool,
     /// Continue although the choice is unsafe for this reason
     #[arg(long, value_name = "REASON", value_enum, value_delimiter = ',')]
     accept: Vec<Reason>,
-    /// Number to add to the revision, so that clients never see a revision twice with different content. Marks all
-    /// earlier revisions as compacted
+    /// Number to add to the revision, so that clients never see a revision twice with different content.
+    /// Marks all earlier revisions as compacted
     #[arg(long, value_name = "REVISIONS", default_value_t = 0, value_parser = clap::value_parser!(i64).range(0..1 << 62))]
     bump_revision: i64,
     /// New peer URLs of the member that continues, if it moves to another address

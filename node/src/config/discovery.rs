@@ -1,5 +1,5 @@
-//! `--discovery-srv` and `--discovery-endpoints`: sources from which a member without data learns the members of its
-//! cluster, in place of `--initial-cluster`.
+//! `--discovery-srv` and `--discovery-endpoints`: sources from which a member without data learns the members
+//! of its cluster, in place of `--initial-cluster`.
 
 use super::{Invalid, duration, flag, invalid};
 use crate::config::flags::Given;

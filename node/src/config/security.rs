@@ -71,7 +71,8 @@ pub(super) fn peer_tls(given: &Given) -> Result<TlsSettings, Invalid> {
         client_cert_auth: flag(given, "peer-client-cert-auth")?
             || trusted_ca_file.is_some()
             || allowed != Allowed::All,
-        // DNS can be forged. Without an own authority, certificates must prove the domain and not the host in a record.
+        // DNS can be forged. Without an own authority, certificates must prove the domain and not the host in
+        // a record.
         server_name: Some(given.text("discovery-srv"))
             .filter(|domain| !domain.is_empty() && trusted_ca_file.is_none())
             .map(str::to_owned),

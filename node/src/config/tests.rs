@@ -73,7 +73,8 @@ fn a_flag_set_twice_by_variable_and_argument_is_rejected() {
     assert_eq!(usage.exit, 1);
     assert_eq!(
         usage.message,
-        "conflicting environment variable \"ETCD_NAME\" is shadowed by corresponding command-line flag (either unset environment variable or disable flag)"
+        "conflicting environment variable \"ETCD_NAME\" is shadowed by corresponding command-line flag \
+         (either unset environment variable or disable flag)"
     );
 }
 
@@ -114,9 +115,8 @@ fn flags_without_effect_cause_a_warning_unless_at_default() {
         read(&["--max-snapshots=5", "--enable-pprof=false", "--backend-batch-interval", "100ms"]).unwrap();
     assert_eq!(
         config.warnings,
-        [
-            "--backend-batch-interval has no effect in Quorate: a setting of etcd's storage engine, which Quorate does not have"
-        ]
+        ["--backend-batch-interval has no effect in Quorate: a setting of etcd's storage engine, which \
+             Quorate does not have"]
     );
 }
 
@@ -137,7 +137,8 @@ fn auto_compaction_keeps_a_duration_or_a_number_of_revisions() {
         ),
         (
             "--auto-compaction-retention=-1",
-            "error parsing CompactionRetention: \"-1\" is not a duration such as 30m (--auto-compaction-retention)",
+            "error parsing CompactionRetention: \"-1\" is not a duration such as 30m \
+             (--auto-compaction-retention)",
         ),
     ] {
         let usage = read(&[wrong]).unwrap_err();
@@ -181,7 +182,8 @@ fn known_feature_gates_are_accepted_and_others_rejected() {
         ("InitialCorruptCheck", "missing bool value for InitialCorruptCheck"),
         (
             "InitialCorruptCheck=maybe",
-            "invalid value of InitialCorruptCheck=maybe, err: strconv.ParseBool: parsing \"maybe\": invalid syntax",
+            "invalid value of InitialCorruptCheck=maybe, err: strconv.ParseBool: parsing \"maybe\": invalid \
+             syntax",
         ),
     ] {
         let usage = read(&["--feature-gates", given]).unwrap_err();
@@ -289,7 +291,8 @@ fn log_rotation_reads_the_settings_of_etcd() {
         ("null", "invalid log rotation config: expected a JSON object, found null"),
         (
             r#"{"maxsize": -1}"#,
-            "invalid log rotation config: maxsize must be a number of at least 0, not -1 (--log-rotation-config-json)",
+            "invalid log rotation config: maxsize must be a number of at least 0, not -1 \
+             (--log-rotation-config-json)",
         ),
         (
             r#"{"compress": 1}"#,
@@ -362,7 +365,8 @@ fn invalid_values_have_the_error_messages_of_etcd() {
         ),
         (
             &["--listen-peer-urls=http://127.0.0.1"],
-            "invalid value \"http://127.0.0.1\" for flag -listen-peer-urls: URL address does not have the form \"host:port\": http://127.0.0.1",
+            "invalid value \"http://127.0.0.1\" for flag -listen-peer-urls: URL address does not have the \
+             form \"host:port\": http://127.0.0.1",
         ),
     ] {
         assert_eq!(error(arguments), expected);
@@ -394,11 +398,13 @@ fn an_invalid_initial_cluster_fails_only_when_it_is_used() {
     for (flag, expected) in [
         (
             "--initial-cluster=a=http://localhost:2380",
-            "couldn't find local name \"default\" in the initial cluster configuration (--name is \"default\", --initial-cluster names a)",
+            "couldn't find local name \"default\" in the initial cluster configuration (--name is \
+             \"default\", --initial-cluster names a)",
         ),
         (
             "--initial-cluster=default=http://localhost:9",
-            "--initial-cluster has default=http://localhost:9 but --initial-advertise-peer-urls=http://localhost:2380; both must resolve to the same addresses",
+            "--initial-cluster has default=http://localhost:9 but \
+             --initial-advertise-peer-urls=http://localhost:2380; both must resolve to the same addresses",
         ),
         (
             "--initial-cluster=default=http://localhost:2380,b=http://localhost:2380",

@@ -38,8 +38,8 @@ impl TokenSettings {
         JsonTokens::new(self.method, self.ttl, private, public)
     }
 
-    /// Makes `server_context` use the current keys, and after that the changed keys, until the returned future is
-    /// dropped. Keys that cannot be used are logged, and the previous keys stay in use.
+    /// Makes `server_context` use the current keys, and after that the changed keys, until the returned
+    /// future is dropped. Keys that cannot be used are logged, and the previous keys stay in use.
     ///
     /// # Errors
     /// The reason why the current keys cannot be used.

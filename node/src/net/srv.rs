@@ -5,8 +5,8 @@ use hickory_resolver::{
     proto::rr::{RData, rdata::SRV},
 };
 
-/// Services with the records of members, each with the scheme of its URLs. `-NAME` is appended if one domain has
-/// several clusters.
+/// Services with the records of members, each with the scheme of its URLs. `-NAME` is appended if one domain
+/// has several clusters.
 pub const MEMBERS: [(&str, &str); 2] = [("etcd-server-ssl", "https"), ("etcd-server", "http")];
 /// Services with the records of client endpoints.
 pub const CLIENTS: [(&str, &str); 2] = [("etcd-client-ssl", "https"), ("etcd-client", "http")];
@@ -18,8 +18,8 @@ pub struct Found {
     pub missing: Vec<String>,
 }
 
-/// Looks up the URLs of all records. The name servers are those of `/etc/resolv.conf`. `cluster` is the name of the
-/// cluster within the domain; empty: the domain has one.
+/// Looks up the URLs of all records. The name servers are those of `/etc/resolv.conf`. `cluster` is the name
+/// of the cluster within the domain; empty: the domain has one.
 ///
 /// # Errors
 /// `/etc/resolv.conf` cannot be used.

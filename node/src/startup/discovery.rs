@@ -11,15 +11,16 @@ use crate::{
 use std::collections::BTreeMap;
 use tokio::sync::watch;
 
-/// The first members of the cluster with their peer URLs, by name, and the token from which the ids of the cluster and
-/// its members are derived.
+/// The first members of the cluster with their peer URLs, by name, and the token from which the ids of the
+/// cluster and its members are derived.
 #[derive(Debug)]
 pub struct FirstMembers {
     pub members: BTreeMap<String, Vec<Url>>,
     pub token: String,
 }
 
-/// Reads the members from the source that the flags name. With a registry, this waits until the last one has started.
+/// Reads the members from the source that the flags name. With a registry, this waits until the last one has
+/// started.
 ///
 /// # Errors
 /// The source cannot be used, or does not contain this member. The text names the next step.
@@ -47,7 +48,8 @@ pub async fn first_members(config: &Config) -> Result<FirstMembers, String> {
         }
         Some(Discovery::Registry(registry)) => {
             let (token, source) = (registry.token.clone(), registry.endpoints.join(","));
-            // The other members may start much later. In a container, no signal ends a process without a handler.
+            // The other members may start much later. In a container, no signal ends a process without a
+            // handler.
             let (_running, removed) = watch::channel(false);
             let (mut signals, own_urls) = (Signals::new(removed)?, listed(name, own));
             let joined = tokio::select! {
@@ -70,8 +72,8 @@ fn listed(name: &str, urls: &[Url]) -> String {
     urls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",")
 }
 
-/// SRV records have no names of members. This member recognises its own record by the address, and calls the others by
-/// their addresses: ids are derived from URLs alone.
+/// SRV records have no names of members. This member recognises its own record by the address, and calls the
+/// others by their addresses: ids are derived from URLs alone.
 fn name_members(found: &srv::Found, domain: &str, name: &str, own: &[Url]) -> Result<String, String> {
     if found.urls.is_empty() {
         return Err(format!(
@@ -94,8 +96,9 @@ fn name_members(found: &srv::Found, domain: &str, name: &str, own: &[Url]) -> Re
         }
         if let Some(same) = same.filter(|same| same.is_secure() != url.is_secure()) {
             return Err(format!(
-                "the SRV records of {domain} give this member the URL {url}, but --initial-advertise-peer-urls has \
-                 {same}: https:// URLs need records of _etcd-server-ssl, http:// URLs records of _etcd-server"
+                "the SRV records of {domain} give this member the URL {url}, but \
+                 --initial-advertise-peer-urls has {same}: https:// URLs need records of _etcd-server-ssl, \
+                 http:// URLs records of _etcd-server"
             ));
         }
         is_member |= same.is_some();

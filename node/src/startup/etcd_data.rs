@@ -1,5 +1,5 @@
-//! Starts a member on the data directory of an etcd member (3.5 to 3.7), or on one that `etcdutl snapshot restore`
-//! has made. The files of etcd stay unchanged; they are moved aside when the import is complete.
+//! Starts a member on the data directory of an etcd member (3.5 to 3.7), or on one that `etcdutl snapshot
+//! restore` has made. The files of etcd stay unchanged; they are moved aside when the import is complete.
 //!
 //! ```text
 //!  DATA/member                 etcd's files
@@ -220,8 +220,8 @@ fn describe(path: &Path, log: &Path, progress: Progress<'_>, report: &mut Report
         report.find(
             Severity::Note,
             format!(
-                "{} is a snapshot that etcd has received and not yet applied. Before an import, start etcd once more \
-                 on this directory",
+                "{} is a snapshot that etcd has received and not yet applied. Before an import, start etcd \
+                 once more on this directory",
                 received.display()
             ),
         );

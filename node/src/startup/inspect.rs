@@ -284,7 +284,8 @@ fn find_small_damage(source: &Source<'_>, report: &mut Report) -> Result<(), Str
     let member = source.root.join("member");
     if encryption::has_damaged_copy(&source.root.join(KEY)) {
         let text = format!(
-            "one of the two copies of the data key in {} is damaged. The next start repairs it; check the disk",
+            "one of the two copies of the data key in {} is damaged. The next start repairs it; check the \
+             disk",
             source.root.join(KEY).display()
         );
         report.find(Severity::Repairable, text);
@@ -300,8 +301,8 @@ fn find_small_damage(source: &Source<'_>, report: &mut Report) -> Result<(), Str
         if name.contains(".damaged-") {
             let bytes = disk_bytes(&path);
             let text = format!(
-                "{} has {bytes} bytes of a damaged state store that an earlier start has replaced; delete it to free \
-                 the space",
+                "{} has {bytes} bytes of a damaged state store that an earlier start has replaced; delete it \
+                 to free the space",
                 path.display()
             );
             report.find(Severity::Note, text);
@@ -371,8 +372,8 @@ fn describe_state(stored: &StoreSummary, report: &mut Report) {
         report.is_usable = false;
         report.find(
             Severity::Repairable,
-            "the state of this member differed from that of the others, or was lost. Start the member while a \
-             majority of the others runs: they send it their state",
+            "the state of this member differed from that of the others, or was lost. Start the member while \
+             a majority of the others runs: they send it their state",
         );
     }
 }

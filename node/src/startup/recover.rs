@@ -154,8 +154,8 @@ pub(super) struct Found {
 }
 
 impl Found {
-    /// Reads the log, and opens the state store. If that is empty or lost, the entries of the log through `applied`
-    /// are not kept in memory. `read` is called with the size of each segment.
+    /// Reads the log, and opens the state store. If that is empty or lost, the entries of the log through
+    /// `applied` are not kept in memory. `read` is called with the size of each segment.
     pub fn read(
         directory: &DataDir,
         segments: &[(SegmentId, PathBuf)],

@@ -1,7 +1,8 @@
-//! Sends the spans of requests to an OpenTelemetry collector, as OTLP over gRPC (`--enable-distributed-tracing`).
+//! Sends the spans of requests to an OpenTelemetry collector, as OTLP over gRPC
+//! (`--enable-distributed-tracing`).
 //!
-//! No request waits for the collector. Spans that have ended wait in a queue; those that do not fit are dropped and
-//! counted.
+//! No request waits for the collector. Spans that have ended wait in a queue; those that do not fit are
+//! dropped and counted.
 
 use crate::config::{MILLION, SpanSettings};
 use opentelemetry::{Context, KeyValue, trace::TracerProvider as _};
@@ -38,7 +39,8 @@ pub struct Spans {
 }
 
 impl Spans {
-    /// Must be called within a runtime, on whose thread the spans are sent. The connection is opened by the first span.
+    /// Must be called within a runtime, on whose thread the spans are sent. The connection is opened by the
+    /// first span.
     ///
     /// # Errors
     /// The address is invalid.
@@ -164,7 +166,8 @@ impl SpanSender {
                 if !self.is_broken {
                     tracing::warn!(
                         target: "quorate", error, spans,
-                        "cannot send spans to the collector (--distributed-tracing-address): dropping them until it answers"
+                        "cannot send spans to the collector (--distributed-tracing-address): dropping them \
+                         until it answers"
                     );
                 }
             }

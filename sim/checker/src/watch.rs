@@ -128,8 +128,8 @@ impl<'a> WatchCheck<'a> {
         let is_crossed = |bump: &&i64| (self.needed + 1..=revision).contains(*bump);
         let Some(bump) = self.model.bumps().iter().find(is_crossed) else { return Ok(()) };
         let text = format!(
-            "continued with revision {revision}, but everything from {} on was compacted when the revision rose \
-             to {bump}",
+            "continued with revision {revision}, but everything from {} on was compacted when the revision \
+             rose to {bump}",
             self.needed
         );
         Err(self.violation(Property::WatchCancel, Some(revision), text))

@@ -86,8 +86,8 @@ impl World {
         if applied >= continued.ends.1 && revision <= newest && !self.members[member].left_behind {
             self.checks.report(Checker::RevisionMonotone, || {
                 format!(
-                    "member {member} is at revision {revision} after the recovery, but clients have seen revision \
-                     {newest} of the lost cluster"
+                    "member {member} is at revision {revision} after the recovery, but clients have seen \
+                     revision {newest} of the lost cluster"
                 )
             });
         }

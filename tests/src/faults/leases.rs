@@ -188,7 +188,8 @@ fn test_during_kills(server: Server, kills: u32) -> Result<bool, Box<dyn Error>>
         println!("FAILED: {text}");
     }
     println!(
-        "{granted} leases granted, {kept} renewed, {expired} expired during {kills} kills of the leader; {} violations",
+        "{granted} leases granted, {kept} renewed, {expired} expired during {kills} kills of the leader; {} \
+         violations",
         broken.len()
     );
     Ok(broken.is_empty() && expired > 0)

@@ -1,6 +1,6 @@
-//! Loses a majority of the members for good under writes, and continues with the best survivor by exactly the steps
-//! that `quorate recover` prints. Also plants damage in the files of a stopped member, which `quorate check` must
-//! find.
+//! Loses a majority of the members for good under writes, and continues with the best survivor by exactly the
+//! steps that `quorate recover` prints. Also plants damage in the files of a stopped member, which `quorate
+//! check` must find.
 
 mod damage;
 mod loss;

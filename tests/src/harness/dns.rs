@@ -1,5 +1,5 @@
-//! A DNS server for members that find each other by SRV records. Its names exist only in a network namespace of this
-//! process, and only for members that run with [`DnsServer::wrapper`].
+//! A DNS server for members that find each other by SRV records. Its names exist only in a network namespace
+//! of this process, and only for members that run with [`DnsServer::wrapper`].
 
 use hickory_resolver::proto::{
     op::{Message, OpCode, ResponseCode},
@@ -31,8 +31,8 @@ type Known = (Name, RData);
 pub struct DnsServer(Arc<Mutex<Vec<Known>>>);
 
 impl DnsServer {
-    /// Serves 127.0.0.1:53 until the process ends. Call [`super::network::isolate`] first, so that this is not the port of
-    /// the machine.
+    /// Serves 127.0.0.1:53 until the process ends. Call [`super::network::isolate`] first, so that this is
+    /// not the port of the machine.
     pub fn start() -> Result<Self, Box<dyn Error>> {
         let socket = UdpSocket::bind("127.0.0.1:53")?;
         let server = Self::default();

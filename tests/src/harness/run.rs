@@ -103,7 +103,8 @@ fn witness_of(cluster: &mut Cluster, records: &[Record]) -> Result<Option<Witnes
     } else {
         let first = witness.entries.first().map_or(0, |entry| entry.index);
         println!(
-            "the Raft logs begin at entry {first}: earlier operations are checked by search, later ones against {entries} entries"
+            "the Raft logs begin at entry {first}: earlier operations are checked by search, later ones \
+             against {entries} entries"
         );
     }
     Ok(Some(witness))

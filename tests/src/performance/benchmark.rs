@@ -458,7 +458,8 @@ fn footprint(options: &Options) -> Result<bool, Box<dyn Error>> {
         });
     }
     println!(
-        "| server | idle MiB | {keys} keys MiB | serves after kill -9, s | MiB after restart |\n|---|---|---|---|---|"
+        "| server | idle MiB | {keys} keys MiB | serves after kill -9, s | MiB after restart \
+         |\n|---|---|---|---|---|"
     );
     for f in &figures {
         println!(

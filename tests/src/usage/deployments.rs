@@ -1,5 +1,6 @@
 //! Starts members with the unchanged commands and variables of published etcd deployments, using Quorate's
-//! binary as `etcd`, and with the examples of this project. Each member has its own root directory and network.
+//! binary as `etcd`, and with the examples of this project. Each member has its own root directory and
+//! network.
 
 mod container;
 mod manifests;

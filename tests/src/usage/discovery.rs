@@ -52,8 +52,8 @@ fn prepare(server: Server, size: usize) -> Result<Cluster, Box<dyn Error>> {
     Ok(cluster)
 }
 
-/// Gives a member a host name with SRV records, which replaces its address in `--initial-advertise-peer-urls`. Returns
-/// the new peer URL.
+/// Gives a member a host name with SRV records, which replaces its address in
+/// `--initial-advertise-peer-urls`. Returns the new peer URL.
 fn add_records(member: &mut Member, dns: &DnsServer) -> Result<String, Box<dyn Error>> {
     let host = format!("{}.{DOMAIN}", member.name);
     let port = |address: &str| address.rsplit(':').next().unwrap_or_default().parse();

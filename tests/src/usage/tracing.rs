@@ -1,5 +1,5 @@
-//! OpenTelemetry spans of requests (`--enable-distributed-tracing`): equal to those of etcd, with the phases of a write
-//! below them.
+//! OpenTelemetry spans of requests (`--enable-distributed-tracing`): equal to those of etcd, with the phases
+//! of a write below them.
 
 use crate::harness::{
     checks,

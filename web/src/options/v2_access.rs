@@ -1,7 +1,7 @@
 //! Access to the v2 API.
 
-/// Which clients `/v2/` serves (`--enable-v2`). The API has users of its own, which are separate from those of
-/// v3.
+/// Which clients `/v2/` serves (`--enable-v2`). The API has users of its own, which are separate from those
+/// of v3.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum V2Access {
     /// No clients.

@@ -149,8 +149,8 @@ fn try_restore(
     let compacted = Revision(expected.compact_revision);
     if view.revision() != revision || compacted < view.compact_revision() {
         return Err(format!(
-            "revision {} compacted at {} was restored, but the cluster returned a hash of revision {revision} \
-             compacted at {compacted}",
+            "revision {} compacted at {} was restored, but the cluster returned a hash of revision \
+             {revision} compacted at {compacted}",
             view.revision(),
             view.compact_revision()
         ));

@@ -144,7 +144,8 @@ async fn keep(client: &Client, revision: i64) -> Result<(), Status> {
     match client.revision().await? {
         newest if newest == revision => Ok(()),
         newest => Err(Status::aborted(format!(
-            "the source has accepted writes during the switch-over: its revision is {newest} instead of {revision}"
+            "the source has accepted writes during the switch-over: its revision is {newest} instead of \
+             {revision}"
         ))),
     }
 }

@@ -67,9 +67,9 @@ impl LiveCopy<'_> {
             return Ok(Some(source));
         }
         Err(format!(
-            "the copy differs from the source at revision {revision}: its hash is {copy} instead of {}. Check \
-             that all members of the source have the same hash: etcdctl endpoint hashkv --cluster. If the source \
-             is Quorate, move it with `etcdctl member add` or with a snapshot instead",
+            "the copy differs from the source at revision {revision}: its hash is {copy} instead of {}. \
+             Check that all members of the source have the same hash: etcdctl endpoint hashkv --cluster. If \
+             the source is Quorate, move it with `etcdctl member add` or with a snapshot instead",
             source.hash
         )
         .into())
@@ -93,9 +93,9 @@ impl LiveCopy<'_> {
         if !options.yes {
             confirmation.discard_typed().await;
             self.migration.say(
-                "ready. Press Enter (or send SIGUSR1) to switch over: the source will refuse writes from then \
-                 on. If the new cluster has several members, wait until all commands are ready, and confirm \
-                 only one",
+                "ready. Press Enter (or send SIGUSR1) to switch over: the source will refuse writes from \
+                 then on. If the new cluster has several members, wait until all commands are ready, and \
+                 confirm only one",
             );
         }
         let (mut looks, mut updates) = (interval(POLL), interval(USERS_INTERVAL));
@@ -150,8 +150,9 @@ impl LiveCopy<'_> {
         }
         migration.member.unfinished.finish()?;
         migration.say(format_args!(
-            "{} has everything through revision {revision}, {:.1} s after the last write. Start the new members \
-             now. Until they accept the first write, you can return to the source: stop them and run `{}`",
+            "{} has everything through revision {revision}, {:.1} s after the last write. Start the new \
+             members now. Until they accept the first write, you can return to the source: stop them and run \
+             `{}`",
             migration.member.data_dir.display(),
             began.elapsed().as_secs_f64(),
             source::DISARM

@@ -1,5 +1,5 @@
-//! Collects what is known about each member: from data directories, from reports of other machines, and from members
-//! that answer.
+//! Collects what is known about each member: from data directories, from reports of other machines, and from
+//! members that answer.
 
 use super::check;
 use crate::{
@@ -71,15 +71,16 @@ impl Survey {
         let found = self.stopped.last().map(|stopped| &stopped.report);
         match found.filter(|report| report.format == "etcd") {
             Some(report) => Err(format!(
-                "{} has data of etcd: start one member on it with --force-new-cluster, which imports the data",
+                "{} has data of etcd: start one member on it with --force-new-cluster, which imports the \
+                 data",
                 report.directory.display()
             )),
             None => Ok(()),
         }
     }
 
-    /// Asks every member whose address is known. So a majority that is alive is noticed, even if the operator does
-    /// not mention it.
+    /// Asks every member whose address is known. So a majority that is alive is noticed, even if the operator
+    /// does not mention it.
     pub async fn ask_members(&mut self, connection: &Connection) {
         let published = self.members().into_iter().flat_map(|member| member.client_urls);
         let urls: BTreeSet<String> = self.urls.iter().cloned().chain(published).collect();

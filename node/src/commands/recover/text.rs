@@ -1,5 +1,5 @@
-//! The output of `quorate recover`: the members, the choice with its reasons, and the steps. Every command is on a line
-//! of its own, indented by four spaces.
+//! The output of `quorate recover`: the members, the choice with its reasons, and the steps. Every command is
+//! on a line of its own, indented by four spaces.
 
 use super::{
     Options, SUGGESTED_BUMP,
@@ -126,8 +126,8 @@ impl Survey {
         if !unseen.is_empty() {
             let _ = writeln!(
                 text,
-                "Not inspected: {}. If a disk of these members still exists, inspect it first: it may have newer \
-                 writes.",
+                "Not inspected: {}. If a disk of these members still exists, inspect it first: it may have \
+                 newer writes.",
                 list(&unseen)
             );
         }
@@ -197,8 +197,8 @@ impl Survey {
         let own = self.members().into_iter().find(|known| known.id == id).unwrap_or_default();
         let endpoint = own.client_urls.first().map_or("http://localhost:2379", String::as_str);
         let mut text = format!(
-            "{first}. Start {own_name} with its usual flags.\n{}. Add the other members again, one after the other. \
-             Start each with an empty data directory and the flags that the command prints:\n",
+            "{first}. Start {own_name} with its usual flags.\n{}. Add the other members again, one after the \
+             other. Start each with an empty data directory and the flags that the command prints:\n",
             first + 1
         );
         for other in self.others(member) {
@@ -218,7 +218,8 @@ impl Survey {
     pub fn stop_and_inspect(&self) -> String {
         if let Some((member, (url, _))) = self.answers.iter().find(|(_, (_, status))| status.leader != 0) {
             return format!(
-                "\nNothing to recover: member {member} at {url} has a leader, so a majority of the members runs.\n"
+                "\nNothing to recover: member {member} at {url} has a leader, so a majority of the members \
+                 runs.\n"
             );
         }
         let damaged =

@@ -101,8 +101,8 @@ pub fn run(options: &Options) -> Result<(), Box<dyn Error>> {
     ));
     if unknown_ttls > 0 {
         report(format_args!(
-            "the backup lacks the TTL of {unknown_ttls} leases; they expire after {ENDED_LEASE_TTL_S} s unless \
-             their clients renew them"
+            "the backup lacks the TTL of {unknown_ttls} leases; they expire after {ENDED_LEASE_TTL_S} s \
+             unless their clients renew them"
         ));
     }
     if imported.orphans > 0 {

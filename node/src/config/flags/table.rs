@@ -176,8 +176,8 @@ pub const FLAGS: &[Flag] = &[
         DISCOVERY,
         "discovery-srv",
         "",
-        "Domain with one SRV record for each member, instead of --initial-cluster. Records of _etcd-server-ssl._tcp \
-         mean https:// URLs, those of _etcd-server._tcp http:// URLs",
+        "Domain with one SRV record for each member, instead of --initial-cluster. Records of \
+         _etcd-server-ssl._tcp mean https:// URLs, those of _etcd-server._tcp http:// URLs",
     ),
     served(
         DISCOVERY,
@@ -197,8 +197,8 @@ pub const FLAGS: &[Flag] = &[
         DISCOVERY,
         "discovery-token",
         "",
-        "Name of the new cluster in the cluster of --discovery-endpoints, equal on all members. Use a new one for \
-         each cluster",
+        "Name of the new cluster in the cluster of --discovery-endpoints, equal on all members. Use a new \
+         one for each cluster",
     ),
     time(
         DISCOVERY,
@@ -427,8 +427,8 @@ pub const FLAGS: &[Flag] = &[
         API,
         "enable-v2",
         "true",
-        "Serve the v2 API under /v2/. While only v3 authentication is enabled, only v3 users with the role root are \
-         served, unless this is set to true explicitly",
+        "Serve the v2 API under /v2/. While only v3 authentication is enabled, only v3 users with the role \
+         root are served, unless this is set to true explicitly",
     ),
     served(API, "cors", "*", "Origins of web pages that may call the API (CORS), comma separated"),
     served(
@@ -561,8 +561,8 @@ pub const FLAGS: &[Flag] = &[
         TRACING,
         "distributed-tracing-sampling-rate",
         "0",
-        "Requests to trace out of a million. Requests that belong to a traced operation of their client are always \
-         traced",
+        "Requests to trace out of a million. Requests that belong to a traced operation of their client are \
+         always traced",
     ),
     ignored(FILES, "max-snapshots", Kind::Text, "5"),
     ignored(FILES, "max-wals", Kind::Text, "5"),

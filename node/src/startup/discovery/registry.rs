@@ -1,8 +1,9 @@
-//! A registry: keys in another cluster, in which the members of a new cluster find each other. The keys are those of
-//! etcd, so that members of etcd and Quorate can use the same registry, though not for one cluster.
+//! A registry: keys in another cluster, in which the members of a new cluster find each other. The keys are
+//! those of etcd, so that members of etcd and Quorate can use the same registry, though not for one cluster.
 //!
-//! `/_etcd/registry/TOKEN/_config/size` has the number of members, and is written by the operator. Each member adds
-//! `/_etcd/registry/TOKEN/members/ID` with its name and URLs. The first members to register form the cluster.
+//! `/_etcd/registry/TOKEN/_config/size` has the number of members, and is written by the operator. Each
+//! member adds `/_etcd/registry/TOKEN/members/ID` with its name and URLs. The first members to register form
+//! the cluster.
 
 use crate::{
     commands::{
@@ -75,7 +76,8 @@ fn first_members(mut registered: Vec<KeyValue>, size: usize, own: &str) -> Resul
     let has_place = registered.len() < size || registered[..size].iter().any(|member| member.key == own);
     if !has_place {
         return Err(format!(
-            "discovery: cluster is full: {size} other members have registered; use a new token for each new cluster"
+            "discovery: cluster is full: {size} other members have registered; use a new token for each new \
+             cluster"
         ));
     }
     registered.truncate(size);

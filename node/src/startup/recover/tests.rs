@@ -207,8 +207,8 @@ fn announced_members_are_read_from_unapplied_entries() {
     assert_eq!(recovery.announced.started, BTreeSet::from([MemberId(7), MemberId(8)]));
 }
 
-/// Writes a log of 40 requests that came through the member `requested_by`, and releases its first segments. Returns
-/// the last released index.
+/// Writes a log of 40 requests that came through the member `requested_by`, and releases its first segments.
+/// Returns the last released index.
 fn release(directory: &DataDir, requested_by: MemberId) -> LogIndex {
     let (entries, _) = bootstrap_entries(&founding("one").members);
     let first = entries.len() as u64 + 1;

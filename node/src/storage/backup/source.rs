@@ -83,7 +83,8 @@ impl Source {
             };
             if let Some(damage) = end.damage.filter(|_| !is_before_end) {
                 return Err(format!(
-                    "{damage}: changes after revision {0} cannot be read. To restore without them, use --at {0}",
+                    "{damage}: changes after revision {0} cannot be read. To restore without them, use --at \
+                     {0}",
                     end.revision
                 ));
             }
@@ -226,8 +227,8 @@ impl Replay {
     fn gap(&self, next: Revision, damage: Option<String>) -> String {
         let reason = damage.map(|damage| format!(" ({damage})")).unwrap_or_default();
         format!(
-            "changes between revisions {} and {next} are missing{reason}: restore revision {} or an older one \
-             with --at {}, or a later one from the next snapshot that `quorate snapshot status` lists",
+            "changes between revisions {} and {next} are missing{reason}: restore revision {} or an older \
+             one with --at {}, or a later one from the next snapshot that `quorate snapshot status` lists",
             self.newest, self.newest, self.newest
         )
     }

@@ -139,8 +139,8 @@ pub fn has_damaged_copy(wrapped: &Path) -> bool {
 
 fn missing_master_file(path: &Path, wrapped: &Wrapped) -> String {
     format!(
-        "the data directory is encrypted ({}): set --encryption-key-file to a file that contains the master key \
-         {:?}",
+        "the data directory is encrypted ({}): set --encryption-key-file to a file that contains the master \
+         key {:?}",
         path.display(),
         wrapped.master
     )
@@ -148,10 +148,10 @@ fn missing_master_file(path: &Path, wrapped: &Wrapped) -> String {
 
 fn missing_data_key(path: &Path) -> String {
     format!(
-        "--encryption-key-file is set, but the data directory has no data key ({} is missing). If the data is \
-         encrypted, restore this file. If not, start without --encryption-key-file; to encrypt the data, replace \
-         this member: run `etcdctl member remove` and `etcdctl member add`, and start it with an empty data \
-         directory",
+        "--encryption-key-file is set, but the data directory has no data key ({} is missing). If the data \
+         is encrypted, restore this file. If not, start without --encryption-key-file; to encrypt the data, \
+         replace this member: run `etcdctl member remove` and `etcdctl member add`, and start it with an \
+         empty data directory",
         path.display()
     )
 }

@@ -68,7 +68,8 @@ pub fn flip(options: &Options) -> Outcome {
         file.write_all_at(&[byte[0] ^ 1 << random.below(8)], offset)?;
         let output = shell(&line(member))?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        // An unsynced end of a file may be damaged or an interrupted write. The check mentions it in both cases.
+        // An unsynced end of a file may be damaged or an interrupted write. The check mentions it in both
+        // cases.
         let is_missed = output.status.code() == Some(0) && text.lines().count() == intact.lines().count();
         file.write_all_at(&byte, offset)?;
         if is_missed && is_needed(path, &cluster.folder().join("aside"), &line(member))? {
@@ -86,8 +87,8 @@ pub fn flip(options: &Options) -> Outcome {
     }
 }
 
-/// Whether the member needs a file: without it, the check finds damage. A stopped process leaves old tables and old
-/// lists of tables, which the next start deletes.
+/// Whether the member needs a file: without it, the check finds damage. A stopped process leaves old tables
+/// and old lists of tables, which the next start deletes.
 fn is_needed(path: &Path, aside: &Path, check: &str) -> Result<bool, Box<dyn Error>> {
     fs::rename(path, aside)?;
     let output = shell(check);

@@ -130,8 +130,8 @@ pub fn recover(size: usize) -> Outcome {
     Ok(format!(", with {} keys", expected.len()))
 }
 
-/// Writes until all members are killed. If there is more than one survivor, the first one misses the last writes.
-/// Returns the number of the best survivor; members with higher numbers are lost.
+/// Writes until all members are killed. If there is more than one survivor, the first one misses the last
+/// writes. Returns the number of the best survivor; members with higher numbers are lost.
 fn lose_all(runtime: &Runtime, cluster: &mut Cluster) -> Result<usize, Box<dyn Error>> {
     let writers = Writers::start(runtime, cluster)?;
     writers.wait(WRITES)?;
@@ -194,7 +194,8 @@ fn add(line: &str) -> Result<String, Box<dyn Error>> {
     }
 }
 
-/// Every write in the log of the survivor must be there, and the revision must be above all that clients have seen.
+/// Every write in the log of the survivor must be there, and the revision must be above all that clients have
+/// seen.
 async fn require_content(member: &Member, expected: &Content) -> Result<(), Box<dyn Error>> {
     let found =
         Client::new(&member.client, LIMIT)?.range(message::range(message::OPEN, message::OPEN)).await?;

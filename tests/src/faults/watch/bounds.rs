@@ -104,7 +104,8 @@ async fn check_rejections(stream: &mut Stream) -> Result<bool, Status> {
     Ok(verdict(
         clear == TOO_MANY,
         &format!(
-            "{clear} of {TOO_MANY} watches above the limit of {WATCHES_MAX} on one stream were rejected: {last:?}"
+            "{clear} of {TOO_MANY} watches above the limit of {WATCHES_MAX} on one stream were rejected: \
+             {last:?}"
         ),
     ))
 }

@@ -1,5 +1,5 @@
-//! Containers without a container engine: each member has its own root directory, in which the programs of this
-//! system are mounted.
+//! Containers without a container engine: each member has its own root directory, in which the programs of
+//! this system are mounted.
 
 use crate::harness::{
     process::{Member, Server},

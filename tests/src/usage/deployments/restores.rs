@@ -165,12 +165,14 @@ pub(super) const PROCEDURES: [Procedure; 6] = [
         // With a data directory, Talos does not describe the cluster.
         start: Some(
             "etcd --name=HOST --auto-tls=false --peer-auto-tls=false --data-dir=/var/lib/etcd \
-            --listen-peer-urls=https://ADDRESS:2380 --listen-client-urls=https://127.0.0.1:2379 \
-            --client-cert-auth=true --cert-file=/etc/kubernetes/pki/etcd/server.crt \
-            --key-file=/etc/kubernetes/pki/etcd/server.key --trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt \
-            --peer-client-cert-auth=true --peer-cert-file=/etc/kubernetes/pki/etcd/peer.crt \
-            --peer-key-file=/etc/kubernetes/pki/etcd/peer.key \
-            --peer-trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt --advertise-client-urls=https://ADDRESS:2379",
+             --listen-peer-urls=https://ADDRESS:2380 --listen-client-urls=https://127.0.0.1:2379 \
+             --client-cert-auth=true --cert-file=/etc/kubernetes/pki/etcd/server.crt \
+             --key-file=/etc/kubernetes/pki/etcd/server.key \
+             --trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt --peer-client-cert-auth=true \
+             --peer-cert-file=/etc/kubernetes/pki/etcd/peer.crt \
+             --peer-key-file=/etc/kubernetes/pki/etcd/peer.key \
+             --peer-trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt \
+             --advertise-client-urls=https://ADDRESS:2379",
         ),
         endpoint: ENDPOINT,
     },
@@ -190,17 +192,17 @@ pub(super) const PROCEDURES: [Procedure; 6] = [
               --initial-advertise-peer-urls unixs://127.0.0.1:8003 --data-dir /tmp/restore/data",
         start: Some(
             "env ETCD_DATA_DIR=/tmp/restore/data ETCD_LOGGER=zap ETCD_LOG_OUTPUTS=stdout ETCD_NAME=restore \
-            ETCD_LISTEN_PEER_URLS=unixs://127.0.0.1:8003 ETCD_LISTEN_CLIENT_URLS=unixs://127.0.0.1:8002 \
-            ETCD_ADVERTISE_CLIENT_URLS=unixs://127.0.0.1:8002 \
-            ETCD_INITIAL_ADVERTISE_PEER_URLS=unixs://127.0.0.1:8003 ETCD_INITIAL_CLUSTER_STATE=new \
-            ETCD_ENABLE_V2=false ETCD_INITIAL_CLUSTER_TOKEN=data \
-            ETCD_INITIAL_CLUSTER=restore=unixs://127.0.0.1:8003 ETCD_STRICT_RECONFIG_CHECK=true \
-            ETCD_PEER_CLIENT_CERT_AUTH=true ETCD_PEER_TRUSTED_CA_FILE=/etc/kubernetes/pki/etcd/ca.crt \
-            ETCD_PEER_CERT_FILE=/etc/kubernetes/pki/etcd/peer.crt \
-            ETCD_PEER_KEY_FILE=/etc/kubernetes/pki/etcd/peer.key ETCD_CLIENT_CERT_AUTH=true \
-            ETCD_TRUSTED_CA_FILE=/etc/kubernetes/pki/etcd/ca.crt \
-            ETCD_CERT_FILE=/etc/kubernetes/pki/etcd/server.crt ETCD_KEY_FILE=/etc/kubernetes/pki/etcd/server.key \
-            etcd --force-new-cluster",
+             ETCD_LISTEN_PEER_URLS=unixs://127.0.0.1:8003 ETCD_LISTEN_CLIENT_URLS=unixs://127.0.0.1:8002 \
+             ETCD_ADVERTISE_CLIENT_URLS=unixs://127.0.0.1:8002 \
+             ETCD_INITIAL_ADVERTISE_PEER_URLS=unixs://127.0.0.1:8003 ETCD_INITIAL_CLUSTER_STATE=new \
+             ETCD_ENABLE_V2=false ETCD_INITIAL_CLUSTER_TOKEN=data \
+             ETCD_INITIAL_CLUSTER=restore=unixs://127.0.0.1:8003 ETCD_STRICT_RECONFIG_CHECK=true \
+             ETCD_PEER_CLIENT_CERT_AUTH=true ETCD_PEER_TRUSTED_CA_FILE=/etc/kubernetes/pki/etcd/ca.crt \
+             ETCD_PEER_CERT_FILE=/etc/kubernetes/pki/etcd/peer.crt \
+             ETCD_PEER_KEY_FILE=/etc/kubernetes/pki/etcd/peer.key ETCD_CLIENT_CERT_AUTH=true \
+             ETCD_TRUSTED_CA_FILE=/etc/kubernetes/pki/etcd/ca.crt \
+             ETCD_CERT_FILE=/etc/kubernetes/pki/etcd/server.crt \
+             ETCD_KEY_FILE=/etc/kubernetes/pki/etcd/server.key etcd --force-new-cluster",
         ),
         endpoint: "unixs://127.0.0.1:8002",
     },

@@ -179,7 +179,8 @@ pub fn run() -> Result<bool, Box<dyn Error>> {
     let [start, memory] =
         [own_start.as_secs_f64() / kazoo_start.as_secs_f64(), own_bytes as f64 / kazoo_bytes as f64];
     println!(
-        "| time until all members are ready | 1 | {start:.2} | {start:.2} |\n| memory | 1 | {memory:.2} | {memory:.2} |"
+        "| time until all members are ready | 1 | {start:.2} | {start:.2} |\n| memory | 1 | {memory:.2} | \
+         {memory:.2} |"
     );
     let is_kept = own.iter().all(|own| own.lost == 0 && own.overlaps == 0);
     println!(
