@@ -466,6 +466,7 @@ fn vague_sentences_are_found() {
     ] {
         assert_eq!(vague_sentences(text).len(), count, "{text}");
     }
-    let code = "let a: &'static str = \"one \\\"two\\\"\"; // \"not this\"\nlet b = ['\"', '\\'', 'c']; let c = r#\"a \"raw\" one\"#;";
+    let code = "let a: &'static str = \"one \\\"two\\\"\"; // \"not this\"\n\
+                let b = ['\"', '\\'', 'c']; let c = r#\"a \"raw\" one\"#;";
     assert_eq!(literals(code), [(1, "one  two ".to_owned()), (2, "a \"raw\" one".to_owned())]);
 }

@@ -70,7 +70,8 @@ pub fn run(config: Config) -> Result<(), String> {
         let peer_urls = config.advertise_peer_urls.iter().map(ToString::to_string).collect();
         if leave_others(&mut recovered, Some(peer_urls), bump_revision)? {
             tracing::warn!(
-                target: "quorate", member_id = %recovered.identity.member, cluster_id = %recovered.identity.cluster,
+                target: "quorate", member_id = %recovered.identity.member,
+                cluster_id = %recovered.identity.cluster,
                 "continuing as a new cluster of one (--force-new-cluster): never start the other members \
                  with their old data again, and remove the flag before you add members"
             );
@@ -190,7 +191,8 @@ fn warn_of_ignored_flags(config: &Config, flags: &Flags<'_>, recovered: &Recover
         Err(error) => error.clone(),
     };
     tracing::warn!(
-        target: "quorate", member_id = %recovered.identity.member, cluster_id = %recovered.identity.cluster, reason = described,
+        target: "quorate", member_id = %recovered.identity.member, cluster_id = %recovered.identity.cluster,
+        reason = described,
         "ignoring --initial-cluster, --initial-cluster-token and --initial-advertise-peer-urls: they \
          differ from the data directory, which decides; check --data-dir"
     );

@@ -382,9 +382,10 @@ mod tests {
         requests.send(read(patient, LONG)).unwrap();
         assert_eq!(refused.await.map(|(reply, _)| reply), Ok(Err(RequestError::TimedOut)));
         assert!(matches!(arrived.recv().await, Some(Inbound { input: LogInput::Stop, .. })));
-        assert!(
-            matches!(arrived.recv().await, Some(Inbound { input: LogInput::Client(request), .. }) if request.local_id == patient)
-        );
+        assert!(matches!(
+            arrived.recv().await,
+            Some(Inbound { input: LogInput::Client(request), .. }) if request.local_id == patient
+        ));
         drop(arrived);
         let (late, refused) = shared.pending_replies.register(&replies);
         requests.send(read(late, LONG)).unwrap();

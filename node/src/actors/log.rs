@@ -199,7 +199,8 @@ impl LogActor {
         let before = self.parts.shared.leadership.send_replace(now);
         if before != now {
             tracing::info!(
-                target: "quorate", term = now.term.0, leader = %text(now.leader), previous_leader = %text(before.leader), ?role,
+                target: "quorate", term = now.term.0, leader = %text(now.leader),
+                previous_leader = %text(before.leader), ?role,
                 "raft leadership changed"
             );
         }

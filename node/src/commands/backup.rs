@@ -3,7 +3,8 @@
 //! ```text
 //!  watch of all keys ── changes ──> recorder ── every --sync-interval ──> changes-N
 //!  TTLs of new leases ─────────────────┘
-//!  a member's snapshot ── first, at --base-interval, when changes outgrow it, when users change ──> snapshot-N
+//!  a member's snapshot ── first, at --base-interval, when changes outgrow it, ──> snapshot-N
+//!                         when users change
 //!  trial restore at --verify-interval: its hash must be equal to HashKV of the cluster
 //! ```
 //!

@@ -117,7 +117,9 @@ pub async fn run(
                 return Ok(code);
             }
             // A terminal sends these signals to the whole group itself.
-            signal = signals.next() => if has_group || ![Signal::SIGINT, Signal::SIGQUIT].contains(&signal) { signal_all(signal) },
+            signal = signals.next() => if has_group || ![Signal::SIGINT, Signal::SIGQUIT].contains(&signal) {
+                signal_all(signal);
+            },
         }
     }
 }

@@ -80,7 +80,8 @@ pub struct Connection {
     password: String,
     /// Seconds to keep trying while no member answers
     #[arg(global = true, help_heading = HEADING)]
-    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=DAY_S))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 30)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=DAY_S))]
     patience: u64,
     /// Domain with SRV records of the client URLs, instead of --endpoints
     #[arg(global = true, help_heading = HEADING)]
@@ -106,7 +107,8 @@ pub struct Connection {
     /// for the domain
     #[arg(global = true, help_heading = HEADING)]
     #[arg(long, value_name = "BOOLEAN", env = "ETCDCTL_INSECURE_DISCOVERY", default_value_t = true)]
-    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(action = clap::ArgAction::Set)]
     insecure_discovery: bool,
     /// Accept every certificate of a member. Only for tests
     #[arg(global = true, help_heading = HEADING)]
@@ -450,7 +452,10 @@ impl Client {
                         &format!("trying {}", all[(number + 1) % all.len()].0)
                     };
                     if self.0.profile.logs {
-                        tracing::warn!(target: "quorate", address, error = cause(&status), "connection lost; {next_step}");
+                        tracing::warn!(
+                            target: "quorate", address, error = cause(&status),
+                            "connection lost; {next_step}"
+                        );
                     } else {
                         report(format!("{address}: {}; {next_step}", cause(&status)));
                     }

@@ -17,9 +17,8 @@ use std::{ffi::OsString, ops::ControlFlow};
 use tonic::Code;
 
 #[derive(Args, Debug)]
-#[command(
-    after_help = "Elections are shared with `etcdctl elect`, and with locks of the same name: all wait in one queue."
-)]
+#[command(after_help = "Elections are shared with `etcdctl elect`, and with locks of the same name: \
+                        all wait in one queue.")]
 pub struct Options {
     /// Name of the election
     name: String,
@@ -27,7 +26,8 @@ pub struct Options {
     /// whenever it changes
     value: Option<String>,
     /// Seconds until the next candidate is elected if this process dies or cannot reach the cluster
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 10)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     ttl: u32,
     /// Command to run when elected. The environment variable QUORATE_FENCING_TOKEN has a number that
     /// increases with every leader. Without a command, this process stays elected until it ends

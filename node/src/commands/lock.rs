@@ -18,7 +18,8 @@ pub struct Options {
     /// Name of the lock
     name: String,
     /// Seconds until the lock is released if this process dies or cannot reach the cluster
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 10)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     ttl: u32,
     /// Command to run while holding the lock. The environment variable QUORATE_FENCING_TOKEN has a number
     /// that increases with every holder. Without a command, the lock is held until this process ends

@@ -61,7 +61,8 @@ pub struct Options {
     #[arg(long)]
     yes: bool,
     /// Abort the switch-over if it refuses writes for longer than this
-    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 30)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=3600))]
     max_pause: u64,
     /// Run the process that holds the fence
     #[arg(long, hide = true)]

@@ -23,7 +23,8 @@ pub struct Options {
     #[arg(long)]
     once: bool,
     /// Seconds between updates
-    #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=3_600))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 2)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=3_600))]
     interval: u64,
 }
 

@@ -71,7 +71,8 @@ pub struct Pop {
     #[arg(long)]
     wait: bool,
     /// Seconds until the job is handed out again if this process dies or cannot reach the cluster
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 10)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     ttl: u32,
     /// Command to run, with the job in the environment variable QUORATE_JOB. If it fails, the job returns to
     /// its place in the queue

@@ -46,7 +46,8 @@ pub struct Options {
     accept: Vec<Reason>,
     /// Number to add to the revision, so that clients never see a revision twice with different content.
     /// Marks all earlier revisions as compacted
-    #[arg(long, value_name = "REVISIONS", default_value_t = 0, value_parser = clap::value_parser!(i64).range(0..1 << 62))]
+    #[arg(long, value_name = "REVISIONS", default_value_t = 0)]
+    #[arg(value_parser = clap::value_parser!(i64).range(0..1 << 62))]
     bump_revision: i64,
     /// New peer URLs of the member that continues, if it moves to another address
     #[arg(long, value_name = "URLS")]
@@ -94,8 +95,8 @@ pub async fn run(connection: &Connection, options: Options) -> Outcome {
     let mut survey = Survey::default();
     let directories = options.survivors.iter().filter(|given| Path::new(given).is_dir()).count();
     if options.wal_dir.is_some() && directories != 1 {
-        return Err("--wal-dir belongs to one data directory: run `quorate check DIRECTORY --wal-dir DIRECTORY -w json \
-                    > FILE` for each of them, and give the files"
+        return Err("--wal-dir belongs to one data directory: run `quorate check DIRECTORY --wal-dir \
+                    DIRECTORY -w json > FILE` for each of them, and give the files"
             .into());
     }
     for given in &options.survivors {

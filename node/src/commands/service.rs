@@ -60,10 +60,12 @@ pub struct Register {
     #[arg(value_parser = address)]
     address: String,
     /// Share of the load relative to the service's other addresses; 0 is no load
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(0..=i64::from(WEIGHT_MAX)))]
+    #[arg(long, default_value_t = 1)]
+    #[arg(value_parser = clap::value_parser!(u32).range(0..=i64::from(WEIGHT_MAX)))]
     weight: u32,
     /// Seconds until the address is removed if this process dies or cannot reach the cluster
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 10)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     ttl: u32,
     /// Command that runs the service. The address is removed when the command ends. Without a command, the
     /// address stays until this process ends

@@ -354,7 +354,8 @@ mod tests {
         assert_eq!(protocol(&[]), Protocol::default());
         assert_eq!(protocol(&["--tls-min-version=TLS1.3"]).versions, TlsVersion::Tls13..=TlsVersion::Tls13);
         let named = protocol(&[
-            "--cipher-suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305,TLS_RSA_WITH_AES_128_CBC_SHA",
+            "--cipher-suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305,\
+             TLS_RSA_WITH_AES_128_CBC_SHA",
         ]);
         assert_eq!(
             named.cipher_suites.map(|suites| suites.len()),

@@ -166,17 +166,26 @@ fn explain(error: io::Error, rejected: Option<String>) -> io::Error {
             | PeerIncompatible::SupportedVersionsExtensionRequired
             // TLS 1.1 does not have this extension.
             | PeerIncompatible::SignatureAlgorithmsExtensionRequired,
-        )) => "the TLS versions that were offered are not enabled (--tls-min-version, --tls-max-version)".to_owned(),
+        )) => {
+            "the TLS versions that were offered are not enabled (--tls-min-version, --tls-max-version)"
+                .to_owned()
+        }
         // BadSignature: the issuer has the name of a trusted authority, but another key.
         Some(Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)) => {
             "certificate signed by unknown authority".to_owned()
         }
-        Some(Error::InvalidCertificate(CertificateError::Revoked)) => "certificate has been revoked".to_owned(),
-        Some(Error::InvalidCertificate(CertificateError::Expired)) => "certificate has expired or is not yet valid".to_owned(),
+        Some(Error::InvalidCertificate(CertificateError::Revoked)) => {
+            "certificate has been revoked".to_owned()
+        }
+        Some(Error::InvalidCertificate(CertificateError::Expired)) => {
+            "certificate has expired or is not yet valid".to_owned()
+        }
         Some(Error::InvalidCertificate(CertificateError::InvalidPurpose)) => {
             "certificate is not valid for clients: its extended key usage lacks clientAuth".to_owned()
         }
-        Some(Error::NoCertificatesPresented) => "no client certificate was presented, or its key type is not supported".to_owned(),
+        Some(Error::NoCertificatesPresented) => {
+            "no client certificate was presented, or its key type is not supported".to_owned()
+        }
         Some(Error::InvalidCertificate(
             CertificateError::UnsupportedSignatureAlgorithmContext { .. }
             | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },

@@ -134,7 +134,8 @@ mod tests {
     fn a_member_recognises_its_own_srv_record_by_the_address() {
         let records = ["http://10.0.0.1:2380", "http://localhost:2380", "http://localhost:2381"];
         let named = name_members(&records, "http://127.0.0.1:2380").unwrap();
-        let expected = "10.0.0.1:2380=http://10.0.0.1:2380,m1=http://localhost:2380,localhost:2381=http://localhost:2381";
+        let expected = "10.0.0.1:2380=http://10.0.0.1:2380,m1=http://localhost:2380,\
+                        localhost:2381=http://localhost:2381";
         assert_eq!(named, expected);
     }
 

@@ -4,7 +4,8 @@
 //! ```text
 //!  DATA/member                 etcd's files
 //!  DATA/importing/member       Quorate's files in the making      (WAL/importing with --wal-dir)
-//!  1. DATA/member           -> DATA/member.etcd                   from here on, a start only finishes the moves
+//!  1. DATA/member           -> DATA/member.etcd                   from here on, a start only
+//!                                                                 finishes the moves
 //!  2. WAL/*.wal             -> WAL/aside-etcd                     only with --wal-dir
 //!  3. DATA/importing/member -> DATA/member
 //! ```
@@ -168,8 +169,10 @@ fn import(config: &Config, path: &Path, log: &Path, unfinished: &Unfinished) -> 
         &|_| {},
     )?;
     tracing::info!(
-        target: "quorate", member_id = %member, cluster_id = %cluster, revision = imported.revision.0, changes = imported.changes,
-        applied = state.applied.index.0, replayed, orphans = imported.orphans, torn = log.torn, "read the data of etcd"
+        target: "quorate", member_id = %member, cluster_id = %cluster, revision = imported.revision.0,
+        changes = imported.changes,
+        applied = state.applied.index.0, replayed, orphans = imported.orphans, torn = log.torn,
+        "read the data of etcd"
     );
     Ok(())
 }

@@ -261,13 +261,19 @@ fn judge(found: &Found, has_others: bool, (source, state): (&Source<'_>, &Path),
     if let Some(torn_tail) = found.log.as_ref().ok().and_then(|log| log.torn_tail.as_ref()) {
         report.find(
             Severity::Note,
-            format!("the log ends with an incomplete write, as after a crash: {torn_tail}. No acknowledged data is missing"),
+            format!(
+                "the log ends with an incomplete write, as after a crash: {torn_tail}. \
+                 No acknowledged data is missing"
+            ),
         );
     }
     if let Some(repaired) = found.state.as_ref().ok().and_then(|state| state.store.repaired.as_ref()) {
         report.find(
             Severity::Note,
-            format!("the state store ends with an incomplete write, as after a crash: {repaired}. The log has this data"),
+            format!(
+                "the state store ends with an incomplete write, as after a crash: {repaired}. \
+                 The log has this data"
+            ),
         );
     }
     for segment in found.log.iter().flat_map(|log| &log.mended) {

@@ -127,7 +127,8 @@ pub fn recover(
     tracing::info!(
         target: "quorate",
         member_id = %identity.member, cluster_id = %identity.cluster, incarnation = log.incarnation.0,
-        applied = machine.applied().index.0, replayed = log.entries.len(), founded, state_ms, log_ms, index_ms, "recovered"
+        applied = machine.applied().index.0, replayed = log.entries.len(), founded, state_ms, log_ms,
+        index_ms, "recovered"
     );
     delete_unused_states(directory, state_number, &log)?;
     let announced = Announced::in_log(&log.entries);

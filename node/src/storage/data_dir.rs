@@ -268,7 +268,8 @@ fn warn_of_open_permissions(root: &Path) {
     let Ok(mode) = fs::metadata(root).map(|found| found.permissions().mode() & 0o777) else { return };
     if mode & 0o077 != 0 {
         tracing::warn!(
-            target: "quorate", data_dir = %root.display(), mode = format!("{mode:o}"), recommended = format!("{MODE:o}"),
+            target: "quorate", data_dir = %root.display(), mode = format!("{mode:o}"),
+            recommended = format!("{MODE:o}"),
             "other users can read or change the data directory; restrict it with chmod 700"
         );
     }

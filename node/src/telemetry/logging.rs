@@ -390,7 +390,10 @@ mod tests {
             // First as the macros of tracing log, then as the bridge from the `log` crate does.
             tracing::warn!("from here");
             tracing::warn!(
-                { log.target = "fjall::journal", log.module_path = "fjall::journal", log.file = "/builds/registry/fjall/mod.rs", log.line = 7_u64 },
+                {
+                    log.target = "fjall::journal", log.module_path = "fjall::journal",
+                    log.file = "/builds/registry/fjall/mod.rs", log.line = 7_u64
+                },
                 "a journal is old"
             );
         });

@@ -482,7 +482,9 @@ mod tests {
 
     #[test]
     fn reports_are_parsed_from_the_last_summary() {
-        let report = "Summary:\n  Requests/sec:\t68.5\n  50% in 0.0120 secs.\n  99% in 0.0501 secs.\nWatch events summary:\n  Requests/sec:\t67431.6662\n  50% in 0.0041 secs.\n  99% in 0.0642 secs.\n  99.9% in 0.0926 secs.\n";
+        let report = "Summary:\n  Requests/sec:\t68.5\n  50% in 0.0120 secs.\n  99% in 0.0501 secs.\n\
+            Watch events summary:\n  Requests/sec:\t67431.6662\n  50% in 0.0041 secs.\n  \
+            99% in 0.0642 secs.\n  99.9% in 0.0926 secs.\n";
         let figures = parse_report(report).expect("a summary");
         assert!((figures.operations_per_second - 67_431.666_2).abs() < 1e-6);
         assert!((figures.p50_ms - 4.1).abs() < 1e-9 && (figures.p99_ms - 64.2).abs() < 1e-9);

@@ -183,9 +183,11 @@ const DEPLOYMENTS: [Deployment; 5] = [
         command: "etcd --logger=zap --log-level=info --snapshot-count=10000 --name=HOST \
                   --initial-cluster=HOST=https://ADDRESS:2380 \
                   --initial-advertise-peer-urls=https://ADDRESS:2380 \
-                  --cert-file=/etc/kubernetes/pki/etcd/server.crt --key-file=/etc/kubernetes/pki/etcd/server.key \
+                  --cert-file=/etc/kubernetes/pki/etcd/server.crt \
+                  --key-file=/etc/kubernetes/pki/etcd/server.key \
                   --trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt --client-cert-auth=true \
-                  --peer-cert-file=/etc/kubernetes/pki/etcd/peer.crt --peer-key-file=/etc/kubernetes/pki/etcd/peer.key \
+                  --peer-cert-file=/etc/kubernetes/pki/etcd/peer.crt \
+                  --peer-key-file=/etc/kubernetes/pki/etcd/peer.key \
                   --peer-trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt --peer-client-cert-auth=true \
                   --advertise-client-urls=https://ADDRESS:2379 --listen-client-urls=https://0.0.0.0:2379 \
                   --listen-peer-urls=https://0.0.0.0:2380 --listen-metrics-urls=https://0.0.0.0:9978",

@@ -171,31 +171,53 @@ macro_rules! describe_requests {
 
 describe_requests! {
     // Also used for `RangeStream`.
-    "etcdserverpb.KV/Range" pb::RangeRequest: READS, |request, subject| subject.range(&request.key, &request.range_end);
+    "etcdserverpb.KV/Range" pb::RangeRequest: READS, |request, subject| {
+        subject.range(&request.key, &request.range_end);
+    };
     "etcdserverpb.KV/Put" pb::PutRequest: CHANGES, |request, subject| subject.key(&request.key);
-    "etcdserverpb.KV/DeleteRange" pb::DeleteRangeRequest: CHANGES, |request, subject| subject.range(&request.key, &request.range_end);
+    "etcdserverpb.KV/DeleteRange" pb::DeleteRangeRequest: CHANGES, |request, subject| {
+        subject.range(&request.key, &request.range_end);
+    };
     "etcdserverpb.KV/Txn" pb::TxnRequest: CHANGES, |request, subject| subject.changes = subject.txn(request);
     "etcdserverpb.KV/Compact" pb::CompactionRequest: CHANGES;
-    "etcdserverpb.Watch/Watch" pb::WatchCreateRequest: READS, |request, subject| subject.range(&request.key, &request.range_end);
+    "etcdserverpb.Watch/Watch" pb::WatchCreateRequest: READS, |request, subject| {
+        subject.range(&request.key, &request.range_end);
+    };
     "etcdserverpb.Lease/LeaseGrant" pb::LeaseGrantRequest: CHANGES;
-    "etcdserverpb.Lease/LeaseRevoke" pb::LeaseRevokeRequest: CHANGES, |request, subject| subject.lease(request.id);
-    "etcdserverpb.Lease/LeaseKeepAlive" pb::LeaseKeepAliveRequest: READS, |request, subject| subject.lease(request.id);
-    "etcdserverpb.Lease/LeaseTimeToLive" pb::LeaseTimeToLiveRequest: READS, |request, subject| subject.lease(request.id);
+    "etcdserverpb.Lease/LeaseRevoke" pb::LeaseRevokeRequest: CHANGES, |request, subject| {
+        subject.lease(request.id);
+    };
+    "etcdserverpb.Lease/LeaseKeepAlive" pb::LeaseKeepAliveRequest: READS, |request, subject| {
+        subject.lease(request.id);
+    };
+    "etcdserverpb.Lease/LeaseTimeToLive" pb::LeaseTimeToLiveRequest: READS, |request, subject| {
+        subject.lease(request.id);
+    };
     "etcdserverpb.Lease/LeaseLeases" pb::LeaseLeasesRequest: READS;
     "etcdserverpb.Cluster/MemberAdd" pb::MemberAddRequest: CHANGES, |request, subject| {
         request.peer_ur_ls.iter().take(SPANS_MAX).for_each(|url| subject.about("member at", url));
     };
-    "etcdserverpb.Cluster/MemberRemove" pb::MemberRemoveRequest: CHANGES, |request, subject| subject.member(request.id);
-    "etcdserverpb.Cluster/MemberUpdate" pb::MemberUpdateRequest: CHANGES, |request, subject| subject.member(request.id);
+    "etcdserverpb.Cluster/MemberRemove" pb::MemberRemoveRequest: CHANGES, |request, subject| {
+        subject.member(request.id);
+    };
+    "etcdserverpb.Cluster/MemberUpdate" pb::MemberUpdateRequest: CHANGES, |request, subject| {
+        subject.member(request.id);
+    };
     "etcdserverpb.Cluster/MemberList" pb::MemberListRequest: READS;
-    "etcdserverpb.Cluster/MemberPromote" pb::MemberPromoteRequest: CHANGES, |request, subject| subject.member(request.id);
-    "etcdserverpb.Maintenance/Alarm" pb::AlarmRequest: CHANGES, |request, subject| subject.changes = request.action() != AlarmAction::Get;
+    "etcdserverpb.Cluster/MemberPromote" pb::MemberPromoteRequest: CHANGES, |request, subject| {
+        subject.member(request.id);
+    };
+    "etcdserverpb.Maintenance/Alarm" pb::AlarmRequest: CHANGES, |request, subject| {
+        subject.changes = request.action() != AlarmAction::Get;
+    };
     "etcdserverpb.Maintenance/Status" pb::StatusRequest: READS;
     "etcdserverpb.Maintenance/Defragment" pb::DefragmentRequest: CHANGES;
     "etcdserverpb.Maintenance/Hash" pb::HashRequest: READS;
     "etcdserverpb.Maintenance/HashKV" pb::HashKvRequest: READS;
     "etcdserverpb.Maintenance/Snapshot" pb::SnapshotRequest: READS;
-    "etcdserverpb.Maintenance/MoveLeader" pb::MoveLeaderRequest: CHANGES, |request, subject| subject.member(request.target_id);
+    "etcdserverpb.Maintenance/MoveLeader" pb::MoveLeaderRequest: CHANGES, |request, subject| {
+        subject.member(request.target_id);
+    };
     "etcdserverpb.Maintenance/Downgrade" pb::DowngradeRequest: CHANGES, |request, subject| {
         subject.changes = request.action() != DowngradeAction::Validate;
     };
@@ -203,12 +225,22 @@ describe_requests! {
     "etcdserverpb.Auth/AuthDisable" pb::AuthDisableRequest: CHANGES;
     "etcdserverpb.Auth/AuthStatus" pb::AuthStatusRequest: READS;
     // A login changes nothing, but is always logged.
-    "etcdserverpb.Auth/Authenticate" pb::AuthenticateRequest: CHANGES, |request, subject| subject.about("user", &request.name);
-    "etcdserverpb.Auth/UserAdd" pb::AuthUserAddRequest: CHANGES, |request, subject| subject.about("user", &request.name);
-    "etcdserverpb.Auth/UserGet" pb::AuthUserGetRequest: READS, |request, subject| subject.about("user", &request.name);
+    "etcdserverpb.Auth/Authenticate" pb::AuthenticateRequest: CHANGES, |request, subject| {
+        subject.about("user", &request.name);
+    };
+    "etcdserverpb.Auth/UserAdd" pb::AuthUserAddRequest: CHANGES, |request, subject| {
+        subject.about("user", &request.name);
+    };
+    "etcdserverpb.Auth/UserGet" pb::AuthUserGetRequest: READS, |request, subject| {
+        subject.about("user", &request.name);
+    };
     "etcdserverpb.Auth/UserList" pb::AuthUserListRequest: READS;
-    "etcdserverpb.Auth/UserDelete" pb::AuthUserDeleteRequest: CHANGES, |request, subject| subject.about("user", &request.name);
-    "etcdserverpb.Auth/UserChangePassword" pb::AuthUserChangePasswordRequest: CHANGES, |request, subject| subject.about("user", &request.name);
+    "etcdserverpb.Auth/UserDelete" pb::AuthUserDeleteRequest: CHANGES, |request, subject| {
+        subject.about("user", &request.name);
+    };
+    "etcdserverpb.Auth/UserChangePassword" pb::AuthUserChangePasswordRequest: CHANGES, |request, subject| {
+        subject.about("user", &request.name);
+    };
     "etcdserverpb.Auth/UserGrantRole" pb::AuthUserGrantRoleRequest: CHANGES, |request, subject| {
         subject.about("user", &request.user);
         subject.about("role", &request.role);
@@ -217,28 +249,39 @@ describe_requests! {
         subject.about("user", &request.name);
         subject.about("role", &request.role);
     };
-    "etcdserverpb.Auth/RoleAdd" pb::AuthRoleAddRequest: CHANGES, |request, subject| subject.about("role", &request.name);
-    "etcdserverpb.Auth/RoleGet" pb::AuthRoleGetRequest: READS, |request, subject| subject.about("role", &request.role);
+    "etcdserverpb.Auth/RoleAdd" pb::AuthRoleAddRequest: CHANGES, |request, subject| {
+        subject.about("role", &request.name);
+    };
+    "etcdserverpb.Auth/RoleGet" pb::AuthRoleGetRequest: READS, |request, subject| {
+        subject.about("role", &request.role);
+    };
     "etcdserverpb.Auth/RoleList" pb::AuthRoleListRequest: READS;
-    "etcdserverpb.Auth/RoleDelete" pb::AuthRoleDeleteRequest: CHANGES, |request, subject| subject.about("role", &request.role);
+    "etcdserverpb.Auth/RoleDelete" pb::AuthRoleDeleteRequest: CHANGES, |request, subject| {
+        subject.about("role", &request.role);
+    };
     "etcdserverpb.Auth/RoleGrantPermission" pb::AuthRoleGrantPermissionRequest: CHANGES, |request, subject| {
         subject.about("role", &request.name);
         if let Some(permission) = &request.perm {
             subject.range(&permission.key, &permission.range_end);
         }
     };
-    "etcdserverpb.Auth/RoleRevokePermission" pb::AuthRoleRevokePermissionRequest: CHANGES, |request, subject| {
+    "etcdserverpb.Auth/RoleRevokePermission" pb::AuthRoleRevokePermissionRequest: CHANGES,
+    |request, subject| {
         subject.about("role", &request.role);
         subject.range(&request.key, &request.range_end);
     };
     "v3lockpb.Lock/Lock" lock::LockRequest: CHANGES, |request, subject| subject.key(&request.name);
     "v3lockpb.Lock/Unlock" lock::UnlockRequest: CHANGES, |request, subject| subject.key(&request.key);
-    "v3electionpb.Election/Campaign" election::CampaignRequest: CHANGES, |request, subject| subject.key(&request.name);
+    "v3electionpb.Election/Campaign" election::CampaignRequest: CHANGES, |request, subject| {
+        subject.key(&request.name);
+    };
     "v3electionpb.Election/Proclaim" election::ProclaimRequest: CHANGES, |request, subject| {
         subject.key(request.leader.as_ref().map_or(&[], |leader| &leader.key));
     };
     // Also used for `Observe`.
-    "v3electionpb.Election/Leader" election::LeaderRequest: READS, |request, subject| subject.key(&request.name);
+    "v3electionpb.Election/Leader" election::LeaderRequest: READS, |request, subject| {
+        subject.key(&request.name);
+    };
     "v3electionpb.Election/Resign" election::ResignRequest: CHANGES, |request, subject| {
         subject.key(request.leader.as_ref().map_or(&[], |leader| &leader.key));
     };

@@ -189,7 +189,9 @@ impl KeepAliveStream {
         let response = tokio::select! {
             response = this.responses.next() => response?,
             // The sender lives as long as the server context, which the service holds.
-            _ = this.stopping.wait_for(|stopping| *stopping) => Err(ApiError::from(RequestError::Stopped).into()),
+            _ = this.stopping.wait_for(|stopping| *stopping) => {
+                Err(ApiError::from(RequestError::Stopped).into())
+            }
         };
         let next = response.is_ok().then_some(this);
         Some((response, next))

@@ -162,7 +162,9 @@ impl<B: Backend> WatchStream<B> {
             }
             tokio::select! {
                 response = this.receiver.responses.recv() => {
-                    let Some(response) = response else { return Some((Err(ApiError::from(RequestError::Stopped).into()), None)) };
+                    let Some(response) = response else {
+                        return Some((Err(ApiError::from(RequestError::Stopped).into()), None));
+                    };
                     this.taken_bytes = response.bytes();
                     this.created += u64::from(response.created);
                     this.open.add(i64::from(response.created) - i64::from(response.canceled.is_some()));
@@ -173,16 +175,24 @@ impl<B: Backend> WatchStream<B> {
                     if response.created && let Ok((audit_entry, _span)) = this.audit_entries.try_recv() {
                         audit_entry.set_revision(response.revision);
                         match &response.canceled {
-                            Some(Canceled::Forbidden(error)) => audit_entry.finish::<()>(&Err(RequestError::Auth(*error).into())),
+                            Some(Canceled::Forbidden(error)) => {
+                                audit_entry.finish::<()>(&Err(RequestError::Auth(*error).into()));
+                            }
                             Some(_) => audit_entry.failed(&message.cancel_reason, false),
                             None => audit_entry.succeeded(),
                         }
                     }
                     return Some((Ok(message), Some(this)));
                 }
-                failed = invalid_request(&mut this.invalid_request) => (this.invalid_request, this.failed) = (None, failed),
-                () = stopped(&mut this.stopping) => return Some((Err(ApiError::from(RequestError::Stopped).into()), None)),
-                () = this.leaderless.wait_too_long() => return Some((Err(ApiError::from(RequestError::NoLeader).into()), None)),
+                failed = invalid_request(&mut this.invalid_request) => {
+                    (this.invalid_request, this.failed) = (None, failed);
+                }
+                () = stopped(&mut this.stopping) => {
+                    return Some((Err(ApiError::from(RequestError::Stopped).into()), None));
+                }
+                () = this.leaderless.wait_too_long() => {
+                    return Some((Err(ApiError::from(RequestError::NoLeader).into()), None));
+                }
             }
         }
     }

@@ -49,8 +49,9 @@ pub(super) fn configure<B: Backend>(config: &mut ServiceConfig, service: &Servic
 }
 
 /// The error for a client that [`is_guarded`] excludes.
-const GUARDED: &str = "v3 authentication is enabled, so the v2 API needs the password of a v3 user with the role \
-                       root; to admit others, enable v2 authentication or start the members with --enable-v2=true";
+const GUARDED: &str = "v3 authentication is enabled, so the v2 API needs the password of a v3 user with the \
+                       role root; to admit others, enable v2 authentication or start the members with \
+                       --enable-v2=true";
 
 /// Whether the v2 API serves only v3 users with the role `root` in this state. See [`V2Access::Guarded`].
 pub(super) fn is_guarded<B: Backend>(service: &Service<B>, view: &View<B::Reader>) -> bool {

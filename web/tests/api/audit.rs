@@ -113,15 +113,35 @@ async fn changes_over_every_api_are_logged_and_reads_are_not() {
     assert_eq!(
         server.end(),
         [
-            json!({ "method": "etcdserverpb.KV/Put", "keys": [{ "key": "a" }], "outcome": "ok", "revision": 2 }),
-            json!({ "method": "etcdserverpb.KV/Put", "keys": [{ "key-base64": "/w==" }], "outcome": "ok", "revision": 3 }),
-            json!({ "method": "etcdserverpb.KV/Put", "keys": [{ "key": "" }], "outcome": "etcdserver: key is not provided" }),
-            json!({ "method": "etcdserverpb.KV/Txn", "keys": [{ "key": "b" }, { "key": "c", "end": "d" }], "outcome": "ok", "revision": 4 }),
-            json!({ "method": "etcdserverpb.Lease/LeaseGrant", "about": ["lease 000000000000001f"], "outcome": "ok", "revision": 4 }),
-            json!({ "method": "etcdserverpb.KV/DeleteRange", "keys": [{ "key": "a", "end": "b" }], "outcome": "ok", "revision": 5 }),
+            json!({
+                "method": "etcdserverpb.KV/Put", "keys": [{ "key": "a" }], "outcome": "ok", "revision": 2
+            }),
+            json!({
+                "method": "etcdserverpb.KV/Put", "keys": [{ "key-base64": "/w==" }], "outcome": "ok",
+                "revision": 3
+            }),
+            json!({
+                "method": "etcdserverpb.KV/Put", "keys": [{ "key": "" }],
+                "outcome": "etcdserver: key is not provided"
+            }),
+            json!({
+                "method": "etcdserverpb.KV/Txn", "keys": [{ "key": "b" }, { "key": "c", "end": "d" }],
+                "outcome": "ok", "revision": 4
+            }),
+            json!({
+                "method": "etcdserverpb.Lease/LeaseGrant", "about": ["lease 000000000000001f"],
+                "outcome": "ok", "revision": 4
+            }),
+            json!({
+                "method": "etcdserverpb.KV/DeleteRange", "keys": [{ "key": "a", "end": "b" }],
+                "outcome": "ok", "revision": 5
+            }),
             json!({ "method": "v2 PUT", "keys": [{ "key": "/x/y" }], "outcome": "ok", "revision": 4 }),
             json!({ "method": "v2 PUT", "keys": [{ "key": "/x/y" }], "outcome": "Compare failed" }),
-            json!({ "method": "v2 DELETE", "keys": [{ "key": "/x", "recursive": true }], "outcome": "ok", "revision": 5 }),
+            json!({
+                "method": "v2 DELETE", "keys": [{ "key": "/x", "recursive": true }], "outcome": "ok",
+                "revision": 5
+            }),
         ]
     );
 }
@@ -152,10 +172,21 @@ async fn reads_watches_and_keepalives_are_logged_on_demand() {
     assert_eq!(
         server.end(),
         [
-            json!({ "method": "etcdserverpb.KV/Range", "keys": [{ "key": "a", "end-base64": "AA==" }], "outcome": "ok", "revision": 1 }),
-            json!({ "method": "etcdserverpb.Watch/Watch", "keys": [{ "key": "a" }], "outcome": "ok", "revision": 1 }),
-            json!({ "method": "etcdserverpb.Watch/Watch", "keys": [{ "key": "b", "end": "a" }], "outcome": "mvcc: watcher range is empty", "revision": 1 }),
-            json!({ "method": "etcdserverpb.Lease/LeaseKeepAlive", "about": ["lease 0000000000000007"], "outcome": "ok" }),
+            json!({
+                "method": "etcdserverpb.KV/Range", "keys": [{ "key": "a", "end-base64": "AA==" }],
+                "outcome": "ok", "revision": 1
+            }),
+            json!({
+                "method": "etcdserverpb.Watch/Watch", "keys": [{ "key": "a" }], "outcome": "ok", "revision": 1
+            }),
+            json!({
+                "method": "etcdserverpb.Watch/Watch", "keys": [{ "key": "b", "end": "a" }],
+                "outcome": "mvcc: watcher range is empty", "revision": 1
+            }),
+            json!({
+                "method": "etcdserverpb.Lease/LeaseKeepAlive", "about": ["lease 0000000000000007"],
+                "outcome": "ok"
+            }),
         ]
     );
 }
@@ -202,19 +233,45 @@ async fn logins_and_denied_requests_are_logged_without_passwords() {
     assert_eq!(
         lines,
         [
-            json!({ "method": "etcdserverpb.Auth/UserAdd", "about": ["user root"], "outcome": "ok", "revision": 1 }),
-            json!({ "method": "etcdserverpb.Auth/UserAdd", "about": ["user ann"], "outcome": "ok", "revision": 1 }),
-            json!({ "method": "etcdserverpb.Auth/UserGrantRole", "about": ["user root", "role root"], "outcome": "ok", "revision": 1 }),
+            json!({
+                "method": "etcdserverpb.Auth/UserAdd", "about": ["user root"], "outcome": "ok", "revision": 1
+            }),
+            json!({
+                "method": "etcdserverpb.Auth/UserAdd", "about": ["user ann"], "outcome": "ok", "revision": 1
+            }),
+            json!({
+                "method": "etcdserverpb.Auth/UserGrantRole", "about": ["user root", "role root"],
+                "outcome": "ok", "revision": 1
+            }),
             json!({ "method": "etcdserverpb.Auth/AuthEnable", "outcome": "ok", "revision": 1 }),
-            json!({ "method": "etcdserverpb.Auth/Authenticate", "about": ["user ann"], "outcome": "etcdserver: authentication failed, invalid user ID or password", "revision": 1 }),
-            json!({ "method": "etcdserverpb.Auth/Authenticate", "about": ["user ann"], "outcome": "ok", "revision": 1 }),
-            json!({ "method": "etcdserverpb.KV/Range", "keys": [{ "key": "a" }], "outcome": "etcdserver: user name is empty", "revision": 1 }),
-            json!({ "user": "ann", "method": "etcdserverpb.KV/Range", "keys": [{ "key": "a" }], "outcome": denied, "revision": 1 }),
-            json!({ "user": "ann", "method": "etcdserverpb.KV/Put", "keys": [{ "key": "a" }], "outcome": denied }),
+            json!({
+                "method": "etcdserverpb.Auth/Authenticate", "about": ["user ann"],
+                "outcome": "etcdserver: authentication failed, invalid user ID or password", "revision": 1
+            }),
+            json!({
+                "method": "etcdserverpb.Auth/Authenticate", "about": ["user ann"], "outcome": "ok",
+                "revision": 1
+            }),
+            json!({
+                "method": "etcdserverpb.KV/Range", "keys": [{ "key": "a" }],
+                "outcome": "etcdserver: user name is empty", "revision": 1
+            }),
+            json!({
+                "user": "ann", "method": "etcdserverpb.KV/Range", "keys": [{ "key": "a" }], "outcome": denied,
+                "revision": 1
+            }),
+            json!({
+                "user": "ann", "method": "etcdserverpb.KV/Put", "keys": [{ "key": "a" }], "outcome": denied
+            }),
             json!({ "method": "v2 PUT", "about": ["path /v2/auth/users/root"], "outcome": "ok" }),
             json!({ "method": "v2 PUT", "about": ["path /v2/auth/enable"], "outcome": "ok" }),
-            json!({ "method": "v2 GET", "keys": [{ "key": "/a" }], "about": ["user root"], "outcome": "The request requires user authentication" }),
-            json!({ "user": "root", "method": "v2 DELETE", "about": ["path /v2/auth/enable"], "outcome": "ok" }),
+            json!({
+                "method": "v2 GET", "keys": [{ "key": "/a" }], "about": ["user root"],
+                "outcome": "The request requires user authentication"
+            }),
+            json!({
+                "user": "root", "method": "v2 DELETE", "about": ["path /v2/auth/enable"], "outcome": "ok"
+            }),
         ]
     );
 }

@@ -46,7 +46,12 @@ fn unhealthy(reason: &str) -> (u16, String) {
 #[actix_web::test]
 async fn json_keeps_field_names_and_omits_default_values() {
     let local = Local::new();
-    let header = |revision: &str| json!({"cluster_id": "14841639068965178418", "member_id": "10276657743932975437", "revision": revision, "raft_term": "2"});
+    let header = |revision: &str| {
+        json!({
+            "cluster_id": "14841639068965178418", "member_id": "10276657743932975437", "revision": revision,
+            "raft_term": "2"
+        })
+    };
     let answer = post(&local, "/v3/kv/put", r#"{"key": "Zm9v", "value": "YmFy"}"#).await;
     assert_eq!(answer, (200, json!({ "header": header("2") })));
     let answer = post(&local, "/v3/kv/range", r#"{"key": "Zm9v"}"#).await;

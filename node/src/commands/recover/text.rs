@@ -165,11 +165,12 @@ impl Survey {
             let _ = write!(command, " --accept {}", reasons.join(","));
         }
         format!(
-            "\nNext steps:\n1. Stop {others}, and make sure that nothing starts them again with their old data. A member \
-             that was left behind stops as soon as it reaches {own_name}. But if a majority of them runs and cannot \
-             reach {own_name}, they elect a leader and serve old data.\n2. Turn the data of {own_name} into a new \
-             cluster of one{place}. Run the command as the user that owns the data. The higher revision ends the \
-             watches of clients that may have seen lost writes:\n    {command} --yes\n{}",
+            "\nNext steps:\n1. Stop {others}, and make sure that nothing starts them again with their old \
+             data. A member that was left behind stops as soon as it reaches {own_name}. But if a majority \
+             of them runs and cannot reach {own_name}, they elect a leader and serve old data.\n2. Turn the \
+             data of {own_name} into a new cluster of one{place}. Run the command as the user that owns the \
+             data. The higher revision ends the watches of clients that may have seen lost writes:\n    \
+             {command} --yes\n{}",
             self.last_steps(member, 3),
             others =
                 list(&self.others(member).iter().map(|other| name(other).to_owned()).collect::<Vec<_>>())
@@ -225,9 +226,10 @@ impl Survey {
         let damaged =
             if self.stopped.is_empty() { "" } else { " No log of the given data directories can be read." };
         format!(
-            "\nNo member has a leader, or none answers.{damaged} If a majority of the members is lost for good, stop \
-             the others, and check the data of each on its machine:\n    quorate check DATA-DIRECTORY -w json > \
-             NAME.json\nThen compare them on one machine:\n    quorate recover NAME.json ..\n"
+            "\nNo member has a leader, or none answers.{damaged} If a majority of the members is lost for \
+             good, stop the others, and check the data of each on its machine:\n    quorate check \
+             DATA-DIRECTORY -w json > NAME.json\nThen compare them on one machine:\n    quorate recover \
+             NAME.json ..\n"
         )
     }
 }

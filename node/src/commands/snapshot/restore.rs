@@ -25,16 +25,21 @@ pub struct Options {
     #[command(flatten)]
     member: new_member::Flags,
     /// Accept a file without a digest, such as a copy of etcd's member/snap/db
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
-    #[arg(value_name = "BOOLEAN", action = ArgAction::Set, hide_possible_values = true, hide_default_value = true)]
+    #[arg(long, num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", default_value = "false")]
+    #[arg(value_name = "BOOLEAN", action = ArgAction::Set)]
+    #[arg(hide_possible_values = true, hide_default_value = true)]
     skip_hash_check: bool,
     /// Number to add to the revision, so that clients never see a revision twice with different content
-    #[arg(long, value_name = "REVISIONS", default_value_t = 0, value_parser = clap::value_parser!(i64).range(0..1 << 62))]
+    #[arg(long, value_name = "REVISIONS", default_value_t = 0)]
+    #[arg(value_parser = clap::value_parser!(i64).range(0..1 << 62))]
     bump_revision: i64,
     /// Mark all revisions up to the new one as compacted, so that watches from older revisions end. Requires
     /// --bump-revision
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "false")]
-    #[arg(value_name = "BOOLEAN", action = ArgAction::Set, hide_possible_values = true, hide_default_value = true)]
+    #[arg(long, num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", default_value = "false")]
+    #[arg(value_name = "BOOLEAN", action = ArgAction::Set)]
+    #[arg(hide_possible_values = true, hide_default_value = true)]
     mark_compacted: bool,
 }
 

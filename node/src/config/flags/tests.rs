@@ -3,33 +3,56 @@ use crate::config::Config;
 
 /// All flags of etcd 3.5 to 3.7.
 const OF_ETCD: &str = "
-    advertise-client-urls auth-token auth-token-ttl auto-compaction-mode auto-compaction-retention auto-tls backend-batch-interval
-    backend-batch-limit backend-bbolt-freelist-type bcrypt-cost bootstrap-defrag-threshold-megabytes cert-file cipher-suites
-    client-cert-allowed-hostname client-cert-auth client-cert-file client-crl-file client-key-file compact-hash-check-time
-    compaction-batch-limit compaction-sleep-interval config-file corrupt-check-time cors data-dir discovery discovery-cacert
-    discovery-cert discovery-dial-timeout discovery-endpoints discovery-fallback discovery-insecure-skip-tls-verify
-    discovery-insecure-transport discovery-keepalive-time discovery-keepalive-timeout discovery-key discovery-password
+    advertise-client-urls auth-token auth-token-ttl auto-compaction-mode auto-compaction-retention auto-tls \
+    backend-batch-interval
+    backend-batch-limit backend-bbolt-freelist-type bcrypt-cost bootstrap-defrag-threshold-megabytes \
+    cert-file cipher-suites
+    client-cert-allowed-hostname client-cert-auth client-cert-file client-crl-file client-key-file \
+    compact-hash-check-time
+    compaction-batch-limit compaction-sleep-interval config-file corrupt-check-time cors data-dir discovery \
+    discovery-cacert
+    discovery-cert discovery-dial-timeout discovery-endpoints discovery-fallback \
+    discovery-insecure-skip-tls-verify
+    discovery-insecure-transport discovery-keepalive-time discovery-keepalive-timeout discovery-key \
+    discovery-password
     discovery-proxy discovery-request-timeout discovery-srv discovery-srv-name discovery-token discovery-user
-    distributed-tracing-address distributed-tracing-instance-id distributed-tracing-sampling-rate distributed-tracing-service-name
-    downgrade-check-time election-timeout enable-distributed-tracing enable-grpc-gateway enable-log-rotation enable-pprof enable-v2
-    experimental-bootstrap-defrag-threshold-megabytes experimental-compact-hash-check-enabled experimental-compact-hash-check-time
+    distributed-tracing-address distributed-tracing-instance-id distributed-tracing-sampling-rate \
+    distributed-tracing-service-name
+    downgrade-check-time election-timeout enable-distributed-tracing enable-grpc-gateway enable-log-rotation \
+    enable-pprof enable-v2
+    experimental-bootstrap-defrag-threshold-megabytes experimental-compact-hash-check-enabled \
+    experimental-compact-hash-check-time
     experimental-compaction-batch-limit experimental-compaction-sleep-interval experimental-corrupt-check-time
     experimental-distributed-tracing-address experimental-distributed-tracing-instance-id
-    experimental-distributed-tracing-sampling-rate experimental-distributed-tracing-service-name experimental-downgrade-check-time
-    experimental-enable-distributed-tracing experimental-enable-lease-checkpoint experimental-enable-lease-checkpoint-persist
+    experimental-distributed-tracing-sampling-rate experimental-distributed-tracing-service-name \
+    experimental-downgrade-check-time
+    experimental-enable-distributed-tracing experimental-enable-lease-checkpoint \
+    experimental-enable-lease-checkpoint-persist
     experimental-enable-v2v3 experimental-initial-corrupt-check experimental-memory-mlock
-    experimental-peer-skip-client-san-verification experimental-snapshot-catchup-entries experimental-stop-grpc-service-on-defrag
-    experimental-txn-mode-write-with-shared-buffer experimental-warning-apply-duration experimental-warning-unary-request-duration
-    experimental-watch-progress-notify-interval feature-gates force-new-cluster grpc-keepalive-interval grpc-keepalive-min-time
-    grpc-keepalive-timeout heartbeat-interval host-whitelist initial-advertise-peer-urls initial-cluster initial-cluster-state
-    initial-cluster-token initial-election-tick-advance key-file listen-client-http-urls listen-client-urls listen-metrics-urls
-    listen-peer-urls log-format log-level log-outputs log-rotation-config-json logger max-concurrent-streams max-learners
-    max-request-bytes max-snapshots max-txn-ops max-wals memory-mlock metrics name peer-auto-tls peer-cert-allowed-cn
-    peer-cert-allowed-hostname peer-cert-file peer-client-cert-auth peer-client-cert-file peer-client-key-file peer-crl-file
-    peer-key-file peer-skip-client-san-verification peer-trusted-ca-file pre-vote proxy proxy-dial-timeout proxy-failure-wait
-    proxy-read-timeout proxy-refresh-interval proxy-write-timeout quota-backend-bytes raft-read-timeout raft-write-timeout
-    self-signed-cert-validity snapshot-catchup-entries snapshot-count socket-reuse-address socket-reuse-port strict-reconfig-check
-    tls-max-version tls-min-version trusted-ca-file unsafe-no-fsync v2-deprecation wal-dir warning-apply-duration
+    experimental-peer-skip-client-san-verification experimental-snapshot-catchup-entries \
+    experimental-stop-grpc-service-on-defrag
+    experimental-txn-mode-write-with-shared-buffer experimental-warning-apply-duration \
+    experimental-warning-unary-request-duration
+    experimental-watch-progress-notify-interval feature-gates force-new-cluster grpc-keepalive-interval \
+    grpc-keepalive-min-time
+    grpc-keepalive-timeout heartbeat-interval host-whitelist initial-advertise-peer-urls initial-cluster \
+    initial-cluster-state
+    initial-cluster-token initial-election-tick-advance key-file listen-client-http-urls listen-client-urls \
+    listen-metrics-urls
+    listen-peer-urls log-format log-level log-outputs log-rotation-config-json logger max-concurrent-streams \
+    max-learners
+    max-request-bytes max-snapshots max-txn-ops max-wals memory-mlock metrics name peer-auto-tls \
+    peer-cert-allowed-cn
+    peer-cert-allowed-hostname peer-cert-file peer-client-cert-auth peer-client-cert-file \
+    peer-client-key-file peer-crl-file
+    peer-key-file peer-skip-client-san-verification peer-trusted-ca-file pre-vote proxy proxy-dial-timeout \
+    proxy-failure-wait
+    proxy-read-timeout proxy-refresh-interval proxy-write-timeout quota-backend-bytes raft-read-timeout \
+    raft-write-timeout
+    self-signed-cert-validity snapshot-catchup-entries snapshot-count socket-reuse-address socket-reuse-port \
+    strict-reconfig-check
+    tls-max-version tls-min-version trusted-ca-file unsafe-no-fsync v2-deprecation wal-dir \
+    warning-apply-duration
     warning-unary-request-duration watch-progress-notify-interval
 ";
 
@@ -57,12 +80,15 @@ struct Distribution {
 const DISTRIBUTIONS: [Distribution; 7] = [
     Distribution {
         name: "kubeadm",
-        arguments: "--advertise-client-urls=https://10.0.0.1:2379 --cert-file=server.crt --client-cert-auth=true --data-dir=/var/lib/etcd \
-                    --feature-gates=InitialCorruptCheck=true --initial-advertise-peer-urls=https://10.0.0.1:2380 \
+        arguments: "--advertise-client-urls=https://10.0.0.1:2379 --cert-file=server.crt \
+                    --client-cert-auth=true --data-dir=/var/lib/etcd \
+                    --feature-gates=InitialCorruptCheck=true \
+                    --initial-advertise-peer-urls=https://10.0.0.1:2380 \
                     --initial-cluster=a=https://10.0.0.1:2380 --key-file=server.key \
-                    --listen-client-urls=https://127.0.0.1:2379,https://10.0.0.1:2379 --listen-metrics-urls=http://127.0.0.1:2381 \
-                    --listen-peer-urls=https://10.0.0.1:2380 --name=a --peer-cert-file=peer.crt --peer-client-cert-auth=true \
-                    --peer-key-file=peer.key --peer-trusted-ca-file=ca.crt --snapshot-count=10000 --trusted-ca-file=ca.crt \
+                    --listen-client-urls=https://127.0.0.1:2379,https://10.0.0.1:2379 \
+                    --listen-metrics-urls=http://127.0.0.1:2381 --listen-peer-urls=https://10.0.0.1:2380 \
+                    --name=a --peer-cert-file=peer.crt --peer-client-cert-auth=true --peer-key-file=peer.key \
+                    --peer-trusted-ca-file=ca.crt --snapshot-count=10000 --trusted-ca-file=ca.crt \
                     --watch-progress-notify-interval=5s",
         environment: &[],
         file: "",
@@ -71,14 +97,16 @@ const DISTRIBUTIONS: [Distribution; 7] = [
     Distribution {
         name: "kubeadm and Talos with etcd 3.5",
         arguments: "--auto-tls=false --peer-auto-tls=false --experimental-compact-hash-check-enabled=true \
-                    --experimental-initial-corrupt-check=true --experimental-watch-progress-notify-interval=5s",
+                    --experimental-initial-corrupt-check=true \
+                    --experimental-watch-progress-notify-interval=5s",
         environment: &[],
         file: "",
         idle: &[],
     },
     Distribution {
         name: "OpenShift",
-        arguments: "--logger=zap --log-level=info --experimental-initial-corrupt-check=true --snapshot-count=10000",
+        arguments: "--logger=zap --log-level=info --experimental-initial-corrupt-check=true \
+                    --snapshot-count=10000",
         environment: &[
             (
                 "ETCD_CIPHER_SUITES",
@@ -103,15 +131,19 @@ const DISTRIBUTIONS: [Distribution; 7] = [
         name: "k3s and RKE2",
         arguments: "",
         environment: &[],
-        file: "{name: a, data-dir: /var/lib/etcd, election-timeout: 5000, heartbeat-interval: 500, force-new-cluster: false, \
-               experimental-initial-corrupt-check: true, experimental-watch-progress-notify-interval: 5000000000, \
-               initial-advertise-peer-urls: 'https://10.0.0.1:2380', initial-cluster: 'a=https://10.0.0.1:2380', \
-               advertise-client-urls: 'https://10.0.0.1:2379', listen-client-http-urls: 'https://127.0.0.1:2382', \
-               listen-client-urls: 'https://127.0.0.1:2379,https://10.0.0.1:2379', listen-metrics-urls: 'http://127.0.0.1:2381', \
-               listen-peer-urls: 'https://127.0.0.1:2380,https://10.0.0.1:2380', log-outputs: [stderr], logger: zap, snapshot-count: 10000, \
-               socket-options: {reuse-address: true, reuse-port: true}, \
-               client-transport-security: {cert-file: c, key-file: k, client-cert-auth: true, trusted-ca-file: a}, \
-               peer-transport-security: {cert-file: c, key-file: k, client-cert-auth: true, trusted-ca-file: a}}",
+        file: "{name: a, data-dir: /var/lib/etcd, election-timeout: 5000, heartbeat-interval: 500, \
+               force-new-cluster: false, experimental-initial-corrupt-check: true, \
+               experimental-watch-progress-notify-interval: 5000000000, \
+               initial-advertise-peer-urls: 'https://10.0.0.1:2380', \
+               initial-cluster: 'a=https://10.0.0.1:2380', advertise-client-urls: 'https://10.0.0.1:2379', \
+               listen-client-http-urls: 'https://127.0.0.1:2382', \
+               listen-client-urls: 'https://127.0.0.1:2379,https://10.0.0.1:2379', \
+               listen-metrics-urls: 'http://127.0.0.1:2381', \
+               listen-peer-urls: 'https://127.0.0.1:2380,https://10.0.0.1:2380', log-outputs: [stderr], \
+               logger: zap, snapshot-count: 10000, socket-options: {reuse-address: true, reuse-port: true}, \
+               client-transport-security: {cert-file: c, key-file: k, client-cert-auth: true, \
+               trusted-ca-file: a}, peer-transport-security: {cert-file: c, key-file: k, \
+               client-cert-auth: true, trusted-ca-file: a}}",
         idle: &[],
     },
     Distribution {
@@ -144,17 +176,19 @@ const DISTRIBUTIONS: [Distribution; 7] = [
         name: "the sample file of etcd",
         arguments: "",
         environment: &[],
-        file: "{name: default, data-dir: , wal-dir: , snapshot-count: 10000, heartbeat-interval: 100, election-timeout: 1000, \
-               quota-backend-bytes: 0, max-snapshots: 5, max-wals: 5, cors: , discovery: , discovery-fallback: proxy, discovery-proxy: , \
-               discovery-srv: , initial-cluster: , initial-cluster-token: etcd-cluster, initial-cluster-state: new, \
-               strict-reconfig-check: false, enable-pprof: true, proxy: 'off', proxy-failure-wait: 5000, proxy-refresh-interval: 30000, \
-               proxy-dial-timeout: 1000, proxy-write-timeout: 5000, proxy-read-timeout: 0, \
-               client-transport-security: {cert-file: , key-file: , client-cert-auth: false, trusted-ca-file: , auto-tls: false}, \
-               peer-transport-security: {cert-file: , client-cert-auth: false, auto-tls: false, allowed-cn: , allowed-hostname: }, \
-               self-signed-cert-validity: 1, log-level: debug, logger: zap, log-outputs: [stderr], force-new-cluster: false, \
-               auto-compaction-mode: periodic, auto-compaction-retention: '1', \
-               cipher-suites: [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384], \
-               tls-min-version: TLS1.2, tls-max-version: TLS1.3}",
+        file: "{name: default, data-dir: , wal-dir: , snapshot-count: 10000, heartbeat-interval: 100, \
+               election-timeout: 1000, quota-backend-bytes: 0, max-snapshots: 5, max-wals: 5, cors: , \
+               discovery: , discovery-fallback: proxy, discovery-proxy: , discovery-srv: , \
+               initial-cluster: , initial-cluster-token: etcd-cluster, initial-cluster-state: new, \
+               strict-reconfig-check: false, enable-pprof: true, proxy: 'off', proxy-failure-wait: 5000, \
+               proxy-refresh-interval: 30000, proxy-dial-timeout: 1000, proxy-write-timeout: 5000, \
+               proxy-read-timeout: 0, client-transport-security: {cert-file: , key-file: , \
+               client-cert-auth: false, trusted-ca-file: , auto-tls: false}, \
+               peer-transport-security: {cert-file: , client-cert-auth: false, auto-tls: false, \
+               allowed-cn: , allowed-hostname: }, self-signed-cert-validity: 1, log-level: debug, \
+               logger: zap, log-outputs: [stderr], force-new-cluster: false, auto-compaction-mode: periodic, \
+               auto-compaction-retention: '1', cipher-suites: [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, \
+               TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384], tls-min-version: TLS1.2, tls-max-version: TLS1.3}",
         idle: &["discovery-fallback", "enable-pprof"],
     },
 ];

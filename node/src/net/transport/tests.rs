@@ -366,7 +366,9 @@ async fn a_frame_far_above_the_default_request_limit_arrives() {
     loop {
         tokio::select! {
             event = b.events.recv() => match event.unwrap() {
-                PeerEvent::Received(envelope) if matches!(envelope.message, Message::Forward(_)) => return assert!(envelope == forward),
+                PeerEvent::Received(envelope) if matches!(envelope.message, Message::Forward(_)) => {
+                    return assert!(envelope == forward);
+                }
                 PeerEvent::Received(_) => {}
                 other => panic!("{other:?}"),
             },
@@ -415,7 +417,10 @@ async fn a_peer_that_stops_reading_is_reconnected() {
             connection = accepted.recv() => stuck.push(connection.unwrap()),
             _ = pause.tick() => {
                 let request = RequestId { member: MemberId(1), incarnation: Incarnation(1), sequence: 0 };
-                let message = Message::Forward(ForwardMessage::Request(vec![Proposal { request, command: vec![7; 1 << 20].into() }]));
+                let message = Message::Forward(ForwardMessage::Request(vec![Proposal {
+                    request,
+                    command: vec![7; 1 << 20].into(),
+                }]));
                 a.transport.send(Envelope { from: MemberId(1), to: MemberId(2), term: Term(1), message });
             }
         }

@@ -46,7 +46,10 @@ pub async fn join(registry: &Registry, member: MemberId, own: &str) -> Result<St
         }
         if logged != first.len() {
             logged = first.len();
-            tracing::info!(target: "quorate", registered = logged, size, "waiting for the other members to register");
+            tracing::info!(
+                target: "quorate", registered = logged, size,
+                "waiting for the other members to register"
+            );
         }
         match follow(&client, &below(&members), revision + 1, |_| ControlFlow::Break(())).await {
             // The list is read again, because changes may have been missed.

@@ -539,7 +539,8 @@ fn a_damaged_store_is_moved_aside_and_replaced() {
 #[test]
 fn a_background_error_on_a_full_disk_names_the_free_space() {
     let path = Path::new("/somewhere/state");
-    let full = "/somewhere/state: state store: a background write failed: No space left on device, only 1000 bytes are free; free disk space and start this member again";
+    let full = "/somewhere/state: state store: a background write failed: No space left on device, \
+                only 1000 bytes are free; free disk space and start this member again";
     assert_eq!(explain(path, &StateError::Poisoned, Some(1_000)), full);
     let unknown =
         "/somewhere/state: state store: a background write failed; earlier log lines have the reason";
@@ -665,9 +666,10 @@ fn a_received_snapshot_replaces_the_current_state() {
     let usage = host.persister.usage();
     assert!(matches!(host.receive(StoreWork::BeginState { state, anew: false }), StateEvent::Begun(_)));
     drop(host.store_row(state, b"given up"));
-    assert!(
-        matches!(host.receive(StoreWork::BeginState { state, anew: true }), StateEvent::Begun(reader) if reader.get(Table::CurrentVersions, b"given up").unwrap().is_none())
-    );
+    assert!(matches!(
+        host.receive(StoreWork::BeginState { state, anew: true }),
+        StateEvent::Begun(reader) if reader.get(Table::CurrentVersions, b"given up").unwrap().is_none()
+    ));
     drop(host.store_row(state, b"k"));
     assert_eq!(usage.stored_bytes(), 6, "a snapshot counts only when it is the current state");
     assert!(matches!(host.receive(StoreWork::SyncState { state }), StateEvent::Stored(_, 9)));
@@ -718,7 +720,10 @@ fn a_newer_format_is_rejected_and_not_treated_as_damage() {
         fs::write(home.path().join("version"), [FORMAT_NAME, &[number]].concat()).unwrap();
         let error = StateStore::open(home.path(), MemoryBudget::default(), data_key()).unwrap_err();
         assert!(
-            matches!(&error, StateError::Failed(what) if what.contains("start the release that wrote the data")),
+            matches!(
+                &error,
+                StateError::Failed(what) if what.contains("start the release that wrote the data")
+            ),
             "{error}"
         );
     }

@@ -7,7 +7,8 @@
 //! ```
 
 use etcd_client::{
-    Certificate, Client, ConnectOptions, Error, Identity, LockOptions, ResignOptions, TlsOptions, WatchOptions, WatchStream,
+    Certificate, Client, ConnectOptions, Error, Identity, LockOptions, ResignOptions, TlsOptions,
+    WatchOptions, WatchStream,
 };
 use std::{fs::read, io::stdin, time::Duration};
 use tokio::time::sleep;
@@ -20,7 +21,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 async fn main() -> Result<(), Error> {
     let endpoints = std::env::args().nth(1).expect("the members' addresses, separated by commas");
     // Without these limits, a request to a member that has just died may wait for a long time.
-    let mut options = ConnectOptions::new().with_connect_timeout(Duration::from_secs(1)).with_keep_alive(Duration::from_secs(1), PAUSE * 10);
+    let mut options = ConnectOptions::new()
+        .with_connect_timeout(Duration::from_secs(1))
+        .with_keep_alive(Duration::from_secs(1), PAUSE * 10);
     if let [authority, certificate, key] = &std::env::args().skip(2).collect::<Vec<_>>()[..] {
         let tls = TlsOptions::new().ca_certificate(Certificate::from_pem(read(authority)?));
         options = options.with_tls(tls.identity(Identity::from_pem(read(certificate)?, read(key)?)));
@@ -48,7 +51,10 @@ async fn main() -> Result<(), Error> {
 
     let leader = insist(async || client.leader("example/leader").await).await;
     let held = insist(async || client.get(lock.key(), None).await).await;
-    assert!(leader.kv().is_some_and(|kv| kv.value() == b"rust") && held.count() == 1, "the lease has expired");
+    assert!(
+        leader.kv().is_some_and(|kv| kv.value() == b"rust") && held.count() == 1,
+        "the lease has expired"
+    );
     println!("still leading and locked");
     insist(async || client.unlock(lock.key()).await).await;
     let place = campaign.leader().map(|leader| ResignOptions::new().with_leader(leader.clone()));
@@ -100,7 +106,10 @@ impl Watch {
         loop {
             match self.stream.message().await {
                 Ok(Some(response)) => {
-                    let Some(last) = response.events().iter().filter_map(|event| event.kv()).next_back() else { continue };
+                    let Some(last) = response.events().iter().filter_map(|event| event.kv()).next_back()
+                    else {
+                        continue;
+                    };
                     self.next = last.mod_revision() + 1;
                     if last.value() == value.as_bytes() {
                         return;

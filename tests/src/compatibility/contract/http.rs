@@ -34,7 +34,10 @@ async fn json_uses_field_names_and_omits_default_values(server: &mut TestServer)
     let revision = server.set("a", "1").await?;
     let (status, response) = server.post("/v3/kv/range", &json!({ "key": A }).to_string())?;
     let revision_text = revision.to_string();
-    let kv = json!({ "key": A, "create_revision": revision_text, "mod_revision": revision_text, "version": "1", "value": "MQ==" });
+    let kv = json!({
+        "key": A, "create_revision": revision_text, "mod_revision": revision_text, "version": "1",
+        "value": "MQ=="
+    });
     equal((status, &response["kvs"], &response["count"]), (200, &json!([kv]), &json!("1")))?;
     require(response.get("more").is_none(), &response)?;
     let header = response["header"].as_object().ok_or("no header")?;

@@ -21,7 +21,11 @@ macro_rules! managements {
         }
 
         impl Management {
-            pub async fn send(self, player: &mut Player, mut client: AuthClient<TokenChannel>) -> ResponseText {
+            pub async fn send(
+                self,
+                player: &mut Player,
+                mut client: AuthClient<TokenChannel>,
+            ) -> ResponseText {
                 match self {
                     $(Self::$name(request) => {
                         player.format_response(client.$method(request).await, |response| &mut response.header)

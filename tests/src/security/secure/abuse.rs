@@ -198,7 +198,8 @@ fn wrong_port(server: Server) -> Outcome {
     let mut cluster = members::prepare(server, 1, &members::mutual(&authority, &pair))?;
     cluster.members[0].start()?;
     cluster.members[0].wait_ready()?;
-    let request = b"POST /v3/kv/range HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 14\r\n\r\n{\"key\":\"aw==\"}";
+    let request = b"POST /v3/kv/range HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\
+                    content-length: 14\r\n\r\n{\"key\":\"aw==\"}";
     let response = caller.connect_and_send(&cluster.members[0].peer, 1, request)?.remove(0);
     let response = caller.closed(response)?;
     require(!response.contains("header"), || format!("a client was served on the peer port: {response}"))?;

@@ -37,7 +37,8 @@ const KUBEADM: &str = "etcd --advertise-client-urls=https://ADDRESS:2379 \
     --cert-file=/etc/kubernetes/pki/etcd/server.crt --client-cert-auth=true --data-dir=/var/lib/etcd \
     --initial-advertise-peer-urls=https://ADDRESS:2380 --initial-cluster=MEMBERS \
     --key-file=/etc/kubernetes/pki/etcd/server.key \
-    --listen-client-urls=https://127.0.0.1:2379,https://ADDRESS:2379 --listen-metrics-urls=http://127.0.0.1:2381 \
+    --listen-client-urls=https://127.0.0.1:2379,https://ADDRESS:2379 \
+    --listen-metrics-urls=http://127.0.0.1:2381 \
     --listen-peer-urls=https://ADDRESS:2380 --name=HOST --peer-cert-file=/etc/kubernetes/pki/etcd/peer.crt \
     --peer-client-cert-auth=true --peer-key-file=/etc/kubernetes/pki/etcd/peer.key \
     --peer-trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt --snapshot-count=10000 \
@@ -95,9 +96,11 @@ pub(super) const PROCEDURES: [Procedure; 6] = [
                 ("ETCD_QUOTA_BACKEND_BYTES", "8589934592"),
             ],
             command: "etcd --logger=zap --log-level=info --initial-advertise-peer-urls=https://ADDRESS:2380 \
-                --cert-file=/etc/kubernetes/pki/etcd/server.crt --key-file=/etc/kubernetes/pki/etcd/server.key \
+                --cert-file=/etc/kubernetes/pki/etcd/server.crt \
+                --key-file=/etc/kubernetes/pki/etcd/server.key \
                 --trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt --client-cert-auth=true \
-                --peer-cert-file=/etc/kubernetes/pki/etcd/peer.crt --peer-key-file=/etc/kubernetes/pki/etcd/peer.key \
+                --peer-cert-file=/etc/kubernetes/pki/etcd/peer.crt \
+                --peer-key-file=/etc/kubernetes/pki/etcd/peer.key \
                 --peer-trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt --peer-client-cert-auth=true \
                 --advertise-client-urls=https://ADDRESS:2379 --listen-client-urls=https://0.0.0.0:2379 \
                 --listen-peer-urls=https://0.0.0.0:2380 --metrics=extensive \
@@ -148,7 +151,8 @@ pub(super) const PROCEDURES: [Procedure; 6] = [
             command: "etcd --name=HOST --auto-tls=false --peer-auto-tls=false --data-dir=/var/lib/etcd \
                 --listen-peer-urls=https://ADDRESS:2380 --listen-client-urls=https://127.0.0.1:2379 \
                 --client-cert-auth=true --cert-file=/etc/kubernetes/pki/etcd/server.crt \
-                --key-file=/etc/kubernetes/pki/etcd/server.key --trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt \
+                --key-file=/etc/kubernetes/pki/etcd/server.key \
+                --trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt \
                 --peer-client-cert-auth=true --peer-cert-file=/etc/kubernetes/pki/etcd/peer.crt \
                 --peer-key-file=/etc/kubernetes/pki/etcd/peer.key \
                 --peer-trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt --initial-cluster-state=new \
@@ -161,7 +165,8 @@ pub(super) const PROCEDURES: [Procedure; 6] = [
         restore: "
             rm -r /var/lib/etcd
             /opt/embedded/etcdutl snapshot restore /var/lib/etcd-backup/snapshot.db --name HOST \
-              --data-dir /var/lib/etcd --initial-cluster MEMBERS --initial-advertise-peer-urls https://ADDRESS:2380",
+              --data-dir /var/lib/etcd --initial-cluster MEMBERS \
+              --initial-advertise-peer-urls https://ADDRESS:2380",
         // With a data directory, Talos does not describe the cluster.
         start: Some(
             "etcd --name=HOST --auto-tls=false --peer-auto-tls=false --data-dir=/var/lib/etcd \
@@ -187,7 +192,8 @@ pub(super) const PROCEDURES: [Procedure; 6] = [
         },
         // etcd-manager calls the binary etcdctl. It copies the keys out of this temporary member.
         restore: "
-            ETCDCTL_API=3 /opt/replaced/etcdctl snapshot restore /var/lib/etcd-backup/snapshot.db --name restore \
+            ETCDCTL_API=3 /opt/replaced/etcdctl snapshot restore /var/lib/etcd-backup/snapshot.db \
+              --name restore \
               --initial-cluster restore=unixs://127.0.0.1:8003 --initial-cluster-token data \
               --initial-advertise-peer-urls unixs://127.0.0.1:8003 --data-dir /tmp/restore/data",
         start: Some(

@@ -125,7 +125,8 @@ impl Watch {
             Api::V2 => {
                 let (recursive, stream) = (*scope == Scope::Below, !is_long_poll);
                 let uri = format!(
-                    "http://{address}/v2/keys/{key}?wait=true&waitIndex={from}&recursive={recursive}&stream={stream}"
+                    "http://{address}/v2/keys/{key}\
+                     ?wait=true&waitIndex={from}&recursive={recursive}&stream={stream}"
                 );
                 let response = self.client.http().request(Request::get(uri).body(Full::default())?).await?;
                 let (status, body) =

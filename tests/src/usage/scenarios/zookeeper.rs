@@ -78,7 +78,8 @@ impl ZooKeeperCluster {
             fs::create_dir(&data)?;
             fs::write(data.join("myid"), number.to_string())?;
             let configuration = format!(
-                "tickTime=2000\ninitLimit=10\nsyncLimit=5\nmaxClientCnxns=0\ndataDir={}\nclientPortAddress=127.0.0.1\nclientPort={client}\n\
+                "tickTime=2000\ninitLimit=10\nsyncLimit=5\nmaxClientCnxns=0\ndataDir={}\n\
+                clientPortAddress=127.0.0.1\nclientPort={client}\n\
                 admin.enableServer=false\n4lw.commands.whitelist=srvr\n{list}",
                 data.display()
             );

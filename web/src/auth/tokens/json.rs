@@ -251,7 +251,10 @@ mod tests {
         let read = |claims| tokens.read(sign(r#"{"alg":"HS256"}"#, claims).as_bytes());
         for good in [
             json!({ "username": "alice", "revision": 7 }),
-            json!({ "username": "alice", "revision": 7.5, "exp": now + 60, "nbf": now - 1, "iat": now + 60, "aud": "others", "iss": 1 }),
+            json!({
+                "username": "alice", "revision": 7.5, "exp": now + 60, "nbf": now - 1, "iat": now + 60,
+                "aud": "others", "iss": 1
+            }),
         ] {
             assert_eq!(read(good.clone()), alice(), "{good}");
         }

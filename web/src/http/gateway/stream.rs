@@ -104,7 +104,10 @@ fn line<A: Serialize>(response: Result<A, Status>) -> Bytes {
                 .and_then(|status| status.canonical_reason())
                 .unwrap_or_default();
             let code = i32::from(status.code());
-            let error = json!({ "code": code, "grpc_code": code, "http_code": http, "http_status": name, "message": status.message() });
+            let error = json!({
+                "code": code, "grpc_code": code, "http_code": http, "http_status": name,
+                "message": status.message()
+            });
             json!({ "error": error })
         }
     };
