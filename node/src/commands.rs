@@ -29,11 +29,10 @@ pub(crate) mod watch;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 use client::{Client, Connection};
-use std::{error::Error, ffi::OsString, io, process::ExitCode};
+use output::Outcome;
+use std::{ffi::OsString, io, process::ExitCode};
 use tokio::task::LocalSet;
 use tonic::Status;
-
-type Outcome = Result<ExitCode, Box<dyn Error>>;
 
 /// Commands that use a running cluster of Quorate or etcd
 #[derive(Parser, Debug)]

@@ -18,9 +18,8 @@ mod snapshots;
 mod verification;
 
 use super::{
-    Outcome,
     client::Client,
-    output::{print_line, report},
+    output::{Outcome, print_line, report},
     requests::every_key,
     watch::watch_member,
 };

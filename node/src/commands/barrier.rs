@@ -1,8 +1,8 @@
 //! `quorate barrier`: processes wait until the barrier is released.
 
 use super::{
-    Outcome,
     client::Client,
+    output::Outcome,
     requests::{delete, only, put, when},
     watch::gone,
 };

@@ -1,9 +1,6 @@
 //! `quorate check`: verifies the data directory of a stopped member without changing it.
 
-use super::{
-    Outcome,
-    output::{json, print, report},
-};
+use super::output::{Outcome, json, print, report};
 use crate::startup::inspect::{Report, Source, inspect};
 use clap::{Args, ValueEnum};
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};

@@ -1,6 +1,6 @@
 //! Runs a child process while a session lasts.
 
-use super::{Outcome, output::report};
+use super::output::{Outcome, report};
 use futures::future::{pending, select_all};
 use nix::{
     sys::signal::{Signal, kill},

@@ -1,10 +1,9 @@
 //! `quorate elect`: runs a command on one of several candidates.
 
 use super::{
-    Outcome,
     client::Client,
     lock_queue::{LockRequest, hold},
-    output::print_line,
+    output::{Outcome, print_line},
     requests::below,
     watch::follow,
 };

@@ -1,9 +1,9 @@
 //! `quorate lock`: runs a command while holding a lock.
 
 use super::{
-    Outcome,
     client::Client,
     lock_queue::{LockRequest, hold},
+    output::Outcome,
 };
 use clap::Args;
 use std::ffi::OsString;

@@ -2,9 +2,9 @@
 //! that both can wait in one queue.
 
 use super::{
-    Outcome, child_process,
+    child_process,
     client::Client,
-    output::{print_line, report},
+    output::{Outcome, print_line, report},
     requests::{below, existing_key, is_missing, only, put, when},
     session::{Session, in_session},
     watch::{deleted, gone},

@@ -2,9 +2,8 @@
 //! not compacted.
 
 use super::{
-    Outcome,
     client::Client,
-    output::{print_line, replace, report},
+    output::{Outcome, print_line, replace, report},
     requests::{only, put},
     session::write_once,
     watch::follow,

@@ -28,10 +28,9 @@ mod live_copy;
 mod source;
 
 use super::{
-    Outcome,
     client::{Client, Connection},
     new_member::{self, NewMember},
-    output::{print, report},
+    output::{Outcome, print, report},
 };
 use crate::storage::keep_files_private;
 use clap::Args;

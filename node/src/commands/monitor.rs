@@ -1,9 +1,8 @@
 //! `quorate monitor`: the state of the members, and the registered services.
 
 use super::{
-    Outcome,
     client::{Channel, Client},
-    output::{print, table},
+    output::{Outcome, print, table},
     requests::below,
     service,
 };

@@ -3,10 +3,15 @@
 use clap::ValueEnum;
 use serde::Serialize;
 use std::{
+    error::Error,
     fmt::Display,
     io::{self, Write as _},
     path::Path,
+    process::ExitCode,
 };
+
+/// The exit code of a command, or the error to print.
+pub type Outcome = Result<ExitCode, Box<dyn Error>>;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Format {

@@ -8,10 +8,9 @@
 //! ```
 
 use super::{
-    Outcome,
     child_process::{self, LOST},
     client::Client,
-    output::{Format, json, print, print_line, report, table, yaml},
+    output::{Format, Outcome, json, print, print_line, report, table, yaml},
     requests::{below, delete, existing_key, exists, has_lease, is_missing, is_of_revision, only, put, when},
     session::{Session, in_session, write_once},
     watch::follow,

@@ -5,9 +5,9 @@ mod survey;
 mod text;
 
 use super::{
-    Outcome, check,
+    check,
     client::Connection,
-    output::{print, report},
+    output::{Outcome, print, report},
 };
 use crate::startup::{self, inspect::Source};
 use clap::{Args, ValueEnum};

@@ -1,9 +1,9 @@
 //! `quorate service`: the addresses of services, for clients and load balancers.
 
 use super::{
-    Outcome, child_process,
+    child_process,
     client::{Client, is_temporary},
-    output::{json, print, replace, report, table, yaml},
+    output::{Outcome, json, print, replace, report, table, yaml},
     requests::{below, put, when},
     session::Session,
     watch::{follow, gone},

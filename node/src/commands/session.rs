@@ -1,8 +1,8 @@
 //! A lease that is kept alive, and reports in time that it may expire.
 
 use super::{
-    Outcome,
     client::{Channel, Client},
+    output::Outcome,
     requests::{is_missing, put, when},
 };
 use quorate_web::proto::etcdserverpb::{

@@ -10,7 +10,7 @@ pub mod save;
 mod spans;
 pub(super) mod status;
 
-use super::{Outcome, client::Client};
+use super::{client::Client, output::Outcome};
 use crate::storage::keep_files_private;
 use clap::Subcommand;
 use format::Format;

@@ -13,9 +13,8 @@
 
 use super::{input, source};
 use crate::commands::{
-    Outcome,
     client::Client,
-    output::{print_line, report},
+    output::{Outcome, print_line, report},
 };
 use quorate_web::proto::etcdserverpb::alarm_request::AlarmAction;
 use std::{
