@@ -208,8 +208,9 @@ impl Config {
     ///
     /// # Errors
     /// The text to print and the exit code, also for `--help` and `--version`.
-    pub fn from_process() -> Result<Self, UsageError> {
-        Self::read(std::env::args_os().skip(1), std::env::vars_os())
+    pub fn from_process(help_of_commands: String) -> Result<Self, UsageError> {
+        let given = flags::read(std::env::args_os().skip(1), std::env::vars_os(), help_of_commands)?;
+        Self::from_given(&given).map_err(|invalid| invalid.usage_error(&given))
     }
 
     /// # Errors
@@ -218,7 +219,7 @@ impl Config {
         arguments: impl IntoIterator<Item = OsString>,
         environment: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Self, UsageError> {
-        let given = flags::read(arguments, environment)?;
+        let given = flags::read(arguments, environment, String::new())?;
         Self::from_given(&given).map_err(|invalid| invalid.usage_error(&given))
     }
 

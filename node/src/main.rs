@@ -23,7 +23,7 @@ fn main() -> ExitCode {
     if let Some(exit) = commands::etcdutl::run(&arguments).or_else(|| commands::run(&arguments)) {
         return exit;
     }
-    let config = match Config::from_process() {
+    let config = match Config::from_process(commands::overview()) {
         Ok(config) => config,
         Err(usage) => {
             if usage.is_requested {

@@ -87,16 +87,17 @@ pub(crate) fn variable(name: &str) -> String {
     format!("ETCD_{}", name.to_uppercase().replace('-', "_"))
 }
 
-/// Reads the arguments (without the program's name) and the environment.
+/// Reads the arguments (without the program's name) and the environment. The help includes `commands`.
 ///
 /// # Errors
 /// [`UsageError`] with the text to print: also for `--help` and `--version`.
 pub fn read(
     arguments: impl IntoIterator<Item = OsString>,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
+    commands: String,
 ) -> Result<Given, UsageError> {
     let normal = normalise(arguments)?;
-    let matches = command().try_get_matches_from(normal).map_err(|error| {
+    let matches = command().after_help(commands).try_get_matches_from(normal).map_err(|error| {
         let is_requested = !error.use_stderr();
         UsageError {
             message: error.render().to_string().trim_end().to_owned(),
@@ -215,7 +216,6 @@ fn command() -> Command {
         .about("A distributed, strongly consistent key-value store, compatible with etcd 3.7")
         .override_usage("quorate [FLAGS]\n       quorate COMMAND [OPTIONS]")
         .help_template(HELP)
-        .after_help(crate::commands::overview())
         .disable_version_flag(true)
         .disable_help_flag(true)
         .arg(Arg::new("help").long("help").action(ArgAction::Help).help("Print this help"))
