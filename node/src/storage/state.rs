@@ -308,6 +308,11 @@ impl StateStore {
             )));
         }
         if found.as_deref() == Some(FORMAT) {
+            if let Some(list) =
+                tables::changed_lists(path).map_err(failed("read the keyspaces of", path))?.pop()
+            {
+                return Err(StateError::Lost(list));
+            }
             match journal::inspect(path, &marks.mark()).map_err(failed("read the journals of", path))? {
                 JournalCheck::Intact => {}
                 JournalCheck::Damaged(what) => return Err(StateError::Lost(what)),

@@ -14,7 +14,7 @@
 use std::{
     fs::{self, File},
     io::{self, Read},
-    path::Path,
+    path::{Path, PathBuf},
 };
 use xxhash_rust::xxh3::Xxh3;
 
@@ -27,21 +27,49 @@ const BUFFER_BYTES: usize = 1 << 20;
 /// # Errors
 /// A file that cannot be read.
 pub fn check(store: &Path, progress: &dyn Fn(usize)) -> io::Result<Vec<String>> {
+    let mut damaged = Vec::new();
+    for (keyspace, current) in keyspaces(store)? {
+        check_keyspace(&keyspace, &current, progress, &mut damaged)?;
+    }
+    Ok(damaged)
+}
+
+/// Returns the lists of tables that were changed. fjall reads them without a check, and then panics or hides
+/// rows. It does notice a missing list, which is harmless in a keyspace that was being deleted.
+pub(super) fn changed_lists(store: &Path) -> io::Result<Vec<String>> {
+    let mut damaged = Vec::new();
+    for (keyspace, current) in keyspaces(store)? {
+        if let Some((list, checksum)) = current_list(&keyspace, &current)
+            && list.try_exists()?
+        {
+            is_intact(&list, checksum, &|_| {}, &mut damaged)?;
+        }
+    }
+    Ok(damaged)
+}
+
+/// The directories of all keyspaces, each with the content of its file `current`.
+fn keyspaces(store: &Path) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
     let keyspaces = store.join(KEYSPACES);
     if !keyspaces.try_exists()? {
         return Ok(Vec::new());
     }
-    let mut damaged = Vec::new();
+    let mut found = Vec::new();
     for keyspace in fs::read_dir(keyspaces)? {
         let keyspace = keyspace?.path();
-        // A crash may leave a keyspace without its first list. It never had data.
-        let current = match fs::read(keyspace.join("current")) {
-            Err(error) if is_absent(&error) => continue,
-            current => current?,
-        };
-        check_keyspace(&keyspace, &current, progress, &mut damaged)?;
+        match fs::read(keyspace.join("current")) {
+            // A crash may leave a keyspace without its first list. It never had data.
+            Err(error) if is_absent(&error) => {}
+            current => found.push((keyspace, current?)),
+        }
     }
-    Ok(damaged)
+    Ok(found)
+}
+
+/// The list that the file `current` names, with its checksum.
+fn current_list(keyspace: &Path, mut current: &[u8]) -> Option<(PathBuf, u128)> {
+    let (list, checksum) = (number::<8>(&mut current)?, number::<16>(&mut current)?);
+    (current == [0]).then(|| (keyspace.join(format!("v{list}")), checksum))
 }
 
 fn is_absent(error: &io::Error) -> bool {
@@ -54,13 +82,10 @@ fn check_keyspace(
     progress: &dyn Fn(usize),
     damaged: &mut Vec<String>,
 ) -> io::Result<()> {
-    let mut fields = current;
-    let named = (|| Some((number::<8>(&mut fields)?, number::<16>(&mut fields)?)))();
-    let Some((list, checksum)) = named.filter(|_| fields == [0]) else {
+    let Some((list, checksum)) = current_list(keyspace, current) else {
         damaged.push(format!("{} is damaged", keyspace.join("current").display()));
         return Ok(());
     };
-    let list = keyspace.join(format!("v{list}"));
     if !is_intact(&list, checksum, progress, damaged)? {
         return Ok(());
     }
@@ -134,4 +159,31 @@ fn number<const N: usize>(fields: &mut &[u8]) -> Option<u128> {
     let (taken, rest) = fields.split_at_checked(N)?;
     *fields = rest;
     Some(taken.iter().rev().fold(0, |number, byte| number << 8 | u128::from(*byte)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        limits::memory::MemoryBudget,
+        storage::state::{StateError, StateStore},
+    };
+
+    #[test]
+    fn any_flipped_byte_in_a_list_of_tables_loses_the_state() {
+        let root = tempfile::tempdir().unwrap();
+        let open = || StateStore::open(root.path(), MemoryBudget::default(), None).map(drop);
+        open().unwrap();
+        let (keyspace, current) = keyspaces(root.path()).unwrap().into_iter().min().unwrap();
+        let (list, _) = current_list(&keyspace, &current).unwrap();
+        let intact = fs::read(&list).unwrap();
+        for at in 0..intact.len() {
+            let mut flipped = intact.clone();
+            flipped[at] ^= 0x10;
+            fs::write(&list, flipped).unwrap();
+            assert!(matches!(open(), Err(StateError::Lost(_))), "byte {at}");
+        }
+        fs::write(&list, intact).unwrap();
+        open().unwrap();
+    }
 }
