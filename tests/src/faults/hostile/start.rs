@@ -1,7 +1,10 @@
 //! Command lines and data directories with which a member must not start.
 
 use super::{Claim, Fixture, Outcome, ended, rejected, require, require_parts};
-use crate::harness::process::{Cluster, Member, Server};
+use crate::harness::{
+    process::{Cluster, Member, Server},
+    programs,
+};
 use nix::sys::signal::Signal;
 use sha1::{Digest, Sha1};
 use std::{
@@ -11,6 +14,7 @@ use std::{
     net::TcpListener,
     os::unix::fs::{PermissionsExt, chown},
     path::{Path, PathBuf},
+    process::Command,
 };
 
 pub const CLAIMS: &[Claim] = &[
@@ -151,7 +155,8 @@ fn without_rights(fixture: &Fixture, single: &mut Member) -> Result<(), Box<dyn 
     // The unprivileged user needs access to the folder and to a copy of the binary.
     fs::set_permissions(fixture.cluster.folder(), fs::Permissions::from_mode(0o755))?;
     let copy = fixture.cluster.folder().join("quorate");
-    fs::copy(&single.binary, &copy)?;
+    // Another process copies: a child of this one could inherit the open file, which then cannot be run.
+    programs::output(Command::new("cp").arg(&single.binary).arg(&copy))?;
     single.binary = copy;
     single.wrapper =
         ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"].map(String::from).to_vec();
@@ -230,6 +235,8 @@ fn data_is_private() -> Outcome {
     open.wrapper = ["sh", "-c", "umask 0; exec \"$@\"", "sh"].map(String::from).to_vec();
     open.start()?;
     open.wait_ready()?;
+    // A running member renames and deletes files while they are listed.
+    open.kill()?;
     let files = files(&open.data_dir)?.into_keys().chain(files(&wal)?.into_keys());
     let made = folders(&open.data_dir)?.into_iter().filter(|folder| *folder != open.data_dir).chain(files);
     for path in made {
