@@ -2,13 +2,14 @@
 //!
 //! ```text
 //!  DIR/lock                                       held by the process that writes
-//!  DIR/history-0001/snapshot-0000000000000120     etcd's format, with a digest
-//!                   snapshot-0000000000000120.json    its revisions, its time, and its last trial restore
-//!                   changes-0000000000000118      all changes from this revision on, to the next file
+//!  DIR/history-0001/snapshot-REVISION-TIME        etcd's format, with a digest
+//!                   snapshot-REVISION-TIME.json   its revisions, its time, and its last trial restore
+//!                   changes-REVISION              all changes from this revision on, to the next file
 //!  DIR/history-0002/..                            begins after a gap
 //! ```
 //!
-//! Within a history, no revision is missing.
+//! Within a history, no revision is missing. Several snapshots may have the same revision, because changes
+//! of users, roles and v2 keys do not raise it.
 
 mod changes;
 mod source;
@@ -53,7 +54,7 @@ pub struct BackupDir {
 pub struct History {
     pub path: PathBuf,
     pub number: u64,
-    /// Ordered by revision.
+    /// Ordered by revision and time.
     pub bases: Vec<Base>,
     /// Files with changes, by the first revision that each may contain.
     pub changes: Vec<(Revision, PathBuf)>,
@@ -192,7 +193,7 @@ impl History {
             let path = entry.map_err(failed("read", &history.path))?.path();
             if let Some(first) = number_in(&path, CHANGES) {
                 history.changes.push((Revision(first), path));
-            } else if number_in(&path, SNAPSHOT).is_some() {
+            } else if after_prefix(&path, SNAPSHOT).is_some() && path.extension().is_none() {
                 let description = path.with_extension(DESCRIPTION);
                 let text = fs::read(&description).map_err(failed("read", &description))?;
                 let base = serde_json::from_slice(&text);
@@ -201,14 +202,14 @@ impl History {
                 })?);
             }
         }
-        history.bases.sort_unstable_by_key(|base| base.revision);
+        history.bases.sort_unstable_by_key(|base| (base.revision, base.time));
         history.changes.sort_unstable();
         Ok(history)
     }
 
     #[must_use]
     pub fn snapshot(&self, base: &Base) -> PathBuf {
-        self.path.join(format!("{SNAPSHOT}{:016}", base.revision.0))
+        self.path.join(format!("{SNAPSHOT}{:016}-{}", base.revision.0, base.time.0))
     }
 
     /// The file for a snapshot that is being received.
@@ -243,7 +244,7 @@ impl History {
 
     fn prune(&self, cutoff: WallMs) -> Result<(), String> {
         let Some(kept) = self.bases.get(first_kept(&self.bases, cutoff)) else { return Ok(()) };
-        for base in self.bases.iter().filter(|base| base.revision < kept.revision) {
+        for base in self.bases.iter().take_while(|base| *base != kept) {
             // The snapshot first: a description without a snapshot is ignored.
             let snapshot = self.snapshot(base);
             for path in [snapshot.clone(), snapshot.with_extension(DESCRIPTION)] {
@@ -328,7 +329,11 @@ impl End {
 
 /// The number in a file's name after a prefix.
 fn number_in(path: &Path, prefix: &str) -> Option<i64> {
-    path.file_name()?.to_str()?.strip_prefix(prefix)?.parse().ok()
+    after_prefix(path, prefix)?.parse().ok()
+}
+
+fn after_prefix<'a>(path: &'a Path, prefix: &str) -> Option<&'a str> {
+    path.file_name()?.to_str()?.strip_prefix(prefix)
 }
 
 #[cfg(test)]

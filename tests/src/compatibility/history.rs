@@ -39,10 +39,7 @@ pub const CLAIMS: &[(&str, Claim)] = &[
     ("damage_in_the_newest_changes_is_reported", damage_in_the_newest_changes_is_reported),
     ("many_new_leases_keep_their_ttl", many_new_leases_keep_their_ttl),
     ("a_backup_without_changes_notices_other_data", a_backup_without_changes_notices_other_data),
-    (
-        "a_restarted_backup_saves_new_users_and_keeps_old_times",
-        a_restarted_backup_saves_new_users_and_keeps_old_times,
-    ),
+    ("a_restarted_backup_has_the_users_of_each_time", a_restarted_backup_has_the_users_of_each_time),
 ];
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -388,7 +385,7 @@ fn a_backup_without_changes_notices_other_data() -> Outcome {
     if keys["a"] == "new" { Ok(()) } else { Err(format!("restored {keys:?}").into()) }
 }
 
-fn a_restarted_backup_saves_new_users_and_keeps_old_times() -> Outcome {
+fn a_restarted_backup_has_the_users_of_each_time() -> Outcome {
     let cluster = Cluster::start(Server::Quorate, 1, &[])?;
     let source = &cluster.members[0];
     let directory = cluster.folder().join("backup");
@@ -401,5 +398,15 @@ fn a_restarted_backup_saves_new_users_and_keeps_old_times() -> Outcome {
     let _backup = Backup::start(source, &directory, &[], &["--verify-interval", "0"])?;
     wait_printed(source, "saved a snapshot", 2)?;
     let time = before[0]["from"].as_str().ok_or("no time")?;
-    restored(&cluster, &Runtime::new()?, &directory, time).map(drop)
+    let program = Server::Quorate.binary()?;
+    for (name, at, expected) in [("earlier", time, ""), ("later", "2", "late")] {
+        let mut member = cluster.single_member(name)?;
+        tool(&program, &[&restore_arguments(&program, &directory, &member)?[..], &["--at", at]].concat())?;
+        start(&mut member, Server::Quorate)?;
+        let users = member.etcdctl(&["user", "list"])?;
+        if users.trim() != expected {
+            return Err(format!("the users at {at} are {users:?}").into());
+        }
+    }
+    Ok(())
 }

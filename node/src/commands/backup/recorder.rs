@@ -219,7 +219,6 @@ impl Recorder {
     pub fn add_snapshot(&mut self, base: Base, leases: BTreeSet<LeaseId>) -> Result<(), String> {
         self.sync()?;
         let Some(open) = &mut self.open else { return Ok(()) };
-        open.history.bases.retain(|known| known.revision != base.revision);
         open.history.bases.push(base);
         open.bytes = 0;
         self.known_leases = leases;

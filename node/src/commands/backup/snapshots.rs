@@ -49,8 +49,7 @@ impl Backup<'_> {
     fn is_due(&self, history: &History) -> bool {
         let Some(newest) = history.bases.last() else { return true };
         let snapshot_bytes = fs::metadata(history.snapshot(newest)).map_or(0, |file| file.len());
-        let saved = self.progress.borrow().snapshot.unwrap_or(newest.time);
-        let age = Clock.now().wall.0.saturating_sub(saved.0);
+        let age = Clock.now().wall.0.saturating_sub(newest.time.0);
         u128::from(age) >= self.options.base_interval.as_millis()
             || self.recorder.borrow().bytes() > snapshot_bytes.max(SMALL_BYTES)
             || self.progress.borrow().auth_changed()
@@ -72,7 +71,7 @@ impl Backup<'_> {
             }
             Err(error) => Err(error),
         };
-        let described = described.and_then(|(mut base, state)| {
+        let described = described.and_then(|(base, state)| {
             if base.revision < least {
                 return Err(format!(
                     "the member is behind: it has revision {}, but {least} is needed",
@@ -83,10 +82,6 @@ impl Backup<'_> {
             let current = self.recorder.borrow().history().map(|current| current.number);
             if !self.options.once && current != Some(history.number) {
                 return Err("the changes could not be followed in the meantime".into());
-            }
-            // This file replaces one of the same revision, and must serve restores to its time, too.
-            if let Some(same) = history.bases.last().filter(|last| last.revision == base.revision) {
-                base.time = same.time;
             }
             history.add(&base)?;
             Ok((base, state))
@@ -99,7 +94,7 @@ impl Backup<'_> {
         })?;
         self.recorder.borrow_mut().add_snapshot(base, state.leases())?;
         let mut progress = self.progress.borrow_mut();
-        progress.snapshot = Some(begun);
+        progress.snapshot = Some(base.time);
         progress.is_wrong = false;
         progress.saved_auth_revision = Some(state.auth_revision().0);
         // The snapshot may be newer than the last check of the cluster.

@@ -94,7 +94,10 @@ impl Source {
                 Moment::Revision(revision) => Some(revision),
                 Moment::Time(time) => revision_at(history, time)?,
             };
-            let base = found.and_then(|found| base_for(&history.bases, found));
+            // A later snapshot may have the same revision, but other users and v2 keys.
+            let is_earlier = |base: &&Base| !matches!(moment, Moment::Time(time) if base.time > time);
+            let earlier = &history.bases[..history.bases.iter().take_while(is_earlier).count()];
+            let base = found.and_then(|found| base_for(earlier, found).or(base_for(&history.bases, found)));
             if let Some((revision, base)) = found.zip(base) {
                 return Self::in_history(history, &history.bases[base], revision);
             }
