@@ -59,6 +59,10 @@ impl Recorder {
     pub fn resume(history: &History) -> Result<Self, String> {
         let Some(mut end) = history.end()? else { return Ok(Self::default()) };
         let Some(base) = history.bases.last() else { return Ok(Self::default()) };
+        if end.damage.is_some() {
+            // The next file could replace the damaged one, and hide that revisions are missing.
+            return Ok(Self::default());
+        }
         if end.rows.is_empty() {
             end.changed = base.revision;
             end.rows = changes_in_snapshot(&history.snapshot(base), base.revision)?;

@@ -46,12 +46,19 @@ impl ChangeReader {
                 Err(FrameError::Short { needed: more }) if self.buffer.len() == needed && more > needed => {
                     needed = more;
                 }
-                Err(_) if HistoryRecord::is_cut(&self.buffer) => return Ok(None),
+                Err(_) if self.is_cut()? => return Ok(None),
                 Err(error) => {
                     return Err(format!("{} at offset {}: {error}", self.path.display(), self.offset));
                 }
             }
         }
+    }
+
+    /// Whether the rest of the file is an interrupted write. After a power failure, it may end with zeros.
+    fn is_cut(&mut self) -> Result<bool, String> {
+        self.fill(usize::MAX)?;
+        let written = self.buffer.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+        Ok(HistoryRecord::is_cut(&self.buffer[..written]))
     }
 
     /// Reads up to `bytes` bytes of the record, or to the end of the file.
@@ -124,4 +131,25 @@ impl ChangeWriter {
 pub(super) fn bytes_after(changes: &[(Revision, PathBuf)], revision: Revision) -> io::Result<u64> {
     let first = changes.iter().rposition(|(first, _)| *first <= revision.next()).unwrap_or(0);
     changes[first..].iter().map(|(_, path)| Ok(fs::metadata(path)?.len())).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_core::types::WallMs;
+
+    #[test]
+    fn zeros_are_damage_only_before_another_record() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut record = Vec::new();
+        HistoryRecord::Unchanged { time: WallMs(7) }.encode(&mut record);
+        let read = |parts: &[&[u8]]| {
+            fs::write(file.path(), parts.concat()).unwrap();
+            ChangeReader::open(file.path()).unwrap().read()
+        };
+        for written in 0..record.len() {
+            assert_eq!(read(&[&record[..written], &[0; 64]]), Ok(None));
+        }
+        assert!(read(&[&[0; 64], &record]).is_err());
+    }
 }
