@@ -8,7 +8,7 @@
 //!  raise       activates the alarm FENCE                    ok, or the error
 //!  keep R      activates the alarm MOVED, and ends if the   ok, or the error
 //!              newest revision is still R
-//!  end of file deactivates both alarms
+//!  end of file deactivates its alarms
 //! ```
 
 use super::{input, source};
@@ -110,10 +110,15 @@ pub async fn hold(client: &Client, max_pause: Duration) -> Outcome {
     // A signal for both processes must not leave the fence up.
     let ignore = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()].map(signal);
     let mut requests = input::lines();
+    // Unless this guard has activated MOVED, that alarm belongs to the switch-over of another command.
+    let mut alarms: &[u64] = &[source::FENCE];
     while let Ok(Some(request)) = timeout(max_pause + PAUSE, requests.recv()).await {
         let kept = request.strip_prefix(KEEP).and_then(|revision| revision.trim().parse().ok());
         let done = match kept {
-            Some(revision) => keep(client, revision).await,
+            Some(revision) => {
+                alarms = &[source::MOVED, source::FENCE];
+                keep(client, revision).await
+            }
             None => source::set_alarm(client, AlarmAction::Activate, source::FENCE).await,
         };
         let response =
@@ -125,7 +130,7 @@ pub async fn hold(client: &Client, max_pause: Duration) -> Outcome {
         }
     }
     let began = Instant::now();
-    while let Err(status) = lower(client).await {
+    while let Err(status) = lower(client, alarms).await {
         if began.elapsed() > LOWER_LIMIT {
             return Err(status.into());
         }
@@ -133,7 +138,12 @@ pub async fn hold(client: &Client, max_pause: Duration) -> Outcome {
         sleep(PAUSE).await;
     }
     drop(ignore);
-    report("the source accepts writes again");
+    report(match source::writes_of_all(client).await {
+        Ok(source::Writes::Moved) => {
+            "another command has completed the switch-over, so the source rejects writes"
+        }
+        _ => "the source accepts writes again",
+    });
     Ok(ExitCode::SUCCESS)
 }
 
@@ -149,8 +159,8 @@ async fn keep(client: &Client, revision: i64) -> Result<(), Status> {
     }
 }
 
-async fn lower(client: &Client) -> Result<(), Status> {
-    for alarm in [source::MOVED, source::FENCE] {
+async fn lower(client: &Client, alarms: &[u64]) -> Result<(), Status> {
+    for &alarm in alarms {
         source::set_alarm(client, AlarmAction::Deactivate, alarm).await?;
     }
     Ok(())
