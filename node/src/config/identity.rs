@@ -41,8 +41,8 @@ pub fn cluster_id(members: &[MemberId]) -> ClusterId {
     ClusterId(first_eight(hash))
 }
 
-/// The id of a cluster that is restored at `revision`, and whose flags lead to the id `founded`. It differs
-/// from that id, so that the members reject those of the old cluster and those with another revision.
+/// The id of a cluster that is restored at `revision`. It differs from `founded`, the id from the flags, so
+/// that the members reject those of the old cluster and those with another revision.
 #[must_use]
 pub fn restored_cluster_id(founded: ClusterId, revision: Revision) -> ClusterId {
     let hash = Sha1::new().chain_update(founded.0.to_be_bytes()).chain_update(revision.0.to_be_bytes());
