@@ -39,7 +39,8 @@ pub fn run() -> Result<bool, Box<dyn Error>> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let outcomes = [
         ("requests have the spans and attributes of etcd", runtime.block_on(equal_to_etcd())),
-        ("a write has a span for each of its phases", runtime.block_on(phases())),
+        ("a write has a span for each of its phases", runtime.block_on(phases(1))),
+        ("writes at leaders and followers have these spans", runtime.block_on(phases(3))),
         ("requests are traced at the rate of the flag", runtime.block_on(sampling())),
         ("an unreachable collector delays no request", runtime.block_on(without_collector())),
     ];
@@ -124,15 +125,15 @@ fn describe(span: &Span, others: &BTreeMap<String, Span>) -> String {
     format!("{} below {parent} of {service:?}: {attributes:?}", span.name)
 }
 
-async fn phases() -> Outcome {
+async fn phases(size: usize) -> Outcome {
     let collector = Collector::start()?;
-    let cluster = start(Server::Quorate, 3, &collector.address, &[])?;
+    let cluster = start(Server::Quorate, size, &collector.address, &[])?;
     for (number, member) in cluster.members.iter().enumerate() {
         let mut kv = KvClient::connect(format!("http://{}", member.client)).await?;
         kv.put(traced(number, message::put("a", ""))).await?;
-        let names = ["etcdserverpb.KV/Put", "put", "queue", "replicate", "fsync", "apply"];
+        let names = ["etcdserverpb.KV/Put", "put", "queue", "replicate", "apply"];
         let found = collector.wait(&trace(number), &names).await?;
-        let [rpc, put, queue, replicate, fsync, apply] = names.map(|name| &found[name]);
+        let [rpc, put, queue, replicate, apply] = names.map(|name| &found[name]);
         let is_within = |inner: &Span, outer: &Span| {
             inner.parent == outer.id && outer.begin <= inner.begin + SLACK && inner.end <= outer.end + SLACK
         };
@@ -141,7 +142,10 @@ async fn phases() -> Outcome {
             is_within(put, rpc),
             [queue, replicate, apply].iter().all(|phase| is_within(phase, put)),
             queue.end <= replicate.begin && replicate.end <= apply.begin,
-            fsync.parent == replicate.id && fsync.begin < fsync.end,
+            // Other members can commit a write before the disk of this one has it.
+            found
+                .get("fsync")
+                .map_or(size > 1, |fsync| fsync.parent == replicate.id && fsync.begin < fsync.end),
         ];
         if holds.contains(&false) {
             return Err(format!("unexpected spans of {}: {holds:?}, {found:#?}", member.name).into());
