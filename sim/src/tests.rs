@@ -307,3 +307,16 @@ fn a_member_that_joined_later_gets_its_lost_state_back() {
     );
     assert!(runs.iter().any(|run| run.fault_counters.mattered.contains_key(&FaultClass::Snapshot)));
 }
+
+/// Seed 1332 has a watch at a member that is left behind. In seed 1444, the recovery reuses the term of
+/// entries that the survivor had not synced.
+#[test]
+fn checks_ignore_the_remains_of_a_lost_cluster() {
+    for seed in [1332, 1444] {
+        assert_eq!(
+            run(&nemesis::schedule(seed), CheckOptions::default(), None).violation,
+            None,
+            "seed {seed}"
+        );
+    }
+}

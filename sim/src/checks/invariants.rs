@@ -215,7 +215,10 @@ impl Checks {
         let Facts { members, known, commands, configurations, .. } = &mut self.facts;
         members[member] = lost.members.swap_remove(member);
         members[member].crash();
-        // The new cluster may have other entries in the same places.
+        // The new cluster may have other entries in the same places, even with the term of entries that the
+        // survivor had not synced.
+        let kept = end.max(members[member].durable_end());
+        members[member].truncate(kept.0);
         lost.known.truncate(usize::try_from(end.0).expect("in memory"));
         lost.commands.retain(|(index, _), _| *index <= end.0);
         lost.configurations.retain(|(index, _), _| *index <= end.0);

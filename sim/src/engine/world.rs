@@ -440,6 +440,8 @@ impl World {
                     .watches
                     .iter()
                     .filter(|(_, watch)| is_quiet && !watch.ended)
+                    // A member of the lost cluster never learns of later changes.
+                    .filter(|(_, watch)| !self.members[watch.member].left_behind)
                     .map(|(op, _)| *op)
                     .collect(),
                 v2: crate::checks::v2::recorded(
