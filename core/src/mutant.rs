@@ -181,6 +181,8 @@ mutants! {
     KeepAliveIgnoresLog,
     /// A leader answers keepalives without asking a quorum.
     KeepAliveWithoutQuorum,
+    /// A restarted member accepts the reply to a lease call of its previous incarnation.
+    AcceptOldLeaseReply,
     /// A new leader gives every lease its full time to live and ignores checkpoints.
     IgnoreLeaseCheckpoints,
     /// Leases are timed by the wall clock.

@@ -320,3 +320,8 @@ fn checks_ignore_the_remains_of_a_lost_cluster() {
         );
     }
 }
+
+#[test]
+fn a_restarted_member_ignores_old_lease_replies() {
+    assert_eq!(run(&nemesis::schedule(2776), CheckOptions::default(), None).violation, None);
+}

@@ -173,6 +173,10 @@ impl LogHalf {
 
     /// Answers the client of this member, if it still waits.
     fn answer_lease_call(&mut self, now: Now, (caller, time): Answered, out: &mut Vec<LogEffect>) {
+        // Each incarnation uses the same sequences again.
+        if caller.incarnation != self.incarnation && !planted(Mutant::AcceptOldLeaseReply) {
+            return;
+        }
         if let Some((local_id, _, timeline)) = self.reads.confirm(now, caller.sequence) {
             out.push(LogEffect::Answer(local_id, Ok(Answer::Lease(time)), timeline));
         }
