@@ -46,7 +46,7 @@ impl ChangeReader {
                 Err(FrameError::Short { needed: more }) if self.buffer.len() == needed && more > needed => {
                     needed = more;
                 }
-                Err(_) if self.is_cut()? => return Ok(None),
+                Err(error) if self.is_cut(error)? => return Ok(None),
                 Err(error) => {
                     return Err(format!("{} at offset {}: {error}", self.path.display(), self.offset));
                 }
@@ -55,8 +55,11 @@ impl ChangeReader {
     }
 
     /// Whether the rest of the file is an interrupted write. After a power failure, it may end with zeros.
-    fn is_cut(&mut self) -> Result<bool, String> {
-        self.fill(usize::MAX)?;
+    fn is_cut(&mut self, error: FrameError) -> Result<bool, String> {
+        // A short record has reached the end. Reading on could find records that a backup has added since.
+        if !matches!(error, FrameError::Short { .. }) {
+            self.fill(usize::MAX)?;
+        }
         let written = self.buffer.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
         Ok(HistoryRecord::is_cut(&self.buffer[..written]))
     }
