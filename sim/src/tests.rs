@@ -230,6 +230,22 @@ fn a_member_with_a_failed_read_stops_and_restarts() {
 }
 
 #[test]
+fn members_catch_up_although_reads_of_the_log_fail() {
+    let kill = |at| ScheduledFault {
+        at_ms: 4_000 * at,
+        fault: Fault::Kill { member: 1, down_ms: 3_000, at_write: false },
+    };
+    let runs =
+        [23, 24, 51].map(|seed| run(&quiet(seed, (1..4).map(kill).collect()), CheckOptions::default(), None));
+    for outcomes in &runs {
+        assert_eq!(outcomes.violation, None);
+    }
+    assert!(
+        runs.iter().any(|outcomes| outcomes.fault_counters.mattered.contains_key(&FaultClass::ReadError))
+    );
+}
+
+#[test]
 fn a_member_with_damaged_state_stops_while_others_serve() {
     for rot in [Fault::RowRot { member: 1 }, Fault::JournalRot { member: 1, down_ms: 300 }] {
         let class = rot.class();
@@ -306,6 +322,12 @@ fn a_member_that_joined_later_gets_its_lost_state_back() {
         runs.iter().find_map(|run| run.violation.clone())
     );
     assert!(runs.iter().any(|run| run.fault_counters.mattered.contains_key(&FaultClass::Snapshot)));
+}
+
+/// A member without a state sends no message by itself.
+#[test]
+fn a_member_left_behind_without_its_state_stops() {
+    assert_eq!(run(&nemesis::schedule(1885), CheckOptions::default(), None).violation, None);
 }
 
 /// Seed 1332 has a watch at a member that is left behind. In seed 1444, the recovery reuses the term of

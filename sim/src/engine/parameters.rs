@@ -44,6 +44,8 @@ pub struct Parameters {
     pub hides_removals: bool,
     /// Members are upgraded at some of their restarts, one after the other.
     pub upgrades: bool,
+    /// While there are faults, some reads of the log end early, as they do at an unreadable sector.
+    pub fails_log_reads: bool,
     /// If false, a leader accepts membership changes that would cost it its quorum.
     pub strict_reconfig: bool,
 }
@@ -158,6 +160,7 @@ impl Parameters {
             // No seed in `mutants.txt` is among these, so each still finds its mutant. A member that joins
             // after the upgrade would need the newer release, too.
             upgrades: seed % 28 >= 25 && !schedule.reconfigures(),
+            fails_log_reads: matches!(seed % 28, 23 | 24),
             strict_reconfig: seed.is_multiple_of(2),
             apply_stall: if rng.permille(200) {
                 rng.long_tail(50 * MILLISECOND, 1_500 * MILLISECOND)

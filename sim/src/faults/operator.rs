@@ -369,21 +369,14 @@ impl World {
         }
     }
 
-    /// A removed member learns of its removal from any reachable member that knows of it.
+    /// As in production, a process connects to the members that it knows, even if it has nothing to send. So
+    /// it learns that it was removed or left behind.
     pub(crate) fn on_removal_check(&mut self, member: usize) {
-        // A member that was left behind learns it from the members that it connects to.
-        if self.is_member(member) || self.members[member].left_behind {
+        if self.is_member(member) {
             return;
         }
-        let id = self.members[member].id;
-        let knows = |other: usize| {
-            let process = self.members[other].process.as_ref();
-            let is_cut = self.network.cut(member, other).or(self.network.cut(other, member)).is_some();
-            !is_cut && process.is_some_and(|process| process.view.removed().contains(&id))
-        };
-        let may_learn = !self.parameters.hides_removals || self.phase != Phase::Chaos;
-        if may_learn && (0..self.members.len()).any(|other| other != member && knows(other)) {
-            return self.send_to_log_half(member, LogInput::Removed);
+        if let Some(rejection) = self.dismissal(member) {
+            return self.reject(member, &rejection);
         }
         let incarnation = self.members[member].incarnation;
         self.after(REMOVAL_CHECK_PAUSE, Event::CheckRemoval { member, incarnation });

@@ -426,7 +426,7 @@ impl FaultClass {
             Self::DiskFull => "a write was rejected",
             Self::BitRot => "recovery found the flipped bit and refused to start",
             Self::LogRot => "the member found the flipped bit and continued without that segment",
-            Self::ReadError => "a member stopped, or did not start, because of it",
+            Self::ReadError => "a member stopped, did not start, or gave up a segment of its log",
             Self::RowRot => "a member stopped, or rejected its state, because of it",
             Self::MemoryRot => "the member noticed that its state has diverged",
             Self::JournalRot => "the state store did not open, or lost batches that were not synced",

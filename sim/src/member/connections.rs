@@ -187,6 +187,19 @@ impl World {
         self.check_peer(member, &peer.identity, &peer.addresses.own_urls())
     }
 
+    /// The answer of the first reachable member that rejects this process as removed or left behind.
+    pub(crate) fn dismissal(&self, member: usize) -> Option<AdmissionError> {
+        let own = self.connections(member)?;
+        let is_reachable = |other: &usize| {
+            let is_cut = self.network.cut(member, *other).or(self.network.cut(*other, member)).is_some();
+            *other != member && !is_cut && self.knows_address(member, *other)
+        };
+        let mut rejections = (0..self.members.len())
+            .filter(is_reachable)
+            .filter_map(|other| self.check_hello(other, own).err());
+        rejections.find(|error| matches!(error, AdmissionError::Removed | AdmissionError::LeftBehind { .. }))
+    }
+
     fn check_peer(
         &self,
         member: usize,
@@ -199,7 +212,7 @@ impl World {
     }
 
     /// Tells a process why another member rejects it.
-    fn reject(&mut self, member: usize, rejection: &AdmissionError) {
+    pub(crate) fn reject(&mut self, member: usize, rejection: &AdmissionError) {
         self.trace.log(self.now, || format!("member {member} is refused: {rejection}"));
         match rejection {
             AdmissionError::Removed | AdmissionError::LeftBehind { .. } => {

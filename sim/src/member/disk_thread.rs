@@ -2,13 +2,16 @@
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos};
-use crate::engine::world::{Event, World};
+use crate::engine::world::{Event, Phase, World};
 use crate::faults::schedule::FaultClass;
 use crate::member::disk::DiskError;
 use crate::member::host::{Carries, DiskWrite};
 use quorate_core::member::{LogInput, WalDone, WalWork};
 use quorate_core::storage::WalOp;
 use quorate_core::types::{SegmentId, WriteNumber};
+
+/// Reads in a thousand that fail, see [`crate::engine::parameters::Parameters::fails_log_reads`].
+const FAILED_READS: u64 = 100;
 
 impl World {
     pub(crate) fn on_wal_work(&mut self, member: usize, work: WalWork) {
@@ -146,7 +149,13 @@ impl World {
     }
 
     pub(crate) fn on_log_read(&mut self, member: usize, segment: SegmentId, offset: u64, length: u32) {
-        let bytes = self.members[member].disk.read(segment, offset, length);
+        let host = &mut self.members[member];
+        let mut bytes = host.disk.read(segment, offset, length);
+        if self.parameters.fails_log_reads && self.phase == Phase::Chaos && host.rng.permille(FAILED_READS) {
+            bytes.truncate(host.rng.below(bytes.len() as u64) as usize);
+            host.has_failed_log_read = true;
+            self.fault_counters.fired(FaultClass::ReadError);
+        }
         self.send_to_log_half(member, LogInput::Wal(WalDone::Read { segment, offset, bytes }));
     }
 }

@@ -78,6 +78,8 @@ pub struct Member {
     pub wiped: bool,
     /// Another member has continued the cluster alone, and this one has data of the lost cluster.
     pub left_behind: bool,
+    /// Whether a read of the log has ever failed.
+    pub has_failed_log_read: bool,
     /// The process is asking the other members for its id and the list of members.
     pub joining: Option<Joining>,
     /// The operator has given the process its id and the list of members.
@@ -134,6 +136,7 @@ impl Member {
             turn_delays: Vec::new(),
             wiped: false,
             left_behind: false,
+            has_failed_log_read: false,
             joining: None,
             place_from_operator: false,
             printed_members: None,

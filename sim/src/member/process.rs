@@ -425,6 +425,9 @@ impl World {
             MemberEvent::LogDamaged(_) if self.members[member].rotten => {
                 self.fault_counters.mattered(FaultClass::LogRot)
             }
+            MemberEvent::LogDamaged(_) if self.members[member].has_failed_log_read => {
+                self.fault_counters.mattered(FaultClass::ReadError)
+            }
             MemberEvent::LogDamaged(segment) => {
                 self.checks.report(Checker::Health, || {
                     format!("member {member} finds segment {segment} damaged, although no bit was flipped")
