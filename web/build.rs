@@ -1,6 +1,5 @@
-//! Generates from `proto/`: the messages with their JSON and clients; the servers, with the types of
-//! `src/proto/encoded.rs` for frequent responses; a table of the messages' fields for `src/proto/json.rs`;
-//! and a table of the RPCs for `src/metrics/rpcs.rs`.
+//! Generates from `proto/`: the messages with their JSON and clients; a table of the messages' fields for
+//! `src/proto/json.rs`; and a table of the RPCs for `src/metrics/rpcs.rs`.
 
 use prost::Message;
 use std::{collections::BTreeMap, error::Error, fmt::Write as _, fs, path::PathBuf};
@@ -9,25 +8,8 @@ use tonic_prost_build::{Config, FileDescriptorSet};
 const FILES: [&str; 6] =
     ["auth.proto", "health.proto", "mvcc.proto", "rpc.proto", "v3election.proto", "v3lock.proto"];
 
-/// Each protobuf package with its module.
-const PACKAGES: [(&str, &str); 6] = [
-    (".authpb", "crate::proto::authpb"),
-    (".etcdserverpb", "crate::proto::etcdserverpb"),
-    (".grpc.health.v1", "crate::proto::health"),
-    (".mvccpb", "crate::proto::mvccpb"),
-    (".v3electionpb", "crate::proto::v3electionpb"),
-    (".v3lockpb", "crate::proto::v3lockpb"),
-];
-
-/// Responses with stored key-values, which servers send without decoding them.
-const RAW: [(&str, &str); 6] = [
-    (".etcdserverpb.RangeResponse", "crate::proto::encoded::RangeResponse"),
-    (".etcdserverpb.RangeStreamResponse", "crate::proto::encoded::RangeStreamResponse"),
-    (".etcdserverpb.PutResponse", "crate::proto::encoded::PutResponse"),
-    (".etcdserverpb.DeleteRangeResponse", "crate::proto::encoded::DeleteRangeResponse"),
-    (".etcdserverpb.TxnResponse", "crate::proto::encoded::TxnResponse"),
-    (".etcdserverpb.WatchResponse", "crate::proto::encoded::WatchResponse"),
-];
+const PACKAGES: [&str; 6] =
+    [".authpb", ".etcdserverpb", ".grpc.health.v1", ".mvccpb", ".v3electionpb", ".v3lockpb"];
 
 fn main() -> Result<(), Box<dyn Error>> {
     for file in FILES {
@@ -47,18 +29,11 @@ fn main() -> Result<(), Box<dyn Error>> {
         .preserve_proto_field_names()
         .ignore_unknown_fields()
         .btree_map(["."])
-        .build(&PACKAGES.map(|(package, _)| package))?;
+        .build(&PACKAGES)?;
 
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     fs::write(out.join("fields.rs"), field_table(&files)?)?;
     fs::write(out.join("rpcs.rs"), rpc_table(&files)?)?;
-    let served = out.join("served");
-    fs::create_dir_all(&served)?;
-    let builder = tonic_prost_build::configure().build_client(false).out_dir(served);
-    RAW.iter()
-        .chain(&PACKAGES)
-        .fold(builder, |builder, (from, to)| builder.extern_path(*from, *to))
-        .compile_fds(files)?;
     Ok(())
 }
 

@@ -40,6 +40,18 @@ pub enum ApiError {
     },
     /// Decompressing a message failed.
     DecompressionFailed(String),
+    /// The header `grpc-encoding` names another compression than gzip.
+    UnknownEncoding(String),
+    /// A message is compressed, but the headers name no compression.
+    UnexpectedCompression,
+    /// The first byte of a message's prefix is neither 0 nor 1.
+    UnknownMessageFlag(u8),
+    /// The body of a request ends within a message.
+    MessageCut,
+    /// The body of an RPC with one request is empty.
+    MessageMissing,
+    /// A message cannot be decoded.
+    BadProtobuf(String),
     /// The body of a request made no progress for this long.
     BodyStalled(Duration),
     /// The metadata of a request has more than [`METADATA_BYTES`].
@@ -330,6 +342,23 @@ impl ApiError {
             Self::LeaderMissing => (Unknown, FORM, "\"leader\" field must be provided"),
             Self::ClientDisconnected => (Cancelled, RAFT, "context canceled"),
             Self::DeadlineExceeded => (DeadlineExceeded, RAFT, "context deadline exceeded"),
+            Self::UnexpectedCompression => {
+                (Internal, FORM, "grpc: compressed flag set with identity or empty encoding")
+            }
+            Self::MessageCut => (Internal, FORM, "unexpected EOF"),
+            Self::MessageMissing => (Unknown, FORM, "EOF"),
+            Self::UnknownEncoding(name) => {
+                let text = format!("grpc: Decompressor is not installed for grpc-encoding {name:?}");
+                return ErrorReply { code: Unimplemented, v2: FORM, text: text.into() };
+            }
+            Self::UnknownMessageFlag(flag) => {
+                let text = format!("grpc: received unexpected payload format {flag}");
+                return ErrorReply { code: Internal, v2: FORM, text: text.into() };
+            }
+            Self::BadProtobuf(error) => {
+                let text = format!("grpc: error unmarshalling request: {error}");
+                return ErrorReply { code: Internal, v2: FORM, text: text.into() };
+            }
             Self::Relayed(error) => {
                 return ErrorReply { code: Unknown, ..Self::Request(error.clone()).reply() };
             }

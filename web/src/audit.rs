@@ -297,17 +297,7 @@ impl AuditEntry {
         self.note(|entry| entry.outcome = Some(Outcome { text: text.into(), is_for_caller }));
     }
 
-    /// Sets the result from the headers of a gRPC response. A stream has succeeded once it has headers
-    /// without an error.
-    pub fn finish_grpc(&self, head: &HeaderMap) {
-        if self.0.is_some() {
-            match Status::from_header_map(head).filter(|status| status.code() != Code::Ok) {
-                Some(status) => self.failed(status.message(), is_for_caller(status.code(), status.message())),
-                None => self.succeeded(),
-            }
-        }
-    }
-
+    /// Sets the result. A stream has succeeded once its response begins.
     pub fn finish<T>(&self, result: &Result<T, ApiError>) {
         match result {
             Ok(_) => self.succeeded(),

@@ -26,6 +26,7 @@ mod v2;
 pub use audit::AuditLog;
 pub use auth::tokens::{JsonTokens, SignMethod};
 pub use events::{FailedLogin, ServerEvent};
+pub use grpc::{ResponseBody, Routes};
 pub use http::middleware::handle_http;
 pub use limits::{
     budget::ByteBudget,
@@ -46,13 +47,12 @@ pub use spans::{FindSync, SpanSource};
 
 use crate::{backend::Backend, http::gateway, service::Service};
 use actix_web::web::ServiceConfig;
-use tonic::service::Routes;
 
 /// The gRPC services KV, Watch, Lease, Cluster, Maintenance, Auth, Lock, Election and Health. Other paths
 /// return `Unimplemented`.
 #[must_use]
 pub fn grpc_routes<B: Backend>(backend: B, server: &ServerContext) -> Routes {
-    grpc::routes(&Service::new(backend, server.clone()))
+    grpc::routes(Service::new(backend, server.clone()))
 }
 
 /// Configures an `actix_web::App` that serves only metrics and health checks (`--listen-metrics-urls`).

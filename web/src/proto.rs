@@ -20,20 +20,3 @@ package!(health = "grpc.health.v1");
 package!(mvccpb = "mvccpb");
 package!(v3electionpb = "v3electionpb");
 package!(v3lockpb = "v3lockpb");
-
-/// Generated servers. Their frequent responses are the types of [`crate::proto::encoded`].
-#[allow(missing_docs, clippy::all, clippy::pedantic)]
-pub(crate) mod served {
-    pub mod etcdserverpb {
-        include!(concat!(env!("OUT_DIR"), "/served/etcdserverpb.rs"));
-    }
-    pub mod health {
-        include!(concat!(env!("OUT_DIR"), "/served/grpc.health.v1.rs"));
-    }
-    pub mod v3electionpb {
-        include!(concat!(env!("OUT_DIR"), "/served/v3electionpb.rs"));
-    }
-    pub mod v3lockpb {
-        include!(concat!(env!("OUT_DIR"), "/served/v3lockpb.rs"));
-    }
-}

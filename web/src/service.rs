@@ -6,14 +6,13 @@
 
 use crate::{
     api_error::ApiError,
-    audit::{Audit, AuditEntry},
+    audit::AuditEntry,
     backend::{Backend, Consistency, Context, Source, Status},
     events::WRONG_TOKEN,
     limits::{
         client::Client,
         connection::Connection,
         permit::{Progress, ResponsePermit},
-        timeout,
     },
     metrics::{request_kind::RequestKind, slow_request::KeyPrefix, timing::RequestTiming},
     proto::etcdserverpb::ResponseHeader,
@@ -144,25 +143,7 @@ impl<B: Backend> Service<B> {
         Self { backend, server }
     }
 
-    /// Metadata and authenticated caller of a gRPC request, which is added to the audit log.
-    pub(crate) fn call<Q: Audit + 'static>(&self, request: &tonic::Request<Q>) -> Result<Call, ApiError> {
-        let mut call = self.call_of_stream(request)?;
-        call.audit_entry.set_request(request.get_ref());
-        call.span = call.span.operation(request.get_ref());
-        Ok(call)
-    }
-
-    /// As [`Self::call`], for a stream. Its requests are added to the audit log one by one.
-    pub(crate) fn call_of_stream<T>(&self, request: &tonic::Request<T>) -> Result<Call, ApiError> {
-        let connection = request.extensions().get::<Connection>().cloned();
-        let metadata = |name: &'static str| request.metadata().get(name).map(|value| value.as_bytes());
-        let timeout = metadata(timeout::HEADER).map(timeout::of_grpc).transpose()?;
-        let audit_entry = request.extensions().get::<AuditEntry>().cloned().unwrap_or_default();
-        let span = self.server.spans().and_then(|_| request.extensions().get::<RequestSpan>().cloned());
-        let call = Call::new(metadata, timeout, Source::Grpc, connection)?;
-        Ok(self.authenticated(Call { audit_entry, span: span.unwrap_or_default(), ..call }))
-    }
-
+    /// Adds the caller to a call, and to its entry in the audit log.
     pub(crate) fn authenticated(&self, mut call: Call) -> Call {
         call.context.caller = self.caller(&call);
         if let (Caller::User(user), Some(connection)) = (call.context.caller, &call.connection) {

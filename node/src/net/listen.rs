@@ -4,11 +4,13 @@
 mod acceptor;
 pub mod authority;
 mod client_io;
+mod grpc_server;
 mod limiter;
 mod ping_limit;
 
 use self::{
     client_io::{ClientIo, Rewound, Stream},
+    grpc_server::GrpcServer,
     limiter::{Activity, ConnectionLimiter, IDLE_LONGEST},
     ping_limit::PingLimit,
 };
@@ -47,17 +49,14 @@ use std::{
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite},
     net::{TcpStream, UnixStream},
-    sync::{mpsc, oneshot},
+    sync::mpsc,
     time::timeout,
 };
-use tokio_stream::wrappers::ReceiverStream;
 
 /// Time to receive the first bytes of a connection.
 const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(30);
 /// Every HTTP/2 connection begins with this (RFC 9113, section 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Connections queued for the gRPC server of a worker.
-const GRPC_QUEUE: usize = 64;
 /// Connections of one worker, even if there are more file descriptors.
 pub const WORKER_CONNECTIONS: usize = 25_000;
 /// One connection in this many is reserved for new connections while idle connections are being closed. Above
@@ -69,11 +68,6 @@ const KEEPALIVE_S: u32 = 15;
 const SHUTDOWN_SECONDS: u64 = 1;
 /// Connections waiting to be accepted, as in the standard library.
 const BACKLOG: i32 = 4_096;
-/// Maximum size of the headers of an HTTP/2 request. Above this, the connection is closed. Headers above
-/// [`quorate_web::METADATA_BYTES`] are rejected, and the connection stays open.
-const HTTP2_HEADER_BYTES: u32 = 1 << 20;
-const HTTP2_STREAM_WINDOW: u32 = 1 << 20;
-const HTTP2_CONNECTION_WINDOW: u32 = 8 << 20;
 
 /// Sends responses without delay, and detects clients that disappeared without closing the connection.
 /// Accepted sockets inherit the options of the listener.
@@ -398,7 +392,7 @@ type Http1<T> = Rc<dyn Fn(ClientIo<T>, Option<SocketAddr>) -> futures::future::L
 /// The HTTP/1.1 and gRPC servers of a worker, for one kind of socket.
 struct Worker<T> {
     http1: Http1<T>,
-    grpc: mpsc::Sender<io::Result<ClientIo<T>>>,
+    grpc: GrpcServer,
     server_context: ServerContext,
     ping_interval: Duration,
     refusals: Throttle,
@@ -442,28 +436,10 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Worker<T> {
                 let _ = service.call((io, Protocol::Http1, address)).await;
             })
         });
-        let (grpc, incoming) = mpsc::channel(GRPC_QUEUE);
         let routes = grpc_routes(backend, &context.server_context);
-        let mut stop = context.stop.clone();
-        let stopped = async move {
-            let _ = stop.wait_for(|stop| *stop).await;
-        };
-        let server = tonic::transport::Server::builder()
-            .max_concurrent_streams(
-                context.max_concurrent_streams.min(context.server_context.options().connection_streams()),
-            )
-            .http2_keepalive_interval(context.keepalive.interval)
-            .http2_keepalive_timeout(Some(context.keepalive.timeout))
-            .http2_max_header_list_size(HTTP2_HEADER_BYTES)
-            .initial_stream_window_size(HTTP2_STREAM_WINDOW)
-            .initial_connection_window_size(HTTP2_CONNECTION_WINDOW)
-            .add_routes(routes)
-            .serve_with_incoming_shutdown(ReceiverStream::new(incoming), stopped);
-        actix_rt::spawn(async move {
-            if let Err(error) = server.await {
-                tracing::error!(target: "quorate", error = %error, "a gRPC server stopped unexpectedly");
-            }
-        });
+        let streams =
+            context.max_concurrent_streams.min(context.server_context.options().connection_streams());
+        let grpc = GrpcServer::new(routes, streams, &context.keepalive, context.stop);
         let ping_interval = context.keepalive.ping_interval;
         Ok(Self {
             http1,
@@ -536,16 +512,11 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Worker<T> {
         if speaks == HttpVersion::Http1 {
             return (self.http1)(ClientIo::http1(io, seen, connection, activity), address).await;
         }
-        // The worker counts the connection until the gRPC server closes it.
-        let (open, closed) = oneshot::channel::<()>();
         // As in etcd: its servers for HTTP/1.1 and for gRPC with TLS on a shared port do not limit pings.
         let are_pings_counted =
             matches!(io, Stream::Left(_)) || self.options.only == Some(HttpVersion::Http2);
         let pings = are_pings_counted.then(|| PingLimit::new(self.ping_interval));
-        let io = ClientIo::http2(io, &seen, pings, connection, activity, open);
-        if self.grpc.send(Ok(io)).await.is_ok() {
-            let _ = closed.await;
-        }
+        self.grpc.serve(ClientIo::http2(io, &seen, pings, connection, activity)).await;
     }
 
     /// Detects the protocol, after the TLS handshake if there is one.

@@ -47,8 +47,8 @@ impl Collector {
     /// Must be called within a runtime, which then runs the collector.
     pub fn start() -> Result<Self, Box<dyn Error>> {
         let collector = Self { address: format!("127.0.0.1:{}", free_port()?), ..Self::default() };
-        let server = Server::builder().add_service(TraceServiceServer::new(collector.clone()));
-        tokio::spawn(server.serve(collector.address.parse()?));
+        let service = TraceServiceServer::new(collector.clone());
+        tokio::spawn(Server::builder().serve(collector.address.parse()?, service));
         Ok(collector)
     }
 

@@ -8,7 +8,6 @@ use crate::{
     proto::{
         authpb::{self, permission::Type},
         etcdserverpb as pb,
-        served::etcdserverpb::auth_server::Auth,
     },
     service::{Call, Service},
 };
@@ -19,7 +18,6 @@ use quorate_core::{
 };
 use ring::rand::{SecureRandom as _, SystemRandom};
 use std::sync::Arc;
-use tonic::{Request, Response, Status};
 
 /// Size of the key that signs simple tokens.
 const TOKEN_KEY_BYTES: usize = 32;
@@ -277,143 +275,4 @@ pub(crate) fn permission(permission: authpb::Permission) -> Option<Permission> {
         Type::Readwrite => PermissionKind::ReadWrite,
     };
     Some(Permission { kind, range: KeyRange { key: permission.key, end: permission.range_end } })
-}
-
-#[tonic::async_trait]
-impl<B: Backend> Auth for Service<B> {
-    async fn auth_enable(
-        &self,
-        request: Request<pb::AuthEnableRequest>,
-    ) -> Result<Response<pb::AuthEnableResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.auth_enable(&call).await?))
-    }
-
-    async fn auth_disable(
-        &self,
-        request: Request<pb::AuthDisableRequest>,
-    ) -> Result<Response<pb::AuthDisableResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.auth_disable(&call).await?))
-    }
-
-    async fn auth_status(
-        &self,
-        request: Request<pb::AuthStatusRequest>,
-    ) -> Result<Response<pb::AuthStatusResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.auth_status(&call).await?))
-    }
-
-    async fn authenticate(
-        &self,
-        request: Request<pb::AuthenticateRequest>,
-    ) -> Result<Response<pb::AuthenticateResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.authenticate(request.into_inner(), &call).await?))
-    }
-
-    async fn user_add(
-        &self,
-        request: Request<pb::AuthUserAddRequest>,
-    ) -> Result<Response<pb::AuthUserAddResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.user_add(request.into_inner(), &call).await?))
-    }
-
-    async fn user_get(
-        &self,
-        request: Request<pb::AuthUserGetRequest>,
-    ) -> Result<Response<pb::AuthUserGetResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.user_get(request.into_inner(), &call).await?))
-    }
-
-    async fn user_list(
-        &self,
-        request: Request<pb::AuthUserListRequest>,
-    ) -> Result<Response<pb::AuthUserListResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.user_list(&call).await?))
-    }
-
-    async fn user_delete(
-        &self,
-        request: Request<pb::AuthUserDeleteRequest>,
-    ) -> Result<Response<pb::AuthUserDeleteResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.user_delete(request.into_inner(), &call).await?))
-    }
-
-    async fn user_change_password(
-        &self,
-        request: Request<pb::AuthUserChangePasswordRequest>,
-    ) -> Result<Response<pb::AuthUserChangePasswordResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.user_change_password(request.into_inner(), &call).await?))
-    }
-
-    async fn user_grant_role(
-        &self,
-        request: Request<pb::AuthUserGrantRoleRequest>,
-    ) -> Result<Response<pb::AuthUserGrantRoleResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.user_grant_role(request.into_inner(), &call).await?))
-    }
-
-    async fn user_revoke_role(
-        &self,
-        request: Request<pb::AuthUserRevokeRoleRequest>,
-    ) -> Result<Response<pb::AuthUserRevokeRoleResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.user_revoke_role(request.into_inner(), &call).await?))
-    }
-
-    async fn role_add(
-        &self,
-        request: Request<pb::AuthRoleAddRequest>,
-    ) -> Result<Response<pb::AuthRoleAddResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.role_add(request.into_inner(), &call).await?))
-    }
-
-    async fn role_get(
-        &self,
-        request: Request<pb::AuthRoleGetRequest>,
-    ) -> Result<Response<pb::AuthRoleGetResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.role_get(request.into_inner(), &call).await?))
-    }
-
-    async fn role_list(
-        &self,
-        request: Request<pb::AuthRoleListRequest>,
-    ) -> Result<Response<pb::AuthRoleListResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.role_list(&call).await?))
-    }
-
-    async fn role_delete(
-        &self,
-        request: Request<pb::AuthRoleDeleteRequest>,
-    ) -> Result<Response<pb::AuthRoleDeleteResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.role_delete(request.into_inner(), &call).await?))
-    }
-
-    async fn role_grant_permission(
-        &self,
-        request: Request<pb::AuthRoleGrantPermissionRequest>,
-    ) -> Result<Response<pb::AuthRoleGrantPermissionResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.role_grant_permission(request.into_inner(), &call).await?))
-    }
-
-    async fn role_revoke_permission(
-        &self,
-        request: Request<pb::AuthRoleRevokePermissionRequest>,
-    ) -> Result<Response<pb::AuthRoleRevokePermissionResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.role_revoke_permission(request.into_inner(), &call).await?))
-    }
 }

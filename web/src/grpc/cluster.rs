@@ -5,7 +5,7 @@ use crate::{
     api_error::ApiError,
     backend::{Backend, Consistency},
     grpc::convert,
-    proto::{etcdserverpb as pb, served::etcdserverpb::cluster_server::Cluster},
+    proto::etcdserverpb as pb,
     service::{Call, Service},
     url::{Address, Url},
 };
@@ -13,7 +13,6 @@ use quorate_core::{
     entry::MembershipChange,
     types::{MemberId, Revision},
 };
-use tonic::{Request, Response, Status};
 
 impl<B: Backend> Service<B> {
     /// Sorted by id. As in all RPCs of this service, the header has no revision.
@@ -97,47 +96,4 @@ fn peer_urls(texts: &[String]) -> Result<Vec<String>, ApiError> {
     let urls = Url::list(texts).map_err(|_| ApiError::BadMemberUrls)?;
     let can_dial = urls.iter().all(|url| matches!(url.address(), Address::Tcp { .. }));
     if can_dial { Ok(urls.iter().map(ToString::to_string).collect()) } else { Err(ApiError::BadMemberUrls) }
-}
-
-#[tonic::async_trait]
-impl<B: Backend> Cluster for Service<B> {
-    async fn member_add(
-        &self,
-        request: Request<pb::MemberAddRequest>,
-    ) -> Result<Response<pb::MemberAddResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.member_add(request.into_inner(), &call).await?))
-    }
-
-    async fn member_remove(
-        &self,
-        request: Request<pb::MemberRemoveRequest>,
-    ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.member_remove(request.into_inner(), &call).await?))
-    }
-
-    async fn member_update(
-        &self,
-        request: Request<pb::MemberUpdateRequest>,
-    ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.member_update(request.into_inner(), &call).await?))
-    }
-
-    async fn member_list(
-        &self,
-        request: Request<pb::MemberListRequest>,
-    ) -> Result<Response<pb::MemberListResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.member_list(request.into_inner(), &call).await?))
-    }
-
-    async fn member_promote(
-        &self,
-        request: Request<pb::MemberPromoteRequest>,
-    ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.member_promote(request.into_inner(), &call).await?))
-    }
 }

@@ -9,7 +9,6 @@ use crate::{
     },
     proto::{
         mvccpb::KeyValue,
-        served::v3electionpb::election_server::Election,
         v3electionpb::{
             CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
             ProclaimResponse, ResignRequest, ResignResponse,
@@ -29,7 +28,7 @@ use quorate_core::{
     types::Revision,
 };
 use tokio::sync::watch;
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 /// One response for each new leader and for each value that it proclaims.
 pub(crate) type LeaderResponses = BoxStream<'static, Result<LeaderResponse, Status>>;
@@ -182,41 +181,5 @@ impl<B: Backend> Leaders<B> {
                 return self.service.leader_response(leader);
             }
         }
-    }
-}
-
-#[tonic::async_trait]
-impl<B: Backend> Election for Service<B> {
-    type ObserveStream = LeaderResponses;
-
-    async fn campaign(
-        &self,
-        request: Request<CampaignRequest>,
-    ) -> Result<Response<CampaignResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.campaign(request.into_inner(), &call).await?))
-    }
-
-    async fn proclaim(
-        &self,
-        request: Request<ProclaimRequest>,
-    ) -> Result<Response<ProclaimResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.proclaim(request.into_inner(), &call).await?))
-    }
-
-    async fn leader(&self, request: Request<LeaderRequest>) -> Result<Response<LeaderResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.leader(request.into_inner(), &call).await?))
-    }
-
-    async fn observe(&self, request: Request<LeaderRequest>) -> Result<Response<LeaderResponses>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.observe(&request.into_inner(), &call)?))
-    }
-
-    async fn resign(&self, request: Request<ResignRequest>) -> Result<Response<ResignResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.resign(request.into_inner(), &call).await?))
     }
 }

@@ -4,12 +4,8 @@
 use crate::{
     api_error::ApiError,
     backend::Backend,
-    proto::{
-        health::{
-            HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse,
-            health_check_response::ServingStatus,
-        },
-        served::health::health_server::Health,
+    proto::health::{
+        HealthCheckRequest, HealthCheckResponse, HealthListResponse, health_check_response::ServingStatus,
     },
     service::Service,
 };
@@ -17,50 +13,41 @@ use futures::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 fn response(status: ServingStatus) -> HealthCheckResponse {
     HealthCheckResponse { status: status.into() }
 }
 
 impl<B: Backend> Service<B> {
-    fn admit_probe(&self) -> Result<(), ApiError> {
-        if self.backend.status().raft.is_learner { Err(ApiError::NotSupportedForLearner) } else { Ok(()) }
-    }
-}
-
-/// The only known service is "", which stands for the member.
-#[tonic::async_trait]
-impl<B: Backend> Health for Service<B> {
-    type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
-
-    async fn check(
-        &self,
-        request: Request<HealthCheckRequest>,
-    ) -> Result<Response<HealthCheckResponse>, Status> {
+    /// The only known service is "", which stands for the member.
+    pub(super) fn check_health(&self, request: &HealthCheckRequest) -> Result<HealthCheckResponse, ApiError> {
         self.admit_probe()?;
-        match request.into_inner().service.as_str() {
-            "" => Ok(Response::new(response(ServingStatus::Serving))),
-            _ => Err(ApiError::UnknownHealthService.into()),
+        match request.service.as_str() {
+            "" => Ok(response(ServingStatus::Serving)),
+            _ => Err(ApiError::UnknownHealthService),
         }
     }
 
     /// Streams one status and then nothing, because it never changes while the member runs.
-    async fn watch(
+    pub(super) fn watch_health(
         &self,
-        request: Request<HealthCheckRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
+        request: &HealthCheckRequest,
+    ) -> Result<BoxStream<'static, Result<HealthCheckResponse, Status>>, ApiError> {
         self.admit_probe()?;
-        let status = match request.into_inner().service.as_str() {
+        let status = match request.service.as_str() {
             "" => ServingStatus::Serving,
             _ => ServingStatus::ServiceUnknown,
         };
-        Ok(Response::new(stream::iter([Ok(response(status))]).chain(stream::pending()).boxed()))
+        Ok(stream::iter([Ok(response(status))]).chain(stream::pending()).boxed())
     }
 
-    async fn list(&self, _: Request<HealthListRequest>) -> Result<Response<HealthListResponse>, Status> {
+    pub(super) fn list_health(&self) -> Result<HealthListResponse, ApiError> {
         self.admit_probe()?;
-        let statuses = [(String::new(), response(ServingStatus::Serving))].into();
-        Ok(Response::new(HealthListResponse { statuses }))
+        Ok(HealthListResponse { statuses: [(String::new(), response(ServingStatus::Serving))].into() })
+    }
+
+    fn admit_probe(&self) -> Result<(), ApiError> {
+        if self.backend.status().raft.is_learner { Err(ApiError::NotSupportedForLearner) } else { Ok(()) }
     }
 }

@@ -1,24 +1,25 @@
 //! KV: validates requests, reads or proposes them, and returns the responses.
 
 mod long_range;
+mod pieces;
 
 use crate::{
     api_error::ApiError,
     backend::{Backend, Consistency},
     grpc::{
         convert,
-        kv::long_range::LONG_RANGE_BYTES,
-        layer::message_stream::{range_body, with_permit},
+        kv::{long_range::LONG_RANGE_BYTES, pieces::range_responses},
+        responses::Responses,
     },
     limits::permit::{ResponsePermit, WithPermit},
     metrics::{
         durations::RangeTiming, request_kind::RequestKind, slow_request::KeyPrefix, timing::RequestTiming,
     },
-    proto::{encoded, etcdserverpb as pb, served::etcdserverpb::kv_server::Kv},
+    proto::{encoded, etcdserverpb as pb},
     service::{Call, ReadCost, Service},
 };
 use futures::{
-    StreamExt as _,
+    StreamExt as _, TryStreamExt as _,
     stream::{self, BoxStream},
 };
 use prost::Message as _;
@@ -29,7 +30,7 @@ use quorate_core::{
     types::Revision,
 };
 use std::sync::Arc;
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 /// A chunk of a `RangeStream` ends with the key-value that reaches this size.
 const CHUNK_BYTES: usize = 128 << 10;
@@ -46,6 +47,31 @@ impl<B: Backend> Service<B> {
             let view = self.range_view(&range, call, Some(&mut timing)).await?;
             let cost = self.range_cost(&range, &view).await?;
             self.read_range(range, view, cost, call).await
+        };
+        let response = response.await;
+        timing.end(response)
+    }
+
+    /// As [`Self::range`], but a long range is read while the transport sends it.
+    pub(super) async fn grpc_range(
+        &self,
+        request: pb::RangeRequest,
+        call: &Call,
+    ) -> Result<Responses, ApiError> {
+        let range = self.validate_range(request, call)?;
+        let mut timing = self.time(RequestKind::Range, KeyPrefix::new(&range.range.key), call);
+        let response = async {
+            let view = self.range_view(&range, call, Some(&mut timing)).await?;
+            let cost = self.range_cost(&range, &view).await?;
+            if cost.bytes > LONG_RANGE_BYTES
+                && range.is_in_key_order()
+                && range.sort_target == SortTarget::Key
+                && !range.is_filtered()
+            {
+                // Boxed, so that the future of a small range stays small.
+                return Box::pin(self.long_range(range, view, call)).await;
+            }
+            range_responses(self.read_range(range, view, cost, call).await?)
         };
         let response = response.await;
         timing.end(response)
@@ -102,7 +128,9 @@ impl<B: Backend> Service<B> {
             chunks,
             permit: ResponsePermit::default(),
         };
-        Ok(stream::try_unfold(stream, RangeStream::next).boxed())
+        let server = self.server.clone();
+        let counted = move |error| Status::from(server.counted(error));
+        Ok(stream::try_unfold(stream, RangeStream::next).map_err(counted).boxed())
     }
 
     pub(crate) async fn put(
@@ -282,7 +310,7 @@ fn read_only_consistency(txn: &Txn) -> Option<Consistency> {
 }
 
 /// The chunks of a range.
-pub(crate) type RangeResponses = BoxStream<'static, Result<encoded::RangeStreamResponse, ApiError>>;
+pub(crate) type RangeResponses = BoxStream<'static, Result<encoded::RangeStreamResponse, Status>>;
 
 /// A `RangeStream` between two chunks. Each chunk is read from the latest state, so a slow reader keeps no
 /// old state alive.
@@ -317,71 +345,5 @@ impl<B: Backend> RangeStream<B> {
             encoded::RangeStreamResponse { range_response: Some(convert::range_response(header, reply)) },
             self,
         )))
-    }
-}
-
-#[tonic::async_trait]
-impl<B: Backend> Kv for Service<B> {
-    type RangeStreamStream = BoxStream<'static, Result<encoded::RangeStreamResponse, Status>>;
-
-    async fn range(
-        &self,
-        request: Request<pb::RangeRequest>,
-    ) -> Result<Response<encoded::RangeResponse>, Status> {
-        let call = self.call(&request)?;
-        let range = self.validate_range(request.into_inner(), &call)?;
-        let mut timing = self.time(RequestKind::Range, KeyPrefix::new(&range.range.key), &call);
-        let response = async {
-            let view = self.range_view(&range, &call, Some(&mut timing)).await?;
-            let cost = self.range_cost(&range, &view).await?;
-            if cost.bytes > LONG_RANGE_BYTES
-                && range.is_in_key_order()
-                && range.sort_target == SortTarget::Key
-                && !range.is_filtered()
-            {
-                return self.long_range(range, view, &call).await;
-            }
-            self.read_range(range, view, cost, &call).await.map(range_body)
-        };
-        let response = response.await;
-        Ok(timing.end(response)?)
-    }
-
-    async fn range_stream(
-        &self,
-        request: Request<pb::RangeRequest>,
-    ) -> Result<Response<Self::RangeStreamStream>, Status> {
-        let call = self.call(&request)?;
-        let responses = self.range_stream(request.into_inner(), &call).await?;
-        let server = self.server.clone();
-        let responses =
-            responses.map(move |response| response.map_err(|error| Status::from(server.counted(error))));
-        Ok(Response::new(responses.boxed()))
-    }
-
-    async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<encoded::PutResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.put(request.into_inner(), &call).await?))
-    }
-
-    async fn delete_range(
-        &self,
-        request: Request<pb::DeleteRangeRequest>,
-    ) -> Result<Response<encoded::DeleteRangeResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(with_permit(self.delete_range(request.into_inner(), &call).await?))
-    }
-
-    async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<encoded::TxnResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(with_permit(self.txn(request.into_inner(), &call).await?))
-    }
-
-    async fn compact(
-        &self,
-        request: Request<pb::CompactionRequest>,
-    ) -> Result<Response<pb::CompactionResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.compact(request.into_inner(), &call).await?))
     }
 }

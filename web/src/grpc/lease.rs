@@ -4,9 +4,8 @@
 use crate::{
     api_error::ApiError,
     backend::{Backend, Consistency},
-    grpc::layer::message_stream::with_permit,
     limits::permit::WithPermit,
-    proto::{etcdserverpb as pb, served::etcdserverpb::lease_server::Lease},
+    proto::etcdserverpb as pb,
     service::{Call, ReadCost, Service},
 };
 use futures::{
@@ -20,8 +19,8 @@ use quorate_core::{
     mvcc::View,
     types::LeaseId,
 };
-use std::{pin::Pin, sync::Arc};
-use tonic::{Request, Response, Status};
+use std::sync::Arc;
+use tonic::Status;
 
 /// Keepalives of a stream that are processed at once. At this number, no further requests are read.
 const KEEP_ALIVES_AHEAD: usize = 64;
@@ -195,54 +194,5 @@ impl KeepAliveStream {
         };
         let next = response.is_ok().then_some(this);
         Some((response, next))
-    }
-}
-
-#[tonic::async_trait]
-impl<B: Backend> Lease for Service<B> {
-    type LeaseKeepAliveStream = KeepAliveResponses;
-
-    async fn lease_grant(
-        &self,
-        request: Request<pb::LeaseGrantRequest>,
-    ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.lease_grant(request.into_inner(), &call).await?))
-    }
-
-    async fn lease_revoke(
-        &self,
-        request: Request<pb::LeaseRevokeRequest>,
-    ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.lease_revoke(request.into_inner(), &call).await?))
-    }
-
-    async fn lease_keep_alive(
-        &self,
-        request: Request<tonic::Streaming<pb::LeaseKeepAliveRequest>>,
-    ) -> Result<Response<KeepAliveResponses>, Status> {
-        let call = self.call_of_stream(&request)?;
-        let mut responses = self.lease_keep_alive(request.into_inner(), &call)?.peekable();
-        // As in etcd, the headers are sent with the first response. Most clients send one request in each
-        // stream and so receive both in one packet.
-        Pin::new(&mut responses).peek().await;
-        Ok(Response::new(responses.boxed()))
-    }
-
-    async fn lease_time_to_live(
-        &self,
-        request: Request<pb::LeaseTimeToLiveRequest>,
-    ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(with_permit(self.lease_time_to_live(request.into_inner(), &call).await?))
-    }
-
-    async fn lease_leases(
-        &self,
-        request: Request<pb::LeaseLeasesRequest>,
-    ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(with_permit(self.lease_leases(&call).await?))
     }
 }

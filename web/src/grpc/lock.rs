@@ -6,13 +6,11 @@ use crate::{
     grpc::lock_queue::lease,
     proto::{
         etcdserverpb::DeleteRangeRequest,
-        served::v3lockpb::lock_server::Lock,
         v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse},
     },
     service::{Call, Service},
 };
 use quorate_core::lock_queue::Acquisition;
-use tonic::{Request, Response, Status};
 
 impl<B: Backend> Service<B> {
     /// Returns once the caller holds the lock, which lasts until the key in the response is deleted. Several
@@ -37,18 +35,5 @@ impl<B: Backend> Service<B> {
         let request = DeleteRangeRequest { key: request.key, ..Default::default() };
         let deleted = self.delete_range(request, call).await.map_err(ApiError::relayed)?;
         Ok(UnlockResponse { header: deleted.response.header })
-    }
-}
-
-#[tonic::async_trait]
-impl<B: Backend> Lock for Service<B> {
-    async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.lock(request.into_inner(), &call).await?))
-    }
-
-    async fn unlock(&self, request: Request<UnlockRequest>) -> Result<Response<UnlockResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.unlock(request.into_inner(), &call).await?))
     }
 }

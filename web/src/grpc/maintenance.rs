@@ -6,10 +6,7 @@ use crate::{
     api_error::ApiError,
     backend::{Backend, Consistency},
     grpc::{convert, maintenance::snapshot::SnapshotResponses},
-    proto::{
-        etcdserverpb::{self as pb, alarm_request::AlarmAction, downgrade_request::DowngradeAction},
-        served::etcdserverpb::maintenance_server::Maintenance,
-    },
+    proto::etcdserverpb::{self as pb, alarm_request::AlarmAction, downgrade_request::DowngradeAction},
     service::{Call, Service, header},
 };
 use quorate_core::{
@@ -18,7 +15,6 @@ use quorate_core::{
     types::{MemberId, Revision},
 };
 use std::time::Instant;
-use tonic::{Request, Response, Status};
 
 /// Reported size of an empty store, which is never 0 because monitoring divides by it.
 const EMPTY_STORE_BYTES: i64 = 20 << 10;
@@ -188,66 +184,6 @@ fn minor_version(text: &str) -> Option<(u32, u32)> {
         [major, minor] if !has_suffix => Some((major, minor)),
         [major, minor, _] => Some((major, minor)),
         _ => None,
-    }
-}
-
-#[tonic::async_trait]
-impl<B: Backend> Maintenance for Service<B> {
-    type SnapshotStream = SnapshotResponses;
-
-    async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Result<Response<pb::AlarmResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.alarm(request.into_inner(), &call).await?))
-    }
-
-    async fn status(
-        &self,
-        request: Request<pb::StatusRequest>,
-    ) -> Result<Response<pb::StatusResponse>, Status> {
-        Ok(Response::new(self.status(&self.call(&request)?)?))
-    }
-
-    async fn defragment(
-        &self,
-        request: Request<pb::DefragmentRequest>,
-    ) -> Result<Response<pb::DefragmentResponse>, Status> {
-        Ok(Response::new(self.defragment(&self.call(&request)?)?))
-    }
-
-    async fn hash(&self, request: Request<pb::HashRequest>) -> Result<Response<pb::HashResponse>, Status> {
-        Ok(Response::new(self.hash(&self.call(&request)?)?))
-    }
-
-    async fn hash_kv(
-        &self,
-        request: Request<pb::HashKvRequest>,
-    ) -> Result<Response<pb::HashKvResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.hash_kv(request.into_inner(), &call).await?))
-    }
-
-    async fn snapshot(
-        &self,
-        request: Request<pb::SnapshotRequest>,
-    ) -> Result<Response<SnapshotResponses>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.snapshot(&call).await?))
-    }
-
-    async fn move_leader(
-        &self,
-        request: Request<pb::MoveLeaderRequest>,
-    ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.move_leader(request.into_inner(), &call).await?))
-    }
-
-    async fn downgrade(
-        &self,
-        request: Request<pb::DowngradeRequest>,
-    ) -> Result<Response<pb::DowngradeResponse>, Status> {
-        let call = self.call(&request)?;
-        Ok(Response::new(self.downgrade(request.into_inner(), &call).await?))
     }
 }
 

@@ -7,11 +7,10 @@ use crate::{
         Backend,
         watch_stream::{WatchReceiver, WatchSender, WatchStreamRequest},
     },
-    grpc::{convert, layer},
+    grpc::convert,
     proto::{
         encoded,
         etcdserverpb::{self as pb, watch_request::RequestUnion},
-        served::etcdserverpb::watch_server::Watch,
     },
     server_context::ServerContext,
     service::{Call, Service},
@@ -31,7 +30,7 @@ use tokio::{
     task::AbortHandle,
     time::{self, Interval, MissedTickBehavior},
 };
-use tonic::{Request, Response, Status};
+use tonic::Status;
 
 /// As in etcd, a stream with `hasleader` ends after this number of election timeouts without a leader.
 const LEADERLESS_TIMEOUTS: u32 = 3;
@@ -247,7 +246,7 @@ async fn read_requests<B: Backend>(
             Err(status) => {
                 let status = match status.code() {
                     tonic::Code::Cancelled => ApiError::WatchCanceled.into(),
-                    _ => layer::oversize(&status).unwrap_or(status),
+                    _ => status,
                 };
                 // This fails if the stream has already ended.
                 let _ = failed.send(InvalidRequest { status, creates_before });
@@ -274,18 +273,5 @@ async fn read_requests<B: Backend>(
         if sender.send(request).await.is_err() {
             return;
         }
-    }
-}
-
-#[tonic::async_trait]
-impl<B: Backend> Watch for Service<B> {
-    type WatchStream = WatchResponses;
-
-    async fn watch(
-        &self,
-        request: Request<tonic::Streaming<pb::WatchRequest>>,
-    ) -> Result<Response<WatchResponses>, Status> {
-        let call = self.call_of_stream(&request)?;
-        Ok(Response::new(watch_responses(self, request.into_inner(), &call)?))
     }
 }

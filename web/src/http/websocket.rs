@@ -94,12 +94,12 @@ fn is_same_origin(origin: &HeaderValue, host: Option<&HeaderValue>) -> bool {
 
 /// Upgrades the connection, and handles the request with `handler`. `has_one_request`: the body ends after
 /// the first message.
-pub(crate) fn serve<Responding: Future<Output = HttpResponse> + 'static>(
+pub(crate) fn serve(
     options: &Options,
     request: HttpRequest,
     payload: Payload,
     has_one_request: bool,
-    handler: impl FnOnce(HttpRequest, Payload) -> Responding,
+    handler: impl FnOnce(HttpRequest, Payload) -> LocalBoxFuture<'static, HttpResponse>,
 ) -> HttpResponse {
     let header = |name| request.headers().get(name);
     let refuse = |status, why: &'static str| {
@@ -145,7 +145,7 @@ pub(crate) fn serve<Responding: Future<Output = HttpResponse> + 'static>(
         .now_or_never()
         .expect("the payload is available")
         .expect("every payload is accepted");
-    let responding = handler(request, body).boxed_local();
+    let responding = handler(request, body);
     response.streaming(ResponseMessages {
         shared,
         response: ResponseState::Pending(responding),

@@ -24,8 +24,8 @@ use tokio::sync::watch;
 /// A connection may hold one part in so many of each byte budget of the process.
 const SHARE: usize = 4;
 
-/// A client connection, shared by its host (the code that owns the socket) and the API. The host puts it into
-/// the extensions of each request of the connection. Made by [`crate::ServerContext::connect`].
+/// A client connection, shared by its host (the code that owns the socket) and the API. The host passes it
+/// with each request of the connection. Made by [`crate::ServerContext::connect`].
 #[derive(Clone, Debug)]
 pub struct Connection(Arc<State>);
 

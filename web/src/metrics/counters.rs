@@ -52,18 +52,11 @@ pub(crate) struct Counters {
     pub checks: Family<[(&'static str, &'static str); 2], Gauge>,
     /// Number of health checks, by name, result and endpoint.
     pub checks_by_status: Family<[(&'static str, &'static str); 3], Counter>,
-    /// RPCs, by API version of the client and type.
-    pub requests: Family<[(&'static str, String); 2], Counter>,
 }
 
 impl Counters {
     pub fn register(registry: &mut Registry) -> Self {
         let counters = Self::default();
-        registry.register(
-            "etcd_server_client_requests",
-            "RPCs by type and version of the client",
-            counters.requests.clone(),
-        );
         registry.register(
             "etcd_debugging_mvcc_watch_stream_total",
             "Open watch streams",

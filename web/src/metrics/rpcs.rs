@@ -28,6 +28,15 @@ struct Rpc {
 pub(crate) struct RpcId(usize);
 
 impl RpcId {
+    pub fn all() -> impl Iterator<Item = Self> {
+        (0..RPCS.len()).map(Self)
+    }
+
+    /// The position in [`Self::all`].
+    pub const fn index(self) -> usize {
+        self.0
+    }
+
     pub fn find(path: &str) -> Option<Self> {
         RPCS.binary_search_by(|rpc| rpc.path.cmp(path)).ok().map(Self)
     }
@@ -37,14 +46,14 @@ impl RpcId {
         &RPCS[self.0].path[1..]
     }
 
+    /// Such as `etcdserverpb.KV`.
+    pub fn service(self) -> &'static str {
+        RPCS[self.0].service
+    }
+
     /// Whether an RPC has one request and one response.
     pub fn is_unary(self) -> bool {
         RPCS[self.0].kind == "unary"
-    }
-
-    /// Whether the client sends exactly one message.
-    pub fn has_one_request(self) -> bool {
-        matches!(RPCS[self.0].kind, "unary" | "server_stream")
     }
 }
 
@@ -84,9 +93,15 @@ struct Counts {
 #[derive(Debug)]
 pub(crate) struct RpcCounts {
     counts: [Counts; RPCS.len()],
+    /// Started streams and unary RPCs, by the minor version of the client's API. The last pair counts all
+    /// other clients.
+    by_version: [[AtomicU64; 2]; MINOR_VERSIONS + 1],
     /// Durations, if they are measured.
     seconds: Option<[Histogram; RPCS.len()]>,
 }
+
+/// Clients can send any text as their version. Only the versions 3.0 to 3.99 are counted separately.
+const MINOR_VERSIONS: usize = 100;
 
 /// Default buckets of the Prometheus library for Go.
 const SECONDS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
@@ -94,24 +109,37 @@ const SECONDS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 
 impl RpcCounts {
     pub fn new(are_timed: bool) -> Self {
         let seconds = || std::array::from_fn(|_| Histogram::new(SECONDS));
-        Self { counts: std::array::from_fn(|_| Counts::default()), seconds: are_timed.then(seconds) }
+        Self {
+            counts: std::array::from_fn(|_| Counts::default()),
+            by_version: std::array::from_fn(|_| Default::default()),
+            seconds: are_timed.then(seconds),
+        }
     }
 
-    pub fn started(&self, rpc: RpcId) {
+    /// `version`: the API version in the client's headers, such as `3.7`. Returns the current time if
+    /// durations are measured.
+    pub fn started(&self, rpc: RpcId, version: Option<&[u8]>) -> Option<Instant> {
         self.counts[rpc.0].started.fetch_add(1, Ordering::Relaxed);
+        let minor = match version.and_then(|version| version.strip_prefix(b"3.")) {
+            Some([ones @ b'0'..=b'9']) => usize::from(ones - b'0'),
+            Some([tens @ b'0'..=b'9', ones @ b'0'..=b'9']) => usize::from((tens - b'0') * 10 + (ones - b'0')),
+            _ => MINOR_VERSIONS,
+        };
+        self.by_version[minor][usize::from(rpc.is_unary())].fetch_add(1, Ordering::Relaxed);
+        self.seconds.is_some().then(Instant::now)
     }
 
-    pub fn received(&self, rpc: RpcId, messages: u64) {
-        self.counts[rpc.0].received.fetch_add(messages, Ordering::Relaxed);
+    pub fn received(&self, rpc: RpcId) {
+        self.counts[rpc.0].received.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub fn sent(&self, rpc: RpcId, messages: u64) {
-        self.counts[rpc.0].sent.fetch_add(messages, Ordering::Relaxed);
+    pub fn sent(&self, rpc: RpcId) {
+        self.counts[rpc.0].sent.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub fn handled(&self, rpc: RpcId, code: Code, begun: Instant) {
+    pub fn handled(&self, rpc: RpcId, code: Code, begun: Option<Instant>) {
         self.counts[rpc.0].handled[code as usize].fetch_add(1, Ordering::Relaxed);
-        if let Some(seconds) = &self.seconds {
+        if let Some((seconds, begun)) = self.seconds.as_ref().zip(begun) {
             seconds[rpc.0].observe(begun.elapsed().as_secs_f64());
         }
     }
@@ -146,6 +174,20 @@ impl Collector for RpcCounts {
             for (rpc, counts) in RPCS.iter().zip(&self.counts) {
                 ConstCounter::new(count(counts).load(Ordering::Relaxed))
                     .encode(metric.encode_family(&labels(rpc))?)?;
+            }
+        }
+        let mut metric = encoder.encode_descriptor(
+            "etcd_server_client_requests",
+            "RPCs by type and version of the client",
+            None,
+            MetricType::Counter,
+        )?;
+        for (minor, counts) in self.by_version.iter().enumerate() {
+            let counts = counts.iter().map(|count| count.load(Ordering::Relaxed));
+            for (kind, count) in ["stream", "unary"].into_iter().zip(counts).filter(|(_, count)| *count > 0) {
+                let version = if minor < MINOR_VERSIONS { &format!("3.{minor}") } else { "unknown" };
+                let labels = [("client_api_version", version), ("type", kind)];
+                ConstCounter::new(count).encode(metric.encode_family(&labels)?)?;
             }
         }
         if let Some(seconds) = &self.seconds {

@@ -1,6 +1,7 @@
 //! The audit log for requests over gRPC, over JSON and over v2.
 
 use crate::local::Local;
+use crate::transport::{Routes, grpc_routes};
 use actix_web::{
     App,
     http::header::AUTHORIZATION,
@@ -10,14 +11,14 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use futures::stream;
 use prometheus_client::registry::Registry;
 use quorate_web::{
-    AuditLog, Options, ServerContext, V2Access, configure_http, grpc_routes,
+    AuditLog, Options, ServerContext, V2Access, configure_http,
     proto::etcdserverpb::{
         self as pb, auth_client::AuthClient, kv_client::KvClient, lease_client::LeaseClient,
         request_op::Request as Op, watch_client::WatchClient, watch_request::RequestUnion,
     },
 };
 use serde_json::{Value, json};
-use tonic::{Request, service::Routes};
+use tonic::Request;
 
 const SECRET: &str = "never told";
 

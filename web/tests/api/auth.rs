@@ -1,11 +1,12 @@
 //! Users, roles and logins over gRPC and over JSON.
 
 use crate::local::Local;
+use crate::transport::{Routes, grpc_routes};
 use actix_web::{App, test, test::TestRequest};
 use futures::stream;
 use prometheus_client::registry::Registry;
 use quorate_web::{
-    JsonTokens, LogControl, Options, Origin, ServerContext, configure_http, grpc_routes,
+    JsonTokens, LogControl, Options, Origin, ServerContext, configure_http,
     proto::{
         authpb::{Permission, UserAddOptions, permission::Type},
         etcdserverpb::{
@@ -16,7 +17,7 @@ use quorate_web::{
     },
 };
 use std::time::Duration;
-use tonic::{Code, Request, Status, service::Routes};
+use tonic::{Code, Request, Status};
 
 /// A member with the users root and alice. Alice may read and write all keys that begin with "a".
 struct Secured {

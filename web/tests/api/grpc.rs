@@ -1,11 +1,12 @@
 //! gRPC calls by generated clients, mostly without sockets.
 
 use crate::local::{CLUSTER, Local, MEMBER};
+use crate::transport::{Routes, grpc_routes};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use prometheus_client::registry::Registry;
 use quorate_web::{
-    Options, ServerContext, grpc_routes,
+    Options, ServerContext,
     proto::{
         etcdserverpb::{
             self as pb, cluster_client::ClusterClient, compare::TargetUnion,
@@ -19,7 +20,7 @@ use quorate_web::{
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Request, Status, Streaming, service::Routes};
+use tonic::{Code, Request, Status, Streaming};
 use tower::ServiceExt as _;
 
 fn routes(local: &Local) -> Routes {

@@ -1,6 +1,7 @@
 //! HTTP/1.1 requests through actix's handlers, without sockets.
 
 use crate::local::Local;
+use crate::transport::grpc_routes;
 use actix_web::{
     App,
     body::MessageBody as _,
@@ -12,7 +13,7 @@ use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use prometheus_client::registry::Registry;
 use quorate_web::{
-    Cors, Hosts, Options, ServerContext, configure_http, configure_probes, grpc_routes, handle_http,
+    Cors, Hosts, Options, ServerContext, configure_http, configure_probes, handle_http,
     proto::etcdserverpb::{
         self as pb, kv_client::KvClient, watch_client::WatchClient, watch_request::RequestUnion,
     },

@@ -1,13 +1,14 @@
 //! Leases over gRPC and over JSON.
 
 use crate::local::Local;
+use crate::transport::{Routes, grpc_routes};
 use futures::{StreamExt as _, stream};
 use prometheus_client::registry::Registry;
 use quorate_web::{
-    Options, ServerContext, grpc_routes,
+    Options, ServerContext,
     proto::etcdserverpb::{self as pb, kv_client::KvClient, lease_client::LeaseClient},
 };
-use tonic::{Code, Status, service::Routes};
+use tonic::{Code, Status};
 
 fn routes(local: &Local, options: Options) -> Routes {
     grpc_routes(local.clone(), &ServerContext::new(options, Registry::default()))

@@ -1,5 +1,6 @@
 //! Limits of requests and responses, and the errors of clients that reach them.
 
+use crate::transport::{Routes, grpc_routes};
 use crate::{
     grpc::{kv, prefix_range, put},
     local::Local,
@@ -8,11 +9,11 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use prometheus_client::registry::Registry;
 use quorate_web::{
-    Connection, Options, Origin, ServerContext, grpc_routes,
+    Connection, Options, Origin, ServerContext,
     proto::etcdserverpb::{self as pb, kv_client::KvClient},
 };
 use std::time::Duration;
-use tonic::{Code, Request, service::Routes};
+use tonic::{Code, Request};
 
 #[tokio::test]
 async fn metadata_above_the_limit_is_rejected_with_a_status() {
@@ -160,8 +161,8 @@ async fn large_responses_arrive_complete_and_release_their_memory() {
     let incoming =
         tonic::transport::server::TcpIncoming::bind("127.0.0.1:0".parse().expect("address")).expect("bound");
     let address = incoming.local_addr().expect("bound");
-    let server = tonic::transport::Server::builder().add_routes(grpc_routes(local.clone(), &server_context));
-    let serving = tokio::spawn(server.serve_with_incoming(incoming));
+    let routes = grpc_routes(local.clone(), &server_context);
+    let serving = tokio::spawn(tonic::transport::Server::builder().serve_with_incoming(routes, incoming));
     let channel = tonic::transport::Endpoint::from_shared(format!("http://{address}"))
         .expect("uri")
         .connect()

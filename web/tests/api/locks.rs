@@ -1,10 +1,11 @@
 //! Locks and elections: the order of the queue, and clients that leave it.
 
 use crate::local::Local;
+use crate::transport::{Routes, grpc_routes};
 use futures::StreamExt as _;
 use prometheus_client::registry::Registry;
 use quorate_web::{
-    Options, ServerContext, grpc_routes,
+    Options, ServerContext,
     proto::{
         etcdserverpb::{self as pb, kv_client::KvClient, lease_client::LeaseClient},
         v3electionpb::{
@@ -16,7 +17,7 @@ use quorate_web::{
 };
 use std::time::Duration;
 use tokio::task::JoinHandle;
-use tonic::{Code, Request, Status, service::Routes};
+use tonic::{Code, Request, Status};
 
 fn routes(local: &Local) -> Routes {
     let options = Options { election_timeout: Duration::from_millis(10), ..Options::default() };

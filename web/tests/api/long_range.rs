@@ -1,12 +1,12 @@
 //! Long ranges, which the server streams.
 
 use crate::local::Local;
+use crate::transport::{Routes, grpc_routes};
 use prometheus_client::registry::Registry;
 use quorate_web::{
-    Options, ServerContext, grpc_routes,
+    Options, ServerContext,
     proto::etcdserverpb::{CompactionRequest, PutRequest, RangeRequest, RangeResponse, kv_client::KvClient},
 };
-use tonic::service::Routes;
 
 /// A member with one value of 1 MiB and many small ones.
 async fn filled() -> KvClient<Routes> {

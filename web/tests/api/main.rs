@@ -12,6 +12,7 @@ mod long_range;
 mod members;
 mod range_stream;
 mod snapshot;
+mod transport;
 mod v2;
 mod websocket;
 mod wire;

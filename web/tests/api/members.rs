@@ -1,12 +1,13 @@
 //! The membership over gRPC and over JSON.
 
 use crate::local::{CLUSTER, Local, MEMBER};
+use crate::transport::{Routes, grpc_routes};
 use prometheus_client::registry::Registry;
 use quorate_web::{
-    Options, ServerContext, grpc_routes,
+    Options, ServerContext,
     proto::etcdserverpb::{self as pb, cluster_client::ClusterClient},
 };
-use tonic::{Code, Status, service::Routes};
+use tonic::{Code, Status};
 
 const OWN_URL: &str = "http://127.0.0.1:2380";
 

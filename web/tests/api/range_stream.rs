@@ -1,11 +1,12 @@
 //! Range streams with an order other than that of the keys.
 
 use crate::local::Local;
+use crate::transport::grpc_routes;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use prometheus_client::registry::Registry;
 use quorate_web::{
-    Options, ServerContext, grpc_routes,
+    Options, ServerContext,
     proto::etcdserverpb::{PutRequest, RangeRequest, kv_client::KvClient},
 };
 

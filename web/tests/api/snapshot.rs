@@ -1,17 +1,18 @@
 //! Snapshots as clients download them.
 
 use crate::local::Local;
+use crate::transport::{Routes, grpc_routes};
 use prometheus_client::registry::Registry;
 use quorate_core::{
     backup::{DIGEST_BYTES, Database, FileBytes, Summary},
     types::Revision,
 };
 use quorate_web::{
-    Options, SNAPSHOTS_MAX, ServerContext, grpc_routes,
+    Options, SNAPSHOTS_MAX, ServerContext,
     proto::etcdserverpb::{self as pb, kv_client::KvClient, maintenance_client::MaintenanceClient},
 };
 use sha2::{Digest as _, Sha256};
-use tonic::{Code, Status, Streaming, service::Routes};
+use tonic::{Code, Status, Streaming};
 
 const VALUE_BYTES: usize = 100_000;
 

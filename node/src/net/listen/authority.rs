@@ -17,7 +17,7 @@ pub(super) const FRAME_HEAD_BYTES: usize = 9;
 const FRAME_BYTES: usize = 16 << 10;
 /// Maximum size of the headers of a request that are inspected. Longer headers pass unchanged, and the
 /// library rejects them.
-const BLOCK_BYTES: usize = super::HTTP2_HEADER_BYTES as usize;
+const BLOCK_BYTES: usize = super::grpc_server::HTTP2_HEADER_BYTES as usize;
 
 /// Maximum number of frames of a header block. The library allows fewer. Each read of a part inspects all of
 /// them again.

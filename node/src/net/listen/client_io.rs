@@ -17,12 +17,10 @@ use std::{
 };
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf},
-    sync::oneshot,
     time::{Sleep, sleep},
 };
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
-use tonic::transport::server::Connected;
 
 /// Minimum buffer for a read of frames that are inspected.
 const READ_BYTES: usize = 32 << 10;
@@ -100,8 +98,6 @@ pub struct ClientIo<T> {
     /// Limits the resources of the connection, and can end it.
     connection: Connection,
     activity: Arc<Activity>,
-    /// Dropping this reports that the connection is closed.
-    _open: Option<oneshot::Sender<()>>,
 }
 
 /// Filters and limits for HTTP/2.
@@ -135,7 +131,7 @@ impl Http2 {
 
 impl<T> ClientIo<T> {
     pub(super) fn http1(io: Stream<T>, seen: Bytes, connection: Connection, activity: Arc<Activity>) -> Self {
-        Self { io, seen, http2: None, connection, activity, _open: None }
+        Self { io, seen, http2: None, connection, activity }
     }
 
     pub(super) fn http2(
@@ -144,13 +140,12 @@ impl<T> ClientIo<T> {
         pings: Option<PingLimit>,
         connection: Connection,
         activity: Arc<Activity>,
-        open: oneshot::Sender<()>,
     ) -> Self {
         let mut filter = AuthorityFilter::after(super::PREFACE.len());
         filter.incoming().extend_from_slice(seen);
         let mut http2 = Http2 { filter, pings, close_at: None, headers_until: None };
         http2.advance();
-        Self { io, seen: Bytes::new(), http2: Some(http2), connection, activity, _open: Some(open) }
+        Self { io, seen: Bytes::new(), http2: Some(http2), connection, activity }
     }
 
     pub(super) const fn connection(&self) -> &Connection {
@@ -311,12 +306,5 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ClientIo<T> {
     }
     fn is_write_vectored(&self) -> bool {
         self.io.is_write_vectored()
-    }
-}
-
-impl<T> Connected for ClientIo<T> {
-    type ConnectInfo = Connection;
-    fn connect_info(&self) -> Connection {
-        self.connection.clone()
     }
 }

@@ -23,7 +23,7 @@ async fn detect(bytes: &[u8], then_close: bool) -> Result<FirstBytes, Rejected> 
     let mut io = match first {
         FirstBytes::Request(HttpVersion::Http1) => ClientIo::http1(io, seen, connection, Arc::default()),
         FirstBytes::Request(HttpVersion::Http2) => {
-            ClientIo::http2(io, &seen, None, connection, Arc::default(), oneshot::channel().0)
+            ClientIo::http2(io, &seen, None, connection, Arc::default())
         }
         FirstBytes::Handshake => return Ok(first),
     };
@@ -90,74 +90,36 @@ fn an_unused_unix_socket_is_replaced() {
     );
 }
 
-type Client = tokio::io::DuplexStream;
-
-/// A worker that fails if it receives HTTP/1.1, and the connections that it passes to its gRPC server.
-fn worker_of_grpc(
-    options: ListenerOptions,
-) -> (Worker<Client>, mpsc::Receiver<io::Result<ClientIo<Client>>>) {
-    let (grpc, grpc_connections) = mpsc::channel(GRPC_QUEUE);
-    let http1: Http1<Client> = Rc::new(|_, _| panic!("not HTTP/1.1"));
-    let ping_interval = KEEPALIVE_TIMEOUT;
-    (
-        Worker {
-            http1,
-            grpc,
-            server_context: server_context(),
-            ping_interval,
-            refusals: Throttle::of_refusals(),
-            options,
-        },
-        grpc_connections,
-    )
-}
-
-#[tokio::test]
+#[actix_rt::test]
 async fn a_grpc_connection_counts_until_it_is_closed() {
-    let (worker, mut grpc_connections) = worker_of_grpc(ListenerOptions::default());
-    let (mut client, server) = tokio::io::duplex(100);
+    let directory = tempfile::tempdir().unwrap();
+    let (context, _stop) = worker_context(&directory, 1);
+    let worker = Worker::start(context, ListenerOptions::default()).await.unwrap();
+    let (mut client, server) = tokio::io::duplex(1 << 10);
     client.write_all(PREFACE).await.unwrap();
     let mut serving = Box::pin(worker.connection(server, None));
-    let io = tokio::select! {
-        io = grpc_connections.recv() => io.unwrap().unwrap(),
+    tokio::select! {
+        settings = client.read_u8() => drop(settings.unwrap()),
         () = &mut serving => panic!("the worker no longer counts an open connection"),
-    };
+    }
     assert!(futures::poll!(&mut serving).is_pending());
-    drop(io);
+    drop(client);
     serving.await;
 }
 
-#[tokio::test]
-async fn connections_wait_for_a_grpc_server_that_is_behind() {
-    let (worker, mut grpc_connections) = worker_of_grpc(ListenerOptions::default());
-    let mut serving = Vec::new();
-    for _ in 0..=GRPC_QUEUE {
-        let (mut client, server) = tokio::io::duplex(100);
-        client.write_all(PREFACE).await.unwrap();
-        // Without the budget of the scheduler, one poll gets as far as possible.
-        serving.push((client, Box::pin(tokio::task::unconstrained(worker.connection(server, None)))));
-        assert!(futures::poll!(&mut serving.last_mut().unwrap().1).is_pending());
-    }
-    assert_eq!(grpc_connections.len(), GRPC_QUEUE);
-    let first = grpc_connections.recv().await.unwrap().unwrap();
-    assert_eq!(grpc_connections.len(), GRPC_QUEUE - 1, "the last connection waits");
-    let (_, last) = serving.last_mut().unwrap();
-    assert!(futures::poll!(last).is_pending());
-    assert_eq!(grpc_connections.len(), GRPC_QUEUE);
-    drop(first);
-}
-
-#[tokio::test]
+#[actix_rt::test]
 async fn a_protocol_of_other_urls_is_rejected() {
+    let directory = tempfile::tempdir().unwrap();
+    let (context, _stop) = worker_context(&directory, 1);
     for (only, first_bytes) in
         [(HttpVersion::Http1, PREFACE), (HttpVersion::Http2, b"GET /health HTTP/1.1\r\n\r\n")]
     {
-        let (worker, mut grpc_connections) =
-            worker_of_grpc(ListenerOptions { only: Some(only), ..ListenerOptions::default() });
+        let options = ListenerOptions { only: Some(only), ..ListenerOptions::default() };
+        let worker = Worker::start(context.clone(), options).await.unwrap();
         let (mut client, server) = tokio::io::duplex(100);
         client.write_all(first_bytes).await.unwrap();
         worker.connection(server, None).await;
-        assert!(grpc_connections.try_recv().is_err(), "{only:?}");
+        assert_eq!(client.read(&mut [0]).await.unwrap(), 0, "{only:?}: closed without a response");
     }
 }
 

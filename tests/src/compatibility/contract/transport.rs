@@ -1,4 +1,4 @@
-//! HTTP/2 and gRPC transport: request timeouts and keep-alive pings.
+//! HTTP/2 and gRPC transport: request timeouts, malformed messages and keep-alive pings.
 
 use super::{Outcome, Setup, TestServer, claims, equal, require};
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use tonic::{Code, Status, codegen::http::Request};
 claims![
     Setup::Shared => [
         invalid_and_expired_grpc_timeouts_are_rejected,
+        malformed_messages_return_the_errors_of_etcd,
         idle_clients_that_ping_too_often_are_disconnected,
         clients_with_frequent_responses_may_ping,
     ],
@@ -68,6 +69,50 @@ async fn send_with_timeout(
     let status =
         Status::from_header_map(response.headers()).ok_or("the response has no status in its headers")?;
     Ok((response.status().as_u16(), status))
+}
+
+/// Sends these bytes as the whole body of a request, and returns the status.
+async fn send_body(
+    client: &SendRequest<Bytes>,
+    path: &str,
+    encoding: &str,
+    bytes: &'static [u8],
+) -> Result<Status, Box<dyn Error>> {
+    let request = Request::post(format!("http://quorate/etcdserverpb.{path}"))
+        .header("content-type", "application/grpc")
+        .header("grpc-encoding", encoding);
+    let (response, mut body) = client.clone().ready().await?.send_request(request.body(())?, false)?;
+    // The server may reject the request before receiving its body.
+    let _ = body.send_data(Bytes::from_static(bytes), true);
+    let (head, mut body) = response.await?.into_parts();
+    if let Some(status) = Status::from_header_map(&head.headers) {
+        return Ok(status);
+    }
+    while body.data().await.is_some() {}
+    let trailers = body.trailers().await?.unwrap_or_default();
+    Ok(Status::from_header_map(&trailers).ok_or("the response has no status")?)
+}
+
+async fn malformed_messages_return_the_errors_of_etcd(server: &mut TestServer) -> Outcome {
+    let client = connect(&server.address).await?;
+    let not_installed = "grpc: Decompressor is not installed for grpc-encoding \"brotli\"";
+    let not_announced = "grpc: compressed flag set with identity or empty encoding";
+    let cases: [(&str, &[u8], Code, &str); 7] = [
+        ("brotli", EMPTY, Code::Unimplemented, not_installed),
+        ("identity", &[1, 0, 0, 0, 0], Code::Internal, not_announced),
+        ("identity", &[2, 0, 0, 0, 0], Code::Internal, "grpc: received unexpected payload format 2"),
+        // The rest of this text comes from the protobuf library.
+        ("identity", &[0, 0, 0, 0, 1, 0xff], Code::Internal, "grpc: error unmarshalling request: "),
+        ("identity", &[0, 0, 0, 0, 2, 0], Code::Internal, "unexpected EOF"),
+        ("identity", &[0, 0], Code::Internal, "unexpected EOF"),
+        ("identity", &[], Code::Unknown, "EOF"),
+    ];
+    for (encoding, bytes, code, text) in cases {
+        let status = send_body(&client, "KV/Range", encoding, bytes).await?;
+        let begins = status.message().get(..text.len()).unwrap_or(status.message());
+        equal((bytes, status.code(), begins), (bytes, code, text))?;
+    }
+    Ok(())
 }
 
 async fn invalid_and_expired_grpc_timeouts_are_rejected(server: &mut TestServer) -> Outcome {

@@ -4,18 +4,12 @@
 use crate::{
     api_error::ApiError,
     backend::Backend,
-    grpc::{
-        convert,
-        layer::message_stream::{MessageBytes, PREFIX_BYTES, StreamedBody},
-    },
+    grpc::{convert, responses::Responses},
     proto::encoded::RangeResponse,
     service::{Call, Service},
 };
-use bytes::{BufMut as _, Bytes, BytesMut};
-use futures::{
-    StreamExt as _,
-    stream::{self, iter},
-};
+use bytes::Bytes;
+use futures::{StreamExt as _, stream};
 use prost::Message as _;
 use quorate_core::{
     command::{Range, RequestError},
@@ -25,15 +19,13 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tonic::{Response, Status};
+use tonic::Status;
 
 /// Ranges with more key-values than this are streamed. Reading smaller ones at once saves a quarter of the
 /// processor time.
 pub(crate) const LONG_RANGE_BYTES: u64 = 16 << 20;
 /// Key-values read at a time.
 const SLICE_BYTES: usize = 512 << 10;
-/// Maximum size of a response, as in etcd.
-const RESPONSE_BYTES_MAX: u64 = i32::MAX as u64;
 /// A slow reader keeps the initial state alive for this long. Later chunks are read from newer states, as
 /// long as the revision is not compacted.
 const STATE_KEPT: Duration = Duration::from_secs(60);
@@ -50,12 +42,12 @@ struct LongRange<B: Backend> {
 
 impl<B: Backend> Service<B> {
     /// The range must be one that [`RangeChunks`] supports.
-    pub(crate) async fn long_range(
+    pub(super) async fn long_range(
         &self,
         range: Range,
         view: Arc<View<B::Reader>>,
         call: &Call,
-    ) -> Result<Response<RangeResponse>, ApiError> {
+    ) -> Result<Responses, ApiError> {
         // The permit covers one chunk as key-values and as a message.
         let permit =
             self.permit((SLICE_BYTES + self.server.options().max_request_bytes) as u64, call).await?;
@@ -65,17 +57,9 @@ impl<B: Backend> Service<B> {
         let head = RangeResponse { header: self.header(chunks.revision()), ..RangeResponse::default() };
         let tail = RangeResponse { more: size.more, count: size.count, ..RangeResponse::default() };
         let bytes = (head.encoded_len() + tail.encoded_len()) as u64 + size.field_bytes;
-        let prefix = u32::try_from(bytes).ok().filter(|_| bytes <= RESPONSE_BYTES_MAX);
-        let prefix = prefix.ok_or(ApiError::ResponseTooLarge { bytes, limit: RESPONSE_BYTES_MAX })?;
-        let mut piece = BytesMut::with_capacity(PREFIX_BYTES + head.encoded_len());
-        piece.put_u8(0);
-        piece.put_u32(prefix);
-        head.encode_raw(&mut piece);
         let left_bytes = bytes - head.encoded_len() as u64;
         let rest = LongRange { service: self.clone(), view, since: Instant::now(), chunks, left_bytes };
-        let message: MessageBytes =
-            iter([Ok(piece.freeze())]).chain(stream::try_unfold(rest, LongRange::next)).boxed();
-        Ok(StreamedBody::new(message, permit).into_response())
+        Responses::in_pieces(bytes, &head, stream::try_unfold(rest, LongRange::next).boxed(), permit)
     }
 }
 

@@ -20,11 +20,12 @@ use actix_web::{
     web::{self, Payload},
 };
 use bytes::Bytes;
+use futures::{FutureExt as _, future::LocalBoxFuture};
 use prost::{Message, Name};
 use quorate_core::command::RequestError;
 use serde::{Deserialize as _, Serialize};
 use serde_json::{Deserializer, json};
-use std::{future::Future, time::Instant};
+use std::{future::Future, rc::Rc, time::Instant};
 use tonic::Code;
 
 /// Registers an RPC with one request and one response.
@@ -93,9 +94,22 @@ pub(super) fn resource<Responding: Future<Output = HttpResponse> + 'static>(
     path: &str,
     server: &ServerContext,
     has_one_request: bool,
-    handler: impl Fn(HttpRequest, Payload) -> Responding + Clone + 'static,
+    handler: impl Fn(HttpRequest, Payload) -> Responding + 'static,
 ) -> actix_web::Resource {
-    let (server, over_websocket) = (server.clone(), handler.clone());
+    let handler = Rc::new(move |request, payload| handler(request, payload).boxed_local());
+    resource_of(path, server, has_one_request, handler)
+}
+
+type Handler = Rc<dyn Fn(HttpRequest, Payload) -> LocalBoxFuture<'static, HttpResponse>>;
+
+/// Not generic, so that the code of actix-web and of WebSocket is compiled once instead of for each RPC.
+fn resource_of(
+    path: &str,
+    server: &ServerContext,
+    has_one_request: bool,
+    handler: Handler,
+) -> actix_web::Resource {
+    let (server, over_websocket) = (server.clone(), Rc::clone(&handler));
     let upgrade = web::get().guard(guard::fn_guard(websocket::is_upgrade)).to(
         move |request: HttpRequest, payload: Payload| {
             std::future::ready(websocket::serve(
@@ -103,12 +117,12 @@ pub(super) fn resource<Responding: Future<Output = HttpResponse> + 'static>(
                 request,
                 payload,
                 has_one_request,
-                over_websocket.clone(),
+                &*over_websocket,
             ))
         },
     );
     web::resource(path)
-        .route(web::post().to(handler))
+        .route(web::post().to(move |request, payload| handler(request, payload)))
         .route(upgrade)
         .default_service(web::to(method_not_allowed))
 }

@@ -1,0 +1,195 @@
+//! The table of RPCs: the method of [`Service`] for each, and the conversion of its messages from and to
+//! bytes.
+
+use crate::{
+    api_error::ApiError,
+    audit::Audit,
+    backend::Backend,
+    grpc::{
+        requests::{Requests, decode},
+        responses::Responses,
+        routes::{Method, Routes},
+        watch::watch_responses,
+    },
+    limits::permit::WithPermit,
+    metrics::rpcs::RpcId,
+    proto::etcdserverpb as pb,
+    service::{Call, Service},
+};
+use futures::StreamExt as _;
+use prost::Message;
+use std::{pin::Pin, sync::Arc};
+
+pub(crate) fn routes<B: Backend>(service: Service<B>) -> Routes {
+    let service = Arc::new(service);
+    Routes::new(service.server.clone(), |rpc| method(&service, rpc))
+}
+
+/// # Panics
+/// If an RPC of `proto/` has no row here.
+fn method<B: Backend>(service: &Arc<Service<B>>, rpc: RpcId) -> Method {
+    /// An RPC with one request. The expression is its result, as [`Responses`].
+    macro_rules! rpc {
+        (|$service:ident, $request:tt $(: $type:ty)?, $call:ident| $result:expr) => {
+            one_request(service, |$service, $request $(: $type)?, $call| async move { Ok($result) })
+        };
+    }
+    /// An RPC with one request and a small response. A type after the method stands for a request without
+    /// fields.
+    macro_rules! unary {
+        ($method:ident) => {
+            rpc!(|service, request, call| one(&service.$method(request, &call).await?)?)
+        };
+        ($method:ident, $type:ty) => {
+            rpc!(|service, _: $type, call| one(&service.$method(&call).await?)?)
+        };
+    }
+    match rpc.name() {
+        "etcdserverpb.KV/Range" => rpc!(|service, request, call| service.grpc_range(request, &call).await?),
+        "etcdserverpb.KV/RangeStream" => {
+            rpc!(|service, request, call| Responses::many(service.range_stream(request, &call).await?))
+        }
+        "etcdserverpb.KV/Put" => unary!(put),
+        "etcdserverpb.KV/DeleteRange" => {
+            rpc!(|service, request, call| large(service.delete_range(request, &call).await?)?)
+        }
+        "etcdserverpb.KV/Txn" => rpc!(|service, request, call| large(service.txn(request, &call).await?)?),
+        "etcdserverpb.KV/Compact" => unary!(compact),
+
+        "etcdserverpb.Watch/Watch" => many_requests(service, |service, requests, call| async move {
+            Ok(Responses::many(watch_responses(&service, requests.decoded(), &call)?))
+        }),
+
+        "etcdserverpb.Lease/LeaseGrant" => unary!(lease_grant),
+        "etcdserverpb.Lease/LeaseRevoke" => unary!(lease_revoke),
+        "etcdserverpb.Lease/LeaseKeepAlive" => many_requests(service, |service, requests, call| async move {
+            let mut responses = service.lease_keep_alive(requests.decoded(), &call)?.peekable();
+            // As in etcd, the headers are sent with the first response. Most clients send one request in each
+            // stream and so receive both in one packet.
+            Pin::new(&mut responses).peek().await;
+            Ok(Responses::many(responses))
+        }),
+        "etcdserverpb.Lease/LeaseTimeToLive" => {
+            rpc!(|service, request, call| large(service.lease_time_to_live(request, &call).await?)?)
+        }
+        "etcdserverpb.Lease/LeaseLeases" => {
+            rpc!(|service, _: pb::LeaseLeasesRequest, call| large(service.lease_leases(&call).await?)?)
+        }
+
+        "etcdserverpb.Cluster/MemberAdd" => unary!(member_add),
+        "etcdserverpb.Cluster/MemberRemove" => unary!(member_remove),
+        "etcdserverpb.Cluster/MemberUpdate" => unary!(member_update),
+        "etcdserverpb.Cluster/MemberList" => unary!(member_list),
+        "etcdserverpb.Cluster/MemberPromote" => unary!(member_promote),
+
+        "etcdserverpb.Maintenance/Alarm" => unary!(alarm),
+        "etcdserverpb.Maintenance/Status" => {
+            rpc!(|service, _: pb::StatusRequest, call| one(&service.status(&call)?)?)
+        }
+        "etcdserverpb.Maintenance/Defragment" => {
+            rpc!(|service, _: pb::DefragmentRequest, call| one(&service.defragment(&call)?)?)
+        }
+        "etcdserverpb.Maintenance/Hash" => {
+            rpc!(|service, _: pb::HashRequest, call| one(&service.hash(&call)?)?)
+        }
+        "etcdserverpb.Maintenance/HashKV" => unary!(hash_kv),
+        "etcdserverpb.Maintenance/Snapshot" => {
+            rpc!(|service, _: pb::SnapshotRequest, call| Responses::many(service.snapshot(&call).await?))
+        }
+        "etcdserverpb.Maintenance/MoveLeader" => unary!(move_leader),
+        "etcdserverpb.Maintenance/Downgrade" => unary!(downgrade),
+
+        "etcdserverpb.Auth/AuthEnable" => unary!(auth_enable, pb::AuthEnableRequest),
+        "etcdserverpb.Auth/AuthDisable" => unary!(auth_disable, pb::AuthDisableRequest),
+        "etcdserverpb.Auth/AuthStatus" => unary!(auth_status, pb::AuthStatusRequest),
+        "etcdserverpb.Auth/Authenticate" => unary!(authenticate),
+        "etcdserverpb.Auth/UserAdd" => unary!(user_add),
+        "etcdserverpb.Auth/UserGet" => unary!(user_get),
+        "etcdserverpb.Auth/UserList" => unary!(user_list, pb::AuthUserListRequest),
+        "etcdserverpb.Auth/UserDelete" => unary!(user_delete),
+        "etcdserverpb.Auth/UserChangePassword" => unary!(user_change_password),
+        "etcdserverpb.Auth/UserGrantRole" => unary!(user_grant_role),
+        "etcdserverpb.Auth/UserRevokeRole" => unary!(user_revoke_role),
+        "etcdserverpb.Auth/RoleAdd" => unary!(role_add),
+        "etcdserverpb.Auth/RoleGet" => unary!(role_get),
+        "etcdserverpb.Auth/RoleList" => unary!(role_list, pb::AuthRoleListRequest),
+        "etcdserverpb.Auth/RoleDelete" => unary!(role_delete),
+        "etcdserverpb.Auth/RoleGrantPermission" => unary!(role_grant_permission),
+        "etcdserverpb.Auth/RoleRevokePermission" => unary!(role_revoke_permission),
+
+        "v3lockpb.Lock/Lock" => unary!(lock),
+        "v3lockpb.Lock/Unlock" => unary!(unlock),
+
+        "v3electionpb.Election/Campaign" => unary!(campaign),
+        "v3electionpb.Election/Proclaim" => unary!(proclaim),
+        "v3electionpb.Election/Leader" => unary!(leader),
+        "v3electionpb.Election/Observe" => {
+            rpc!(|service, request, call| Responses::many(service.observe(&request, &call)?))
+        }
+        "v3electionpb.Election/Resign" => unary!(resign),
+
+        "grpc.health.v1.Health/Check" => {
+            probe(service, |service, request| one(&service.check_health(&request)?))
+        }
+        "grpc.health.v1.Health/Watch" => {
+            probe(service, |service, request| Ok(Responses::many(service.watch_health(&request)?)))
+        }
+        "grpc.health.v1.Health/List" => probe(service, |service, ()| one(&service.list_health()?)),
+
+        other => panic!("the RPC {other} has no method"),
+    }
+}
+
+fn one(response: &impl Message) -> Result<Responses, ApiError> {
+    Responses::one(response, Default::default())
+}
+
+fn large(WithPermit { response, permit }: WithPermit<impl Message>) -> Result<Responses, ApiError> {
+    Responses::one(&response, permit)
+}
+
+/// Decodes the request, authenticates the caller, and adds the request to the audit log and to the span.
+fn one_request<B, Q, Serving>(
+    service: &Arc<Service<B>>,
+    serve: impl Fn(Arc<Service<B>>, Q, Call) -> Serving + Send + Sync + 'static,
+) -> Method
+where
+    B: Backend,
+    Q: Message + Default + Audit + 'static,
+    Serving: Future<Output = Result<Responses, ApiError>> + Send + 'static,
+{
+    let service = Arc::clone(service);
+    Method::OneRequest(Box::new(move |message, call| {
+        let request: Q = decode(message)?;
+        let mut call = service.authenticated(call);
+        call.audit_entry.set_request(&request);
+        call.span = call.span.operation(&request);
+        Ok(Box::pin(serve(Arc::clone(&service), request, call)))
+    }))
+}
+
+/// Authenticates the caller. The method adds each request to the audit log.
+fn many_requests<B, Serving>(
+    service: &Arc<Service<B>>,
+    serve: impl Fn(Arc<Service<B>>, Requests, Call) -> Serving + Send + Sync + 'static,
+) -> Method
+where
+    B: Backend,
+    Serving: Future<Output = Result<Responses, ApiError>> + Send + 'static,
+{
+    let service = Arc::clone(service);
+    Method::ManyRequests(Box::new(move |requests, call| {
+        Box::pin(serve(Arc::clone(&service), requests, service.authenticated(call)))
+    }))
+}
+
+/// A health check, which has no caller and is not audited.
+fn probe<B: Backend, Q: Message + Default + 'static>(
+    service: &Arc<Service<B>>,
+    serve: fn(&Service<B>, Q) -> Result<Responses, ApiError>,
+) -> Method {
+    let service = Arc::clone(service);
+    Method::OneRequest(Box::new(move |message, _| {
+        Ok(Box::pin(std::future::ready(serve(&service, decode(message)?))))
+    }))
+}

@@ -1,0 +1,195 @@
+//! The body of a response: length-prefixed messages, then trailers with the status (gRPC over HTTP/2).
+
+use crate::{
+    api_error::ApiError,
+    grpc::{PREFIX_BYTES, running_rpc::RunningRpc},
+    limits::permit::ResponsePermit,
+};
+use bytes::Bytes;
+use futures::{Stream, StreamExt as _, stream::BoxStream};
+use http::{HeaderMap, HeaderValue, Response, header::CONTENT_TYPE};
+use http_body::Frame;
+use prost::Message;
+use std::{
+    fmt,
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+use tonic::Status;
+
+/// Maximum size of a message, as in etcd.
+const RESPONSE_BYTES_MAX: u64 = i32::MAX as u64;
+/// Maximum size of a frame. The transport asks for the next frame once the client has room for it.
+const FRAME_BYTES: usize = 64 << 10;
+/// Waiting messages of a stream are joined into one buffer until it has this size.
+const BATCH_BYTES: usize = 32 << 10;
+
+/// The messages that an RPC sends.
+pub(super) struct Responses {
+    /// The first bytes to send.
+    first: Bytes,
+    rest: Source,
+    /// Held until the transport has released all bytes.
+    permit: ResponsePermit,
+}
+
+#[derive(Default)]
+enum Source {
+    /// The status OK follows.
+    #[default]
+    Nothing,
+    /// The rest of one message, which is encoded while the transport sends it.
+    Pieces(BoxStream<'static, Result<Bytes, Status>>),
+    Messages(Box<NextMessage>),
+    /// This status follows.
+    Failed(Status),
+}
+
+/// Appends the next message of a stream to a buffer.
+type NextMessage = dyn FnMut(&mut Context<'_>, &mut Vec<u8>) -> Poll<Option<Result<(), Status>>> + Send;
+
+impl Responses {
+    pub fn one(message: &impl Message, permit: ResponsePermit) -> Result<Self, ApiError> {
+        let mut bytes = Vec::new();
+        append(message, &mut bytes)?;
+        Ok(Self { first: bytes.into(), rest: Source::Nothing, permit })
+    }
+
+    /// One message of `message_bytes`, in pieces. A protobuf message is the concatenation of its fields, so
+    /// `head` and each of `rest` are messages with some of the fields.
+    pub fn in_pieces(
+        message_bytes: u64,
+        head: &impl Message,
+        rest: BoxStream<'static, Result<Bytes, Status>>,
+        permit: ResponsePermit,
+    ) -> Result<Self, ApiError> {
+        let mut first = prefix(message_bytes)?.to_vec();
+        head.encode_raw(&mut first);
+        Ok(Self { first: first.into(), rest: Source::Pieces(rest), permit })
+    }
+
+    /// A stream, which ends at its first error.
+    pub fn many(
+        mut messages: impl Stream<Item = Result<impl Message, Status>> + Unpin + Send + 'static,
+    ) -> Self {
+        let next = move |context: &mut Context<'_>, buffer: &mut Vec<u8>| {
+            let message = ready!(messages.poll_next_unpin(context));
+            Poll::Ready(message.map(|message| Ok(append(&message?, buffer)?)))
+        };
+        Self {
+            first: Bytes::new(),
+            rest: Source::Messages(Box::new(next)),
+            permit: ResponsePermit::default(),
+        }
+    }
+
+    pub fn into_http(self, mut rpc: RunningRpc) -> Response<ResponseBody> {
+        rpc.responded();
+        let mut response = Response::new(ResponseBody(Some((self, rpc))));
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+        response
+    }
+
+    /// The next bytes, or `None` before the status.
+    fn poll_bytes(&mut self, context: &mut Context<'_>, rpc: &RunningRpc) -> Poll<Option<Bytes>> {
+        while self.first.is_empty() {
+            match &mut self.rest {
+                Source::Nothing | Source::Failed(_) => return Poll::Ready(None),
+                Source::Pieces(pieces) => match ready!(pieces.poll_next_unpin(context)) {
+                    Some(Ok(piece)) => self.first = piece,
+                    end => self.rest = Source::after(end),
+                },
+                Source::Messages(next) => {
+                    let mut batch = Vec::new();
+                    while batch.len() < BATCH_BYTES {
+                        match next(context, &mut batch) {
+                            Poll::Ready(Some(Ok(()))) => rpc.sent(),
+                            Poll::Ready(end) => {
+                                self.rest = Source::after(end);
+                                break;
+                            }
+                            Poll::Pending if batch.is_empty() => return Poll::Pending,
+                            Poll::Pending => break,
+                        }
+                    }
+                    self.first = batch.into();
+                }
+            }
+        }
+        let frame = if self.first.len() <= FRAME_BYTES {
+            std::mem::take(&mut self.first)
+        } else {
+            self.first.split_to(FRAME_BYTES)
+        };
+        Poll::Ready(Some(self.permit.attach(frame)))
+    }
+}
+
+impl Source {
+    /// The source after the end or the error of a stream.
+    fn after<T>(end: Option<Result<T, Status>>) -> Self {
+        end.and_then(Result::err).map_or(Self::Nothing, Self::Failed)
+    }
+}
+
+fn prefix(bytes: u64) -> Result<[u8; PREFIX_BYTES], ApiError> {
+    if bytes > RESPONSE_BYTES_MAX {
+        return Err(ApiError::ResponseTooLarge { bytes, limit: RESPONSE_BYTES_MAX });
+    }
+    // The flag for compression is the byte before the four bytes of the length, and so is 0.
+    let [_, _, _, prefix @ ..] = bytes.to_be_bytes();
+    Ok(prefix)
+}
+
+fn append(message: &impl Message, buffer: &mut Vec<u8>) -> Result<(), ApiError> {
+    let length = message.encoded_len();
+    let prefix = prefix(length as u64)?;
+    buffer.reserve(PREFIX_BYTES + length);
+    buffer.extend_from_slice(&prefix);
+    message.encode_raw(buffer);
+    Ok(())
+}
+
+/// The body of a gRPC response. The RPC stays open until the body has ended or is dropped. The default is an
+/// empty body, for a response whose headers contain the status.
+#[derive(Default)]
+pub struct ResponseBody(Option<(Responses, RunningRpc)>);
+
+impl fmt::Debug for ResponseBody {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ResponseBody").field("has_ended", &self.0.is_none()).finish()
+    }
+}
+
+impl http_body::Body for ResponseBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let Some((responses, rpc)) = &mut self.0 else { return Poll::Ready(None) };
+        if let Some(bytes) = ready!(responses.poll_bytes(context, rpc)) {
+            return Poll::Ready(Some(Ok(Frame::data(bytes))));
+        }
+        let (responses, rpc) = self.0.take().expect("the body has not ended");
+        let mut trailers = HeaderMap::new();
+        let written = match responses.rest {
+            Source::Failed(status) => {
+                rpc.fail(&status);
+                status.add_header(&mut trailers)
+            }
+            _ => {
+                rpc.succeed();
+                trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
+                Ok(())
+            }
+        };
+        Poll::Ready(Some(written.map(|()| Frame::trailers(trailers))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.is_none()
+    }
+}
