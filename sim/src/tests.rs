@@ -330,11 +330,18 @@ fn a_member_left_behind_without_its_state_stops() {
     assert_eq!(run(&nemesis::schedule(1885), CheckOptions::default(), None).violation, None);
 }
 
+/// In seed 3408, all members that a removed member knows have left or moved.
+#[test]
+fn the_operator_stops_a_removed_member_that_nobody_can_tell() {
+    assert_eq!(run(&nemesis::schedule(3408), CheckOptions::default(), None).violation, None);
+}
+
 /// Seed 1332 has a watch at a member that is left behind. In seed 1444, the recovery reuses the term of
-/// entries that the survivor had not synced.
+/// entries that the survivor had not synced. In seed 3188, the survivor's disk was full, and in seed 3498, its
+/// first write was not durable.
 #[test]
 fn checks_ignore_the_remains_of_a_lost_cluster() {
-    for seed in [1332, 1444] {
+    for seed in [1332, 1444, 3188, 3498] {
         assert_eq!(
             run(&nemesis::schedule(seed), CheckOptions::default(), None).violation,
             None,

@@ -247,6 +247,12 @@ impl Checks {
         LogId { term, index: LogIndex(log.len() as u64) }
     }
 
+    /// Whether any write to the member's log was reported durable.
+    #[must_use]
+    pub fn has_durable_log(&self, member: usize) -> bool {
+        self.facts.members[member].has_begun()
+    }
+
     #[must_use]
     pub const fn has_found(&self) -> bool {
         self.found.is_some()

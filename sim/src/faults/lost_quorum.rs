@@ -138,8 +138,9 @@ impl World {
     fn draw_spared(&self, rng: &mut Rng) -> Vec<usize> {
         let most = self.voters().len() / 2;
         let end = |member: usize| self.checks.log_end(member);
-        let is_intact =
-            |member: &usize| self.members[*member].is_intact() && end(*member).index > LogIndex(0);
+        // A power cut may leave nothing of a log whose first write is not durable yet.
+        let has_log = |member: usize| self.checks.has_durable_log(member) && end(member).index > LogIndex(0);
+        let is_intact = |member: &usize| self.members[*member].is_intact() && has_log(*member);
         let (mut voters, learners): (Vec<usize>, Vec<usize>) =
             self.current().into_iter().filter(is_intact).partition(|member| self.voters().contains(member));
         for at in 0..voters.len() {
@@ -163,6 +164,7 @@ impl World {
         let host = &mut self.members[member];
         host.incarnation += 1;
         host.store.fail_read(0);
+        (host.disk.full, host.disk.failing_sync) = (false, false);
         if !host.disk_rng.permille(POWER_LOSS_PERMILLE) {
             return host.disk.kill(host.disk_rng.stream());
         }

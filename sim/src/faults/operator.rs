@@ -378,6 +378,10 @@ impl World {
         if let Some(rejection) = self.dismissal(member) {
             return self.reject(member, &rejection);
         }
+        // All members that the process knows have moved or left, so nobody can tell it. The operator stops it.
+        if self.phase != Phase::Chaos && !self.alive().any(|other| self.knows_address(member, other)) {
+            return self.on_removed(member);
+        }
         let incarnation = self.members[member].incarnation;
         self.after(REMOVAL_CHECK_PAUSE, Event::CheckRemoval { member, incarnation });
     }
