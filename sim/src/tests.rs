@@ -330,6 +330,18 @@ fn a_member_left_behind_without_its_state_stops() {
     assert_eq!(run(&nemesis::schedule(1885), CheckOptions::default(), None).violation, None);
 }
 
+/// In seed 4484, heartbeats of a dead leader are still on their way when a wiped member starts.
+#[test]
+fn late_messages_do_not_reach_a_wiped_member() {
+    assert_eq!(run(&nemesis::schedule(4484), CheckOptions::default(), None).violation, None);
+}
+
+/// In seed 5450, the first client in a lock queue takes more than a second for each response of its watch.
+#[test]
+fn a_slow_reader_may_learn_late_that_it_owns_a_lock() {
+    assert_eq!(run(&nemesis::schedule(5450), CheckOptions::default(), None).violation, None);
+}
+
 /// In seed 3408, all members that a removed member knows have left or moved.
 #[test]
 fn the_operator_stops_a_removed_member_that_nobody_can_tell() {

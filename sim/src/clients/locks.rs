@@ -13,8 +13,8 @@ use crate::engine::randomness::Rng;
 use crate::engine::world::World;
 use bytes::Bytes;
 use quorate_checker::history::{
-    Compare, DeleteRange, Delivery, Event, Keys, Outcome, Put, Relation, Request, Response, Target, Txn,
-    Watch,
+    Compare, DeleteRange, Delivery, Event, Keys, OpId, Outcome, Put, Relation, Request, Response, Target,
+    Txn, Watch,
 };
 use quorate_core::command::{self, TxnReply};
 use quorate_core::lock_queue::{
@@ -39,12 +39,14 @@ const MAX_WAIT: Nanos = 60 * SECOND;
 /// After all faults are healed, the first client in the queue must be notified within this time, plus the
 /// time that the state machine may stall.
 const NOTIFICATION_DELAY_MAX: Nanos = 3 * SECOND;
+/// A client that takes longer than this to read each response of its watch may fall behind by itself.
+const SLOW_READER: Nanos = 100 * MILLISECOND;
 
 /// A result or a waiting state that a client reports to the checks.
 #[derive(Clone, Debug)]
 pub enum Claim {
-    /// The client with this queue key waits at a member.
-    Waits { member: usize, key: Bytes },
+    /// The client with this queue key waits at a member, for the events of a watch.
+    Waits { member: usize, key: Bytes, watch: OpId },
     /// The client with this queue key no longer waits.
     Ends { key: Bytes },
     /// The client whose queue key was created at `created` owns the lock at `revision`.
@@ -58,8 +60,8 @@ pub enum Claim {
 /// The waiting clients, and the first one in the queue.
 #[derive(Debug, Default)]
 pub(crate) struct LockChecks {
-    /// The member at which each queue key waits.
-    waiting: BTreeMap<Bytes, usize>,
+    /// The member at which each queue key waits, and its watch.
+    waiting: BTreeMap<Bytes, (usize, OpId)>,
     first: Option<(Bytes, Nanos)>,
     seen: Revision,
 }
@@ -149,8 +151,9 @@ async fn acquire(
             WaiterEffect::Txn(txn) => run_txn(port, member, &txn).await.map(WaiterInput::Txn),
             WaiterEffect::Watch { keys, from } => {
                 let key = waits.get_or_insert_with(|| keys[1].clone());
-                claim(port, Claim::Waits { member, key: key.clone() });
-                change_of(port, member, &keys, from, max_wait).await.then_some(WaiterInput::Changed)
+                let watch = port.next_op();
+                claim(port, Claim::Waits { member, key: key.clone(), watch });
+                change_of(port, member, watch, &keys, from, max_wait).await.then_some(WaiterInput::Changed)
             }
         };
         pause(port, rng).await;
@@ -179,8 +182,14 @@ async fn acquire(
 
 /// Waits until one of the keys is deleted, or compaction may hide that. Returns false if the client gave up
 /// or the member ended.
-async fn change_of(port: &Port, member: usize, keys: &[Bytes; 2], from: Revision, max_wait: Nanos) -> bool {
-    let watch = port.next_op();
+async fn change_of(
+    port: &Port,
+    member: usize,
+    watch: OpId,
+    keys: &[Bytes; 2],
+    from: Revision,
+    max_wait: Nanos,
+) -> bool {
     let request = Watch { keys: queue(), start_revision: from.0, no_put: true, ..Watch::default() };
     let ActionResult::Outcome(Outcome::Ok { .. }) =
         port.perform(Action::Watch { member, op: watch, request }).await
@@ -325,7 +334,9 @@ async fn observe(port: &Port, member: usize, rng: &mut Rng) {
 impl World {
     pub(crate) fn check_claim(&mut self, claim: Claim) {
         match claim {
-            Claim::Waits { member, key } => drop(self.lock_checks.waiting.insert(key, member)),
+            Claim::Waits { member, key, watch } => {
+                drop(self.lock_checks.waiting.insert(key, (member, watch)))
+            }
             Claim::Ends { key } => drop(self.lock_checks.waiting.remove(&key)),
             Claim::Owns { created, revision } => {
                 let Some(first) = self.first_at(revision) else { return };
@@ -377,7 +388,7 @@ impl World {
         self.lock_checks
             .waiting
             .iter()
-            .map(|(key, member)| (key, *member))
+            .map(|(key, (member, _))| (key, *member))
             .find(|(_, member)| self.is_member(*member))
     }
 
@@ -413,11 +424,11 @@ impl World {
         let (Some((key, since)), Some(healed)) = (&self.lock_checks.first, self.recovery.alive_since) else {
             return;
         };
-        let Some(waits_at) =
-            self.lock_checks.waiting.get(key).copied().filter(|waits_at| self.is_member(*waits_at))
-        else {
+        let Some((waits_at, watch)) = self.lock_checks.waiting.get(key).copied() else { return };
+        let is_slow = self.sessions.watches.get(&watch).is_some_and(|watch| watch.drain_delay > SLOW_READER);
+        if is_slow || !self.is_member(waits_at) {
             return;
-        };
+        }
         let delay = self.now.saturating_sub((*since).max(healed));
         if delay > NOTIFICATION_DELAY_MAX + 2 * self.parameters.apply_stall {
             let key = key.clone();

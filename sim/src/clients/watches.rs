@@ -31,7 +31,7 @@ pub(crate) struct Stream {
     pub(crate) deliveries: VecDeque<Delivery>,
     /// The newest arrival on this stream. Later responses arrive after it.
     in_order: Nanos,
-    drain_delay: Nanos,
+    pub(crate) drain_delay: Nanos,
 }
 
 impl World {

@@ -117,8 +117,9 @@ impl World {
     pub(crate) fn connects(&mut self, from: usize, to: usize) -> bool {
         match (self.connections(from), self.connections(to)) {
             (_, None) => false,
-            // Messages that a process sent before it ended still arrive.
-            (None, _) => true,
+            // Messages that a process sent before it ended still arrive, even at a later process of the
+            // receiver. But they must not get around the admission that keeps a wiped member out.
+            (None, _) => !self.members[to].wiped,
             (Some(sender), Some(receiver)) => {
                 let connected = sender.open.get(&receiver.identity.member);
                 connected.is_some_and(|peer| peer.process == receiver.identity.process)
