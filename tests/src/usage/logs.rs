@@ -29,9 +29,10 @@ type Check = (&'static str, fn() -> Outcome);
 
 pub fn run() -> Result<bool, Box<dyn Error>> {
     Server::Quorate.binary()?;
-    let all: [Check; 3] = [
+    let all: [Check; 4] = [
         ("slow requests are logged with their phases", slow_requests_are_logged_with_their_phases),
         ("lines about slow requests have a limit", lines_about_slow_requests_have_a_limit),
+        ("a finished compaction is logged", a_finished_compaction_is_logged),
         ("the log level changes while a member runs", the_log_level_changes_while_a_member_runs),
     ];
     Ok(checks::run("logs", all.len(), all.into_iter(), |(name, check)| {
@@ -125,6 +126,21 @@ fn lines_about_slow_requests_have_a_limit() -> Outcome {
             return Err(format!("no line counts those left out after {writes} writes").into());
         }
     }
+}
+
+fn a_finished_compaction_is_logged() -> Outcome {
+    let cluster = Cluster::start(Server::Quorate, 1, &[])?;
+    let member = &cluster.members[0];
+    for value in ["1", "2"] {
+        member.etcdctl(&["put", "a", value])?;
+    }
+    member.etcdctl(&["compact", "--physical", "3"])?;
+    let begun = Instant::now();
+    while !member.log_text()?.contains("finished compaction") {
+        require(begun.elapsed() < LIMIT, &json!(member.log_text()?))?;
+        std::thread::park_timeout(Duration::from_millis(20));
+    }
+    Ok(())
 }
 
 fn the_log_level_changes_while_a_member_runs() -> Outcome {

@@ -4,11 +4,12 @@
 use super::{
     Claim, Fixture, Outcome, REQUEST_LIMIT,
     disk::{self, content_end, segments},
-    require,
+    members, require,
     start::files,
     wait_logged_for,
 };
 use crate::harness::process::{Member, metric};
+use nix::{sys::stat::Mode, unistd::mkfifo};
 use quorate_web::proto::etcdserverpb::{
     HashKvRequest, LeaseGrantRequest, PutRequest, RangeRequest, lease_client::LeaseClient,
     maintenance_client::MaintenanceClient,
@@ -25,6 +26,7 @@ use tonic::transport::{Channel, Endpoint};
 pub const CLAIMS: &[Claim] = &[
     ("a flipped bit in the index of one member is detected and repaired", index),
     ("a flipped bit in a cached value of one member is detected and repaired", value),
+    ("all members are replaced while one of them waits for its repair", replaced_during_repair),
     ("corrupt tables of one member are detected and repaired", tables),
     ("a corrupt WAL segment is detected and replaced while the member runs", log),
 ];
@@ -38,6 +40,7 @@ const LEASE: i64 = 0x5eed_1e55_0a7e_d00d;
 /// Members compare their applied state at intervals of at most this number of entries.
 const COMPARED_AFTER: usize = 4_096;
 const DIFFERS: &str = "the state of this member differs from a quorum";
+const REPAIRED: &str = "applied database snapshot";
 const REPAIR_LIMIT: Duration = Duration::from_secs(60);
 const KEY: &[u8] = b"rot";
 /// Number of bytes searched at a time.
@@ -123,7 +126,7 @@ impl Fixture {
     /// have equal hashes, and no other member may have been blamed.
     fn check_repaired(&mut self, found: &str) -> Outcome {
         let corrupt = &self.cluster.members[CORRUPT_MEMBER];
-        wait_logged_for(corrupt, &[found, "applied database snapshot"], REPAIR_LIMIT)?;
+        wait_logged_for(corrupt, &[found, REPAIRED], REPAIR_LIMIT)?;
         for member in MEMBERS {
             let found = metric(&self.cluster.members[member], "quorate_state_differed_total")?;
             require((found > 0) == (member == CORRUPT_MEMBER), || {
@@ -173,6 +176,11 @@ fn index() -> Outcome {
 
 fn value() -> Outcome {
     let mut fixture = Fixture::new(MEMBERS.len(), &FLAGS)?;
+    corrupt_value(&mut fixture)?;
+    fixture.check_repaired(DIFFERS)
+}
+
+fn corrupt_value(fixture: &mut Fixture) -> Outcome {
     let sound = b"a value that is nowhere else in the memory of any process";
     fixture.put_marked(sound, 0)?;
     fixture.check_kept(CORRUPT_MEMBER)?;
@@ -183,8 +191,31 @@ fn value() -> Outcome {
     let flipped = flip(&fixture.cluster.members[CORRUPT_MEMBER], |piece| {
         positions(piece, &row).into_iter().map(|at| at + row.len() - 1).collect()
     })?;
-    require(flipped > 0, || "the value was not found in the member's memory".into())?;
-    fixture.check_repaired(DIFFERS)
+    require(flipped > 0, || "the value was not found in the member's memory".into())
+}
+
+/// While one member has no valid state and another is new, no two members confirm each other's state. That is
+/// no dispute, so there must be no CORRUPT alarm, which would reject all writes.
+fn replaced_during_repair() -> Outcome {
+    let mut fixture = Fixture::new(MEMBERS.len(), &FLAGS)?;
+    // The member can neither create the directory for a snapshot nor move these files away.
+    let folder = fixture.cluster.members[CORRUPT_MEMBER].data_dir.join("member");
+    let obstacles = [folder.join("state-1"), folder.join("state-1.void")];
+    for obstacle in &obstacles {
+        mkfifo(obstacle, Mode::S_IRUSR)?;
+    }
+    corrupt_value(&mut fixture)?;
+    let waits = [DIFFERS, "could not store a database snapshot"];
+    wait_logged_for(&fixture.cluster.members[CORRUPT_MEMBER], &waits, REPAIR_LIMIT)?;
+    let first = members::replace(&mut fixture, 0, 2)?;
+    let second = members::replace(&mut fixture, 2, first)?;
+    let corrupt = &fixture.cluster.members[CORRUPT_MEMBER];
+    require(!corrupt.log_text()?.contains(REPAIRED), || "the member was repaired too early".into())?;
+    obstacles.iter().try_for_each(fs::remove_file)?;
+    wait_logged_for(corrupt, &[REPAIRED], REPAIR_LIMIT)?;
+    fixture.check_unharmed(&[CORRUPT_MEMBER])?;
+    let third = members::replace(&mut fixture, CORRUPT_MEMBER, second)?;
+    fixture.check_unharmed(&[first, second, third])
 }
 
 fn tables() -> Outcome {

@@ -17,10 +17,11 @@ pub const CLAIMS: &[Claim] = &[
 
 const REMOVED: &str = "the member has been permanently removed from the cluster";
 
-/// Adds a member with etcdctl and configures its process, without starting it.
-fn add(fixture: &Fixture, name: &str) -> Result<Member, Box<dyn Error>> {
+/// Adds a member with etcdctl and configures its process, without starting it. `through`: the member that
+/// etcdctl asks.
+fn add(fixture: &Fixture, name: &str, through: usize) -> Result<Member, Box<dyn Error>> {
     let mut member = fixture.cluster.single_member(name)?;
-    let printed = fixture.cluster.members[0].etcdctl(&[
+    let printed = fixture.cluster.members[through].change_members(&[
         "member",
         "add",
         name,
@@ -29,6 +30,19 @@ fn add(fixture: &Fixture, name: &str) -> Result<Member, Box<dyn Error>> {
     ])?;
     member.join(&printed)?;
     Ok(member)
+}
+
+/// Removes a member, then adds and starts a new one, by asking `through`. Returns the index of the new member,
+/// once it has accepted a write.
+pub(super) fn replace(fixture: &mut Fixture, old: usize, through: usize) -> Result<usize, Box<dyn Error>> {
+    let id = fixture.cluster.members[old].id()?;
+    fixture.cluster.members[through].change_members(&["member", "remove", &id])?;
+    exits_after_removal(&mut fixture.cluster.members[old])?;
+    let new = fixture.cluster.members.len();
+    let added = add(fixture, &format!("new{new}"), through)?;
+    fixture.cluster.members.push(added);
+    fixture.start_unharmed(new)?;
+    Ok(new)
 }
 
 /// A removed member must exit successfully and log its removal.
@@ -82,7 +96,7 @@ fn not_as_added() -> Outcome {
 
 fn added_but_founding() -> Outcome {
     let mut fixture = Fixture::new(3, &[])?;
-    let mut added = add(&fixture, "fourth")?;
+    let mut added = add(&fixture, "fourth", 0)?;
     for (name, value) in &mut added.environment {
         if name == "ETCD_INITIAL_CLUSTER_STATE" {
             "new".clone_into(value);
@@ -131,7 +145,7 @@ fn removed_while_down() -> Outcome {
 
 fn joined_and_wiped() -> Outcome {
     let mut fixture = Fixture::new(3, &[])?;
-    let mut added = add(&fixture, "fourth")?;
+    let mut added = add(&fixture, "fourth", 0)?;
     added.start()?;
     fixture.cluster.members.push(added);
     fixture.cluster.members[3].wait_ready()?;
@@ -165,7 +179,7 @@ fn survivor() -> Outcome {
     // The other members no longer belong to the cluster.
     fixture.cluster.members[1].start()?;
     exits_after_removal(&mut fixture.cluster.members[1])?;
-    let mut added = add(&fixture, "fourth")?;
+    let mut added = add(&fixture, "fourth", 0)?;
     added.start()?;
     fixture.cluster.members.push(added);
     fixture.cluster.members[3].wait_ready()?;
