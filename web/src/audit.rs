@@ -10,7 +10,6 @@ use crate::{
     api_error::ApiError,
     limits::connection::{Connection, remote_addr},
 };
-use http::HeaderMap;
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use quorate_core::{
     auth::AuthError,
@@ -26,7 +25,7 @@ use std::{
 pub(crate) use subject::Audit;
 use subject::{Span, Subject};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
-use tonic::{Code, Status};
+use tonic::Code;
 
 /// Bytes of lines that may wait to be written. Further lines are dropped and counted.
 const QUEUE_BYTES: usize = 4 << 20;

@@ -5,7 +5,7 @@ pub(crate) mod snapshot;
 use crate::{
     api_error::ApiError,
     backend::{Backend, Consistency},
-    grpc::{convert, maintenance::snapshot::SnapshotResponses},
+    grpc::convert,
     proto::etcdserverpb::{self as pb, alarm_request::AlarmAction, downgrade_request::DowngradeAction},
     service::{Call, Service, header},
 };

@@ -165,27 +165,23 @@ const UNCOUNTED_STREAMS: usize = 16;
 pub(crate) struct RpcPermit {
     connection: Option<Connection>,
     /// Permits of the process and of the client.
-    share: Option<[OwnedSemaphorePermit; 2]>,
+    _share: Option<[OwnedSemaphorePermit; 2]>,
 }
 
 impl RpcPermit {
     pub(crate) fn try_take(limits: &Limits, connection: Option<&Connection>) -> Result<Self, RequestError> {
         let others = connection.map_or(0, Connection::open_stream);
-        let mut permit = Self { connection: connection.cloned(), share: None };
+        let mut permit = Self { connection: connection.cloned(), _share: None };
         if let Some(connection) = connection.filter(|_| others >= UNCOUNTED_STREAMS) {
             let take = |streams: &Arc<Semaphore>, limit| {
                 Arc::clone(streams).try_acquire_owned().map_err(|_| RequestError::TooManyRequests(limit))
             };
-            permit.share = Some([
+            permit._share = Some([
                 take(&limits.streams, Limit::Streams)?,
                 take(&connection.client().streams, Limit::ClientShare)?,
             ]);
         }
         Ok(permit)
-    }
-
-    pub(crate) const fn is_counted(&self) -> bool {
-        self.share.is_some()
     }
 }
 
