@@ -1,8 +1,8 @@
 //! The frame of everything that is stored or sent between members: `[length u32][crc32c u32][version
 //! u8][body]`, little-endian.
 //!
-//! `length` and the checksum cover version and body. The body is the postcard encoding of one struct per
-//! version, which never changes.
+//! `length` and the checksum cover version and body. The body is a struct in postcard encoding. Each version
+//! has its own struct, and this struct never changes.
 
 use alloc::vec::Vec;
 use bytes::Bytes;

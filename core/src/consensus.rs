@@ -23,10 +23,11 @@
 //! so the disks of leader and followers work at the same time.
 //!
 //! **Why truncation is a record in the log.** A new leader may overrule entries that this member has on disk
-//! but that no quorum ever had. Their bytes are not overwritten: a crash between the overwrite and its sync
-//! would leave neither the old entries nor the new ones, and damage below the synced mark could no longer be
-//! told from disk corruption. A `Truncate` record voids all entries from an index on, the new entries follow
-//! it, and reading everything in order gives the valid log. Committed entries are never truncated.
+//! but that no quorum ever had. Their bytes are not overwritten. A crash between the overwrite and its sync
+//! would leave neither the old entries nor the new ones. The crash would also damage data that was already
+//! synced, and recovery could not distinguish this from disk corruption. A `Truncate` record voids all
+//! entries from an index on, the new entries follow it, and reading everything in order gives the valid log.
+//! Committed entries are never truncated.
 //!
 //! **A round of reads.** A linearizable read must see every write that was acknowledged before the read
 //! arrived. The leader's commit index covers these writes, unless the leader was deposed and does not know it
@@ -40,16 +41,16 @@
 //!                               a quorum has answered 7: r1, r2 ready at 90; round 8 begins for r3
 //! ```
 //!
-//! **Which messages are accepted.** A message for another member, or in this member's own name, was sent by a
-//! process on a cloned data directory or reached the wrong address. It is dropped and reported as
-//! `InvalidMessage`. This member's configuration may be older than the sender's (Raft §6), so a sender that
-//! is not in it may still send a leader's appends and heartbeats, and vote requests with a longer log. See
-//! [`senders`].
+//! **Which messages are accepted.** A message is invalid if it is addressed to another member, or names this
+//! member as its sender. Such a message has reached the wrong address, or comes from a process on a cloned
+//! data directory. It is dropped and reported as `InvalidMessage`. This member's configuration may be older
+//! than the sender's (Raft §6), so some messages are accepted from an unknown sender: appends and heartbeats
+//! of a leader, and vote requests of a candidate with a longer log. See [`senders`].
 //!
-//! **The files.** [`Consensus`] dispatches inputs and changes roles, see [`election`]. [`shared`]
-//! holds what every role has, [`leader`] what only a leader has. [`mod@log`] has the steps that change the
-//! log. [`replication`] sends entries and [`follower`] accepts them. [`proposal`] and [`read_index`] contain
-//! both sides of their exchange.
+//! **The files.** [`Consensus`] dispatches inputs and changes roles, see [`election`]. [`shared`] holds what
+//! every role has, [`leader`] what only a leader has. [`mod@log`] has the steps that change the log.
+//! [`replication`] sends entries and [`follower`] accepts them. [`proposal`] and [`read_index`] each contain
+//! both the follower's side and the leader's side.
 //!
 //! The members change one step at a time, see [`reconfiguration`]. Messages of a removed member are ignored,
 //! unless it still leads.

@@ -1,9 +1,10 @@
-//! Finds the place of a process without data in a running cluster.
+//! Lets a new member, which has no data yet, learn its id and the list of members from a running cluster.
 //!
-//! The process asks all other members in its flags at once and compares each answer with the flags. The
-//! first answer that agrees gives it its id and the list of members. A member confirms its list with a
-//! quorum if there can be one without the new member ([`Roster::needs_no_quorum`]). Otherwise it may not
-//! know the newest change, so a differing answer counts only when the same member repeats it.
+//! The process asks all other members in its flags at once and compares each answer with the flags. The first
+//! answer that matches the flags gives the process its id and the list of members. A member first confirms
+//! its list with a quorum, unless this quorum may need the new member ([`Roster::needs_no_quorum`]). An
+//! unconfirmed list may lack the newest change. So an answer that contradicts the flags is an error only if
+//! the same member gives it twice.
 //!
 //! [`Roster::needs_no_quorum`]: crate::admission::Roster::needs_no_quorum
 

@@ -11,7 +11,7 @@
 //! deleted, so a client that is gone leaves the queue. Each waiter watches only its predecessor, so one
 //! deletion wakes one waiter.
 //!
-//! [`Waiter`] acquires ownership and [`Observation`] follows the current leader. Both only decide: a host
+//! [`Waiter`] acquires ownership and [`Observation`] follows the current leader. Neither does any I/O: a host
 //! sends their txns and watches to a store and passes the results back.
 
 mod observation;

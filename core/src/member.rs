@@ -16,7 +16,7 @@
 //! **Each request is answered exactly once, by the half that has it.** A client's request has a
 //! [`LocalRequestId`]. The log half has the request until the log decides its outcome. Then the request moves
 //! to the state half, with the committed entries or with the index that a read must see, and the log half
-//! forgets it. So each outcome of a request that misses its deadline is decided in one place:
+//! forgets it. So if a request misses its deadline, only one half decides the error:
 //!
 //! | at its deadline, the request is | the client gets |
 //! |---|---|

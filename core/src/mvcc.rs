@@ -22,9 +22,9 @@
 //! that were current at a past compaction.
 //!
 //! After a compaction at revision F, clients cannot read columns before F any more; F itself can still be
-//! read, and watches can start at it. Of the cells before F, only the last one in each row is still visible
-//! from F, unless it is a tombstone. A background task walks the columns before F in order (`compaction`).
-//! With F = 6 in the grid above:
+//! read, and watches can start at it. Of the cells before F, a read at F can see only the last one in each
+//! row, and only if this cell is not a tombstone. A background task walks the columns before F in order
+//! (`compaction`). With F = 6 in the grid above:
 //!
 //! ```text
 //!   revision   2   3   4   5 | 6   7   8          current versions

@@ -1,7 +1,7 @@
 //! Decides how a member starts, from the state of its log and its state store.
 //!
-//! The host collects these facts and carries the decision out. It changes nothing on disk before there is a
-//! decision, or after a refusal.
+//! The host collects these facts and carries the decision out. It changes nothing on disk before the
+//! decision, and nothing at all if the start is refused.
 
 mod outlook;
 

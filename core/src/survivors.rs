@@ -1,8 +1,8 @@
 //! Chooses the member that continues a cluster alone, after a majority of its members is lost for good.
 //!
-//! The rule is that of votes (Raft §5.4.1): the newest last term wins, then the longest log. A write that
-//! was acknowledged is on a majority of the members. The best survivor has every such write that any
-//! survivor has.
+//! Logs are compared as in an election (Raft §5.4.1): the highest term of the last entry wins, then the
+//! longest log. A write that was acknowledged is on a majority of the members. The best survivor has every
+//! such write that any survivor has.
 
 mod alone;
 

@@ -1,4 +1,4 @@
-//! When a client's request passed the steps inside a member.
+//! The times at which a client's request reached each step inside a member.
 
 use crate::types::Monotonic;
 use core::time::Duration;

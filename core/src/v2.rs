@@ -6,13 +6,14 @@
 //! kept for watchers.
 //!
 //! The tree is stored flat, in one ordered map from path keys to nodes (see [`path`]): the nodes below a
-//! directory are one interval, in listing order. The map is persistent like the v3 index, so a reader's copy
-//! costs nothing.
+//! directory are one interval, in listing order. The map is copy-on-write like the v3 index, so a reader's
+//! copy costs nothing.
 //!
 //! Users, roles and permissions are part of the tree: see [`auth`].
 //!
-//! Times are the cluster's: the leader adds its time to each command, and apply never lets time go back.
-//! Expired nodes are deleted by a command too, so all members delete them at the same index.
+//! All times are cluster time: the leader adds a timestamp to each command, and applying a command never
+//! moves the tree's time backwards. Expired nodes are deleted by a command too, so all members delete them at
+//! the same index.
 
 mod auth;
 mod counts;

@@ -15,13 +15,14 @@
 //!
 //! The states are named as in etcd. Watches at the same revision form a watcher group: their events are read
 //! once, matched by key, and shared. The synced group advances with each published view. An unsynced group
-//! reads history in slices, within a common budget per flush, and absorbs the groups that it passes.
+//! reads history in slices; all groups share one budget per flush. When a group reaches the revision of
+//! another unsynced group, the two are merged.
 //!
 //! A compaction may remove rows while the hub reads them. So the hub checks the compact revision again after
 //! each slice. If history was compacted beyond the start of the slice, the slice may have gaps, and its
-//! watches are cancelled as compacted. The synced group is cancelled only if there are gaps. If there are
-//! gaps although the view's compact revision is older, the view is outdated: the hub discards the slice and
-//! reads it again from the next view.
+//! watches are cancelled as compacted. Watches of the synced group are cancelled only if events are really
+//! missing from the slice. If events are missing and the view's compact revision does not explain it, the
+//! view is outdated. The hub then discards the slice and reads it again from the next view.
 //!
 //! Why the guarantees hold: events are *ordered* and *unique*, because the cursor of a watch only grows;
 //! *reliable*, because a cursor moves only past events that were sent; *atomic*, because slices and responses

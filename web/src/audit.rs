@@ -1,5 +1,5 @@
-//! The audit log: one line of JSON for each request that changes something or was rejected because of its
-//! caller, and on demand for each read.
+//! The audit log: one line of JSON for each request that changes something or that fails authentication or
+//! authorisation. Reads can be logged, too.
 //!
 //! A line contains keys and names, cut at [`subject::KEY_BYTES_MAX`], and never a value, password or token.
 //! Requests add their lines to a queue, from which the host writes them.

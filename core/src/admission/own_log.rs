@@ -1,9 +1,9 @@
-//! Shows other members that a process continues the log of its member, and does not run on an old copy.
+//! Proves to other members that this process has the member's current log, and not an old copy.
 //!
-//! A member confirms, in the state that all members share, that its log durably holds the committed entries
-//! through one of them. Each of its later processes sends the end of its log in its hello. If that lies
-//! before the confirmed entry, acknowledged entries are missing. A later start does not change that, and
-//! neither does a restart of the other members.
+//! A member records in the replicated state that its log is durable up to a certain committed entry: the
+//! *confirmed entry*. After every later start, the member sends the end of its log in its hello, the first
+//! message on a connection. If the log ends before the confirmed entry, acknowledged entries are missing.
+//! Neither another start of this member nor a restart of the others can hide that.
 
 use crate::command::{Command, ConfirmedLog};
 use crate::machine::View;

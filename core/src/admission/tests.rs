@@ -1,4 +1,4 @@
-//! Tests of every combination of facts, and of the changes that connections make.
+//! Tests the admission of peers for every combination of inputs, and how connections affect later decisions.
 
 use super::*;
 use crate::command::Member;

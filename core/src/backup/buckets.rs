@@ -1,4 +1,4 @@
-//! Encodes the rows of a snapshot as etcd does, except those of keys.
+//! Encodes the rows of a snapshot as etcd does, except the rows that hold key-values.
 
 use super::Versions;
 use crate::auth::{Permission, PermissionKind, User};

@@ -6,7 +6,8 @@
 //!                  first .. overlapping .. ->|             to `last`
 //! ```
 //!
-//! A change is stored as the row that a later snapshot would have for it, so one importer reads both.
+//! A change is stored as a row in the same format that snapshots use, so one importer reads both snapshots
+//! and changes.
 
 use super::buckets::change_key;
 use crate::codec::{self, FRAME_HEADER, FrameError};

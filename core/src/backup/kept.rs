@@ -1,8 +1,9 @@
-//! The versions that compactions have kept: those that exist at the compact revision and are older.
+//! The versions that compactions have kept: those written before the compact revision and still current at
+//! it.
 //!
-//! A file has them in order of revisions, but the state store has them in order of keys. So they are read in
-//! *windows*: as many versions as fit into a limited memory, in order of revisions. The rows of one window
-//! are read in order of keys.
+//! A snapshot file has them in order of revisions, but the state store has them in order of keys. So they are
+//! read in *windows*: as many versions as fit into a limited memory, in order of revisions. The rows of one
+//! window are read in order of keys.
 
 use crate::command::RequestError;
 use crate::mvcc::index::{Key, KeyRecord, Version};

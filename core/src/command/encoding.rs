@@ -1,9 +1,9 @@
 //! The encoding of commands in the log: a frame with a header and the command. The header has the caller and
 //! the time.
 //!
-//! Header fields and commands determine the state of every member, so a release must not skip one that it
-//! does not know. It cannot decode such a frame, and the member stops instead of diverging. Therefore a
-//! release may write a new field or command only once every member can read it.
+//! Header fields and commands determine the state of every member, so a member must not skip an unknown field
+//! or command. Instead, decoding fails and the member stops, so that it does not diverge. Therefore a release
+//! may write a new field or command only once every member can read it.
 
 use super::Command;
 use crate::auth::{Caller, UserId};

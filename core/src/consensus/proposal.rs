@@ -1,9 +1,10 @@
 //! Proposals on their way into the log. The member that receives a request forwards it to the leader, which
 //! appends it at most once.
 //!
-//! A proposal that an earlier leader may have in its log is never proposed again. If the next leader has it
-//! too, it is answered after it was applied. Otherwise its outcome is *unknown* as soon as this member
-//! commits an entry of a later term, because no entry of the earlier term can follow.
+//! A proposal that an earlier leader may have in its log is never proposed again. If the next leader has the
+//! entry too, the client gets its reply once the entry is applied. Otherwise the client is told that the
+//! outcome is *unknown*, as soon as this member commits an entry of a later term. Further waiting is useless,
+//! because no entry of the earlier term can follow that entry.
 
 use super::{
     Consensus, ConsensusEffect, ForwardError, ForwardMessage, Payload, PendingReply, Proposal,

@@ -1,8 +1,8 @@
-//! Which value a quorum has reached: for the commit index, read rounds and signs of life. And the result of a
-//! vote.
+//! Computes the highest value that a quorum has reached, such as a log index, a read round or the time of the
+//! last response. Also computes the result of an election.
 //!
-//! A simple configuration needs a majority of its voters; a joint one needs a majority of each half (Raft
-//! §6).
+//! A simple configuration needs a majority of its voters; a joint one needs a majority of both the old and
+//! the new voters (Raft §6).
 
 use crate::entry::Configuration;
 use crate::mutant::{Mutant, planted};

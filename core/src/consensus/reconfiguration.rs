@@ -5,20 +5,19 @@
 //!       with several new votes: joint Configuration ─> committed ─> Configuration without the old half
 //! ```
 //!
-//! A configuration is valid from its position in the log on, committed or not. Two pending ones could each
-//! have a quorum of their own. So a change waits until the previous one is applied and the leader has
-//! committed an entry of its own term: an earlier leader may have appended a change that nobody here has
-//! seen. The current leader ends a joint configuration once a majority of the new half has the log up to
-//! there.
+//! A configuration takes effect as soon as it is in the log, committed or not. Two uncommitted configurations
+//! could have quorums that do not overlap. So a change waits until the previous one is applied and the leader
+//! has committed an entry of its own term: an earlier leader may have appended a change that nobody here has
+//! seen. The current leader ends a joint configuration once a majority of the new voters has its entry.
 //!
-//! **New members start only after their addition is committed.** So entries through a configuration that adds
-//! voters may also be committed by a quorum of the previous voters. This loses nothing: a candidate without
-//! that entry needs a quorum of the same voters, and at least one of them has the entry and votes against the
-//! candidate. Later entries need a quorum of the new voters.
+//! **New members start only after their addition is committed.** So a quorum of the previous voters may
+//! commit a configuration that adds voters, and all entries before it. This loses nothing: a candidate
+//! without that entry needs a quorum of the same voters, and at least one of them has the entry and votes
+//! against the candidate. Later entries need a quorum of the new voters.
 //!
 //! A leader that is no longer a voter does not count itself, and transfers leadership once that change is
-//! committed. Removed members get entries until they know of their removal. A member that misses it is told
-//! when it connects, see [`crate::member::LogInput::Removed`].
+//! committed. Removed members get entries until they know of their removal. A member that misses its removal
+//! learns of it when it next connects, see [`crate::member::LogInput::Removed`].
 
 use super::{ConsensusEffect, ForwardError, ForwardMessage, Payload, Reconfiguration, ToStateHalf};
 use super::{leader::Leader, quorum, replication::Progress, shared::Shared};

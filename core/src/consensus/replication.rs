@@ -11,8 +11,8 @@
 //!                                      no append
 //! ```
 //!
-//! Appends arrive in order. So an empty append that follows others shows whether these were lost. Only then
-//! are they sent again.
+//! Appends arrive in order. So the reply to an empty append shows whether earlier appends were lost. The
+//! leader sends entries again only after such a loss.
 
 use super::{
     ConsensusEffect, Entry, RaftMessage, ToStateHalf, WalWork, leader::Leader, quorum, shared::Shared,

@@ -1,4 +1,5 @@
-//! A member that lacks released entries gets a whole state instead (Raft §7).
+//! A member that needs entries that the leader has deleted gets a snapshot of the whole state instead (Raft
+//! §7).
 //!
 //! ```text
 //!  leader's log half        its state half                      follower's state half         its log half
@@ -12,9 +13,9 @@
 //!  Replicate <─────────────────────────────────────────────────────────────────────────────── Appended ─┘
 //! ```
 //!
-//! This module handles only the ends of a transfer: it finds that a member needs a state, and lets this
-//! member's log continue after one. The state halves (`crate::member`) do the transfer itself, so no
-//! heartbeat, vote or append waits for it.
+//! This module handles only the start and the end of a transfer. On the leader, it detects that a member
+//! needs a snapshot. On the receiver, it makes the log continue after the snapshot's last entry. The state
+//! halves (`crate::member`) do the transfer itself, so no heartbeat, vote or append waits for it.
 
 use super::{
     Consensus, ConsensusEffect, ToStateHalf, leader::Leader, log::Log, membership::Membership,

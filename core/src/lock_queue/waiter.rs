@@ -1,5 +1,5 @@
-//! One client that acquires ownership of a lock queue, from its request to the reply, or to the removal of
-//! its queue key.
+//! The steps by which one client acquires a lock or wins an election. They begin with its request, and end
+//! with the reply or with the removal of its queue key.
 //!
 //! ```text
 //!   join ── first ───────────────────────────> done

@@ -1,8 +1,8 @@
 //! Drives compaction below the compact revision in slices (see [`crate::mvcc`]).
 //!
-//! Three marks follow each other: the compact revision, which is in the log; the progress of compaction, in
-//! memory; and the retired revision, below which rows are gone from the revision table. Rows are retired only
-//! after the rows that were moved are synced.
+//! A compaction advances three positions, in this order. The compact revision is set by a log entry. The
+//! progress of the background work is tracked in memory. Below the *retired* revision, rows are deleted from
+//! the revision table. Rows are retired only after the rows that were moved are synced.
 
 use super::tables;
 use crate::mutant::{Mutant, planted};

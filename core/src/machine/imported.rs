@@ -1,4 +1,4 @@
-//! Writes the small rows of a state that was imported from etcd.
+//! Writes the rows other than key-values for a state that was imported from etcd.
 
 use super::tables::{self, Applied};
 use crate::command::{Alarm, MemberAttributes};

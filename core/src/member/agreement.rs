@@ -1,5 +1,5 @@
-//! Compares this member's state with the others'. Members exchange digests of their states, and each member
-//! decides only about itself:
+//! Compares this member's state with the others'. Members exchange digests (hashes) of their states, and each
+//! member decides only about itself:
 //!
 //! | digests at one entry, or of the keys at one revision | result |
 //! |---|---|
@@ -10,8 +10,8 @@
 //!
 //! So a diverged member can never stop a correct one, and no decision has to be sent.
 //!
-//! A member that differed from a quorum is ignored until its state is right again, because it is about to get
-//! another state. Members of that quorum may leave meanwhile.
+//! Once a member has differed from a quorum, its digests are ignored until its state is right again, because
+//! it is about to receive a snapshot. This still holds if members of that quorum leave the cluster meanwhile.
 
 use crate::consensus::{DigestOf, reached};
 use crate::entry::Configuration;

@@ -1,4 +1,5 @@
-//! Clients' linearizable reads: each is sent until it is confirmed, every time under a new id.
+//! Clients' linearizable reads: each is retried until the leader confirms its index. Every attempt has a new
+//! id.
 
 use super::next_deadline::NextDeadline;
 use crate::lease::LeaseCall;

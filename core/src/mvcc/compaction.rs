@@ -1,9 +1,9 @@
 //! Compacts the revision table in slices, up to the revision before the compact revision F. A watch may still
 //! start at F itself.
 //!
-//! A row that is its key's newest at F moves to the current-version table. If that newest row is a tombstone,
-//! the key is deleted from the current-version table. All other rows are garbage. The revision table drops
-//! compacted rows as whole files, once the moved rows are synced (`Retire`).
+//! If a row is the newest version of its key at revision F, it moves to the current-version table. If that
+//! newest row is a tombstone, the key is deleted from the current-version table. All other rows are garbage.
+//! The revision table drops compacted rows as whole files, once the moved rows are synced (`Retire`).
 
 use super::index::KeyRecord;
 use super::row::Row;

@@ -1,8 +1,8 @@
 //! A persistent B+tree. Cloning takes constant time, and a clone never sees later changes to the original.
 //!
-//! Clones share nodes; a node is copied when one of them first writes to it. A writer that is cloned once per
-//! batch therefore copies one path per changed leaf. Inner nodes have the [`Sum`] of each child, so counting
-//! an interval never visits its entries.
+//! Clones share nodes; a node is copied when one of them first writes to it. So if the tree is cloned after
+//! each batch of writes, a batch copies one path from the root to each changed leaf. Inner nodes have the
+//! [`Sum`] of each child, so counting an interval never visits its entries.
 
 use crate::mutant::{Mutant, planted};
 use alloc::{sync::Arc, vec::Vec};

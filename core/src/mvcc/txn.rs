@@ -1,5 +1,5 @@
-//! Transactions. Compares choose a path on the state before the txn, the path is checked, and then its ops
-//! run in order within one revision.
+//! Transactions. The conditions of a txn are evaluated on the state before it, and select its branches. The
+//! ops of these branches are checked, and then run in order within one revision.
 
 use super::read::range;
 use super::stop::Stop;

@@ -1,4 +1,5 @@
-//! Encryption of records. The host provides keys and randomness; core decides what belongs together.
+//! Encryption of records. The host provides keys and randomness; core binds each record to its header and
+//! position.
 
 use alloc::vec::Vec;
 use core::fmt;

@@ -1,6 +1,6 @@
 //! The encoding of records. A segment starts with two copies of its preamble, in different blocks of the
-//! disk. Records follow on 8-byte boundaries, then the previous content of the file: zeros, or old records of
-//! a reused segment.
+//! disk. Records follow on 8-byte boundaries. After the last record comes the previous content of the file:
+//! zeros, or old records of a reused segment.
 //!
 //! ```text
 //! preamble   magic [8]  version u8  zero [7]  segment u64  seed u64  crc32c u32  zeros
@@ -9,8 +9,8 @@
 //! body       postcard of a `Record`, then zeros to the next boundary; the body's checksum covers them
 //! ```
 //! Version 2 is version 1 with an encrypted `Record`. The length in the header is the encrypted one. The
-//! header from the version on and the offset are authenticated, so no record can be moved to another
-//! position.
+//! encryption also authenticates the record's offset and its header, starting at the version field. So no
+//! record can be moved to another position.
 //!
 //! All numbers are little-endian. The header has its own checksum, so its synced position can be used even if
 //! the body is torn. Both checksums start from the segment's random seed. No client knows the seed, so no

@@ -1,19 +1,19 @@
 //! Reads the log after a start and decides whether it is intact.
 //!
 //! Each segment is read up to its *end*: the first position without an intact record. In the newest segment,
-//! this is where writing stopped. The end of any other segment must be the one that the next segment names,
-//! as the end of its predecessor or as a torn tail.
+//! this is where writing stopped. For every older segment, the next segment records where it must end: either
+//! as its regular end, or as a *torn tail*, the start of an interrupted write. The actual end must match.
 //!
 //! Each record states how far the log was synced when the record was written. The newest such position is the
 //! *sync mark*. A crash cannot damage anything before it, so an end before the mark is corruption, and an end
-//! at or after it is a torn tail. Records after an end are searched for marks, too. Such a record does not
-//! show that the data before it reached the disk, because the sectors of an unsynced write arrive in any
-//! order. But the mark in it is true.
+//! at or after it is a torn tail. Recovery also looks for marks in intact records after an end. Such a record
+//! does not prove that all data before it reached the disk, because the sectors of an unsynced write arrive
+//! in any order. But the data up to its mark was synced.
 //!
-//! The data between the synced position and an end could be read, but the disk may not have it. After a
-//! failed sync the page cache contains data that was never written and counts as written, so later syncs do
-//! not write it either. The first write of the new incarnation writes this data again. That is harmless if
-//! the disk has it, because no byte changes.
+//! The data between the sync mark and an end is readable, but it may exist only in the page cache. After a
+//! failed sync, the kernel marks pages as clean although they were never written, so later syncs skip them.
+//! The first write of the new incarnation writes this data again. That is harmless if the disk has it,
+//! because no byte changes.
 
 use super::log::{Segment, SegmentedLog};
 use super::planner::{HardState, InitialState, Planner, Resume};

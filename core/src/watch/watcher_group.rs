@@ -1,5 +1,5 @@
-//! Watches at the same revision. Their events are read once, matched by key, and shared by watches with equal
-//! interests.
+//! Watches at the same revision. Their events are read once, matched by key, and shared by watches with the
+//! same keys and options.
 
 use super::interval::{End, Interval, IntervalMap};
 use super::{WatchEvent, WatchRequest};

@@ -8,9 +8,10 @@
 //!  trial restore at --verify-interval: its hash must be equal to HashKV of the cluster
 //! ```
 //!
-//! The watch begins before the snapshot, so no revision is missing between them. After an interruption, it
-//! continues with the last saved revision. If the cluster has other changes there, or none, it was restored
-//! from other data: then a new history begins with a new snapshot.
+//! The watch begins before the snapshot, so no revision is missing between them. After an interruption, the
+//! watch starts again at the last saved revision. If the cluster has different changes at this revision, or
+//! does not have the revision, the cluster was restored from other data. The backup then begins a new history
+//! with a new snapshot.
 
 mod metrics;
 mod recorder;

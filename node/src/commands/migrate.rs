@@ -12,8 +12,8 @@
 //!  5. completion     the fence stays, and the data directory appears under its name
 //! ```
 //!
-//! Until step 5, any failure lowers the fence, and the source continues. Each new member has its own command.
-//! One of them raises the fence, and the others notice it.
+//! Until step 5, any failure lowers the fence, and the source continues. The operator runs this command once
+//! for each new member. One of these processes raises the fence, and the others notice it.
 //!
 //! [`attempt`] begins the copy, and [`live_copy`] takes it through all steps.
 

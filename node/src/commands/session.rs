@@ -1,4 +1,4 @@
-//! A lease that is kept alive, and reports in time that it may expire.
+//! A session keeps a lease alive. If renewals fail, it warns its user before the lease can expire.
 
 use super::{
     client::{Channel, Client},

@@ -1,4 +1,5 @@
-//! `--feature-gates`. Quorate always has most features of etcd's gates, and never the others.
+//! `--feature-gates`. Only the gate for the local address of peer connections has an effect in Quorate. Of
+//! the other gated features of etcd, some are always on, and the rest do not exist here.
 
 use super::{
     Invalid,

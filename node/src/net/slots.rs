@@ -1,4 +1,5 @@
-//! Slots for concurrent operations of unauthenticated clients: a new operation never waits for a slow one.
+//! Limits the concurrent operations of unauthenticated clients. At the limit, a new operation cancels the
+//! oldest one, so it never waits for a slow client.
 
 use std::{
     collections::BTreeMap,

@@ -1,5 +1,5 @@
-//! Reads the data directory of a stopped member with the readers of a start, and changes nothing. The memory
-//! does not grow with the data.
+//! Reads the data directory of a stopped member with the same code as a starting member, and changes nothing.
+//! Memory use does not grow with the data.
 
 use super::{
     etcd_data,

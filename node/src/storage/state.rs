@@ -1,10 +1,10 @@
-//! The state store, in the embedded database fjall. One thread writes to it behind the applied entries;
-//! readers use snapshots.
+//! The state store, in the embedded database fjall. One thread writes the changes of applied entries to it in
+//! the background; readers use snapshots.
 //!
 //! The tables `Meta` and `CurrentVersions` are one keyspace each. `Revisions` is split into *parts*:
 //! keyspaces that each hold a range of revisions. So a compaction deletes whole keyspaces, without tombstones
-//! and without rewriting rows. A part that still contains current rows remains, and readers skip its rows
-//! below the retired revision.
+//! and without rewriting rows. A part remains while some of its rows are still needed. Readers skip its other
+//! rows: those below the *retired* revision, up to which compaction is complete.
 
 mod journal;
 mod long_key;

@@ -1,6 +1,6 @@
 //! Saved schedules in `sim/regressions`, each of which once found a bug and was shrunk to what the bug needs.
-//! Tests run them on the code as it is, where they must find nothing. The campaign plants the mutant that
-//! each names, which must be found again.
+//! Tests run them on the normal code, where all checks must pass. Each schedule also names a mutant. The
+//! campaign runs the schedule with this mutant, and then a check must fail.
 
 use crate::faults::schedule::Schedule;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Checks leases: passes what is committed and what clients are told to the lease oracle of the checker.
+//! Checks leases: passes committed entries and the responses to clients to the checker's model of leases.
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{Nanos, SECOND};

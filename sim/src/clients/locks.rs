@@ -1,9 +1,9 @@
 //! Clients that use locks and elections. They run the code of these services, [`quorate_core::lock_queue`],
 //! with a simulated member as the backend.
 //!
-//! Three rules are checked. A client that gets a lock, or is told of a leader, is told the truth about the
-//! state at that revision. A write with a fencing token never follows a write with a newer one. After all
-//! faults are healed, the first client in the queue is notified.
+//! Three rules are checked. A response that grants a lock or names a leader must match the state at the
+//! response's revision. A write with a fencing token never follows a write with a newer one. After all faults
+//! are healed, the first client in the queue is notified.
 
 use crate::checks::invariants::Checker;
 use crate::clients::convert;

@@ -1,5 +1,5 @@
-//! The phases after the faults: in some runs a cut that stays, then healing, and the checks that the cluster
-//! is available and its members agree.
+//! The phases after the faults. Some runs first keep a network partition in place. Then all faults are
+//! healed, and the simulator checks that the cluster is available and that its members agree.
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};

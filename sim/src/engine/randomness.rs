@@ -1,5 +1,6 @@
-//! Seeded randomness. Each purpose has its own stream, and in it each moment its own place, so that removing
-//! one fault from a schedule does not change the random numbers of everything else.
+//! Seeded randomness. Each purpose has its own stream of random numbers, and the position in this stream
+//! depends on the simulated time. So removing one fault from a schedule does not change the random numbers of
+//! everything else.
 
 use crate::engine::clock::Nanos;
 use rand_chacha::ChaCha8Rng;

@@ -9,8 +9,8 @@
 //!
 //! - The new cluster has every committed entry that any survivor had. Its log continues that of the best
 //!   survivor.
-//! - No client sees a revision twice with different content. Watches from before the recovery end as
-//!   compacted.
+//! - No client sees a revision twice with different content. Watches from before the recovery are cancelled
+//!   with the error for a compacted revision.
 //! - A lease lasts at least as long as the log of the survivor says, from the election of the new leader on.
 //! - No process with data of the lost cluster gets a connection to a member of the new one
 //!   ([`crate::faults::left_behind`]).

@@ -1,5 +1,5 @@
 //! Draws a schedule from a seed. Each seed uses only a random part of the fault classes (swarm testing),
-//! because a mixture of all of them hides what a few can do together.
+//! because a mixture of all classes can hide bugs that a few classes would trigger together.
 
 use crate::engine::randomness::{Purpose, Rng};
 use crate::faults::schedule::{Fault, Schedule, ScheduledFault, SlowReturn};

@@ -1,6 +1,6 @@
-//! A member is down, and its operator starts it on a copy of its log from before its last start, several
-//! times. No member that knows how much of its log this member had may accept such a process. Then the
-//! member starts again with its right data and must be accepted.
+//! An operator starts a stopped member several times on an old copy of its log, made before the member's last
+//! start. Every member that knows that the real log was longer must reject this process. Then the member
+//! starts again with its right data and must be accepted.
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::Nanos;

@@ -1,8 +1,9 @@
-//! An operator who changes the members, one change after another, and hosts that follow the members' list:
-//! listed members run at their listed address, and removed members learn of their removal from others.
+//! Simulates an operator who makes one membership change after another. The simulated hosts follow the list
+//! of members: listed members run at their listed address, and removed members learn of their removal from
+//! others.
 //!
-//! An order in the schedule consists of a few changes. Each is requested until it is made, or until it
-//! certainly cannot be made.
+//! One operator task in the schedule consists of a few changes. Each change is requested until it is made, or
+//! until it certainly cannot be made.
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};

@@ -1,5 +1,5 @@
-//! New members ask the running cluster for their place, as in production. Their operator gives them the
-//! current members' list.
+//! New members ask the running cluster for their id, as in production. Their operator gives them the current
+//! list of members.
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};

@@ -1,5 +1,5 @@
-//! The start of a member. Its disk leads to the same decisions as in production, and if the process refuses
-//! to start, its operator follows the advice in the error.
+//! The start of a member. The production code decides how to start from the data on the simulated disk. If
+//! the member refuses to start, the simulated operator follows the advice in the error.
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{MILLISECOND, SECOND};

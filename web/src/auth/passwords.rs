@@ -1,4 +1,4 @@
-//! Hashing of passwords. A hash is made expensive on purpose and takes most of 0.1 s of processor time, so
+//! Hashing of passwords. A hash is made expensive on purpose and takes almost 0.1 s of processor time, so
 //! hashes run on blocking threads, one at a time, and correct passwords are remembered.
 
 use crate::limits::{

@@ -1,4 +1,4 @@
-//! A number of bytes that many holders share.
+//! A budget of bytes from which many requests reserve their shares.
 
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

@@ -1,6 +1,6 @@
 //! `/metrics`: metrics of the host and of the client API, with values that are read from the member's status
-//! and state for each request. Names and meanings are etcd's; metrics without an exact counterpart are
-//! missing.
+//! and state for each request. Names and meanings are etcd's; metrics of etcd that have no exact counterpart
+//! in Quorate are not exported.
 
 use crate::{backend::Backend, ops::health::alarm_name, service::Service};
 use actix_web::{

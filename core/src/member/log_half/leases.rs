@@ -1,9 +1,9 @@
 //! Leases in the log half: calls to the lease clock from clients and other members, and the entries that the
 //! clock appends.
 //!
-//! A member that does not lead forwards a call to the leader, under the id of the read attempt. The leader
-//! gathers calls until a flush and then makes one read for all of them. The round that confirms this read
-//! confirms the calls.
+//! A *call* is a keepalive or a query for a lease's remaining time. A follower forwards each call to the
+//! leader, with a read id. The leader collects calls until the next flush, and then starts one linearizable
+//! read for all of them. The read round that confirms this read also confirms the calls.
 
 use super::{LogEffect, LogHalf};
 use crate::command::encode_command;

@@ -2,9 +2,9 @@
 //! chunks as its window allows.
 //!
 //! Chunks that may still be on their way are never sent again. The chunks that follow one request are a *run*
-//! and arrive in order. So a receiver that finds a gap requests a new run from its last row on. A receiver
-//! that has heard nothing for a while gets a message that says how far the sender is. This message follows
-//! the chunks, so it also reveals a gap at their end.
+//! and arrive in order. So a receiver that finds a gap requests a new run from its last row on. If a receiver
+//! has received nothing for a while, it asks again, and the sender replies with its position. This reply
+//! follows the chunks, so it also reveals whether the last chunks were lost.
 
 use super::super::io::StateEffect;
 use super::super::io::ToLogHalf;

@@ -1,5 +1,5 @@
-//! Changes to v2 users and roles, and enabling authentication. Each is one command, while etcd needs several,
-//! but the results are equal.
+//! Changes to v2 users and roles, and enabling authentication. Each change is one command here and several in
+//! etcd, with the same result.
 
 use super::{
     Auth, AuthError, Caller, GUEST, Names, Permissions, ROOT, User, enabled_path, encoded, role, roles_path,

@@ -1,7 +1,7 @@
 //! Replaces the pseudo-header `:authority` of requests before the HTTP/2 library reads it.
 //!
-//! Some clients send an authority that is no host: a path, their list of endpoints, or an empty text. The
-//! library rejects such requests while it reads the headers, and has no option to accept them. Nothing in
+//! Some clients send an authority that is not a host name: a path, their list of endpoints, or an empty text.
+//! The library rejects such requests while it reads the headers, and has no option to accept them. Nothing in
 //! this server depends on the authority, so each value is replaced by a valid one.
 //!
 //! With header compression (RFC 7541), both sides keep a table of earlier headers. Only literals are

@@ -1,5 +1,5 @@
-//! A limit for HTTP/2 pings, with the rules of gRPC servers in Go: clients may ping only connections in use.
-//! A client that pings too often receives GOAWAY with the reason, and is disconnected.
+//! A limit for HTTP/2 pings, with the rules of gRPC servers in Go: frequent pings are allowed only while a
+//! stream is open. A client that pings too often receives GOAWAY with the reason, and is disconnected.
 
 use super::authority::FRAME_HEAD_BYTES;
 use std::{

@@ -1,6 +1,6 @@
-//! The handshake between members. The connecting member sends its identity and the member that it expects.
-//! The other member responds with its own identity, or rejects the connection. A process that does not know
-//! its id yet asks for the members of the cluster instead, and receives nothing else.
+//! The handshake between members. The connecting member sends its identity and the id of the member that it
+//! expects to reach. The other member responds with its own identity, or rejects the connection. A process
+//! that does not know its id yet asks for the members of the cluster instead, and receives nothing else.
 //!
 //! This format is frozen, because members of two releases connect during an upgrade. A new release appends
 //! fields to [`Hello`] and variants to [`HelloReply`], and accepts messages without them. An old release

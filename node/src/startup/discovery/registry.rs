@@ -1,5 +1,6 @@
 //! A registry: keys in another cluster, in which the members of a new cluster find each other. The keys are
-//! those of etcd, so that members of etcd and Quorate can use the same registry, though not for one cluster.
+//! those of etcd, so one registry can serve both etcd clusters and Quorate clusters. A single cluster cannot
+//! mix the two.
 //!
 //! `/_etcd/registry/TOKEN/_config/size` has the number of members, and is written by the operator. Each
 //! member adds `/_etcd/registry/TOKEN/members/ID` with its name and URLs. The first members to register form

@@ -1,8 +1,8 @@
 //! Deletes the parts that compactions have emptied.
 //!
-//! fjall deletes the files of a keyspace on the thread that drops its last user. That would often be the
-//! thread that applies entries, and all writes would wait for the disk. So the persister keeps every set of
-//! keyspaces until no reader uses it, and then drops one part after the other.
+//! fjall deletes the files of a keyspace on the thread that drops the last reference to it. That would often
+//! be the thread that applies entries, and all writes would wait for the disk. So the persister keeps every
+//! set of keyspaces until no reader uses it, and then drops one part after the other.
 
 use super::Keyspaces;
 use fjall::Keyspace;

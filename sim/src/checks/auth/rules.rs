@@ -1,5 +1,5 @@
-//! The permissions as they follow from the log. Plain lists that are searched from the start for every
-//! question, to be independent of the production code.
+//! A model of the permissions, derived from the log. It uses plain lists and linear search, so that it is
+//! independent of the production code.
 
 use quorate_core::auth::{AuthChange, Caller, Permission, PermissionKind, ROOT, UserId};
 use quorate_core::command::{Command, DeleteRange, KeyRange, Op, Put, Txn};

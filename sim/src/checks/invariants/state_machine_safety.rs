@@ -1,5 +1,6 @@
 //! If a server has applied a log entry at a given index, no other server will ever apply a different one for
-//! that index (Raft §5.4.3, Figure 3: State Machine Safety). The check already applies to the commit index.
+//! that index (Raft §5.4.3, Figure 3: State Machine Safety). This check is stricter: it compares entries as
+//! soon as they are committed.
 
 use super::{CheckResult, Checker, Facts};
 use quorate_core::command::RaftStatus;
