@@ -1,7 +1,7 @@
 //! Commands, their replies, and the errors that clients receive.
 //!
-//! Commands are stored in the log inside a versioned frame (see [`crate::codec`]): fields and variants are
-//! append-only, with a new format version.
+//! Commands are stored in the log inside a versioned frame (see [`crate::codec`]). New fields and variants
+//! may only be added at the end, and such an addition needs a new format version.
 
 use crate::auth::{AuthChange, AuthError};
 use crate::entry::ChangeError;

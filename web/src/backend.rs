@@ -1,5 +1,5 @@
-//! The trait between the client API and a member. `node` implements it for its members, and tests for a
-//! member without a disk.
+//! The trait between the client API and a member. `node` implements it for real members. The tests implement
+//! it for a member without a disk.
 
 pub mod watch_stream;
 

@@ -1,8 +1,8 @@
 //! The RPCs as methods that gRPC and the JSON gateway share. A method takes a generated request and returns
 //! an encoded response.
 //!
-//! The methods are in `grpc/`, one file for each gRPC service. This file authenticates callers, and reads,
-//! proposes and reserves memory for them.
+//! The methods are in `grpc/`, one file for each gRPC service. This file has the steps that they share:
+//! authenticating the caller, reading, proposing a command, and reserving memory.
 
 use crate::{
     api_error::ApiError,

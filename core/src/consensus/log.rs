@@ -1,6 +1,7 @@
 //! The replicated log of a member in any role. [`Log`] is the part in memory: the newest entries, and the
-//! terms of all entries of this incarnation. The methods of [`Shared`] append entries, write them to the WAL,
-//! deliver the committed ones to the state half, and release the applied ones.
+//! terms of older ones. It has the terms only of entries that this process has loaded or appended, and
+//! forgets them once the WAL no longer has these entries. The methods of [`Shared`] append entries, write
+//! them to the WAL, deliver the committed ones to the state half, and release the applied ones.
 
 use super::{ConsensusEffect, Payload, ToStateHalf, WalWork, shared::Shared};
 use crate::entry::Entry;

@@ -1,5 +1,5 @@
-//! Changes that v2 clients may request. They are stored in the log, so fields and variants are append-only,
-//! with a new format version.
+//! Changes that v2 clients may request. They are stored in the log, so new fields and variants may only be
+//! added at the end, and such an addition needs a new format version.
 
 use super::node::NODE_BYTES;
 use super::path::NodePath;

@@ -1,6 +1,6 @@
 //! Clients of the v2 API that write, read and wait, and how members serve them.
 //!
-//! [`crate::checks::v2`] checks their responses, apart from the v3 history.
+//! [`crate::checks::v2`] checks their responses. They are not part of the v3 history.
 
 use crate::checks::invariants::Checker;
 use crate::clients::convert::Route;

@@ -10,7 +10,7 @@
 //! | batches not yet stored or synced, a sync in progress | dropped with the old directory |
 //! | messages on their way to the log half | harmless: they report less than it already knows |
 //! | views held by readers and hubs | stay valid, and keep their part of the old directory alive |
-//! | leases known to the log half | reported again: the existing ones, and the end of all others |
+//! | leases known to the log half | reported again; those that the new state lacks are reported as ended |
 //! | watchers | continue from their revision in the new state, or learn that it is compacted |
 
 use super::*;

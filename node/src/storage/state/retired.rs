@@ -1,8 +1,9 @@
 //! Deletes the parts that compactions have emptied.
 //!
 //! fjall deletes the files of a keyspace on the thread that drops the last reference to it. That would often
-//! be the thread that applies entries, and all writes would wait for the disk. So the persister keeps every
-//! set of keyspaces until no reader uses it, and then drops one part after the other.
+//! be the thread that applies entries, and all writes would wait for the disk. So the persister thread holds
+//! the last reference itself: it keeps the keyspaces until no reader uses them. Then it drops the emptied
+//! parts (keyspaces of the revision table) one at a time.
 
 use super::Keyspaces;
 use fjall::Keyspace;

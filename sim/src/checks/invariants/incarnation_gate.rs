@@ -1,5 +1,5 @@
-//! A member sends nothing before its incarnation number is durable. After a crash, it would use the same
-//! number and therefore the same request ids again.
+//! A member sends nothing before its incarnation number is durable. Otherwise, after a crash, it could use
+//! the same number and therefore the same request ids again.
 
 use super::{CheckResult, Checker};
 use quorate_core::consensus::Envelope;
