@@ -6,7 +6,7 @@
 //!  Importer::finish   leases, users, roles and members at the end, and the revision of the state
 //! ```
 //!
-//! No member starts on the store before the last batch of `finish`.
+//! A member cannot use the state store until `finish` has written its last batch.
 
 use super::buckets::Bucket;
 use super::etcd_state::EtcdState;

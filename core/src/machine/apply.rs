@@ -2,7 +2,8 @@
 //! anything local.
 //!
 //! A command results in a reply that is equal on every member, or in a failure that stops this member. The
-//! types keep them apart: a reply is a [`Reply`] or an [`ApplyError`], and a failed read is neither.
+//! two have different types. A reply is a [`Reply`] or an [`ApplyError`]. A failure, such as an error while
+//! reading the state store, is never converted to either of them.
 
 use super::view::{View, members, v2_fresh_index};
 use super::{ApplyObserver, MachineLimits, tables};

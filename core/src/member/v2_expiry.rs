@@ -1,4 +1,4 @@
-//! When the leader proposes to remove expired nodes of the v2 tree.
+//! Decides when the leader proposes to remove expired nodes of the v2 tree.
 
 use crate::types::{Monotonic, WallMs};
 use core::time::Duration;

@@ -1,4 +1,4 @@
-//! KV: validates requests, reads or proposes them, and returns the responses.
+//! KV: validates requests, serves reads, proposes writes, and returns the responses.
 
 mod long_range;
 mod pieces;

@@ -1,5 +1,5 @@
-//! Shares of each client in the budgets of the process. All connections of a client count together, so
-//! opening more of them takes nothing from other clients.
+//! Limits how much of the process's budgets one client may use. All connections of a client count together,
+//! so opening more of them takes nothing from other clients.
 
 use crate::{limits::budget::ByteBudget, options::Options};
 use quorate_core::{auth::UserId, consensus::Limits};
