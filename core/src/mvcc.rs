@@ -11,10 +11,10 @@
 //!   key c              ●       †       ●
 //! ```
 //!
-//! There are three kinds of reads. *The value of key b at revision 6* is the cell in that column or the next
-//! one to its left. *All keys from a to c at the newest revision* reads down a column. *All changes since
-//! revision 5* reads column by column. The first two need cells ordered by key. The last one needs cells
-//! ordered by revision, and so do writes, which only append.
+//! There are three kinds of reads. *The value of key b at revision 6* is the cell of b in that column or, if
+//! that is empty, the nearest filled cell to its left. *All keys from a to c at the newest revision* reads
+//! down a column. *All changes since revision 5* reads column by column. The first two need cells ordered by
+//! key. The last one needs cells ordered by revision, and so do writes, which only append.
 //!
 //! So the **index**, in memory, has all cells ordered by key, but without values. Values are in two tables of
 //! the state store. The **revision table** is ordered by revision: writes append to it and watches read from
@@ -36,8 +36,9 @@
 //!
 //! `x` is dropped, `─>` moves to the current-version table. A later compaction with F = 8 replaces b of
 //! revision 3 with b of revision 7 and drops the tombstone of revision 6, because c exists again at 8.
-//! (Otherwise the tombstone would first delete c from the current-version table.) Once the moved rows are
-//! synced to disk, the compacted columns are deleted as whole files.
+//! If a key is still deleted at F, the compaction also removes any older version of this key from the
+//! current-version table. Once the moved rows are synced to disk, the compacted columns are deleted as whole
+//! files.
 //!
 //! `Store` is the grid at one revision. It is cheap to clone, and each reader has a clone inside its
 //! [`View`]. A read finds cells in the index and then fetches their rows: from memory if they are cached,

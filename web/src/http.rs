@@ -1,4 +1,5 @@
-//! The JSON gateway and its parts for HTTP/1.1, which the v2 API and the endpoints for operators use, too.
+//! The JSON gateway, and helpers for HTTP/1.1. The v2 API and the endpoints for operators also use these
+//! helpers.
 
 pub(crate) mod gateway;
 pub(crate) mod middleware;

@@ -1,5 +1,5 @@
-//! The versions that compactions have kept: those written before the compact revision and still current at
-//! it.
+//! The versions that compactions have kept: those that were written before the compact revision and were
+//! still current at that revision.
 //!
 //! A snapshot file has them in order of revisions, but the state store has them in order of keys. So they are
 //! read in *windows*: as many versions as fit into a limited memory, in order of revisions. The rows of one

@@ -1,8 +1,9 @@
 //! Computes the hash that etcd's `HashKV` returns, from rows that arrive in the order of revisions.
 //!
 //! The hash is a CRC-32C of the rows that remain after the last compaction, so it covers different rows after
-//! each compaction. Still, each row is read only once. A running checksum is kept for every row, and the
-//! checksum of consecutive rows is computed from the running checksums at their start and their end.
+//! each compaction. This module can compute the hash for any compact revision without reading the rows again.
+//! It keeps a running checksum for every row. The checksum of consecutive rows is computed from the running
+//! checksums at their start and their end.
 
 use super::import::parse_change_key;
 use crate::mvcc::hash::RunningHash;

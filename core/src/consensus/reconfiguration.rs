@@ -7,13 +7,14 @@
 //!
 //! A configuration takes effect as soon as it is in the log, committed or not. Two uncommitted configurations
 //! could have quorums that do not overlap. So a change waits until the previous one is applied and the leader
-//! has committed an entry of its own term: an earlier leader may have appended a change that nobody here has
-//! seen. The current leader ends a joint configuration once a majority of the new voters has its entry.
+//! has committed an entry of its own term: an earlier leader may have appended a change that this leader has
+//! not seen. The current leader ends a joint configuration once a majority of the new voters has its entry.
 //!
 //! **New members start only after their addition is committed.** So a quorum of the previous voters may
-//! commit a configuration that adds voters, and all entries before it. This loses nothing: a candidate
-//! without that entry needs a quorum of the same voters, and at least one of them has the entry and votes
-//! against the candidate. Later entries need a quorum of the new voters.
+//! commit a configuration that adds voters, and all entries before it. No committed entry can be lost this
+//! way. A candidate whose log lacks the new configuration needs a quorum of the previous voters. Every such
+//! quorum includes a voter that has the new configuration, and this voter rejects the candidate. Later
+//! entries need a quorum of the new voters.
 //!
 //! A leader that is no longer a voter does not count itself, and transfers leadership once that change is
 //! committed. Removed members get entries until they know of their removal. A member that misses its removal

@@ -1,5 +1,5 @@
-//! The remaining time of leases. Only the leader knows it, on its own monotonic clock, starting at its
-//! election.
+//! The remaining time of leases. Only the leader knows this time. The leader measures it on its own monotonic
+//! clock, starting when it is elected.
 //!
 //! Each step takes time independent of the number of leases: they are ordered by deadline, and a new leader
 //! loads them in slices.

@@ -1,8 +1,9 @@
 //! Drives compaction below the compact revision in slices (see [`crate::mvcc`]).
 //!
-//! A compaction advances three positions, in this order. The compact revision is set by a log entry. The
-//! progress of the background work is tracked in memory. Below the *retired* revision, rows are deleted from
-//! the revision table. Rows are retired only after the rows that were moved are synced.
+//! A compaction has three steps, and each step has its own position. First, a log entry sets the compact
+//! revision. Second, background work moves the rows that are still needed to the current-version table, and
+//! records its progress. Third, once the moved rows are synced, the *retired* revision advances: rows below
+//! it are deleted from the revision table.
 
 use super::tables;
 use crate::mutant::{Mutant, planted};

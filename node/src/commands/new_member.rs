@@ -1,5 +1,5 @@
-//! The data directory of a new member that starts with data. It appears under its name only when it is
-//! complete.
+//! Creates the data directory of a new member that starts with existing data. The directory gets its final
+//! name only when it is complete.
 
 use crate::{
     config::{self, identity::Founding},

@@ -1,9 +1,10 @@
 //! A majority of the voters loses its disks for good. An operator stops the other members, chooses the best
 //! survivor with the code of `quorate recover`, and continues with it as a new cluster of one.
 //!
-//! The run itself loses no disks because of this fault. At the moment chosen for the loss, [`Remains`] only
-//! copies the data of the members that are to survive. After the run, a second world begins with the copies.
-//! So a schedule gives the same run with and without the loss, and both worlds have all checks.
+//! The loss is simulated separately, and the original run continues with all its disks. At the moment chosen
+//! for the loss, [`Remains`] only copies the data of the members that are to survive. After the run, a second
+//! world begins with the copies. So a schedule gives the same run with and without the loss, and both worlds
+//! have all checks.
 //!
 //! The second world checks these promises, too:
 //!

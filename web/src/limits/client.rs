@@ -1,5 +1,5 @@
 //! Limits how much of the process's budgets one client may use. All connections of a client count together,
-//! so opening more of them takes nothing from other clients.
+//! so a client cannot get a larger share by opening more connections.
 
 use crate::{limits::budget::ByteBudget, options::Options};
 use quorate_core::{auth::UserId, consensus::Limits};

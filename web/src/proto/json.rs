@@ -1,8 +1,9 @@
 //! Parses requests in proto3 JSON as etcd's gateway does: `null` means an absent field, an integer may be a
 //! string or have a decimal point, an enum is a name or a number, and unknown fields are ignored.
 //!
-//! A request is converted into its wire format with a table of all fields and then decoded, so its bytes are
-//! copied once.
+//! The parser uses a table of all fields to convert the JSON to binary protobuf, and then decodes the
+//! protobuf. The decoded message shares the buffer of the protobuf, so decoding does not copy keys and values
+//! again.
 
 use base64::{
     Engine as _, alphabet,

@@ -1,4 +1,4 @@
-//! Creates a data directory from a snapshot. It appears under its name only when it is complete.
+//! Creates a data directory from a snapshot. The directory gets its final name only when it is complete.
 
 use crate::{
     commands::{

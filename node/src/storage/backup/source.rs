@@ -1,4 +1,4 @@
-//! Reads the state of one moment: from a snapshot file, or from a backup directory.
+//! Reads a cluster's state at one point in time, from a snapshot file or from a backup directory.
 
 use super::{ChangeReader, History, Moment, changes::bytes_after, failed, show_time};
 use crate::storage::{
