@@ -1,9 +1,9 @@
 //! Decides which processes may act as members.
 //!
 //! A member's votes and acknowledgements are promises, and its data directory keeps them. A process that has
-//! lost that data, or that runs on a copy of it next to the member, must not act under the member's id. Each
-//! member checks every peer process it connects to or accepts a connection from. The check uses the identity
-//! that the process claims, the replicated list of members, and earlier connections.
+//! lost that data, or that runs on a copy of the data while the member also runs, must not act under the
+//! member's id. Each member checks every peer process it connects to or accepts a connection from. The check
+//! uses the identity that the process claims, the replicated list of members, and earlier connections.
 
 mod addresses;
 mod own_log;

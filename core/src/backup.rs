@@ -9,9 +9,9 @@
 //!
 //! A file contains all data that clients can read at one revision: all changes since the compact revision,
 //! older versions that exist at the compact revision, leases, users, roles, alarms and members. The bucket
-//! `quorate` contains the v2 tree. The sender of a file appends the digest.
+//! `quorate` contains the v2 tree. The code that sends the file to a client appends its SHA-256.
 //!
-//! The first pages refer to the last one, so a file is measured before it is written: see
+//! The first pages refer to the last one, so the size of a file is computed before it is written: see
 //! [`BackupWalk::begin`].
 
 mod buckets;

@@ -1,10 +1,10 @@
 //! Lets a new member, which has no data yet, learn its id and the list of members from a running cluster.
 //!
 //! The process asks all other members in its flags at once and compares each answer with the flags. The first
-//! answer that matches the flags gives the process its id and the list of members. A member first confirms
-//! its list with a quorum, unless this quorum may need the new member ([`Roster::needs_no_quorum`]). An
-//! unconfirmed list may lack the newest change. So an answer that contradicts the flags is an error only if
-//! the same member gives it twice.
+//! answer that matches the flags gives the process its id and the list of members. Before a member answers,
+//! it confirms its list with a quorum, unless this quorum may need the new member
+//! ([`Roster::needs_no_quorum`]). An unconfirmed list may lack the newest change. So an answer that
+//! contradicts the flags is an error only if the same member gives it twice.
 //!
 //! [`Roster::needs_no_quorum`]: crate::admission::Roster::needs_no_quorum
 

@@ -25,9 +25,9 @@
 //! | a read | [`RequestError::TimedOut`] |
 //! | committed but not yet applied | [`RequestError::OutcomeUnknown`]; the request will be applied |
 //!
-//! Moving requests costs one message and one thread wake-up per flush, shared by all requests of that flush.
-//! A read whose index is already applied does not move: the log half answers it from the newest published
-//! state.
+//! Passing requests to the state half costs one message and one thread wake-up per flush, shared by all
+//! requests of that flush. A read whose index is already applied does not move: the log half answers it from
+//! the newest published state.
 //!
 //! [`RequestError::TimedOut`]: crate::command::RequestError::TimedOut
 //! [`RequestError::OutcomeUnknown`]: crate::command::RequestError::OutcomeUnknown

@@ -37,12 +37,13 @@
 //! `x` is dropped, `─>` moves to the current-version table. A later compaction with F = 8 replaces b of
 //! revision 3 with b of revision 7 and drops the tombstone of revision 6, because c exists again at 8.
 //! If a key is still deleted at F, the compaction also removes any older version of this key from the
-//! current-version table. Once the moved rows are synced to disk, the compacted columns are deleted as whole
+//! current-version table. Once the moved cells are synced to disk, the compacted columns are deleted as whole
 //! files.
 //!
 //! `Store` is the grid at one revision. It is cheap to clone, and each reader has a clone inside its
-//! [`View`]. A read finds cells in the index and then fetches their rows: from memory if they are cached,
-//! else from the revision table, or from the current-version table if they are older than `compacted_to`.
+//! [`View`]. A read finds cells in the index and then fetches the key-value of each cell: from memory if it
+//! is cached, else from the revision table, or from the current-version table if the cell is older than
+//! `compacted_to`.
 
 mod builder;
 mod chunks;

@@ -3,7 +3,7 @@
 //! A member records in the replicated state that its log is durable up to a certain committed entry: the
 //! *confirmed entry*. After every later start, the member sends the end of its log in its hello, the first
 //! message on a connection. If the log ends before the confirmed entry, acknowledged entries are missing.
-//! Neither another start of this member nor a restart of the others can hide that.
+//! The other members detect this at every start of this member, even after they have restarted themselves.
 
 use crate::command::{Command, ConfirmedLog};
 use crate::machine::View;

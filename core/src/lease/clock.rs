@@ -1,8 +1,7 @@
 //! The remaining time of leases. Only the leader knows this time. The leader measures it on its own monotonic
 //! clock, starting when it is elected.
 //!
-//! Each step takes time independent of the number of leases: they are ordered by deadline, and a new leader
-//! loads them in slices.
+//! No step has to visit all leases: they are ordered by deadline, and a new leader loads them in slices.
 
 use super::{Lease, LeaseCall, LeaseChange, LeaseTime};
 use crate::command::{Checkpointed, Command, LeaseCheckpoint, LeaseExpire};

@@ -1,9 +1,9 @@
 //! Drives compaction below the compact revision in slices (see [`crate::mvcc`]).
 //!
-//! A compaction has three steps, and each step has its own position. First, a log entry sets the compact
-//! revision. Second, background work moves the rows that are still needed to the current-version table, and
-//! records its progress. Third, once the moved rows are synced, the *retired* revision advances: rows below
-//! it are deleted from the revision table.
+//! A compaction has three steps. For each step, a separate revision records how far it has come. First, a log
+//! entry sets the compact revision. Second, background work moves the rows that are still needed to the
+//! current-version table, and records its progress. Third, once the moved rows are synced, the *retired*
+//! revision advances: rows below it are deleted from the revision table.
 
 use super::tables;
 use crate::mutant::{Mutant, planted};

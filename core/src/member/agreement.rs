@@ -8,7 +8,7 @@
 //! | no quorum agrees, though all voters have answered or time is up | the CORRUPT alarm is raised |
 //! | anything else | wait for more digests |
 //!
-//! So a diverged member can never stop a correct one, and no decision has to be sent.
+//! So a diverged member can never stop a correct one, and no member has to send its decision to the others.
 //!
 //! Once a member has differed from a quorum, its digests are ignored until its state is right again, because
 //! it is about to receive a snapshot. This still holds if members of that quorum leave the cluster meanwhile.

@@ -1,6 +1,7 @@
 //! Reads all stored keys back, so that disk corruption is found before the data is needed. The result is the
 //! digest of all keys at a revision that the members agree on. Rows come from memory if they are there, else
-//! from disk. Committed entries wait during a slice, so slices are short and have pauses between them.
+//! from disk. The keys are read in slices. No entry is applied while a slice is read, so slices are short and
+//! have pauses between them.
 
 use super::agreement::AgreementLimits;
 use crate::consensus::DigestOf;

@@ -1,5 +1,5 @@
-//! Compacts the revision table in slices, up to the revision before the compact revision F. A watch may still
-//! start at F itself.
+//! Compacts the revision table in slices. Only revisions below the compact revision F are compacted, because
+//! a watch may still start at F itself.
 //!
 //! If a row is the newest version of its key at revision F, it moves to the current-version table. If that
 //! newest row is a tombstone, the key is deleted from the current-version table. All other rows are garbage.

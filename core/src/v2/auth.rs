@@ -1,9 +1,9 @@
 //! Users, roles and permissions of the v2 tree, with the rules of etcd 3.4. Users have passwords and roles,
 //! and roles have key patterns.
 //!
-//! Users and roles are nodes of the same tree, so every change to them increments the index, and restarts and
-//! snapshots keep them. Their paths are outside of the root that clients can access: see
-//! [`NodePath::beside`].
+//! Users and roles are nodes of the same tree. So every change to them increments the index. They also
+//! survive a restart, and are part of snapshots. Their paths are outside of the root that clients can access:
+//! see [`NodePath::beside`].
 
 mod change;
 mod role;

@@ -9,8 +9,8 @@
 //! body       postcard of a `Record`, then zeros to the next boundary; the body's checksum covers them
 //! ```
 //! Version 2 is version 1 with an encrypted `Record`. The length in the header is the encrypted one. The
-//! encryption also authenticates the record's offset and its header, starting at the version field. So no
-//! record can be moved to another position.
+//! encryption also authenticates the record's offset, and all header fields from the version on. So no record
+//! can be moved to another position.
 //!
 //! All numbers are little-endian. The header has its own checksum, so its synced position can be used even if
 //! the body is torn. Both checksums start from the segment's random seed. No client knows the seed, so no

@@ -1,9 +1,9 @@
 //! Reads the log after a start and decides whether it is intact.
 //!
 //! Each segment is read up to its *end*: the first position without an intact record. In the newest segment,
-//! this is where writing stopped. The expected end of every older segment is recorded in the segment after
-//! it. This position is either a regular end or a *torn tail*: the start of an interrupted write. The actual
-//! end must match.
+//! this is where writing stopped. Every older segment must end at the position that the next segment has
+//! recorded for it. At that position, either the writer moved on to the next segment, or an interrupted write
+//! begins: a *torn tail*.
 //!
 //! Each record states how far the log was synced when the record was written. The newest such position is the
 //! *sync mark*. A crash cannot damage anything before it, so an end before the mark is corruption, and an end

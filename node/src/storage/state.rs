@@ -3,8 +3,8 @@
 //!
 //! The tables `Meta` and `CurrentVersions` are one keyspace each. `Revisions` is split into *parts*:
 //! keyspaces that each hold a range of revisions. So a compaction deletes whole keyspaces, without tombstones
-//! and without rewriting rows. A part remains while some of its rows are still needed. Readers skip its other
-//! rows: those below the *retired* revision, up to which compaction is complete.
+//! and without rewriting rows. A part remains while some of its rows are still needed. So a part may also
+//! have rows that are already compacted: those below the *retired* revision. Readers skip these rows.
 
 mod journal;
 mod long_key;

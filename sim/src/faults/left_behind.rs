@@ -1,7 +1,7 @@
 //! A world that continues after a lost quorum ([`crate::faults::lost_quorum`]). Survivors that were left
-//! behind return with their old data and flags, and a process starts on a copy of the data that the new
-//! cluster grew from. Neither may get a connection to a member of the new cluster, and a member that was
-//! left behind must stop.
+//! behind return with their old data and flags. Another process starts on a copy of the chosen survivor's old
+//! data. None of them may get a connection to a member of the new cluster, and a member that was left behind
+//! must stop.
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};

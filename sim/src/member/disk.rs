@@ -5,7 +5,8 @@
 //! since its last sync. A sector is written completely or not at all; if `garbage` is set, one of them may
 //! have random bytes. Garbage is limited to the bytes that the write changes, because disks do not damage
 //! neighbouring data (SQLite calls this powersafe overwrite). Each creation, renaming and removal since the
-//! last sync of the directory is kept or lost independently, but is also lost if it builds on a lost one.
+//! last sync of the directory is kept or lost at random. If one of these changes is lost, all changes that
+//! depend on it are lost, too.
 //!
 //! A failed sync writes nothing, but the page cache marks the data as clean, as with ext4 and XFS: reads
 //! return the data, a later sync skips it, and it is lost when the power fails or the cache needs room.

@@ -8,7 +8,7 @@
 //! | later entries, and their pending replies | kept, and applied to the new state |
 //! | reads that wait for an index | kept, and answered once the new state is published |
 //! | batches not yet stored or synced, a sync in progress | dropped with the old directory |
-//! | messages on their way to the log half | harmless: they report less than it already knows |
+//! | messages on their way to the log half | harmless: the log half already has newer information |
 //! | views held by readers and hubs | stay valid, and keep their part of the old directory alive |
 //! | leases known to the log half | reported again; those that the new state lacks are reported as ended |
 //! | watchers | continue from their revision in the new state, or learn that it is compacted |

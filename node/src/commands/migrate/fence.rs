@@ -1,7 +1,7 @@
 //! The fence: an alarm that makes all members of the source reject writes.
 //!
-//! A second process, the guard, raises the fence and holds it. If the first process ends in any way before
-//! the switch-over is complete, the guard lowers the fence, so the source accepts writes again.
+//! A second process, the guard, raises the fence and holds it. If the migrating process ends in any way
+//! before the switch-over is complete, the guard lowers the fence, so the source accepts writes again.
 //!
 //! ```text
 //!  request     guard                                        response

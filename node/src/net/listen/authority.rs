@@ -4,9 +4,10 @@
 //! The library rejects such requests while it reads the headers, and has no option to accept them. Nothing in
 //! this server depends on the authority, so each value is replaced by a valid one.
 //!
-//! With header compression (RFC 7541), both sides keep a table of earlier headers. Only literals are
-//! replaced, by literals with the same decoded length. So the table of the library evicts the same entries as
-//! the client's, and everything else can pass unchanged, including references to the table.
+//! With header compression (RFC 7541), both sides keep a table of earlier headers. A value is sent either as
+//! a reference to this table or as a *literal*, which spells it out. This module replaces only literals, and
+//! the new value has the same decoded length as the old one. So the table of the library evicts the same
+//! entries as the client's, and everything else can pass unchanged, including references to the table.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::{collections::VecDeque, ops::Range};

@@ -1,5 +1,5 @@
-//! Files with changes. After a crash, the last record may be incomplete: the next process continues in a new
-//! file with the revision after the last complete one.
+//! Files with changes. After a crash, the last record may be incomplete. The next process then starts a new
+//! file, which begins with the revision after the last complete record.
 
 use super::failed;
 use crate::storage::durable;

@@ -2,7 +2,7 @@
 //!
 //! A token contains the user, the member that issued it and that member's time, signed with a key that the
 //! members share in the Raft log. So it stays valid after a restart, and a login writes nothing to the log.
-//! Each use extends the token on the member that receives the request.
+//! Each use extends the token's lifetime, but only on the member that receives the request.
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use quorate_core::{
