@@ -8,7 +8,8 @@
 //! A configuration takes effect as soon as it is in the log, committed or not. Two uncommitted configurations
 //! could have quorums that do not overlap. So a change waits until the previous one is applied and the leader
 //! has committed an entry of its own term: an earlier leader may have appended a change that this leader has
-//! not seen. The current leader ends a joint configuration once a majority of the new voters has its entry.
+//! not seen. The current leader ends a joint configuration once a majority of the new voters has the entry
+//! with that configuration.
 //!
 //! **New members start only after their addition is committed.** So a quorum of the previous voters may
 //! commit a configuration that adds voters, and all entries before it. No committed entry can be lost this

@@ -1,5 +1,5 @@
-//! Which entries the segments hold, and where. Takes four bytes per entry. A read never reaches truncated
-//! entries.
+//! An index in memory: which entries each segment holds, and at which offsets. The index needs four bytes per
+//! entry. A read never reaches truncated entries.
 
 use super::Location;
 use super::record::LogPosition;

@@ -1,5 +1,5 @@
-//! Logs and metrics of snapshots, and of differences between the states of members. Metrics have the names of
-//! etcd where it has the same one.
+//! Logs and metrics of snapshots, and of differences between the states of members. If etcd has the same
+//! metric, Quorate uses etcd's name for it.
 
 use prometheus_client::{
     metrics::{

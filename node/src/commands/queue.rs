@@ -1,5 +1,5 @@
-//! `quorate queue`: jobs in order of priority and arrival. One consumer at a time has a job, and deletes it
-//! when the job is done.
+//! `quorate queue`: jobs in order of priority and arrival. Each job is claimed by at most one consumer at a
+//! time, which deletes the job when it is done.
 //!
 //! ```text
 //! queues/NAME/condition                    pauses all consumers until it is met

@@ -3,9 +3,9 @@
 //!
 //! Chunks that may still be on their way are never sent again. The chunks that follow one request are a *run*
 //! and arrive in order. So a receiver that finds a gap requests a new run from its last row on. If a receiver
-//! has received nothing for a while, it asks again, and the sender replies with its position. This reply
-//! arrives after all chunks that were sent before it, so the receiver also learns whether the last chunks
-//! were lost.
+//! has received nothing for a while, it asks again, and the sender replies with the position of the last row
+//! that it has sent. This reply arrives after all chunks that were sent before it, so the receiver also
+//! learns whether the last chunks were lost.
 
 use super::super::io::StateEffect;
 use super::super::io::ToLogHalf;
