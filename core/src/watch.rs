@@ -21,9 +21,9 @@
 //! A compaction may remove rows while the hub reads them. So the hub checks the compact revision again after
 //! each slice. If history was compacted beyond the start of the slice, the slice may have gaps, and its
 //! watches are cancelled as compacted. Watches of the synced group are cancelled only if events are really
-//! missing from the slice. Events may also be missing although the view does not show them as compacted. Then
-//! a later compaction has removed them, and the view is outdated. The hub then discards the slice and reads
-//! it again from the next view.
+//! missing from the slice. A slice may also lack events that are newer than the view's compact revision. This
+//! means that the view is outdated: a compaction removed these events after the view was published. The hub
+//! then discards the slice and reads it again from the next view.
 //!
 //! Why the guarantees hold: events are *ordered* and *unique*, because the cursor of a watch only grows;
 //! *reliable*, because a cursor moves only past events that were sent; *atomic*, because slices and responses

@@ -1,4 +1,4 @@
-//! Options of the client API, and the fixed bounds beside them.
+//! The configurable options of the client API, and its constant limits.
 
 pub(crate) mod cors;
 pub(crate) mod hosts;

@@ -2,8 +2,9 @@
 //! still current at that revision.
 //!
 //! A snapshot file has them in order of revisions, but the state store has them in order of keys. So they are
-//! read in *windows*: as many versions as fit into a limited memory, in order of revisions. The rows of one
-//! window are read in order of keys.
+//! read in *windows*. A window holds the next versions in order of revisions, as many as fit into a memory
+//! limit. Its rows are fetched from the state store in order of keys, and then returned in order of
+//! revisions.
 
 use crate::command::RequestError;
 use crate::mvcc::index::{Key, KeyRecord, Version};

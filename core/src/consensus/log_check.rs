@@ -2,8 +2,8 @@
 //! data.
 //!
 //! A corrupt segment needs no repair from other members: its entries are applied, and later segments repeat
-//! term and vote. The state is synced beyond the damage, and then the segment and all earlier ones are
-//! removed. A member that needed entries from them gets a snapshot.
+//! term and vote. Once all entries of the segment are durable in the state store, the segment and all earlier
+//! ones are removed. A member that needed entries from them gets a snapshot.
 
 use super::{ConsensusEffect, WalWork, shared::Shared};
 use crate::types::{LogIndex, Monotonic, SegmentId};

@@ -2,9 +2,9 @@
 //!
 //! Each segment is read up to its *end*: the first position without an intact record. In the newest segment,
 //! this is where writing stopped. Every older segment must end at the position that the next segment has
-//! recorded for it. Normally, the writer moved on to the next segment at that position. Or a crash
-//! interrupted a write there, and the member began a new segment after its restart. Such an interrupted write
-//! is a *torn tail*.
+//! recorded for it. A segment ends there for one of two reasons. Normally, the writer moved on to the next
+//! segment. Otherwise, a crash interrupted a write, and the member began a new segment after its restart.
+//! Such an interrupted write is a *torn tail*.
 //!
 //! Each record states how far the log was synced when the record was written. The newest such position is the
 //! *sync mark*. A crash cannot damage anything before it, so an end before the mark is corruption, and an end

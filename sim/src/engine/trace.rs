@@ -1,4 +1,5 @@
-//! The trace of a run: always a 128-bit hash over every event, and lines of text if somebody reads them.
+//! The trace of a run. A 128-bit hash over all events is always computed. Lines of text are recorded only if
+//! the caller asks for them.
 
 use crate::clients::script::ScriptStep;
 use crate::engine::clock::Nanos;

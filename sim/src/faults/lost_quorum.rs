@@ -12,7 +12,8 @@
 //!   survivor.
 //! - No client sees a revision twice with different content. Watches from before the recovery are cancelled
 //!   with the error for a compacted revision.
-//! - A lease lasts at least as long as the log of the survivor says, from the election of the new leader on.
+//! - After the new leader's election, a lease lasts at least for the time in the survivor's log: its time to
+//!   live, or the remaining time in its checkpoint.
 //! - No process with data of the lost cluster gets a connection to a member of the new one
 //!   ([`crate::faults::left_behind`]).
 

@@ -1,4 +1,4 @@
-//! Saves snapshots beside the changes.
+//! Saves a new snapshot whenever one is due, while the backup continues to record changes.
 
 use super::{Backup, PAUSE, PAUSE_MAX, metrics::Task, say};
 use crate::{
