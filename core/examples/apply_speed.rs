@@ -1,98 +1,219 @@
-//! Measures the time to apply a put: 256-byte values for 1,000,000 random keys, 64 per batch, including the
-//! rows for the state store.
+//! Measures the CPU time and the memory of the state machine, with keys of 64 bytes and values of 256 bytes.
+//! Each measurement runs in a process of its own. Arguments select measurements. Linux only.
 //! `cargo run --release -p quorate-core --example apply_speed`
 
-#![expect(clippy::disallowed_types, reason = "this measures time, which core itself never does")]
-
 use bytes::Bytes;
-use quorate_core::command::{Command, KeyRange, Put, Range, encode_command};
+use quorate_core::command::{Command, DeleteRange, KeyRange, Put, Range, encode_command};
 use quorate_core::consensus::{Entry, Payload};
-use quorate_core::machine::{Machine, MachineLimits, MachineSettings};
-use quorate_core::machine::{MachineEffect, MachineInput};
-use quorate_core::storage::{Direction, ReadFailed, StateReader, Table};
-use quorate_core::types::{Incarnation, LogId, LogIndex, MemberId, RequestId, Term};
-use std::ops::ControlFlow;
+use quorate_core::machine::{Machine, MachineEffect, MachineInput, MachineLimits, MachineSettings};
+use quorate_core::storage::MemoryStore;
+use quorate_core::types::{Incarnation, LogId, LogIndex, MemberId, RequestId, Revision, Term};
+use std::{env, fs, hint::black_box, process, sync::Arc, thread};
 
 const KEYS: u64 = 1_000_000;
-const BATCH: u64 = 64;
+const DELETED_KEYS: u64 = 400_000;
+/// Puts between two readings of the clock.
+const TIMED_PUTS: u64 = 4_096;
 
-/// Never read, because nothing is evicted in this example.
-#[derive(Clone, Debug)]
-struct Empty;
+const MEASUREMENTS: [(&str, fn()); 7] = [
+    ("memory", || memory(numbered_key)),
+    ("memory-hashed", || memory(hashed_key)),
+    ("put-few", || put(10_000)),
+    ("put-many", || put(KEYS)),
+    ("range", range),
+    ("delete", delete),
+    ("load", load),
+];
 
-impl StateReader for Empty {
-    fn get(&self, _: Table, _: &[u8]) -> Result<Option<Bytes>, ReadFailed> {
-        Ok(None)
-    }
-    fn scan(
-        &self,
-        _: Table,
-        _: &[u8],
-        _: &[u8],
-        _: Direction,
-        _: &mut dyn FnMut(&[u8], Bytes) -> ControlFlow<()>,
-    ) -> Result<(), ReadFailed> {
-        Ok(())
+fn main() {
+    let names: Vec<String> = env::args().skip(1).collect();
+    for (name, measure) in MEASUREMENTS {
+        if names == [name] {
+            measure();
+        } else if names.is_empty() || names.iter().any(|wanted| wanted == name) {
+            let program = env::current_exe().expect("the path of this program");
+            assert!(process::Command::new(program).arg(name).status().expect("a process").success());
+        }
     }
 }
 
-fn main() {
-    let limits = MachineLimits {
-        cached_bytes: 1 << 30,
-        unpersisted_bytes: usize::MAX,
-        slice_rows: 1_000,
-        ..MachineLimits::default()
-    };
-    let mut machine =
-        Machine::open(MachineSettings { member: MemberId(1), incarnation: Incarnation(1), limits }, Empty)
-            .expect("an empty store");
-    let (mut random, mut index) = (1_u64, 0);
-    for round in ["create", "update"] {
-        let mut spent = std::time::Duration::ZERO;
-        let mut slowest = spent;
-        for _ in 0..KEYS / BATCH {
-            let entries: Vec<Entry> = (0..BATCH)
-                .map(|_| {
-                    random = random.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
-                    let key = format!("{:064}", (random >> 33) % KEYS).into();
-                    index += 1;
-                    let put = Put { key, value: Bytes::from(vec![7; 256]), ..Put::default() };
-                    let request =
-                        RequestId { member: MemberId(1), incarnation: Incarnation(1), sequence: index };
-                    let payload = Payload::Command { request, command: encode_command(&Command::Put(put)) };
-                    Entry { id: LogId { term: Term(1), index: LogIndex(index) }, payload }
-                })
-                .collect();
-            let mut out = Vec::new();
-            let begun = std::time::Instant::now();
-            machine.step(MachineInput::Apply(entries.into()), &mut out);
-            machine.flush(&mut out);
-            let took = begun.elapsed();
-            spent += took;
-            slowest = slowest.max(took);
-            out.retain(|effect: &MachineEffect<Empty>| matches!(effect, MachineEffect::Fatal(_)));
-            assert!(out.is_empty());
-        }
-        println!(
-            "{round}: {:.2} us a put, slowest batch {slowest:?}",
-            spent.as_secs_f64() * 1e6 / KEYS as f64
-        );
+/// No row stays in memory, so the process grows by the index.
+fn memory(key: fn(u64) -> Bytes) {
+    let mut host = Host::new(0);
+    let before = status_bytes("VmRSS:");
+    for (versions, step) in [(1, 1), (2, 2)] {
+        host.put(shuffled(KEYS, step).map(key), 64);
+        let bytes = (status_bytes("VmRSS:") - before) / KEYS;
+        println!("memory, keys like {:?}, {versions} of each: {bytes} bytes a key, with the key", key(7));
     }
-    let view = machine.view();
-    let first = Bytes::from(format!("{:064}", 0));
-    let request = Range {
-        range: KeyRange { key: first, end: Bytes::from_static(b"\0") },
-        limit: 10_000,
-        ..Range::default()
+}
+
+fn put(keys: u64) {
+    let mut host = Host::new(MachineLimits::default().cached_bytes);
+    let spent = host.put(shuffled(keys, 1).map(numbered_key), 64);
+    println!("put, {keys} new keys, 64 a batch: {} ns", spent / keys);
+    for (batch, seed) in [(1, 2), (4, 3), (64, 4)] {
+        let puts = 200_000;
+        let spent = host.put((0..puts).map(|at| numbered_key(mix(seed * KEYS + at) % keys)), batch);
+        println!("put, {keys} existing keys, {batch} a batch: {} ns", spent / puts);
+    }
+}
+
+fn range() {
+    let mut host = Host::new(usize::MAX);
+    host.put(shuffled(KEYS, 1).map(numbered_key), 64);
+    let view = host.machine.view();
+    let older = Revision(view.revision().0 - 1);
+    for (name, keys, request) in [
+        ("one key", 1, Range::default()),
+        ("10 keys", 10, Range::default()),
+        ("10,000 keys", 10_000, Range::default()),
+        ("10,000 keys without values", 10_000, Range { keys_only: true, ..Range::default() }),
+        (
+            "count at an older revision",
+            10_000,
+            Range { count_only: true, revision: older, ..Range::default() },
+        ),
+    ] {
+        let request = |at| {
+            let first = mix(at) % (KEYS - keys);
+            let end = if keys == 1 { Bytes::new() } else { numbered_key(first + keys) };
+            Range { range: KeyRange { key: numbered_key(first), end }, ..request.clone() }
+        };
+        let requests: Vec<Range> = (0..(KEYS / keys).min(100_000)).map(request).collect();
+        let spent = cpu_ns(|| {
+            for request in &requests {
+                black_box((view.range_bytes(request), view.range(request).expect("a range")));
+            }
+        });
+        println!("range, {name}: {} ns a key", spent / keys / requests.len() as u64);
+    }
+}
+
+fn delete() {
+    let mut host = Host::new(MachineLimits::default().cached_bytes);
+    host.put(shuffled(DELETED_KEYS, 1).map(numbered_key), 64);
+    let range = KeyRange { key: numbered_key(0), end: numbered_key(DELETED_KEYS) };
+    let entry = host.entry(&Command::DeleteRange(DeleteRange { range, prev_kv: false }));
+    let (before, mut out) = (status_bytes("VmRSS:"), Vec::new());
+    let spent = cpu_ns(|| {
+        host.machine.step(MachineInput::Apply([entry].into()), &mut out);
+        host.machine.flush(&mut out);
+    });
+    assert_eq!(host.machine.view().key_count(), 0);
+    let grown = status_bytes("VmHWM:") - before;
+    println!("delete of {DELETED_KEYS} keys: {} ms, peak {} MiB", spent / 1_000_000, grown >> 20);
+}
+
+fn load() {
+    let mut host = Host::new(0);
+    host.stored = Some(MemoryStore::default());
+    host.put(shuffled(KEYS, 1).map(numbered_key), 1_024);
+    let stored = host.stored.clone().expect("the rows were stored");
+    // Resets the peak. The first machine stays, so that the second one cannot reuse its memory.
+    fs::write("/proc/self/clear_refs", "5").expect("Linux");
+    let (before, mut loaded) = (status_bytes("VmRSS:"), None);
+    let spent = cpu_ns(|| loaded = Some(open(0, stored)));
+    let peak = (status_bytes("VmHWM:") - before) / KEYS;
+    println!("load of {KEYS} keys: {} ms, peak {peak} bytes a key", spent / 1_000_000);
+}
+
+/// Applies commands, and confirms each batch for the state store at once.
+struct Host {
+    machine: Machine<MemoryStore>,
+    index: u64,
+    /// `None` drops the rows.
+    stored: Option<MemoryStore>,
+    empty: MemoryStore,
+}
+
+impl Host {
+    fn new(cached_bytes: usize) -> Self {
+        let empty = MemoryStore::default();
+        Self { machine: open(cached_bytes, empty.clone()), index: 0, stored: None, empty }
+    }
+
+    /// Returns the CPU time in nanoseconds, without the time to encode the commands.
+    fn put(&mut self, keys: impl Iterator<Item = Bytes>, batch: usize) -> u64 {
+        let value = Bytes::from(vec![7; 256]);
+        let (mut keys, mut spent) = (keys.peekable(), 0);
+        while keys.peek().is_some() {
+            let put = |key| self.entry(&Command::Put(Put { key, value: value.clone(), ..Put::default() }));
+            let entries: Vec<Entry> = keys.by_ref().take(TIMED_PUTS as usize).map(put).collect();
+            let batches: Vec<Arc<[Entry]>> = entries.chunks(batch).map(Arc::from).collect();
+            spent += cpu_ns(|| batches.iter().for_each(|entries| self.apply(Arc::clone(entries))));
+        }
+        spent
+    }
+
+    fn entry(&mut self, command: &Command) -> Entry {
+        self.index += 1;
+        let request = RequestId { member: MemberId(1), incarnation: Incarnation(1), sequence: self.index };
+        let payload = Payload::Command { request, command: encode_command(command) };
+        Entry { id: LogId { term: Term(1), index: LogIndex(self.index) }, payload }
+    }
+
+    fn apply(&mut self, entries: Arc<[Entry]>) {
+        let mut out = Vec::new();
+        self.machine.step(MachineInput::Apply(entries), &mut out);
+        self.machine.flush(&mut out);
+        for effect in out {
+            assert!(!matches!(effect, MachineEffect::Fatal(_)), "{effect}");
+            if let MachineEffect::Persist { number, batch, .. } = effect {
+                self.stored.iter_mut().for_each(|stored| stored.write(&batch));
+                self.machine.step(MachineInput::Persisted(number, self.empty.clone()), &mut Vec::new());
+            }
+        }
+    }
+}
+
+fn open(cached_bytes: usize, stored: MemoryStore) -> Machine<MemoryStore> {
+    let limits = MachineLimits { cached_bytes, ..MachineLimits::default() };
+    Machine::open(MachineSettings { member: MemberId(1), incarnation: Incarnation(1), limits }, stored)
+        .expect("an intact store")
+}
+
+/// Neighbours share most of their bytes.
+fn numbered_key(number: u64) -> Bytes {
+    format!("{number:064}").into()
+}
+
+/// Neighbours share almost nothing.
+fn hashed_key(number: u64) -> Bytes {
+    format!("{:016x}", mix(number)).repeat(4).into()
+}
+
+/// Each number below `count` once, in a random order. Needs no memory.
+fn shuffled(count: u64, seed: u64) -> impl Iterator<Item = u64> {
+    let bits = count.next_power_of_two().ilog2();
+    let round = move |number: u64, _| {
+        let number = (number + seed).wrapping_mul(0x5851_f42d_4c95_7f2d) % (1 << bits);
+        number ^ (number >> (bits / 2))
     };
-    let begun = std::time::Instant::now();
-    let reply = view.range(&request).expect("a range");
-    println!(
-        "range of {} keys: {:.3} us a key",
-        reply.kvs.len(),
-        begun.elapsed().as_secs_f64() * 1e6 / reply.kvs.len() as f64
-    );
-    let begun = std::time::Instant::now();
-    let whole = view.range_bytes(&Range { limit: 0, ..request });
-    println!("bytes of all {} keys ({whole}) by the index: {:?}", view.key_count(), begun.elapsed());
+    (0..1 << bits).map(move |number| (0..3).fold(number, round)).filter(move |number| *number < count)
+}
+
+fn mix(number: u64) -> u64 {
+    let number = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    number ^ (number >> 27)
+}
+
+/// The CPU time that this thread spends in `work`.
+fn cpu_ns(work: impl FnOnce()) -> u64 {
+    let now = || -> u64 {
+        // The kernel updates the number when it schedules.
+        thread::yield_now();
+        let text = fs::read_to_string("/proc/thread-self/schedstat").expect("Linux");
+        text.split(' ').next().and_then(|number| number.parse().ok()).expect("nanoseconds")
+    };
+    let begun = now();
+    work();
+    now() - begun
+}
+
+fn status_bytes(field: &str) -> u64 {
+    let text = fs::read_to_string("/proc/self/status").expect("Linux");
+    let value = text.lines().find_map(|line| line.strip_prefix(field)).expect("a field of the status");
+    value.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") << 10
 }

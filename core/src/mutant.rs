@@ -91,6 +91,8 @@ mutants! {
     CompareStaleState,
     /// The sizes in the index do not shrink when a value does; only limits on requests use them.
     SizesNeverShrink,
+    /// A leaf of the index keeps the common prefix of its keys, although a new key does not have it.
+    KeepCommonPrefix,
     /// A failed read during apply is returned to the client as an error, and the member continues to apply.
     ContinueAfterReadError,
     /// The keys of an expired lease are deleted in an order that depends on the memory of the process.

@@ -3,7 +3,7 @@
 use super::buckets::{Bucket, change_key};
 use crate::command::RequestError;
 use crate::mvcc::hash_kv::hash_kv;
-use crate::mvcc::index::Version;
+use crate::mvcc::index::{KeyRecord, Version};
 use crate::mvcc::row::KeyValueRef;
 use crate::mvcc::store::Found;
 use crate::mvcc::{EncodedKeyValue, View};
@@ -31,29 +31,34 @@ impl<R: StateReader> View<R> {
         compacted: Revision,
         placeholder: Option<RevisionId>,
     ) -> Result<u32, RequestError> {
-        let mut found: Vec<(RevisionId, Option<Found<'_>>)> =
+        let mut found: Vec<(RevisionId, Option<KeyRecord<'_>>)> =
             placeholder.map(|id| (id, None)).into_iter().collect();
-        for (key, record) in self.store.index.range::<[u8]>(None, None) {
+        for record in self.store.index.records() {
             let live = record.live().map(|version| version.id);
-            let counts = |version: &&Version| version.id.main > compacted || live == Some(version.id);
-            found.extend(record.versions().filter(counts).map(|version| (version.id, Some((key, version)))));
+            let counts = |version: &Version| version.id.main > compacted || live == Some(version.id);
+            found.extend(record.versions().filter(counts).map(|version| (version.id, Some(record))));
         }
         found.sort_unstable_by_key(|(id, _)| *id);
         let mut hash = crc32c::crc32c(Bucket::Key.name().as_bytes());
         for chunk in found.chunks(CHUNK_VERSIONS) {
+            let chunk: Vec<(RevisionId, Option<Found<'_>>)> = chunk
+                .iter()
+                .map(|(id, record)| (*id, record.and_then(|record| Some((record, record.version(*id)?)))))
+                .collect();
             let stored: Vec<Found<'_>> = chunk.iter().filter_map(|(_, found)| *found).collect();
             let kvs = self.store.rows(&stored, false).map_err(|_| RequestError::StorageFailed)?;
             let mut kvs = kvs.into_iter();
             for (id, found) in chunk {
                 let (is_tombstone, EncodedKeyValue(kv)) = match found {
                     None => (false, EncodedKeyValue::default()),
-                    Some((key, version)) => {
+                    Some((record, version)) => {
                         let kv = kvs.next().ok_or(RequestError::StorageFailed)?;
-                        let tombstone = || KeyValueRef { key, ..KeyValueRef::default() }.encode();
+                        let tombstone =
+                            || KeyValueRef { key: &record.key(), ..KeyValueRef::default() }.encode();
                         (version.is_tombstone(), if version.is_tombstone() { tombstone() } else { kv })
                     }
                 };
-                hash = crc32c::crc32c_append(hash, &change_key(*id, is_tombstone));
+                hash = crc32c::crc32c_append(hash, &change_key(id, is_tombstone));
                 hash = crc32c::crc32c_append(hash, &kv);
             }
         }

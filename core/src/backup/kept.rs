@@ -7,7 +7,7 @@
 //! revisions.
 
 use crate::command::RequestError;
-use crate::mvcc::index::{Key, KeyRecord, Version};
+use crate::mvcc::index::{KeyRecord, Version};
 use crate::mvcc::store::{Found, after};
 use crate::mvcc::{EncodedKeyValue, View};
 use crate::storage::StateReader;
@@ -25,7 +25,7 @@ const GAP_BYTES: u64 = 32 << 10;
 /// copied.
 const ROWS_AT_ONCE: usize = 512;
 
-/// A version in the index. It takes 40 bytes.
+/// A version in the index. It takes 32 bytes.
 #[derive(Debug)]
 struct Kept {
     /// The revision in the file.
@@ -34,7 +34,8 @@ struct Kept {
     rank: u32,
     /// Bytes of the encoded key-value.
     length: u32,
-    key: Key,
+    /// Number of smaller keys in the index.
+    position: u64,
 }
 
 /// All kept versions in order of revisions. Their key-values are read once and in this order.
@@ -54,10 +55,10 @@ impl KeptVersions {
     pub fn find<R: StateReader>(view: &View<R>, window_bytes: usize) -> Self {
         let compacted = view.compact_revision();
         let mut versions = Vec::new();
-        for (key, record) in view.store.index.range::<[u8]>(None, None) {
+        for (position, record) in (0..).zip(view.store.index.records()) {
             let Some(version) = kept_version(record, compacted) else { continue };
             let rank = u32::try_from(versions.len()).expect("the index has less than 4 billion keys");
-            versions.push(Kept { id: version.id, rank, length: version.length, key: key.clone() });
+            versions.push(Kept { id: version.id, rank, length: version.length, position });
         }
         versions.sort_unstable_by_key(|version| (version.id, version.rank));
         // Versions loaded from an older state store lack their position within the revision. They get a
@@ -138,8 +139,8 @@ fn read_rows<R: StateReader>(
     window: &mut [u8],
 ) -> Result<(), RequestError> {
     let find = |(kept, _): &(&Kept, usize)| {
-        let (key, record) = view.store.index.get_entry(&kept.key)?;
-        Some((key, kept_version(record, view.compact_revision())?))
+        let record = view.store.index.nth(kept.position)?;
+        Some((record, kept_version(record, view.compact_revision())?))
     };
     let found: Option<Vec<Found<'_>>> = wanted.iter().map(find).collect();
     let found = found.ok_or(RequestError::StorageFailed)?;
@@ -155,6 +156,6 @@ fn read_rows<R: StateReader>(
 }
 
 /// The version of a key that is older than the compact revision and exists at it.
-fn kept_version(record: &KeyRecord, compacted: Revision) -> Option<&Version> {
+fn kept_version(record: KeyRecord<'_>, compacted: Revision) -> Option<Version> {
     record.live_at(compacted).filter(|version| version.id.main < compacted)
 }

@@ -6,7 +6,7 @@ use super::page::{Meta, PAGE_BYTES};
 use super::tree::{TreeWriter, Value};
 use super::{Versions, first_change};
 use crate::command::RequestError;
-use crate::mvcc::row::{KeyValueRef, Row};
+use crate::mvcc::row::{KeyValueRef, Row, bytes_field_len};
 use crate::mvcc::store::{after, first_of};
 use crate::mvcc::{EncodedKeyValue, View};
 use crate::storage::StateReader;
@@ -52,11 +52,10 @@ impl BackupWalk {
         let compacted = view.compact_revision();
         let kept = KeptVersions::find(view, window_bytes);
         let mut changes = Vec::new();
-        for (key, record) in view.store.index.range::<[u8]>(None, None) {
+        for record in view.store.index.records() {
             changes.extend(record.versions().filter(|version| version.id.main >= compacted).map(|version| {
-                let tombstone = KeyValueRef { key, ..KeyValueRef::default() };
-                let length =
-                    if version.is_tombstone() { tombstone.encoded_len() as u32 } else { version.length };
+                let tombstone = || bytes_field_len(record.key_len()) as u32;
+                let length = if version.is_tombstone() { tombstone() } else { version.length };
                 (version.id, version.is_tombstone(), length)
             }));
         }

@@ -78,16 +78,16 @@ impl LeaseTable {
     pub fn attach_all(&mut self, index: &Index) -> Result<(), Key> {
         let mut attached = Vec::new();
         // Without leases there are no attached keys.
-        let keys = if self.leases.first().is_none() { None } else { Some(index.range::<[u8]>(None, None)) };
-        for (key, record) in keys.into_iter().flatten() {
+        let keys = if self.leases.first().is_none() { None } else { Some(index.records()) };
+        for record in keys.into_iter().flatten() {
             let Some(lease) = record.live().map(|version| version.lease).filter(|lease| *lease != LeaseId(0))
             else {
                 continue;
             };
             if self.get(lease).is_none() {
-                return Err(key.clone());
+                return Err(record.key());
             }
-            attached.push(((lease, key.clone()), Attached));
+            attached.push(((lease, record.key()), Attached));
         }
         attached.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         self.attached = Tree::from_sorted(attached);
@@ -159,8 +159,8 @@ impl LeaseTable {
         self.attached.insert((lease, key), Attached);
     }
 
-    pub fn detach(&mut self, lease: LeaseId, key: &Key) {
-        self.attached.remove(&(lease, key.clone()));
+    pub fn detach(&mut self, lease: LeaseId, key: Key) {
+        self.attached.remove(&(lease, key));
     }
 
     /// Panics unless exactly the keys that name a lease in the index are attached to it. Visits everything.
@@ -168,11 +168,12 @@ impl LeaseTable {
         self.leases.check_invariants();
         self.attached.check_invariants();
         let mut attached = 0;
-        for (key, record) in index.range::<[u8]>(None, None) {
+        for record in index.records() {
             let Some(lease) = record.live().map(|version| version.lease).filter(|lease| *lease != LeaseId(0))
             else {
                 continue;
             };
+            let key = record.key();
             assert!(self.contains(lease), "{key:?} has lease {lease}, which does not exist");
             assert!(
                 self.attached.get(&(lease, key.clone())).is_some(),

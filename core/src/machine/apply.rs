@@ -37,6 +37,9 @@ use alloc::{
 };
 use bytes::Bytes;
 
+/// Keys of rows in one allocation at most. Each of them keeps the whole allocation in memory.
+const SHARED_KEYS_MAX: usize = 64;
+
 /// A failure after which this member must stop.
 #[derive(Debug)]
 pub(super) struct Fatal(pub String);
@@ -296,10 +299,20 @@ impl<R: StateReader> Applier<R> {
     ) -> Result<T, Stop> {
         let mut rows = Vec::new();
         let reply = run(&mut TxnWriter::new(&mut self.store, &mut rows, needs_reply))?;
-        for (id, row) in rows {
+        self.batch.rows.reserve(rows.len());
+        // Neighbouring rows share one allocation for their keys.
+        let mut keys = Bytes::new();
+        let mut rows = rows.into_iter();
+        while let Some((id, row)) = rows.next() {
+            let key = revision_key(id);
+            if keys.is_empty() {
+                let following =
+                    rows.as_slice().iter().take(SHARED_KEYS_MAX - 1).map(|(id, _)| revision_key(*id));
+                keys = core::iter::once(key).chain(following).collect::<Vec<_>>().into_flattened().into();
+            }
             self.digest.word(id.main.0.cast_unsigned());
             self.digest.bytes(row.stored());
-            self.batch.put(Table::Revisions, Bytes::copy_from_slice(&revision_key(id)), row.stored().clone());
+            self.batch.put(Table::Revisions, keys.split_to(key.len()), row.into_stored());
         }
         Ok(reply)
     }

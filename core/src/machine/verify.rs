@@ -60,10 +60,9 @@ pub fn verify<R: StateReader>(
     store.imported_through = tables.imported_through;
     // Hashes of keys whose lease is missing. An older version of a key may name a lease that has ended since.
     let mut orphans = BTreeSet::new();
-    store.visit_rows(|row, _| {
+    store.visit_rows(|row, fields, _| {
         progress(row.len());
         summary.rows += 1;
-        let fields = row.fields();
         let is_orphan = has_leases && fields.lease != LeaseId(0) && leases.get(fields.lease).is_none();
         if is_orphan || !orphans.is_empty() {
             let mut hash = RunningHash::default();

@@ -395,10 +395,9 @@ impl<R: StateReader> View<R> {
         if revision < self.store.compact_revision {
             return Ok(None);
         }
-        let Some(version) = self.store.index.get(key).and_then(|record| record.live_at(revision)) else {
-            return Ok(None);
-        };
-        let kv = self.store.row(key, version).map_err(unreadable)?.into_kv();
+        let Some(record) = self.store.index.get(key) else { return Ok(None) };
+        let Some(version) = record.live_at(revision) else { return Ok(None) };
+        let kv = self.store.row(record, &version).map_err(unreadable)?.into_kv();
         Ok(Some(EncodedKeyValue(Bytes::copy_from_slice(&kv.0))))
     }
 

@@ -2,71 +2,108 @@
 //!
 //! Inserting a million keys one by one walks the tree once per key, and each step of such a walk is a cache
 //! miss. Instead, versions are sorted in runs that fit into the cache, and the runs are merged into a tree
-//! that is built from left to right.
+//! that is built from left to right. A sorted run is packed, and is freed while it is merged, so loading
+//! needs little more memory than the index.
 
-use super::index::{Index, Key, KeyRecord, Version};
-use super::tree::Tree;
+use super::index::{Index, PackedLeaf, Version, shared_front};
+use super::tree::Leaf as _;
+use crate::protobuf::{put_varint, take_varint};
 use alloc::{
-    collections::{BinaryHeap, binary_heap::PeekMut},
-    vec::{IntoIter, Vec},
+    boxed::Box,
+    collections::{BinaryHeap, VecDeque, binary_heap::PeekMut},
+    vec::Vec,
 };
-use core::cmp::Ordering;
+use core::{cmp::Ordering, ops::Range};
 
-/// Versions per run: about a megabyte including their keys.
-const RUN_VERSIONS: usize = 8_192;
+/// A run ends with this many versions, or with this many bytes of keys.
+const RUN_VERSIONS: usize = 16_384;
+const RUN_KEY_BYTES: usize = 8 << 20;
+/// A run is freed in blocks of about this size.
+const BLOCK_BYTES: usize = 8 << 10;
 
 /// Collects versions. The versions of a key must arrive oldest first.
 #[derive(Debug, Default)]
 pub(super) struct IndexBuilder {
-    /// Each run is ordered by key and, within a key, by revision. Later runs have later versions of a key.
-    runs: Vec<Vec<(Key, Version)>>,
-    open: Vec<(Key, Version)>,
+    /// Later runs have later versions of a key.
+    runs: Vec<Blocks>,
+    /// The prefix that all keys of `runs` share.
+    prefix: Vec<u8>,
+    /// The versions of the next run, with the places of their keys in `keys`.
+    open: Vec<(Range<usize>, Version)>,
+    keys: Vec<u8>,
 }
+
+/// A run, ordered by key and, within a key, by revision. Each element is the number of bytes that its key
+/// shares with the key before, the number of its other bytes, these bytes, and the packed version.
+type Blocks = VecDeque<Box<[u8]>>;
 
 impl IndexBuilder {
     pub fn push(&mut self, key: &[u8], version: Version) {
-        self.open.push((key.into(), version));
-        if self.open.len() == RUN_VERSIONS {
+        self.open.push((self.keys.len()..self.keys.len() + key.len(), version));
+        self.keys.extend_from_slice(key);
+        if self.open.len() == RUN_VERSIONS || self.keys.len() >= RUN_KEY_BYTES {
             self.close_run();
         }
     }
 
     pub fn build(mut self) -> Index {
         self.close_run();
-        let first =
-            self.runs.first().and_then(|run| run.first()).map(|(key, _)| key.clone()).unwrap_or_default();
-        let ends = self.runs.iter().flat_map(|run| run.first().into_iter().chain(run.last()));
-        let shared = ends.map(|(key, _)| shared_front(&first, key)).min().unwrap_or(0);
-        let heads = self
-            .runs
-            .into_iter()
-            .enumerate()
-            .filter_map(|(run, rest)| Head::of(run, rest.into_iter(), shared))
-            .collect();
-        let merge = Merge { heads, shared };
-        Tree::from_sorted(Records { versions: merge, next: None })
+        let shared = self.prefix.len();
+        let head = |(run, blocks)| {
+            let mut head = Head { number: 0, key: Vec::new(), run, blocks, offset: 0 };
+            head.read_key(shared).then_some(head)
+        };
+        let mut heads: BinaryHeap<Head> = self.runs.into_iter().enumerate().filter_map(head).collect();
+        let mut leaf = PackedLeaf::for_loading();
+        Index::from_leaves(core::iter::from_fn(|| {
+            while let Some(mut head) = heads.peek_mut() {
+                match leaf.len().checked_sub(1).filter(|last| leaf.entry(*last).cmp_key(&head.key).is_eq()) {
+                    Some(last) => leaf.push(last, &head.read_version()),
+                    None if leaf.len() == PackedLeaf::MAX => break,
+                    None => {
+                        let version = head.read_version();
+                        leaf.insert(leaf.len(), &head.key, &version);
+                    }
+                }
+                if !head.read_key(shared) {
+                    PeekMut::pop(head);
+                }
+            }
+            (leaf.len() > 0).then(|| leaf.take())
+        }))
     }
 
     fn close_run(&mut self) {
-        let mut run = core::mem::replace(&mut self.open, Vec::with_capacity(RUN_VERSIONS));
-        let shared = run
-            .first()
-            .map_or(0, |(first, _)| run.iter().map(|(key, _)| shared_front(first, key)).min().unwrap_or(0));
-        // The sort is stable, so a key's versions keep their order. Most comparisons end within the cached
-        // eight bytes.
-        run.sort_by_cached_key(|(key, _)| (number_of(&key[shared..]), key.clone()));
-        for at in 1..run.len() {
-            if run[at].0 == run[at - 1].0 {
-                run[at].0 = run[at - 1].0.clone();
-            }
+        let key = |at: usize| &self.keys[self.open[at].0.clone()];
+        let Some(shared) = (0..self.open.len()).map(|at| shared_front(key(0), key(at))).min() else { return };
+        if self.runs.is_empty() {
+            self.prefix = key(0).to_vec();
         }
-        self.runs.push(run);
+        self.prefix.truncate(shared_front(&self.prefix, &key(0)[..shared]));
+        // Most comparisons end within the first eight bytes. A key's versions keep their order.
+        let mut order: Vec<_> = (0..self.open.len()).map(|at| (number_of(&key(at)[shared..]), at)).collect();
+        order.sort_unstable_by_key(|(number, _)| *number);
+        for equal in order.chunk_by_mut(|(a, _), (b, _)| a == b) {
+            equal.sort_unstable_by_key(|(_, at)| (&key(*at)[shared..], *at));
+        }
+        let (mut blocks, mut block, mut before) = (Blocks::new(), Vec::new(), &[][..]);
+        for (_, at) in order {
+            if block.len() >= BLOCK_BYTES {
+                blocks.push_back(block[..].into());
+                block.clear();
+            }
+            let kept = shared_front(before, key(at));
+            before = key(at);
+            put_varint(kept as u64, &mut block);
+            put_varint((before.len() - kept) as u64, &mut block);
+            block.extend_from_slice(&before[kept..]);
+            block.extend_from_slice(&self.open[at].1.pack());
+        }
+        blocks.push_back(block.into());
+        self.runs.push(blocks);
+        self.open.clear();
+        self.keys.clear();
     }
-}
-
-/// The length of the common prefix of two keys.
-fn shared_front(a: &[u8], b: &[u8]) -> usize {
-    a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 
 /// The first eight bytes as a number, ordered like the keys.
@@ -77,27 +114,50 @@ fn number_of(key: &[u8]) -> u64 {
     u64::from_be_bytes(front)
 }
 
-/// The next version of a run, and the rest of the run.
+/// The next key of a run, and the rest of the run.
 struct Head {
     /// [`number_of`] the key after the prefix that all keys share.
     number: u64,
-    key: Key,
-    version: Version,
+    key: Vec<u8>,
     run: usize,
-    rest: IntoIter<(Key, Version)>,
+    blocks: Blocks,
+    /// Bytes of the first block that were read.
+    offset: usize,
 }
 
 impl Head {
-    fn of(run: usize, mut rest: IntoIter<(Key, Version)>, shared: usize) -> Option<Self> {
-        rest.next().map(|(key, version)| Self { number: number_of(&key[shared..]), key, version, run, rest })
+    /// Returns `false` at the end of the run. All keys share `shared` bytes.
+    fn read_key(&mut self, shared: usize) -> bool {
+        let Some(block) = self.blocks.front() else { return false };
+        let mut rest = &block[self.offset..];
+        let mut length =
+            || take_varint(&mut rest).and_then(|length| length.try_into().ok()).expect("a length");
+        let (kept, added): (usize, usize) = (length(), length());
+        self.key.truncate(kept);
+        self.key.extend_from_slice(&rest[..added]);
+        self.offset = block.len() - rest.len() + added;
+        self.number = number_of(&self.key[shared..]);
+        true
+    }
+
+    fn read_version(&mut self) -> Version {
+        let mut rest = &self.blocks[0][self.offset..];
+        let version = Version::unpack(&mut rest);
+        self.offset = self.blocks[0].len() - rest.len();
+        if rest.is_empty() {
+            self.blocks.pop_front();
+            self.offset = 0;
+        }
+        version
     }
 }
 
 /// Reversed, because [`BinaryHeap`] returns the greatest element first: the smallest key comes first, and its
 /// oldest version before newer ones.
 impl Ord for Head {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        other.number.cmp(&self.number).then_with(|| other.key.cmp(&self.key)).then(other.run.cmp(&self.run))
+        other.number.cmp(&self.number).then_with(|| other.key.cmp(&self.key).then(other.run.cmp(&self.run)))
     }
 }
 impl PartialOrd for Head {
@@ -112,54 +172,9 @@ impl PartialEq for Head {
 }
 impl Eq for Head {}
 
-/// Merges all runs into one sequence.
-struct Merge {
-    heads: BinaryHeap<Head>,
-    /// Length of the prefix that all keys share.
-    shared: usize,
-}
-
-impl Iterator for Merge {
-    type Item = (Key, Version);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let mut head = self.heads.peek_mut()?;
-        let Some((key, version)) = head.rest.next() else {
-            let last = PeekMut::pop(head);
-            return Some((last.key, last.version));
-        };
-        head.number = number_of(&key[self.shared..]);
-        Some((core::mem::replace(&mut head.key, key), core::mem::replace(&mut head.version, version)))
-    }
-}
-
-/// Groups versions by key.
-struct Records {
-    versions: Merge,
-    next: Option<(Key, Version)>,
-}
-
-impl Iterator for Records {
-    type Item = (Key, KeyRecord);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let (key, version) = self.next.take().or_else(|| self.versions.next())?;
-        let mut record = KeyRecord::new(version);
-        for (following, version) in self.versions.by_ref() {
-            if following != key {
-                self.next = Some((following, version));
-                break;
-            }
-            record.push(version);
-        }
-        Some((key, record))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mvcc::store::add_version;
     use crate::types::{LeaseId, Revision, RevisionId};
     use alloc::format;
     use rand_chacha::ChaCha20Rng;
@@ -187,15 +202,15 @@ mod tests {
                 lease: LeaseId(number),
             };
             builder.push(&key, version);
-            add_version(&mut inserted, &key, version);
+            inserted.push(&key, |_| (version, ()));
         }
         let built = builder.build();
         built.check_invariants();
         assert_eq!(built.sum(), inserted.sum(), "seed {seed}");
-        let mut expected = inserted.range::<[u8]>(None, None);
-        for (key, record) in built.range::<[u8]>(None, None) {
-            let (same, other) = expected.next().expect("an unexpected key");
-            assert_eq!(key, same, "seed {seed}");
+        let mut expected = inserted.records();
+        for record in built.records() {
+            let (key, other) = (record.key(), expected.next().expect("an unexpected key"));
+            assert_eq!(key, other.key(), "seed {seed}");
             assert!(record.versions().eq(other.versions()), "seed {seed}: versions of {key:?}");
         }
         assert!(expected.next().is_none(), "seed {seed}: a key is missing");

@@ -1,6 +1,7 @@
 //! Reads a range in chunks, so that the whole reply never has to be in memory.
 
-use super::read::{key_only, readable, reply_bytes, searched};
+use super::index::KeyRecord;
+use super::read::{keys_only, readable, reply_bytes, searched};
 use super::stop::Stop;
 use super::store::{Found, KeyBounds, Store, successor};
 use crate::codec::varint_bytes;
@@ -36,7 +37,7 @@ pub struct RangeSize {
 struct Chunk<'a> {
     found: Vec<Found<'a>>,
     bytes: u64,
-    following: Option<&'a [u8]>,
+    following: Option<KeyRecord<'a>>,
 }
 
 impl RangeChunks {
@@ -90,13 +91,13 @@ impl RangeChunks {
     ) -> Chunk<'a> {
         let left = self.keys_left();
         let mut chunk = Chunk { found: Vec::new(), bytes: 0, following: None };
-        for (key, version) in store.find(bounds, revision, Direction::Forward) {
+        for (record, version) in store.find(bounds, revision, Direction::Forward) {
             if chunk.found.len() == left || chunk.bytes >= bytes as u64 {
-                chunk.following = Some(key.as_ref());
+                chunk.following = Some(record);
                 break;
             }
-            chunk.bytes += reply_bytes(&self.rest, key, version);
-            chunk.found.push((key, version));
+            chunk.bytes += reply_bytes(&self.rest, record, &version);
+            chunk.found.push((record, version));
         }
         chunk
     }
@@ -133,7 +134,7 @@ impl RangeChunks {
             .get_or_insert_with(|| i64::try_from(store.count(&bounds, revision)).unwrap_or(i64::MAX));
         let Chunk { found, following, .. } = self.next_chunk(store, &bounds, revision, bytes);
         let kvs = match self.rest.keys_only {
-            true => found.iter().map(|(key, version)| key_only(key, version).encode()).collect(),
+            true => keys_only(&found),
             false => store.rows(&found, true)?,
         };
         let reply = RangeReply { revision: store.revision, kvs, more: false, count: 0 };
@@ -149,9 +150,9 @@ impl RangeChunks {
             self.rest.limit -= i64::try_from(found.len()).expect("fewer than the limit");
         }
         self.rest.range.key = if planted(Mutant::SkipKeyAfterChunk) {
-            successor(following)
+            successor(&following.key())
         } else {
-            Bytes::copy_from_slice(following)
+            Bytes::copy_from_slice(following.key_in(&mut Vec::new()))
         };
         Ok(Some(reply))
     }
@@ -163,8 +164,8 @@ impl RangeChunks {
         let bounds = KeyBounds::of(&self.rest.range);
         let left = self.keys_left();
         let count = i64::try_from(store.count(&bounds, revision)).unwrap_or(i64::MAX);
-        let fields = store.find(&bounds, revision, Direction::Forward).take(left).map(|(key, version)| {
-            let bytes = reply_bytes(&self.rest, key, version);
+        let fields = store.find(&bounds, revision, Direction::Forward).take(left).map(|(record, version)| {
+            let bytes = reply_bytes(&self.rest, record, &version);
             1 + varint_bytes(bytes) as u64 + bytes
         });
         let more = !self.rest.count_only && usize::try_from(count).is_ok_and(|count| count > left);

@@ -5,7 +5,6 @@
 //! newest row is a tombstone, the key is deleted from the current-version table. All other rows are garbage.
 //! The revision table drops compacted rows as whole files, once the moved rows are synced (`Retire`).
 
-use super::index::KeyRecord;
 use super::row::Row;
 use super::store::{Store, after};
 use crate::mutant::{Mutant, planted};
@@ -77,14 +76,14 @@ fn compact_row<R: StateReader>(
     if record.at(compacted).is_none_or(|newest| newest.id != id) {
         // Superseded at the compact revision. An older version in the current-version table is replaced once
         // compaction reaches the newer row.
-        remove_version(store, key, id);
+        store.index.remove_versions(key, id..after(id));
         return 1;
     }
     // An older version in the index is the one in the current-version table, because compaction has already
     // removed the others.
     let replaces = record.has_before(id);
     if replaces {
-        store.index.update(key, |record| record.remove_before(id));
+        store.index.remove_versions(key, RevisionId::default()..id);
     }
     if !row.is_delete() {
         batch.put(Table::CurrentVersions, current_key(), row.with_position(id.sub));
@@ -93,13 +92,6 @@ fn compact_row<R: StateReader>(
     if replaces {
         batch.delete(Table::CurrentVersions, current_key());
     }
-    remove_version(store, key, id);
+    store.index.remove_versions(key, id..after(id));
     1 + u64::from(replaces)
-}
-
-fn remove_version<R: StateReader>(store: &mut Store<R>, key: &[u8], id: RevisionId) {
-    let left: Option<bool> = store.index.update(key, |record: &mut KeyRecord| record.remove(id));
-    if left == Some(false) {
-        store.index.remove(key);
-    }
 }

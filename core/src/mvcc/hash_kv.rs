@@ -74,9 +74,9 @@ impl<R: StateReader> HashWalk<R> {
         let compacted = self.store.compact_revision;
         let mut chunk: Vec<Found<'_>> = Vec::with_capacity(CHUNK_VERSIONS);
         let (mut visited, mut summed, mut stopped_before) = (0, 0, None);
-        for (key, record) in self.store.index.range::<[u8]>(self.next.as_deref(), None) {
+        for record in self.store.index.range::<[u8]>(self.next.as_deref(), None) {
             if visited >= versions {
-                stopped_before = Some(key.clone());
+                stopped_before = Some(record.key());
                 break;
             }
             let at_compaction = record.live_at(compacted).map(|version| version.id);
@@ -87,7 +87,7 @@ impl<R: StateReader> HashWalk<R> {
                     false => version.id.main <= self.keys_through,
                 };
                 if counts {
-                    chunk.push((key, version));
+                    chunk.push((record, version));
                 }
             }
             if visited - summed >= CHUNK_VERSIONS {

@@ -1,7 +1,8 @@
 //! Reading keys as of a revision (etcd API, Range).
 
-use super::index::Version;
-use super::row::KeyValueRef;
+use super::EncodedKeyValue;
+use super::index::{KeyRecord, Version};
+use super::row::{KeyValueRef, bytes_field_len};
 use super::stop::Stop;
 use super::store::{Found, KeyBounds, Store};
 use super::tree::Sum;
@@ -10,6 +11,9 @@ use crate::storage::{Direction, StateReader};
 use crate::types::Revision;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
+
+/// A sorted range with a limit collects at least this many keys before it drops those beyond the limit.
+const SORTED_KEYS_MIN: usize = 256;
 
 /// How to compute the reply to a range request.
 struct Plan {
@@ -63,18 +67,12 @@ pub(crate) fn range<R: StateReader>(store: &Store<R>, request: &Range) -> Result
         return Ok(reply);
     }
     let plan = Plan::of(request);
-    let mut found: Vec<_> = walk(store, request, &plan, &bounds, revision).collect();
+    let mut found = first_in_order(walk(store, request, &plan, &bounds, revision), &plan);
     // Values are fetched before sorting only if they decide the order.
     let mut values = Vec::new();
-    match plan.sort {
-        Some((SortTarget::Value, order)) => {
-            values = store.rows(&found, true)?;
-            sort_by(&mut values, order, |kv| kv.value());
-        }
-        Some((SortTarget::Version, order)) => sort_by(&mut found, order, |(_, version)| version.number),
-        Some((SortTarget::Create, order)) => sort_by(&mut found, order, |(_, version)| version.create.0),
-        Some((SortTarget::Mod, order)) => sort_by(&mut found, order, |(_, version)| version.id.main.0),
-        Some((SortTarget::Key, _)) | None => {}
+    if let Some((SortTarget::Value, order)) = plan.sort {
+        values = store.rows(&found, true)?;
+        sort_by(&mut values, order, |kv| kv.value());
     }
     reply.more = found.len() > plan.limit;
     found.truncate(plan.limit);
@@ -84,10 +82,33 @@ pub(crate) fn range<R: StateReader>(store: &Store<R>, request: &Range) -> Result
             values.iter().map(|kv| KeyValueRef { value: &[], ..kv.fields() }.encode()).collect()
         }
         (SortTarget::Value, false) => values,
-        (_, true) => found.iter().map(|(key, version)| key_only(key, version).encode()).collect(),
+        (_, true) => keys_only(&found),
         (_, false) => store.rows(&found, plan.sort.is_none() && plan.direction == Direction::Forward)?,
     };
     Ok(reply)
+}
+
+/// Collects keys, and sorts them if the index has the sort target. Then it may drop keys beyond the first one
+/// after the limit, so that the memory depends on the limit and not on the interval.
+fn first_in_order<'a>(keys: impl Iterator<Item = Found<'a>>, plan: &Plan) -> Vec<Found<'a>> {
+    let (number, order): (fn(&Found<'_>) -> i64, _) = match plan.sort {
+        Some((SortTarget::Version, order)) => (|(_, version)| version.number, order),
+        Some((SortTarget::Create, order)) => (|(_, version)| version.create.0, order),
+        Some((SortTarget::Mod, order)) => (|(_, version)| version.id.main.0, order),
+        Some((SortTarget::Key | SortTarget::Value, _)) | None => return keys.collect(),
+    };
+    let kept = plan.limit.saturating_add(1);
+    let mut found = Vec::new();
+    for key in keys {
+        found.push(key);
+        if found.len() >= kept.saturating_mul(2).max(SORTED_KEYS_MIN) {
+            // The sort is stable, so equal keys stay in the order of the walk.
+            sort_by(&mut found, order, number);
+            found.truncate(kept);
+        }
+    }
+    sort_by(&mut found, order, number);
+    found
 }
 
 /// The maximum number of keys that [`range`] visits. The number of keys at an older revision is unknown, so
@@ -124,10 +145,9 @@ fn walk<'a, R: StateReader>(
     revision: Revision,
 ) -> impl Iterator<Item = Found<'a>> + use<'a, R> {
     let (one, all) = match bounds.single() {
-        Some(key) => (
-            store.index.get_entry(key).and_then(|(key, record)| Some((key, record.live_at(revision)?))),
-            None,
-        ),
+        Some(key) => {
+            (store.index.get(key).and_then(|record| Some((record, record.live_at(revision)?))), None)
+        }
         None => (None, Some(store.find(bounds, revision, plan.direction))),
     };
     one.into_iter()
@@ -136,8 +156,14 @@ fn walk<'a, R: StateReader>(
         .take(plan.walk)
 }
 
+/// Encodes keys without their values.
+pub(super) fn keys_only(found: &[Found<'_>]) -> Vec<EncodedKeyValue> {
+    let mut key = Vec::new();
+    found.iter().map(|(record, version)| key_only(record.key_in(&mut key), version).encode()).collect()
+}
+
 /// A key without its value, from the index alone. The lease is left out too, as in etcd 3.7.
-pub(super) fn key_only<'a>(key: &'a [u8], version: &Version) -> KeyValueRef<'a> {
+fn key_only<'a>(key: &'a [u8], version: &Version) -> KeyValueRef<'a> {
     KeyValueRef {
         key,
         create: version.create,
@@ -169,11 +195,44 @@ pub(crate) fn range_bytes<R: StateReader>(store: &Store<R>, request: &Range) -> 
     let most = if plan.sort.is_none() { plan.limit } else { usize::MAX };
     walk(store, request, &plan, &bounds, revision)
         .take(most)
-        .map(|(key, version)| reply_bytes(request, key, version))
+        .map(|(record, version)| reply_bytes(request, record, &version))
         .sum()
 }
 
 /// Bytes of one key-value in the reply to `request`.
-pub(super) fn reply_bytes(request: &Range, key: &[u8], version: &Version) -> u64 {
-    if request.keys_only { key_only(key, version).encoded_len() as u64 } else { u64::from(version.length) }
+pub(super) fn reply_bytes(request: &Range, record: KeyRecord<'_>, version: &Version) -> u64 {
+    if !request.keys_only {
+        return version.length.into();
+    }
+    (bytes_field_len(record.key_len()) + key_only(&[], version).encoded_len()) as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::KeyRange;
+    use crate::storage::MemoryStore;
+    use crate::types::{LeaseId, RevisionId};
+    use alloc::format;
+
+    #[test]
+    fn a_sorted_range_with_a_limit_is_the_start_of_the_whole() {
+        let mut store = Store::new(MemoryStore::default());
+        for change in 0..2_000_u32 {
+            let id = RevisionId { main: Revision(2 + i64::from(change / 7)), sub: change % 7 };
+            store.put(id, format!("k{}", change * 389 % 900).as_bytes(), b"value", LeaseId(0));
+        }
+        for sort_target in [SortTarget::Version, SortTarget::Create, SortTarget::Mod] {
+            for sort_order in [SortOrder::Ascend, SortOrder::Descend] {
+                let keys = KeyRange { key: "k".into(), end: "l".into() };
+                let request = Range { range: keys, sort_target, sort_order, ..Range::default() };
+                let whole = range(&store, &request).unwrap().kvs;
+                for limit in [1, 127, 300, 899, 900] {
+                    let reply = range(&store, &Range { limit, ..request.clone() }).unwrap();
+                    assert_eq!(reply.kvs, whole[..limit as usize], "{request:?} with limit {limit}");
+                    assert_eq!(reply.more, limit < 900);
+                }
+            }
+        }
+    }
 }

@@ -1,14 +1,16 @@
 //! Flips bits in memory, where no checksum covers them. For tests and the simulator.
 
-use super::index::KeyRecord;
+use super::index::{KeyRecord, Version};
 use super::row::Row;
-use super::store::Store;
+use super::store::{Store, after};
 use crate::storage::StateReader;
 
 impl<R: StateReader> Store<R> {
     /// Changes the version number of a key in the index. Returns `false` if the key does not exist.
     pub fn rot_index(&mut self, key: &[u8]) -> bool {
-        self.index.update(key, KeyRecord::rot).unwrap_or(false)
+        let Some(version) = self.index.get(key).and_then(KeyRecord::live) else { return false };
+        self.index.remove_versions(key, version.id..after(version.id));
+        self.index.push(key, |_| (Version { number: version.number ^ (1 << 32), ..version }, true))
     }
 
     /// Flips the last bit of a key's newest row, which belongs to the value unless the key has a lease.

@@ -64,9 +64,7 @@ impl<'a> KeyValueRef<'a> {
 impl KeyValueRef<'_> {
     /// Bytes of the encoded form.
     pub fn encoded_len(&self) -> usize {
-        let bytes = |field: &[u8]| {
-            if field.is_empty() { 0 } else { 1 + varint_bytes(field.len() as u64) + field.len() }
-        };
+        let bytes = |field: &[u8]| bytes_field_len(field.len());
         let number = |field: i64| if field == 0 { 0 } else { 1 + varint_bytes(field as u64) };
         bytes(self.key)
             + number(self.create.0)
@@ -153,6 +151,10 @@ impl Row {
         &self.0
     }
 
+    pub fn into_stored(self) -> Bytes {
+        self.0
+    }
+
     pub fn len(&self) -> usize {
         self.0.len()
     }
@@ -167,6 +169,11 @@ impl Row {
     pub fn fields(&self) -> KeyValueRef<'_> {
         decode_fields(&self.0[self.start()..]).unwrap_or_default()
     }
+}
+
+/// Bytes that a key or a value of this length takes in an encoded key-value.
+pub(crate) const fn bytes_field_len(length: usize) -> usize {
+    if length == 0 { 0 } else { 1 + varint_bytes(length as u64) + length }
 }
 
 /// Offset of the key-value in a row of this kind.

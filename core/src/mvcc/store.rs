@@ -2,7 +2,7 @@
 //! rows.
 
 use super::builder::IndexBuilder;
-use super::index::{Index, Key, KeyRecord, Version};
+use super::index::{Index, KeyRecord, Version};
 use super::row::{KeyValueRef, Row};
 use super::tree::{Measure, Sum, Tree};
 use super::{EncodedKeyValue, Event, EventKind, OpCounts};
@@ -55,7 +55,7 @@ pub(crate) struct Store<R: StateReader> {
 }
 
 /// A key with the version that a read found.
-pub(crate) type Found<'a> = (&'a Key, &'a Version);
+pub(crate) type Found<'a> = (KeyRecord<'a>, Version);
 
 impl<R: StateReader> Store<R> {
     pub fn new(reader: R) -> Self {
@@ -76,12 +76,11 @@ impl<R: StateReader> Store<R> {
     /// Fills the index from the rows of the state store. Values stay on disk.
     pub fn load(&mut self) -> Result<(), ReadFailed> {
         let mut builder = IndexBuilder::default();
-        self.visit_rows(|row, sub| builder.push(row.fields().key, version_of(row, sub)))?;
+        self.visit_rows(|row, fields, sub| builder.push(fields.key, version_of(row, fields, sub)))?;
         self.index = builder.build();
         self.cached_from = first_of(self.revision.next());
         if planted(Mutant::RevisionOfNewestLiveKey) {
-            let live =
-                self.index.range::<[u8]>(None, None).filter_map(|(_, record)| Some(record.live()?.id.main));
+            let live = self.index.records().filter_map(|record| Some(record.live()?.id.main));
             self.revision = live.max().unwrap_or_default().max(self.compact_revision).max(Revision(1));
         }
         if planted(Mutant::ForgetLeaseKeys) {
@@ -92,32 +91,33 @@ impl<R: StateReader> Store<R> {
             .map_err(|key| ReadFailed::Damaged(format!("the lease of key {key:?} is missing")))
     }
 
-    /// Visits the rows of the current-version table, then those of the revision table, each with its position
-    /// in its revision.
+    /// Visits the rows of the current-version table, then those of the revision table, each with its fields
+    /// and its position in its revision.
     ///
     /// The two tables must join without a gap: the first has only rows up to `compacted_to`, and the second
     /// must have every change from there to `revision`. Otherwise the store has lost rows and must not be
     /// used.
-    pub fn visit_rows(&self, mut visit: impl FnMut(&Row, u32)) -> Result<(), ReadFailed> {
+    pub fn visit_rows(&self, mut visit: impl FnMut(&Row, &KeyValueRef<'_>, u32)) -> Result<(), ReadFailed> {
         let mut failed = None;
         let compacted_to = self.compacted_to;
         self.reader.scan(Table::CurrentVersions, &[], &[], Direction::Forward, &mut |key, stored| {
-            let Some(row) = Row::parse(stored).filter(|row| !row.is_delete() && row.fields().key == key)
-            else {
+            let row = Row::parse(stored).filter(|row| !row.is_delete());
+            let decoded = row.as_ref().map(|row| (row, row.fields()));
+            let Some((row, fields)) = decoded.filter(|(_, fields)| fields.key == key) else {
                 failed = Some(ReadFailed::Damaged(format!(
                     "malformed row {key:?} in the table of current versions"
                 )));
                 return ControlFlow::Break(());
             };
-            if row.fields().modified > compacted_to.main {
+            if fields.modified > compacted_to.main {
                 failed = Some(ReadFailed::Damaged(format!(
                     "the table of current versions has a row of revision {}, but the last compaction was \
                      at revision {compacted_to}",
-                    row.fields().modified
+                    fields.modified
                 )));
                 return ControlFlow::Break(());
             }
-            visit(&row, row.sub());
+            visit(row, &fields, row.sub());
             ControlFlow::Continue(())
         })?;
         if let Some(failed) = failed {
@@ -129,7 +129,8 @@ impl<R: StateReader> Store<R> {
         self.reader.scan(Table::Revisions, &from, &[], Direction::Forward, &mut |key, stored| {
             let parsed =
                 parse_revision_key(key).zip(Row::parse(stored)).filter(|(id, _)| id.main <= revision);
-            let Some((id, row)) = parsed.filter(|(id, row)| row.fields().modified == id.main) else {
+            let decoded = parsed.as_ref().map(|(id, row)| (*id, row, row.fields()));
+            let Some((id, row, fields)) = decoded.filter(|(id, _, fields)| fields.modified == id.main) else {
                 failed =
                     Some(ReadFailed::Damaged(format!("malformed row {key:?} in the table of revisions")));
                 return ControlFlow::Break(());
@@ -143,7 +144,7 @@ impl<R: StateReader> Store<R> {
                 return ControlFlow::Break(());
             }
             last = id;
-            visit(&row, id.sub);
+            visit(row, &fields, id.sub);
             ControlFlow::Continue(())
         })?;
         if let Some(failed) = failed {
@@ -159,45 +160,79 @@ impl<R: StateReader> Store<R> {
 
     /// Adds a version of `key` and attaches the key to `lease` only. Returns the row for the state store.
     pub fn put(&mut self, id: RevisionId, key: &[u8], value: &[u8], lease: LeaseId) -> Row {
-        let previous = self.index.get(key).and_then(KeyRecord::live);
-        let (create, number) = previous.map_or((id.main, 1), |version| (version.create, version.number + 1));
-        let before = previous.map_or(LeaseId(0), |version| version.lease);
-        let row = Row::put(&KeyValueRef { key, create, modified: id.main, version: number, value, lease });
-        self.add(id, key, Version { id, length: kv_len(&row), create, number, lease }, &row);
-        self.attach(key, before, lease);
-        row
+        self.add(id, key, |previous| {
+            let (create, version) =
+                previous.map_or((id.main, 1), |before| (before.create, before.number + 1));
+            let fields = KeyValueRef { key, create, modified: id.main, version, value, lease };
+            let row = Row::put(&fields);
+            (version_of(&row, &fields, id.sub), row)
+        })
     }
 
     /// Adds a tombstone to an existing key. Returns the row for the state store.
     pub fn delete(&mut self, id: RevisionId, key: &[u8]) -> Row {
-        let before =
-            self.index.get(key).and_then(KeyRecord::live).map_or(LeaseId(0), |version| version.lease);
-        let row = Row::delete(key, id.main);
-        self.add(id, key, version_of(&row, id.sub), &row);
-        self.attach(key, before, LeaseId(0));
+        self.add(id, key, |_| tombstone(id, key))
+    }
+
+    /// Adds a tombstone to each existing key of an interval, in ascending order and with ids from `first` on.
+    /// Appends the rows for the state store to `rows`, and returns their number.
+    pub fn delete_all(
+        &mut self,
+        first: RevisionId,
+        bounds: &KeyBounds<'_>,
+        rows: &mut Vec<(RevisionId, Row)>,
+    ) -> u32 {
+        let count = self.index.measure(Some(bounds.start()), bounds.end()).count;
+        let count = u32::try_from(count).ok().filter(|count| first.sub.checked_add(*count).is_some());
+        let count = count.expect("a revision has less than 4 billion changes");
+        if count == 0 {
+            return 0;
+        }
+        self.advance_to(first);
+        let (start, mut id) = (rows.len(), first);
+        rows.reserve(count as usize);
+        self.index.push_to_each(bounds.start(), bounds.end(), |key, before| {
+            if before.lease != LeaseId(0) {
+                self.leases.detach(before.lease, key.into());
+            }
+            let (version, row) = tombstone(id, key);
+            rows.push((id, row));
+            id.sub += 1;
+            version
+        });
+        self.cached.append(rows[start..].iter().cloned());
+        count
+    }
+
+    /// Adds the version and the row that `next` makes of the key's live version, and moves the key to the
+    /// lease of the new version.
+    fn add(
+        &mut self,
+        id: RevisionId,
+        key: &[u8],
+        next: impl FnOnce(Option<Version>) -> (Version, Row),
+    ) -> Row {
+        self.advance_to(id);
+        let (row, from, to) = self.index.push(key, |previous| {
+            let (version, row) = next(previous);
+            (version, (row, previous.map_or(LeaseId(0), |previous| previous.lease), version.lease))
+        });
+        self.cached.append([(id, row.clone())]);
+        if from != to {
+            let key = self.index.share_key(key);
+            if from != LeaseId(0) {
+                self.leases.detach(from, key.clone());
+            }
+            if to != LeaseId(0) {
+                self.leases.attach(to, key);
+            }
+        }
         row
     }
 
-    /// Moves a key that was just written from one lease to another. Lease 0 means none.
-    fn attach(&mut self, key: &[u8], from: LeaseId, to: LeaseId) {
-        if from == to {
-            return;
-        }
-        let (key, _) = self.index.get_entry(key).expect("the key was just written");
-        if from != LeaseId(0) {
-            self.leases.detach(from, key);
-        }
-        if to != LeaseId(0) {
-            self.leases.attach(to, key.clone());
-        }
-    }
-
-    fn add(&mut self, id: RevisionId, key: &[u8], version: Version, row: &Row) {
+    fn advance_to(&mut self, id: RevisionId) {
         let follows = id.main == self.revision.next() || (id.main == self.revision && id.sub > 0);
         assert!(follows && id >= self.cached_from, "change {id} after revision {}", self.revision);
-        let replaced = self.cached.insert(id, row.clone());
-        assert!(replaced.is_none(), "change {id} is a duplicate");
-        add_version(&mut self.index, key, version);
         self.revision = id.main;
     }
 
@@ -243,16 +278,15 @@ impl<R: StateReader> Store<R> {
     ) -> impl Iterator<Item = Found<'a>> {
         let newest = revision >= self.revision;
         let (start, end) = (Some(bounds.start()), bounds.end());
+        let records = match direction {
+            Direction::Forward => self.index.range(start, end),
+            Direction::Backward => self.index.range_back(start, end),
+        };
         // At the newest revision, tree nodes with deleted keys only are skipped.
-        let (forward, backward) = match direction {
-            Direction::Forward => (Some(self.index.range(start, end).skipping_uncounted(newest)), None),
-            Direction::Backward => (None, Some(self.index.range_back(start, end).skipping_uncounted(newest))),
-        };
-        let seen = move |(key, record): (&'a Key, &'a KeyRecord)| {
+        records.skipping_uncounted(newest).filter_map(move |record| {
             let version = if newest { record.live() } else { record.live_at(revision) };
-            version.map(|version| (key, version))
-        };
-        forward.into_iter().flatten().chain(backward.into_iter().flatten()).filter_map(seen)
+            Some((record, version?))
+        })
     }
 
     /// The number of keys of an interval that exist at `revision`.
@@ -266,22 +300,20 @@ impl<R: StateReader> Store<R> {
     /// Count and encoded bytes of the keys of an interval at the newest revision.
     pub fn measure(&self, bounds: &KeyBounds<'_>) -> Sum {
         match bounds.single() {
-            Some(key) => {
-                self.index.get_entry(key).map_or_else(Sum::default, |(key, record)| record.measure(key))
-            }
+            Some(key) => self.index.get(key).map_or_else(Sum::default, KeyRecord::measure),
             None => self.index.measure(Some(bounds.start()), bounds.end()),
         }
     }
 
     /// The row of a version, from memory or from the state store.
-    pub fn row(&self, key: &[u8], version: &Version) -> Result<Row, ReadFailed> {
-        if let Some(row) = self.cached.get(&version.id) {
+    pub fn row(&self, record: KeyRecord<'_>, version: &Version) -> Result<Row, ReadFailed> {
+        if let Some(row) = self.cached_row(version.id) {
             return Ok(row.clone());
         }
         let stored = if version.id > self.compacted_to {
             self.reader.get(Table::Revisions, &revision_key(version.id))?
         } else {
-            self.reader.get(Table::CurrentVersions, key)?
+            self.reader.get(Table::CurrentVersions, record.key_in(&mut Vec::new()))?
         };
         stored
             .and_then(Row::parse)
@@ -289,11 +321,15 @@ impl<R: StateReader> Store<R> {
             .ok_or_else(|| ReadFailed::Damaged(format!("the row of revision {} is missing", version.id)))
     }
 
+    fn cached_row(&self, id: RevisionId) -> Option<&Row> {
+        if id < self.cached_from { None } else { self.cached.get(&id) }
+    }
+
     /// The key-values of found versions. `neighbours` means that they are in ascending key order, and that
     /// reading the few keys between them costs less than single reads.
     pub fn rows(&self, found: &[Found<'_>], neighbours: bool) -> Result<Vec<EncodedKeyValue>, ReadFailed> {
         let is_persisted =
-            |version: &Version| version.id <= self.compacted_to && self.cached.get(&version.id).is_none();
+            |version: &Version| version.id <= self.compacted_to && self.cached_row(version.id).is_none();
         if neighbours && found.len() >= SCAN_FROM_ROWS {
             let far = found.iter().filter(|(_, version)| is_persisted(version)).count();
             if far >= SCAN_FROM_ROWS && far * 4 >= found.len() {
@@ -302,9 +338,9 @@ impl<R: StateReader> Store<R> {
         }
         let scanned = self.revision_rows_by_scan(found)?;
         let mut scanned = scanned.into_iter();
-        let row = |(key, version): &Found<'_>| match scanned.next().flatten() {
+        let row = |(record, version): &Found<'_>| match scanned.next().flatten() {
             Some(row) => Ok(row.into_kv()),
-            None => self.row(key, version).map(Row::into_kv),
+            None => self.row(*record, version).map(Row::into_kv),
         };
         found.iter().map(row).collect()
     }
@@ -354,14 +390,14 @@ impl<R: StateReader> Store<R> {
         let (Some((first, _)), Some((last, _))) = (found.first(), found.last()) else {
             return Ok(Vec::new());
         };
-        let end = successor(last);
+        let (first, end) = (first.key(), successor(&last.key()));
         let mut rows = Vec::with_capacity(found.len());
         let mut next = 0;
         let mut failed = None;
-        self.reader.scan(Table::CurrentVersions, first, &end, Direction::Forward, &mut |key, stored| {
+        self.reader.scan(Table::CurrentVersions, &first, &end, Direction::Forward, &mut |key, stored| {
             // Rows missing here are in the revision table. Scanned rows that are not wanted are skipped.
             while let Some((wanted, version)) = found.get(next) {
-                match wanted.as_ref().cmp(key) {
+                match wanted.cmp_key(key) {
                     core::cmp::Ordering::Greater => return ControlFlow::Continue(()),
                     core::cmp::Ordering::Equal if version.id <= self.compacted_to => {
                         next += 1;
@@ -380,7 +416,7 @@ impl<R: StateReader> Store<R> {
                             ControlFlow::Break(())
                         };
                     }
-                    _ => match self.row(wanted, version) {
+                    _ => match self.row(*wanted, version) {
                         Ok(row) => {
                             next += 1;
                             rows.push(row.into_kv());
@@ -397,8 +433,8 @@ impl<R: StateReader> Store<R> {
         if let Some(failed) = failed {
             return Err(failed);
         }
-        for (key, version) in &found[next..] {
-            rows.push(self.row(key, version)?.into_kv());
+        for (record, version) in &found[next..] {
+            rows.push(self.row(*record, version)?.into_kv());
         }
         Ok(rows)
     }
@@ -472,11 +508,12 @@ impl<R: StateReader> Store<R> {
         if !planted(Mutant::ForgetLeaseKeys) {
             self.leases.check_invariants(&self.index);
         }
-        for (key, record) in self.index.range::<[u8]>(None, None) {
-            record.check_invariants(key, self.compact_revision);
+        for record in self.index.records() {
+            record.check_invariants(self.compact_revision);
             assert!(
                 record.newest().id.main <= self.revision,
-                "{key:?} has a version after the store's revision"
+                "{:?} has a version after the store's revision",
+                record.key()
             );
         }
         for (id, row) in self.cached.range::<RevisionId>(None, None) {
@@ -487,10 +524,7 @@ impl<R: StateReader> Store<R> {
             let fields = row.fields();
             assert!(fields.modified == id.main, "the row of revision {id} has revision {}", fields.modified);
             // Compaction may have removed older versions from the index; all others must be there.
-            let known = self
-                .index
-                .get(fields.key)
-                .is_some_and(|record| record.versions().any(|version| version.id == *id));
+            let known = self.index.get(fields.key).is_some_and(|record| record.version(*id).is_some());
             assert!(known || id.main < self.compact_revision, "the index lacks revision {id}");
         }
     }
@@ -501,20 +535,15 @@ impl<R: StateReader> Store<R> {
     }
 }
 
-pub(super) fn add_version(index: &mut Index, key: &[u8], version: Version) {
-    if index.update(key, |record| record.push(version)).is_none() {
-        index.insert(key.into(), KeyRecord::new(version));
-    }
+fn tombstone(id: RevisionId, key: &[u8]) -> (Version, Row) {
+    let row = Row::delete(key, id.main);
+    (version_of(&row, &KeyValueRef { modified: id.main, ..KeyValueRef::default() }, id.sub), row)
 }
 
-fn kv_len(row: &Row) -> u32 {
-    u32::try_from(row.kv_len()).expect("a key-value has less than 4 GiB")
-}
-
-fn version_of(row: &Row, sub: u32) -> Version {
-    let fields = row.fields();
+fn version_of(row: &Row, fields: &KeyValueRef<'_>, sub: u32) -> Version {
     let id = RevisionId { main: fields.modified, sub };
-    Version { id, length: kv_len(row), create: fields.create, number: fields.version, lease: fields.lease }
+    let length = u32::try_from(row.kv_len()).expect("a key-value has less than 4 GiB");
+    Version { id, length, create: fields.create, number: fields.version, lease: fields.lease }
 }
 
 /// The first change of a revision.

@@ -3,23 +3,32 @@
 //! Clones share nodes; a node is copied when one of them first writes to it. So if the tree is cloned after
 //! each batch of writes, a batch copies one path from the root to each changed leaf. Inner nodes have the
 //! [`Sum`] of each child, so counting an interval never visits its entries.
+//!
+//! [`BTree`] leaves the layout of entries to its [`Leaf`]. [`Tree`] is the ordinary map with keys and values;
+//! the index of keys has packed leaves.
+
+mod map;
+mod range;
+
+pub use map::{Measure, Tree};
+pub use range::Range;
 
 use crate::mutant::{Mutant, planted};
+use crate::storage::Direction;
 use alloc::{sync::Arc, vec::Vec};
-use core::{borrow::Borrow, cmp::Ordering, fmt, ops::AddAssign};
+use core::{
+    borrow::Borrow,
+    fmt,
+    ops::{self, AddAssign},
+};
 
-/// Maximum entries per leaf and children per inner node. Small, because a write after a clone copies a whole
-/// path.
-const LEAF_MAX: usize = 16;
+/// Maximum children per inner node. Small, because a write after a clone copies a whole path.
 const INNER_MAX: usize = 16;
-/// A smaller node is merged with a neighbour if both fit into one.
-const LEAF_MIN: usize = LEAF_MAX / 4;
-const INNER_MIN: usize = INNER_MAX / 4;
 
 /// Totals over the entries of an interval.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Sum {
-    /// Entries that count as live, as [`Measure`] defines it.
+    /// Entries that count as live, as the leaf defines it.
     pub count: u64,
     /// All entries.
     pub entries: u64,
@@ -45,217 +54,224 @@ impl Sum {
     }
 }
 
-/// Defines what an entry adds to the sums above it.
-pub trait Measure<K> {
-    fn measure(&self, key: &K) -> Sum;
+/// Neighbouring entries in key order. A leaf must have room for one entry above [`Self::MAX`], which it holds
+/// until the tree splits it.
+pub trait Leaf: Clone + Default {
+    type Key: Ord + Clone;
+    type Entry<'a>
+    where
+        Self: 'a;
+
+    const MAX: usize;
+
+    /// The number of entries above which a leaf below `depth` inner nodes is split.
+    fn capacity(_depth: usize) -> usize {
+        Self::MAX
+    }
+
+    fn len(&self) -> usize;
+    fn entry(&self, at: usize) -> Self::Entry<'_>;
+    fn key(&self, at: usize) -> Self::Key;
+    /// The sum of the entries before `end`.
+    fn sum(&self, end: usize) -> Sum;
+    fn split_off(&mut self, at: usize) -> Self;
+    /// Adds the entries of the next leaf.
+    fn append(&mut self, next: &Self);
+    fn remove(&mut self, entries: ops::Range<usize>);
+    /// Panics if the layout is inconsistent.
+    fn check_invariants(&self) {}
 }
 
-pub struct Tree<K, V> {
-    root: Option<Node<K, V>>,
+/// A leaf that finds entries by a borrowed form of their keys.
+pub trait Search<Q: ?Sized>: Leaf<Key: Borrow<Q>> {
+    /// The position of `key`, or else the position where it belongs.
+    fn search(&self, key: &Q) -> Result<usize, usize>;
+
+    /// The number of entries below `key`.
+    fn below(&self, key: &Q) -> usize {
+        self.search(key).unwrap_or_else(|at| at)
+    }
 }
 
-enum Node<K, V> {
-    Leaf(Arc<Leaf<K, V>>),
-    Inner(Arc<Inner<K, V>>),
+#[derive(Clone, Default)]
+pub struct BTree<L: Leaf> {
+    root: Option<Node<L>>,
 }
 
-struct Leaf<K, V> {
-    /// In key order, never empty.
-    entries: Vec<(K, V)>,
+/// Never empty.
+#[derive(Clone)]
+enum Node<L: Leaf> {
+    Leaf(Arc<L>),
+    Inner(Arc<Inner<L>>),
 }
 
-struct Inner<K, V> {
-    /// In key order, never empty.
-    children: Vec<Child<K, V>>,
+#[derive(Clone)]
+struct Inner<L: Leaf> {
+    /// One between each two children: greater than every key on its left, and at most the smallest key on its
+    /// right. Copies of the node share the bounds, because they rarely change.
+    bounds: Arc<[L::Key]>,
+    children: Vec<Child<L>>,
 }
 
-struct Child<K, V> {
-    /// At most the smallest key in this child, and greater than every key in the child before. Unused in the
-    /// first child.
-    first: K,
+#[derive(Clone)]
+struct Child<L: Leaf> {
     sum: Sum,
-    node: Node<K, V>,
+    node: Node<L>,
 }
 
-impl<K, V> Clone for Tree<K, V> {
-    fn clone(&self) -> Self {
-        Self { root: self.root.clone() }
-    }
+/// A new node, and the bound between it and its left neighbour.
+type Split<L> = (<L as Leaf>::Key, Node<L>);
+
+/// The position of a node in its tree.
+#[derive(Clone, Copy)]
+struct Place {
+    depth: usize,
+    /// Whether the node has the greatest key of the tree.
+    is_last: bool,
 }
-impl<K, V> Clone for Node<K, V> {
-    fn clone(&self) -> Self {
-        match self {
-            Self::Leaf(leaf) => Self::Leaf(Arc::clone(leaf)),
-            Self::Inner(inner) => Self::Inner(Arc::clone(inner)),
-        }
-    }
-}
-impl<K: Clone, V: Clone> Clone for Leaf<K, V> {
-    fn clone(&self) -> Self {
-        // With room for one more, because a copy is made before a change.
-        let mut entries = Vec::with_capacity(self.entries.len() + 1);
-        entries.extend_from_slice(&self.entries);
-        Self { entries }
-    }
-}
-impl<K: Clone, V> Clone for Inner<K, V> {
-    fn clone(&self) -> Self {
-        Self { children: self.children.clone() }
-    }
-}
-impl<K: Clone, V> Clone for Child<K, V> {
-    fn clone(&self) -> Self {
-        Self { first: self.first.clone(), sum: self.sum, node: self.node.clone() }
-    }
-}
-impl<K, V> Default for Tree<K, V> {
-    fn default() -> Self {
-        Self { root: None }
-    }
-}
-impl<K, V> fmt::Debug for Tree<K, V> {
+
+impl<L: Leaf> fmt::Debug for BTree<L> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Tree").field("empty", &self.root.is_none()).finish_non_exhaustive()
+        f.debug_struct("BTree").field("empty", &self.is_empty()).finish_non_exhaustive()
     }
 }
 
-impl<K: Ord + Clone, V: Clone + Measure<K>> Tree<K, V> {
+impl<L: Leaf> BTree<L> {
+    /// Builds a tree from leaves in ascending key order. No leaf may be empty.
+    #[must_use]
+    pub fn from_leaves(leaves: impl IntoIterator<Item = L>) -> Self {
+        let mut level: Vec<Split<L>> = leaves.into_iter().map(split_of).collect();
+        while level.len() > 1 {
+            let mut rest = core::mem::take(&mut level).into_iter();
+            while let Some((bound, first)) = rest.next() {
+                level.push((bound, Node::above(first, rest.by_ref().take(INNER_MAX - 1))));
+            }
+        }
+        Self { root: level.pop().map(|(_, node)| node) }
+    }
+
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.root.is_none()
+    }
+
     /// The sum of all entries.
     #[must_use]
     pub fn sum(&self) -> Sum {
         self.root.as_ref().map_or_else(Sum::default, Node::sum)
     }
 
-    /// Builds a tree from entries in strictly ascending key order.
     #[must_use]
-    pub fn from_sorted(entries: impl IntoIterator<Item = (K, V)>) -> Self {
-        let mut leaves: Vec<Child<K, V>> = Vec::new();
-        let mut open: Vec<(K, V)> = Vec::new();
-        for entry in entries {
-            debug_assert!(open.last().is_none_or(|(key, _)| *key < entry.0), "entries out of order");
-            if open.len() == LEAF_MAX {
-                leaves.push(Child::leaf(core::mem::replace(&mut open, Vec::with_capacity(LEAF_MAX))));
-            }
-            open.push(entry);
-        }
-        if !open.is_empty() {
-            leaves.push(Child::leaf(open));
-        }
-        let mut level = leaves;
-        while level.len() > 1 {
-            let mut above = Vec::with_capacity(level.len().div_ceil(INNER_MAX));
-            let mut rest = level.into_iter().peekable();
-            while rest.peek().is_some() {
-                above.push(Child::inner(rest.by_ref().take(INNER_MAX).collect()));
-            }
-            level = above;
-        }
-        Self { root: level.pop().map(|child| child.node) }
-    }
-
-    #[must_use]
-    pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    pub fn get_entry<Q: Ord + ?Sized>(&self, key: &Q) -> Option<L::Entry<'_>>
     where
-        K: Borrow<Q>,
+        L: Search<Q>,
     {
-        self.get_entry(key).map(|(_, value)| value)
+        let leaf = self.leaf(|inner| inner.child_of(key))?;
+        Some(leaf.entry(leaf.search(key).ok()?))
     }
 
-    /// Returns the tree's own key with its value.
     #[must_use]
-    pub fn get_entry<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
+    pub fn first(&self) -> Option<L::Entry<'_>> {
+        self.leaf(|_| 0).map(|leaf| leaf.entry(0))
+    }
+
+    #[must_use]
+    pub fn last(&self) -> Option<L::Entry<'_>> {
+        self.leaf(Inner::last_child).map(|leaf| leaf.entry(leaf.len() - 1))
+    }
+
+    /// The entry that has `position` entries before it. Takes logarithmic time.
+    #[must_use]
+    pub fn nth(&self, mut position: u64) -> Option<L::Entry<'_>> {
+        let leaf = self.leaf(|inner| {
+            let mut at = 0;
+            while at < inner.last_child() && position >= inner.children[at].sum.entries {
+                position -= inner.children[at].sum.entries;
+                at += 1;
+            }
+            at
+        })?;
+        usize::try_from(position).ok().filter(|at| *at < leaf.len()).map(|at| leaf.entry(at))
+    }
+
+    /// Descends to a leaf. `pick` chooses the child of each inner node.
+    fn leaf(&self, mut pick: impl FnMut(&Inner<L>) -> usize) -> Option<&L> {
+        let mut node = self.root.as_ref()?;
+        loop {
+            match node {
+                Node::Inner(inner) => node = &inner.children[pick(inner)].node,
+                Node::Leaf(leaf) => return Some(leaf),
+            }
+        }
+    }
+
+    /// Changes the leaf that `key` belongs to, with one descent. `change` gets the result of
+    /// [`Search::search`]. It may insert `key`, and change or remove entries.
+    pub fn edit<Q: Ord + ?Sized, T>(
+        &mut self,
+        key: &Q,
+        change: impl FnOnce(&mut L, Result<usize, usize>) -> T,
+    ) -> T
     where
-        K: Borrow<Q>,
+        L: Search<Q>,
     {
-        let mut node = self.root.as_ref()?;
-        loop {
-            match node {
-                Node::Inner(inner) => node = &inner.children[inner.child_of(key)].node,
-                Node::Leaf(leaf) => {
-                    let at = leaf.search(key).ok()?;
-                    let (key, value) = &leaf.entries[at];
-                    return Some((key, value));
-                }
-            }
-        }
+        self.edit_leaf(&|inner| inner.child_of(key), |leaf, place| {
+            let found = leaf.search(key);
+            let result = change(leaf, found);
+            let is_appended = place.is_last && found.is_err_and(|at| at + 1 == leaf.len());
+            let is_overfull = leaf.len() > L::capacity(place.depth);
+            (result, is_overfull.then(|| leaf.split_off(split_point(leaf.len(), is_appended))))
+        })
     }
 
-    #[must_use]
-    pub fn first(&self) -> Option<(&K, &V)> {
-        let mut node = self.root.as_ref()?;
-        loop {
-            match node {
-                Node::Inner(inner) => node = &inner.children[0].node,
-                Node::Leaf(leaf) => return leaf.entries.first().map(|(key, value)| (key, value)),
-            }
-        }
-    }
-
-    #[must_use]
-    pub fn last(&self) -> Option<(&K, &V)> {
-        let mut node = self.root.as_ref()?;
-        loop {
-            match node {
-                Node::Inner(inner) => node = &inner.children[inner.children.len() - 1].node,
-                Node::Leaf(leaf) => return leaf.entries.last().map(|(key, value)| (key, value)),
-            }
-        }
-    }
-
-    /// Sets a key's value and returns the previous one.
-    pub fn insert(&mut self, key: K, value: V) -> Option<V> {
-        let Some(root) = &mut self.root else {
-            self.root = Some(Node::Leaf(Arc::new(Leaf { entries: alloc::vec![(key, value)] })));
-            return None;
-        };
-        let (old, split) = root.insert(key, value);
+    /// `change` may return a leaf that follows the changed one.
+    fn edit_leaf<T>(
+        &mut self,
+        pick: &impl Fn(&Inner<L>) -> usize,
+        change: impl FnOnce(&mut L, Place) -> (T, Option<L>),
+    ) -> T {
+        let root = self.root.get_or_insert_with(|| Node::Leaf(Arc::default()));
+        let (result, split) = root.edit_leaf(Place { depth: 0, is_last: true }, pick, change);
         if let Some(right) = split {
-            let left = self.root.take().expect("the tree has a root");
-            self.root = Some(Child::inner(alloc::vec![Child::of(left), right]).node);
+            self.root = self.root.take().map(|left| Node::above(left, [right]));
         }
-        old
-    }
-
-    /// Changes a value in place if the key exists.
-    pub fn update<Q: Ord + ?Sized, T>(&mut self, key: &Q, change: impl FnOnce(&mut V) -> T) -> Option<T>
-    where
-        K: Borrow<Q>,
-    {
-        self.get(key)?;
-        self.root.as_mut()?.update(key, change)
-    }
-
-    pub fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
-    where
-        K: Borrow<Q>,
-    {
-        self.get(key)?;
-        let root = self.root.as_mut()?;
-        let old = root.remove(key);
         self.shrink_root();
-        old
+        result
+    }
+
+    /// Changes the entries with `start <= key < end` in ascending order, leaf by leaf. `change` must not add
+    /// or remove entries. Nodes without live entries are skipped.
+    pub fn edit_counted<Q: Ord + ?Sized>(
+        &mut self,
+        start: Option<&Q>,
+        end: Option<&Q>,
+        mut change: impl FnMut(&mut L, ops::Range<usize>),
+    ) where
+        L: Search<Q>,
+    {
+        if let Some(root) = &mut self.root {
+            root.edit_counted(start, end, &mut change);
+        }
     }
 
     /// Drops every entry below `key`.
     pub fn trim_below<Q: Ord + ?Sized>(&mut self, key: &Q)
     where
-        K: Borrow<Q>,
+        L: Search<Q>,
     {
         if let Some(root) = &mut self.root {
-            root.trim_below(key);
+            root.trim_below(key, 0);
             self.shrink_root();
         }
     }
 
     fn shrink_root(&mut self) {
         loop {
-            let next = match &mut self.root {
-                Some(Node::Leaf(leaf)) if leaf.entries.is_empty() => None,
-                Some(Node::Inner(inner)) if inner.children.is_empty() => None,
+            self.root = match &self.root {
+                Some(root) if root.len() == 0 => None,
                 Some(Node::Inner(inner)) if inner.children.len() == 1 => Some(inner.children[0].node.clone()),
                 _ => return,
             };
-            self.root = next;
         }
     }
 
@@ -263,7 +279,7 @@ impl<K: Ord + Clone, V: Clone + Measure<K>> Tree<K, V> {
     #[must_use]
     pub fn measure<Q: Ord + ?Sized>(&self, start: Option<&Q>, end: Option<&Q>) -> Sum
     where
-        K: Borrow<Q>,
+        L: Search<Q>,
     {
         if let (Some(start), Some(end)) = (start, end)
             && start >= end
@@ -277,62 +293,34 @@ impl<K: Ord + Clone, V: Clone + Measure<K>> Tree<K, V> {
     /// The sum of the entries below `key`.
     fn sum_below<Q: Ord + ?Sized>(&self, key: &Q) -> Sum
     where
-        K: Borrow<Q>,
+        L: Search<Q>,
     {
         let mut sum = Sum::default();
-        let mut next = self.root.as_ref();
-        while let Some(node) = next {
-            next = match node {
-                Node::Inner(inner) => {
-                    let at = inner.child_of(key);
-                    inner.children[..at].iter().for_each(|child| sum += child.sum);
-                    Some(&inner.children[at].node)
-                }
-                Node::Leaf(leaf) => {
-                    let at = leaf.search(key).unwrap_or_else(|at| at);
-                    leaf.entries[..at].iter().for_each(|(key, value)| sum += value.measure(key));
-                    None
-                }
-            };
-        }
+        let leaf = self.leaf(|inner| {
+            let at = inner.child_of(key);
+            inner.children[..at].iter().for_each(|child| sum += child.sum);
+            at
+        });
+        sum += leaf.map_or_else(Sum::default, |leaf| leaf.sum(leaf.below(key)));
         sum
     }
 
     /// Entries with `start <= key < end` in ascending order. `None` is no bound.
     #[must_use]
-    pub fn range<'a, Q: Ord + ?Sized>(&'a self, start: Option<&Q>, end: Option<&'a Q>) -> Range<'a, K, V, Q>
+    pub fn range<'a, Q: Ord + ?Sized>(&'a self, start: Option<&Q>, end: Option<&'a Q>) -> Range<'a, L, Q>
     where
-        K: Borrow<Q>,
+        L: Search<Q>,
     {
-        let mut range =
-            Range { path: Vec::new(), entries: [].iter(), end, last_leaf: false, skips_uncounted: false };
-        if let Some(root) = &self.root {
-            range.descend(root, start);
-        }
-        range
+        Range::new(self, Direction::Forward, start, end)
     }
 
     /// Entries with `start <= key < end` in descending order. `None` is no bound.
     #[must_use]
-    pub fn range_back<'a, Q: Ord + ?Sized>(
-        &'a self,
-        start: Option<&'a Q>,
-        end: Option<&Q>,
-    ) -> RangeBack<'a, K, V, Q>
+    pub fn range_back<'a, Q: Ord + ?Sized>(&'a self, start: Option<&'a Q>, end: Option<&Q>) -> Range<'a, L, Q>
     where
-        K: Borrow<Q>,
+        L: Search<Q>,
     {
-        let mut range = RangeBack {
-            path: Vec::new(),
-            entries: [].iter(),
-            start,
-            last_leaf: false,
-            skips_uncounted: false,
-        };
-        if let Some(root) = &self.root {
-            range.descend(root, end);
-        }
-        range
+        Range::new(self, Direction::Backward, end, start)
     }
 
     /// Panics unless order, sums and node sizes are correct. Visits every entry.
@@ -343,357 +331,219 @@ impl<K: Ord + Clone, V: Clone + Measure<K>> Tree<K, V> {
     }
 }
 
-impl<K: Ord + Clone, V: Clone + Measure<K>> Child<K, V> {
-    fn of(node: Node<K, V>) -> Self {
-        Self { first: node.first_key().clone(), sum: node.sum(), node }
-    }
-    fn leaf(entries: Vec<(K, V)>) -> Self {
-        Self::of(Node::Leaf(Arc::new(Leaf { entries })))
-    }
-    fn inner(children: Vec<Self>) -> Self {
-        Self::of(Node::Inner(Arc::new(Inner { children })))
-    }
+fn split_of<L: Leaf>(leaf: L) -> Split<L> {
+    (leaf.key(0), Node::Leaf(Arc::new(leaf)))
 }
 
-impl<K: Ord, V> Leaf<K, V> {
-    fn search<Q: Ord + ?Sized>(&self, key: &Q) -> Result<usize, usize>
-    where
-        K: Borrow<Q>,
-    {
-        // The rows cached by revision are mostly appended.
-        match self.entries.last().map(|(last, _)| last.borrow().cmp(key)) {
-            None | Some(Ordering::Less) => Err(self.entries.len()),
-            Some(Ordering::Equal) => Ok(self.entries.len() - 1),
-            Some(Ordering::Greater) => self.entries.binary_search_by(|(found, _)| found.borrow().cmp(key)),
-        }
-    }
+/// Where to split an overfull node: in the middle, or before a new greatest key of the tree, because
+/// ascending keys would never fill the left half.
+const fn split_point(length: usize, is_appended: bool) -> usize {
+    if is_appended { length - 1 } else { length / 2 }
 }
 
-impl<K: Ord, V> Inner<K, V> {
-    fn child_of<Q: Ord + ?Sized>(&self, key: &Q) -> usize
-    where
-        K: Borrow<Q>,
-    {
-        self.children[1..].partition_point(|child| child.first.borrow() <= key)
+impl<L: Leaf> Node<L> {
+    fn above(first: Self, rest: impl IntoIterator<Item = Split<L>>) -> Self {
+        let (bounds, rest): (Vec<_>, Vec<_>) = rest.into_iter().unzip();
+        let children = core::iter::once(first).chain(rest).map(|node| Child { sum: node.sum(), node });
+        Self::Inner(Arc::new(Inner { bounds: bounds.into(), children: children.collect() }))
     }
-}
 
-impl<K: Ord + Clone, V: Clone + Measure<K>> Node<K, V> {
     fn sum(&self) -> Sum {
-        let mut sum = Sum::default();
         match self {
-            Self::Leaf(leaf) => leaf.entries.iter().for_each(|(key, value)| sum += value.measure(key)),
-            Self::Inner(inner) => inner.children.iter().for_each(|child| sum += child.sum),
-        }
-        sum
-    }
-
-    fn first_key(&self) -> &K {
-        match self {
-            Self::Leaf(leaf) => &leaf.entries[0].0,
-            Self::Inner(inner) => &inner.children[0].first,
+            Self::Leaf(leaf) => leaf.sum(leaf.len()),
+            Self::Inner(inner) => {
+                let mut sum = Sum::default();
+                inner.children.iter().for_each(|child| sum += child.sum);
+                sum
+            }
         }
     }
 
     fn len(&self) -> usize {
         match self {
-            Self::Leaf(leaf) => leaf.entries.len(),
+            Self::Leaf(leaf) => leaf.len(),
             Self::Inner(inner) => inner.children.len(),
         }
     }
 
-    /// Returns the replaced value, and the right half if the node was split.
-    fn insert(&mut self, key: K, value: V) -> (Option<V>, Option<Child<K, V>>) {
+    fn edit_leaf<T>(
+        &mut self,
+        place: Place,
+        pick: &impl Fn(&Inner<L>) -> usize,
+        change: impl FnOnce(&mut L, Place) -> (T, Option<L>),
+    ) -> (T, Option<Split<L>>) {
+        let inner = match self {
+            Self::Leaf(leaf) => {
+                let (result, right) = change(Arc::make_mut(leaf), place);
+                return (result, right.map(split_of));
+            }
+            Self::Inner(inner) => Arc::make_mut(inner),
+        };
+        let at = pick(inner);
+        let below = Place { depth: place.depth + 1, is_last: place.is_last && at == inner.last_child() };
+        let child = &mut inner.children[at];
+        let (result, split) = child.node.edit_leaf(below, pick, change);
+        let before = child.update_sum();
+        let Some((bound, node)) = split else {
+            if child.sum.entries < before.entries {
+                inner.rebalance(at, below.depth);
+            }
+            return (result, None);
+        };
+        inner.bounds = [&inner.bounds[..at], &[bound], &inner.bounds[at..]].concat().into();
+        inner.children.reserve_exact(1);
+        inner.children.insert(at + 1, Child { sum: node.sum(), node });
+        let length = inner.children.len();
+        (result, (length > INNER_MAX).then(|| inner.split_off(split_point(length, below.is_last))))
+    }
+
+    fn edit_counted<Q: Ord + ?Sized>(
+        &mut self,
+        start: Option<&Q>,
+        end: Option<&Q>,
+        change: &mut impl FnMut(&mut L, ops::Range<usize>),
+    ) where
+        L: Search<Q>,
+    {
         match self {
             Self::Leaf(leaf) => {
-                let leaf = Arc::make_mut(leaf);
-                let at = match leaf.search(&key) {
-                    Ok(at) => return (Some(core::mem::replace(&mut leaf.entries[at].1, value)), None),
-                    Err(at) => at,
-                };
-                leaf.entries.insert(at, (key, value));
-                if leaf.entries.len() <= LEAF_MAX {
-                    return (None, None);
+                let from = start.map_or(0, |start| leaf.below(start));
+                let to = end.map_or(leaf.len(), |end| leaf.below(end));
+                if from < to {
+                    change(Arc::make_mut(leaf), from..to);
                 }
-                let right = leaf.entries.split_off(split_point(at, LEAF_MAX));
-                (None, Some(Child::leaf(right)))
             }
             Self::Inner(inner) => {
                 let inner = Arc::make_mut(inner);
-                let at = inner.child_of(&key);
-                let child = &mut inner.children[at];
-                let (old, split) = child.node.insert(key, value);
-                child.sum = child.node.sum();
-                let Some(right) = split else { return (old, None) };
-                inner.children.insert(at + 1, right);
-                if inner.children.len() <= INNER_MAX {
-                    return (old, None);
+                let first = start.map_or(0, |start| inner.child_of(start));
+                let last = end.map_or(inner.last_child(), |end| inner.child_of(end));
+                for at in first..=last {
+                    let child = &mut inner.children[at];
+                    if child.sum.count > 0 {
+                        let (start, end) = (start.filter(|_| at == first), end.filter(|_| at == last));
+                        child.node.edit_counted(start, end, change);
+                        child.update_sum();
+                    }
                 }
-                let right = inner.children.split_off(split_point(at + 1, INNER_MAX));
-                (old, Some(Child::inner(right)))
             }
         }
     }
 
-    fn update<Q: Ord + ?Sized, T>(&mut self, key: &Q, change: impl FnOnce(&mut V) -> T) -> Option<T>
+    fn trim_below<Q: Ord + ?Sized>(&mut self, key: &Q, depth: usize)
     where
-        K: Borrow<Q>,
+        L: Search<Q>,
     {
         match self {
             Self::Leaf(leaf) => {
-                let leaf = Arc::make_mut(leaf);
-                let at = leaf.search(key).ok()?;
-                Some(change(&mut leaf.entries[at].1))
-            }
-            Self::Inner(inner) => {
-                let inner = Arc::make_mut(inner);
-                let at = inner.child_of(key);
-                let child = &mut inner.children[at];
-                let result = child.node.update(key, change);
-                let before = core::mem::replace(&mut child.sum, child.node.sum());
-                if planted(Mutant::SizesNeverShrink) {
-                    child.sum.bytes = child.sum.bytes.max(before.bytes);
-                }
-                result
-            }
-        }
-    }
-
-    fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
-    where
-        K: Borrow<Q>,
-    {
-        match self {
-            Self::Leaf(leaf) => {
-                let leaf = Arc::make_mut(leaf);
-                let at = leaf.search(key).ok()?;
-                Some(leaf.entries.remove(at).1)
-            }
-            Self::Inner(inner) => {
-                let inner = Arc::make_mut(inner);
-                let at = inner.child_of(key);
-                let child = &mut inner.children[at];
-                let old = child.node.remove(key);
-                child.sum = child.node.sum();
-                inner.rebalance(at);
-                old
-            }
-        }
-    }
-
-    fn trim_below<Q: Ord + ?Sized>(&mut self, key: &Q)
-    where
-        K: Borrow<Q>,
-    {
-        match self {
-            Self::Leaf(leaf) => {
-                let at = leaf.search(key).unwrap_or_else(|at| at);
+                let at = leaf.below(key);
                 if at > 0 {
-                    Arc::make_mut(leaf).entries.drain(..at);
+                    Arc::make_mut(leaf).remove(0..at);
                 }
             }
             Self::Inner(inner) => {
                 let at = inner.child_of(key);
                 let inner = Arc::make_mut(inner);
-                inner.children.drain(..at);
+                if at > 0 {
+                    inner.children.drain(..at);
+                    inner.bounds = inner.bounds[at..].into();
+                }
                 let child = &mut inner.children[0];
-                child.node.trim_below(key);
+                child.node.trim_below(key, depth + 1);
                 child.sum = child.node.sum();
-                inner.rebalance(0);
+                inner.rebalance(0, depth + 1);
             }
         }
     }
 
-    fn check(&self, above: Option<&K>, below: Option<&K>) {
-        let within =
-            |key: &K| above.is_none_or(|bound| bound <= key) && below.is_none_or(|bound| key < bound);
+    fn check(&self, above: Option<&L::Key>, below: Option<&L::Key>) {
         assert!(self.len() > 0, "an empty node");
         match self {
             Self::Leaf(leaf) => {
-                assert!(leaf.entries.len() <= LEAF_MAX, "a leaf with too many entries");
-                assert!(leaf.entries.is_sorted_by(|a, b| a.0 < b.0), "a leaf out of order");
-                assert!(leaf.entries.iter().all(|(key, _)| within(key)), "a key in the wrong leaf");
+                assert!(leaf.len() <= L::MAX, "a leaf with too many entries");
+                leaf.check_invariants();
+                let keys: Vec<L::Key> = (0..leaf.len()).map(|at| leaf.key(at)).collect();
+                assert!(keys.is_sorted_by(|a, b| a < b), "a leaf out of order");
+                let within =
+                    |key| above.is_none_or(|bound| bound <= key) && below.is_none_or(|end| key < end);
+                assert!(keys.iter().all(within), "a key in the wrong leaf");
             }
             Self::Inner(inner) => {
                 assert!(inner.children.len() <= INNER_MAX, "an inner node with too many children");
+                assert_eq!(inner.bounds.len(), inner.last_child(), "a wrong number of bounds");
                 for (at, child) in inner.children.iter().enumerate() {
                     assert_eq!(child.sum, child.node.sum(), "a wrong sum");
-                    let from = if at == 0 { above } else { Some(&child.first) };
-                    child
-                        .node
-                        .check(from, inner.children.get(at + 1).map_or(below, |next| Some(&next.first)));
+                    child.node.check(inner.bounds[..at].last().or(above), inner.bounds.get(at).or(below));
                 }
             }
         }
     }
 }
 
-impl<K: Ord + Clone, V: Clone + Measure<K>> Inner<K, V> {
-    /// Repairs the tree after the child at `at` lost entries: removes the child if it is empty, or merges it
-    /// with a neighbour if both fit into one node.
-    fn rebalance(&mut self, at: usize) {
-        let (length, minimum, maximum) = match &self.children[at].node {
-            Node::Leaf(leaf) => (leaf.entries.len(), LEAF_MIN, LEAF_MAX),
-            Node::Inner(inner) => (inner.children.len(), INNER_MIN, INNER_MAX),
-        };
-        if length == 0 {
+impl<L: Leaf> Child<L> {
+    /// Returns the previous sum.
+    fn update_sum(&mut self) -> Sum {
+        let before = core::mem::replace(&mut self.sum, self.node.sum());
+        if planted(Mutant::SizesNeverShrink) && self.sum.entries == before.entries {
+            self.sum.bytes = self.sum.bytes.max(before.bytes);
+        }
+        before
+    }
+}
+
+impl<L: Leaf> Inner<L> {
+    fn child_of<Q: Ord + ?Sized>(&self, key: &Q) -> usize
+    where
+        L: Search<Q>,
+    {
+        self.bounds.partition_point(|bound| bound.borrow() <= key)
+    }
+
+    fn last_child(&self) -> usize {
+        self.children.len() - 1
+    }
+
+    fn split_off(&mut self, at: usize) -> Split<L> {
+        let right = Self { bounds: self.bounds[at..].into(), children: self.children.split_off(at) };
+        let bound = self.bounds[at - 1].clone();
+        self.bounds = self.bounds[..at - 1].into();
+        (bound, Node::Inner(Arc::new(right)))
+    }
+
+    /// Repairs the tree after the child at `at` and `depth` lost entries: removes the child if it is empty,
+    /// or merges it with a neighbour if it is small and both fit into one node.
+    fn rebalance(&mut self, at: usize, depth: usize) {
+        let child = &self.children[at].node;
+        let maximum = if matches!(child, Node::Leaf(_)) { L::capacity(depth) } else { INNER_MAX };
+        let left = at.saturating_sub(1);
+        if child.len() == 0 {
             self.children.remove(at);
+            self.remove_bound(left);
             return;
         }
-        if length >= minimum || self.children.len() < 2 {
-            return;
-        }
-        let left = if at > 0 { at - 1 } else { at };
-        if self.children[left].node.len() + self.children[left + 1].node.len() > maximum {
+        if child.len() > maximum / 4
+            || self.children.len() < 2
+            || self.children[left].node.len() + self.children[left + 1].node.len() > maximum
+        {
             return;
         }
         let right = self.children.remove(left + 1);
         let joined = &mut self.children[left];
-        match (&mut joined.node, right.node) {
-            (Node::Leaf(into), Node::Leaf(from)) => {
-                let from = Arc::try_unwrap(from).unwrap_or_else(|shared| (*shared).clone());
-                Arc::make_mut(into).entries.extend(from.entries);
-            }
+        match (&mut joined.node, &right.node) {
+            (Node::Leaf(into), Node::Leaf(from)) => Arc::make_mut(into).append(from),
             (Node::Inner(into), Node::Inner(from)) => {
-                let mut from = Arc::try_unwrap(from).unwrap_or_else(|shared| (*shared).clone());
-                // The bound of a first child is not maintained, but this child is no longer the first.
-                from.children[0].first = right.first;
-                Arc::make_mut(into).children.extend(from.children);
+                let into = Arc::make_mut(into);
+                into.bounds = [&into.bounds[..], &self.bounds[left..=left], &from.bounds].concat().into();
+                into.children.extend_from_slice(&from.children);
             }
             _ => unreachable!("neighbours have the same height"),
         }
         joined.sum = joined.node.sum();
-    }
-}
-
-/// Where to split an overfull node: in the middle, or at the end if the new entry is the last one, because
-/// ascending keys would never fill the left half.
-const fn split_point(inserted: usize, maximum: usize) -> usize {
-    if inserted == maximum { maximum } else { maximum.div_ceil(2) }
-}
-
-/// Iterates over a [`Tree`] in ascending order.
-pub struct Range<'a, K, V, Q: ?Sized> {
-    path: Vec<core::slice::Iter<'a, Child<K, V>>>,
-    entries: core::slice::Iter<'a, (K, V)>,
-    end: Option<&'a Q>,
-    last_leaf: bool,
-    /// Whether to skip nodes without live entries.
-    skips_uncounted: bool,
-}
-
-impl<'a, K: Borrow<Q> + Ord, V, Q: Ord + ?Sized> Range<'a, K, V, Q> {
-    /// Skips nodes in which no entry is live. Other entries that are not live are still returned.
-    pub fn skipping_uncounted(mut self, skips_uncounted: bool) -> Self {
-        self.skips_uncounted = skips_uncounted;
-        self
+        self.remove_bound(left);
     }
 
-    fn descend(&mut self, mut node: &'a Node<K, V>, start: Option<&Q>) {
-        loop {
-            match node {
-                Node::Inner(inner) => {
-                    let at = start.map_or(0, |start| inner.child_of(start));
-                    self.path.push(inner.children[at + 1..].iter());
-                    node = &inner.children[at].node;
-                }
-                Node::Leaf(leaf) => {
-                    let from = start.map_or(0, |start| leaf.search(start).unwrap_or_else(|at| at));
-                    let mut to = leaf.entries.len();
-                    if let Some(end) = self.end
-                        && leaf.entries[to - 1].0.borrow() >= end
-                    {
-                        to = leaf.search(end).unwrap_or_else(|at| at).max(from);
-                        self.last_leaf = true;
-                    }
-                    self.entries = leaf.entries[from..to].iter();
-                    return;
-                }
-            }
-        }
-    }
-}
-
-impl<'a, K: Borrow<Q> + Ord, V, Q: Ord + ?Sized> Iterator for Range<'a, K, V, Q> {
-    type Item = (&'a K, &'a V);
-    fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            if let Some((key, value)) = self.entries.next() {
-                return Some((key, value));
-            }
-            if self.last_leaf {
-                return None;
-            }
-            match self.path.last_mut()?.next() {
-                Some(child) if self.skips_uncounted && child.sum.count == 0 => {}
-                Some(child) => self.descend(&child.node, None),
-                None => {
-                    self.path.pop();
-                }
-            }
-        }
-    }
-}
-
-/// Iterates over a [`Tree`] in descending order.
-pub struct RangeBack<'a, K, V, Q: ?Sized> {
-    path: Vec<core::slice::Iter<'a, Child<K, V>>>,
-    entries: core::slice::Iter<'a, (K, V)>,
-    start: Option<&'a Q>,
-    last_leaf: bool,
-    /// Whether to skip nodes without live entries.
-    skips_uncounted: bool,
-}
-
-impl<'a, K: Borrow<Q> + Ord, V, Q: Ord + ?Sized> RangeBack<'a, K, V, Q> {
-    /// Skips nodes in which no entry is live. Other entries that are not live are still returned.
-    pub fn skipping_uncounted(mut self, skips_uncounted: bool) -> Self {
-        self.skips_uncounted = skips_uncounted;
-        self
-    }
-
-    fn descend(&mut self, mut node: &'a Node<K, V>, end: Option<&Q>) {
-        loop {
-            match node {
-                Node::Inner(inner) => {
-                    let at = end.map_or(inner.children.len() - 1, |end| inner.child_of(end));
-                    self.path.push(inner.children[..at].iter());
-                    node = &inner.children[at].node;
-                }
-                Node::Leaf(leaf) => {
-                    let to = end.map_or(leaf.entries.len(), |end| leaf.search(end).unwrap_or_else(|at| at));
-                    let mut from = 0;
-                    if let Some(start) = self.start
-                        && leaf.entries[0].0.borrow() < start
-                    {
-                        from = leaf.search(start).unwrap_or_else(|at| at).min(to);
-                        self.last_leaf = true;
-                    }
-                    self.entries = leaf.entries[from..to].iter();
-                    return;
-                }
-            }
-        }
-    }
-}
-
-impl<'a, K: Borrow<Q> + Ord, V, Q: Ord + ?Sized> Iterator for RangeBack<'a, K, V, Q> {
-    type Item = (&'a K, &'a V);
-    fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            if let Some((key, value)) = self.entries.next_back() {
-                return Some((key, value));
-            }
-            if self.last_leaf {
-                return None;
-            }
-            match self.path.last_mut()?.next_back() {
-                Some(child) if self.skips_uncounted && child.sum.count == 0 => {}
-                Some(child) => self.descend(&child.node, None),
-                None => {
-                    self.path.pop();
-                }
-            }
+    fn remove_bound(&mut self, at: usize) {
+        if at < self.bounds.len() {
+            self.bounds = [&self.bounds[..at], &self.bounds[at + 1..]].concat().into();
         }
     }
 }

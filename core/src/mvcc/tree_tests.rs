@@ -1,5 +1,6 @@
 //! Compares the tree with the standard ordered map.
 
+use super::map::{LEAF_MAX, Pairs};
 use super::*;
 use alloc::collections::BTreeMap;
 use core::ops::Bound;
@@ -47,6 +48,7 @@ fn compare(tree: &Tree<u16, u64>, model: &BTreeMap<u16, u64>) {
     assert!(tree.range::<u16>(None, None).eq(model.iter()));
     assert!(tree.range_back::<u16>(None, None).eq(model.iter().rev()));
     assert_eq!(tree.sum(), sum(model.iter()));
+    assert!((0..).map_while(|position| tree.nth(position)).eq(model.iter()));
     assert_eq!(tree.first(), model.first_key_value());
     assert_eq!(tree.last(), model.last_key_value());
 }
@@ -109,10 +111,8 @@ proptest! {
                 }
                 Step::Append(count) => {
                     let from = model.last_key_value().map_or(0, |(last, _)| last + 1);
-                    for key in from..from + count {
-                        tree.insert(key, 3);
-                        model.insert(key, 3);
-                    }
+                    tree.append((from..from + count).map(|key| (key, 3)));
+                    model.extend((from..from + count).map(|key| (key, 3)));
                 }
                 Step::Snapshot => snapshots.push((tree.clone(), model.clone())),
             }
@@ -149,7 +149,16 @@ fn ascending_inserts_fill_leaves() {
     assert_eq!(count_leaves(tree.root.as_ref()), 10_000_usize.div_ceil(LEAF_MAX));
 }
 
-fn count_leaves(node: Option<&Node<u16, u64>>) -> usize {
+#[test]
+fn descending_inserts_fill_leaves_by_half() {
+    let mut tree = Tree::from_sorted((0..16_u16).map(|key| (key, 1_u64)));
+    for key in (16..10_000).rev() {
+        tree.insert(key, 1);
+    }
+    assert!(count_leaves(tree.root.as_ref()) <= 2 + 10_000 / (LEAF_MAX / 2));
+}
+
+fn count_leaves(node: Option<&Node<Pairs<u16, u64>>>) -> usize {
     match node {
         None => 0,
         Some(Node::Leaf(_)) => 1,

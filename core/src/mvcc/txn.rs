@@ -53,14 +53,14 @@ fn follow(path: &mut core::slice::Iter<'_, bool>) -> bool {
 fn compare_holds<R: StateReader>(store: &Store<R>, compare: &Compare) -> Result<bool, ReadFailed> {
     let bounds = KeyBounds::of(&compare.range);
     let mut empty = true;
-    for (key, version) in store.find(&bounds, store.revision, Direction::Forward) {
+    for (record, version) in store.find(&bounds, store.revision, Direction::Forward) {
         empty = false;
         let order = match &compare.target {
             CompareTarget::Version(number) => version.number.cmp(number),
             CompareTarget::Create(revision) => version.create.cmp(revision),
             CompareTarget::Mod(revision) => version.id.main.cmp(revision),
             CompareTarget::Lease(lease) => version.lease.cmp(lease),
-            CompareTarget::Value(value) => store.row(key, version)?.fields().value.cmp(value),
+            CompareTarget::Value(value) => store.row(record, &version)?.fields().value.cmp(value),
         };
         if !satisfies(order, compare.result) {
             return Ok(false);
@@ -182,26 +182,15 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
     pub fn delete_range(&mut self, request: &DeleteRange) -> Result<DeleteRangeReply, ReadFailed> {
         let bounds = KeyBounds::of(&request.range);
         let store = &*self.store;
-        let found: Vec<_> = store
-            .find(&bounds, store.revision, Direction::Forward)
-            .map(|(key, v)| (key.clone(), *v))
-            .collect();
         let mut prev_kvs = Vec::new();
         if request.prev_kv && self.needs_reply {
-            let found: Vec<_> = found.iter().map(|(key, version)| (key, version)).collect();
+            let found: Vec<_> = store.find(&bounds, store.revision, Direction::Forward).collect();
             prev_kvs = store.rows(&found, true)?;
         }
         self.store.counts.deletes += 1;
-        for (key, _) in &found {
-            let id = self.take_id();
-            let row = self.store.delete(id, key);
-            self.rows.push((id, row));
-        }
-        Ok(DeleteRangeReply {
-            revision: self.store.revision,
-            deleted: i64::try_from(found.len()).unwrap_or(i64::MAX),
-            prev_kvs,
-        })
+        let deleted = self.store.delete_all(self.next, &bounds, self.rows);
+        self.next.sub += deleted;
+        Ok(DeleteRangeReply { revision: self.store.revision, deleted: deleted.into(), prev_kvs })
     }
 
     /// Ends an existing lease and deletes its keys in ascending order.
@@ -236,10 +225,8 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
     }
 
     fn current(&self, key: &[u8]) -> Result<Option<EncodedKeyValue>, ReadFailed> {
-        let Some(version) = self.store.index.get(key).and_then(|record| record.live()) else {
-            return Ok(None);
-        };
-        self.store.row(key, version).map(|row| Some(row.into_kv()))
+        let Some(record) = self.store.index.get(key) else { return Ok(None) };
+        record.live().map(|version| self.store.row(record, &version).map(Row::into_kv)).transpose()
     }
 
     fn current_lease(&self, key: &[u8]) -> LeaseId {
