@@ -6,14 +6,17 @@
 //! - Requests: [`client`] sends them, [`message`] constructs them, [`stream`] reads watches.
 //! - Load: [`run::Run`] is a cluster under load. [`load`] contains the clients, [`recorder`] records their
 //!   operations, and [`witness`] reads the order of these operations from the Raft logs for the checker.
-//!   [`open_loop`] writes at a constant rate to measure latency.
+//! - Speed: [`closed_loop`] sends as fast as the server responds, [`open_loop`] writes at a constant rate.
+//!   Both use the cheap connections of [`generator`].
 //! - Results: [`checks`] runs the checks of a suite in parallel and prints a line for each.
 
 pub mod authority;
 pub mod checks;
 pub mod client;
+pub mod closed_loop;
 pub mod collector;
 pub mod dns;
+pub mod generator;
 pub mod load;
 pub mod message;
 pub mod network;

@@ -106,8 +106,8 @@ enum Suite {
     /// Run typical applications (locks, queues, elections, service discovery) on the v2 and v3 APIs while
     /// leaders are killed and clients pause.
     Scenarios(scenarios::Options),
-    /// Run etcd's benchmark alternately against etcd and Quorate; print rates, latency percentiles, CPU per
-    /// operation and ratios.
+    /// Measure etcd and Quorate in turns: rates, latency, CPU, memory, disk, and pauses during maintenance
+    /// and failures. Write one report as Markdown, JSON and HTML.
     Benchmark(benchmark::Options),
     /// Compact a large store and start members under a constant rate of writes; check that write latency does
     /// not grow noticeably.

@@ -71,7 +71,7 @@ fn install_all(options: &Options) -> Result<bool, Box<dyn Error>> {
     let channels = cluster.channels()?;
     drop(inside);
     runtime.block_on(fill(&channels, keys, VALUE_BYTES))?;
-    let load = Load::start(&runtime, channels.clone(), keys, VALUE_BYTES);
+    let load = Load::start(&runtime, &cluster.addresses(), keys, VALUE_BYTES, None)?;
     let gap_max = if options.smoke { Duration::MAX } else { GAP_LIMIT };
     let mut run = Run { cluster, runtime, channels, load, behind, gap_max };
     let installed = run.install_one()?;

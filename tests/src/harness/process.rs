@@ -7,6 +7,7 @@ use nix::{
         signal::{Signal, kill},
         wait::{Id, WaitPidFlag, WaitStatus, waitid},
     },
+    time::ClockId,
     unistd::Pid,
 };
 use quorate_web::proto::etcdserverpb::{StatusRequest, maintenance_client::MaintenanceClient};
@@ -162,8 +163,17 @@ impl Cluster {
     }
 
     /// Configures one member for each site without starting any.
-    pub fn prepare(server: Server, mut sites: Vec<Site>, extra: &[&str]) -> Result<Self, Box<dyn Error>> {
-        let binary = server.binary()?;
+    pub fn prepare(server: Server, sites: Vec<Site>, extra: &[&str]) -> Result<Self, Box<dyn Error>> {
+        Self::prepare_with(server, &server.binary()?, sites, extra)
+    }
+
+    /// Like [`Self::prepare`], with a given binary of the server.
+    pub fn prepare_with(
+        server: Server,
+        binary: &Path,
+        mut sites: Vec<Site>,
+        extra: &[&str],
+    ) -> Result<Self, Box<dyn Error>> {
         let folder = tempfile::Builder::new().prefix("quorate-tests-").tempdir()?;
         let master_keys = folder.path().join("master-keys");
         let encrypted = (server == Server::Quorate && std::env::var_os(ENCRYPTED).is_some())
@@ -187,7 +197,7 @@ impl Cluster {
                 wrapper,
                 arguments: Vec::new(),
                 environment: Vec::new(),
-                binary: binary.clone(),
+                binary: binary.to_owned(),
                 child: None,
                 log_start: 0,
                 name,
@@ -306,9 +316,14 @@ impl Cluster {
         self.members.iter().map(|member| Ok(member.endpoint()?.connect_lazy())).collect()
     }
 
+    /// The client address of each member.
+    pub fn addresses(&self) -> Vec<String> {
+        self.members.iter().map(|member| member.client.clone()).collect()
+    }
+
     /// All client addresses, separated by commas, for `--endpoints`.
     pub fn endpoints(&self) -> String {
-        self.members.iter().map(|m| m.client.as_str()).collect::<Vec<_>>().join(",")
+        self.addresses().join(",")
     }
 
     /// Total CPU time of all running members.
@@ -569,15 +584,10 @@ impl Member {
         Ok(())
     }
 
-    /// CPU time (user and system) from `/proc`.
+    /// CPU time (user and system) of all threads.
     pub fn cpu(&self) -> Result<Duration, Box<dyn Error>> {
         let pid = self.pid().ok_or_else(|| format!("{} does not run", self.name))?;
-        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
-        let fields =
-            stat.rsplit_once(") ").ok_or("/proc stat has no command")?.1.split(' ').collect::<Vec<_>>();
-        // Fields 14 and 15 of proc(5), in clock ticks of 10 ms. The first two fields have been removed above.
-        let ticks = fields[11].parse::<u64>()? + fields[12].parse::<u64>()?;
-        Ok(Duration::from_millis(ticks * 10))
+        Ok(ClockId::pid_cpu_clock_id(pid)?.now()?.into())
     }
 
     /// See [`resident_bytes`].
@@ -596,12 +606,12 @@ pub fn metric(member: &Member, name: &str) -> Result<u64, Box<dyn Error>> {
 
 /// Resident memory of a process in bytes, from `/proc`.
 pub fn resident_bytes(pid: u32) -> Result<u64, Box<dyn Error>> {
-    memory_bytes(pid, "VmRSS:")
+    memory_bytes(&format!("/proc/{pid}/status"), "VmRSS:")
 }
 
 /// The largest resident memory of a process since its start or since [`forget_peak`], in bytes.
 pub fn peak_bytes(pid: u32) -> Result<u64, Box<dyn Error>> {
-    memory_bytes(pid, "VmHWM:")
+    memory_bytes(&format!("/proc/{pid}/status"), "VmHWM:")
 }
 
 /// Measures the largest resident memory of a process from now on (proc(5), `clear_refs`).
@@ -609,8 +619,13 @@ pub fn forget_peak(pid: u32) -> std::io::Result<()> {
     std::fs::write(format!("/proc/{pid}/clear_refs"), "5")
 }
 
-fn memory_bytes(pid: u32, field: &str) -> Result<u64, Box<dyn Error>> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
+/// Memory of the machine that programs can still use, in bytes.
+pub fn memory_available() -> Result<u64, Box<dyn Error>> {
+    memory_bytes("/proc/meminfo", "MemAvailable:")
+}
+
+fn memory_bytes(file: &str, field: &str) -> Result<u64, Box<dyn Error>> {
+    let status = std::fs::read_to_string(file)?;
     let line = status.lines().find(|line| line.starts_with(field)).ok_or("no such field")?;
     Ok(line.split_whitespace().nth(1).ok_or("no number")?.parse::<u64>()? * 1024)
 }

@@ -1,6 +1,40 @@
-//! Medians of measured values.
+//! Medians and percentiles of measured values.
 
+use hdrhistogram::Histogram;
 use std::time::Duration;
+
+/// Durations of operations, exact to three digits.
+#[derive(Debug)]
+pub struct Latencies(Histogram<u64>);
+
+impl Default for Latencies {
+    fn default() -> Self {
+        const HOUR_NS: u64 = 3_600_000_000_000;
+        Self(Histogram::new_with_max(HOUR_NS, 3).expect("valid bounds"))
+    }
+}
+
+impl Latencies {
+    pub fn record(&mut self, time: Duration) {
+        self.0.saturating_record(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
+    }
+
+    pub fn count(&self) -> u64 {
+        self.0.len()
+    }
+
+    pub fn percentile_ms(&self, percentile: f64) -> f64 {
+        self.0.value_at_percentile(percentile) as f64 / 1e6
+    }
+}
+
+impl FromIterator<Duration> for Latencies {
+    fn from_iter<T: IntoIterator<Item = Duration>>(times: T) -> Self {
+        let mut latencies = Self::default();
+        times.into_iter().for_each(|time| latencies.record(time));
+        latencies
+    }
+}
 
 /// For an even number of values, the median is the mean of the two middle ones.
 pub fn median(mut values: Vec<f64>) -> f64 {

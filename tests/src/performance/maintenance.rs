@@ -68,7 +68,7 @@ pub fn run(options: &Options) -> Result<bool, Box<dyn Error>> {
     for _ in 0..changes / keys {
         runtime.block_on(fill(&channels, keys, VALUE_BYTES))?;
     }
-    let load = Load::start(&runtime, channels.clone(), keys, VALUE_BYTES);
+    let load = Load::start(&runtime, &cluster.addresses(), keys, VALUE_BYTES, None)?;
     let mut run = Run { cluster, runtime, channels, load, changes, limit: None, failed: false };
     std::thread::park_timeout(if options.smoke { QUIET_SMOKE } else { QUIET });
     let usual = run.report("before maintenance");

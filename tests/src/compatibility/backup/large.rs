@@ -78,7 +78,7 @@ fn costs(server: Server) -> Result<Vec<Step>, Box<dyn Error>> {
     member.etcdctl(&["--command-timeout", COMPACTION_TIMEOUT, "compact", "--physical", &revision])?;
     let compacted = saving("snapshot")?;
 
-    let load = Load::start(&runtime, channels, WRITTEN_KEYS, VALUE_BYTES);
+    let load = Load::start(&runtime, &cluster.addresses(), WRITTEN_KEYS, VALUE_BYTES, None)?;
     std::thread::park_timeout(QUIET);
     let usual = load.take_waits().write;
     saving("loaded")?;

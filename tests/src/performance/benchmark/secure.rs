@@ -1,14 +1,7 @@
 //! The cost of security: etcd's benchmark over TLS and with a token, and puts while very many users log in.
 
-use super::{
-    Comparison, Figures, Options, Report, Row, alternate, measure_by, prefill, print_table, progress_bar,
-    write_json,
-};
-use crate::harness::{
-    authority::Authority,
-    process::{Cluster, Server, Site},
-    programs,
-};
+use super::{Contestant, Session, etcd_tool, report::Figures};
+use crate::harness::{authority::Authority, process::Cluster};
 use futures::future::{join, join_all, try_join_all};
 use quorate_web::proto::etcdserverpb::{
     AuthenticateRequest, PutRequest, auth_client::AuthClient, kv_client::KvClient,
@@ -43,17 +36,16 @@ enum Way {
     Token,
 }
 
-const ROWS: [(Way, Row); 5] = [
-    (Way::Plain, row("put 256 B, 100 clients", PUT)),
-    (Way::Tls, row("put 256 B, 100 clients, TLS", PUT)),
-    (Way::Plain, row("linearizable get, 100 clients", GET)),
-    (Way::Tls, row("linearizable get, 100 clients, TLS", GET)),
-    (Way::Token, row("put 256 B, 100 clients, by a user", PUT)),
+/// The way to connect, the name, and the arguments of etcd's benchmark.
+const ROWS: [(Way, &str, &str); 5] = [
+    (Way::Plain, "put 256 B, 100 clients", PUT),
+    (Way::Tls, "put 256 B, 100 clients, TLS", PUT),
+    (Way::Plain, "linearizable get, 100 clients", GET),
+    (Way::Tls, "linearizable get, 100 clients, TLS", GET),
+    (Way::Token, "put 256 B, 100 clients, by a user", PUT),
 ];
-
-const fn row(name: &'static str, arguments: &'static str) -> Row {
-    Row { name, arguments, total: ("--total", 100_000), operations: 1, sizes: &[1, 3] }
-}
+const LOGIN_ROWS: [&str; 3] =
+    ["put, 8 users, without logins", "put, 8 users, during many logins", "login, many in parallel"];
 
 struct Secured {
     cluster: Cluster,
@@ -62,12 +54,12 @@ struct Secured {
 }
 
 impl Secured {
-    fn start(server: Server, size: usize, authority: &Authority) -> Result<Self, Box<dyn Error>> {
+    fn start(contestant: &Contestant, size: usize, authority: &Authority) -> Result<Self, Box<dyn Error>> {
         let flags = authority.issue("member")?.flags("cert-file", "key-file");
         let flags: Vec<_> = flags.iter().map(String::as_str).collect();
-        let mut cluster = Cluster::prepare(server, Site::on_loopback(size)?, &flags)?;
+        let mut cluster = contestant.prepare(size, &flags)?;
         let secured = cluster.start_with_tls()?.join(",");
-        prefill(&cluster)?;
+        cluster.members[0].etcdctl(&["put", "KEY", &"v".repeat(256)])?;
         Ok(Self { cluster, secured })
     }
 
@@ -85,61 +77,52 @@ fn name(user: usize) -> String {
     format!("user{user}")
 }
 
-pub fn run(options: &Options) -> Result<bool, Box<dyn Error>> {
-    let benchmark = programs::etcd_tools()?.join("benchmark");
-    let (rounds, sizes): (_, &[usize]) =
-        if options.smoke { (1, &[1]) } else { (options.rounds, &options.members) };
-    let (logins, time) = if options.smoke { (SHORT_LOGINS, SHORT_RUN) } else { (LOGINS, RUN) };
+pub fn run(session: &mut Session) -> Result<(), Box<dyn Error>> {
+    let options = session.options;
+    let rounds = options.rounds(super::SPEED_ROUNDS);
+    let sizes: &[usize] = if options.smoke { &[1] } else { &options.members };
+    let (total, logins, time) =
+        if options.smoke { (10_000, SHORT_LOGINS, SHORT_RUN) } else { (100_000, LOGINS, RUN) };
+    let rows: Vec<_> = ROWS.iter().filter(|(_, name, _)| options.selects_name(name)).collect();
+    let has_logins = rows.iter().any(|(way, ..)| *way == Way::Token);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let authority = Authority::new()?;
-    let trusting = format!("--cacert={}", authority.ca());
-    let progress = progress_bar(sizes.len() * ROWS.len() * rounds * 2);
-    let mut comparisons = Vec::new();
+    session.expect(sizes.len() * (rows.len() * rounds + usize::from(has_logins)));
     for &size in sizes {
-        let servers = [
-            Secured::start(Server::Etcd, size, &authority)?,
-            Secured::start(Server::Quorate, size, &authority)?,
-        ];
-        let mut is_enabled = false;
-        for (way, row) in ROWS.iter().filter(|(_, row)| row.name.contains(&options.only)) {
+        let servers =
+            session.contestants.iter().map(|contestant| Secured::start(contestant, size, &authority));
+        let servers = servers.collect::<Result<Vec<_>, _>>()?;
+        for (way, name, arguments) in &rows {
             if *way == Way::Token {
                 servers.iter().try_for_each(|server| server.enable_authentication(USERS.min(logins)))?;
-                is_enabled = true;
             }
-            let total = if options.smoke { row.total.1 / 10 } else { row.total.1 };
-            let figures = alternate(rounds, |server| {
-                let Secured { cluster, secured } = &servers[server];
-                progress.set_message(format!("{size} x {}: {}", cluster.server.name(), row.name));
-                progress.inc(1);
-                let plain = cluster.endpoints();
-                let (endpoints, shown) = match way {
-                    Way::Plain => (&plain, None),
-                    Way::Tls => (secured, Some(trusting.clone())),
-                    Way::Token => (&plain, Some(format!("--user=root:{PASSWORD}"))),
+            let mut row = session.row("", name, size);
+            session.alternate(&mut row, rounds, |contestant| {
+                let Secured { cluster, secured } = &servers[contestant];
+                let plain = format!("--endpoints={}", cluster.endpoints());
+                let flags = match way {
+                    Way::Plain => vec![plain],
+                    Way::Tls => {
+                        vec![format!("--endpoints={secured}"), format!("--cacert={}", authority.ca())]
+                    }
+                    Way::Token => vec![plain, format!("--user=root:{PASSWORD}")],
                 };
-                measure_by(&benchmark, cluster, endpoints, shown.as_slice(), row, total)
-            })?;
-            comparisons.push(Comparison::of(row.name, size, figures));
+                etcd_tool::measure(cluster, arguments, &flags, total)
+            });
+            session.report.speed.push(row);
         }
-        if is_enabled {
+        if has_logins {
             // Measured once for each server, because later logins of the same users may be cheaper.
-            let mut each =
-                servers.iter().map(|server| beside_logins(&runtime, &server.cluster, logins, time));
-            let (etcd, quorate) = (each.next().expect("two servers")?, each.next().expect("two servers")?);
-            let names = [
-                "put, 8 users, without logins",
-                "put, 8 users, during many logins",
-                "login, many in parallel",
-            ];
-            for ((name, etcd), quorate) in names.into_iter().zip(etcd).zip(quorate) {
-                comparisons.push(Comparison::of(name, size, [vec![etcd], vec![quorate]]));
+            let name = format!("{logins} parallel logins of {} users", USERS.min(logins));
+            let mut all = session.row("", &name, size);
+            session.alternate(&mut all, 1, |at| beside_logins(&runtime, &servers[at].cluster, logins, time));
+            for (part, name) in LOGIN_ROWS.iter().enumerate() {
+                session.report.speed.push(all.map(name, |figures| figures[part].clone()));
             }
         }
+        session.save()?;
     }
-    progress.finish_and_clear();
-    print_table(&comparisons);
-    println!("{logins} parallel logins of {} users", USERS.min(logins));
-    write_json(options, &Report { rows: comparisons, resident: Vec::new() }).map(|()| true)
+    Ok(())
 }
 
 /// Results for puts alone, for puts during logins, and for the logins.
@@ -170,7 +153,10 @@ fn beside_logins(
                 println!("{}: {} of {logins} logins failed", cluster.server.name(), logins - served.len());
             }
             let cpu = cluster.cpu().saturating_sub(before);
-            Ok::<_, Status>([puts.concat(), served].map(|delays| Figures::of(delays, began.elapsed(), cpu)))
+            Ok::<_, Status>(
+                [puts.concat(), served]
+                    .map(|delays| Figures::of(&delays.into_iter().collect(), began.elapsed(), cpu)),
+            )
         };
         let [alone, _] = measure(0, time).await?;
         let [beside, logging_in] = measure(logins, Duration::ZERO).await?;

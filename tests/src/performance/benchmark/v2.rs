@@ -1,7 +1,7 @@
 //! Measures small writes through the v2 API with plain HTTP, against etcd 3.4, the last version with that
 //! API.
 
-use super::{Comparison, Figures, Options, Report, alternate, print_table, progress_bar, write_json};
+use super::{Session, report::Figures};
 use crate::harness::process::{Cluster, Server};
 use std::{
     error::Error,
@@ -36,35 +36,31 @@ const ROWS: [Row; 3] = [
     Row { name: "v2 put, 100 clients, one connection per request", clients: 100, keeps_connections: false },
 ];
 
-pub fn run(options: &Options) -> Result<bool, Box<dyn Error>> {
-    let rounds = if options.smoke { 1 } else { options.rounds * RUNS_PER_ROUND };
+pub fn run(session: &mut Session) -> Result<(), Box<dyn Error>> {
+    let options = session.options;
+    let rounds = if options.smoke { 1 } else { options.rounds(super::SPEED_ROUNDS) * RUNS_PER_ROUND };
+    let rows: Vec<_> = ROWS.iter().filter(|row| options.selects_name(row.name)).collect();
     let sizes: &[usize] = if options.smoke { &[1] } else { &options.members };
-    let rows: Vec<_> = ROWS.iter().filter(|row| row.name.contains(&options.only)).collect();
-    // A single thread avoids the cost of clients waking each other.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let progress = progress_bar(sizes.len() * rows.len() * rounds * 2);
-    let mut comparisons = Vec::new();
+    session.expect(sizes.len() * rows.len() * rounds);
     for &size in sizes {
-        let clusters = [
-            Cluster::start(Server::EtcdV2, size, &["--enable-v2=true"])?,
-            Cluster::start(Server::Quorate, size, &[])?,
-        ];
+        let flags = |server| if server == Server::EtcdV2 { &["--enable-v2=true"][..] } else { &[] };
+        let clusters =
+            session.contestants.iter().map(|contestant| contestant.start(size, flags(contestant.server)));
+        let clusters = clusters.collect::<Result<Vec<_>, _>>()?;
         for row in &rows {
-            let figures = alternate(rounds, |server| {
-                progress.set_message(format!("{size} x {}: {}", clusters[server].server.name(), row.name));
-                progress.inc(1);
-                let before = clusters[server].cpu();
+            let mut results = session.row("", row.name, size);
+            session.alternate(&mut results, rounds, |contestant| {
+                let cluster = &clusters[contestant];
+                let before = cluster.cpu();
                 let delays =
-                    runtime.block_on(write(&clusters[server], row)).map_err(|fault| fault.to_string())?;
-                let cpu = clusters[server].cpu().saturating_sub(before);
-                Ok(Figures::of(delays, RUN, cpu))
-            })?;
-            comparisons.push(Comparison::of(row.name, size, figures));
+                    session.runtime.block_on(write(cluster, row)).map_err(|fault| fault.to_string())?;
+                Ok(Figures::of(&delays.into_iter().collect(), RUN, cluster.cpu().saturating_sub(before)))
+            });
+            session.report.speed.push(results);
+            session.save()?;
         }
     }
-    progress.finish_and_clear();
-    print_table(&comparisons);
-    write_json(options, &Report { rows: comparisons, resident: Vec::new() }).map(|()| true)
+    Ok(())
 }
 
 /// Runs all clients in parallel, each always with the same member; returns the duration of every write.

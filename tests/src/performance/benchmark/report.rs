@@ -1,0 +1,465 @@
+//! The results of a benchmark, and their tables.
+
+use super::{Contestant, page};
+use crate::harness::{
+    programs,
+    statistics::{Latencies, median},
+};
+use serde::{Deserialize, Serialize};
+use std::{
+    error::Error,
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
+
+/// The name of the contestant under test. Ratios compare it with each of the others.
+pub const QUORATE: &str = "Quorate";
+pub const PERCENTILES: [f64; 9] = [0.0, 50.0, 75.0, 90.0, 95.0, 99.0, 99.5, 99.9, 99.99];
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Report {
+    /// The machine and the programs, as sentences.
+    pub setting: Vec<String>,
+    pub servers: Vec<String>,
+    pub speed: Vec<Row<Figures>>,
+    pub footprint: Vec<Row<Footprint>>,
+    pub never_stops: Vec<Row<Pause>>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Row<T> {
+    /// The value for `--only`.
+    pub id: String,
+    pub name: String,
+    pub members: usize,
+    /// In the order of [`Report::servers`].
+    pub outcomes: Vec<Outcome<T>>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Outcome<T> {
+    pub server: String,
+    pub runs: Vec<T>,
+    pub failure: Option<String>,
+}
+
+/// One run of a speed row. CPU times are for one operation.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Figures {
+    pub operations_per_second: f64,
+    pub p50_ms: f64,
+    pub p99_ms: f64,
+    pub server_cpu_us: f64,
+    pub generator_cpu_us: Option<f64>,
+    /// Latencies at [`PERCENTILES`]; empty for etcd's benchmark program.
+    pub percentiles_ms: Vec<f64>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Footprint {
+    pub idle_mib: f64,
+    pub loaded_mib: f64,
+    pub restarted_mib: f64,
+    pub disk_loaded_mib: f64,
+    pub disk_compacted_mib: f64,
+    pub start_s: f64,
+}
+
+/// Selects one value of a run.
+pub type Figure<T> = fn(&T) -> f64;
+
+pub const FOOTPRINTS: [(&str, Figure<Footprint>); 6] = [
+    ("resident memory without keys, MiB", |run| run.idle_mib),
+    ("resident memory with the keys, MiB", |run| run.loaded_mib),
+    ("resident memory after a restart, MiB", |run| run.restarted_mib),
+    ("disk with the keys, MiB", |run| run.disk_loaded_mib),
+    ("disk 60 s after deleting 61 % and compacting, MiB", |run| run.disk_compacted_mib),
+    ("start after kill -9, s", |run| run.start_s),
+];
+
+/// The writes during one event.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Pause {
+    /// The longest time between two acknowledgements.
+    pub gap_ms: f64,
+    pub p99_ms: f64,
+    pub longest_ms: f64,
+    /// Latencies at [`PERCENTILES`].
+    pub percentiles_ms: Vec<f64>,
+    pub writes: u64,
+    pub retried: usize,
+    pub failed: usize,
+    pub event_s: f64,
+    pub note: String,
+    /// Seconds since the event began, each with the longest wait of a write that was due then, in ms.
+    pub timeline: Vec<(f32, f32)>,
+}
+
+pub fn percentiles_ms(latencies: &Latencies) -> Vec<f64> {
+    PERCENTILES.iter().map(|percentile| latencies.percentile_ms(*percentile)).collect()
+}
+
+impl Figures {
+    pub fn of(latencies: &Latencies, time: Duration, server_cpu: Duration) -> Self {
+        let operations = latencies.count() as f64;
+        Self {
+            operations_per_second: operations / time.as_secs_f64(),
+            p50_ms: latencies.percentile_ms(50.0),
+            p99_ms: latencies.percentile_ms(99.0),
+            server_cpu_us: server_cpu.as_secs_f64() * 1e6 / operations.max(1.0),
+            generator_cpu_us: None,
+            percentiles_ms: percentiles_ms(latencies),
+        }
+    }
+}
+
+/// The values of several runs.
+#[derive(Clone, Copy, Debug)]
+pub struct Spread {
+    pub least: f64,
+    pub median: f64,
+    pub most: f64,
+    runs: usize,
+}
+
+impl Spread {
+    fn of(values: Vec<f64>) -> Option<Self> {
+        let (least, most) =
+            (values.iter().copied().reduce(f64::min)?, values.iter().copied().reduce(f64::max)?);
+        Some(Self { least, most, runs: values.len(), median: median(values) })
+    }
+
+    /// The median, and half the distance between the extremes.
+    fn with_percent(self) -> String {
+        if self.runs == 1 || self.median == 0.0 {
+            return number(self.median);
+        }
+        format!("{} ±{:.0}%", number(self.median), (self.most - self.least) * 50.0 / self.median)
+    }
+
+    fn with_extremes(self) -> String {
+        let [least, median, most] = [self.least, self.median, self.most].map(number);
+        if self.runs == 1 { median } else { format!("{median} ({least} to {most})") }
+    }
+}
+
+impl<T> Outcome<T> {
+    /// `None` after a failure, because the runs before it would look better than the server is.
+    pub fn spread(&self, figure: impl Fn(&T) -> f64) -> Option<Spread> {
+        Spread::of(self.runs.iter().map(figure).collect()).filter(|_| self.failure.is_none())
+    }
+
+    fn cell(&self, text: impl Fn(&Self) -> Option<String>) -> String {
+        if self.failure.is_some() { "failed".into() } else { text(self).unwrap_or_default() }
+    }
+}
+
+impl<T> Row<T> {
+    pub fn map<U>(&self, name: &str, part: impl Fn(&T) -> U) -> Row<U> {
+        let outcomes = self.outcomes.iter().map(|Outcome { server, runs, failure }| Outcome {
+            server: server.clone(),
+            runs: runs.iter().map(&part).collect(),
+            failure: failure.clone(),
+        });
+        Row { id: self.id.clone(), name: name.into(), members: self.members, outcomes: outcomes.collect() }
+    }
+
+    pub fn title(&self) -> String {
+        format!("{}, {} member{}", self.name, self.members, if self.members == 1 { "" } else { "s" })
+    }
+
+    fn cells(&self, text: impl Fn(&Outcome<T>) -> Option<String>) -> Vec<String> {
+        self.outcomes.iter().map(|outcome| outcome.cell(&text)).collect()
+    }
+
+    /// A value for each server, then the ratio of Quorate to each other server. Ratios are computed within
+    /// each round, because other load on the machine affects all runs of a round.
+    fn compare(&self, figure: Figure<T>) -> Vec<String> {
+        let (ours, others) = self.outcomes.split_last().expect("Quorate is always measured");
+        let ratio = |other: &Outcome<T>| {
+            let ratios = ours.runs.iter().zip(&other.runs).map(|(ours, other)| figure(ours) / figure(other));
+            let is_valid = ours.failure.is_none() && other.failure.is_none();
+            Spread::of(ratios.collect()).filter(|_| is_valid).map(Spread::with_percent).unwrap_or_default()
+        };
+        let mut cells = self.cells(|outcome| outcome.spread(figure).map(Spread::with_percent));
+        cells.extend(others.iter().map(ratio));
+        cells
+    }
+
+    fn failures(&self) -> impl Iterator<Item = String> {
+        self.outcomes.iter().filter_map(|outcome| {
+            let reason = outcome.failure.as_ref()?.lines().next().unwrap_or_default();
+            Some(format!("{} failed in \"{}\": {reason}", outcome.server, self.title()))
+        })
+    }
+}
+
+/// Three significant digits for most values, and commas between thousands.
+pub fn number(value: f64) -> String {
+    match value {
+        ..9.995 => format!("{value:.2}"),
+        ..99.95 => format!("{value:.1}"),
+        _ => {
+            let mut text = format!("{value:.0}");
+            (1..text.len()).rev().skip(2).step_by(3).for_each(|at| text.insert(at, ','));
+            text
+        }
+    }
+}
+
+#[derive(Debug)]
+pub struct Table {
+    pub title: &'static str,
+    pub explanation: &'static str,
+    pub head: Vec<String>,
+    pub rows: Vec<Vec<String>>,
+    /// Whether the columns after the first contain numbers.
+    pub is_numeric: bool,
+    pub failures: Vec<String>,
+}
+
+impl Table {
+    /// The columns are aligned, so that the text is readable in a terminal, too.
+    fn markdown(&self) -> String {
+        let lines = || std::iter::once(&self.head).chain(&self.rows);
+        let width = |column: usize| lines().map(|cells| cells[column].chars().count()).fold(3, usize::max);
+        let is_right = |column: usize| column > 0 && self.is_numeric;
+        let line = |cells: &Vec<String>| {
+            let padded = cells.iter().enumerate().map(|(column, cell)| match is_right(column) {
+                true => format!("| {cell:>0$} ", width(column)),
+                false => format!("| {cell:0$} ", width(column)),
+            });
+            padded.collect::<String>() + "|\n"
+        };
+        let rule = |column| "-".repeat(width(column) - 1) + if is_right(column) { ":" } else { "-" };
+        let rule = (0..self.head.len()).map(rule).collect();
+        let table: String = [&self.head, &rule].into_iter().chain(&self.rows).map(line).collect();
+        let failures: String = self.failures.iter().map(|failure| format!("\n{failure}\n")).collect();
+        format!("\n### {}\n\n{}\n\n{table}{failures}", self.title, self.explanation)
+    }
+}
+
+impl Report {
+    pub fn new(contestants: &[Contestant], smoke: bool) -> Result<Self, Box<dyn Error>> {
+        let processors = fs::read_to_string("/proc/cpuinfo")?;
+        let model =
+            processors.lines().find_map(|line| Some(line.strip_prefix("model name")?.split_once(": ")?.1));
+        let mut setting = vec![format!(
+            "Clients and servers share {} cores ({}).",
+            std::thread::available_parallelism()?,
+            model.unwrap_or(std::env::consts::ARCH)
+        )];
+        for Contestant { name, binary, .. } in contestants {
+            let printed = String::from_utf8(programs::output(Command::new(binary).arg("--version"))?)?;
+            let version = printed.lines().next().unwrap_or_default();
+            setting.push(format!("{name} is \"{version}\"."));
+        }
+        if smoke {
+            setting.push("This is a smoke run at tiny sizes: the figures mean nothing.".into());
+        } else if cfg!(debug_assertions) {
+            setting.push("The load generator is not optimised and limits the rates: use --release.".into());
+        }
+        let servers = contestants.iter().map(|contestant| contestant.name.into()).collect();
+        Ok(Self { setting, servers, ..Self::default() })
+    }
+
+    pub fn merge(paths: &[PathBuf]) -> Result<Self, Box<dyn Error>> {
+        fn add<T>(rows: &mut Vec<Row<T>>, later: Vec<Row<T>>) {
+            for row in later {
+                match rows.iter_mut().find(|earlier| earlier.title() == row.title()) {
+                    Some(earlier) => *earlier = row,
+                    None => rows.push(row),
+                }
+            }
+        }
+        let mut all = Self::default();
+        for path in paths {
+            let read = || Ok::<Self, Box<dyn Error>>(serde_json::from_slice(&fs::read(path)?)?);
+            let Self { mut setting, servers, speed, footprint, never_stops } =
+                read().map_err(|error| format!("--merge {}: {error}", path.display()))?;
+            if !all.servers.is_empty() && all.servers != servers {
+                let (path, expected) = (path.display(), &all.servers);
+                return Err(format!("--merge {path}: its servers are {servers:?}, not {expected:?}").into());
+            }
+            all.servers = servers;
+            setting.retain(|sentence| !all.setting.contains(sentence));
+            all.setting.extend(setting);
+            add(&mut all.speed, speed);
+            add(&mut all.footprint, footprint);
+            add(&mut all.never_stops, never_stops);
+        }
+        Ok(all)
+    }
+
+    /// The numbers of rows in which Quorate has worked and failed.
+    pub fn count(&self) -> (usize, usize) {
+        fn failed<T>(rows: &[Row<T>]) -> usize {
+            rows.iter().filter_map(|row| row.outcomes.last()?.failure.as_ref()).count()
+        }
+        let failed = failed(&self.speed) + failed(&self.footprint) + failed(&self.never_stops);
+        (self.speed.len() + self.footprint.len() + self.never_stops.len() - failed, failed)
+    }
+
+    pub fn save(&self, path: &Path) -> Result<(), Box<dyn Error>> {
+        let json = serde_json::to_string(self)?;
+        for (extension, text) in [("md", self.markdown()), ("json", json), ("html", page::render(self))] {
+            let file = path.with_added_extension(extension);
+            let written =
+                file.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(&file, text));
+            written.map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+        }
+        Ok(())
+    }
+
+    pub fn markdown(&self) -> String {
+        let tables = [self.rates(), self.latencies(), self.footprints(), self.pauses(), self.events()];
+        let tables: String =
+            tables.iter().filter(|table| !table.rows.is_empty()).map(Table::markdown).collect();
+        format!("{}\n{tables}", self.setting.join(" "))
+    }
+
+    /// The heads for [`Row::cells`].
+    fn heads(&self, unit: &str) -> Vec<String> {
+        self.servers.iter().map(|server| format!("{server}{unit}")).collect()
+    }
+
+    /// The heads for [`Row::compare`].
+    fn compared_heads(&self, unit: &str, ratio: &str) -> Vec<String> {
+        let others = self.servers.iter().filter(|server| *server != QUORATE);
+        self.heads(unit).into_iter().chain(others.map(|other| format!("{ratio}, {other} = 1"))).collect()
+    }
+
+    fn speed_table(
+        &self,
+        heads: [Vec<String>; 2],
+        cells: impl Fn(&Row<Figures>) -> [Vec<String>; 2],
+    ) -> Table {
+        let row = |row: &Row<Figures>| {
+            [vec![row.name.clone(), row.members.to_string()], cells(row).concat()].concat()
+        };
+        Table {
+            title: "",
+            explanation: "",
+            head: [vec!["work".into(), "members".into()], heads.concat()].concat(),
+            rows: self.speed.iter().map(row).collect(),
+            is_numeric: true,
+            failures: Vec::new(),
+        }
+    }
+
+    pub fn rates(&self) -> Table {
+        Table {
+            title: "Rate and CPU",
+            explanation: "Operations per second, and CPU time of all members for one operation. Medians of \
+                the rounds; ± is half the distance between the best and the worst round.",
+            failures: self.speed.iter().flat_map(Row::failures).collect(),
+            ..self
+                .speed_table([self.compared_heads(" /s", "rate"), self.compared_heads(" µs", "CPU")], |row| {
+                    [row.compare(|run| run.operations_per_second), row.compare(|run| run.server_cpu_us)]
+                })
+        }
+    }
+
+    pub fn latencies(&self) -> Table {
+        let latency = |outcome: &Outcome<Figures>| {
+            let (p50, p99) = (outcome.spread(|run| run.p50_ms)?, outcome.spread(|run| run.p99_ms)?);
+            Some(format!("{} / {}", number(p50.median), number(p99.median)))
+        };
+        let generator = |row: &Row<Figures>| {
+            let times = row.outcomes.last()?.runs.iter().filter_map(|run| run.generator_cpu_us);
+            Spread::of(times.collect()).map(|time| number(time.median))
+        };
+        Table {
+            title: "Latency",
+            explanation: "Median and 99th percentile at the rates above. The last column is the CPU time of \
+                the load generator for one operation on Quorate.",
+            ..self.speed_table([self.heads(" p50 / p99 ms"), vec!["generator µs".into()]], |row| {
+                [row.cells(latency), vec![generator(row).unwrap_or_default()]]
+            })
+        }
+    }
+
+    pub fn footprints(&self) -> Table {
+        let rows =
+            |row| FOOTPRINTS.map(|(name, figure)| [vec![name.into()], Row::compare(row, figure)].concat());
+        Table {
+            title: "Memory, disk and start",
+            explanation: "One member with 1,000,000 keys of 64 B and random values of 256 B. The disk \
+                includes the WAL.",
+            head: [vec!["measure".into()], self.compared_heads("", "ratio")].concat(),
+            rows: self.footprint.iter().flat_map(rows).collect(),
+            is_numeric: true,
+            failures: self.footprint.iter().flat_map(Row::failures).collect(),
+        }
+    }
+
+    pub fn pauses(&self) -> Table {
+        let row = |row: &Row<Pause>| {
+            let gaps = row.cells(|outcome| outcome.spread(|run| run.gap_ms).map(Spread::with_extremes));
+            let slowest =
+                row.cells(|outcome| outcome.spread(|run| run.longest_ms).map(|all| number(all.most)));
+            let failed = row
+                .cells(|outcome| Some(outcome.runs.iter().map(|run| run.failed).sum::<usize>().to_string()));
+            [vec![row.name.clone()], gaps, slowest, failed].concat()
+        };
+        let heads = [" gap ms", " slowest ms", " failed"].map(|unit| self.heads(unit)).concat();
+        Table {
+            title: "Never stops",
+            explanation: "Three members receive 2,000 writes per second. The gap is the longest time between \
+                two acknowledgements: the median of the runs, with the extremes. The slowest write and the \
+                number of failed writes are of all runs. A write fails if it has no success within 5 s, \
+                including retries.",
+            head: [vec!["during".into()], heads].concat(),
+            rows: self.never_stops.iter().map(row).collect(),
+            is_numeric: true,
+            failures: self.never_stops.iter().flat_map(Row::failures).collect(),
+        }
+    }
+
+    pub fn events(&self) -> Table {
+        let note = |outcome: &Outcome<Pause>| Some(outcome.runs.last()?.note.clone());
+        let rows = self.never_stops.iter().map(|row| [vec![row.name.clone()], row.cells(note)].concat());
+        Table {
+            title: "The events themselves",
+            explanation: "A server can avoid pauses by working slowly, so this is its progress in the last run.",
+            head: [vec!["event".into()], self.heads("")].concat(),
+            rows: rows.filter(|cells| cells[1..].iter().any(|cell| !cell.is_empty())).collect(),
+            is_numeric: false,
+            failures: Vec::new(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn row(etcd: &[f64], quorate: &[f64]) -> Row<f64> {
+        let outcome =
+            |server: &str, runs: &[f64]| Outcome { server: server.into(), runs: runs.into(), failure: None };
+        let outcomes = vec![outcome("etcd", etcd), outcome(QUORATE, quorate)];
+        Row { id: "put".into(), name: "put".into(), members: 1, outcomes }
+    }
+
+    #[test]
+    fn ratios_are_computed_within_each_round() {
+        let cells = row(&[100.0, 200.0, 400.0], &[200.0, 400.0, 800.0]).compare(|run| *run);
+        assert_eq!(cells, ["200 ±75%", "400 ±75%", "2.00 ±0%"]);
+    }
+
+    #[test]
+    fn a_failed_server_has_no_figure_and_no_ratio() {
+        let mut row = row(&[1.0], &[2.0, 2.0]);
+        row.outcomes[0].failure = Some("no leader\nits log".into());
+        assert_eq!(row.compare(|run| *run), ["failed", "2.00 ±0%", ""]);
+        assert_eq!(row.failures().collect::<Vec<_>>(), ["etcd failed in \"put, 1 member\": no leader"]);
+    }
+
+    #[test]
+    fn numbers_have_few_decimals_and_commas() {
+        let numbers = [0.456, 9.999, 99.99, 1_000.0, 123_456.0, 1_234_567.0].map(number);
+        assert_eq!(numbers, ["0.46", "10.0", "100", "1,000", "123,456", "1,234,567"]);
+    }
+}

@@ -1,0 +1,349 @@
+//! The speed rows: rate, latency and CPU time of clients that send as fast as the server responds.
+
+use super::{Options, QUOTA, SPEED_ROUNDS, Section, Session, report::Figures, settle};
+use crate::harness::{
+    closed_loop::{self, Until, value},
+    generator::{self, Call, Connection, Failure, fields},
+    message,
+    process::Cluster,
+    statistics::Latencies,
+};
+use bytes::{Buf as _, Bytes};
+use futures::future::{try_join, try_join_all};
+use nix::time::ClockId;
+use prost::Message;
+use quorate_web::proto::{
+    etcdserverpb::{
+        LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, PutRequest,
+        RangeRequest, RangeResponse, TxnRequest, TxnResponse, WatchRequest,
+        compare::{CompareResult, TargetUnion},
+        watch_request::RequestUnion,
+    },
+    v3lockpb::{LockRequest, LockResponse, UnlockRequest},
+};
+use std::{
+    cell::RefCell,
+    error::Error,
+    time::{Duration, Instant},
+};
+
+const VALUE_BYTES: usize = 256;
+const RANGE_KEYS: usize = 10_000;
+const RANGE_VALUE_BYTES: usize = 1_024;
+const HOT_KEYS: usize = 8;
+const STM_KEYS: usize = 1_000;
+const STREAM_WATCHERS: usize = 100;
+const LEASE_TTL_S: i64 = 3_600;
+const RUN_SMOKE: Duration = Duration::from_millis(20);
+const SETTLE_LIMIT: Duration = Duration::from_secs(3);
+/// Time limit for a run beyond its duration, including connections and preparation.
+const OVERTIME: Duration = Duration::from_secs(120);
+
+#[derive(Clone, Copy, Debug)]
+enum Work {
+    Put {
+        keys: usize,
+    },
+    Get {
+        serializable: bool,
+    },
+    Range,
+    Txn,
+    /// One client writes; each connection has a stream of watchers. An operation is one received event.
+    Watch,
+    KeepAlive,
+    /// Reads a key and writes it if it is unchanged, else tries again.
+    Stm,
+    Lock,
+}
+
+#[derive(Debug)]
+struct Workload {
+    id: &'static str,
+    name: &'static str,
+    work: Work,
+    clients: usize,
+    connections: usize,
+}
+
+const fn workload(
+    id: &'static str,
+    name: &'static str,
+    work: Work,
+    clients: usize,
+    connections: usize,
+) -> Workload {
+    Workload { id, name, work, clients, connections }
+}
+
+static WORKLOADS: [Workload; 11] = [
+    workload("put-1", "put 256 B, 1 client", Work::Put { keys: 10_000 }, 1, 1),
+    workload("put-100", "put 256 B, 100 clients", Work::Put { keys: 100_000 }, 100, 10),
+    workload("put-1000", "put 256 B, 1,000 clients", Work::Put { keys: 100_000 }, 1_000, 100),
+    workload("get-linearizable", "linearizable get, 100 clients", Work::Get { serializable: false }, 100, 10),
+    workload("get-serializable", "serializable get, 100 clients", Work::Get { serializable: true }, 100, 10),
+    workload("range", "range of 10,000 keys of 1 KB, 8 clients", Work::Range, 8, 4),
+    workload("txn", "txn on 8 hot keys, 100 clients", Work::Txn, 100, 10),
+    workload("watch", "watch events, 1,000 watchers", Work::Watch, 1, 10),
+    workload("keepalive", "lease keepalive, 100 clients", Work::KeepAlive, 100, 10),
+    workload("stm", "stm on 1,000 keys, 100 clients", Work::Stm, 100, 10),
+    workload("lock", "lock and unlock, 50 clients", Work::Lock, 50, 10),
+];
+
+pub fn ids() -> impl Iterator<Item = &'static str> {
+    WORKLOADS.iter().map(|workload| workload.id)
+}
+
+fn selected(options: &Options, size: usize) -> impl Iterator<Item = &'static Workload> {
+    // Each member serves ranges and watches alone, so more members show nothing new.
+    let exists = move |workload: &Workload| size == 1 || !matches!(workload.work, Work::Range | Work::Watch);
+    WORKLOADS.iter().filter(move |workload| exists(workload) && options.selects(Section::Speed, workload.id))
+}
+
+/// Number of runs of each contestant.
+pub fn runs(options: &Options) -> usize {
+    options.members.iter().flat_map(|size| selected(options, *size)).count() * options.rounds(SPEED_ROUNDS)
+}
+
+pub fn run(session: &mut Session) -> Result<(), Box<dyn Error>> {
+    let options = session.options;
+    let time = if options.smoke { RUN_SMOKE } else { options.seconds };
+    for &size in &options.members {
+        let mut clusters: Vec<Option<Cluster>> = session.contestants.iter().map(|_| None).collect();
+        for workload in selected(options, size) {
+            let mut row = session.row(workload.id, workload.name, size);
+            let mut is_prepared = vec![false; clusters.len()];
+            session.alternate(&mut row, options.rounds(SPEED_ROUNDS), |at| {
+                let cluster =
+                    clusters[at].take().map_or_else(|| session.contestants[at].start(size, &QUOTA), Ok)?;
+                let run = async {
+                    if !std::mem::replace(&mut is_prepared[at], true) {
+                        workload.fill(&cluster, options.smoke).await?;
+                    }
+                    workload.measure(&cluster, time, options.smoke).await
+                };
+                let figures = session
+                    .runtime
+                    .block_on(async { tokio::time::timeout(time * 2 + OVERTIME, run).await })??;
+                clusters[at] = Some(cluster);
+                Ok(figures)
+            });
+            // New clusters make a row independent of the rows before it.
+            if !options.smoke {
+                clusters.fill_with(|| None);
+            }
+            session.report.speed.push(row);
+            session.save()?;
+        }
+    }
+    Ok(())
+}
+
+fn put(key: String, number: usize, value_bytes: usize) -> PutRequest {
+    PutRequest { key: key.into(), value: value(number, value_bytes), ..PutRequest::default() }
+}
+
+fn decode<T: Message + Default>(response: Bytes) -> Result<T, Failure> {
+    T::decode(response).map_err(|error| error.to_string())
+}
+
+impl Workload {
+    /// Writes the keys that the row reads.
+    async fn fill(&self, cluster: &Cluster, smoke: bool) -> Result<(), Failure> {
+        let (keys, value_bytes) = match self.work {
+            Work::Get { .. } => (1, VALUE_BYTES),
+            Work::Range => (if smoke { RANGE_KEYS / 100 } else { RANGE_KEYS }, RANGE_VALUE_BYTES),
+            _ => return Ok(()),
+        };
+        let connection = Connection::open(&cluster.members[0].client).await?;
+        let write = async |_, number| {
+            connection
+                .call(generator::PUT, &put(format!("r/{number:08}"), number, value_bytes))
+                .await
+                .map(drop)
+        };
+        closed_loop::run(100, Until::Operations(keys), write).await.map(drop)
+    }
+
+    async fn measure(
+        &self,
+        cluster: &Cluster,
+        time: Duration,
+        smoke: bool,
+    ) -> Result<Figures, Box<dyn Error>> {
+        let mut addresses = cluster.addresses();
+        // With fewer connections on some members, the result would depend on the winner of the election.
+        addresses.rotate_left(cluster.find_leader().await?);
+        let connections = Connection::open_many(&addresses, self.connections).await?;
+        let clients = Clients::prepare(self, &connections).await?;
+        let settle = || settle(cluster, if smoke { Duration::ZERO } else { SETTLE_LIMIT });
+        // Warms up connections and caches.
+        clients.run(time / 10).await?;
+        settle();
+        let own_cpu = || ClockId::CLOCK_THREAD_CPUTIME_ID.now().map(Duration::from);
+        let (server_before, own_before, start) = (cluster.cpu(), own_cpu()?, Instant::now());
+        let latencies = clients.run(time).await?;
+        let (elapsed, own) = (start.elapsed(), own_cpu()? - own_before);
+        // Work that the server has put off until after its responses counts, too.
+        settle();
+        Ok(Figures {
+            generator_cpu_us: Some(own.as_secs_f64() * 1e6 / latencies.count() as f64),
+            ..Figures::of(&latencies, elapsed, cluster.cpu().saturating_sub(server_before))
+        })
+    }
+}
+
+/// The clients of one run.
+struct Clients<'a> {
+    workload: &'a Workload,
+    connections: &'a [Connection],
+    /// One for each client, if the work needs leases.
+    leases: Vec<i64>,
+    /// One for each client with keepalives, or for each connection with watches.
+    streams: Vec<Call<'a>>,
+}
+
+impl<'a> Clients<'a> {
+    async fn prepare(workload: &'a Workload, connections: &'a [Connection]) -> Result<Self, Failure> {
+        let each = || connections.iter().cycle().take(workload.clients);
+        let mut clients = Self { workload, connections, leases: Vec::new(), streams: Vec::new() };
+        if matches!(workload.work, Work::KeepAlive | Work::Lock) {
+            let grant = async |connection: &Connection| {
+                let response =
+                    connection.call(generator::GRANT, &LeaseGrantRequest { id: 0, ttl: LEASE_TTL_S }).await?;
+                decode(response).map(|lease: LeaseGrantResponse| lease.id)
+            };
+            clients.leases = try_join_all(each().map(grant)).await?;
+        }
+        clients.streams = match workload.work {
+            Work::KeepAlive => each().map(|at| at.stream(generator::KEEP_ALIVE)).collect::<Result<_, _>>()?,
+            Work::Watch => try_join_all(connections.iter().map(open_watches)).await?,
+            _ => Vec::new(),
+        };
+        Ok(clients)
+    }
+
+    async fn run(&self, time: Duration) -> Result<Latencies, Failure> {
+        if matches!(self.workload.work, Work::Watch) {
+            return self.fan_out(time).await;
+        }
+        let operate = async |client, number| self.operate(client, number).await;
+        closed_loop::run(self.workload.clients, Until::Elapsed(time), operate).await
+    }
+
+    async fn operate(&self, client: usize, number: usize) -> Result<(), Failure> {
+        let connection = &self.connections[client % self.connections.len()];
+        let range = |key: &'static str, end: &'static str, serializable| RangeRequest {
+            key: key.into(),
+            range_end: end.into(),
+            serializable,
+            ..RangeRequest::default()
+        };
+        match self.workload.work {
+            Work::Put { keys } => {
+                let put = put(format!("p/{:08}", number % keys), number, VALUE_BYTES);
+                connection.discard(generator::PUT, &put).await.map(drop)
+            }
+            Work::Get { serializable } => {
+                let bytes =
+                    connection.discard(generator::RANGE, &range("r/00000000", "", serializable)).await?;
+                require(bytes > VALUE_BYTES as u64, "a get returned no value")
+            }
+            Work::Range => {
+                let bytes = connection.discard(generator::RANGE, &range("r/", "r0", true)).await?;
+                require(bytes > RANGE_VALUE_BYTES as u64, "a range returned no keys")
+            }
+            Work::Txn => {
+                let put = put(format!("t/{}", number % HOT_KEYS), number, VALUE_BYTES);
+                connection.discard(generator::TXN, &message::all([message::op(put)])).await.map(drop)
+            }
+            Work::KeepAlive => {
+                self.streams[client].send(&LeaseKeepAliveRequest { id: self.leases[client] });
+                let renewed: LeaseKeepAliveResponse = decode(self.streams[client].next().await?)?;
+                require(renewed.ttl > 0, "a lease was not renewed")
+            }
+            Work::Stm => update(connection, format!("m/{:04}", number % STM_KEYS), number).await,
+            Work::Lock => {
+                let lock = LockRequest { name: "lock".into(), lease: self.leases[client] };
+                let held: LockResponse = decode(connection.call(generator::LOCK, &lock).await?)?;
+                connection.discard(generator::UNLOCK, &UnlockRequest { key: held.key }).await.map(drop)
+            }
+            Work::Watch => unreachable!("watches are measured by their events"),
+        }
+    }
+
+    /// Each value begins with the time of its put. An empty value ends the run.
+    async fn fan_out(&self, time: Duration) -> Result<Latencies, Failure> {
+        // The numbers of `WatchResponse.events`, `Event.kv` and `KeyValue.value`.
+        const EVENTS: u64 = 11;
+        const KV: u64 = 2;
+        const VALUE: u64 = 5;
+        let (start, latencies) = (Instant::now(), RefCell::new(Latencies::default()));
+        let write = async |value: Vec<u8>| {
+            let put = PutRequest { key: "w".into(), value: value.into(), ..PutRequest::default() };
+            self.connections[0].discard(generator::PUT, &put).await.map(drop)
+        };
+        let writer = async {
+            let stamped = async |_, _| {
+                let mut value = start.elapsed().as_secs_f64().to_be_bytes().to_vec();
+                value.resize(32, 0);
+                write(value).await
+            };
+            let puts = closed_loop::run(1, Until::Elapsed(time), stamped).await?.count();
+            write(Vec::new()).await.map(|()| puts)
+        };
+        let reader = async |stream: &Call<'_>| {
+            let mut ended = 0;
+            while ended < STREAM_WATCHERS {
+                let response = stream.next().await?;
+                let now = start.elapsed();
+                for kv in fields(&response, EVENTS).flat_map(|event| fields(event, KV)) {
+                    match fields(kv, VALUE).next().and_then(|mut value| value.try_get_f64().ok()) {
+                        Some(sent) => {
+                            latencies.borrow_mut().record(now.saturating_sub(Duration::from_secs_f64(sent)))
+                        }
+                        None => ended += 1,
+                    }
+                }
+            }
+            Ok(())
+        };
+        let (puts, _) = try_join(writer, try_join_all(self.streams.iter().map(reader))).await?;
+        let (latencies, watchers) = (latencies.take(), self.streams.len() * STREAM_WATCHERS);
+        require(latencies.count() == puts * watchers as u64, "watch events were lost or repeated")?;
+        Ok(latencies)
+    }
+}
+
+fn require(holds: bool, otherwise: &str) -> Result<(), Failure> {
+    if holds { Ok(()) } else { Err(otherwise.into()) }
+}
+
+async fn open_watches(connection: &Connection) -> Result<Call<'_>, Failure> {
+    let stream = connection.stream(generator::WATCH)?;
+    for _ in 0..STREAM_WATCHERS {
+        stream.send(&WatchRequest {
+            request_union: Some(RequestUnion::CreateRequest(message::watch("w", ""))),
+        });
+    }
+    for _ in 0..STREAM_WATCHERS {
+        stream.next().await?;
+    }
+    Ok(stream)
+}
+
+/// The requests of `concurrency.STM` in etcd's Go client, for one key.
+async fn update(connection: &Connection, key: String, number: usize) -> Result<(), Failure> {
+    loop {
+        let read: RangeResponse =
+            decode(connection.call(generator::RANGE, &message::range(&key, "")).await?)?;
+        let revision = TargetUnion::ModRevision(read.kvs.first().map_or(0, |kv| kv.mod_revision));
+        let txn = TxnRequest {
+            compare: vec![message::compare(&key, CompareResult::Equal, revision)],
+            ..message::all([message::op(put(key.clone(), number, VALUE_BYTES))])
+        };
+        if decode::<TxnResponse>(connection.call(generator::TXN, &txn).await?)?.succeeded {
+            return Ok(());
+        }
+    }
+}
