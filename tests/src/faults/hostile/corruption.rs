@@ -45,7 +45,7 @@ const REPAIR_LIMIT: Duration = Duration::from_secs(60);
 const KEY: &[u8] = b"rot";
 /// Number of bytes searched at a time.
 const WINDOW: usize = 1 << 20;
-/// Maximum size of an index entry.
+/// Half of the maximum size of a pattern that is searched.
 const NEIGHBOURS: usize = 48;
 
 /// Calls `find` with each piece of the writable memory of a process, and flips the lowest bit at every
@@ -75,21 +75,14 @@ fn flip(member: &Member, find: impl Fn(&[u8]) -> Vec<usize>) -> Result<usize, Bo
     Ok(places.len())
 }
 
-/// Positions of a key's version in the index. An index entry contains lease, revisions and version next to
-/// each other, in any order.
+/// Positions of a key's version in the index. An index entry has these varints next to each other: the
+/// version, the distance between mod and create revision, and the lease.
 fn in_index(piece: &[u8], create: i64, modified: i64, version: i64) -> Vec<usize> {
-    let word = |at: usize| {
-        piece.get(at..at + 8).map(|bytes| i64::from_ne_bytes(bytes.try_into().expect("eight bytes")))
-    };
-    let near = |at: usize, wanted: i64| {
-        let from = at.saturating_sub(NEIGHBOURS - 8);
-        (from..=at + NEIGHBOURS - 8).step_by(8).find(|near| word(*near) == Some(wanted))
-    };
-    let leases = (0..piece.len()).step_by(8).filter(|at| word(*at) == Some(LEASE));
-    leases
-        .filter(|at| near(*at, create).is_some() && near(*at, modified).is_some())
-        .filter_map(|at| near(at, version))
-        .collect()
+    let mut packed = Vec::new();
+    for number in [version, modified - create, LEASE] {
+        prost::encoding::encode_varint(number.cast_unsigned(), &mut packed);
+    }
+    positions(piece, &packed)
 }
 
 fn positions(piece: &[u8], wanted: &[u8]) -> Vec<usize> {
