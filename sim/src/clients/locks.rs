@@ -335,7 +335,7 @@ impl World {
     pub(crate) fn check_claim(&mut self, claim: Claim) {
         match claim {
             Claim::Waits { member, key, watch } => {
-                drop(self.lock_checks.waiting.insert(key, (member, watch)))
+                self.lock_checks.waiting.insert(key, (member, watch));
             }
             Claim::Ends { key } => drop(self.lock_checks.waiting.remove(&key)),
             Claim::Owns { created, revision } => {
