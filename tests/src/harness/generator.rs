@@ -171,6 +171,9 @@ impl Drop for Call<'_> {
         if state.streams.remove(&self.id).is_some_and(|stream| stream.end.is_none()) {
             state.frame(RST_STREAM, 0, self.id, &ERROR_CANCEL.to_be_bytes());
         }
+        if state.closed.is_some() {
+            wake(&mut state.writer);
+        }
     }
 }
 
@@ -222,20 +225,26 @@ async fn read(state: &Shared, mut socket: OwnedReadHalf) -> Failure {
     }
 }
 
+/// Closes the socket after the last call of a closed connection, because a stopping server waits for that.
 async fn write(state: &Shared, mut socket: OwnedWriteHalf) {
     let mut output = Vec::new();
     while socket.write_all(&output).await.is_ok() {
         output.clear();
-        poll_fn(|context| {
+        let is_open = poll_fn(|context| {
             let mut state = state.lock();
+            if state.closed.is_some() && state.streams.is_empty() {
+                return Poll::Ready(false);
+            }
             if state.output.is_empty() {
                 state.writer = Some(context.waker().clone());
                 return Poll::Pending;
             }
             std::mem::swap(&mut state.output, &mut output);
-            Poll::Ready(())
-        })
-        .await;
+            Poll::Ready(true)
+        });
+        if !is_open.await {
+            return;
+        }
     }
 }
 
@@ -489,6 +498,7 @@ impl State {
     /// Fails new calls, and those after the stream `last_served`.
     fn close(&mut self, last_served: u32, reason: &str) {
         self.closed = Some(reason.to_owned());
+        wake(&mut self.writer);
         for (_, stream) in self.streams.iter_mut().filter(|(id, _)| **id > last_served) {
             stream.finish(Err(reason.to_owned()));
         }

@@ -157,6 +157,11 @@ fn measure(options: &Options, output: PathBuf) -> Result<Report, Box<dyn Error>>
         session.expect(speed::runs(options) + footprint::runs(options) + never_stops::runs(options));
         speed::run(&mut session)?;
         footprint::run(&mut session)?;
+        if options.smoke {
+            // The elections and restarts of etcd alone would take half a minute.
+            let others = session.contestants.drain(..session.contestants.len() - 1).count();
+            session.progress.dec_length((others * never_stops::runs(options)) as u64);
+        }
         never_stops::run(&mut session)?;
     }
     session.progress.finish_and_clear();

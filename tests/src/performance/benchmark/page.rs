@@ -11,7 +11,7 @@ const TOP: f64 = 8.0;
 const BOTTOM: f64 = HEIGHT - 28.0;
 /// Size of a plot with bars or dots: its width, the width of the names, and the height of one bar.
 const WIDE: f64 = 586.0;
-const NAMES: f64 = 250.0;
+const NAMES: f64 = 260.0;
 const BAR: f64 = 12.0;
 
 pub fn render(report: &Report) -> String {
@@ -56,12 +56,13 @@ fn never_stops(report: &Report) -> String {
     let rows = &report.never_stops;
     let groups = |figure| rows.iter().map(|row| Group::of(&row.name, row, figure)).collect();
     let overview = [
-        dots("Longest gap between acknowledgements", groups(|run| run.gap_ms)),
-        dots("Slowest write", groups(|run| run.longest_ms)),
+        dots("Longest gap between acknowledgements, ms: median and extremes", groups(|run| run.gap_ms)),
+        dots("Slowest write, ms: median and extremes", groups(|run| run.longest_ms)),
     ];
     let details = format!(
-        "<h2>Latency over time</h2><p>The longest wait of the writes that were due at each moment, in the run \
-         with the longest gap. The event begins at 0 s and lasts as long as the bar below the plot.</p>{}\
+        "<h2>Latency over time</h2><p>The longest wait of the writes that were due at each moment, in the \
+         run with the longest gap. The event begins at 0 s and lasts as long as the bar below the plot.\
+         </p>{}\
          <h2>Percentiles during the events</h2><p>Medians of the runs.</p>{}",
         plots("", rows.iter().map(timeline)),
         plots("", rows.iter().map(|row| percentiles(&row.name, row, |run| &run.percentiles_ms))),
@@ -82,7 +83,11 @@ fn section(table: &Table, above: &str, below: &str) -> String {
         Some(at) => format!("<td>{}<small>{}</small>", escape(&text[..at]), escape(&text[at..])),
         None => format!("<td>{}", escape(text)),
     };
-    let head: String = table.head.iter().map(|text| format!("<th>{}", escape(text))).collect();
+    let head: String = table
+        .head
+        .iter()
+        .map(|text| format!("<th>{}", escape(text).replace(" = ", "&nbsp;=&nbsp;")))
+        .collect();
     let rows: String =
         table.rows.iter().map(|row| format!("<tr>{}\n", row.iter().map(cell).collect::<String>())).collect();
     let failures: String =
@@ -257,13 +262,17 @@ impl Decades {
     }
 
     fn ticks(&self) -> impl Iterator<Item = (f64, String)> {
-        (self.least..=self.most).map(|power| {
+        let factors: &[f32] = if self.most - self.least > 2 { &[1.0] } else { &[1.0, 2.0, 5.0] };
+        let all =
+            (self.least..self.most).flat_map(|power| factors.iter().map(move |factor| (*factor, power)));
+        all.chain([(1.0, self.most)]).map(|(factor, power)| {
             let (unit, shift) = match power {
                 ..0 => ("µs", -3),
                 0..3 => ("ms", 0),
                 3.. => ("s", 3),
             };
-            (self.at(10_f64.powi(power)), format!("{} {unit}", 10_f64.powi(power - shift)))
+            let label = format!("{} {unit}", factor * 10_f32.powi(power - shift));
+            (self.at(f64::from(factor) * 10_f64.powi(power)), label)
         })
     }
 }

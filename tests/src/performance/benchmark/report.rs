@@ -34,7 +34,7 @@ pub struct Row<T> {
     pub id: String,
     pub name: String,
     pub members: usize,
-    /// In the order of [`Report::servers`].
+    /// In the order of [`Report::servers`]; Quorate is last.
     pub outcomes: Vec<Outcome<T>>,
 }
 
@@ -75,7 +75,7 @@ pub const FOOTPRINTS: [(&str, Figure<Footprint>); 6] = [
     ("resident memory with the keys, MiB", |run| run.loaded_mib),
     ("resident memory after a restart, MiB", |run| run.restarted_mib),
     ("disk with the keys, MiB", |run| run.disk_loaded_mib),
-    ("disk 60 s after deleting 61 % and compacting, MiB", |run| run.disk_compacted_mib),
+    ("disk 60 s after the deletes, MiB", |run| run.disk_compacted_mib),
     ("start after kill -9, s", |run| run.start_s),
 ];
 
@@ -253,8 +253,10 @@ impl Report {
         )];
         for Contestant { name, binary, .. } in contestants {
             let printed = String::from_utf8(programs::output(Command::new(binary).arg("--version"))?)?;
-            let version = printed.lines().next().unwrap_or_default();
-            setting.push(format!("{name} is \"{version}\"."));
+            // Quorate prints its own version after that of the etcd that it replaces.
+            let labels = ["Quorate Version: ", "etcd Version: "];
+            let version = labels.iter().find_map(|label| printed.split_once(label)?.1.lines().next());
+            setting.push(format!("Version of {name}: {}.", version.unwrap_or("unknown")));
         }
         if smoke {
             setting.push("This is a smoke run at tiny sizes: the figures mean nothing.".into());
@@ -325,6 +327,12 @@ impl Report {
         self.servers.iter().map(|server| format!("{server}{unit}")).collect()
     }
 
+    /// Like [`Self::heads`], for the events, which a smoke run has only for Quorate.
+    fn event_heads(&self, unit: &str) -> Vec<String> {
+        let outcomes = self.never_stops.iter().take(1).flat_map(|row| &row.outcomes);
+        outcomes.map(|outcome| format!("{}{unit}", outcome.server)).collect()
+    }
+
     /// The heads for [`Row::compare`].
     fn compared_heads(&self, unit: &str, ratio: &str) -> Vec<String> {
         let others = self.servers.iter().filter(|server| *server != QUORATE);
@@ -387,7 +395,7 @@ impl Report {
         Table {
             title: "Memory, disk and start",
             explanation: "One member with 1,000,000 keys of 64 B and random values of 256 B. The disk \
-                includes the WAL.",
+                includes the WAL. The deletes remove 61 % of the keys, and a compaction follows them.",
             head: [vec!["measure".into()], self.compared_heads("", "ratio")].concat(),
             rows: self.footprint.iter().flat_map(rows).collect(),
             is_numeric: true,
@@ -404,7 +412,7 @@ impl Report {
                 .cells(|outcome| Some(outcome.runs.iter().map(|run| run.failed).sum::<usize>().to_string()));
             [vec![row.name.clone()], gaps, slowest, failed].concat()
         };
-        let heads = [" gap ms", " slowest ms", " failed"].map(|unit| self.heads(unit)).concat();
+        let heads = [" gap ms", " slowest ms", " failed"].map(|unit| self.event_heads(unit)).concat();
         Table {
             title: "Never stops",
             explanation: "Three members receive 2,000 writes per second. The gap is the longest time between \
@@ -423,8 +431,9 @@ impl Report {
         let rows = self.never_stops.iter().map(|row| [vec![row.name.clone()], row.cells(note)].concat());
         Table {
             title: "The events themselves",
-            explanation: "A server can avoid pauses by working slowly, so this is its progress in the last run.",
-            head: [vec!["event".into()], self.heads("")].concat(),
+            explanation: "A server can avoid pauses by working slowly, so this is its progress in the \
+                last run.",
+            head: [vec!["event".into()], self.event_heads("")].concat(),
             rows: rows.filter(|cells| cells[1..].iter().any(|cell| !cell.is_empty())).collect(),
             is_numeric: false,
             failures: Vec::new(),

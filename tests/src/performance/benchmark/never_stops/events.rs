@@ -119,7 +119,7 @@ impl Scene<'_> {
             (count, longest) = (count + 1, longest.max(began.elapsed()));
         }
         sleep(self.sizes.hold.saturating_sub(start.elapsed()));
-        Ok(format!("{count} done, in at most {:.1} s", longest.as_secs_f64()))
+        Ok(format!("{count} done, the longest in {:.1} s", longest.as_secs_f64()))
     }
 }
 
