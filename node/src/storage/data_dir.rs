@@ -42,6 +42,8 @@ pub struct DataDir {
     data_key: Option<Arc<DataKey>>,
     /// `None` for a copy without the file of the lock.
     _lock: Option<Flock<fs::File>>,
+    /// See [`lock_wal`].
+    _wal_lock: Option<Flock<fs::File>>,
     /// The directory is only read, through links and copies in a temporary one.
     shadow: Option<TempDir>,
 }
@@ -52,6 +54,7 @@ pub enum DataDirError {
     NotADirectory(PathBuf),
     Etcd(PathBuf),
     Locked { path: PathBuf, holder: Option<i32> },
+    WalLocked(PathBuf),
     Io { path: PathBuf, doing: &'static str, error: io::Error },
 }
 
@@ -74,6 +77,12 @@ impl fmt::Display for DataDirError {
                 }
                 write!(f, "; stop that process, or use another --data-dir")
             }
+            Self::WalLocked(path) => write!(
+                f,
+                "the write-ahead log in {} is in use by another process; stop that process, or use another \
+                 --wal-dir",
+                path.display()
+            ),
             Self::Io { path, doing, error } => write!(f, "cannot {doing} {}: {error}", path.display()),
         }
     }
@@ -95,8 +104,16 @@ impl DataDir {
         // The layout is that of etcd, so that tools and habits of operators remain valid.
         let wal = wal.map_or_else(|| root.join("member/wal"), Path::to_path_buf);
         make(&wal)?;
+        let wal_lock = lock_wal(&wal, FlockArg::LockExclusiveNonblock)?;
         restrict_permissions(&wal);
-        let opened = Self { root: root.to_path_buf(), wal, data_key: None, _lock: Some(lock), shadow: None };
+        let opened = Self {
+            root: root.to_path_buf(),
+            wal,
+            data_key: None,
+            _lock: Some(lock),
+            _wal_lock: wal_lock,
+            shadow: None,
+        };
         let states = opened.states();
         make(&root.join("member"))?;
         if states.numbers().map_err(failed(root, "read"))?.is_empty() {
@@ -122,6 +139,8 @@ impl DataDir {
             return Err(format!("{} is not a directory", root.display()));
         }
         let lock = lock_to_read(root).map_err(|error| error.to_string())?;
+        let wal = wal.map_or_else(|| root.join("member/wal"), Path::to_path_buf);
+        let wal_lock = lock_wal(&wal, FlockArg::LockSharedNonblock).map_err(|error| error.to_string())?;
         let data_key = encryption::read_data_key(&root.join(KEY), encryption_key_file)?;
         let shadow = tempfile::Builder::new().prefix("quorate-check-").tempdir();
         let shadow = shadow.map_err(|error| format!("cannot create a temporary directory: {error}"))?;
@@ -142,8 +161,14 @@ impl DataDir {
                 shadow.path().display()
             )
         })?;
-        let wal = wal.map_or_else(|| root.join("member/wal"), Path::to_path_buf);
-        Ok(Self { root: shadow.path().to_path_buf(), wal, data_key, _lock: lock, shadow: Some(shadow) })
+        Ok(Self {
+            root: shadow.path().to_path_buf(),
+            wal,
+            data_key,
+            _lock: lock,
+            _wal_lock: wal_lock,
+            shadow: Some(shadow),
+        })
     }
 
     /// Whether the directory must not be changed, see [`Self::open_shadow`].
@@ -368,6 +393,19 @@ pub(crate) fn lock_to_read(root: &Path) -> Result<Option<Flock<fs::File>>, DataD
     }
 }
 
+/// Locks the directory of the log, because a process with another data directory may name it in `--wal-dir`.
+/// `None`: the directory is missing, or its file system cannot lock directories.
+fn lock_wal(wal: &Path, how: FlockArg) -> Result<Option<Flock<fs::File>>, DataDirError> {
+    let directory = match fs::File::open(wal) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        opened => opened.map_err(failed(wal, "open"))?,
+    };
+    match Flock::lock(directory, how) {
+        Err((_, Errno::EWOULDBLOCK)) => Err(DataDirError::WalLocked(wal.to_path_buf())),
+        locked => Ok(locked.ok()),
+    }
+}
+
 fn not_locked(root: &Path, path: &Path, errno: Errno) -> DataDirError {
     if errno != Errno::EWOULDBLOCK {
         return failed(path, "lock")(errno.into());
@@ -515,6 +553,25 @@ mod tests {
         );
         drop(first);
         DataDir::open(temporary.path(), None).unwrap();
+    }
+
+    #[test]
+    fn two_data_directories_cannot_share_a_log() {
+        let temporary = tempfile::tempdir().unwrap();
+        let [first, second, wal] = ["first", "second", "wal"].map(|name| temporary.path().join(name));
+        for (own, named) in [(Some(&*wal), &wal), (None, &first.join("member/wal"))] {
+            let running = DataDir::open(&first, own).unwrap();
+            let opened = DataDir::open(&second, Some(named)).unwrap_err().to_string();
+            let checked = DataDir::open_shadow(&second, Some(named), None).unwrap_err();
+            for error in [opened, checked] {
+                assert!(
+                    error.contains("in use by another process") && error.contains("--wal-dir"),
+                    "{error}"
+                );
+            }
+            drop(running);
+            DataDir::open(&second, Some(named)).unwrap();
+        }
     }
 
     #[test]
