@@ -307,7 +307,11 @@ impl StateStore {
                 path.display()
             )));
         }
+        if marks.mark().number > 0 {
+            require_created(path, found.as_deref())?;
+        }
         if found.as_deref() == Some(FORMAT) {
+            create_lock_file(path)?;
             if let Some(list) =
                 tables::changed_lists(path).map_err(failed("read the keyspaces of", path))?.pop()
             {
@@ -341,7 +345,7 @@ impl StateStore {
             Err(error) if is_damage(&error) => {
                 return Err(StateError::Lost(format!("cannot open {}: {error}", path.display())));
             }
-            Err(error) => return Err(StateError::Failed(format!("cannot open {}: {error}", path.display()))),
+            Err(error) => return Err(find_cause(path, &error)),
         };
         if let Some(cut) = marks.mark().truncated_after {
             check_tables(&database, memory, cut)?;
@@ -511,6 +515,39 @@ fn is_damage(error: &fjall::Error) -> bool {
         fjall::Error::Poisoned | fjall::Error::KeyspaceDeleted | fjall::Error::Locked => false,
         _ => true,
     }
+}
+
+/// Checks the files that every store has from its first sync mark on. Without the version, fjall would create
+/// a new store over the old one. Without the names of the keyspaces, it would delete all keyspaces.
+fn require_created(path: &Path, version: Option<&[u8]>) -> Result<(), StateError> {
+    if version != Some(FORMAT) {
+        return Err(StateError::Lost(format!("{} is missing or damaged", path.join("version").display())));
+    }
+    let names = path.join("keyspaces/0/current");
+    if names.try_exists().map_err(failed("read", &names))? {
+        Ok(())
+    } else {
+        Err(StateError::Lost(format!("{} is missing", names.display())))
+    }
+}
+
+/// fjall reports a missing lock file like missing data. The file is empty, and operators and backup tools
+/// take it for a leftover.
+fn create_lock_file(path: &Path) -> Result<(), StateError> {
+    let lock = path.join("lock");
+    fs::OpenOptions::new().append(true).create(true).open(&lock).map(drop).map_err(failed("create", &lock))
+}
+
+/// The reason why fjall cannot open a store, if the error alone proves no damage. fjall seeks to the trailer
+/// of each table, which is an invalid argument in a file that was cut to less than that.
+fn find_cause(path: &Path, error: &fjall::Error) -> StateError {
+    if let fjall::Error::Storage(fjall::LsmError::Io(error)) = error
+        && error.kind() == io::ErrorKind::InvalidInput
+        && let Some(damaged) = tables::check(path, &|_| {}).unwrap_or_default().pop()
+    {
+        return StateError::Lost(damaged);
+    }
+    StateError::Failed(format!("cannot open {}: {}", path.display(), describe(error)))
 }
 
 /// Checks the tables after a journal was truncated. A table that contains a truncated batch proves that the

@@ -168,6 +168,7 @@ mod tests {
         limits::memory::MemoryBudget,
         storage::state::{StateError, StateStore},
     };
+    use std::collections::BTreeSet;
 
     #[test]
     fn any_flipped_byte_in_a_list_of_tables_loses_the_state() {
@@ -185,5 +186,38 @@ mod tests {
         }
         fs::write(&list, intact).unwrap();
         open().unwrap();
+    }
+
+    /// Creates a store. Returns it with the directory of its first keyspace, which has tables at once.
+    fn create() -> (tempfile::TempDir, PathBuf) {
+        let root = tempfile::tempdir().unwrap();
+        StateStore::open(root.path(), MemoryBudget::default(), None).unwrap();
+        let (first, _) = keyspaces(root.path()).unwrap().into_iter().min().unwrap();
+        (root, first)
+    }
+
+    fn assert_lost(store: &Path, file: &Path) {
+        let opened = StateStore::open(store, MemoryBudget::default(), None);
+        let names_file = |what: &String| what.contains(file.to_str().unwrap());
+        assert!(matches!(&opened, Err(StateError::Lost(what)) if names_file(what)), "{opened:?}");
+    }
+
+    #[test]
+    fn an_empty_table_loses_the_state() {
+        let (root, keyspace) = create();
+        let tables = keyspace.join("tables");
+        for table in fs::read_dir(&tables).unwrap() {
+            fs::write(table.unwrap().path(), []).unwrap();
+        }
+        assert_lost(root.path(), &tables);
+    }
+
+    #[test]
+    fn keyspaces_are_kept_if_their_names_are_lost() {
+        let (root, names) = create();
+        fs::remove_file(names.join("current")).unwrap();
+        let others: BTreeSet<_> = keyspaces(root.path()).unwrap().into_iter().collect();
+        assert_lost(root.path(), &names);
+        assert_eq!(others, keyspaces(root.path()).unwrap().into_iter().collect());
     }
 }

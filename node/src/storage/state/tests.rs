@@ -565,16 +565,44 @@ fn a_store_whose_creation_was_interrupted_is_replaced() {
     let temporary = tempfile::tempdir().unwrap();
     let path = temporary.path().join("state");
     Host::open(&path).persister.close();
-    std::fs::remove_file(path.join("version")).unwrap();
+    // The first sync mark is written after the creation.
+    let remove = |name| std::fs::remove_file(path.join(name)).unwrap();
+    remove("synced");
+    remove("version");
     let store = StateStore::open(&path, MemoryBudget::default(), data_key()).unwrap();
     assert!(store.repaired.as_ref().is_some_and(|what| what.contains("moved to")));
     drop(store);
     // After a power failure, the name of the file may exist before its content.
     for torn in [&b""[..], b"FJL", b"\0\0\0\0", b"FJL\0"] {
+        remove("synced");
         std::fs::write(path.join("version"), torn).unwrap();
         let store = StateStore::open(&path, MemoryBudget::default(), data_key()).unwrap();
         assert!(store.repaired.as_ref().is_some_and(|what| what.contains("moved to")), "{torn:?}");
     }
+}
+
+#[test]
+fn a_used_store_without_its_version_is_lost_and_not_created() {
+    let directory = tempfile::tempdir().unwrap();
+    Host::open(directory.path()).persister.close();
+    let version = directory.path().join("version");
+    fs::remove_file(&version).unwrap();
+    // fjall deletes its first journal once the rows are in tables.
+    fs::rename(directory.path().join("0.jnl"), directory.path().join("1.jnl")).unwrap();
+    let opened = StateStore::open(directory.path(), MemoryBudget::default(), data_key());
+    assert!(matches!(&opened, Err(StateError::Lost(what)) if what.contains("version")), "{opened:?}");
+    assert!(!version.exists());
+}
+
+#[test]
+fn a_store_without_its_lock_file_keeps_its_rows() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut host = Host::open(directory.path());
+    drop(host.commit(&[(Table::CurrentVersions, b"k", Some(b"v"))]));
+    host.persister.close();
+    fs::remove_file(directory.path().join("lock")).unwrap();
+    let store = StateStore::open(directory.path(), MemoryBudget::default(), data_key()).unwrap();
+    assert_eq!(store.reader().get(Table::CurrentVersions, b"k").unwrap().unwrap()[..], *b"v");
 }
 
 #[test]
