@@ -171,8 +171,8 @@ impl Found {
         let mut state = open_state(directory, &states.path(oldest), memory);
         phases.state_ms = phases.lap();
         let stored = state.as_ref().ok().and_then(|state| state.applied);
-        let applied = stored.map_or(applied, |stored| stored.index);
-        let log = read_log(segments, &contents, applied, cipher(directory), read);
+        let skipped = stored.map_or(applied, |stored| stored.index);
+        let mut log = read_log(segments, &contents, skipped, cipher(directory), read);
         let state_number = log.as_ref().map_or(oldest, |log| log.state);
         if state_number != oldest {
             // The process ended after it had installed a snapshot and before it had deleted the previous
@@ -183,6 +183,12 @@ impl Found {
                 Ok(false) => Err(ReadFailed::Damaged("the directory does not exist".into())),
                 Err(error) => Err(ReadFailed::Refused(error.to_string())),
             };
+            let stored = state.as_ref().ok().and_then(|state| state.applied);
+            let reached = stored.map_or(applied, |stored| stored.index);
+            if reached < skipped {
+                // This state needs entries that the other one has applied.
+                log = read_log(segments, &read_ahead(segments)?, reached, cipher(directory), &|_| {});
+            }
         }
         phases.log_ms = phases.lap();
         Ok(Self { log, state, machine: None, state_number })

@@ -508,6 +508,20 @@ fn a_lost_state_is_rebuilt_from_a_complete_log() {
     assert_eq!((recovery.log.base.index, recovery.log.entries.len()), (LogIndex(0), 52));
 }
 
+/// The log continues a received state, which is lost. The previous state was not deleted yet.
+#[test]
+fn an_unused_state_hides_no_entries_of_the_log() {
+    let home = tempfile::tempdir().unwrap();
+    let mut member = SingleMember::found(home.path(), WalSettings::default());
+    member.run(&(0..50).map(put).collect::<Vec<_>>());
+    member.planner.adopt(StateNumber(1));
+    member.run(&[put(50)]);
+    member.end();
+    let recovery = recover(&open(home.path()), &flags("one"), MemoryBudget::default()).unwrap();
+    assert_eq!(recovery.machine.applied().index, LogIndex(0));
+    assert_eq!((recovery.log.before.index, recovery.log.entries.len()), (LogIndex(0), 53));
+}
+
 fn only_segment(directory: &DataDir) -> PathBuf {
     let segments = crate::storage::wal::list(directory.wal()).unwrap().segments;
     assert_eq!(segments.len(), 1);
