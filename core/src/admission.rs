@@ -117,7 +117,8 @@ impl fmt::Display for AdmissionError {
                 f,
                 "cluster ID mismatch: member {member} belongs to cluster {theirs}, but this member belongs \
                  to cluster {ours}; --initial-cluster-token and --initial-cluster must be equal on all \
-                 members"
+                 members. In a restored cluster, restore all members from the same snapshot, and replace a \
+                 member that has lost its data"
             ),
             Self::LeftBehind { member, ours, theirs } => write!(
                 f,
@@ -144,7 +145,7 @@ impl fmt::Display for AdmissionError {
                 "member {member} runs on an old copy of its data directory: its log ends at entry {}, and \
                  entries that it has acknowledged are missing. Restore the newest data directory, or run \
                  `etcdctl member remove {member}` and `etcdctl member add`, and start the member with an \
-                 empty data directory",
+                 empty data directory (and an empty --wal-dir)",
                 log_end.index
             ),
             Self::OldIncarnation { member, seen, incarnation } => write!(

@@ -210,7 +210,8 @@ pub enum WalDamage {
 impl fmt::Display for WalDamage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const REPLACE: &str = "replace this member, because data that it has acknowledged is lost: run \
-             `etcdctl member remove` and `etcdctl member add`, and start it with an empty data directory";
+             `etcdctl member remove` and `etcdctl member add`, and start it with an empty data directory \
+             (and an empty --wal-dir)";
         match self {
             Self::Corrupt { segment, offset, what } => {
                 write!(f, "{} is corrupt at offset {offset}: {what}; {REPLACE}", segment_file_name(*segment))

@@ -79,7 +79,7 @@ impl Wrapped {
             format!(
                 "the data key in {} is damaged ({error}), so the data directory cannot be decrypted. \
                  Restore the file from a copy, or replace this member: run `etcdctl member remove` and \
-                 `etcdctl member add`, and start it with an empty data directory",
+                 `etcdctl member add`, and start it with an empty data directory (and an empty --wal-dir)",
                 path.display()
             )
         })
@@ -151,7 +151,7 @@ fn missing_data_key(path: &Path) -> String {
         "--encryption-key-file is set, but the data directory has no data key ({} is missing). If the data \
          is encrypted, restore this file. If not, start without --encryption-key-file; to encrypt the data, \
          replace this member: run `etcdctl member remove` and `etcdctl member add`, and start it with an \
-         empty data directory",
+         empty data directory (and an empty --wal-dir)",
         path.display()
     )
 }
