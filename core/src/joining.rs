@@ -129,6 +129,8 @@ pub struct Joining {
     /// The members that the flags name, each with its peer URLs.
     initial_cluster: BTreeMap<String, Vec<String>>,
     name: String,
+    /// See [`Self::known_as`].
+    known: Option<Identity>,
     /// For each member, the last reason why its answer did not help.
     said: BTreeMap<String, Said>,
 }
@@ -144,7 +146,14 @@ impl Joining {
     /// `name` is this process in `initial_cluster`, which has all members with their sorted peer URLs.
     #[must_use]
     pub const fn new(initial_cluster: BTreeMap<String, Vec<String>>, name: String) -> Self {
-        Self { initial_cluster, name, said: BTreeMap::new() }
+        Self { initial_cluster, name, known: None, said: BTreeMap::new() }
+    }
+
+    /// Sets the identity that an earlier start has stored. While the cluster has this member, the flags are
+    /// not judged, as in etcd: other members may have been added or removed since.
+    #[must_use]
+    pub fn known_as(self, known: Option<Identity>) -> Self {
+        Self { known, ..self }
     }
 
     /// The members to ask, all at once, and their addresses.
@@ -196,8 +205,18 @@ impl Joining {
         }
     }
 
-    /// The flags must describe the current cluster, including this process, as etcd demands.
     fn place(&self, running: ClusterMembers) -> Result<Place, JoinError> {
+        let identity = |member: &ClusterMember| Identity { cluster: running.cluster, member: member.member };
+        let known = running.members.iter().find(|member| self.known == Some(identity(member)));
+        let own = known.map_or_else(|| self.find_by_flags(&running), Ok)?;
+        if own.has_started {
+            return Err(JoinError::Wiped(own.member));
+        }
+        Ok(Place { identity: identity(own), configuration: configuration(&running.members) })
+    }
+
+    /// The flags must describe the current cluster, including this process, as etcd demands.
+    fn find_by_flags<'a>(&self, running: &'a ClusterMembers) -> Result<&'a ClusterMember, JoinError> {
         let flags = self.initial_cluster.len();
         let differs = |difference| Err(JoinError::Differs { running: running.clone(), flags, difference });
         if running.members.len() != flags {
@@ -213,12 +232,7 @@ impl Joining {
                 None => return differs(Difference::Unnamed(member.clone())),
             }
         }
-        let Some(own) = own else { return differs(Difference::Ambiguous(self.name.clone())) };
-        if own.has_started {
-            return Err(JoinError::Wiped(own.member));
-        }
-        let identity = Identity { cluster: running.cluster, member: own.member };
-        Ok(Place { identity, configuration: configuration(&running.members) })
+        own.map_or_else(|| differs(Difference::Ambiguous(self.name.clone())), Ok)
     }
 }
 
@@ -292,6 +306,16 @@ mod tests {
             assert_eq!(joining.on_answer("old", answer.clone()), Ok(None), "it may lag behind");
             let error = joining.on_answer("old", answer).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn known_member_joins_after_the_members_have_changed() {
+        let answer = running(&[(1, "http://a:1", true), (2, "http://b:1", false), (3, "http://c:1", true)]);
+        for (cluster, member, joins) in [(7, 2, true), (8, 2, false), (7, 4, false), (7, 3, false)] {
+            let known = Identity { cluster: ClusterId(cluster), member: MemberId(member) };
+            let place = joining(&BOTH).known_as(Some(known.clone())).on_answer("old", answer.clone());
+            assert_eq!(place.unwrap().map(|place| place.identity), joins.then_some(known));
         }
     }
 

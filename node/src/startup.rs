@@ -45,7 +45,8 @@ pub fn run(config: Config) -> Result<(), String> {
     log_start(&config, &directory, &sockets.clients);
     let system = threads::system();
     let members = || system.block_on(discovery::first_members(&config));
-    let ask_cluster = || system.block_on(join::join(&members()?.members, &config.name, &tls.peers));
+    let ask_cluster =
+        |known| system.block_on(join::join(&members()?.members, &config.name, known, &tls.peers));
     let found = || {
         let FirstMembers { members, token } = members()?;
         Founding::new(&members, &config.name, &token)

@@ -10,25 +10,28 @@ use crate::{
 use futures::{StreamExt, stream::FuturesUnordered};
 use quorate_core::admission::ClusterMembers;
 use quorate_core::joining::{ASK_AGAIN_AFTER, JOIN_TIMEOUT, Joining, Place};
+use quorate_core::wal::Identity;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::{
     task::spawn_blocking,
     time::{Instant, sleep, timeout_at},
 };
 
-/// Asks the running cluster for its members, and finds this one among them.
+/// Asks the running cluster for its members, and finds this one among them. `known`: the identity from an
+/// earlier start.
 ///
 /// # Errors
 /// No member answers in time, or the flags do not describe the running cluster.
 pub async fn join(
     initial_cluster: &BTreeMap<String, Vec<Url>>,
     name: &str,
+    known: Option<Identity>,
     tls: &PeerTls,
 ) -> Result<Place, String> {
     let texts = initial_cluster
         .iter()
         .map(|(member, urls)| (member.clone(), urls.iter().map(ToString::to_string).collect()));
-    let mut joining = Joining::new(texts.collect(), name.to_owned());
+    let mut joining = Joining::new(texts.collect(), name.to_owned()).known_as(known);
     let ask = |member, pause, before| async move {
         sleep(pause).await;
         let mut answer = transport::request_members(&initial_cluster[&member], tls).await;

@@ -6,6 +6,7 @@ use crate::{
     limits::memory::{MemoryBudget, RECENT_ROWS, UNPERSISTED},
     storage::{
         data_dir::DataDir,
+        durable,
         state::{FjallReader, StateStore},
         wal,
     },
@@ -33,8 +34,9 @@ use std::{
     time::Instant,
 };
 
-/// Asks the running cluster for the id of this member and the other members.
-pub type Join<'a> = &'a dyn Fn() -> Result<identity::Place, String>;
+/// Asks the running cluster for the id of this member and the other members. The argument is the identity in
+/// the log, if there is a log.
+pub type Join<'a> = &'a dyn Fn(Option<Identity>) -> Result<identity::Place, String>;
 
 /// Learns the first members of a new cluster. May wait until the last one has started.
 pub type Discover<'a> = &'a dyn Fn() -> Result<Founding, String>;
@@ -99,6 +101,10 @@ pub fn recover(
     let decision = found.decide(directory, flags)?;
     if matches!(decision, Start::Replay | Start::AwaitState) && found.state_found() != StateFound::Empty {
         found.replace_lost_state(directory, memory)?;
+        return recover(directory, flags, memory);
+    }
+    if found.is_replaced_founder(flags) {
+        found.leave_founder(directory, &files)?;
         return recover(directory, flags, memory);
     }
     let Found { log, state, machine, state_number, .. } = found;
@@ -260,6 +266,32 @@ impl Found {
         );
         Ok(())
     }
+
+    /// Whether the log has only the list of founders, and the running cluster expects a new member in this
+    /// place. A start with `--initial-cluster-state=new` writes such a log before the others can reject it.
+    fn is_replaced_founder(&self, flags: &Flags<'_>) -> bool {
+        let (Ok(log), Some(join)) = (&self.log, flags.join) else { return false };
+        log.holds_only_bootstrap()
+            && log.planner.end().index > LogIndex(0)
+            && join(Some(log.identity.clone())).is_ok_and(|place| place.identity != log.identity)
+    }
+
+    /// Empties the data directory. The state comes first, because a state without a log prevents a start.
+    fn leave_founder(self, directory: &DataDir, files: &wal::Listing) -> Result<(), String> {
+        let state = directory.states().path(self.state_number);
+        // The files must be closed first.
+        drop(self);
+        StateStore::delete(&state).map_err(|error| error.to_string())?;
+        let created = fs::create_dir(&state).and_then(|()| durable::sync_name(&state));
+        created.map_err(|error| format!("cannot create {}: {error}", state.display()))?;
+        let aside = files.move_aside(directory.wal()).map_err(|error| error.to_string())?;
+        tracing::warn!(
+            target: "quorate", moved_to = %aside.unwrap_or_default().display(),
+            "the log of an earlier start with --initial-cluster-state=new has no data and was moved aside; \
+             this member joins the running cluster"
+        );
+        Ok(())
+    }
 }
 
 fn unreadable(directory: &DataDir, error: &io::Error) -> String {
@@ -327,7 +359,7 @@ fn begin(
 ) -> Result<(Identity, Vec<Entry>, Configuration), String> {
     let is_empty = log.is_none_or(|log| log.planner.end().index == LogIndex(0));
     if let (Some(join), true) = (flags.join, is_empty) {
-        let identity::Place { identity, configuration } = join()?;
+        let identity::Place { identity, configuration } = join(log.map(|log| log.identity.clone()))?;
         return match log.map(|log| &log.identity) {
             Some(owner) if *owner != identity => Err(format!(
                 "the data directory {} belongs to member {} of cluster {}, but the running cluster knows \

@@ -122,9 +122,10 @@ fn content(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 fn initial_flags_are_ignored_once_there_is_data() {
     let home = tempfile::tempdir().unwrap();
     found(home.path(), &[]);
-    let must_not_ask = || panic!("a member with entries must not ask the cluster for its id");
+    let unanswered = |_| Err("no member answers".to_owned());
+    let listed = |known: Option<Identity>| Ok(identity::Place { identity: known.unwrap(), ..place(9) });
     let unusable = Flags { founding: Err("couldn't find local name".into()), join: None, discover: None };
-    for flags in [flags("another"), alone("one"), unusable, joining(&must_not_ask)] {
+    for flags in [flags("another"), alone("one"), unusable, joining(&unanswered), joining(&listed)] {
         let recovery = recover(&open(home.path()), &flags, MemoryBudget::default()).unwrap();
         assert_eq!((recovery.identity, recovery.founded), (founding("one").identity(), false));
         assert_eq!(
@@ -152,8 +153,11 @@ fn place(member: u64) -> identity::Place {
 #[test]
 fn a_joining_member_asks_for_its_id_until_its_log_has_entries() {
     let home = tempfile::tempdir().unwrap();
-    let join = || Ok(place(9));
     for incarnation in 1..=3 {
+        let join = |known: Option<Identity>| {
+            assert_eq!(known, (incarnation > 1).then(|| place(9).identity));
+            Ok(place(9))
+        };
         let directory = open(home.path());
         let recovery = recover(&directory, &joining(&join), MemoryBudget::default()).unwrap();
         assert_eq!(
@@ -163,7 +167,7 @@ fn a_joining_member_asks_for_its_id_until_its_log_has_entries() {
         assert!(recovery.log.entries.is_empty() && recovery.log.holds_only_bootstrap());
         write_and_stop(&directory, recovery.log.planner, &[]);
     }
-    let other = || Ok(place(10));
+    let other = |_| Ok(place(10));
     let error = recover(&open(home.path()), &joining(&other), MemoryBudget::default()).unwrap_err();
     assert!(
         error.contains("belongs to member 9 of cluster 7") && error.contains("as a of cluster 7"),
@@ -171,10 +175,22 @@ fn a_joining_member_asks_for_its_id_until_its_log_has_entries() {
     );
 }
 
+/// A member that has lost its data is often started once with its first flags before it is replaced.
+#[test]
+fn a_rejected_founder_joins_under_its_new_id() {
+    let home = tempfile::tempdir().unwrap();
+    SingleMember::found(home.path(), WalSettings::default()).apply_founders();
+    let join = |_| Ok(place(9));
+    let recovery = recover(&open(home.path()), &joining(&join), MemoryBudget::default()).unwrap();
+    assert_eq!((recovery.identity, recovery.bootstrap), (place(9).identity, place(9).configuration));
+    assert!(recovery.log.entries.is_empty() && recovery.machine.configuration().is_none());
+    assert!(home.path().join("member/wal/aside-1").exists());
+}
+
 #[test]
 fn a_failed_join_leaves_the_data_directory_empty() {
     let home = tempfile::tempdir().unwrap();
-    let join = || Err("no member answers".to_owned());
+    let join = |_| Err("no member answers".to_owned());
     let error = recover(&open(home.path()), &joining(&join), MemoryBudget::default()).unwrap_err();
     assert_eq!(error, "no member answers");
     found(home.path(), &[]);
@@ -237,7 +253,7 @@ fn release(directory: &DataDir, requested_by: MemberId) -> LogIndex {
 /// different flags.
 #[test]
 fn a_member_without_state_waits_for_a_snapshot() {
-    let must_not_ask = || panic!("a member with entries must not ask the cluster for its id");
+    let must_not_ask = |_| panic!("a member with entries must not ask the cluster for its id");
     let (own, other) = (founding("one").member, MemberId(8));
     for (requested_by, flags) in [(own, flags("one")), (own, joining(&must_not_ask)), (other, alone("one"))] {
         let home = tempfile::tempdir().unwrap();
@@ -393,6 +409,12 @@ impl SingleMember {
                 | MachineEffect::Members(_) => {}
             }
         }
+    }
+
+    /// Applies the entries that a founder writes itself, and ends the process.
+    fn apply_founders(mut self) {
+        self.run(&[]);
+        self.end();
     }
 
     /// Ends the process without changing its files.
