@@ -11,7 +11,7 @@ use crate::{
         routes::{Method, Routes},
         watch::watch_responses,
     },
-    limits::permit::WithPermit,
+    limits::permit::{ResponsePermit, WithPermit},
     metrics::rpcs::RpcId,
     proto::etcdserverpb as pb,
     service::{Call, Service},
@@ -141,7 +141,7 @@ fn method<B: Backend>(service: &Arc<Service<B>>, rpc: RpcId) -> Method {
 }
 
 fn one(response: &impl Message) -> Result<Responses, ApiError> {
-    Responses::one(response, Default::default())
+    Responses::one(response, ResponsePermit::default())
 }
 
 fn large(WithPermit { response, permit }: WithPermit<impl Message>) -> Result<Responses, ApiError> {

@@ -102,7 +102,7 @@ impl Requests {
         self.prefix_bytes = 0;
     }
 
-    /// `None`: the client has ended its side of the stream, or has cancelled the RPC.
+    /// `None`: the client has ended its side of the stream.
     fn poll_message(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, ApiError>> {
         loop {
             if let Some(message) = self.take_message()? {
