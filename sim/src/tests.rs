@@ -349,8 +349,8 @@ fn the_operator_stops_a_removed_member_that_nobody_can_tell() {
 }
 
 /// Seed 1332 has a watch at a member that is left behind. In seed 1444, the recovery reuses the term of
-/// entries that the survivor had not synced. In seed 3188, the survivor's disk was full, and in seed 3498, its
-/// first write was not durable.
+/// entries that the survivor had not synced. In seed 3188, the survivor's disk was full, and in seed 3498,
+/// its first write was not durable.
 #[test]
 fn checks_ignore_the_remains_of_a_lost_cluster() {
     for seed in [1332, 1444, 3188, 3498] {

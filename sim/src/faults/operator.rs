@@ -379,7 +379,7 @@ impl World {
         if let Some(rejection) = self.dismissal(member) {
             return self.reject(member, &rejection);
         }
-        // All members that the process knows have moved or left, so nobody can tell it. The operator stops it.
+        // All members that the process knows have moved or left, so the operator must stop it.
         if self.phase != Phase::Chaos && !self.alive().any(|other| self.knows_address(member, other)) {
             return self.on_removed(member);
         }

@@ -32,8 +32,8 @@ fn add(fixture: &Fixture, name: &str, through: usize) -> Result<Member, Box<dyn 
     Ok(member)
 }
 
-/// Removes a member, then adds and starts a new one, by asking `through`. Returns the index of the new member,
-/// once it has accepted a write.
+/// Removes a member, then adds and starts a new one, by asking `through`. Returns the index of the new
+/// member, once it has accepted a write.
 pub(super) fn replace(fixture: &mut Fixture, old: usize, through: usize) -> Result<usize, Box<dyn Error>> {
     let id = fixture.cluster.members[old].id()?;
     fixture.cluster.members[through].change_members(&["member", "remove", &id])?;
