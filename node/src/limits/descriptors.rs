@@ -37,6 +37,21 @@ impl Descriptors {
         Self(limit.unwrap_or(usize::MAX))
     }
 
+    /// With a lower limit, a member could report that it is ready and then accept no connection.
+    ///
+    /// # Errors
+    /// The limit is below the needs of the member itself. The text contains the next step.
+    pub fn require_enough(self) -> Result<(), String> {
+        if self.0 >= OWN {
+            return Ok(());
+        }
+        Err(format!(
+            "the limit of open files is {}, but a member needs at least {OWN}; raise the limit (ulimit -n, \
+             LimitNOFILE)",
+            self.0
+        ))
+    }
+
     /// Table files of one state store.
     #[must_use]
     pub fn for_tables(self) -> usize {
@@ -60,6 +75,12 @@ impl Descriptors {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_limit_below_the_needs_of_a_member_is_rejected() {
+        assert_eq!(Descriptors(OWN).require_enough(), Ok(()));
+        assert!(Descriptors(OWN - 1).require_enough().unwrap_err().contains("ulimit -n"));
+    }
 
     #[test]
     fn clients_get_the_descriptors_that_the_member_does_not_need() {

@@ -70,7 +70,7 @@ const PROBE_CONNECTIONS: usize = 64;
 /// Serves until a signal arrives or this member is removed from the cluster, and then ends the process.
 ///
 /// # Errors
-/// A thread or a socket that cannot be used, for the operator.
+/// Too few file descriptors, or a thread or a socket that cannot be used, for the operator.
 pub(super) async fn serve(
     config: Config,
     directory: DataDir,
@@ -78,6 +78,7 @@ pub(super) async fn serve(
     sockets: Sockets,
     tls: Tls,
 ) -> Result<(), String> {
+    Descriptors::of_process().require_enough()?;
     let member = RunningMember::start(config, directory, recovered, tls)?;
     member.serve_peers(sockets.peers)?;
     // Health checks are served before clients, so that operators can see why a starting member is not ready.
