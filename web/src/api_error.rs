@@ -345,7 +345,7 @@ impl ApiError {
             Self::UnexpectedCompression => {
                 (Internal, FORM, "grpc: compressed flag set with identity or empty encoding")
             }
-            Self::MessageCut => (Internal, FORM, "unexpected EOF"),
+            Self::MessageCut => (Unknown, FORM, "unexpected EOF"),
             Self::MessageMissing => (Unknown, FORM, "EOF"),
             Self::UnknownEncoding(name) => {
                 let text = format!("grpc: Decompressor is not installed for grpc-encoding {name:?}");

@@ -103,8 +103,8 @@ async fn malformed_messages_return_the_errors_of_etcd(server: &mut TestServer) -
         ("identity", &[2, 0, 0, 0, 0], Code::Internal, "grpc: received unexpected payload format 2"),
         // The rest of this text comes from the protobuf library.
         ("identity", &[0, 0, 0, 0, 1, 0xff], Code::Internal, "grpc: error unmarshalling request: "),
-        ("identity", &[0, 0, 0, 0, 2, 0], Code::Internal, "unexpected EOF"),
-        ("identity", &[0, 0], Code::Internal, "unexpected EOF"),
+        ("identity", &[0, 0, 0, 0, 2, 0], Code::Unknown, "unexpected EOF"),
+        ("identity", &[0, 0, 0, 0, 2], Code::Unknown, "unexpected EOF"),
         ("identity", &[], Code::Unknown, "EOF"),
     ];
     for (encoding, bytes, code, text) in cases {
