@@ -231,7 +231,7 @@ fn a_member_with_a_failed_read_stops_and_restarts() {
 
 #[test]
 fn members_catch_up_although_reads_of_the_log_fail() {
-    let kill = |at| ScheduledFault {
+    let kill = |at: u64| ScheduledFault {
         at_ms: 4_000 * at,
         fault: Fault::Kill { member: 1, down_ms: 3_000, at_write: false },
     };
