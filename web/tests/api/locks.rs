@@ -134,7 +134,7 @@ async fn a_client_leaves_the_lock_queue_at_its_deadline() {
     request.set_timeout(Duration::from_millis(500));
     let refused = received(LockClient::new(routes(&local)).lock(request).await);
     assert_eq!(refused, (Code::DeadlineExceeded, "context deadline exceeded".to_owned()));
-    assert_eq!(queue_keys(&local, "l").await, ["l/1"]);
+    until_queue_is(&local, "l", &["l/1"]).await;
 }
 
 #[tokio::test]
