@@ -342,6 +342,12 @@ fn a_slow_reader_may_learn_late_that_it_owns_a_lock() {
     assert_eq!(run(&nemesis::schedule(5450), CheckOptions::default(), None).violation, None);
 }
 
+/// In seed 8417, the clock of the leader runs 30 % fast, which makes a rounded millisecond count.
+#[test]
+fn cluster_time_may_advance_as_fast_as_the_fastest_clock() {
+    assert_eq!(run(&nemesis::schedule(8417), CheckOptions::default(), None).violation, None);
+}
+
 /// In seed 3408, all members that a removed member knows have left or moved.
 #[test]
 fn the_operator_stops_a_removed_member_that_nobody_can_tell() {

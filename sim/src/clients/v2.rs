@@ -180,7 +180,8 @@ impl World {
             self.v2.time = (term, time);
         }
         let (_, first) = self.v2.time;
-        let passed = (self.now - since) / MILLION * (MILLION + self.schedule.drift_ppm()) / MILLISECOND + 1;
+        let elapsed_ms = (self.now - since).div_ceil(MILLISECOND);
+        let passed = elapsed_ms * (MILLION + self.schedule.drift_ppm()) / MILLION + 1;
         if time.0 > first.0 + passed {
             let text = || {
                 format!(

@@ -42,6 +42,9 @@ pub(super) enum Method {
 
 pub(super) type Responding = BoxFuture<'static, Result<Responses, ApiError>>;
 
+/// The response to a request that is not served.
+type Rejection = Box<Response<ResponseBody>>;
+
 impl fmt::Debug for Routes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Routes").finish_non_exhaustive()
@@ -87,7 +90,7 @@ impl Routes {
         &self,
         request: Request<Body>,
         connection: Option<Connection>,
-    ) -> Result<(RunningRpc, Result<Call, ApiError>, Requests), Box<Response<ResponseBody>>> {
+    ) -> Result<(RunningRpc, Result<Call, ApiError>, Requests), Rejection> {
         let server = &self.0.server;
         let reject = |status: StatusCode, error: ApiError| {
             let mut rejection = Status::from(server.counted(error)).into_http();
