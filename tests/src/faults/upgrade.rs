@@ -6,12 +6,16 @@ mod earlier_data;
 
 use crate::harness::{
     load::{LoadOptions, PersistentClients},
-    process::{Cluster, Member, Server, Site},
+    process::{Cluster, Member, Server, Site, metric},
     run::{RECOVERY_LIMIT, Run, WHOLE_LOG},
 };
 use nix::sys::signal::Signal;
 use quorate_core::feature_level::FeatureLevel;
-use std::{error::Error, path::PathBuf, time::Duration};
+use std::{
+    error::Error,
+    path::PathBuf,
+    time::{Duration, Instant},
+};
 
 /// Makes a member claim the feature level of a later release.
 const CLAIM: &str = "QUORATE_TEST_FEATURE_LEVEL";
@@ -46,7 +50,8 @@ struct Upgrade {
     writes: u64,
     earlier: PathBuf,
     later: PathBuf,
-    /// Whether the later release is this one with a claim.
+    /// Whether the later release is simulated: this release runs with [`CLAIM`] set, and so claims a newer
+    /// feature level.
     claims: bool,
 }
 
@@ -72,7 +77,7 @@ pub fn run(options: &Options) -> Result<bool, Box<dyn Error>> {
     let persistent = PersistentClients::start(&run.runtime, &run.recorder, &endpoints, RECOVERY_LIMIT);
     let writes = if options.smoke { 500 } else { options.writes };
     let mut upgrade = Upgrade { run, writes, earlier, later, claims: options.from.is_none() };
-    // The way back is open as long as one member has the earlier release.
+    // A downgrade is possible as long as at least one member still runs the earlier release.
     for (member, release) in [
         (0, Release::Later),
         (1, Release::Later),
@@ -85,6 +90,7 @@ pub fn run(options: &Options) -> Result<bool, Box<dyn Error>> {
         upgrade.restart(member, release)?;
     }
     if upgrade.claims {
+        upgrade.wait_for_later_level()?;
         upgrade.refuse_earlier_release()?;
     }
     upgrade.run.recorder.stop();
@@ -128,6 +134,23 @@ impl Upgrade {
             member.environment.push((CLAIM.to_owned(), (FeatureLevel::NEWEST.0 + 1).to_string()));
         }
         Ok(member.start()?)
+    }
+
+    /// A member serves clients before its announcement of the new feature level is committed.
+    fn wait_for_later_level(&self) -> Result<(), Box<dyn Error>> {
+        let deadline = Instant::now() + RECOVERY_LIMIT;
+        for member in &self.run.cluster.members {
+            while metric(member, "quorate_feature_level")? <= FeatureLevel::NEWEST.0.into() {
+                if Instant::now() >= deadline {
+                    let name = &member.name;
+                    return Err(
+                        format!("the feature level of {name} did not rise in {RECOVERY_LIMIT:?}").into()
+                    );
+                }
+                std::thread::park_timeout(Duration::from_millis(20));
+            }
+        }
+        Ok(())
     }
 
     /// Once all members are upgraded, the earlier release must refuse the data and leave it intact.
