@@ -18,7 +18,7 @@ pub use own_log::OwnLog;
 pub use roster::{Announced, ClusterMember, ClusterMembers, Roster};
 use serde::{Deserialize, Serialize};
 
-/// Members that are remembered; far more than any cluster has.
+/// Maximum number of members whose last process is remembered. No cluster has nearly as many.
 pub const MEMBERS_SEEN_MAX: usize = 64;
 /// Maximum number of connections per member: two, plus those whose end has not been noticed yet.
 pub const MEMBER_CONNECTIONS_MAX: usize = 16;
@@ -42,7 +42,8 @@ pub struct PeerIdentity {
     pub incarnation: Incarnation,
     /// A random number that tells apart two processes that were started from copies of one directory.
     pub process: u64,
-    /// The data directory holds no entry from a leader. This stays true when a wiped member is started again.
+    /// The data directory holds no entry from a leader. A wiped member stays fresh, however often it is
+    /// restarted.
     pub fresh: bool,
     /// See [`OwnLog::proven`].
     pub log_end: LogId,
@@ -65,8 +66,8 @@ pub enum AdmissionError {
         ours: ClusterId,
         theirs: ClusterId,
     },
-    /// One member has founded this cluster with the data of an earlier one, and has left this member behind.
-    /// The process is told that the member was removed.
+    /// A surviving member has founded this cluster with the data of an earlier cluster, to which the checked
+    /// process still belongs. The process gets the error for a removed member.
     LeftBehind {
         member: MemberId,
         ours: ClusterId,
@@ -219,7 +220,8 @@ impl Facts {
         match self {
             // A process with data may be left over from an earlier cluster at the same address.
             Self { cluster: Cluster::OtherAtOurAddress, is_fresh: true, .. } => Verdict::Founder,
-            // No member id is given twice, so this cluster continues the data of the other one.
+            // Member ids are never reused. So if this cluster lists the id as removed, this cluster was
+            // founded with the data of the process's cluster.
             Self { cluster: Cluster::Other | Cluster::OtherAtOurAddress, is_removed: true, .. }
                 if !planted(Mutant::ForgetLeftBehind) =>
             {
@@ -235,7 +237,8 @@ impl Facts {
             }
             Self { is_fresh: true, has_started: true, .. } => Verdict::Wiped,
             Self { earlier: Earlier::Answers, .. } => Verdict::Cloned,
-            // The earlier process had a log, even if only a founder's.
+            // The earlier process had a log, at least the bootstrap entries. This process has no entry from a
+            // leader and no later incarnation, so the data was wiped.
             Self { is_fresh: true, earlier: Earlier::After, .. } => Verdict::Wiped,
             Self { lacks_confirmed: true, .. } if !planted(Mutant::AcceptOldCopy) => Verdict::OldCopy,
             Self { earlier: Earlier::After, .. } => Verdict::OldIncarnation,
@@ -356,7 +359,8 @@ impl Admission {
         }
     }
 
-    /// Records a new connection of an accepted process. Other members are remembered while there is room.
+    /// Records a new connection of an accepted process. If the table is full, forgets the disconnected member
+    /// that has been silent for longest.
     pub fn opened(&mut self, peer: &PeerIdentity, channel: Channel, now: Monotonic) {
         if self.seen.len() >= MEMBERS_SEEN_MAX && !self.seen.contains_key(&peer.member) {
             let longest_gone =

@@ -246,7 +246,7 @@ pub use prepare::{
     COMMAND_BYTES, Prepared, check_and_prepare, growth_bytes, prepare, raft_request_bytes, validate,
 };
 
-/// A command may visit each key of the store once, and this many keys more: see
+/// A command may visit each key of the store once, plus this many additional keys: see
 /// [`crate::machine::View::cost`]. Equal on all members, because they must agree on which commands to reject.
 ///
 /// This allows one pass over a store of any size, but not many. A txn of 128 ops that each visit a million

@@ -60,8 +60,8 @@ impl Entry {
 }
 
 impl Payload {
-    /// The request that this entry carries out. The member that received it answers it after applying the
-    /// entry.
+    /// The request that this entry carries out. The member that received the request responds after applying
+    /// the entry.
     #[must_use]
     pub const fn request(&self) -> Option<RequestId> {
         match self {

@@ -38,7 +38,7 @@ pub enum ClusterReply {
     Unknown(String),
 }
 
-/// The place of a new process in a running cluster.
+/// The *place* of a new process in a running cluster: its ids, and the list of members.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Place {
     pub identity: Identity,
@@ -123,7 +123,7 @@ impl fmt::Display for JoinError {
     }
 }
 
-/// A process that looks for its place.
+/// The state of a new process while it asks the running members for its [`Place`].
 #[derive(Debug)]
 pub struct Joining {
     /// The members that the flags name, each with its peer URLs.
@@ -138,7 +138,7 @@ pub struct Joining {
 #[derive(Debug)]
 enum Said {
     Nothing(String),
-    /// There is no place for this process, according to a list that may be old.
+    /// The member's list does not allow this process to join, but the list may be outdated.
     Rejected(JoinError),
 }
 
@@ -149,8 +149,8 @@ impl Joining {
         Self { initial_cluster, name, known: None, said: BTreeMap::new() }
     }
 
-    /// Sets the identity that an earlier start has stored. While the cluster has this member, the flags are
-    /// not judged, as in etcd: other members may have been added or removed since.
+    /// Sets the identity that an earlier start has stored. As in etcd, the flags are not compared with the
+    /// cluster as long as the cluster has this member: other members may have been added or removed since.
     #[must_use]
     pub fn known_as(self, known: Option<Identity>) -> Self {
         Self { known, ..self }

@@ -192,8 +192,8 @@ impl<R: StateReader> Machine<R> {
         (self.applier.v2.space().time(), self.applier.v2.next_expiry())
     }
 
-    /// The announcement that this member must make, because its release does not support the level that it
-    /// announced last.
+    /// The announcement that this member must make if the level that it last announced differs from the
+    /// newest level that its release supports.
     #[must_use]
     pub fn due_announcement(&self) -> Option<LevelAnnouncement> {
         let (member, newest) = (self.member(), self.limits.feature_level);
@@ -340,7 +340,8 @@ impl<R: StateReader> Machine<R> {
         store.compacted_to = persisted.compacted_to;
         store.reader = reader;
         let evicted = store.evict(self.limits.cached_bytes, persisted.revision);
-        // Otherwise the published view stays valid, because it has a reader of its own.
+        // Publish a new view only if rows were compacted or evicted. If not, the published view stays valid,
+        // because it has its own reader.
         self.dirty |= compacted || evicted;
         if self.compactor.on_persisted(self.applier.store.compact_revision, persisted.compacted_to) {
             out.push(MachineEffect::SyncState);

@@ -129,11 +129,11 @@ impl Default for MemberSettings {
     }
 }
 
-/// Opens both halves from what recovery found. `bootstrap` is the configuration of a new cluster; it counts
-/// until the machine has one stored. `stored_bytes` is the size of the state store.
+/// Opens both halves from what recovery found. `bootstrap` is the configuration of a new cluster; it is used
+/// until the machine has stored a configuration. `stored_bytes` is the size of the state store.
 ///
 /// A member that joins a cluster starts with an empty log. Its `bootstrap` configuration comes from the other
-/// members and says whom to accept messages from until its own log has the members.
+/// members and lists the peers from which it accepts messages until its own log has a configuration.
 ///
 /// If the state is lost, the machine must be new and marked as diverged ([`Machine::mark_diverged`]); another
 /// member's state then replaces it.

@@ -152,7 +152,7 @@ pub struct Place<'a> {
 }
 
 impl StartError {
-    /// The text for the operator: the fault, its place, and the next step.
+    /// The text for the operator: the fault, the directory, and the next step.
     #[must_use]
     pub fn explain(self, log: Place<'_>, state: Place<'_>) -> String {
         const RETRY: &str = "Nothing was changed, and the data may be intact: check the disk, the free \
@@ -226,7 +226,8 @@ pub fn newest_members<'a>(
     configurations(log).next_back().map(|(_, configuration)| configuration).or(stored)
 }
 
-/// The newest peer URLs of the member with this log. Its removal may be the last change of members.
+/// The newest peer URLs of the member with this log. Older configurations are searched too, because the last
+/// change may have removed this member.
 #[must_use]
 pub fn newest_urls<'a>(log: &'a Recovered, stored: Option<&'a Configuration>) -> Option<&'a Vec<String>> {
     let mut configurations = configurations(log).rev().map(|(_, configuration)| configuration).chain(stored);

@@ -20,8 +20,8 @@ pub enum WalOp {
     /// Create a segment file of `length` zero bytes. It gets its name once the zeros are on stable storage. A
     /// file left by an interrupted start is replaced.
     Create { segment: SegmentId, length: u64 },
-    /// Rename an old segment, with its content, to a new id. Segment id and checksum seed tell its old
-    /// records from new ones.
+    /// Rename an old segment, with its content, to a new id. The segment id and the checksum seed distinguish
+    /// its old records from new ones.
     Recycle { from: SegmentId, to: SegmentId },
     /// Write within the file's length.
     WriteAt { segment: SegmentId, offset: u64, bytes: Bytes },
@@ -65,7 +65,8 @@ pub struct WriteBatch {
     pub rows: Vec<RowOp>,
     /// Size of keys and values. Limits what may be waiting for the store.
     pub bytes: usize,
-    /// The part of it that counts against the quota: rows of revisions.
+    /// The part of `bytes` that counts against the quota: rows that are put into any table except
+    /// [`Table::Meta`].
     pub revision_bytes: usize,
 }
 
@@ -89,7 +90,7 @@ impl WriteBatch {
     }
 }
 
-/// Why the state store cannot be read. The member must stop.
+/// Why the state store cannot be read. If this happens while an entry is applied, the member must stop.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ReadFailed {
     /// A stored row is missing, malformed or fails its checksum.

@@ -3,9 +3,9 @@
 use crate::types::Monotonic;
 use core::time::Duration;
 
-/// Times on the member's clock, as its host passed them in. A host derives from them where a slow request
-/// waited: before `accepted` in the queue of the log half, then for the log, and after `decided` for the
-/// state half. `None`: the request has not come so far.
+/// Times on the member's clock, as its host passed them in. They show where a slow request waited: in the
+/// queue of the log half until `accepted`, for the log until `decided`, and for the state half after that.
+/// `None`: the request has not come so far.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Timeline {
     /// The log half took the request out of its queue.

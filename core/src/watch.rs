@@ -182,8 +182,8 @@ pub struct WatchResponse {
     /// `header.revision` of a response without events. With events: the watch has received everything up to
     /// this revision, once the last fragment has arrived.
     pub revision: Revision,
-    /// `header.revision` of a response with events: for history, the revision of the store when they were
-    /// sent, otherwise that of the last event.
+    /// `header.revision` of a response with events. For events read from history, this is the store's
+    /// revision when they were sent. Otherwise it is the revision of the last event.
     pub store_revision: Revision,
     pub watch: WatchId,
     pub created: bool,

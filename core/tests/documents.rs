@@ -228,7 +228,8 @@ fn limits_that_count_rejections_are_documented() {
     }
 }
 
-/// Checks values that the page has after a constant or the default of a field: `NAME` (VALUE).
+/// Checks the values that the page gives as `NAME` (VALUE), where `NAME` is a constant or a field with a
+/// default.
 #[test]
 fn limits_have_the_values_of_the_code() {
     let page = document("docs/reference/limits.md");
@@ -254,8 +255,9 @@ fn limits_have_the_values_of_the_code() {
     assert_none(&wrong, "correct the values in docs/reference/limits.md");
 }
 
-/// Operators search this page for the text of an error or of a log line, which begins a row. The complete
-/// list has all of its values, and is compared with the code.
+/// Operators search docs/guides/limits.md for the text of an error or of a log line. Each row begins with
+/// such a text. Each value on the page must also be in docs/reference/limits.md, which another test compares
+/// with the code.
 #[test]
 fn errors_and_flags_in_the_guide_to_limits_exist() {
     let page = document("docs/guides/limits.md");
@@ -275,7 +277,7 @@ fn errors_and_flags_in_the_guide_to_limits_exist() {
     assert_none(&wrong, "docs/guides/limits.md has texts, values or flags that no longer exist");
 }
 
-/// Numbers with their units, such as "16 KiB", and large numbers without.
+/// Finds numbers that have a unit, such as "16 KiB", and large numbers that have none.
 fn values(text: &str) -> Vec<String> {
     let words: Vec<&str> =
         text.split_whitespace().map(|word| word.trim_end_matches([',', ';', '.'])).collect();

@@ -17,8 +17,8 @@ const LONG_FILES: [(&str, usize); 0] = [];
 const CORE_DEPENDENCIES: [&str; 7] =
     ["bytes", "crc32c", "postcard", "rand_chacha", "rand_core", "serde", "serde_bytes"];
 
-/// Packages with those that they must not depend on, directly or indirectly: the checker of histories stays
-/// independent of the product, and the product is built without the simulator.
+/// Each package with the packages that it must not depend on, directly or indirectly. The checker of
+/// histories stays independent of the product, and the product is built without the simulator.
 const UNREACHABLE: [(&str, &[&str]); 4] = [
     ("quorate-checker", &["quorate-core", "quorate-web", "node", "madsim"]),
     ("quorate-core", &["quorate-web", "node", "madsim", "tokio"]),
@@ -417,8 +417,8 @@ fn comments(source: &Source) -> Vec<String> {
     blocks
 }
 
-/// Every string literal of the product counts as a text for users: errors, log lines, metric help and the
-/// help of flags all are, and a message of an assertion may end up in a log.
+/// Every string literal of the product counts as a text for users. Errors, log lines and the help of metrics
+/// and flags are written for users, and even the message of an assertion may end up in a log.
 #[test]
 fn texts_for_users_name_their_subject() {
     let mut found = Vec::new();

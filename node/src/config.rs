@@ -40,7 +40,7 @@ pub enum ClusterState {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LogFormat {
-    /// The default, also on a terminal, because programs read logs through one.
+    /// The default, even on a terminal, because programs may read the log through a terminal.
     Json,
     Console,
 }
@@ -91,7 +91,7 @@ pub struct SpanSettings {
     pub service_name: String,
     /// May be empty.
     pub instance_id: String,
-    /// Requests out of [`MILLION`].
+    /// Number of requests that are sampled, out of [`MILLION`].
     pub sampling_rate: u32,
 }
 
@@ -143,8 +143,8 @@ pub struct Config {
     pub discovery: Option<Discovery>,
     pub initial_cluster_state: ClusterState,
     pub initial_cluster_token: String,
-    /// Continue as a cluster of one, because the other members are lost.
-    /// With the number to add to the revision.
+    /// If set, this member continues as a cluster of one, because the other members are lost. The value is
+    /// the number to add to the revision.
     pub force_new_cluster: Option<i64>,
     /// At least one flag that identifies the member of a new cluster was set.
     pub has_founding_flags: bool,
@@ -193,7 +193,7 @@ pub struct Config {
     pub warnings: Vec<String>,
 }
 
-/// All requests, for `--distributed-tracing-sampling-rate`.
+/// The value of `--distributed-tracing-sampling-rate` that samples all requests.
 pub const MILLION: u32 = 1_000_000;
 /// The value for which `--quota-backend-bytes=0` stands.
 pub const QUOTA_DEFAULT_BYTES: u64 = 2 << 30;
@@ -610,7 +610,7 @@ fn rotation(given: &Given, name: &str) -> Result<LogRotation, String> {
         compress: false,
     };
     for (setting, value) in settings.iter().filter(|(_, value)| !value.is_null()) {
-        // 0 is the default of each.
+        // For each numeric setting, 0 selects the default.
         let number = || {
             value
                 .as_u64()

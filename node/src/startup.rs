@@ -199,7 +199,8 @@ fn warn_of_ignored_flags(config: &Config, flags: &Flags<'_>, recovered: &Recover
     );
 }
 
-/// As [`survivors::continue_alone`]. A flag that was left in place changes nothing at the next start.
+/// As [`survivors::continue_alone`]. If the operator leaves `--force-new-cluster` set, the next start changes
+/// nothing while the member is still alone.
 fn leave_others(
     recovered: &mut RecoveredMember,
     peer_urls: Option<Vec<String>>,

@@ -143,7 +143,8 @@ fn run_many(seeds: &Range<u64>, arguments: &Arguments) -> u8 {
     let style = ProgressStyle::with_template("{bar:40} {pos}/{len} seeds, {per_sec}, {eta} left {msg}")
         .expect("a valid template");
     let bar = ProgressBar::new(seeds.end - seeds.start).with_style(style);
-    // `suspend` prints the line also where no bar is shown, as in a log.
+    // With `suspend`, the line is printed even if no progress bar is shown, for example when the output goes
+    // to a file.
     let print_line = |line: String| bar.suspend(|| println!("{line}"));
     let begun = Instant::now();
     let options = check_options(arguments);
@@ -238,7 +239,7 @@ fn plant(name: &str) -> Result<String, String> {
     Ok(format!("{mutant:?}"))
 }
 
-/// A mutant must be found within so many seeds.
+/// A mutant must be found within this many seeds.
 #[cfg(feature = "mutants")]
 const SEEDS_TO_KILL_MAX: u64 = 1_000;
 

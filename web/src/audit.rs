@@ -334,7 +334,7 @@ impl Drop for Entry {
         let connection = self.connection.as_ref();
         let certificate = connection.and_then(Connection::certificate_name);
         let is_unauthenticated = is_refused && self.user.is_none() && certificate.is_none();
-        // One key is enough for an unauthenticated caller.
+        // For an unauthenticated caller, only the first key or range is logged.
         let shown_spans = if is_unauthenticated { subject.spans.len().min(1) } else { subject.spans.len() };
         let line = Line {
             ts: OffsetDateTime::now_utc().format(&Rfc3339).unwrap_or_default(),

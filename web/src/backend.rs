@@ -129,7 +129,8 @@ pub trait Backend: Clone + Send + Sync + 'static {
         timeline: &mut Timeline,
     ) -> impl Future<Output = Result<Reply, RequestError>> + Send;
 
-    /// Returns a state to read from. `timeline`: as for [`Self::propose`]; a serializable read has none.
+    /// Returns a state to read from. `timeline` is filled as in [`Self::propose`], except for a serializable
+    /// read.
     fn view(
         &self,
         consistency: Consistency,
@@ -148,8 +149,8 @@ pub trait Backend: Clone + Send + Sync + 'static {
         context: Context,
     ) -> impl Future<Output = Result<Option<LeaseTime>, RequestError>> + Send;
 
-    /// Opens a watch stream. The hub limits the responses in the receiver by the drained bytes reported back,
-    /// and stops reading from the sender at that limit.
+    /// Opens a watch stream. The caller reports how many bytes of responses it has sent to the client. While
+    /// too many bytes are undelivered, the hub sends no more responses and reads no more requests.
     fn watch(&self, context: Context) -> (WatchSender, WatchReceiver);
 
     /// Notifies of each change of the v2 tree with its index. [`Self::current`] contains the change by then.

@@ -22,8 +22,8 @@ pub struct LoggedRequest {
     pub command: Command,
 }
 
-/// etcd's `InternalRaftRequest`, with only the bytes of requests that change nothing or that are not
-/// supported.
+/// etcd's `InternalRaftRequest`. Requests that change nothing or are not supported are kept as undecoded
+/// bytes.
 #[derive(Clone, PartialEq, Message)]
 struct InternalRequest {
     #[prost(message, optional, tag = "100")]
@@ -84,7 +84,8 @@ struct InternalRequest {
     downgrade: Option<Bytes>,
 }
 
-/// A request of etcd's v2 API. etcd 3.5 publishes its members with them. No other request has this field.
+/// A request of etcd's v2 API, with which etcd 3.5 publishes the attributes of its members. No other request
+/// has the field `method`.
 #[derive(Clone, PartialEq, Message)]
 struct V2Request {
     #[prost(bytes = "bytes", optional, tag = "2")]
@@ -127,7 +128,7 @@ pub fn logged_request(data: &[u8]) -> Result<Option<LoggedRequest>, String> {
     let request = InternalRequest::decode(data).map_err(|error| format!("malformed request: {error}"))?;
     let changes_nothing = [
         &request.range,
-        // Without a checkpoint, a lease has more time than before.
+        // Skipping a checkpoint is safe: the lease only lasts longer.
         &request.lease_checkpoint,
         &request.authenticate,
         &request.auth_status,
@@ -180,7 +181,7 @@ pub fn logged_request(data: &[u8]) -> Result<Option<LoggedRequest>, String> {
     Ok(command.map(|command| LoggedRequest { user, command }))
 }
 
-/// etcd 3.5 may have users and roles only in its log if it was killed.
+/// Converts a change of users or roles. If etcd 3.5 was killed, such changes may be only in its log.
 fn auth_change(request: &InternalRequest) -> Option<Result<AuthChange, String>> {
     let request = request.clone();
     let add_user = request.user_add.map(|add| {

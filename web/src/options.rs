@@ -13,7 +13,7 @@ use v2_access::V2Access;
 pub const RECEIVE_OVERHEAD_BYTES: usize = 512 << 10;
 /// Memory of an open RPC that is idle.
 pub const STREAM_BYTES: usize = 12 << 10;
-/// A connection may open one part in so many of [`Options::streams`].
+/// A connection may open 1/N of [`Options::streams`], where N is this number.
 const CONNECTION_PART: usize = 4;
 /// Snapshots that clients may download from a member at once. Each one keeps a whole state alive, including
 /// revisions that are compacted during the download.

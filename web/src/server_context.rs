@@ -28,7 +28,8 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// Each part stands on its own, and helpers take the part that they need. Cloning is cheap.
+/// The shared state. Its parts are independent, so a helper function takes only the part that it needs.
+/// Cloning is cheap.
 #[derive(Clone, Debug)]
 pub struct ServerContext(Arc<Parts>);
 

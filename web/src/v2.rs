@@ -47,8 +47,8 @@ pub(crate) fn configure<B: Backend>(config: &mut ServiceConfig, service: &Servic
         let service = keys.clone();
         async move { handle(&service, &request, payload).await }
     };
-    // Resources are compared in this order. A scope is found by its prefix, where a resource would need a
-    // regular expression.
+    // Routes are tried in the order of registration. The keys are a scope, which is matched by its prefix; a
+    // resource would need a regular expression.
     config.service(web::scope(KEYS).default_service(web::to(serve)));
     auth::configure(config, service);
     members::configure(config, service);

@@ -15,7 +15,7 @@ use core::time::Duration;
 /// made before the last confirmation.
 const CONFIRM_INTERVAL: Duration = Duration::from_mins(10);
 
-/// The part of its own log that a process can prove.
+/// Tracks how far this process can prove to other members that it has the member's log.
 #[derive(Debug)]
 pub struct OwnLog {
     member: MemberId,
@@ -57,7 +57,8 @@ impl OwnLog {
         let members = view.configuration().members().len() as u64;
         let confirmed = view.confirmed_logs().get(&member).copied().unwrap_or_default();
         let is_first = confirmed <= self.begun && last > self.begun;
-        // Confirmations of all members are no reason for the next one, so a quiet cluster stays quiet.
+        // The confirmations of the members are entries too. They must not count as growth, or an idle cluster
+        // would keep confirming its logs forever.
         let has_grown = last.index.0 > confirmed.index.0 + 2 * members;
         let is_due = is_first || has_grown && now.since(self.proposed) >= CONFIRM_INTERVAL;
         if !is_due || members < 2 || last.index > durable {

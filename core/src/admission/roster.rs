@@ -13,8 +13,8 @@ use alloc::{
 };
 use serde::{Deserialize, Serialize};
 
-/// Announcements of members, whether or not they are applied: after a restart, the log is applied only once
-/// there is a leader.
+/// The facts that members have announced about themselves through the log. Unapplied entries count too,
+/// because a restarted member applies its log only once there is a leader.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Announced {
     /// Members that have published their name, so they have run.
@@ -94,20 +94,22 @@ impl Roster {
         self.announced.confirmed.get(&member).is_some_and(|last| log_end < *last)
     }
 
-    /// Whether a process that asks for its place gets this list at once, although no quorum has confirmed
-    /// it. A quorum may need a member that has never run, and that member needs the list to start.
-    /// `has_leader`: this member knows a leader, which can confirm the list.
+    /// Whether a joining process gets this list of members at once, without confirmation by a quorum. A
+    /// quorum may need a member that has never run, and that member needs the list to start. `has_leader`:
+    /// this member knows a leader, which can confirm the list.
     #[must_use]
     pub fn needs_no_quorum(&self, has_leader: bool) -> bool {
-        // Until a second voter runs beside the first, for example, no list is newer than this one.
+        // If the voters that have started are no majority, no change can be committed, so no newer list
+        // exists. An example is a cluster of two whose second voter has never run.
         let voters = || self.members.iter().filter(|member| !member.is_learner);
         let waits = voters().filter(|voter| self.has_started(voter.id)).count() * 2 <= voters().count();
         (waits || !has_leader && self.has_newcomers()) && !planted(Mutant::PlaceNeedsQuorum)
     }
 
-    /// The members according to this member's log, if it adds some. For a process that no quorum can answer:
-    /// the change may be committed without this member knowing, the leader may be gone, and the next quorum
-    /// may need the new member. Removals count only once they are applied.
+    /// The members according to this member's log, if the log has members that the applied state lacks. This
+    /// is for a joining process while no quorum is available: its addition may be committed without this
+    /// member knowing, the leader may be gone, and the next quorum may need the new member. Removals count
+    /// only once they are applied.
     #[must_use]
     pub fn as_logged(&self, configuration: &Configuration) -> Self {
         let newest = configuration.without_outgoing();
@@ -129,7 +131,8 @@ impl Roster {
         Self { members: newest.peer_urls.iter().map(member).collect(), ..self.clone() }
     }
 
-    /// Whether some member has never run. A quorum may need it, so it learns its place without one.
+    /// Whether some member has never run. A quorum may need that member, so the member gets the list of
+    /// members even if no quorum confirms the list.
     #[must_use]
     pub fn has_newcomers(&self) -> bool {
         !planted(Mutant::PlaceNeedsQuorum) && self.members.iter().any(|member| !self.has_started(member.id))

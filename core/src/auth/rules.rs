@@ -26,8 +26,8 @@ pub enum Caller {
 const NOBODY: UserId = UserId(0);
 
 impl Auth {
-    /// The caller with a token for `name` from a given auth revision. If the user was deleted or changed its
-    /// password since then, the caller matches no user.
+    /// Returns the caller for a token that was issued to `name` at the auth revision `revision`. If the user
+    /// was deleted or changed its password since then, the caller matches no user.
     #[must_use]
     pub fn caller(&self, name: &str, revision: AuthRevision) -> Caller {
         let id =

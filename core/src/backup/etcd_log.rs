@@ -131,8 +131,8 @@ impl EtcdLog {
         match kind {
             1 => self.identity = Some(identity(data).ok_or("malformed ids of the member")?),
             2 => self.add(entry(data).ok_or("malformed entry")?)?,
-            // The hard state can be older than acknowledged entries, and the database already has the
-            // snapshots.
+            // Other records are ignored. The commit index in the hard state can be older than acknowledged
+            // entries, and the database already contains the data of the snapshots.
             _ => {}
         }
         Ok(())

@@ -97,7 +97,7 @@ impl Base {
 }
 
 /// Selects the snapshot from which a revision can be restored with the fewest changes. Users and roles come
-/// from the snapshot, so an older one is preferred to a newer one.
+/// from the snapshot, so a snapshot from before the revision is preferred to one from after it.
 #[must_use]
 pub fn base_for(bases: &[Base], target: Revision) -> Option<usize> {
     let older = (0..bases.len()).filter(|at| bases[*at].revision <= target);

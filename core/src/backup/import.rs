@@ -36,7 +36,8 @@ pub struct ImportedKeys {
     pub revision: Revision,
     /// Number of changes, including those of keys that were deleted later.
     pub changes: u64,
-    /// Number of keys that were imported without a lease, because the state lacks theirs.
+    /// Number of keys that were imported without a lease, because their lease does not exist in the imported
+    /// state.
     pub orphans: u64,
     /// The newest row without a key. `etcdutl snapshot restore --bump-revision` writes such rows, which only
     /// increase the revision.
@@ -68,18 +69,18 @@ pub struct Importer {
     compacted: Revision,
     /// Later changes are ignored.
     newest: Revision,
-    /// The leases at the beginning. A lease is revoked together with its keys, so these have no keys at the
-    /// end unless they still exist.
+    /// The leases at the beginning. Their keys need no tracking: if one of these leases is revoked later, its
+    /// keys are deleted with it.
     leases: BTreeSet<LeaseId>,
-    /// Keys whose newest version names another lease, with that version.
+    /// Keys whose newest version names a lease that is not in `leases`, each with that lease and version.
     leased: BTreeMap<Bytes, (LeaseId, RevisionId)>,
     batch: WriteBatch,
     imported: ImportedKeys,
 }
 
 impl Importer {
-    /// Changes after the revision `newest` are ignored. [`Destination::mark_compacted`] needs the exact
-    /// revision of the last change, otherwise it can be any later one.
+    /// Changes after the revision `newest` are ignored. With [`Destination::mark_compacted`], `newest` must
+    /// be exactly the revision of the last change. Without that option, it may also be any later revision.
     #[must_use]
     pub fn begin(state: &EtcdState, to: &Destination, newest: Revision) -> Self {
         let first = Revision(1).max(state.compact_revision);
@@ -152,8 +153,8 @@ impl Importer {
         write(core::mem::take(&mut self.batch)).map(drop)
     }
 
-    /// The leases of current keys that did not exist at the beginning. If [`Self::finish`] does not get them,
-    /// their keys lose the lease.
+    /// The leases that did not exist at the beginning and have current keys. If the state passed to
+    /// [`Self::finish`] lacks such a lease, its keys are imported without a lease.
     #[must_use]
     pub fn new_leases(&self) -> BTreeSet<LeaseId> {
         self.leased.values().map(|(lease, _)| *lease).collect()
@@ -205,7 +206,7 @@ impl Importer {
     }
 
     /// Rewrites the newest version of each key whose lease does not exist, without the lease. Older versions
-    /// may name such leases: these have expired.
+    /// are left unchanged, because it is normal for them to name a lease that has expired.
     fn remove_missing_leases<R: StateReader>(
         &mut self,
         state: &EtcdState,

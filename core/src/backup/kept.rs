@@ -16,10 +16,11 @@ use alloc::vec::Vec;
 
 /// Memory for a row of a window, besides the row.
 const ROW_OVERHEAD_BYTES: usize = 32;
-/// The size of windows in the table of revisions, which has the order of the file.
+/// The size of a window whose rows come from the table of revisions. That table already has the order of the
+/// file, so small windows are enough.
 const ORDERED_WINDOW_BYTES: usize = 256 << 10;
-/// Between two wanted rows of a window, a scan skips about this many bytes of other rows. Beyond that, a new
-/// scan is faster.
+/// Between two wanted rows of a window, a scan skips about this many bytes of other rows. For a larger gap,
+/// starting a new scan is faster.
 const GAP_BYTES: u64 = 32 << 10;
 /// Number of rows that are read at once. Each may keep a block of the state store in memory until it is
 /// copied.
@@ -51,7 +52,8 @@ pub(super) struct KeptVersions {
 }
 
 impl KeptVersions {
-    /// Visits the whole index. `window_bytes` limits the memory for key-values, except for a larger one.
+    /// Visits the whole index. `window_bytes` limits the memory for key-values, but a single key-value above
+    /// the limit is still read.
     pub fn find<R: StateReader>(view: &View<R>, window_bytes: usize) -> Self {
         let compacted = view.compact_revision();
         let mut versions = Vec::new();
@@ -82,7 +84,7 @@ impl KeptVersions {
         view: &View<R>,
     ) -> Result<Option<(RevisionId, &[u8])>, RequestError> {
         if self.at == self.window.len() {
-            // The old window goes first, so that only one is in memory.
+            // Frees the old window before reading the next, so that only one is in memory.
             (self.window, self.at) = (Vec::new(), 0);
             self.window = self.read_window(view)?;
         }
@@ -95,7 +97,8 @@ impl KeptVersions {
 
     fn read_window<R: StateReader>(&self, view: &View<R>) -> Result<Vec<u8>, RequestError> {
         let rest = &self.versions[self.returned..];
-        // Later versions are still in the table of revisions, because a compaction is in progress.
+        // Versions after `compacted_to` are still in the table of revisions, because a compaction is in
+        // progress.
         let is_sorted_by_key = |version: &Kept| version.id <= view.store.compacted_to;
         let Some(by_key) = rest.first().map(is_sorted_by_key) else { return Ok(Vec::new()) };
         let limit = if by_key { self.window_bytes } else { ORDERED_WINDOW_BYTES };

@@ -16,7 +16,8 @@ use crc32c::{crc32c, crc32c_append, crc32c_combine};
 #[derive(Clone, Debug, Default)]
 pub struct KeyHash {
     rows: Vec<HashedRow>,
-    /// The newest row of each key. Two keys with equal hashes would only lead to a wrong result.
+    /// The newest row of each key, by a hash of the key. A collision of two keys could only make the computed
+    /// hash wrong.
     newest: BTreeMap<u128, usize>,
 }
 

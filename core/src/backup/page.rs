@@ -10,7 +10,7 @@ pub(super) const ROW_BYTES: usize = 16;
 const META_BYTES: usize = 56;
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;
-/// Stands for a missing list of free pages. Then all unreachable pages are free.
+/// Stands for a missing list of free pages. Without that list, all unreachable pages count as free.
 const NO_FREELIST: u64 = u64::MAX;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -93,8 +93,8 @@ impl BackupWalk {
         (self.root + 1) * PAGE_BYTES as u64
     }
 
-    /// Returns the next piece of the file. It has at least `bytes` bytes, and at most one leaf more, unless
-    /// it is the last one. After that, pieces are empty.
+    /// Returns the next piece of the file. Every piece except the last has at least `bytes` bytes, and
+    /// exceeds that by at most one leaf. After the last piece, the result is empty.
     ///
     /// # Errors
     /// The state store cannot be read, or differs from the index.

@@ -4,7 +4,8 @@ use super::RequestError;
 use crate::auth::AuthError;
 
 /// Errors that apply may return. Each follows from state and command alone, so it is equal on every member. A
-/// failed read from disk is not an error of this kind, because the member cannot know what the others did.
+/// failed read from disk is not an error of this kind, because it is local: the other members may have
+/// applied the command successfully.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ApplyError {
     EmptyKey,

@@ -53,7 +53,7 @@ impl<'a> OpenBranch<'a> {
 pub(super) struct Duplicates<'a> {
     /// The current branch of each open txn.
     open: Vec<OpenBranch<'a>>,
-    /// The first branches of all txns that are in their second one.
+    /// The finished first branch of each open txn whose second branch is being visited.
     first: Vec<Touched<'a>>,
 }
 

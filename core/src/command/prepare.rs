@@ -90,7 +90,8 @@ pub fn check_and_prepare<R: StateReader>(
     request_bytes_max: usize,
 ) -> Result<Prepared, RequestError> {
     let permission = view.check_may(caller, command);
-    // As in etcd, an invalid token comes before the size, and any other problem with the caller after it.
+    // As in etcd, errors are reported in this order: an invalid token, a request that is too large, any other
+    // problem with the caller.
     if permission != Err(RequestError::Auth(AuthError::InvalidToken))
         && raft_request_bytes(member, request_bytes) > request_bytes_max
     {
@@ -165,8 +166,9 @@ struct Shape {
 impl Visitor<'_> for Shape {
     type Error = RequestError;
 
-    /// The longest list of a txn counts against the limit of ops; the txns nested in it may use the rest. So
-    /// a small limit also bounds the nesting depth. For large limits, `TXN_DEPTH_MAX` does.
+    /// A txn uses as much of the op limit as the longest of its three lists (compares, success, failure). Its
+    /// nested txns may use the rest of the limit. So a small limit also bounds the nesting depth. With a
+    /// large limit, `TXN_DEPTH_MAX` bounds the depth.
     fn enter(&mut self, txn: &Txn) -> Result<Branches, RequestError> {
         let budget = self.budgets.last().copied().unwrap_or(0);
         let ops = txn.compare.len().max(txn.success.len()).max(txn.failure.len());

@@ -1,8 +1,9 @@
 //! The cluster's time, which a leader gives to the commands that need one.
 //!
-//! The leader reads its wall clock once, when its term begins, and uses the latest logged time instead if
-//! that is later. From then on, the leader adds the time that has passed on its monotonic clock. So the
-//! cluster's time never goes back, and a step of a wall clock has no effect within a term.
+//! The leader reads its wall clock once, when its term begins, and starts from that time or from the latest
+//! time in its log, whichever is later. From then on, the leader adds the time that has passed on its
+//! monotonic clock. So the cluster's time never goes back, and a step of a wall clock has no effect within a
+//! term.
 
 use super::shared::Shared;
 use crate::command;

@@ -95,7 +95,8 @@ impl Durability {
         match record {
             Record::HardState { .. } => self.hard_state = HardStateAt::Unsealed,
             Record::Truncate { from } => {
-                // Earlier writes count only for the remaining entries. The replacements come in later writes.
+                // Earlier writes make only the entries before `from` durable. The entries that replace the
+                // truncated ones come in later writes.
                 let kept = from.previous();
                 self.durable = self.durable.min(kept);
                 self.outstanding.iter_mut().for_each(|write| write.end = write.end.min(kept));
@@ -104,8 +105,9 @@ impl Durability {
         }
     }
 
-    /// Voids the log, which continues after `last`. Earlier writes count only for entries through `kept`,
-    /// which `last` covers. Returns the number of the write that will contain this.
+    /// Voids the log, which continues after `last`. Earlier writes now make the log durable at most through
+    /// `kept`, which is at or before `last`. Returns the number of the write that will contain the record
+    /// that voids the log.
     pub(super) fn install(&mut self, last: LogId, state: StateNumber, kept: LogIndex) -> WriteNumber {
         self.planner.install(last, state);
         self.unsealed = true;
@@ -129,7 +131,8 @@ impl Durability {
         self.planner.leave(segment)
     }
 
-    /// Returns a message that promises the term or vote if these are durable, else holds it back.
+    /// For a message that promises the term or vote. Returns the message if term and vote are durable, and
+    /// otherwise holds it back until they are.
     #[must_use]
     pub(super) fn after_hard_state(&mut self, envelope: Envelope) -> Option<Envelope> {
         match self.hard_state {
@@ -140,8 +143,8 @@ impl Durability {
         None
     }
 
-    /// Returns a message that promises the term and the log through `index` if both are durable, else holds
-    /// it back.
+    /// For a message that promises the term and the log through `index`. Returns the message if both are
+    /// durable, and otherwise holds it back until they are.
     #[must_use]
     pub(super) fn after_entries(&mut self, index: LogIndex, envelope: Envelope) -> Option<Envelope> {
         if index <= self.durable {
@@ -231,7 +234,7 @@ impl Durability {
         }
     }
 
-    /// The next message that durable writes have released.
+    /// The next message that may be sent because the write that it waited for is durable.
     pub(super) fn released(&mut self) -> Option<Envelope> {
         let oldest = self.outstanding.front().map(|write| write.number);
         let (_, envelope) =

@@ -14,13 +14,13 @@ use crate::types::{LogId, LogIndex, MemberId, Monotonic, Term};
 use alloc::{boxed::Box, collections::BTreeMap, vec::Vec};
 
 /// After the leader's connection closed, a follower starts a pre-vote within the election timeout divided by
-/// this. Two followers collide only if their random delays differ by less than a round trip, and then both
-/// wait for a normal election timeout.
+/// this. Two followers split the vote only if their random delays differ by less than a round trip. In that
+/// case, both wait for a normal election timeout.
 const EARLY_PRE_VOTE_DIVISOR: u32 = 4;
 /// With `advance_first_election`, the first timeout is this many heartbeats plus up to a
-/// [`FIRST_TIMEOUT_DIVISOR`]th of the election timeout. A live leader is heard within a heartbeat or two of
-/// the connection, and a pre-vote disturbs no leader. This delay is what clients wait for after an outage of
-/// all members.
+/// [`FIRST_TIMEOUT_DIVISOR`]th of the election timeout. The short timeout is safe: a live leader sends a
+/// heartbeat within one or two intervals after the connection opens, and a pre-vote cannot depose it. After
+/// an outage of all members, this timeout determines how long clients wait.
 const FIRST_TIMEOUT_HEARTBEATS: u32 = 2;
 const FIRST_TIMEOUT_DIVISOR: u32 = 4;
 
@@ -88,8 +88,9 @@ impl Shared {
             && !self.has_no_state
     }
 
-    /// Members that do not hear a live leader cannot depose it. With `transfer`, the leader itself asked for
-    /// the campaign.
+    /// Whether to ignore a request for votes because this member has a live leader. This keeps a member that
+    /// has lost contact with the leader from deposing it. With `transfer`, the leader itself asked for the
+    /// campaign.
     pub(super) fn ignores_campaign(&self, term: Term, transfer: bool) -> bool {
         term > self.term && !transfer && self.leader_is_live() && !planted(Mutant::DeposeLiveLeader)
     }
@@ -115,9 +116,9 @@ impl Consensus {
         if campaigns { self.shared.ask_again_at } else { Monotonic::NEVER }
     }
 
-    /// Repeats the request, once per heartbeat interval, to voters that have not granted their vote. They may
-    /// have connected or started since. Without this, the cluster could stay without a leader for another
-    /// election timeout.
+    /// Repeats the request, once per heartbeat interval, to voters that have not granted their vote. These
+    /// voters may have connected or started since the last request. Without this, the cluster could stay
+    /// without a leader for another election timeout.
     fn ask_again(&mut self, out: &mut Vec<ConsensusEffect>) {
         let shared = &mut self.shared;
         shared.ask_again_at = shared.now + shared.settings.heartbeat_interval;
@@ -262,8 +263,8 @@ impl Consensus {
         }
     }
 
-    /// Enters a later term. Proposals that the previous leader has stay pending until this member knows which
-    /// of them the next leader has.
+    /// Enters a later term. Proposals that were sent to the previous leader stay pending until this member
+    /// knows which of them are in the next leader's log.
     pub(super) fn begin_term(&mut self, term: Term, vote: Option<MemberId>, out: &mut Vec<ConsensusEffect>) {
         assert!(term > self.shared.term, "term {term} after {}", self.shared.term);
         self.become_follower(None, out);

@@ -44,8 +44,8 @@ impl Shared {
         {
             return;
         }
-        // Every later leader has this member's committed entries, so these need no comparison. Their terms
-        // may no longer be known.
+        // Skips the entries that this member has committed. Every later leader has the same entries, so they
+        // need no comparison, and this member may no longer know their terms.
         if previous.index < self.commit {
             let settled =
                 usize::try_from(self.commit.0 - previous.index.0).unwrap_or(usize::MAX).min(entries.len());
@@ -107,8 +107,8 @@ impl Shared {
         entries.iter().take_while(agrees).count()
     }
 
-    /// The last entry at or before `previous` whose term is not higher: the logs may agree up to there. Never
-    /// below the commit index, where they do agree.
+    /// The last entry at or before `previous` whose term is not higher: the logs may agree up to there. The
+    /// result is never below the commit index, because the logs certainly agree up to there.
     fn hint(&self, previous: LogId) -> LogId {
         let index = self.log.find_conflict_by_term(previous).max(self.commit);
         LogId { term: self.term_of(index).unwrap_or_default(), index }

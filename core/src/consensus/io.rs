@@ -47,7 +47,8 @@ pub enum ConsensusInput {
         offset: u64,
         bytes: Bytes,
     },
-    /// The machine's knowledge of the members. Comes before the `Applied` that covers it.
+    /// The members that have started and those that were removed, according to the state machine. Comes
+    /// before the `Applied` that covers it.
     Members(MemberHistory),
     /// The machine has applied the log through this index.
     Applied(LogIndex),
@@ -97,7 +98,7 @@ pub enum ConsensusEffect {
     ReadReady(ReadId, LogIndex),
     /// The read was not confirmed. It may be sent again under a new id.
     RefuseRead(ReadId, RequestError),
-    /// The request will not be answered by the state half. The waiter is there if a client still waits.
+    /// The request will not be answered by the state half. The waiter is `Some` if a client still waits.
     Refuse(RequestId, Option<Waiter>, RequestError),
     RoleChanged {
         term: Term,

@@ -132,7 +132,7 @@ impl Leader {
         }
     }
 
-    /// Transfers leadership to the best prepared member, for a leader that should not lead.
+    /// Transfers leadership to the [`Self::successor`]. Called when this member should no longer lead.
     pub(super) fn transfer_away(&mut self, shared: &Shared) {
         if self.transfer.is_none()
             && let Some(target) = self.successor(shared.configuration())
@@ -166,8 +166,8 @@ impl Leader {
         let now = shared.now;
         if self.transfer.as_ref().is_some_and(|transfer| now >= transfer.deadline) {
             self.transfer = None;
-            // After a disk failure this member's entries cannot count, and after its removal it must not
-            // lead.
+            // The transfer has timed out. The leader steps down if its disk has failed, because its own
+            // copies of entries no longer count, or if it was removed.
             return !shared.durability.has_failed() && !Self::has_left(shared);
         }
         if shared.durability.is_stalled(now, shared.settings.election_timeout) {

@@ -21,8 +21,8 @@ pub(super) struct Log {
     bytes: usize,
     /// The part of `bytes` that is not applied. Entries leave the tail only after they are applied.
     unapplied_bytes: usize,
-    /// The part of `unapplied_bytes` that was delivered to the machine. It gets applied without further
-    /// messages.
+    /// The part of `unapplied_bytes` that was delivered to the machine. These entries are committed, so they
+    /// are applied without any further message from the leader.
     delivered_bytes: usize,
     last: LogId,
     /// The first known entry of each term, ascending. Terms of entries before the first run are not known.
@@ -202,7 +202,7 @@ impl Shared {
 
     /// Appends an entry to the log in memory and to the next WAL write.
     pub(super) fn append_entry(&mut self, entry: Entry) {
-        // Into a record and back, which is cheaper than a copy.
+        // Moves the entry into a record and out again, which is cheaper than cloning it.
         let record = Record::Entry(entry);
         self.durability.record(&record);
         let Record::Entry(entry) = record else { unreachable!("made above") };
@@ -213,8 +213,7 @@ impl Shared {
         self.log.append(entry);
     }
 
-    /// Removes the entries from `from` on, which a leader overruled. See the module documentation for the
-    /// record in the WAL.
+    /// Removes the entries from `from` on, which a leader overruled. The WAL gets a [`Record::Truncate`].
     pub(super) fn truncate(&mut self, from: LogIndex) {
         assert!(from > self.commit, "truncation at {from}, but entries up to {} are committed", self.commit);
         self.log.truncate(from);
@@ -287,8 +286,8 @@ impl Shared {
         self.release_log();
     }
 
-    /// Releases entries that neither this member's state store nor any other member needs, and entries beyond
-    /// the limit for other members.
+    /// Releases the entries that neither this member's state store nor any other member needs. Entries that
+    /// only other members need are released too, as far as they exceed the limit `kept_bytes`.
     pub(super) fn release_log(&mut self) {
         let limits = self.settings.limits;
         let synced = if planted(Mutant::ReleaseLogBeforeSync) { self.applied } else { self.state_synced };

@@ -34,8 +34,8 @@ impl LogCheck {
 }
 
 impl Shared {
-    /// Reads the next stretch if a check is due. There is one per flush, so an idle member reads one per
-    /// heartbeat.
+    /// Reads the next part of the log if a check is due. Each flush reads at most one part, so an idle member
+    /// reads one part per heartbeat.
     pub(super) fn check_log(&mut self, out: &mut Vec<ConsensusEffect>) {
         let (limits, check) = (self.settings.limits, &mut self.log_check);
         if self.now < check.due || check.reading.is_some() || self.durability.has_failed() {

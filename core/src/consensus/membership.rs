@@ -29,7 +29,7 @@ impl Membership {
         self.history.back().expect("a configuration is always in force").0
     }
 
-    /// The previous configuration and the index of its successor, if the change only added voters: see
+    /// The previous configuration and the index of the current one, if the last change removed no voter: see
     /// [`super::reconfiguration`].
     pub(super) fn before_addition(&self) -> Option<(&Configuration, LogIndex)> {
         let (_, before) = self.history.iter().rev().nth(1)?;
@@ -37,13 +37,15 @@ impl Membership {
         voters.all(|member| self.current().is_voter(member)).then_some((before, self.changed_at()))
     }
 
-    /// Whether this is a current member, or one before a change that may still be truncated.
+    /// Whether the member is in the current configuration, or in an earlier one that a truncation could
+    /// restore.
     pub(super) fn knows(&self, member: MemberId) -> bool {
         self.history.iter().any(|(_, configuration)| configuration.contains(member))
     }
 
-    /// Whether the member may lead: it votes, or the change that removes its vote is not committed. Then it
-    /// may be the only one that has this change, and no other member could be elected (Raft thesis §4.2.2).
+    /// Whether the member may lead: it votes, or the change that removes its vote is not committed. In the
+    /// second case, it may be the only member whose log has this change, so that no other member can be
+    /// elected (Raft thesis §4.2.2).
     pub(super) fn may_lead(&self, member: MemberId, commit: LogIndex) -> bool {
         let in_force = self.history.partition_point(|(index, _)| *index <= commit).saturating_sub(1);
         self.history.iter().skip(in_force).any(|(_, configuration)| configuration.is_voter(member))
@@ -86,7 +88,8 @@ impl Membership {
         }
     }
 
-    /// Forgets configurations that a truncation cannot restore, because entries through `applied` stay.
+    /// Forgets configurations that a truncation cannot restore, because entries through `applied` are never
+    /// truncated.
     pub(super) fn compact(&mut self, applied: LogIndex) {
         while self.history.get(1).is_some_and(|(index, _)| *index <= applied) {
             self.history.pop_front();

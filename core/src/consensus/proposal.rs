@@ -23,8 +23,8 @@ use alloc::{
 /// Election timeouts after which the outcome of a sent proposal counts as unknown, because the message may be
 /// lost.
 const SENT_TIMEOUTS_MAX: u32 = 5;
-/// The leader rejects proposals while this number times `unapplied_entries` or more of its entries are not
-/// durable on its own disk.
+/// The leader rejects proposals while too many of its entries are not durable on its own disk. The limit is
+/// `unapplied_entries` times this factor.
 const UNDURABLE_FACTOR: u64 = 8;
 
 /// This member's proposals that are not committed yet.
@@ -53,7 +53,8 @@ struct Sent {
 
 #[derive(Debug)]
 struct Held {
-    /// The first flush after the request arrived, so that requests that arrive together expire together.
+    /// The time of the first flush after the request arrived. Requests of one flush share this time, so they
+    /// expire together.
     since: Option<Monotonic>,
     waiter: Option<Waiter>,
     content: Content,
@@ -119,8 +120,8 @@ impl Proposals {
             .filter_map(|(request, waiter)| Some((request, waiter?.local_id?)))
     }
 
-    /// Handles a rejection from a member in `term`. It is certain only if the proposal was sent in that term:
-    /// an earlier leader may have a copy.
+    /// Handles a rejection from a member in `term`. The rejection counts only if the proposal was sent in
+    /// that term. Otherwise an earlier leader may have appended a copy.
     pub(super) fn refused(
         &mut self,
         request: RequestId,
@@ -139,7 +140,8 @@ impl Proposals {
     }
 }
 
-/// The forwarded requests of one member in this term. Requests older than the window count as known.
+/// The forwarded requests of one member in this term. Requests older than the window are treated as
+/// duplicates.
 #[derive(Debug, Default)]
 pub(super) struct DedupWindow {
     incarnation: Incarnation,
@@ -189,8 +191,8 @@ impl Leader {
         }
     }
 
-    /// Appends new proposals and rejects the others. Rejected requests count as known too: a duplicated
-    /// message must not append a request whose rejection was reported.
+    /// Appends new proposals and rejects the others. Rejected requests are added to the `DedupWindow` too: a
+    /// duplicated message must not append a request whose rejection was reported.
     fn append_forwarded(
         &mut self,
         from: MemberId,
@@ -278,7 +280,8 @@ impl Shared {
         self.append_own(Payload::Command { request, command });
     }
 
-    /// Whether apply or this member's own disk is too far behind for more entries.
+    /// Whether this member must reject more entries, because too much of its log is unapplied or not yet
+    /// durable.
     pub(super) fn is_full(&self) -> bool {
         self.exceeded().is_some()
     }
@@ -312,8 +315,8 @@ impl Shared {
         }
     }
 
-    /// [`Mutant::ForwardToNextLeader`]: holds the proposals that an earlier leader has, to forward them to
-    /// the next one.
+    /// [`Mutant::ForwardToNextLeader`]: queues the proposals that were sent to an earlier leader again, so
+    /// that they are forwarded to the next leader.
     #[cfg(feature = "mutants")]
     pub(super) fn hold_again(&mut self) {
         let again = core::mem::take(&mut self.proposals.copies).into_values();
@@ -396,8 +399,8 @@ impl Consensus {
         }
     }
 
-    /// Only the current leader answers. A member that led this term earlier may have appended a copy, so the
-    /// outcome stays unknown.
+    /// Only the current leader answers. A member that no longer leads sends no rejection: it may have
+    /// appended a copy of the proposal earlier in this term, so the outcome must stay unknown.
     fn on_forward(&mut self, from: MemberId, proposals: Vec<Proposal>, out: &mut Vec<ConsensusEffect>) {
         if proposals.iter().any(|proposal| proposal.request.member != from) {
             return self.shared.report_invalid(

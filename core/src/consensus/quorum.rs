@@ -83,7 +83,7 @@ mod tests {
     use alloc::vec::Vec;
     use proptest::prelude::*;
 
-    /// Slow and obvious: some majority of the voters satisfies `has`.
+    /// A slow and obvious model of `reached`: the greatest value that some majority of each side has.
     fn model_reached(sides: &[&BTreeSet<MemberId>], values: &BTreeMap<MemberId, u64>) -> u64 {
         let all =
             |least: u64| sides.iter().all(|side| some_majority(side, |member| values[&member] >= least));

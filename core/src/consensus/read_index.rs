@@ -20,9 +20,9 @@ const READS_PER_MESSAGE: usize = 4_096;
 /// Reads that this member received.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
-    /// Reads that no leader has yet.
+    /// Reads that have not been passed to a leader yet.
     unsent: VecDeque<(Monotonic, ReadId)>,
-    /// Reads that another member, the leader, has.
+    /// Reads that this follower has sent to the leader and that wait for its answer.
     sent: BTreeMap<ReadId, Monotonic>,
 }
 
@@ -139,7 +139,8 @@ impl Shared {
         }
     }
 
-    /// Passes on messages that the sender may send. The log half does the rest.
+    /// Checks that the sender makes lease calls only in its own name, and passes the message on to the log
+    /// half.
     pub(super) fn on_lease_message(
         &self,
         from: MemberId,
@@ -179,7 +180,7 @@ impl Shared {
         }
     }
 
-    /// Rejects the reads that the previous leader had.
+    /// Rejects the reads that were sent to the previous leader.
     pub(super) fn refuse_sent_reads(&mut self, out: &mut Vec<ConsensusEffect>) {
         let sent = core::mem::take(&mut self.reads.sent);
         out.extend(

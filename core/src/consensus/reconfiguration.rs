@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! change ─> leader checks it ─> Configuration ─────────────────────────────────────────> committed: answered
-//!       with several new votes: joint Configuration ─> committed ─> Configuration without the old half
+//!     if several voters change: joint Configuration ─> committed ─> Configuration without the old half
 //! ```
 //!
 //! A configuration takes effect as soon as it is in the log, committed or not. Two uncommitted configurations
@@ -202,9 +202,9 @@ impl Leader {
 }
 
 impl Shared {
-    /// A sole voter commits all entries through the one that adds the second voter. After a crash it may not
-    /// know that they are committed. No other member could tell it, because the new one starts only once the
-    /// member list has it.
+    /// A sole voter commits all entries through the one that adds the second voter. After a crash, the voter
+    /// may not know that these entries are committed. It cannot learn this from another member, because the
+    /// new member starts only once it is in the list of members.
     pub(super) fn commit_alone(&mut self) {
         let member = self.member();
         if let Some((before, at)) = self.membership.before_addition()
@@ -243,7 +243,8 @@ impl From<ForwardError> for RequestError {
     fn from(error: ForwardError) -> Self {
         match error {
             ForwardError::NotLeader => Self::LeaderChanged,
-            // Leaders do not name their limit. Most reject proposals for this one.
+            // The leader's rejection does not say which limit was reached. This limit is the most common
+            // cause.
             ForwardError::TooMany => Self::TooManyRequests(Limit::UnappliedEntries),
             ForwardError::Change(error) => error.into(),
         }

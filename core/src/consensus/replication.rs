@@ -27,8 +27,8 @@ use bytes::Bytes;
 /// How the leader sends to a member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum ProgressState {
-    /// It is unknown where the logs agree. The leader sends one append with entries, then an empty one after
-    /// each sign of life until an answer comes.
+    /// It is unknown where the logs agree. The leader sends one append with entries. Until the member answers
+    /// an append, the leader sends an empty append after each heartbeat reply.
     Probe { waiting: bool },
     /// Appends follow each other within the window, without waiting for answers.
     Replicate,
@@ -44,7 +44,8 @@ pub(super) struct Progress {
     pub(super) matched: LogIndex,
     /// The next entry to send. Invariant: above `matched`.
     pub(super) next: LogIndex,
-    /// The last entry of a probe that got no answer, so that an empty append asks for it again.
+    /// The last entry of a probe that got no answer. The leader has sent an empty append to ask whether the
+    /// member has this entry.
     pub(super) asked: Option<LogIndex>,
     /// Last index and size of each unacknowledged append. Bounded by `inflight_appends` and `inflight_bytes`.
     inflight: VecDeque<(LogIndex, usize)>,
@@ -310,7 +311,8 @@ impl Progress {
     }
 
     pub(super) fn on_matched(&mut self, matched: LogIndex) {
-        // An earlier acknowledgement does not show that the member has the state.
+        // An acknowledgement that does not advance `matched` does not show that the member has installed the
+        // snapshot.
         if self.waits_for_snapshot() && matched <= self.matched {
             return;
         }
@@ -376,8 +378,8 @@ impl Progress {
         self.check_invariants();
     }
 
-    /// Takes the valid entries from `next` on that were read from the WAL; truncated ones may lie between
-    /// them. If there are none, the leader waits for the next sign of life and probes again.
+    /// Takes the valid entries from `next` on that were read from the WAL; truncated entries may lie between
+    /// them. If no valid entry was read, the leader waits for the next sign of life and probes again.
     pub(super) fn on_log_read(&mut self, planner: &Planner, found: Vec<Entry>) {
         self.read.clear();
         for entry in found {

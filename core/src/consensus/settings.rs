@@ -12,8 +12,8 @@ pub struct Settings {
     /// T: the election timeout is random in [T, 1.5 T).
     pub election_timeout: Duration,
     pub pre_vote: bool,
-    /// Shorten the first election timeout after a start if `pre_vote` is on, which makes that harmless
-    /// (etcd's `--initial-election-tick-advance`).
+    /// Shorten the first election timeout after a start if `pre_vote` is on; with pre-votes, an early
+    /// campaign cannot depose a leader (etcd's `--initial-election-tick-advance`).
     pub advance_first_election: bool,
     /// Reject membership changes that would cost the quorum (etcd's `--strict-reconfig-check`).
     pub strict_reconfig: bool,
@@ -45,15 +45,16 @@ pub struct Limits {
     /// Remembered request ids per member and incarnation, which prevent appending a request twice.
     pub forward_window: usize,
     /// Size of appended entries that are not applied. Above it, a leader rejects proposals. A follower drops
-    /// new entries when its committed ones alone exceed it. So the log in memory takes at most about twice as
-    /// much.
+    /// new entries when its committed but unapplied entries alone exceed this limit. So the unapplied entries
+    /// in memory take at most about twice this size.
     pub unapplied_bytes: usize,
     /// Entries kept in the WAL even if no member needs them and the state store is synced beyond them
     /// (`--snapshot-catchup-entries`).
     pub retained_entries: u64,
     /// Size of the segments kept only for other members; above it the oldest are removed. If the state store
-    /// is larger, its size is the limit instead: while a member receives a state, the log after that state
-    /// must be kept, and sending a state is cheaper than sending a longer log.
+    /// is larger than this, the size of the state store is the limit instead. The limit must grow, because
+    /// the log after a snapshot must be kept while a member receives that snapshot. It need not grow further,
+    /// because sending a snapshot is cheaper than sending a log that is larger than the snapshot.
     pub kept_bytes: u64,
     /// Upper limit of `kept_bytes`, however large the state store is.
     pub kept_bytes_max: u64,

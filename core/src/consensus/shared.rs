@@ -36,7 +36,7 @@ pub(super) struct Shared {
     pub(super) ask_again_at: Monotonic,
     pub(super) log: Log,
     pub(super) membership: Membership,
-    /// The members' past, according to the applied log.
+    /// The members that have started and those that were removed, according to the applied log.
     pub(super) history: MemberHistory,
     pub(super) durability: Durability,
     /// Invariant: `applied <= delivered <= commit <= log.last()`.
@@ -59,7 +59,8 @@ pub(super) struct Shared {
     pub(super) announced: (Term, Role, Option<MemberId>),
     pub(super) leader_changes: u64,
     pub(super) led: LeaderCounts,
-    /// The state, and with it the list of members, is lost. Until there is another, votes cannot be counted.
+    /// The state, and with it the list of members, is lost. Votes cannot be counted until this member has
+    /// received another state.
     pub(super) has_no_state: bool,
     pub(super) log_check: LogCheck,
 }
@@ -107,8 +108,8 @@ impl Shared {
 
     // Elections.
 
-    /// Whether a known leader of this term was heard recently, so that a campaign would only disturb. A
-    /// leader always hears itself.
+    /// Whether a known leader of this term was heard recently, so that a campaign would only disturb. Always
+    /// true on the leader itself.
     pub(super) fn leader_is_live(&self) -> bool {
         match self.leader {
             Some(leader) if leader == self.member() => true,
@@ -136,7 +137,8 @@ impl Shared {
         Duration::from_nanos(self.rng.next_u64() % nanos)
     }
 
-    /// Rejects the reads that the previous leader had. Its proposals may still be committed.
+    /// Rejects the reads that were sent to the previous leader. Proposals that were sent to it stay pending,
+    /// because they may still be committed.
     pub(super) fn forget_leader(&mut self, out: &mut Vec<ConsensusEffect>) {
         self.leader = None;
         self.acknowledgement = None;

@@ -50,7 +50,7 @@ pub enum ChangeError {
     Unhealthy,
 }
 
-/// The members' past, according to the applied log.
+/// The members that have started and those that were removed, according to the applied log.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MemberHistory {
     /// Members that have run and published their name.
@@ -142,9 +142,9 @@ impl Configuration {
         Ok(())
     }
 
-    /// The first step towards `next`. If at most one vote changes, that is `next` itself, because then any
-    /// quorums of the two configurations overlap. Otherwise it is a joint configuration (Raft §6; thesis
-    /// §4.1, §4.3).
+    /// The first step towards `next`. If at most one voter is added or removed, this step is `next` itself,
+    /// because then any quorums of the two configurations overlap. Otherwise it is a joint configuration
+    /// (Raft §6; thesis §4.1, §4.3).
     #[must_use]
     pub fn step_to(&self, next: Self) -> Self {
         if self.voters.symmetric_difference(&next.voters).count() <= 1 {

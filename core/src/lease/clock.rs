@@ -77,7 +77,7 @@ struct Tenure {
     since: Monotonic,
     /// Whether that entry is applied.
     is_ready: bool,
-    /// The first lease that is not loaded yet. `None` once all are loaded.
+    /// The bound from which leases remain to be loaded. `None` once all are loaded.
     to_load: Option<Bound<LeaseId>>,
     /// Leases that were loaded, granted or renewed.
     timings: BTreeMap<LeaseId, Timing>,
@@ -240,7 +240,8 @@ impl LeaseClock {
             None => tenure.load(id, lease, &self.limits),
         };
         if matches!(call, LeaseCall::TimeToLive(_)) {
-            // Rounded down. Some time has passed since the grant, also if this clock does not show it.
+            // Rounded down, and always below the TTL: some time has passed since the grant, even if this
+            // clock has not advanced.
             let remaining_s = timing.deadline.since(now).as_secs().cast_signed().min(lease.ttl_s - 1);
             return replies.push((caller, Some(LeaseTime { ttl_s: lease.ttl_s, remaining_s })));
         }
@@ -315,7 +316,7 @@ fn checkpoint_at(now: Monotonic, lease: &Lease, limits: &LeaseLimits) -> Monoton
 }
 
 impl Tenure {
-    /// Starts the time of a lease from an earlier leader at this leader's election.
+    /// Starts timing a lease that an earlier leader granted. Its time counts from this leader's election.
     fn load(&mut self, id: LeaseId, lease: &Lease, limits: &LeaseLimits) -> Timing {
         let left = if planted(Mutant::IgnoreLeaseCheckpoints) { None } else { lease.remaining_s };
         let timing = Timing::begun(self.since, left.unwrap_or(lease.ttl_s), lease, limits);
@@ -333,7 +334,8 @@ impl Tenure {
         self.timings.insert(id, timing);
     }
 
-    /// Stops the time of a lease until its pending entry is applied.
+    /// Schedules no expiry and no checkpoint for a lease until its pending entry is applied. Its deadline
+    /// does not change.
     fn suspend(&mut self, id: LeaseId, pending: Pending) {
         let timing = self.remove(id).expect("a loaded lease");
         self.timings.insert(id, Timing { pending: Some(pending), ..timing });

@@ -37,7 +37,7 @@ impl Measure<LeaseId> for Lease {
     }
 }
 
-/// A key and its lease belong together.
+/// Marks a key as attached to a lease.
 #[derive(Clone, Copy, Debug)]
 struct Attached;
 
@@ -73,8 +73,8 @@ impl LeaseTable {
         Self { leases: Tree::from_sorted(leases), attached: Tree::default(), counts: LeaseCounts::default() }
     }
 
-    /// Attaches the keys that name a lease in the index. Returns the key if its lease does not exist, because
-    /// then the store is corrupt.
+    /// Attaches the keys that name a lease in the index. If a key names a lease that does not exist, the
+    /// store is corrupt, and that key is returned as the error.
     pub fn attach_all(&mut self, index: &Index) -> Result<(), Key> {
         let mut attached = Vec::new();
         // Without leases there are no attached keys.

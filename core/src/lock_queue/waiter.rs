@@ -107,8 +107,8 @@ impl Waiter {
         (waiter, effect)
     }
 
-    /// Whether the host may abandon the current effect. Before that, an effect may still create or change the
-    /// queue key.
+    /// Whether the host may abandon the current effect. Until the waiter is in the queue and only waits, an
+    /// effect may still create or change the queue key.
     #[must_use]
     pub const fn is_waiting(&self) -> bool {
         matches!(self.stage, Stage::Waiting)

@@ -37,7 +37,8 @@ use alloc::{
 };
 use bytes::Bytes;
 
-/// Keys of rows in one allocation at most. Each of them keeps the whole allocation in memory.
+/// Maximum number of row keys that share one allocation. Each of these keys keeps the whole allocation in
+/// memory.
 const SHARED_KEYS_MAX: usize = 64;
 
 /// A failure after which this member must stop.
@@ -456,7 +457,8 @@ impl<R: StateReader> Applier<R> {
     }
 
     fn apply_configuration(&mut self, at: LogId, configuration: &Configuration) {
-        // Each founding entry adds one member, but all of them are known already.
+        // Each bootstrap entry adds one founder, but the state has known all founders from the start. So a
+        // founder that such an entry lacks has not been removed.
         if at.term <= BOOTSTRAP_TERM {
             self.founders = configuration.peer_urls.len() as u64;
         } else {

@@ -44,7 +44,7 @@ impl<R: StateReader> CompactionHashes<R> {
         !self.pending.is_empty()
     }
 
-    /// The newest revision, up to `compacted`, with no hash of a compaction left to calculate.
+    /// The newest revision, up to `compacted`, through which the hashes of all compactions are complete.
     pub fn finished(&self, compacted: Revision) -> Revision {
         self.pending.front().map_or(compacted, |walk| compacted.min(Revision(walk.revision().0 - 1)))
     }

@@ -23,7 +23,8 @@ pub struct CompactionCounts {
 
 #[derive(Debug)]
 pub(super) struct Compactor {
-    /// The progress of compaction. The reader's mark, in the store, follows once the moves are persisted.
+    /// The progress of compaction. `Store::compacted_to` catches up with it once the moved rows are
+    /// persisted.
     compacted_to: RevisionId,
     /// Batches with moved rows that are not synced yet. At most one per slice since the last sync.
     moves: VecDeque<(BatchNumber, RevisionId)>,
@@ -83,7 +84,8 @@ impl Compactor {
         Ok(())
     }
 
-    /// Notes that a batch contains all moves so far. Returns whether it is the first batch with some of them.
+    /// Records that all rows moved so far are in this batch or in earlier ones. Returns whether this batch
+    /// has newly moved rows.
     pub fn on_batch(&mut self, number: BatchNumber) -> bool {
         let moves = self.moves.back().is_none_or(|(_, compacted_to)| *compacted_to < self.compacted_to);
         if moves {
@@ -101,8 +103,8 @@ impl Compactor {
         wanted
     }
 
-    /// Notes that batches up to `number` are synced. Returns the change below which rows may be dropped, if
-    /// that moved.
+    /// Notes that batches up to `number` are synced. If more rows of the revision table may now be dropped,
+    /// returns the change below which they lie.
     pub fn on_synced(&mut self, number: BatchNumber) -> Option<RevisionId> {
         let mut through = None;
         while let Some((_, compacted_to)) = self.moves.pop_front_if(|(batch, _)| *batch <= number) {
@@ -114,9 +116,10 @@ impl Compactor {
         retired.map(after)
     }
 
-    /// The newest compact revision up to `compacted` with durably deleted old rows. Compactions from before
-    /// the state was opened count, because an idle member has no batch to sync: a client that waits for one
-    /// while a received snapshot replaces the state would wait until the next write.
+    /// The newest compact revision whose old rows are durably deleted, but at most `compacted`. Compactions
+    /// from before the state was opened count as finished, because an idle member has no batch to sync.
+    /// Otherwise, if a received snapshot replaced the state while a client waited for a compaction, the
+    /// client would wait until the next write.
     pub fn finished(&self, compacted: Revision) -> Revision {
         self.retired.max(self.opened).main.next().min(compacted)
     }

@@ -27,7 +27,7 @@ use bytes::Bytes;
 /// memory and on disk.
 ///
 /// If a read from the state store fails here, only that request gets an error, because another member may be
-/// able to serve it. The member stops when apply fails to read.
+/// able to serve it. In contrast, a failed read while applying an entry stops the member.
 #[derive(Clone, Debug)]
 pub struct View<R: StateReader> {
     pub(crate) store: Store<R>,
@@ -95,9 +95,8 @@ impl<R: StateReader> View<R> {
         self.store.compact_revision
     }
 
-    /// The revision at which an operator began this history, by a restore, an import, or a higher revision
-    /// after the recovery from a lost quorum. It is the only revision that may have no changes. 0 if there
-    /// was none.
+    /// The revision at which an operator began this history: by a restore, by an import, or by bumping the
+    /// revision after a lost quorum. It is the only revision that may have no changes. 0 if there was none.
     #[must_use]
     pub fn imported_through(&self) -> Revision {
         self.store.imported_through
@@ -132,7 +131,7 @@ impl<R: StateReader> View<R> {
         &self.removed
     }
 
-    /// Each member's log durably has all committed entries through this one, see
+    /// For each member, the entry through which its log durably has all committed entries, see
     /// [`crate::command::ConfirmedLog`].
     #[must_use]
     pub fn confirmed_logs(&self) -> &BTreeMap<MemberId, LogId> {

@@ -139,9 +139,9 @@ impl Agreement {
         }
     }
 
-    /// Whether another voter could read the keys that this member could not. Then this member's disk is at
-    /// fault, and not a shortage that all members have. A member that is behind does not count, because it
-    /// may need this member's state itself.
+    /// Whether another voter could read the keys that this member could not. If so, the cause is this
+    /// member's disk, and not a lack of resources that affects all members. A member that is behind does not
+    /// count, because it may need this member's state itself.
     fn is_read_by_another(&self, of: DigestOf, configuration: &Configuration) -> bool {
         let DigestOf::Keys { revision, .. } = of else { return false };
         let applied = |member: MemberId| self.digests.get(&member)?.keys().rev().find(|of| of.is_of_log());
@@ -154,8 +154,9 @@ impl Agreement {
         self.unreadable == Some(revision) && self.digests.iter().any(has_digest)
     }
 
-    /// The newest digest in which another voter differs, if no quorum has this member's. Then this member's
-    /// state must not be sent to others, because each copy would count as one more member that has it.
+    /// The subject of a digest on which another voter's newest comparable digest differs from this member's,
+    /// while no quorum agrees with this member. During such a dispute, this member must not send its state to
+    /// others, because each copy would count as one more member that agrees with it.
     pub fn disputed(&self, configuration: &Configuration) -> Option<DigestOf> {
         let own = self.digests.get(&self.member)?;
         let may_dispute = |member: MemberId| {

@@ -31,8 +31,8 @@ pub(super) struct AutoCompaction {
     /// Oldest first; one of them is as old as the retention period. Bounded by [`SEEN_MAX`].
     seen: VecDeque<(Monotonic, Revision)>,
     next_look: Monotonic,
-    /// The last request to compact, and the compact revision at the last check. Without progress, the request
-    /// is repeated.
+    /// The last request to compact, and the compact revision at the last check. If the compact revision has
+    /// not advanced, the request is repeated.
     requested: Monotonic,
     compacted: Revision,
     not_before: Monotonic,
@@ -83,7 +83,7 @@ impl AutoCompaction {
         Some(due)
     }
 
-    /// The newest revision of that long ago; `None` if there is no record that old.
+    /// The revision that was the newest `period` ago; `None` if there is no record that old.
     fn newest_before(&mut self, period: Duration, now: Monotonic) -> Option<Revision> {
         let is_old = |(at, _): &(Monotonic, Revision)| *at + period <= now;
         while self.seen.get(1).is_some_and(is_old) {

@@ -64,9 +64,9 @@ pub enum LogEffect {
     Send(Envelope),
     State(ToStateHalf),
     Answer(LocalRequestId, Result<Answer, RequestError>, Timeline),
-    /// The members to connect to; never emitted before this incarnation is durable. Incoming connections are
-    /// answered at the address that the peer gives, even if it is not in this configuration: the caller may
-    /// be a newer leader, and without an answer this member would never learn of newer members.
+    /// The members to connect to; never emitted before this incarnation is durable. A peer that connects to
+    /// this member is answered at the address that it gives, even if it is not in this configuration. That
+    /// peer may be a newer leader, and without answering it, this member would never learn of newer members.
     Connect(Configuration),
     Event(MemberEvent),
     /// End the process, for this reason.
@@ -88,8 +88,9 @@ pub enum MemberEvent {
         peer: MemberId,
         reason: &'static str,
     },
-    /// The log durably holds entries from a leader, so peers can no longer ban this member. The member must
-    /// not publish its name before that: after a crash it would look like a member that has lost its data.
+    /// The log durably holds entries from a leader, so this member ignores [`LogInput::Banned`] from now on.
+    /// The member must not publish its name before that: after a crash it would look like a member that has
+    /// lost its data.
     NoLongerFresh,
     /// A peer banned this member, which already has data and therefore ignores the ban.
     BanIgnored(String),
@@ -176,11 +177,11 @@ pub enum StateEffect<R: StateReader> {
 #[derive(Clone, PartialEq, Debug)]
 pub enum StoreWork {
     /// Write the batch atomically, without a sync. `after` is the WAL write that made the batch's entries
-    /// durable; the host asserts that it is.
+    /// durable; the host asserts that this write is durable.
     Persist { number: BatchNumber, batch: WriteBatch, applied: LogId, after: WriteNumber },
     /// Sync, and report the newest batch covered.
     Sync,
-    /// Remove all rows below, immediately and permanently.
+    /// Remove all rows of `table` before the change `below`, immediately and permanently.
     Retire { table: Table, below: RevisionId },
     /// Open or create the directory of a state to be received; with `anew`, empty it first. `StateBegun`
     /// follows.
@@ -213,7 +214,7 @@ pub enum ToLogHalf {
     },
     /// Changes of leases since the last such message, in order. Comes before the `Applied` that covers them.
     Leases(Vec<LeaseChange>),
-    /// The changed knowledge of the members. Comes before the `Applied` that covers it.
+    /// A member has started for the first time or was removed. Comes before the `Applied` that covers it.
     Members(MemberHistory),
     /// This member does not need the log through this index for a restart.
     Synced(LogIndex),

@@ -52,8 +52,8 @@ pub struct LogHalf {
     incarnation: Incarnation,
     consensus: Consensus,
     effects: Vec<ConsensusEffect>,
-    /// Whether this incarnation is durable. Until then, the half uses no id, sends no message and handles
-    /// none of a peer.
+    /// Whether this incarnation is durable. Until then, the half uses no id, sends no message and ignores
+    /// messages from peers.
     is_open: bool,
     /// Requests that arrived before this incarnation was durable. Bounded by `waiting_requests`.
     early: VecDeque<(Monotonic, Request)>,
@@ -136,7 +136,7 @@ impl LogHalf {
             is_stopping: false,
             v2_expiry: V2Expiry::default(),
             fresh_to,
-            // Empty, so that the first flush after the start reports the real one.
+            // Empty, so that the first flush after the start reports the actual configuration.
             connected: Configuration::default(),
             ends: None,
         }
@@ -212,7 +212,7 @@ impl LogHalf {
     pub fn flush(&mut self, now: Now, out: &mut Vec<LogEffect>) {
         self.flush_leases(now, out);
         self.consensus.flush(now, &mut self.effects);
-        // Before any message to a new member, so that the message finds a connection.
+        // Connect first, so that a connection exists before any message is sent to a new member.
         self.connect(out);
         self.route(now, out);
         self.report_durable(out);
@@ -392,7 +392,7 @@ impl LogHalf {
         }
     }
 
-    /// Transfers leadership to the best prepared member, because this one is about to stop.
+    /// Transfers leadership to the voter with the longest log, because this member is about to stop.
     fn hand_over(
         &mut self,
         now: Now,
@@ -424,7 +424,7 @@ impl LogHalf {
     // Peers.
 
     fn on_peer(&mut self, now: Now, envelope: Envelope, out: &mut Vec<LogEffect>) {
-        // The sender repeats the message, as if it had been lost.
+        // The message is dropped. The sender repeats it, as it does after a loss in the network.
         if !self.is_open && !planted(Mutant::RunBeforeIncarnationDurable) {
             return;
         }
@@ -445,7 +445,8 @@ impl LogHalf {
                 self.step_consensus(now, ConsensusInput::LogRead { segment, offset, bytes }, out);
             }
             WalDone::Failed(reason) => {
-                // The other members keep their promises; this one can only transfer its leadership.
+                // The held messages promise data that will never be durable, so they are dropped. All that
+                // this member can still do is transfer its leadership.
                 self.held.clear();
                 self.step_consensus(now, ConsensusInput::DiskFailed, out);
                 self.ends.get_or_insert((now.monotonic + self.settings.disk_failure_grace, reason));
@@ -516,8 +517,8 @@ impl LogHalf {
                 };
                 self.raising.take_if(raises);
                 self.upgrade.announcing.take_if(raises);
-                // The durable index must arrive before the entries: they may replace truncated ones that were
-                // durable.
+                // The state half must get the new durable index before the entries. They may replace
+                // truncated entries that were durable, and must not count as durable themselves.
                 if !planted(Mutant::DeliverBeforeDurableIndex) {
                     self.report_durable(out);
                 }

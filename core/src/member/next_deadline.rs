@@ -3,8 +3,8 @@
 use crate::types::Monotonic;
 use core::time::Duration;
 
-/// Requests checked per millisecond of pause: with many requests, a check does not run for every single
-/// deadline.
+/// After a check, the next check waits one millisecond for every this many requests. So with many requests, a
+/// check does not run for every single deadline.
 const LOOKED_AT_PER_MS: usize = 1_024;
 
 /// The earliest deadline, or a moment before it. When it has passed, the owner checks all deadlines and notes
@@ -56,7 +56,7 @@ impl NextDeadline {
 mod tests {
     use super::*;
 
-    /// A check visits every request, and elections wait for it.
+    /// A check visits every request, and the log half handles no votes or heartbeats meanwhile.
     #[test]
     fn many_requests_are_checked_rarely_and_few_at_once() {
         const MICROSECONDS: u64 = 100_000;

@@ -7,9 +7,9 @@ use core::time::Duration;
 /// The share of the state half's time for background work.
 #[derive(Clone, Copy, Debug)]
 pub struct PaceLimits {
-    /// Minimum pause after a turn with background work ...
+    /// Minimum pause after a turn of the state half that included a slice of background work.
     pub pause: Duration,
-    /// ... and minimum pause as a multiple of that turn's duration.
+    /// The pause also lasts at least this many times as long as that turn.
     pub pause_turns: u32,
 }
 

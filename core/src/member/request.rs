@@ -26,8 +26,8 @@ pub enum Body {
     Lease(LeaseCall),
     /// Transfer leadership to that member. Answered once it leads; rejected unless this member leads.
     Transfer(MemberId),
-    /// Transfer leadership to the best prepared member, because this one is about to stop. Answered once
-    /// another member leads.
+    /// Transfer leadership to the voter with the longest log, because this member is about to stop. Answered
+    /// once another member leads.
     HandOver,
     /// Check that both halves run. Answered by [`Answer::Ready`], without a quorum.
     Ping,
@@ -40,8 +40,8 @@ pub enum Answer {
     Reply(Reply),
     /// The read may use the newest published state, or any later one.
     Ready,
-    /// The lease's times according to the leader's clock, after a keepalive its full time. `None`: the lease
-    /// does not exist.
+    /// The lease's TTL and remaining time according to the leader's clock. After a keepalive, the full TTL
+    /// remains. `None`: the lease does not exist.
     Lease(Option<LeaseTime>),
     /// The requested leadership transfer is complete.
     Transferred,

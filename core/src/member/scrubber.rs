@@ -19,7 +19,7 @@ pub(super) struct Scrubber<R: StateReader> {
     failed: Option<Revision>,
     /// The revision that another member asked for, until it is applied here.
     pub asked: Option<Revision>,
-    /// When this member asks the others, unless another one was faster.
+    /// When this member asks all members for a digest of their keys, unless another member asks first.
     pub ask_at: Monotonic,
 }
 
@@ -43,7 +43,8 @@ impl<R: StateReader> Scrubber<R> {
         self.walk.is_none()
     }
 
-    /// `rank`: how many members ask before this one. It keeps two from asking at the same time.
+    /// `rank`: how many members ask before this one. The rank delays the next request, so that two members do
+    /// not ask at the same time.
     pub fn begin(&mut self, now: Monotonic, rank: u32, walk: Option<HashWalk<R>>) {
         self.asked = None;
         self.ask_at = now + self.limits.scrub + self.limits.scrub / 8 * rank;
@@ -51,7 +52,8 @@ impl<R: StateReader> Scrubber<R> {
         self.walk = walk;
     }
 
-    /// Reads the next slice. Returns the digest after the last key, and the revision if reading fails.
+    /// Reads the next slice. Returns the digest once the last key has been read. An error has the revision
+    /// that was being read.
     pub fn slice(&mut self, now: Monotonic) -> Result<Option<(DigestOf, u128)>, (Revision, ReadFailed)> {
         let Some(walk) = self.walk.as_mut().filter(|_| self.slice_at <= now) else { return Ok(None) };
         self.slice_at = now + self.limits.scrub_pause;

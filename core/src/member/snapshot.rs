@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 /// Limits of a transfer.
 #[derive(Clone, Copy, Debug)]
 pub struct SnapshotLimits {
-    /// Size of the rows in one chunk, which may end with one row beyond it.
+    /// Size of the rows in one chunk. The last row of a chunk may exceed this size.
     pub chunk_bytes: usize,
     /// Size of the chunks that a member has not stored yet. A larger chunk is sent alone.
     pub window_bytes: usize,
@@ -61,7 +61,8 @@ pub enum SnapshotEvent {
         to: MemberId,
         bytes: usize,
     },
-    /// The transfer ended. `over` is false if the member was silent for too long.
+    /// The transfer ended. `over` is false if this member gave up: the receiver was silent or made no
+    /// progress for too long, or this member's state has diverged.
     SendingEnded {
         to: MemberId,
         over: bool,
@@ -86,7 +87,7 @@ pub enum SnapshotEvent {
     NotStored {
         reason: String,
     },
-    /// The log has reached that entry by itself.
+    /// The snapshot is not needed, because this member has reached the entry `last` through its log.
     NotNeeded {
         last: LogId,
     },
@@ -216,7 +217,7 @@ const TABLES: [Table; 3] = [Table::Meta, Table::Revisions, Table::CurrentVersion
 /// A key after every key of [`Table::Revisions`].
 const REVISIONS_END: [u8; 13] = [0xff; 13];
 
-/// Reads the rows after a position until they have `bytes`. Compacted rows of the recent generation are left
+/// Reads the rows after a position until they have `bytes`. Compacted rows of the revision table are left
 /// out, even if they still exist.
 fn read_rows<R: StateReader>(
     reader: &R,

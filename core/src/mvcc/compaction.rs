@@ -74,8 +74,8 @@ fn compact_row<R: StateReader>(
     let current_key = || Bytes::copy_from_slice(key);
     let Some(record) = store.index.get(key) else { return 1 };
     if record.at(compacted).is_none_or(|newest| newest.id != id) {
-        // Superseded at the compact revision. An older version in the current-version table is replaced once
-        // compaction reaches the newer row.
+        // This row is not the key's newest version at the compact revision. An older version in the
+        // current-version table is replaced once compaction reaches the newer row.
         store.index.remove_versions(key, id..after(id));
         return 1;
     }

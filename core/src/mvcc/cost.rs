@@ -29,7 +29,8 @@ impl Older {
 }
 
 /// The maximum number of keys that the compares, ranges and deletes of a command visit, counting the larger
-/// branch of each txn. A put visits none: the number of ops bounds puts. Takes logarithmic time per op.
+/// branch of each txn. Puts are not counted, because the limit on the number of ops already bounds them.
+/// Takes logarithmic time per op.
 pub(crate) fn cost<R: StateReader>(store: &Store<R>, command: &Command, older: Older) -> u64 {
     match command {
         Command::DeleteRange(request) => count(store, &request.range),

@@ -65,7 +65,7 @@ impl<R: StateReader> HashWalk<R> {
     }
 
     /// Adds keys until about `versions` versions are visited; a large version counts several times. Returns
-    /// the hash after the last key.
+    /// the hash once the last key has been added.
     pub fn advance(&mut self, versions: usize) -> Result<Option<KvHash>, ReadFailed> {
         if let Some(from) = self.next_change {
             self.add_changes(from, versions)?;
@@ -97,8 +97,9 @@ impl<R: StateReader> HashWalk<R> {
             }
         }
         self.sum = self.sum.wrapping_add(sum_of(&self.store, &chunk)?);
-        // Compaction has replaced most of these records meanwhile. Freeing all of them at the end would take
-        // long.
+        // Frees the visited part of this copy of the index now. Compaction has meanwhile replaced most of
+        // these records in the current index, so only this copy holds them, and freeing them all at the end
+        // would take long.
         if let Some(next) = &stopped_before {
             self.store.index.trim_below::<[u8]>(next);
         }

@@ -37,8 +37,8 @@ impl Index {
         record.map_or_else(|| key.into(), KeyRecord::key)
     }
 
-    /// Adds the newest version of a key, with one descent. `next` gets the version before, unless the key
-    /// does not exist, and returns the new version and the result.
+    /// Adds the newest version of a key, with one descent. `next` gets the key's current version, or `None`
+    /// if the key does not exist. It returns the new version and the value for this function to return.
     pub fn push<T>(&mut self, key: &[u8], next: impl FnOnce(Option<Version>) -> (Version, T)) -> T {
         self.edit(key, |leaf, found| {
             let (version, result) = next(found.ok().and_then(|at| leaf.entry(at).live()));

@@ -88,8 +88,8 @@ pub(crate) fn range<R: StateReader>(store: &Store<R>, request: &Range) -> Result
     Ok(reply)
 }
 
-/// Collects keys, and sorts them if the index has the sort target. Then it may drop keys beyond the first one
-/// after the limit, so that the memory depends on the limit and not on the interval.
+/// Collects keys, and sorts them if the index has the sort target. While sorting, it keeps only the keys
+/// within the limit and one more, so that the memory depends on the limit and not on the interval.
 fn first_in_order<'a>(keys: impl Iterator<Item = Found<'a>>, plan: &Plan) -> Vec<Found<'a>> {
     let (number, order): (fn(&Found<'_>) -> i64, _) = match plan.sort {
         Some((SortTarget::Version, order)) => (|(_, version)| version.number, order),
@@ -102,7 +102,7 @@ fn first_in_order<'a>(keys: impl Iterator<Item = Found<'a>>, plan: &Plan) -> Vec
     for key in keys {
         found.push(key);
         if found.len() >= kept.saturating_mul(2).max(SORTED_KEYS_MIN) {
-            // The sort is stable, so equal keys stay in the order of the walk.
+            // The sort is stable, so keys with equal sort values stay in the order of the walk.
             sort_by(&mut found, order, number);
             found.truncate(kept);
         }

@@ -117,8 +117,8 @@ impl Row {
         decode_fields(stored.get(start..)?).is_some().then_some(Self(stored))
     }
 
-    /// Encodes a put for the table of current versions. Unlike the revision table, its keys lack the position
-    /// of the change within the revision, so the row has it.
+    /// Encodes a put for the table of current versions. The keys of that table lack the position of the
+    /// change within its revision, so the position is stored in the row.
     pub fn with_position(&self, sub: u32) -> Bytes {
         assert!(!self.is_delete(), "a deletion is no current version");
         let kv = &self.0[self.start()..];

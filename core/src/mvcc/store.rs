@@ -15,8 +15,8 @@ use alloc::{format, vec::Vec};
 use bytes::Bytes;
 use core::ops::ControlFlow;
 
-/// From this many rows of neighbouring keys on, one scan of the current-version table is cheaper than single
-/// reads.
+/// For at least this many rows of neighbouring keys, one scan of the current-version table is cheaper than
+/// single reads.
 const SCAN_FROM_ROWS: usize = 8;
 
 /// A scan of the revision table continues to the next wanted row if its revision is at most this far away.
@@ -158,7 +158,8 @@ impl<R: StateReader> Store<R> {
         Ok(())
     }
 
-    /// Adds a version of `key` and attaches the key to `lease` only. Returns the row for the state store.
+    /// Adds a version of `key`, attaches the key to `lease`, and detaches it from any previous lease. Returns
+    /// the row for the state store.
     pub fn put(&mut self, id: RevisionId, key: &[u8], value: &[u8], lease: LeaseId) -> Row {
         self.add(id, key, |previous| {
             let (create, version) =
@@ -204,8 +205,8 @@ impl<R: StateReader> Store<R> {
         count
     }
 
-    /// Adds the version and the row that `next` makes of the key's live version, and moves the key to the
-    /// lease of the new version.
+    /// Adds the version and the row that `next` computes from the key's live version, and moves the key to
+    /// the lease of the new version.
     fn add(
         &mut self,
         id: RevisionId,
@@ -282,7 +283,7 @@ impl<R: StateReader> Store<R> {
             Direction::Forward => self.index.range(start, end),
             Direction::Backward => self.index.range_back(start, end),
         };
-        // At the newest revision, tree nodes with deleted keys only are skipped.
+        // At the newest revision, the walk skips tree nodes whose keys are all deleted.
         records.skipping_uncounted(newest).filter_map(move |record| {
             let version = if newest { record.live() } else { record.live_at(revision) };
             Some((record, version?))
@@ -571,7 +572,7 @@ pub(crate) fn successor(key: &[u8]) -> Bytes {
 #[derive(Debug)]
 pub(crate) struct KeyBounds<'a> {
     range: &'a KeyRange,
-    /// The end of a range with a single key is computed.
+    /// The end of the range. For a single key, this is the smallest key above it.
     end: Bytes,
 }
 

@@ -64,7 +64,7 @@ impl MemoryStore {
         }
     }
 
-    /// Removes all rows below for good.
+    /// Permanently removes all rows before the change `below`.
     pub fn retire(&mut self, table: Table, below: RevisionId) {
         Arc::make_mut(&mut self.rows).retire(table, below);
     }
@@ -101,7 +101,7 @@ impl MemoryStore {
     }
 
     /// Makes the `number`th row read from now on fail, counting from 1, in the store and its snapshots; 0:
-    /// none. Returns the number of reads left before the previous setting would have failed one.
+    /// none. Returns the countdown that was left from the previous call.
     pub fn fail_read(&self, number: u64) -> u64 {
         self.device.failing.swap(number, Ordering::Relaxed)
     }

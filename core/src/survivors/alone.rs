@@ -7,7 +7,7 @@ use crate::wal::Recovered;
 use alloc::{string::String, vec::Vec};
 use core::fmt;
 
-/// The member waits for the state of others, so it cannot continue without them.
+/// The member has lost its state and needs a snapshot from another member, so it cannot continue alone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StateLost;
 

@@ -46,12 +46,13 @@ pub struct Access {
     pub writes: bool,
     /// Whether the request is recursive. Users need a pattern that ends with `*` for that.
     pub recursive: bool,
-    /// Whether the key was given with a slash at its end. Patterns see it: `/a/*` matches `/a/` but not `/a`.
+    /// Whether the key was given with a slash at its end. The slash matters for patterns: `/a/*` matches
+    /// `/a/` but not `/a`.
     pub slash: bool,
 }
 
-/// A change with the caller whose permissions it needs. They are checked on the state to which the change is
-/// applied.
+/// A change with the caller whose permissions it needs. The permissions are checked on the state to which the
+/// change is applied.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Guarded {
     pub caller: Caller,

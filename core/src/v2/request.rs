@@ -17,7 +17,7 @@ const NUMBER_BYTES: u64 = 21;
 pub enum Change {
     Write(Write),
     Delete(Delete),
-    /// Deletes all nodes that have expired at the command's time. Proposed by the leader.
+    /// Deletes up to [`EXPIRED_MAX`] nodes that have expired at the command's time. Proposed by the leader.
     Expire,
 }
 

@@ -254,8 +254,8 @@ impl SpaceWriter {
     }
 
     /// Applies a request at the time that the leader assigned. `fresh` is the index before the first change.
-    /// An expiry without expired nodes returns no event. Such requests have no caller, so they count as a
-    /// guest's if authentication was enabled meanwhile.
+    /// An expiry without expired nodes returns no event. The request has no caller, so it needs the
+    /// permissions of a guest if authentication was enabled after it was proposed.
     ///
     /// # Errors
     /// If the request is rejected. Then only the time has changed.

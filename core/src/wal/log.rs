@@ -67,8 +67,8 @@ impl Segment {
 
     fn truncate(&mut self, from: LogIndex) {
         let Some(at) = self.position(from.max(self.first)) else { return };
-        // After an earlier truncation at this entry, void records lie before its record. The valid ones end
-        // where these begin.
+        // If the log was truncated at this entry before, void records lie before the entry's record. In that
+        // case, the valid records end where the void ones begin.
         let again = self.gaps.iter().find(|gap| gap.from == from);
         let stop = again.map_or(self.offsets[at], |gap| gap.stop);
         self.offsets.truncate(at);
@@ -135,8 +135,8 @@ impl SegmentedLog {
     }
 
     /// Removes the entries from `from` on. During recovery of a log without its oldest segments, that can
-    /// reach below `base`, because the first header may name entries that were truncated later. Then `end`
-    /// stays below `base` until the replacements have been read.
+    /// reach below `base`, because the first header may name entries that were truncated later. In that case,
+    /// `end` stays below `base` until the replacements have been read.
     pub fn truncate(&mut self, from: LogIndex) {
         if from > self.end {
             return;
@@ -161,8 +161,8 @@ impl SegmentedLog {
         self.end = last.index;
     }
 
-    /// The entry through which the log must be released, so that at most `bytes` remain of the segments
-    /// without entries after `through`.
+    /// Considers the segments that have no entry after `through`. Returns the entry through which the log
+    /// must be released so that at most `bytes` of these segments remain.
     pub fn surplus(&self, through: LogIndex, bytes: u64) -> LogIndex {
         let releasable = self.releasable(through);
         let mut left: u64 = self.segments.iter().take(releasable).map(|segment| segment.length).sum();
@@ -195,8 +195,8 @@ impl SegmentedLog {
     pub fn pop(&mut self) -> Option<Segment> {
         let retired = self.segments.pop_front();
         let first = self.segments.iter().find_map(|segment| segment.base);
-        // After a truncation, a header may name an earlier entry than the one before. Released entries stay
-        // released.
+        // After a truncation, a segment's header may name an earlier entry than the previous segment's header
+        // did. The base must not move back, because released entries stay released.
         if let Some(base) = first.filter(|base| base.index > self.base().index) {
             // The entry in the header may have been truncated since, so the term comes from the log.
             let base = LogId { term: self.term(base.index).unwrap_or(base.term), index: base.index };
@@ -208,8 +208,9 @@ impl SegmentedLog {
         retired
     }
 
-    /// The next bytes from a position on, valid or not, that lie before `limit`. About `bytes` of them, but
-    /// at least through the next valid entry, so that there is one whole record.
+    /// The location of the next bytes between `from` and `limit`, including truncated records. It has about
+    /// `bytes` bytes, but reaches at least to the start of the next valid entry, so that it contains a whole
+    /// record.
     pub fn stretch(&self, from: LogPosition, bytes: u32, limit: LogPosition) -> Option<Location> {
         let after = self
             .segments
@@ -242,7 +243,8 @@ impl SegmentedLog {
         };
         let stop = segment.gaps.iter().find(|gap| gap.from > index).map_or(segment.end, |gap| gap.stop);
         let start = segment.offsets[at];
-        // The end of a record and the start of the next. Readers skip other records between entries.
+        // The start of the next entry's record, or the end of the valid records. Records that are not entries
+        // may lie before it; readers skip them.
         let next = segment.offsets.get(at + 1).map_or(stop, |next| stop.min(*next));
         if next > durable {
             return None;

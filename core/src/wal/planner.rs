@@ -335,8 +335,8 @@ impl Planner {
         self.log.segments.iter().take(self.log.releasable(through)).map(|segment| segment.length).sum()
     }
 
-    /// The entry through which the log must be released so that at most `bytes` remain of the segments that
-    /// are not needed after `through`.
+    /// Returns how far the log must be released so that at most `bytes` remain in the segments that have no
+    /// entry after `through`.
     #[must_use]
     pub fn surplus(&self, through: LogIndex, bytes: u64) -> LogIndex {
         self.log.surplus(through, bytes)
@@ -497,8 +497,8 @@ impl Planner {
         self.ops.push(WalOp::Sync { segment });
     }
 
-    /// Comes after the syncs of the write, because the header that replaces the removed data must be durable
-    /// first.
+    /// Removes or recycles released segments. This runs after the syncs of the write, because the header that
+    /// replaces the removed data must be durable first.
     fn retire(&mut self) {
         for _ in 0..self.log.releasable(self.released).min(RETIRED_PER_WRITE) {
             let Some(old) = self.log.pop() else { break };

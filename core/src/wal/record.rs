@@ -113,7 +113,7 @@ pub(super) enum Preamble {
     Damaged(SegmentTag),
     /// Written by a newer release.
     Newer(u8),
-    /// Neither copy belongs to Quorate or is blank.
+    /// Both copies contain data that is not a preamble of Quorate.
     Foreign,
 }
 
@@ -160,7 +160,8 @@ fn place(header: &[u8], offset: u64) -> [u8; HEADER - VERSION_AT + 8] {
     place
 }
 
-/// Appends one record to `out`, which ends at `offset` of the segment, a record boundary.
+/// Appends one record to `out`. The record begins at `offset` in the segment; `offset` must be a record
+/// boundary.
 pub(super) fn encode(
     record: &Record,
     tag: SegmentTag,
@@ -280,8 +281,8 @@ pub(super) fn scan(bytes: &[u8], tag: SegmentTag, from: u64) -> Option<LogPositi
         .max()
 }
 
-/// Whether there is a header of any segment that states a synced position. Only records after a first write
-/// do.
+/// Whether there is a header of any segment that states a synced position. Only records that were written
+/// after the log's first write state one.
 pub(super) fn holds_mark(bytes: &[u8]) -> bool {
     let Some(last) = bytes.len().checked_sub(HEADER) else { return false };
     (0..=last)

@@ -2,7 +2,7 @@
 //!
 //! Each segment is read up to its *end*: the first position without an intact record. In the newest segment,
 //! this is where writing stopped. Every older segment must end at the position that the next segment has
-//! recorded for it. A segment ends there for one of two reasons. Normally, the writer moved on to the next
+//! recorded for it. A new segment begins for one of two reasons. Normally, the writer moved on to the next
 //! segment. Otherwise, a crash interrupted a write, and the member began a new segment after its restart.
 //! Such an interrupted write is a *torn tail*.
 //!
@@ -31,7 +31,7 @@ use crate::types::{LogId, LogIndex, SegmentId};
 use alloc::{collections::VecDeque, format, string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;
 
-/// Every setting results in larger segments.
+/// Segments are larger than this with every setting.
 const SEGMENT_BYTES_MIN: u64 = 32 << 10;
 
 /// Reads segments in the order of their ids.
@@ -50,9 +50,10 @@ pub struct Recovery {
     synced_through: LogPosition,
     /// The end of the newest record read.
     content: LogPosition,
-    /// Ends that no later segment has named yet, in order of position.
+    /// Ends of segments that no later segment has *named* yet, in order of position. A segment names an end
+    /// by recording that writing stopped there.
     ends: Vec<SegmentEnd>,
-    /// The newest segment that was written to, and whether its preamble is intact.
+    /// The newest segment that was written to, and whether it has at least one intact record.
     newest: Option<(SegmentTag, bool)>,
     /// Sizes of the files after it.
     spares: VecDeque<u64>,
@@ -161,7 +162,8 @@ impl Recovery {
     }
 
     /// A file has its full length before it becomes a segment. A shorter one was cut, and its missing records
-    /// leave no other trace. Half the usual length, or half of that, may come from other settings.
+    /// leave no other trace. A shorter length is accepted if it is a power of two and at least
+    /// `SEGMENT_BYTES_MIN`, because the file may have been created with other settings.
     fn check_length(&self, segment: SegmentId, bytes: &Bytes) -> Result<(), WalDamage> {
         let (length, usual) = (bytes.len() as u64, self.settings.segment_bytes);
         if length >= usual || (length >= SEGMENT_BYTES_MIN && length.is_power_of_two()) {
@@ -234,7 +236,7 @@ impl Recovery {
         })
     }
 
-    /// Operations that write again what the disk may not have, and repair preambles.
+    /// Operations that repair preambles, and that rewrite the data which may exist only in the page cache.
     fn rewrites(&self) -> Vec<WalOp> {
         let fronts = self.mended.iter().map(|tag| (tag.segment, 0, Bytes::from(preamble(*tag))));
         let tails = self.ends.iter().filter(|_| !planted(Mutant::KeepUnsyncedTail)).map(|end| {
@@ -384,8 +386,8 @@ impl Recovery {
 
     /// Checks that every unnamed end is at or above the synced position.
     fn check_ends(&mut self) -> Result<(), WalDamage> {
-        // The newest of them. If the beginning of the next segment is damaged, that is why the end before it
-        // has no name.
+        // Reports the newest unnamed end before the synced position. An older end may be unnamed only because
+        // the beginning of the segment after it is damaged.
         let Some(end) = self.ends.iter().rfind(|end| end.position < self.synced_through) else {
             return Ok(());
         };
@@ -414,7 +416,8 @@ impl Recovery {
         newest.is_some()
     }
 
-    /// Handles supposed spare files before a segment that was written to.
+    /// Blank files that come before a written segment are not spare files after all. Records them as segments
+    /// without a preamble.
     fn void_blanks(&mut self, before: SegmentId) {
         let count = self.spares.len() as u64;
         for (ahead, length) in (1..=count).rev().zip(self.spares.drain(..)) {

@@ -54,7 +54,7 @@ pub struct WatchHub<H> {
     ticks: BTreeSet<(Monotonic, StreamId)>,
 }
 
-/// An amount of history: to be read, or read.
+/// An amount of history, either as a budget for a read or as the amount that was read.
 #[derive(Clone, Copy, Debug, Default)]
 struct Slice {
     events: usize,
@@ -67,7 +67,7 @@ impl Slice {
     }
 }
 
-/// The key-values before some events.
+/// The previous key-values that watches requested, by index of the event.
 struct Previous {
     versions: BTreeMap<usize, EncodedKeyValue>,
     bytes: usize,
@@ -476,8 +476,8 @@ impl<H: History> WatchHub<H> {
         let Some((mut events, mut through)) =
             slice.ok().and_then(|events| self.complete_slice(group.cursor, events, budget))
         else {
-            // The view does not explain the gap, so either a newer view will arrive, or the store is broken
-            // and the member about to stop.
+            // If the view's compact revision does not explain the gap, the hub retries later: either a newer
+            // view will arrive, or the store is broken and the member is about to stop.
             if !self.cancel_compacted(group, out) {
                 self.stalled_until = self.now + STALL_RETRY;
             }
@@ -501,8 +501,8 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Returns a slice and its last revision, or `None` if the slice has gaps. Each revision changes a key,
-    /// so every revision must appear, except the one at which an imported history begins. An older view may
-    /// lack dropped rows although its own compact revision never changes.
+    /// so every revision must appear, except the one at which an imported history begins. A view's compact
+    /// revision never changes, but the view may still lack rows that a later compaction has dropped.
     fn complete_slice(
         &self,
         after: Revision,
@@ -510,7 +510,8 @@ impl<H: History> WatchHub<H> {
         budget: Slice,
     ) -> Option<(Vec<Event>, Revision)> {
         let imported = self.view.imported_through();
-        // The newest revision without changes after `last`.
+        // If the imported history begins at the revision after `last`, count that revision as reached,
+        // because it may have no changes.
         let reached = |last: Revision| if last.next() == imported { imported } else { last };
         let mut last = RevisionId { main: after.max(FRESH), sub: u32::MAX };
         for event in &events {
@@ -530,8 +531,8 @@ impl<H: History> WatchHub<H> {
         (is_cut || through == self.view.revision()).then_some((events, through))
     }
 
-    /// Cancels the members of a group whose next revision is compacted. Returns whether the group's own next
-    /// revision is.
+    /// Cancels each watch of a group whose next revision is compacted. Returns whether the revision after the
+    /// group's cursor is compacted.
     fn cancel_compacted(&mut self, group: &mut WatcherGroup, out: &mut Outlet<'_>) -> bool {
         let compact_revision = self.view.compact_revision();
         if group.cursor.next() >= compact_revision {
@@ -551,12 +552,12 @@ impl<H: History> WatchHub<H> {
                 stream.emit(member.0, compacted(member.1, compact_revision), out);
             }
         }
-        // The remaining members need no revision before the compact revision.
+        // The remaining watches need no revision before the compact revision.
         group.cursor = Revision(compact_revision.0 - 1);
         true
     }
 
-    /// Adds the members of all groups that the slice passes, so that one read serves them all.
+    /// Adds the watches of all groups whose cursor lies within the slice, so that one read serves them all.
     fn merge_passed(&mut self, group: &mut WatcherGroup, id: GroupId, through: Revision) {
         while let Some((&cursor, &other)) = self.by_cursor.range(group.cursor..through).next() {
             self.by_cursor.remove(&cursor);
@@ -566,7 +567,7 @@ impl<H: History> WatchHub<H> {
         }
     }
 
-    /// Sends a slice to the members of a group that want some of its events. `through` is the end of a slice
+    /// Sends a slice to the watches of a group that want some of its events. `through` is the end of a slice
     /// of history. If the previous key-values exceed the limit of a slice, only a part of the events is sent.
     /// If the store cannot be read, nothing is sent.
     fn deliver(
@@ -589,7 +590,7 @@ impl<H: History> WatchHub<H> {
         let store_revision = through.map(|_| self.view.revision());
         let mut victims: Vec<(WatcherId, Revision)> = Vec::new();
         for set in &matched {
-            // Chunks by index of the first event. Members share them unless they start within the slice.
+            // Chunks by index of the first event. Watches share them unless they start within the slice.
             let mut shared: BTreeMap<usize, Vec<EventChunk>> = BTreeMap::new();
             for (member, next_revision) in set.members.iter() {
                 let first = set.places.partition_point(|&place| events[place].id.main < next_revision);
@@ -616,7 +617,7 @@ impl<H: History> WatchHub<H> {
         Ok(delivered)
     }
 
-    /// Reads the previous key-values that members asked for, by index of the event. Stops at the end of a
+    /// Reads the previous key-values that watches asked for, by index of the event. Stops at the end of a
     /// revision after `slice_bytes`.
     fn read_previous(&self, matched: &[Matched<'_>], events: &[Event]) -> Result<Previous, RequestError> {
         let mut previous = Previous { versions: BTreeMap::new(), bytes: 0, end: events.len() };

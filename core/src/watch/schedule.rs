@@ -9,10 +9,11 @@ pub(super) enum Group {
     Unsynced(GroupId),
 }
 
-/// Rotates between three choices and skips those without a group: the synced group; the group furthest
-/// behind, which absorbs all groups that it passes, so that every group is served within a few reads of the
-/// whole history, however many groups there are; and the group that has waited longest, so that a group that
-/// lacks only a few events need not wait for that.
+/// Rotates between three choices. The first is the synced group. The second is the group furthest behind. It
+/// absorbs all groups that it passes, so every group is served within a few reads of the whole history,
+/// however many groups there are. The third is the group that has waited longest, so that a group that lacks
+/// only a few events need not wait for a read of the whole history. If the first or second choice has no
+/// group, the third is used instead.
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
     queue: BTreeMap<u64, Group>,

@@ -59,8 +59,8 @@ pub(super) struct Undrained {
 
 impl Undrained {
     /// Maximum bytes that one stream may hold. Once all streams together use half of the hub's limit, each
-    /// stream gets an equal share of the other half. So there is room for clients that read, however many do
-    /// not.
+    /// stream gets an equal share of the other half. This leaves room for clients that read their responses,
+    /// however many other clients have stopped reading.
     pub fn stream_limit(self, limits: &HubLimits) -> usize {
         let half = limits.hub_bytes / 2;
         if self.bytes < half {

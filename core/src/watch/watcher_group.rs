@@ -22,8 +22,8 @@ impl Keys {
     /// Returns `None` if the range is empty. The empty key stands for the first possible key (etcd API,
     /// Watch).
     ///
-    /// The keys are copied, because the request's own would keep its whole receive buffer in memory for as
-    /// long as the watch exists.
+    /// The keys are copied, because the keys in the request would keep its whole receive buffer in memory for
+    /// as long as the watch exists.
     pub fn new(range: &KeyRange) -> Option<Self> {
         let start =
             if range.key.is_empty() { Bytes::from_static(b"\0") } else { Bytes::copy_from_slice(&range.key) };
@@ -76,8 +76,8 @@ impl Interest {
     }
 }
 
-/// Each member with its next revision, which may lie beyond the group's cursor. Most watches are the only
-/// ones on their key.
+/// The watches with the same keys and needs, called *members* in this module. Each has its next revision,
+/// which may lie beyond the group's cursor. Most watches are the only ones on their key.
 #[derive(Debug)]
 pub(super) enum Members {
     One(WatcherId, Revision),

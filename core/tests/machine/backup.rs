@@ -37,7 +37,8 @@ impl FileBytes for &File {
     }
 }
 
-/// Writes a file without its digest, in pieces of about `piece_bytes`. Sorting its rows uses as much memory.
+/// Writes a file without its digest, in pieces of about `piece_bytes`. `piece_bytes` is also the memory
+/// budget for sorting the rows.
 pub(crate) fn save(view: &View<MemoryStore>, piece_bytes: usize) -> File {
     let versions = Versions { cluster: "3.7.0".into(), storage: "3.7.0".into() };
     let mut walk = BackupWalk::begin(view, versions, piece_bytes);

@@ -26,7 +26,7 @@ fn a_watch_from_the_compact_revision_receives_a_delete_there() {
     );
 }
 
-/// After the recovery from a lost quorum, no entry explains the revisions that are skipped.
+/// The recovery from a lost quorum skips revisions, and no log entry belongs to the skipped ones.
 #[test]
 fn watches_receive_events_after_a_raised_revision() {
     let mut member = Member::new(10);

@@ -101,7 +101,8 @@ fn a_failed_read_in_apply_stops_the_member_without_effect() {
     }
 }
 
-/// The client may ask another member. This member stops when apply fails to read.
+/// After a failed read for a client, the client may retry at another member. This member stops only if a read
+/// fails while it applies an entry.
 #[test]
 fn a_failed_read_for_a_client_fails_only_that_request() {
     let member = Member::new();

@@ -95,7 +95,8 @@ fn a_store_with_missing_changes_is_not_opened() {
     let mut headless = member.store.clone();
     headless.retire(Table::Revisions, RevisionId { main: Revision(7), sub: 0 });
     assert!(open(&headless).unwrap_err().contains("the current revision is 6"));
-    // The moved rows without the row that has the progress of compaction.
+    // A store that has the rows which compaction moved, but lacks the row that records the progress of
+    // compaction.
     let mut moved = uncompacted;
     let mut batch = quorate_core::storage::WriteBatch::default();
     member

@@ -9,7 +9,8 @@ use quorate_core::types::{LeaseId, MemberId, Revision};
 use quorate_core::v2;
 
 /// If this digest changes, members that are upgraded first differ from the others, and one side counts as
-/// diverged. Such a change must wait until every member knows it: docs/design/storage.md, "Upgrades".
+/// diverged. Such a change may take effect only once every member runs a release that supports it:
+/// docs/design/storage.md, "Upgrades".
 #[test]
 fn the_same_commands_give_the_same_digest_in_every_release() {
     let mut member = Member::new(10);

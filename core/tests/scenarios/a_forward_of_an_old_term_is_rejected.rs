@@ -1,5 +1,5 @@
-//! A forwarded proposal that arrives in a later term is not appended, even by the same leader, because its
-//! member has already reported an unknown outcome.
+//! A forwarded proposal that arrives in a later term is not appended, even by the same leader, because the
+//! member that forwarded it has already reported an unknown outcome.
 
 use crate::world::World;
 use quorate_core::consensus::{Envelope, ForwardMessage, Message};

@@ -1,5 +1,5 @@
-//! A member in a later term replies to an old leader with its term. Otherwise neither could ever serve the
-//! other (Raft §5.1).
+//! A member in a later term sends that term in its reply to an old leader. Otherwise neither could ever serve
+//! the other (Raft §5.1).
 
 use crate::world::World;
 use quorate_core::consensus::{Message, RaftMessage, Role};

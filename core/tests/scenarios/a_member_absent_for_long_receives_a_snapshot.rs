@@ -61,7 +61,7 @@ fn a_member_absent_for_long_receives_a_snapshot() {
     assert_eq!(world.committed(3), world.committed(1));
     let [(3, last)] = installed(&world)[..] else { panic!("{:?}", installed(&world)) };
     assert!(last.index.0 > lacks, "{last}");
-    // The member's log begins there, and the member restarts from it.
+    // The member's log now begins at the snapshot, and the member can restart from this snapshot.
     world.propose(1);
     world.settle();
     world.crash(3);
@@ -100,7 +100,7 @@ fn a_snapshot_that_is_not_durable_is_lost_in_a_crash() {
     assert_eq!(world.committed(3), world.committed(1));
 }
 
-/// Otherwise overruled entries would follow the state as if they belonged to it.
+/// If overruled entries stayed in the log, they would follow the snapshot as if they continued its history.
 #[test]
 fn a_snapshot_discards_overruled_entries() {
     let mut world = world();
@@ -148,7 +148,8 @@ fn the_log_kept_for_slow_members_is_limited_in_bytes() {
     assert_eq!(world.committed(3), world.committed(1));
 }
 
-/// Otherwise the log after a large snapshot could be released before the snapshot has arrived.
+/// With a smaller limit, the entries after a large snapshot could be released before the snapshot has
+/// arrived.
 #[test]
 fn the_log_kept_for_slow_members_may_be_as_large_as_the_state() {
     let limits = Limits { retained_entries: 2, tail_bytes: 400, kept_bytes: 4 << 10, ..Limits::default() };

@@ -1,5 +1,5 @@
 //! A read only joins a heartbeat round that starts after its arrival. Replies to an earlier round do not
-//! prove leadership at that time.
+//! prove that the member still led when the read arrived.
 
 use crate::world::World;
 

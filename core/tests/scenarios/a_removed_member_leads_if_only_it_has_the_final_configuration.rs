@@ -1,6 +1,6 @@
-//! The leader is lost when only one other member has the entry that ends a joint configuration, and that
-//! entry removes this member. Its log is the longest, so it is elected without voting for itself, and
-//! completes the change (Raft thesis §4.2.2).
+//! Only one follower has received the entry that ends a joint configuration, and this entry removes that
+//! follower. Then the leader is lost. The removed member has the longest log, so it is elected, although its
+//! own vote does not count. It then completes the change (Raft thesis §4.2.2).
 
 use crate::world::{ELECTION_TIMEOUT, World, peer_urls};
 use quorate_core::consensus::{Envelope, MembershipChange, Message, Payload, RaftMessage, Role};

@@ -1,5 +1,5 @@
-//! The leader sends no more to a follower that does not reply than its window allows, in messages and in
-//! bytes.
+//! If a follower does not reply, the leader sends it only as many messages and bytes as the follower's window
+//! allows.
 
 use crate::world::{Options, World};
 use quorate_core::consensus::ConsensusEffect;

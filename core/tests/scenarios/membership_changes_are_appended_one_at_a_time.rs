@@ -1,5 +1,5 @@
-//! Membership changes are made one at a time. A change is appended once the previous one is applied, and a
-//! new leader's first change once it has committed an entry of its own term. The number of waiting changes is
+//! Membership changes are made one at a time. A change is appended once the previous one is applied. A new
+//! leader appends no change until it has committed an entry of its own term. The number of waiting changes is
 //! limited.
 
 use crate::world::{World, add};

@@ -390,8 +390,8 @@ fn the_sender_fills_its_window_and_repeats_no_chunk_in_flight() {
     deliver(&mut sender, RECEIVER, std::mem::take(&mut receiver.outbox));
     let mut in_flight = std::mem::take(&mut sender.outbox);
     assert!((300..=LIMITS.window_bytes).contains(&chunk_bytes(&in_flight)), "{in_flight:?}");
-    // The receiver requests chunks repeatedly, but each reply has at most a small message in addition to the
-    // chunks.
+    // The receiver repeats its request for chunks. Each repetition may add a small message to the bytes in
+    // flight, but no chunk is sent again.
     for _ in 0..10 {
         receiver.pass(LIMITS.retry);
         sender.now = receiver.now;

@@ -188,7 +188,8 @@ fn only_the_leader_appends_expiries() {
         for _ in 0..(time.as_millis() / STEP.as_millis()) {
             member.receive(Message::Raft(RaftMessage::HeartbeatReply { round: 0 }));
             member.pass(STEP);
-            // A leader whose disk does not respond would transfer leadership.
+            // Completes the pending writes, because a leader whose disk does not respond would transfer
+            // leadership.
             member.durable();
         }
         appended(&member, 5)

@@ -153,8 +153,8 @@ fn v2_nodes_leases_and_users_count_against_the_quota() {
     }
 }
 
-/// Otherwise a member whose store was full would reject the first write after a compaction, and raise its
-/// alarm again.
+/// If the freed space were reported later, a member whose store was full would reject the first write after a
+/// compaction, and raise its alarm again.
 #[test]
 fn space_freed_by_compaction_is_reported_at_once() {
     let mut state = State::new();
@@ -206,8 +206,8 @@ fn a_member_with_a_diverged_state_does_no_background_work() {
     assert!(half.deadline() > now.monotonic, "{:?}", half.deadline());
 }
 
-/// Otherwise a client could fill the room for unapplied entries again before the log half knows that it is
-/// free, and requests of other clients would be rejected.
+/// If the reply came first, its client could send the next large request while the log half still counts the
+/// applied entry against the limit for unapplied entries. Requests of other clients would then be rejected.
 #[test]
 fn large_applied_entries_are_reported_before_their_replies() {
     let mut state = State::new();

@@ -275,8 +275,8 @@ fn watches_far_behind_do_not_starve_nearly_synced_ones() {
 fn scattered_watches_read_the_history_only_a_few_times() {
     let mut world =
         World::on(puts("a", 10_000), HubLimits { slice_events: 10, stream_bytes: 1 << 30, ..roomy() });
-    // The nearest watch first, so that no group reaches the position of another by advancing at the same
-    // speed.
+    // Creates the watch with the newest start revision first. Groups of watches advance at the same speed, so
+    // in this order no group catches up with another by itself.
     for watch in 1..=100 {
         world.create(from(10_002 - 100 * watch, key("a")));
     }

@@ -453,8 +453,8 @@ impl Run {
             );
             self.drain(id, true);
         }
-        // Twice, because the first interval may have had events. Full streams are left out, so all streams
-        // are drained before.
+        // Waits for two intervals, because the first one may have had events. Full streams get no progress
+        // notification, so all streams are drained first.
         for round in 0..2 {
             self.world.now.monotonic = self.world.now.monotonic + INTERVAL;
             let responses: BTreeSet<(StreamId, WatchId)> = self

@@ -67,9 +67,9 @@ impl CompactionMetrics {
         );
     }
 
-    /// Notes a turn of background work that took this long.
+    /// Records one slice of a background compaction, which took the time `took`.
     pub(super) fn on_slice(&mut self, took: Duration, counts: CompactionCounts) {
-        // The counts begin again with a state that replaced the previous one.
+        // The counts restart from zero when a received snapshot replaces the state.
         let before =
             if counts.slices < self.counted.slices { CompactionCounts::default() } else { self.counted };
         if counts.slices > before.slices {

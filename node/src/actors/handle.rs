@@ -142,7 +142,7 @@ impl Backend for MemberHandle {
             member.max_request_bytes,
         )?;
         drop(command);
-        // Kept until the reply arrives, or the caller has gone.
+        // This share of the budget is held until the reply arrives or the caller has gone.
         let _share = self
             .shared
             .proposals
@@ -201,7 +201,7 @@ impl Backend for MemberHandle {
             cluster: self.shared.member.cluster,
             raft: self.shared.status(),
             db_bytes: signed(bytes),
-            // A compaction frees its space at once, so there is none to be reused.
+            // A compaction frees space at once, so the size in use equals the total size.
             db_bytes_in_use: signed(bytes),
             quota_bytes: self.shared.member.quota_bytes.map_or(0, signed),
         }

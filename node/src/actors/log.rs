@@ -127,7 +127,8 @@ impl LogActor {
         let (wal, queue) = (self.parts.wal.clone(), self.parts.log_queue.clone());
         tokio::task::spawn_blocking(move || {
             let mut read = wal.read(segment, offset, length);
-            // A shortage of file descriptors, for example, is temporary, and no client waits for this read.
+            // Retry: the error may be temporary, such as a shortage of file descriptors, and no client waits
+            // for this read.
             for _ in 0..READ_RETRIES {
                 let Err(error) = &read else { break };
                 tracing::warn!(target: "quorate", %error, "cannot read the write-ahead log; trying again");
@@ -234,7 +235,8 @@ impl StreamHandler<Vec<Inbound>> for LogActor {
 #[derive(Clone, Debug)]
 pub struct WalReporter {
     pub log: LogQueue,
-    /// The newest durable write. The persister checks that it is never ahead of the log.
+    /// The newest durable WAL write. The persister uses it to check that the state store is never ahead of
+    /// the log.
     pub durable: Arc<AtomicU64>,
     pub slow_syncs: Arc<SlowSyncs>,
 }

@@ -110,7 +110,8 @@ impl Shared {
     /// Publishes a state to all readers.
     pub(super) fn publish(&self, view: Arc<View<FjallReader>>) {
         let (v2_index, is_trusted) = (view.v2_index(), view.check_not_diverged().is_ok());
-        // Waiters also wake when the state is valid again, because they missed the changes in between.
+        // Waiters for the v2 index are also woken when a diverged state becomes valid again, because they
+        // missed the changes in between.
         let is_back = self.view.send_replace(view).check_not_diverged().is_err() && is_trusted;
         self.v2_index.send_if_modified(|index| std::mem::replace(index, v2_index) != v2_index || is_back);
     }
@@ -136,7 +137,7 @@ impl Shared {
 
 #[cfg(test)]
 impl Shared {
-    /// For a new member with its state in this directory.
+    /// Creates the shared data of a new member whose state is in this directory.
     pub(crate) fn of_a_new_member(directory: &std::path::Path) -> Arc<Self> {
         use quorate_core::machine::{Machine, MachineLimits, MachineSettings};
         let store = crate::storage::state::StateStore::open(

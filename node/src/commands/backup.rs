@@ -60,9 +60,10 @@ const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Interval at which the newest revision of the cluster is compared with the last saved one.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// Times to look within one interval whether that revision is saved.
+/// Number of times, within one [`CHECK_INTERVAL`], to check whether the newest revision is saved.
 const CHECK_ATTEMPTS: u32 = 20;
-/// Changes of users and roles are rare, and asking for them costs the cluster an entry of its log.
+/// Users and roles are checked only once in this many checks: they rarely change, and each request for their
+/// status adds an entry to the cluster's log.
 const CHECKS_PER_AUTH_STATUS: u32 = 15;
 /// TTLs that are requested at the same time.
 const LEASE_REQUESTS: usize = 32;
@@ -149,7 +150,7 @@ pub async fn run(client: &Client, options: Options) -> Outcome {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }
-    // The next start asks for the rest.
+    // The next start of the backup requests any TTLs that are still missing.
     let _ = timeout(LAST_TTLS_LIMIT, backup.ask_for_ttls()).await;
     backup.recorder.borrow_mut().sync()?;
     backup.write_metrics();
@@ -164,7 +165,7 @@ impl Backup<'_> {
             let before = self.recorder.borrow().newest();
             let error = match self.follow().await {
                 Ok(Stop::Full) => {
-                    // The writer keeps what it has. The watch continues when that is written.
+                    // The writer keeps the unwritten changes. The watch continues once they are written.
                     while self.recorder.borrow_mut().sync().is_err() {
                         sleep(PAUSE).await;
                     }
@@ -219,7 +220,8 @@ impl Backup<'_> {
                     Task::Changes,
                     &format!("{error}; trying again. If the disk is full, free space"),
                 );
-                // Old data may have filled the disk. The next snapshot reports an error of this.
+                // Old data may have filled the disk. If pruning fails, the error is reported with the next
+                // snapshot, which prunes again.
                 let _ = self.prune();
                 sleep(PAUSE).await;
             }
@@ -233,8 +235,8 @@ impl Backup<'_> {
         }
     }
 
-    /// Asks for the TTLs of leases that changes name, until all are known or a request fails. The changes do
-    /// not contain them.
+    /// Requests the TTLs of the leases that the saved changes refer to, until all are known or a request
+    /// fails. The changes themselves contain no TTLs.
     async fn ask_for_ttls(&self) {
         let mut answered = LEASE_REQUESTS;
         while answered == LEASE_REQUESTS {

@@ -37,7 +37,8 @@ pub async fn run(client: &Client, request: Request) -> Outcome {
             // If no member answers, this fails instead of waiting.
             let held = client.range(&only(&key(&name))).await?.kvs;
             if let Some(held) = held.first() {
-                // If the barrier is held again later, it was released in between.
+                // Waits only for this key: a key with a later create revision means that the barrier was
+                // released and held again.
                 gone(client, &key(&name), Some(held.create_revision)).await;
             }
         }

@@ -64,8 +64,8 @@ pub async fn interrupted() -> io::Result<u8> {
     Ok(128 + signal as u8)
 }
 
-/// Runs the command and returns its exit code. Without a command, waits for a signal. When `lost` completes,
-/// the child is stopped before the time that it returns.
+/// Runs the command and returns its exit code. Without a command, waits for a signal. `lost` completes with a
+/// deadline when the session is lost, and the child is then stopped by that deadline.
 pub async fn run(
     command: &[OsString],
     environment: &[(&str, &str)],
@@ -80,8 +80,8 @@ pub async fn run(
     };
     let mut command = Command::new(program);
     command.args(arguments).envs(environment.iter().copied());
-    // In its own process group, so that all its processes can be stopped. With a terminal, the child must
-    // stay in the group that can use the terminal.
+    // The child gets its own process group, so that all its processes can be stopped. But if there is a
+    // terminal, the child must stay in the group that can use the terminal.
     let has_group = File::open("/dev/tty").is_err();
     if has_group {
         command.process_group(0);
@@ -107,7 +107,8 @@ pub async fn run(
                 let (code, process_tree) = (report_loss(), process_tree(id));
                 signal_all(Signal::SIGTERM);
                 let _ = timeout_at(end, child.wait()).await;
-                // The first process may have ended and left others. They keep the id of the group in use.
+                // The child may have ended and left other processes in its group. While these exist, the id
+                // of the group cannot be reused.
                 if has_group {
                     signal_all(Signal::SIGKILL);
                 }

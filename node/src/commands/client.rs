@@ -121,7 +121,7 @@ pub struct Connection {
 /// Everything about a connection that no option of the client commands sets.
 #[derive(Clone, Copy, Debug)]
 struct Profile {
-    /// Begins the names of the flags in errors.
+    /// The prefix of flag names in error messages.
     flags: &'static str,
     connect_limit: Duration,
     answer_limit: Duration,
@@ -129,7 +129,7 @@ struct Profile {
     keepalive_timeout: Duration,
     /// Endpoints without a scheme are `https`.
     uses_tls: bool,
-    /// A member logs lost connections, a command prints them.
+    /// Whether lost connections are logged, as in a member, or printed, as in a command.
     logs: bool,
 }
 
@@ -284,7 +284,7 @@ struct Members {
     all: Vec<(String, Channel)>,
     login: Option<AuthenticateRequest>,
     token: Token,
-    /// Whether the token belongs to the login.
+    /// Whether the login is done: `token` is set, or authentication is disabled.
     has_token: Cell<bool>,
     /// The number of the next member to ask. It only increases.
     next: Cell<usize>,

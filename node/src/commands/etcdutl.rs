@@ -98,7 +98,7 @@ pub fn run(arguments: &[OsString]) -> Option<ExitCode> {
     let command = ordered.get(1).and_then(|command| command.to_str());
     match (name, command, ordered.get(2).and_then(|command| command.to_str())) {
         ("etcdutl", ..) | ("etcdctl", Some("version"), _) => {}
-        // It has the connection flags of etcdctl.
+        // `quorate snapshot` has the same connection flags as etcdctl.
         ("etcdctl", Some("snapshot"), _) => return super::run(&ordered),
         ("etcdctl", ..) => {
             report(
@@ -133,8 +133,8 @@ pub fn run(arguments: &[OsString]) -> Option<ExitCode> {
     })
 }
 
-/// Moves the flags before the command behind the others: etcd's tools accept a command's flags there, too.
-/// All of them have values.
+/// Moves flags from before the command to the end of the arguments, because etcd's tools also accept the
+/// flags of a command before its name. All such flags take a value.
 fn commands_first(arguments: &[OsString]) -> Vec<OsString> {
     let is_value = |at: usize| {
         arguments[at - 1].to_str().is_some_and(|flag| flag.starts_with('-') && !flag.contains('='))
@@ -205,7 +205,8 @@ fn perform(Arguments { write_out, command, .. }: Arguments) -> Result<(), Box<dy
     }
 }
 
-/// Quorate imports the data of etcd at its first start, which needs neither of the two commands.
+/// Checks that the directory has data of Quorate. Data of etcd needs neither `defrag` nor `migrate`, because
+/// Quorate imports it at its first start.
 fn require_own(directory: &std::path::Path) -> Result<(), String> {
     let shown = directory.display();
     if directory.join("member/snap/db").exists() {

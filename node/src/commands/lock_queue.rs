@@ -94,7 +94,7 @@ async fn wait(
             .filter(|key| key[line.len()..].bytes().all(|digit| digit.is_ascii_hexdigit()));
         match place {
             Some(place) => deleted(client, place, found.header.unwrap_or_default().revision + 1).await?,
-            // A key for another purpose.
+            // This key has the prefix of the lock but is not a queue key, so it is skipped.
             None => earlier.max_create_revision = before.create_revision - 1,
         }
     }

@@ -113,8 +113,8 @@ pub async fn subscribe(client: &Client, request: Subscribe) -> Outcome {
                 "the cluster was restored from an earlier state: messages published since then may be \
                  missing",
             );
-            // Otherwise the next start would detect the restored cluster again, and miss the messages since
-            // then.
+            // Stores the lower revision now. Otherwise the next start would detect the restored cluster
+            // again, and miss the messages published after the restore.
             printer.keep(revision)?;
         }
         if let Some(newest) = found.kvs.first().filter(|newest| newest.mod_revision > read) {

@@ -111,7 +111,7 @@ pub async fn run(connection: &Connection, options: Options) -> Outcome {
     };
     migration.bar.finish_and_clear();
     if outcome.is_err() {
-        // They may have filled the disk.
+        // The unfinished files may have filled the disk.
         let _ = migration.member.unfinished.remove();
     }
     outcome.map(|()| ExitCode::SUCCESS)
@@ -154,15 +154,16 @@ impl Migration {
         }
     }
 
-    /// Waits until no switch-over is in progress. A fence that remains was forgotten, because the processes
-    /// that have raised it were killed.
+    /// Waits until no switch-over is in progress. A fence that is still up after `--max-pause` is lowered, on
+    /// the assumption that the processes that raised it were killed.
     async fn settle(&self) -> Result<Writes, Status> {
         let began = Instant::now();
         loop {
             match source::writes_of_all(&self.client).await? {
                 Writes::Fenced if began.elapsed() < self.max_pause() => sleep(POLL).await,
                 Writes::Fenced => {
-                    // The process with the fence may still run. It then notices the writes.
+                    // If the process that raised the fence is still running, it notices any new writes and
+                    // aborts its switch-over.
                     source::set_alarm(&self.client, AlarmAction::Deactivate, source::FENCE).await?;
                     self.say(
                         "an interrupted switch-over had left the source without writes; they are resumed",

@@ -28,7 +28,8 @@ use tonic::{Code, Status};
 const PAGE: i64 = 128;
 /// Interval at which a condition is checked, because it may depend on keys that are not watched.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
-/// Interval without a condition. The watch reports all relevant changes then.
+/// Interval at which the queue is read again if no condition pauses it. It is long, because the watch reports
+/// all relevant changes in that case.
 const LOOK_AGAIN_UNCONDITIONED: Duration = Duration::from_secs(60);
 /// The job must fit into an environment variable.
 const JOB_BYTES_MAX: usize = 64 << 10;
@@ -117,7 +118,7 @@ async fn push(client: &Client, name: &str, job: String, priority: u16) -> Outcom
         .into());
     }
     let newest = client.range(&only(&place(name))).await?;
-    // Later jobs see a higher revision.
+    // The current revision orders jobs by arrival: a job that is pushed later reads a higher one.
     let arrival = newest.header.unwrap_or_default().revision;
     write_once(client, &format!("queues/{name}"), |id| {
         put(&format!("{}{priority:05}/{arrival:020}-{id:016x}", jobs(name)), job, 0)

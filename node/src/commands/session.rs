@@ -19,7 +19,7 @@ use tonic::Status;
 
 /// Time to revoke the lease when the session ends. If that fails, the lease expires.
 const CLOSE_LIMIT: Duration = Duration::from_secs(2);
-/// TTL of the marks of [`write_once`]. It is longer than clients repeat a request.
+/// TTL of the marks of [`write_once`]. It is longer than the time for which a client retries a request.
 const MARK_TTL_S: u32 = 60;
 
 #[derive(Debug)]
@@ -108,9 +108,9 @@ async fn renew(channel: Channel, lease: i64) -> Result<i64, Status> {
     Ok(answer.ttl)
 }
 
-/// Writes exactly once, although the client repeats requests after a lost answer. A mark below the key
-/// `below` records the write, so that permission for the key includes permission for the mark. `write`
-/// receives a unique number.
+/// Writes exactly once, although the client retries requests after a lost answer. A marker key, the *mark*,
+/// records that the write was done. The mark is under the prefix `below`, so that a permission for this
+/// prefix also covers the mark. `write` receives a unique number.
 pub async fn write_once(client: &Client, below: &str, write: impl FnOnce(i64) -> Op) -> Result<(), Status> {
     let session = Session::open(client, MARK_TTL_S).await?;
     let mark = format!("{below}/marks/{:016x}", session.lease);

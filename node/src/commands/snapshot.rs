@@ -55,7 +55,7 @@ pub async fn run(client: &Client, request: Request) -> Outcome {
         Request::Save { file } => save::run(client, &file).await?,
         Request::Status { options, output } => status::run(&options, output.write_out)?,
         Request::Hashkv { options, output } => hashkv::run(&options, output.write_out)?,
-        // It waits for the thread of the log, which this one must not do.
+        // A restore blocks while it waits for the WAL thread, and the current thread must not block.
         Request::Restore(options) => {
             let restored = tokio::task::spawn_blocking(move || {
                 restore::run(&options).map_err(|error| error.to_string())

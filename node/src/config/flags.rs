@@ -200,7 +200,8 @@ fn normalise(arguments: impl IntoIterator<Item = OsString>) -> Result<Vec<OsStri
     Ok(normal)
 }
 
-/// The notes are part of this template and not of the usage, which is also printed with every error.
+/// The template of `--help`. The notes are here and not in the usage text, because the usage text is also
+/// printed with every error.
 const HELP: &str = "\
      {about}
 

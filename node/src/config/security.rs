@@ -47,7 +47,8 @@ pub(super) fn client_tls(given: &Given) -> Result<TlsSettings, Invalid> {
     Ok(TlsSettings {
         own: key_pair(given, "cert-file", "key-file")?,
         own_as_client: key_pair(given, "client-cert-file", "client-key-file")?,
-        // As in etcd, a file with authorities makes certificates mandatory, but does not make users of them.
+        // As in etcd, a trusted CA file makes client certificates mandatory, but only `--client-cert-auth`
+        // authenticates a client as the user in its certificate.
         names_users: flag(given, "client-cert-auth")?,
         client_cert_auth: flag(given, "client-cert-auth")?
             || trusted_ca_file.is_some()
@@ -71,8 +72,8 @@ pub(super) fn peer_tls(given: &Given) -> Result<TlsSettings, Invalid> {
         client_cert_auth: flag(given, "peer-client-cert-auth")?
             || trusted_ca_file.is_some()
             || allowed != Allowed::All,
-        // DNS can be forged. Without an own authority, certificates must prove the domain and not the host in
-        // a record.
+        // DNS can be forged. So without a trusted CA file, certificates must be valid for the discovery
+        // domain, not for the host in an SRV record.
         server_name: Some(given.text("discovery-srv"))
             .filter(|domain| !domain.is_empty() && trusted_ca_file.is_none())
             .map(str::to_owned),

@@ -3,9 +3,9 @@
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-/// For log segments, journals, peers, listeners and threads.
+/// File descriptors reserved for log segments, journals, peers, listeners and threads.
 const OWN: usize = 160;
-/// Table files that one state store keeps open. Without this limit, the store would keep 900 open, too.
+/// Maximum number of table files that one state store keeps open. 900 is also the default of fjall.
 const TABLES_MAX: usize = 900;
 const TABLES_MIN: usize = 16;
 /// Two state stores are open while a snapshot is received.
@@ -13,7 +13,7 @@ const STORES: usize = 2;
 /// Connections on the peer port that have not identified themselves yet.
 const UNIDENTIFIED_PEERS_MAX: usize = 256;
 const UNIDENTIFIED_PEERS_MIN: usize = 16;
-/// If the limit is very low, clients still get one part in this many.
+/// Even if the limit is very low, clients get at least 1/N of it, where N is this number.
 const CLIENTS_PART: usize = 8;
 
 /// Raises the limit to the maximum that the system allows. The usual limit of 1,024 exists for programs that

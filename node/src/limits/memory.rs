@@ -8,12 +8,12 @@ use std::{fmt, fs, path::Path};
 
 /// Upper bound of the default budget.
 const DEFAULT_MOST_BYTES: u64 = 2 << 30;
-/// The default budget is at most one part in this many of the available memory. The rest is for the index and
-/// for other processes.
+/// The default budget is at most 1/N of the available memory, where N is this number. The rest is for the
+/// index and for other processes.
 const DEFAULT_PART: u64 = 2;
-/// With less, a request of the default maximum size hardly fits.
+/// The minimum budget. With less, a request of the default maximum size hardly fits.
 pub const BUDGET_LEAST_BYTES: u64 = 64 << 20;
-/// A share is given in parts of this number.
+/// The whole budget, in the unit in which the size of a share is given.
 const WHOLE: u64 = 256;
 
 /// A part of the budget: its size in 256ths, and its use.

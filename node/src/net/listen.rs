@@ -57,10 +57,10 @@ use tokio::{
 const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(30);
 /// Every HTTP/2 connection begins with this (RFC 9113, section 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Connections of one worker, even if there are more file descriptors.
+/// Maximum number of connections of one worker, even if there are file descriptors for more.
 pub const WORKER_CONNECTIONS: usize = 25_000;
-/// One connection in this many is reserved for new connections while idle connections are being closed. Above
-/// that, new connections wait in the backlog of the kernel.
+/// 1/N of the connection limit, where N is this number, is reserved for new connections while idle ones are
+/// being closed. Once this reserve is used up, new connections wait in the backlog of the kernel.
 const CLOSING_PART: usize = 8;
 /// Seconds between TCP keepalive probes on an idle connection.
 const KEEPALIVE_S: u32 = 15;
@@ -512,7 +512,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Worker<T> {
         if speaks == HttpVersion::Http1 {
             return (self.http1)(ClientIo::http1(io, seen, connection, activity), address).await;
         }
-        // As in etcd: its servers for HTTP/1.1 and for gRPC with TLS on a shared port do not limit pings.
+        // As in etcd, pings are not limited on a TLS port that serves both HTTP/1.1 and gRPC.
         let are_pings_counted =
             matches!(io, Stream::Left(_)) || self.options.only == Some(HttpVersion::Http2);
         let pings = are_pings_counted.then(|| PingLimit::new(self.ping_interval));
@@ -626,7 +626,7 @@ async fn sniff(io: &mut (impl AsyncRead + Unpin)) -> Result<(FirstBytes, Bytes),
             if seen.starts_with(MAGIC) {
                 return Err(Rejected::Peer);
             }
-            // Unless more bytes could complete one of these prefixes.
+            // Keeps reading as long as more bytes could complete one of these prefixes.
             if !PREFACE.starts_with(&seen) && !MAGIC.starts_with(&seen) {
                 return match seen[0] {
                     0x16 => Ok(FirstBytes::Handshake),

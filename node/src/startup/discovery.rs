@@ -48,8 +48,8 @@ pub async fn first_members(config: &Config) -> Result<FirstMembers, String> {
         }
         Some(Discovery::Registry(registry)) => {
             let (token, source) = (registry.token.clone(), registry.endpoints.join(","));
-            // The other members may start much later. In a container, no signal ends a process without a
-            // handler.
+            // The other members may start much later, so a signal must be able to end the wait. This needs a
+            // handler, because the first process of a container ignores these signals by default.
             let (_running, removed) = watch::channel(false);
             let (mut signals, own_urls) = (Signals::new(removed)?, listed(name, own));
             let joined = tokio::select! {
@@ -88,7 +88,8 @@ fn name_members(found: &srv::Found, domain: &str, name: &str, own: &[Url]) -> Re
         let address = authority(url);
         let same = own.iter().find(|own| reach_same(own, url));
         let is_secure = own.iter().any(Url::is_secure);
-        // A domain may have both kinds of records for each member. The members use one kind.
+        // A domain may have both an `http` and an `https` record for each member. Only the record with the
+        // scheme of this member is used then.
         if url.is_secure() != is_secure
             && urls.iter().any(|other| other != url && authority(other) == address)
         {

@@ -63,8 +63,8 @@ pub async fn join(
     Err(joining.give_up().to_string())
 }
 
-/// [`Joining`] compares URLs as text. So a running member gets the URLs of the flags if they lead to the same
-/// addresses.
+/// [`Joining`] compares URLs as text. So if the URLs of a running member lead to the same addresses as URLs
+/// in the flags, they are replaced by those in the flags.
 fn use_urls_of_flags(mut running: ClusterMembers, flags: &BTreeMap<String, Vec<Url>>) -> ClusterMembers {
     for member in &mut running.members {
         let Ok(urls) = Url::list(&member.peer_urls) else { continue };

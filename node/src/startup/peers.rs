@@ -82,8 +82,8 @@ pub(super) fn settings(
     }
 }
 
-/// Confirms through which entry this member durably has the log, whenever that is due. An attempt that fails
-/// is repeated.
+/// Whenever a confirmation is due, proposes a command which records that this member's log is durable up to a
+/// certain entry. A failed attempt is retried.
 pub(super) async fn confirm_log(backend: MemberHandle, own_log: Arc<Mutex<OwnLog>>) {
     loop {
         sleep(CONFIRM_PAUSE).await;
@@ -106,7 +106,8 @@ pub(super) async fn confirm_log(backend: MemberHandle, own_log: Arc<Mutex<OwnLog
     }
 }
 
-/// Accepts connections of peers on the thread of `arbiter`. A member that is alone needs none.
+/// Accepts connections of peers on the thread of `arbiter`. A member that is alone needs no such connections,
+/// so it may have a socket that is not TCP.
 pub(super) fn serve(
     arbiter: &Arbiter,
     transport: Transport,

@@ -161,8 +161,8 @@ pub(super) struct Found {
 }
 
 impl Found {
-    /// Reads the log, and opens the state store. If that is empty or lost, the entries of the log through
-    /// `applied` are not kept in memory. `read` is called with the size of each segment.
+    /// Reads the log, and opens the state store. If the store is empty or lost, the entries of the log
+    /// through `applied` are not kept in memory. `read` is called with the size of each segment.
     pub fn read(
         directory: &DataDir,
         segments: &[(SegmentId, PathBuf)],
@@ -192,7 +192,8 @@ impl Found {
             let stored = state.as_ref().ok().and_then(|state| state.applied);
             let reached = stored.map_or(applied, |stored| stored.index);
             if reached < skipped {
-                // This state needs entries that the other one has applied.
+                // The first read of the log skipped the entries that the oldest state had applied, but the
+                // current state needs some of them.
                 log = read_log(segments, &read_ahead(segments)?, reached, cipher(directory), &|_| {});
             }
         }

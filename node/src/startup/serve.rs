@@ -56,7 +56,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// Time for the election of a new leader after SIGTERM: twice the target, for slow machines.
+/// Time for the election of a new leader after SIGTERM: twice as long as it should take, to allow for slow
+/// machines.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_millis(700);
 /// Time for open requests to finish after the new leader is elected.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(400);

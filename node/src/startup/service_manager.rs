@@ -58,7 +58,7 @@ impl ServiceManager {
             // If a half is blocked, this waits until the service manager ends the process.
             match member.request(Body::Ping, Context::internal(None)).await {
                 Err(RequestError::TimedOut | RequestError::OutcomeUnknown) => false,
-                // Any other error comes from one of the halves.
+                // Any other error is a response from one of the halves, which shows that it is not blocked.
                 Ok(_) | Err(_) => true,
             }
         })

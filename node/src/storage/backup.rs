@@ -155,7 +155,7 @@ impl BackupDir {
             histories.iter().rposition(|history| history.bases.iter().any(|base| base.verified.is_some()));
         for (place, history) in histories.iter().enumerate() {
             let next = histories.get(place + 1);
-            // The next history began when this one had ended.
+            // This history had ended by the time of the first snapshot of the next history.
             let ended = next.and_then(|next| next.bases.first()).map(|base| base.time);
             let is_old =
                 ended.is_some_and(|ended| ended <= cutoff) && verified.is_some_and(|kept| place < kept);

@@ -330,7 +330,8 @@ pub fn logs_of_etcd(directory: &Path) -> Vec<PathBuf> {
 pub fn separate_wal<'a>(root: &Path, wal: Option<&'a Path>) -> Result<Option<&'a Path>, String> {
     let Some(wal) = wal else { return Ok(None) };
     let member = resolve(&root.join("member"));
-    // The last part may be a symbolic link, which is moved with its directory.
+    // The last component of the path is not resolved: it may be a symbolic link, which moves with the
+    // directory that contains it.
     let place = wal
         .file_name()
         .map_or_else(|| resolve(wal), |name| resolve(wal.parent().unwrap_or(Path::new(""))).join(name));
@@ -369,7 +370,8 @@ pub fn has_log_of_etcd(directory: &Path) -> bool {
     !logs_of_etcd(directory).is_empty()
 }
 
-/// Data of etcd is imported before the directory is opened. Data that is left here cannot be imported.
+/// Rejects data of etcd. The import runs before the directory is opened, so any such data that is still here
+/// could not be imported.
 fn reject_etcd(root: &Path, wal: Option<&Path>) -> Result<(), DataDirError> {
     if root.join("member/snap/db").exists() || has_log_of_etcd(&root.join("member/wal")) {
         return Err(DataDirError::Etcd(root.to_path_buf()));
@@ -410,7 +412,8 @@ fn not_locked(root: &Path, path: &Path, errno: Errno) -> DataDirError {
     if errno != Errno::EWOULDBLOCK {
         return failed(path, "lock")(errno.into());
     }
-    // A reader does not write its id, so the file may have that of a process that has ended.
+    // A process that only reads the directory does not write its id to the file. So the file may contain the
+    // id of a process that has ended.
     let holder: Option<i32> = fs::read_to_string(path).ok().and_then(|text| text.trim().parse().ok());
     let holder = holder.filter(|pid| kill(Pid::from_raw(*pid), None::<Signal>) != Err(Errno::ESRCH));
     DataDirError::Locked { path: root.to_path_buf(), holder }

@@ -32,9 +32,9 @@ use std::{
 
 /// The directory, within the final one, in which a restore writes its files.
 pub const RESTORING: &str = "restoring";
-/// The state of a new log has number 0.
+/// The number of the imported state. Number 0 belongs to the state of a new log.
 const IMPORTED_STATE: StateNumber = StateNumber(1);
-/// Read at a time to compute the digest.
+/// Bytes that are read at a time to compute the digest.
 const READ_BYTES: usize = 1 << 20;
 
 /// A snapshot, or the database of an etcd member.
@@ -238,7 +238,8 @@ struct Store {
     root: PathBuf,
     /// Bytes of rows written so far.
     written: u64,
-    /// A full disk is no damage of the file that is read.
+    /// The error of a failed write. It is kept so that a full disk is not reported as damage of the imported
+    /// file.
     error: Option<String>,
 }
 
@@ -269,7 +270,8 @@ impl<'a> Import<'a> {
     ) -> Result<Self, String> {
         let mut receiver = Receiver::new(directory.states(), MemoryBudget::of_process(None));
         receiver.begin(IMPORTED_STATE, true).map_err(|error| error.to_string())?;
-        // A start that finds no log reads the oldest state. With an empty one, it would begin without data.
+        // A member that finds no log reads the oldest state. If the empty state 0 remained, the member would
+        // start without data.
         StateStore::delete(&directory.states().path(StateNumber(0))).map_err(|error| error.to_string())?;
         let root = directory.root().to_owned();
         let store = Store { receiver, root, written: 0, error: None };

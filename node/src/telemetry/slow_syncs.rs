@@ -10,16 +10,17 @@ use std::{
 
 /// Shorter syncs are not remembered, because they delay no request noticeably.
 const SLOW_SYNC: Duration = Duration::from_millis(10);
-/// Syncs that are remembered. They run one after another, so that many slow ones take more than ten seconds:
-/// longer than any request waits.
+/// Maximum number of remembered syncs. Syncs run one after another, so this number of slow syncs covers more
+/// than ten seconds, which is longer than any request waits.
 const REMEMBERED_MAX: usize = 1_024;
 
-/// Shared by the thread of the log, which adds one entry for each slow sync, and by all that log slow
+/// Shared by the WAL thread, which adds one entry for each slow sync, and by all threads that log slow
 /// requests.
 #[derive(Debug, Default)]
 pub struct SlowSyncs {
     syncs: Mutex<VecDeque<SlowSync>>,
-    /// Remember every sync, for the spans of requests. These end soon after their sync.
+    /// Whether fast syncs are remembered, too, for the spans of requests. A span ends soon after its sync, so
+    /// a short history is enough.
     remembers_all: bool,
 }
 

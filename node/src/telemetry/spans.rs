@@ -34,7 +34,7 @@ const END_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub struct Spans {
     pub tracer: SdkTracer,
-    /// Asks for all waiting spans to be sent. The answer is that its sender is dropped.
+    /// Requests that all waiting spans be sent. When that is done, the sender in the request is dropped.
     flushes: mpsc::Sender<oneshot::Sender<()>>,
 }
 

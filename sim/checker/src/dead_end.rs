@@ -25,7 +25,7 @@ impl DeadEnd {
     }
 }
 
-/// Adds those of `more` that are missing.
+/// Adds the keys in `more` that `conflict_keys` does not have yet.
 pub(crate) fn add(conflict_keys: &mut Vec<Keys>, more: &[Keys]) {
     for keys in more {
         if !conflict_keys.contains(keys) {

@@ -1,5 +1,5 @@
-//! Finds the operations with unknown outcome that may have made a revision which no write reported, by
-//! comparing them with everything that was read of it.
+//! Finds the possible writers of a *gap*: a revision that no acknowledged write reported. The candidates are
+//! the operations with unknown outcome. Each is compared with everything that clients read of this revision.
 
 use crate::budget::Meter;
 use crate::history::{Delivery, Event, KeyValue, OpId, Request, Response, Value, Watch};
@@ -26,8 +26,8 @@ pub(crate) struct Evidence<'a> {
     /// between changed it.
     unchanged: HashMap<&'a [u8], BTreeMap<i64, i64>>,
     watches: Vec<Coverage<'a>>,
-    /// The revisions that an operation may have made: the gap with its value, or those between its neighbours
-    /// in the log.
+    /// The revisions that an operation may have made: the gap in which its value was read, or else the
+    /// revisions between those of its neighbours in the log.
     reserved: HashMap<usize, RangeInclusive<i64>>,
     /// The only possible writers of a gap, if its values were read.
     pointed_at: HashMap<i64, Vec<usize>>,
@@ -123,7 +123,8 @@ impl<'a> Evidence<'a> {
         self.pointed_at.get(&revision)
     }
 
-    /// The operations that what was read of a revision points to, and a description of it.
+    /// Describes what clients read of a revision. Returns the operations that may have written this data, and
+    /// the description.
     pub(crate) fn describe(&self, revision: i64, used: &[bool]) -> (Vec<OpId>, String) {
         let mut text = String::new();
         let mut ids = Vec::new();
@@ -169,8 +170,8 @@ impl<'a> Evidence<'a> {
         }
     }
 
-    /// A key-value at revision `at`. A previous value belongs to the revision before, but `at` itself is no
-    /// gap, so the difference does not matter.
+    /// Records that a key-value was read at revision `at`. A previous value (`prev_kv`) really belongs to the
+    /// revision before `at`. This difference does not matter, because `at` itself is not a gap.
     fn take(&mut self, kv: &'a KeyValue, value_shown: bool, at: i64) {
         let until = self.unchanged.entry(&kv.key).or_default().entry(kv.mod_revision).or_default();
         *until = at.max(*until);
@@ -182,8 +183,8 @@ impl<'a> Evidence<'a> {
         }
     }
 
-    /// Assigns operations to gaps by the values that were read. If any put keeps the old value, values prove
-    /// nothing.
+    /// Assigns operations to gaps by the values that were read. Does nothing if any put keeps the old value
+    /// of its key, because then a value does not identify the writer of a revision.
     fn reserve(&mut self) {
         if self.operations.iter().any(|operation| keeps_a_value(operation.request)) {
             return;
@@ -207,9 +208,10 @@ impl<'a> Evidence<'a> {
         }
     }
 
-    /// Uses the end of the log. Operations with unknown outcome in it can only have made revisions between
-    /// those of their acknowledged neighbours, and the others none after the first of those. `last` is the
-    /// newest revision.
+    /// Narrows the candidates with a witness that has only the end of the log. If an operation with unknown
+    /// outcome is in the witness, it can only have made a revision between those of its acknowledged
+    /// neighbours. If it is not in the witness, it can only have taken effect before the first acknowledged
+    /// operation of the witness. `last` is the newest revision.
     pub(crate) fn narrow(&mut self, witness: &Witness, last: i64) -> Result<(), Violation> {
         let numbers: HashMap<OpId, usize> =
             self.operations.iter().enumerate().map(|(index, operation)| (operation.id, index)).collect();

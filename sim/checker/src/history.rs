@@ -116,8 +116,8 @@ pub struct Range {
     pub keys: Keys,
     pub revision: i64,
     pub limit: i64,
-    /// A serializable read may be stale, but must return some past state, and none older than this member has
-    /// already returned to the client (see [`Record::Attached`]).
+    /// A serializable read may be stale, but must return some past state. This state must not be older than
+    /// any that the same member has already returned to the client (see [`Record::Attached`]).
     pub serializable: bool,
     pub keys_only: bool,
     pub count_only: bool,

@@ -56,12 +56,12 @@ impl LeaseOracle {
         Self { drift_ppm, slack, leases: BTreeMap::new(), ended: BTreeMap::new(), healed: None }
     }
 
-    /// The shortest true time in which some clock advances by so many seconds.
+    /// The shortest true time in which some clock advances by the given number of seconds.
     fn shortest(&self, seconds: u64) -> Nanos {
         nanos(u128::from(seconds) * SECOND * MILLION / (MILLION + u128::from(self.drift_ppm)))
     }
 
-    /// The longest true time in which some clock advances by so many seconds.
+    /// The longest true time in which some clock advances by the given number of seconds.
     fn longest(&self, seconds: u64) -> Nanos {
         nanos(u128::from(seconds) * SECOND * MILLION / (MILLION - u128::from(self.drift_ppm)))
     }
@@ -140,8 +140,8 @@ impl LeaseOracle {
         }
     }
 
-    /// The cluster continues from a log without its later entries. Every lease in the log still exists. A
-    /// new leader counts again what is left of it, at least.
+    /// The cluster continues from a log without its later entries. Every lease in the log still exists. Under
+    /// the new leader, each lease lasts at least for its remaining time according to the log.
     pub fn restarted(&mut self, at: Nanos) {
         for lease in self.leases.keys().copied().collect::<Vec<_>>() {
             let ttl_s = self.leases[&lease].ttl_s;

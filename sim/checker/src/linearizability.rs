@@ -11,10 +11,11 @@
 //! are totally ordered, every longer cycle contains a cycle of two.
 //!
 //! Operations with unknown outcome may have made the revisions that no response has. The values and watch
-//! events that were read of such a revision usually leave one candidate. Otherwise the choice is searched
-//! depth first. A dead end undoes the last choice that could have changed one of its conflict keys. This may
-//! skip a choice that would have helped indirectly, so before the checker rejects a history, it repeats the
-//! search and undoes every choice in turn.
+//! events that clients saw at such a revision usually show which operation wrote it. If several operations
+//! fit, a depth-first search tries them. When an attempt cannot continue (a *dead end*), the search undoes
+//! the last choice that could have changed one of the keys on which the failure depends (its *conflict
+//! keys*). This may skip a choice that would have helped indirectly, so before the checker rejects a history,
+//! it repeats the search and undoes every choice in turn.
 
 use crate::budget::Meter;
 use crate::dead_end::{self, DeadEnd};
@@ -27,7 +28,8 @@ use crate::verdict::{Failure, Undecided};
 use crate::violation::{Property, Violation};
 use crate::witness::Witness;
 
-/// To explain an error, so many revisions after the last one in any response are considered.
+/// An error may be explained by a state that no response shows. The check tries at most this many revisions
+/// after the newest one in any response.
 const UNSEEN_TAIL_MAX: usize = 8;
 
 /// The order that the check has found.
@@ -216,9 +218,9 @@ struct Replay<'a> {
 /// Which choices a dead end undoes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Search {
-    /// The last one that could have changed a conflict key.
+    /// The last choice that could have changed a conflict key.
     Jumping,
-    /// The last one.
+    /// The last choice, whichever keys it changed.
     Exhaustive,
 }
 
@@ -446,8 +448,8 @@ impl<'a> Replay<'a> {
              unknown outcome fits"
         );
         let mut ids = Vec::new();
-        // The description reads the whole history, which is too slow for every dead end, so only the longest
-        // attempt gets one.
+        // Describing a violation reads the whole history. This is too slow for every dead end, so only the
+        // longest attempt gets a description.
         if self.worst.as_ref().is_none_or(|(worst, _)| *worst < revision - 1) {
             let (pointed_at, seen) = self.evidence.describe(revision, &self.used);
             ids = pointed_at;

@@ -12,7 +12,7 @@ type Checked<T = ()> = Result<T, Violation>;
 
 /// A place in the witness: 0 is before the first entry, `n` is after entry number `n`.
 pub(crate) type LogPlace = usize;
-/// A violation shows so many entries before and after its own.
+/// The report of a violation shows this many entries before and after the offending entry.
 const SHOWN_AROUND: usize = 2;
 
 #[derive(Debug)]

@@ -42,7 +42,7 @@ struct Placement<'a> {
     log: &'a LogOrder<'a>,
     /// For each record, the operation that it calls or returns.
     moments: Vec<Option<usize>>,
-    /// From all operations that have returned.
+    /// The bound that follows from all operations that have returned so far.
     bound: Bound,
     at_call: Vec<Bound>,
     /// For each connected client, when it connected and the newest state that it has seen since.
@@ -273,7 +273,8 @@ impl<'a> Placement<'a> {
         None
     }
 
-    /// Everything that is seen at `moment` must have been called before.
+    /// A client has seen the state at `place` at the time `moment`. Checks that all operations in the log
+    /// through `place` were called before that time.
     fn check_called(&self, place: LogPlace, moment: Place, id: OpId, subject: &dyn fmt::Display) -> Checked {
         if self.log.called_through(place) < moment {
             return Ok(());
@@ -289,7 +290,8 @@ impl<'a> Placement<'a> {
         Err(self.log.violation(Property::Causality, [id, early.id], Some(revision), place, text))
     }
 
-    /// The violation of an operation whose place is not after an operation that had returned before its call.
+    /// Builds the violation for an operation that is ordered too early: its place is not after that of an
+    /// operation which had already returned when this one was called.
     fn too_early(&self, operation: &Operation<'_>, place: LogPlace, bound: Bound) -> Violation {
         let (ids, by) = self.name(operation, bound);
         let (revision, over) = (self.log.revision_at(place), self.log.revision_at(bound.place));

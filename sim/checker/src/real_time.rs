@@ -35,10 +35,10 @@ struct Sweep<'a> {
     at_call: Vec<(Bound, Bound)>,
     rank: Bound,
     floor: Bound,
-    /// Acknowledged compactions by revision, and those with unknown outcome.
+    /// Acknowledged compactions by revision. Those with unknown outcome are in `unknown_compactions`.
     compactions: Vec<(i64, usize)>,
-    /// Errors because of a compaction: the rank before which each must come, the certain compact revision
-    /// after it, and its operation.
+    /// One item for each operation that failed because of a compaction: the rank before which the error must
+    /// be placed, the compact revision that is certain after the error, and the operation.
     errors_before: Vec<(i64, i64, usize)>,
     unknown_compactions: Vec<(i64, usize)>,
     /// For each connected client, the record of its connection and the newest revision that it has seen.
@@ -125,7 +125,8 @@ impl<'a> Sweep<'a> {
         self.check_after_errors()
     }
 
-    /// An operation comes after an error if its rank is greater than that of any operation that was called
+    /// Checks each operation against the compact revision that earlier errors prove. An operation certainly
+    /// comes after an error if its rank is greater than the lowest rank among the operations that were called
     /// after the error.
     fn check_after_errors(&self) -> Checked {
         let mut refused = self.errors_before.clone();
@@ -276,8 +277,8 @@ impl<'a> Sweep<'a> {
         if let Some(always) = explain(NEVER_COMPACTED, earliest) {
             return Some(always);
         }
-        // The first sufficient one of the acknowledged compactions is enough, because the others come after
-        // it.
+        // Only the first acknowledged compaction that explains the error matters, because all others come
+        // after it.
         let acknowledged = self
             .compactions
             .iter()

@@ -1,9 +1,9 @@
 //! Checks the six guarantees of a watch (etcd API guarantees): ordered, unique, reliable, atomic, resumable,
 //! bookmarkable.
 //!
-//! If the true changes are known, all but the last are one statement: a watch delivers a prefix of the
-//! changes that it has requested, from its start revision on, cut between revisions. A resumed watch is a new
-//! watch from the revision after the last event.
+//! If the true changes are known, the first five guarantees reduce to one rule: a watch delivers a prefix of
+//! the changes that it requested, beginning at its start revision and ending between two revisions. A resumed
+//! watch is a new watch from the revision after the last event.
 
 use crate::evidence::wants;
 use crate::history::{Delivery, Event, KeyValue, OpId, Request};

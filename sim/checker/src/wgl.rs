@@ -1,6 +1,6 @@
-//! The search of Wing and Gong with the memory of visited states by Lowe: tries every order that real time
-//! allows. It takes exponential time and uses no knowledge about revisions. Tests compare the checker with it
-//! on small histories. It does not support watches and stale reads.
+//! Wing and Gong's search, with Lowe's cache of visited states. It tries every order that real time allows.
+//! It takes exponential time and uses no knowledge about revisions. Tests compare the checker with it on
+//! small histories. It does not support watches and stale reads.
 
 use crate::history::{OpId, Outcome, Record, Refused, Request, Response};
 use crate::linearizability::same;

@@ -28,7 +28,7 @@ pub enum Step {
     NoSpace(bool),
     /// The lease with this id expired.
     Expired(i64),
-    /// An operator has raised the revision by so many, after the recovery from a lost quorum. All earlier
+    /// An operator has raised the revision by this amount, after the recovery from a lost quorum. All earlier
     /// revisions are compacted.
     Bumped(i64),
 }

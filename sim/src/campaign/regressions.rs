@@ -23,7 +23,8 @@ pub fn saved() -> Result<Vec<(String, Schedule)>, String> {
 }
 
 /// The same faults, requests and parameters with other random delays. A change of the actors moves everything
-/// by microseconds, so a neighbour may find the bug when the saved schedule no longer does.
+/// by microseconds, so one of these variants (a *neighbour*) may find the bug when the saved schedule no
+/// longer does.
 #[must_use]
 pub fn neighbour(schedule: &Schedule, number: u64) -> Schedule {
     let parameters_of = schedule.parameters_of.or(Some(schedule.seed));

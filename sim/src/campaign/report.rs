@@ -7,7 +7,7 @@ use crate::engine::world::Outcomes;
 use crate::faults::schedule::{FaultClass, Schedule};
 use std::{collections::BTreeMap, fmt::Write, sync::Arc, time::Duration};
 
-/// At least so many events before a failure are printed.
+/// At least this many events before a failure are printed.
 const EVENTS_SHOWN_MIN: usize = 60;
 
 /// Sums over seeds.
@@ -43,7 +43,8 @@ impl Summary {
             *self.fired_seeds.entry(*class).or_default() += 1;
         }
         for class in outcomes.fault_counters.mattered.keys() {
-            // An effect without a fault does not count, such as a full window in a run without `Tiny`.
+            // An effect counts only if its fault was injected. For example, a full window does not count in a
+            // run without `Tiny`.
             if outcomes.fault_counters.fired.contains_key(class) {
                 *self.mattered_seeds.entry(*class).or_default() += 1;
             }

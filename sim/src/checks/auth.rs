@@ -130,7 +130,8 @@ fn some_range(rng: &mut Rng) -> KeyRange {
     KeyRange { key, end }
 }
 
-/// Draws a change by an operator who sees this configuration: first whatever is missing, then anything.
+/// Draws the next change that an operator makes to this configuration. The operator first adds anything that
+/// is missing, and after that makes random changes.
 fn some_change(auth: &Auth, rng: &mut Rng) -> AuthChange {
     let (user, role) = ((*rng.pick(&USERS)).to_owned(), (*rng.pick(&ROLES)).to_owned());
     let Some(root) = auth.user(ROOT) else {

@@ -163,7 +163,8 @@ impl Facts {
 #[derive(Debug)]
 pub struct Checks {
     pub facts: Facts,
-    /// Members of a lost cluster. These invariants hold for members of one cluster.
+    /// Members of a lost cluster. They are not checked, because the invariants only hold among the members of
+    /// one cluster.
     strangers: BTreeSet<usize>,
     votes: vote_once::VoteOnce,
     revisions: revision_monotone::RevisionMonotone,
@@ -209,14 +210,14 @@ impl Checks {
         self.strangers.insert(member);
     }
 
-    /// A new cluster continues with the log of this member through `end`. The log was seen while the member
-    /// ran.
+    /// A new cluster continues with the log of this member through `end`. `lost` has this log, as the checks
+    /// recorded it while the member ran in the lost cluster.
     pub fn continue_from(&mut self, mut lost: Facts, member: usize, end: LogIndex) {
         let Facts { members, known, commands, configurations, .. } = &mut self.facts;
         members[member] = lost.members.swap_remove(member);
         members[member].crash();
-        // The new cluster may have other entries in the same places, even with the term of entries that the
-        // survivor had not synced.
+        // The new cluster may write different entries at the indexes after `end`. It may even reuse the term
+        // of entries that the survivor had not synced.
         let kept = end.max(members[member].durable_end());
         members[member].truncate(kept.0);
         lost.known.truncate(usize::try_from(end.0).expect("in memory"));

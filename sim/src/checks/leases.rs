@@ -47,7 +47,7 @@ impl LeaseChecks {
 
     /// Follows an entry from before the recovery of the cluster. The time of its proposal is unknown.
     pub(crate) fn inherit(&mut self, index: LogIndex, term: Term, command: &Command) {
-        // Only times can be wrong.
+        // Ignores violations: here they can only concern times, and the true times are unknown.
         let _ = self.on_committed(index, term, command, 0);
     }
 

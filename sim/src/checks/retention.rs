@@ -12,7 +12,8 @@ use quorate_core::types::{RequestId, Revision};
 use std::{collections::BTreeMap, time::Duration};
 
 const MILLION: Nanos = 1_000_000;
-/// The maximum delay until due history is gone, without the time that the state machine may stall.
+/// The maximum delay until history that is due for compaction is removed. The time for which the state
+/// machine may stall is added to this.
 const SLACK: Nanos = 2 * SECOND;
 
 /// When each revision was first seen, and the maximum drift of clocks.

@@ -14,7 +14,7 @@ use quorate_core::storage::MemoryStore;
 use quorate_core::types::Revision;
 use std::sync::Arc;
 
-/// After so many key-values, the initial state is released and later chunks are read from newer states.
+/// After this many key-values, the initial state is released and later chunks are read from newer states.
 const HELD_KEYS: usize = 5;
 
 /// A range between two chunks.

@@ -34,7 +34,8 @@ const LEASES: i64 = 1 << 40;
 const CALLS_MAX: u64 = 3;
 /// Attempts to remove the queue key when a client gives up, as in production.
 const LEAVE_ATTEMPTS: usize = 3;
-/// Longer than any lease, so that such a client waits until its lease expires.
+/// The longest wait of a client for a lock. It is longer than any lease, so a client that waits this long
+/// sees its own lease expire first.
 const MAX_WAIT: Nanos = 60 * SECOND;
 /// After all faults are healed, the first client in the queue must be notified within this time, plus the
 /// time that the state machine may stall.
@@ -111,7 +112,8 @@ pub async fn use_lock(port: &Port, member: usize, rng: &mut Rng) {
         match acquire(port, member, acquisition, rng).await {
             Some(Some(ownership)) => {
                 let is_over = write_as_owner(port, member, &ownership, campaigns, rng).await;
-                // Or the client forgets that it owns the lock, and acquires it again.
+                // In half of the remaining cases, the client forgets that it owns the lock, and acquires it
+                // again.
                 if is_over || rng.permille(500) {
                     return;
                 }
@@ -180,8 +182,8 @@ async fn acquire(
     ownership.filter(|_| is_received)
 }
 
-/// Waits until one of the keys is deleted, or compaction may hide that. Returns false if the client gave up
-/// or the member ended.
+/// Waits until one of the keys is deleted, or until a compaction may have hidden such a deletion. Returns
+/// false if the client gave up or the member ended.
 async fn change_of(
     port: &Port,
     member: usize,

@@ -132,7 +132,7 @@ pub async fn operate_v2(port: Port, mut rng: Rng) {
         let op = u64::from(V2_CLIENT_FIRST + port.v2_number()) * 1_000_000 + number;
         let call = match rng.below(10) {
             0..=5 => {
-                // Sometimes the name that the next node created in order would get.
+                // Sometimes uses a name that the server is about to generate for an in-order node.
                 let next = rng
                     .permille(100)
                     .then(|| NodePath::parse(&format!("/q/{:020}", known + 1 + rng.below(3))));

@@ -18,7 +18,7 @@ use std::{
     task::Poll,
 };
 
-/// Clients that send requests. [`WATCHERS`] more watch.
+/// Clients that send requests. In addition, [`WATCHERS`] clients watch.
 pub const CLIENTS: u32 = 8;
 pub const WATCHERS: u32 = 4;
 /// The number of lease ids that all clients share.
@@ -27,9 +27,9 @@ const LEASES: u64 = 9;
 const LONG_LEASES: i64 = 100;
 /// How many of a thousand operations concern leases.
 const LEASES_PERMILLE: u64 = 250;
-/// Before how many of a thousand operations a client uses a lock.
+/// How many of a thousand operations are preceded by the use of a lock.
 const LOCKS_PERMILLE: u64 = 20;
-/// After so many operations, a client grants no more long leases.
+/// After this many operations, a client grants no more long leases.
 const EARLY_OPERATIONS: u64 = 20;
 /// The number of keys that all clients share: few, so that operations collide.
 pub const KEYS: u64 = 24;
@@ -110,7 +110,7 @@ impl Port {
         Self { mailbox: Rc::default(), client, members, ops: Rc::default() }
     }
 
-    /// The client has made so many requests before, and has seen this revision.
+    /// The client has made the given number of requests before, and has seen this revision.
     pub fn continue_from(&self, ops: u64, revision: i64) {
         *self.ops.borrow_mut() = ops;
         self.mailbox.borrow_mut().revision = revision;
@@ -176,8 +176,8 @@ pub struct WorkloadShape {
     pub pause: Nanos,
     pub write_permille: u64,
     pub value_bytes: u64,
-    /// Clients use leases. Expiry is no client's operation, so a search for a valid order (`--search`) needs
-    /// runs without them.
+    /// Clients use leases. An expiry is not an operation of any client, so a search for a valid order
+    /// (`--search`) needs runs without leases.
     pub leases: bool,
 }
 

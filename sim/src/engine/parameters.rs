@@ -121,7 +121,8 @@ impl Parameters {
             limits.retained_entries = rng.between(0, 10);
             member.sync.entries = rng.between(1, 30);
         }
-        // A full store rejects writes until an operator makes room. A standing cut leaves no time for that.
+        // A full store rejects writes until an operator makes room. The checks under a standing cut do not
+        // wait that long, so runs with such a cut get no small quota.
         let mut of_quota = apart(3);
         if schedule.standing_cut.is_none() && of_quota.permille(150) {
             member.quota_bytes = Some(of_quota.between(4 << 10, 16 << 10));
@@ -136,7 +137,7 @@ impl Parameters {
         let workload = WorkloadShape {
             pause: rng.between(600, 1_000) * MILLISECOND,
             write_permille: rng.between(350, 750),
-            // Larger if the transfer of a state must take time.
+            // Values are larger in runs with a slow link, so that the transfer of a state takes a while.
             value_bytes: rng.between(50, 900) * if schedule.slow_return.is_some() { 4 } else { 1 },
             leases: !schedule.without_leases,
         };
@@ -157,8 +158,9 @@ impl Parameters {
             apply_delay: rng.long_tail(100_000, 5 * MILLISECOND),
             apply_cost: rng.long_tail(2_000, MILLISECOND),
             hides_removals: seed.is_multiple_of(3),
-            // No seed in `mutants.txt` is among these, so each still finds its mutant. A member that joins
-            // after the upgrade would need the newer release, too.
+            // No seed in `mutants.txt` has an upgrade, so each of those seeds still finds its mutant. Runs
+            // with membership changes have no upgrade, because a member that joins after it would need the
+            // newer release, too.
             upgrades: seed % 28 >= 25 && !schedule.reconfigures(),
             fails_log_reads: matches!(seed % 28, 23 | 24),
             strict_reconfig: seed.is_multiple_of(2),
@@ -260,8 +262,8 @@ fn batch_limits(rng: &mut Rng, mut batch_rng: Rng) -> BatchLimits {
         report_bytes: roomy.report_bytes,
         report_delay: Duration::ZERO,
     };
-    // In the other half of the runs each flush passes on what it has, which interleaves the two halves
-    // most finely.
+    // Half of the runs batch their work. In the others, each flush passes on its results at once, which
+    // interleaves the log half and the state half most finely.
     if rng.permille(500) {
         let rng = &mut batch_rng;
         let most = 20 * MILLISECOND;

@@ -1,5 +1,5 @@
-//! The phases after the faults. Some runs first keep a network partition in place. Then all faults are
-//! healed, and the simulator checks that the cluster is available and that its members agree.
+//! The phases after the faults. Some runs first keep a network partition in place: the *standing cut*. Then
+//! all faults are healed, and the simulator checks that the cluster is available and that its members agree.
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
@@ -11,11 +11,11 @@ use quorate_checker::history::{OpId, Outcome, Refused};
 use quorate_core::types::{LogIndex, Revision, Term};
 use std::collections::BTreeSet;
 
-/// A write must succeed, or a leader be elected, within so many election timeouts.
+/// A write must succeed, or a leader be elected, within this many election timeouts.
 const TIMEOUTS_MAX: Nanos = 10;
-/// The maximum number of new terms under a standing cut that leaves one member a quorum.
+/// The maximum number of new terms during a standing cut in which at least one member still reaches a quorum.
 const TERMS_MAX: u64 = 5;
-/// After every member has accepted a write, the term must stay the same for so many election timeouts.
+/// After every member has accepted a write, the term must stay the same for this many election timeouts.
 const STEADY_TIMEOUTS: Nanos = 4;
 /// Pause before a write is repeated that was rejected for lack of room.
 const PROBE_PAUSE: Nanos = 100 * MILLISECOND;
@@ -34,11 +34,11 @@ const CUT: u64 = u64::MAX;
 pub(crate) struct RecoveryState {
     since: Option<Nanos>,
     term: Term,
-    /// When the first write succeeded that was sent under the cut.
+    /// When a write that was sent during the standing cut succeeded for the first time.
     first_write: Option<Nanos>,
     /// Requests sent after this moment must be answered.
     pub(crate) alive_since: Option<Nanos>,
-    /// Writes in flight, one for each member that has not accepted one since then.
+    /// Writes in flight, one for each member that has not accepted one since `alive_since`.
     probes: BTreeSet<OpId>,
     /// Members to which the write must be sent again.
     waiting: BTreeSet<usize>,
@@ -264,9 +264,9 @@ impl World {
         applied >= Some(goal)
     }
 
-    /// See [`crate::faults::schedule::Schedule::late_return`]. Returns when clients stop.
+    /// See [`crate::faults::schedule::Schedule::late_return`]. Returns the time at which clients stop.
     fn plan_late_return(&mut self, stop: Nanos) -> Nanos {
-        // With two voters, the one that stays has no quorum.
+        // Needs three voters: if one of two voters is down, the other has no quorum.
         let all_run = self.alive().count() >= self.current().len() && self.voters().len() >= 3;
         let Some(member) = self.schedule.late_return.filter(|member| all_run && self.is_member(*member))
         else {

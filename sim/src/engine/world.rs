@@ -241,7 +241,7 @@ pub struct World {
     pub(crate) trace: Trace,
     pub(crate) phase: Phase,
     pub(crate) recovery: crate::engine::phases::RecoveryState,
-    /// Until then, an effect of a compaction counts for the fault `Compaction`.
+    /// Until this time, reads and watches that fail as compacted count as effects of the fault `Compaction`.
     pub(crate) compaction_until: Nanos,
     pub(crate) transfer_to: Option<(usize, Nanos)>,
     /// How many more new leaders will be killed, and the maximum delay after each election.

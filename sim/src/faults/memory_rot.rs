@@ -14,7 +14,7 @@ use quorate_core::machine::MemoryRot;
 use quorate_core::member::DigestEvent;
 use quorate_core::types::Revision;
 
-/// From the write of a key until its bit flips, and from then to the next write.
+/// The delay from the write of a key until its bit flips, and also from the flip to the next write.
 const ROT_DELAY: Nanos = 300 * MILLISECOND;
 /// How often the key is looked for in the member's memory.
 const TRIES_MAX: u64 = 20;
@@ -53,7 +53,7 @@ impl World {
         host.diverged = true;
         self.memory_rot.any = true;
         if !of_value {
-            // The next version of the key copies the error of the index.
+            // Writes the key again: its next version inherits the error from the damaged index entry.
             self.put_for_rot(item);
         }
     }
@@ -83,8 +83,8 @@ impl World {
                     });
                 }
             }
-            // The members that could decide are down. The cluster waits for an operator, so the run ends
-            // here.
+            // The members that could decide which state is right are down. The cluster waits for an operator,
+            // so the run ends here.
             DigestEvent::Undecided(_) if self.memory_rot.any => self.done = true,
             _ if self.memory_rot.is_spread => {}
             DigestEvent::Diverged(_) if self.members[member].diverged => {

@@ -22,10 +22,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Client number of the operator. It is part of every operation id.
 const OPERATOR_CLIENT: u64 = 3_000;
-/// A rejected change is requested again at most so many times.
+/// A rejected change is requested again at most this many times.
 const ATTEMPTS_MAX: u32 = 40;
 const PAUSE: Nanos = 300 * MILLISECOND;
-/// After an unknown outcome, the operator makes no irreversible change for so long.
+/// After an unknown outcome, the operator makes no irreversible change for this long.
 const UNCERTAIN_PAUSE: Nanos = 12 * SECOND;
 /// How often a removed member tries to reach others that know of its removal.
 const REMOVAL_CHECK_PAUSE: Nanos = 200 * MILLISECOND;
@@ -43,7 +43,7 @@ pub(crate) const fn is_op(op: OpId) -> bool {
     op / 1_000_000 == OPERATOR_CLIENT
 }
 
-/// The peer URLs of a member after so many moves.
+/// The peer URLs of a member after the given number of moves.
 pub(crate) fn peer_urls(member: MemberId, moves: u64) -> Vec<String> {
     vec![format!("http://n{member}.{moves}")]
 }
@@ -132,8 +132,9 @@ impl World {
         also.then(|| MembershipChange::Remove(self.members[*self.rng.pick(&others)].id))
     }
 
-    /// Cuts the leader of five or more voters off with one other voter for a while. If it counted both
-    /// removals as done, the two would be a quorum of three, while the others have a quorum of five.
+    /// In a cluster of five or more voters, cuts the leader and one other voter off from the rest for a
+    /// while. If the leader wrongly counted both removals as done, these two would be a majority of the three
+    /// remaining voters, while the other side still has a majority of the original five.
     fn isolate_leader(&mut self, removed: [MemberId; 2]) -> Option<usize> {
         let voters = self.voters();
         let staying: Vec<usize> =
@@ -211,8 +212,8 @@ impl World {
                     return Vec::new();
                 }
                 // No API of production offers this change. The joint configuration ends only after most of
-                // the new voters run, but the members that ran before may not list them yet. So the operator
-                // tells the new voters the members.
+                // the new voters run, but the members that ran before may not list them yet. So the new
+                // voters cannot ask those members, and get the list of members from the operator.
                 for member in added.keys() {
                     let member = self.name(*member);
                     self.members[member].place_from_operator = true;
@@ -247,7 +248,7 @@ impl World {
             && self.current().into_iter().all(agrees)
     }
 
-    /// Adds so many hosts; none if there is no room.
+    /// Adds the given number of hosts, or none if the run would have too many members.
     fn add_hosts(&mut self, count: usize) -> Vec<(MemberId, Vec<String>)> {
         if self.members.len() + count > MEMBERS_MAX {
             return Vec::new();
@@ -387,8 +388,9 @@ impl World {
         self.after(REMOVAL_CHECK_PAUSE, Event::CheckRemoval { member, incarnation });
     }
 
-    /// A follower moves without an announcement. The others must find it because it connects to them. With
-    /// two voters, the one that stays has no quorum, and leases would expire late.
+    /// A follower moves without an announcement. The others must learn its new address when it connects to
+    /// them. This needs three voters: while one of two voters moves, the other has no quorum, and leases
+    /// would expire late.
     pub(crate) fn move_without_announcement(&mut self) {
         let followers: Vec<usize> = self.alive().filter(|member| !self.members[*member].leads()).collect();
         if self.schedule.reconfigures()

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quorate_core::consensus::{Envelope, Message, SnapshotMessage};
 use quorate_core::member::SnapshotEvent;
 
-/// A fault lets fewer chunks than this pass before it strikes.
+/// Before a fault takes effect, a random number of chunks below this bound passes unharmed.
 const CHUNKS_BEFORE_FAULT_MAX: u64 = 4;
 /// The maximum delay between the awaited moment and the kill.
 const KILL_DELAY_MAX: Nanos = 8 * MILLISECOND;

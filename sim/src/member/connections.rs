@@ -32,7 +32,8 @@ pub struct Connections {
 }
 
 impl Connections {
-    /// For a process of `member` that starts from this log, after so many moves of the member.
+    /// Creates the connection state for a process of `member` that starts from this log. `moves` is how often
+    /// the member has changed its address.
     #[must_use]
     pub fn new(
         member: MemberId,
@@ -139,7 +140,8 @@ impl World {
         if self.network.cut(from, to).or(self.network.cut(to, from)).is_some() {
             return false;
         }
-        // The receiver may know the sender's address, connect, and announce its own.
+        // If the sender does not know the receiver's address, the receiver may connect first and announce
+        // this address.
         let is_found = self.knows_address(from, to)
             || (self.knows_address(to, from) && self.connects(to, from) && self.knows_address(from, to));
         if !is_found {

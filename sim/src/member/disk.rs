@@ -218,8 +218,8 @@ impl SimDisk {
     }
 
     /// Flips one durable bit in a sector that is not all zeros and ends at or before `end`. Returns its
-    /// position, or `None` if there is no such sector. Behind the newest sync mark, damage looks like a torn
-    /// tail, so it must be before that mark.
+    /// position, or `None` if there is no such sector. The flipped bit must be before the newest sync mark,
+    /// because damage after that mark looks like a torn tail.
     pub fn rot(&mut self, rng: &mut impl RngCore, end: (SegmentId, u64)) -> Option<(SegmentId, u64)> {
         let sectors: Vec<(SegmentId, FileId, u64)> = self
             .durable_names

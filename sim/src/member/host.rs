@@ -93,12 +93,12 @@ pub struct Member {
     pub fail_next_apply: bool,
     /// The last fault that changed the wall clock.
     pub wall_fault: Option<FaultClass>,
-    /// The process will die during the next write and be down for so long.
+    /// The process will die during the next write and be down for this long.
     pub kill_at_write: Option<Nanos>,
     pub rng: Rng,
     pub disk_rng: Rng,
     pub store_rng: Rng,
-    /// The log itself has durable proof that it was synced through here.
+    /// A durable sync mark in the log shows that the log was synced through this position.
     pub proven: (SegmentId, u64),
 }
 
@@ -284,7 +284,7 @@ pub struct Process {
     pub connections: Connections,
     /// During a storm, the number of appends with entries that the process can still send.
     pub appends_left: Option<u64>,
-    /// The disk has failed: the process will stop and be down for so long.
+    /// The disk has failed: the process will stop and be down for this long.
     pub down: Option<Nanos>,
     pub inbox: VecDeque<LogInput>,
     pub state_inbox: VecDeque<StateInput<MemoryStore>>,
@@ -309,7 +309,7 @@ pub struct Process {
     /// The newest write that was reported to the log half as durable, now and at its last flush.
     pub reported: WriteNumber,
     pub reported_at_flush: WriteNumber,
-    /// Ends of durable writes for which the log has no durable proof yet.
+    /// The end positions of durable writes that no durable sync mark covers yet.
     pub ends: VecDeque<(WriteNumber, (SegmentId, u64))>,
     pub tasks: VecDeque<StoreTask>,
     pub store_busy: bool,

@@ -26,7 +26,8 @@ pub(crate) const fn is_op(op: OpId) -> bool {
 }
 
 impl World {
-    /// A member without entries asks all others for its place, and starts once it has an answer.
+    /// A member without entries asks all others for its *place* (its id and the list of members), and starts
+    /// once it has an answer.
     pub(crate) fn begin_joining(&mut self, member: usize) {
         let (id, incarnation) = (self.members[member].id, self.members[member].incarnation);
         let listed = self.operator.members.without_outgoing();

@@ -20,8 +20,8 @@ use quorate_core::types::{MemberId, Monotonic, Now, Term};
 use quorate_core::watch::HubInput;
 use std::sync::Arc;
 
-/// How many of a thousand process deaths are power failures; the second number is for processes that a failed
-/// disk has ended.
+/// How many of a thousand process deaths are power failures; the second constant applies to processes that
+/// ended because their disk failed.
 const POWER_LOSS_PERMILLE: u64 = 800;
 const POWER_LOSS_AFTER_FAILURE_PERMILLE: u64 = 200;
 /// Checking the invariants of the whole state takes time in proportion to its size.
@@ -104,7 +104,8 @@ impl World {
         true
     }
 
-    /// Whether the cluster can be repaired if this member cannot.
+    /// Whether a majority of the members stays intact if this member is damaged beyond repair, too. Always
+    /// false in runs with membership changes.
     fn may_lose(&self, member: usize) -> bool {
         if self.schedule.reconfigures() {
             return false;

@@ -25,7 +25,8 @@ use std::{sync::Arc, time::Duration};
 pub(crate) const CLUSTER: ClusterId = ClusterId(0x51);
 /// How many of a thousand starts have flags that name no other member.
 const CHANGED_FLAGS_PERMILLE: u64 = 300;
-/// While files cannot be opened, one of the first so many reads of a start fails.
+/// While the fault that keeps files from being opened is active, one read fails during a start. It is drawn
+/// from this many first reads.
 const READS_OF_A_START: u64 = 60;
 
 /// How many of a thousand runs have members whose data is missing or unreadable at a start.
@@ -34,8 +35,8 @@ const MISSING_DATA_PERMILLE: u64 = 300;
 const MISSING_DATA_MS: (u64, u64) = (2_000, 42_000);
 
 /// Adds faults that make data missing or unreadable at a start. They have their own random stream. If an
-/// operator changes the members, it is unknown which state may be lost, so there only the log is moved away
-/// and put back.
+/// operator changes the members, it is unknown which member can afford to lose its state. In such runs, only
+/// the log is moved away and put back.
 pub(crate) fn draw(seed: u64, members: usize, condemned: &[usize], faults: &mut Vec<ScheduledFault>) {
     let mut rng = Rng::new(seed, Purpose::Start, u64::MAX);
     if !rng.permille(MISSING_DATA_PERMILLE) {

@@ -7,13 +7,13 @@ use bytes::Bytes;
 use quorate_core::storage::{MemoryStore, Table, WriteBatch};
 use quorate_core::types::RevisionId;
 
-/// After so many synced batches, the journal is written to the tables and starts again.
+/// After this many synced batches, the journal is written to the tables and starts again.
 const JOURNAL_BATCHES: usize = 64;
 
 /// The effect of a crash on the store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum StoreCrash {
-    /// So many batches since the last sync are lost.
+    /// This many batches since the last sync are lost.
     Lost(usize),
     WillNotOpen,
 }
@@ -23,7 +23,7 @@ pub enum StoreCrash {
 pub enum JournalRot {
     /// The journal was empty.
     Nothing,
-    /// The byte was not synced, so the damage looks like a torn tail: so many batches are truncated.
+    /// The byte was not synced, so the damage looks like a torn tail: this many batches are truncated.
     Cut(usize),
     /// The byte was synced: the store cannot be opened.
     WillNotOpen,

@@ -119,7 +119,7 @@ fn content(member: &Member) -> Result<Vec<Value>, Box<dyn Error>> {
         let mut response: Value =
             serde_json::from_str(&member.etcdctl(&[arguments, &["-w", "json"]].concat())?)?;
         let object = response.as_object_mut().ok_or("no object")?;
-        // Some responses have the fields of their header beside their own.
+        // Some responses have the fields of the header at their top level.
         for field in ["header", "cluster_id", "member_id", "revision", "raft_term"] {
             object.remove(field);
         }
@@ -296,7 +296,7 @@ fn starts_on_data_of_etcd(signal: Signal, flags: &[&str]) -> Outcome {
     require_equal("etcd on its own files again", &expected, &content(member)?)
 }
 
-/// Tries a separate directory, and the default one named explicitly.
+/// Tries two values of `--wal-dir`: a separate directory, and the path of the default directory.
 fn quorate_imports_etcd_with_any_wal_dir() -> Outcome {
     let source = Cluster::start(Server::Etcd, 1, &[])?;
     fill(&source.members[0])?;

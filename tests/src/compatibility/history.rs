@@ -45,7 +45,8 @@ pub const CLAIMS: &[(&str, Claim)] = &[
 const LIMIT: Duration = Duration::from_secs(60);
 const WRITES: u64 = 400;
 const KEYS: u64 = 30;
-/// Restores with real members. `core/tests/machine/history.rs` has many more without.
+/// The number of restores with real members. `core/tests/machine/history.rs` tests many more without
+/// processes.
 const RESTORES: usize = 4;
 
 /// `quorate backup`, killed when this is dropped.
@@ -280,7 +281,8 @@ fn one_snapshot_is_saved_and_verified() -> Outcome {
         let cluster = Cluster::start(server, 1, &[])?;
         let source = &cluster.members[0];
         fill(source)?;
-        // The hash of this revision that members keep is the one from before the compaction.
+        // Compacts at the current revision. For this revision, members keep the hash from before the
+        // compaction. The backup must be verified nevertheless.
         let found: Value = serde_json::from_str(&source.etcdctl(&["endpoint", "status", "-w", "json"])?)?;
         source.etcdctl(&["compact", &found[0]["Status"]["header"]["revision"].to_string()])?;
         let directory = cluster.folder().join("backup");

@@ -30,14 +30,16 @@ type Outcome = Result<(), Box<dyn Error>>;
 /// Number of acknowledged writes before and after the migration.
 const WRITES: u64 = 4_000;
 const VALUE_BYTES: usize = 100;
-/// So many leases make the switch-over long enough to interrupt it.
+/// The number of leases: enough to make the switch-over so slow that it can be interrupted.
 const LEASES: i64 = 2_000;
 /// Number of attempts to interrupt a switch-over, which may be faster than the signal.
 const ATTEMPTS: usize = 10;
 /// Time limit for everything else.
 const LIMIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(5);
-/// A forgotten fence is lowered after this time. It must suffice for a switch-over on a busy machine.
+/// The *fence* is the alarm that makes the source reject writes during the switch-over. If the command does
+/// not remove the fence, it is removed after this time. The time must suffice for a switch-over on a busy
+/// machine.
 const MAX_PAUSE_S: &str = "8";
 const READY: &str = "ready.";
 
@@ -106,7 +108,7 @@ fn a_cluster_moves_under_load_and_back(options: &Options) -> Outcome {
     source.etcdctl(&["role", "add", "late"])?;
     leases.push(lease_key(source, "late")?);
     migrations[0].signal(Signal::SIGUSR1)?;
-    // As an operator with `quorate migrate .. && systemctl start quorate` on each machine.
+    // Acts like an operator who runs `quorate migrate .. && systemctl start quorate` on each machine.
     std::thread::scope(|scope| {
         let start = |(migration, member): (&mut Migration, &mut Member)| {
             let is_done = migration.wait().map_err(|error| error.to_string())?;
@@ -224,7 +226,8 @@ fn an_aborted_migration_leaves_the_source_unharmed() -> Outcome {
         let mut migration = interrupted(source, signal, &start, &root, &target.data_dir)?;
         is_unharmed("during the switch-over", &mut migration)?;
     }
-    // Both processes of a command were killed.
+    // Raises the fence by hand, as if both processes of an earlier `quorate migrate` had been killed before
+    // they could lower it.
     let fence = r#"{"action":"ACTIVATE","alarm":"CORRUPT"}"#;
     let (_, login) = client.post("/v3/auth/authenticate", r#"{"name":"root","password":"secret"}"#)?;
     let token = login["token"].as_str().ok_or("no token")?;

@@ -123,8 +123,8 @@ impl PowerCuts {
         Self { random: ChaCha8Rng::seed_from_u64(seed), flags, done: 0, lossy: 0, losses: Losses::default() }
     }
 
-    /// The first cluster measures the number of syncs. Every later cluster is cut at or after one of them,
-    /// and then at a random time.
+    /// The first cluster counts the syncs of a run. Each later cluster loses power at or after one of these
+    /// syncs, and then once more at a random time.
     fn run(&mut self, runs: u32, run_time: Duration) -> Result<bool, Box<dyn Error>> {
         let (mut passed, syncs) = self.test_cluster_and_count_syncs(&[Cut::After(run_time)])?;
         let at_sync = u64::from(runs / 2);

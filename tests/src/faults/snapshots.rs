@@ -51,7 +51,8 @@ struct Run {
     channels: Vec<Channel>,
     load: Arc<Load>,
     behind: u64,
-    /// [`GAP_LIMIT`] in a full run. Other work of the machine delays the writes of a short one.
+    /// [`GAP_LIMIT`] in a full run. A short run has no limit, because other work on the machine delays its
+    /// writes.
     gap_max: Duration,
 }
 

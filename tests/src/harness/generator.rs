@@ -265,8 +265,8 @@ struct State {
     writer: Option<Waker>,
     streams: BTreeMap<u32, Stream>,
     begun: u32,
-    /// The entries of the server's table of headers, oldest first: a path, or the name of a header that is
-    /// equal in all calls. They are too few to be evicted.
+    /// The entries of the server's HPACK table, oldest first. Each is a path, or the name of a header whose
+    /// value is equal in all calls. There are so few entries that the server never evicts one.
     indexed: Vec<&'static str>,
     /// Requests that wait for a window, each with its stream and the flags of its last frame.
     unsent: VecDeque<(u32, Bytes, u8)>,

@@ -21,8 +21,8 @@ pub const RATE: u64 = 2_000;
 const TICK: Duration = Duration::from_millis(2);
 /// Maximum number of pending writes, to limit the memory used during an outage.
 const WRITES_MAX: usize = 20_000;
-/// Pause before a failed write is sent again, and before a member is dialled again. The first is that of
-/// etcd's Go client.
+/// Pause before a failed write is sent again, and before a member is dialled again. The retry pause equals
+/// that of etcd's Go client.
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
 const DIAL_PAUSE: Duration = Duration::from_millis(50);
 

@@ -230,7 +230,7 @@ pub fn run(options: &Options) -> Result<bool, Box<dyn Error>> {
     for deployment in &DEPLOYMENTS {
         check(deployment.name, &|sites| deployment.try_out(server, sites));
     }
-    // Their health checks use commands that only Quorate has.
+    // The manifests are not tried with etcd, because their health checks use commands that only Quorate has.
     for manifest in manifests::MANIFESTS.iter().filter(|_| server == Server::Quorate) {
         check(manifest.file, &|sites| manifest.try_out(sites));
     }

@@ -99,7 +99,7 @@ fn write_without_followers(
 }
 
 fn lines_about_slow_requests_have_a_limit() -> Outcome {
-    /// More than the log admits at once.
+    /// More slow requests than the rate limit of the process log allows in one burst.
     const WRITES: u64 = 300;
     let runtime = Runtime::new()?;
     let _entered = runtime.enter();

@@ -30,7 +30,8 @@ const ALWAYS: &str = "--distributed-tracing-sampling-rate=1000000";
 const WRITES: usize = 2_000;
 const WRITES_LIMIT: Duration = Duration::from_secs(60);
 
-/// The ends of phases are measured with another clock than those of requests. In nanoseconds.
+/// The tolerance in nanoseconds when times are compared. The ends of phases and the ends of requests are
+/// measured with different clocks.
 const SLACK: u64 = 1_000_000;
 
 type Outcome = Result<(), Box<dyn Error>>;

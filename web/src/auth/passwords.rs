@@ -97,8 +97,8 @@ impl Passwords {
     }
 
     /// Runs expensive work on a blocking thread when its turn comes. Each client has at most one place in the
-    /// queue of the process, so a client with many logins delays others by one of them. Clients that
-    /// disconnect leave the queue.
+    /// queue of the process, so a client with many logins delays another client by at most one login. Clients
+    /// that disconnect leave the queue.
     pub async fn run_queued<T: Send + 'static>(
         &self,
         connection: Option<&Connection>,
@@ -126,7 +126,7 @@ impl Passwords {
             },
             None => turns.await,
         };
-        // The permits move into the task, because a cancelled request does not stop it.
+        // The permits move into the task, because the task keeps running if the request is cancelled.
         let working = tokio::task::spawn_blocking(move || {
             let _until_then = (places, turns);
             work()

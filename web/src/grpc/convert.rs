@@ -89,7 +89,7 @@ pub fn txn(request: pb::TxnRequest, ops_max: usize) -> Result<Txn, ApiError> {
     let command = Command::Txn(conversion.txn(request));
     let valid = validate(&command, ops_max);
     match (valid, conversion.error, command) {
-        // Duplicate keys are searched after all operations were found valid.
+        // The check for duplicate keys comes last, so an invalid operation takes precedence over a duplicate.
         (Ok(()) | Err(RequestError::DuplicateKey), Some(error), _) => Err(error),
         (Err(error), ..) => Err(error.into()),
         (Ok(()), None, Command::Txn(txn)) => Ok(txn),
@@ -97,8 +97,8 @@ pub fn txn(request: pb::TxnRequest, ops_max: usize) -> Result<Txn, ApiError> {
     }
 }
 
-/// After the first error, the remaining operations are replaced by valid ones that only keep the number of
-/// operations. So validation finds only errors that etcd finds first.
+/// After the first error, the remaining operations are replaced by valid placeholders, which keep the number
+/// of operations unchanged. So the validation finds only errors that etcd would find before that one.
 struct Conversion {
     error: Option<ApiError>,
 }

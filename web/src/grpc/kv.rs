@@ -274,8 +274,8 @@ impl<B: Backend> Service<B> {
     }
 }
 
-/// Size of the key-values in the response, for the larger branch and the current state. Commands that are
-/// applied earlier can change it.
+/// Estimates the size of the key-values in the response, for the larger branch and the current state.
+/// Commands that are applied before the transaction can change the size.
 fn txn_bytes<R: StateReader>(view: &View<R>, txn: &Txn) -> u64 {
     let of = |op: &Op| match op {
         Op::Range(range) => view.range_bytes(range),
@@ -318,7 +318,8 @@ struct RangeStream<B: Backend> {
     service: Service<B>,
     call: Call,
     chunks: RangeChunks,
-    /// Permit of the current chunk. The transport has sent it when it asks for the next one.
+    /// Permit of the current chunk. When the transport asks for the next chunk, it has finished sending this
+    /// chunk.
     permit: ResponsePermit,
 }
 

@@ -151,7 +151,7 @@ pub(super) struct Changes {
     caller: Caller,
     sender: WatchSender,
     receiver: WatchReceiver,
-    /// Events with the revision that etcd's header has.
+    /// Events, each with the revision that etcd would put in the header of its response.
     events: VecDeque<(Revision, WatchEvent)>,
     /// Size of the response that contains these events.
     taken_bytes: usize,

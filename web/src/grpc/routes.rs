@@ -84,8 +84,8 @@ impl Routes {
         }
     }
 
-    /// Reads the headers. An error in the [`Call`] counts as the result of an RPC. A rejection comes before
-    /// the RPC has begun.
+    /// Reads the headers. An error in place of the [`Call`] counts as the result of the RPC. A [`Rejection`]
+    /// does not, because the RPC has not begun.
     fn begin(
         &self,
         request: Request<Body>,

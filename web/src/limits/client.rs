@@ -10,8 +10,8 @@ use std::{
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A single client can never use the last 1/N of a budget, where N is this number. One connection may hold as
-/// much.
+/// A single client can never use the last 1/N of a budget, where N is this number. This reserve is as large
+/// as the share of one connection.
 const CLIENT_RESERVE: usize = 4;
 /// Passwords that may wait to be hashed in the whole process; logins above this number are rejected.
 pub(crate) const PASSWORDS_WAITING_MAX: usize = 4_096;
@@ -37,7 +37,8 @@ pub(crate) struct Client {
     pub streams: Arc<Semaphore>,
     /// One permit for each password that may still wait to be hashed.
     pub passwords: Arc<Semaphore>,
-    /// Held by the client's only password in the queue of the process.
+    /// Held while a password of this client is in the queue of the process, so that the client has at most
+    /// one password there.
     pub password_turn: Arc<Semaphore>,
 }
 

@@ -21,7 +21,7 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// A connection may hold one part in so many of each byte budget of the process.
+/// A connection may hold 1/N of each byte budget of the process, where N is this number.
 const SHARE: usize = 4;
 
 /// A client connection, shared by its host (the code that owns the socket) and the API. The host passes it
@@ -180,7 +180,8 @@ impl Connection {
         self.0.written_bytes.load(Ordering::Relaxed)
     }
 
-    /// Counts later requests of the connection for this user, which has authenticated one.
+    /// Counts later requests of the connection against the limits of this user, after a request was
+    /// authenticated as this user.
     pub(crate) fn serve(&self, user: UserId) {
         let mut client = self.0.client.lock().unwrap_or_else(PoisonError::into_inner);
         if client.id != ClientId::User(user) {

@@ -55,7 +55,8 @@ pub(super) fn resource<B: Backend>(path: &'static str, service: &Service<B>) -> 
         .default_service(web::to(|| async { method_not_allowed("GET,PUT") }))
 }
 
-/// Only root may use the resource if authentication is enabled. An error of `serve` is one in the request.
+/// Only root may use the resource if authentication is enabled. An error of `serve` is returned as a bad
+/// request (status 400).
 fn respond<B: Backend>(
     service: &Service<B>,
     request: &HttpRequest,

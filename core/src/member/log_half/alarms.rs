@@ -16,7 +16,7 @@ impl LogHalf {
                 quota_bytes,
             }));
             let request = self.next_request();
-            // Before the proposal, which may be rejected at once.
+            // Set before proposing, because an immediate rejection must be able to clear it.
             self.raising = Some(request);
             self.raise(now, request, Alarm { member: self.member, kind: AlarmKind::NoSpace }, out);
         }

@@ -19,7 +19,8 @@ impl LogHalf {
         }
     }
 
-    /// If the proposal fails, the next check makes another.
+    /// Proposes an automatic compaction if one is due. If the proposal fails, the next check proposes it
+    /// again.
     pub(super) fn compact_history(&mut self, now: Now, out: &mut Vec<LogEffect>) {
         let at = if planted(Mutant::RetentionByWallClock) {
             Monotonic(core::time::Duration::from_millis(now.wall.0))

@@ -40,7 +40,7 @@ impl LogHalf {
             && self.upgrade.announcing.is_none()
         {
             let request = self.next_request();
-            // Before the proposal, which may be rejected at once.
+            // Set before proposing, because an immediate rejection must be able to clear it.
             self.upgrade.announcing = Some(request);
             self.propose_own(now, request, &Command::AnnounceLevel(due), out);
         }

@@ -130,7 +130,8 @@ impl LogHalf {
         }
     }
 
-    /// Appends what is due. Only a leader does, and only to its own log.
+    /// Appends the expiries and checkpoints that are due. Only a leader appends them, and it never forwards
+    /// them.
     fn append_due(&mut self, now: Now, out: &mut Vec<LogEffect>) {
         self.leases.clock.load();
         let time = lease_time(now);
@@ -173,7 +174,8 @@ impl LogHalf {
 
     /// Answers the client of this member, if it still waits.
     fn answer_lease_call(&mut self, now: Now, (caller, time): Answered, out: &mut Vec<LogEffect>) {
-        // Each incarnation uses the same sequences again.
+        // Sequence numbers restart with each incarnation, so a reply to an earlier incarnation could match a
+        // different request.
         if caller.incarnation != self.incarnation && !planted(Mutant::AcceptOldLeaseReply) {
             return;
         }
@@ -226,7 +228,8 @@ impl LogHalf {
         }
     }
 
-    /// If the confirmed read was for lease calls, answers them at `index`. Returns whether it was.
+    /// If the confirmed read was for lease calls, answers them once `index` is applied. Returns whether the
+    /// read was for lease calls.
     pub(super) fn on_lease_round(
         &mut self,
         now: Now,
@@ -237,7 +240,7 @@ impl LogHalf {
         let Some((term, calls)) = self.leases.asked.remove(&sequence) else { return false };
         let status = self.consensus.status();
         if status.leader != Some(self.member) || status.term != term {
-            // Another leader confirmed the read. It does not know this member's clock.
+            // Another leader confirmed the read. So this member's lease clock is no longer valid.
             self.refuse_lease_calls(now, calls.into_iter().map(|(caller, _)| caller));
         } else if index <= self.applied || planted(Mutant::KeepAliveIgnoresLog) {
             self.call_clock(now, calls);
@@ -248,7 +251,7 @@ impl LogHalf {
         true
     }
 
-    /// If the failed read was for lease calls, rejects them. Returns whether it was.
+    /// If the failed read was for lease calls, rejects them. Returns whether the read was for lease calls.
     pub(super) fn on_lease_round_refused(&mut self, now: Now, sequence: u64) -> bool {
         let Some((_, calls)) = self.leases.asked.remove(&sequence) else { return false };
         self.refuse_lease_calls(now, calls.into_iter().map(|(caller, _)| caller));

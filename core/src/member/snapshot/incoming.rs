@@ -5,7 +5,7 @@
 //!   Idle ─ Offer ─> Opening ─> Pulling ─ the last chunk, or a gap ──> Storing ─┐ (after a gap)
 //!                                 ^                                            │
 //!                                 └──── Fetch what follows, in a new run ──────┤
-//!                      Deciding <─ opened, like the offer <─ Syncing <─────────┘ (complete)
+//!                      Deciding <─ opened, matches offer <─ Syncing <──────────┘ (complete)
 //!                         │
 //!             NotInstalled│Install
 //!                         v
@@ -76,7 +76,8 @@ enum Phase<R: StateReader> {
     Syncing,
     /// The log half decides whether the state is needed.
     Deciding(Box<Received<R>>),
-    /// The state is needed. The log will confirm it durably with that write.
+    /// The state is needed. It replaces the current state once this WAL write, which records the replacement,
+    /// is durable.
     Awaiting(Box<Received<R>>, WriteNumber),
 }
 
@@ -209,7 +210,8 @@ impl<R: StateReader> Incoming<R> {
         self.fetch(now, out);
     }
 
-    /// Reports what is stored, which requests more. A repetition asks how far the sender is.
+    /// Reports the last stored row to the sender, which makes room in its window for more chunks. If the same
+    /// row is reported again, the sender replies with the position of the last row that it has sent.
     fn fetch(&mut self, now: Monotonic, out: &mut Vec<StateEffect<R>>) {
         let Some(transfer) = &mut self.transfer else { return };
         transfer.ask_at = now + self.limits.retry;
@@ -421,8 +423,8 @@ impl<R: StateReader> Incoming<R> {
         self.forget(out);
     }
 
-    /// Repeats requests, or gives up. The sender is asked until the state is installed, so that it keeps the
-    /// state.
+    /// Repeats requests, or gives up. Requests continue until the state is installed, so that the sender
+    /// keeps the state pinned.
     pub fn wake(&mut self, now: Monotonic, out: &mut Vec<StateEffect<R>>) {
         match &self.transfer {
             Some(Transfer { phase: Phase::Opening { .. }, .. }) => {}

@@ -52,7 +52,7 @@ struct Sending {
     is_reading: bool,
     /// The earliest time to read the next chunk.
     read_at: Monotonic,
-    /// The member waits to learn how far the sender is.
+    /// The member has repeated its request, and waits for the position of the last row that was sent.
     is_asked: bool,
 }
 
@@ -197,12 +197,13 @@ impl<R: StateReader> Outgoing<R> {
         }
     }
 
-    /// The log half knows that this transfer has ended.
+    /// Ends a transfer at the request of the log half, which therefore gets no `SnapshotEnded`.
     pub fn stop(&mut self, to: MemberId, out: &mut Vec<StateEffect<R>>) {
         self.remove(to, true, out);
     }
 
-    /// A row that cannot be read ends the process, as it does in apply. Otherwise nobody would notice.
+    /// A row that cannot be read ends the process, as it does in apply. Otherwise the damage would go
+    /// unnoticed.
     pub fn on_read(&mut self, now: Monotonic, read: ChunkRead, out: &mut Vec<StateEffect<R>>) {
         let ChunkRead { to, snapshot, run, part } = read;
         let part = match part {
@@ -280,8 +281,8 @@ impl<R: StateReader> Outgoing<R> {
     }
 }
 
-/// Sends the next chunk if the window has room. Otherwise, if the member waits for that, reports how far the
-/// sender is.
+/// Sends the next chunk if the window has room. Otherwise reports the position of the last row sent, if the
+/// member has asked for it.
 fn send<R: StateReader>(
     to: MemberId,
     sending: &mut Sending,

@@ -25,7 +25,8 @@ impl<R: StateReader> StateHalf<R> {
         }
     }
 
-    /// Records the digests of the entries just applied at which members compare.
+    /// Members compare their digests at fixed log indexes. Sends the digests for those of these indexes that
+    /// were just applied.
     pub(super) fn compare_digests(&mut self, now: Monotonic, out: &mut Vec<StateEffect<R>>) {
         for (index, digest) in self.machine.take_marks() {
             self.send_digest(now, DigestOf::Log(index), digest, out);
@@ -68,8 +69,8 @@ impl<R: StateReader> StateHalf<R> {
         }
     }
 
-    /// Repeats digests, which may have been lost. Also sends the digest of an idle state, which may end
-    /// between two entries at which members compare.
+    /// Repeats digests, which may have been lost. Also sends the digest of an idle state, because its last
+    /// entry may lie between two of the indexes at which members compare.
     fn repeat_digests(&mut self, now: Monotonic, out: &mut Vec<StateEffect<R>>) {
         self.agreement.repeat_at = now + self.agreement.limits.repeat;
         let applied = self.machine.applied().index;
@@ -160,7 +161,7 @@ impl<R: StateReader> StateHalf<R> {
         self.machine.configuration().is_some_and(|configuration| configuration.members().len() > 1)
     }
 
-    /// How many members ask before this one.
+    /// The number of members with a lower id. They ask for a digest of the keys before this member does.
     fn rank(&self) -> u32 {
         let own = self.machine.member();
         let members =

@@ -1,5 +1,5 @@
 //! A leaf of the index: neighbouring keys and their versions in one buffer, so that copying the leaf copies
-//! bytes and counts at most one reference.
+//! bytes and increments at most one reference count.
 //!
 //! ```text
 //!   bytes   /pods/web-  1a ● ●  1b ●  2 ● †
@@ -7,8 +7,8 @@
 //!   slots                     ^    ^      ^
 //! ```
 //!
-//! Two things would make a copy expensive, and are in a shared [`Side`] instead: long keys, and the older
-//! runs of a key.
+//! Long keys and the older runs (groups of packed versions) of a key would make the buffer expensive to copy,
+//! so they are stored outside it, in a shared [`Side`].
 
 use super::Key;
 use super::history::History;
@@ -20,12 +20,14 @@ use alloc::{sync::Arc, vec::Vec};
 use core::{cmp::Ordering, ops::Range};
 
 const KEYS_MAX: usize = 32;
-/// The limit in an index with at most one inner node. It costs little there, and lets the few keys of a
-/// simulation split and merge leaves.
+/// Maximum number of keys per leaf in an index with at most one inner node. It costs little there, and lets
+/// the few keys of a simulation split and merge leaves.
 const SMALL_INDEX_KEYS_MAX: usize = 8;
-/// A longer key is not in the buffer, except for the prefix.
+/// Maximum length of a key in the buffer. A longer key is stored in a [`Side`], and the buffer has only the
+/// leaf's common prefix.
 pub(super) const SHORT_KEY_BYTES_MAX: usize = u8::MAX as usize;
-/// A run moves to the key's history before it gets longer.
+/// Maximum length of a run. If a new version would exceed it, the run moves to the key's history and a new
+/// run begins.
 const RUN_BYTES_MAX: usize = 96;
 /// The buffer grows by this much more than needed. Doubling would waste a third of the index.
 const SPARE_BYTES: usize = 32;
@@ -51,7 +53,7 @@ struct Slot {
     suffix: u8,
     /// 0 for none, else the position in `sides` plus 1.
     side: u8,
-    /// [`size_of_newest`]. Sums need no access to the buffer.
+    /// [`size_of_newest`]. Kept here so that sums need no access to the buffer.
     size: u32,
 }
 

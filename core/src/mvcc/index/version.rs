@@ -14,8 +14,7 @@ pub(super) const PACKED_BYTES_MAX: usize = 4 * 10 + 2 * 5 + 1;
 /// One version of a key, or a tombstone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Version {
-    /// Versions read from the current-version table have `sub` 0, because it is not stored there and never
-    /// needed.
+    /// `sub` is 0 for a row of the current-version table that an older release wrote without the position.
     pub id: RevisionId,
     /// Bytes of the encoded key-value.
     pub length: u32,
@@ -69,8 +68,8 @@ impl Version {
     }
 }
 
-/// The create revision is packed as its distance from this number, which is 0 for a first version and for a
-/// tombstone.
+/// The create revision is packed as its distance from this number. The distance is 0 for a first version and
+/// for a tombstone.
 const fn create_base(id: RevisionId, number: i64) -> i64 {
     if number == 0 { 0 } else { id.main.0 }
 }

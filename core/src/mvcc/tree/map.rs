@@ -151,7 +151,8 @@ impl<K: Ord + Clone, V: Clone + Measure<K>> Leaf for Pairs<K, V> {
 
 impl<K: Ord + Clone + Borrow<Q>, V: Clone + Measure<K>, Q: Ord + ?Sized> Search<Q> for Pairs<K, V> {
     fn search(&self, key: &Q) -> Result<usize, usize> {
-        // The end of a range is above all but one of its leaves.
+        // Compares with the last key first. An iteration searches each leaf for the end of its range, and
+        // that end lies beyond every leaf except the last.
         match self.0.last().map(|(last, _)| last.borrow().cmp(key)) {
             None | Some(Ordering::Less) => Err(self.0.len()),
             Some(Ordering::Equal) => Ok(self.0.len() - 1),

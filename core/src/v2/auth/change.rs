@@ -253,7 +253,8 @@ impl SpaceWriter {
         Ok(Changed::Role { is_new, permissions })
     }
 
-    /// As in etcd, creates the directories for users and roles before the first change. Each takes an index.
+    /// As in etcd, creates the directories for users and roles before the first change. Each creation
+    /// increments the index.
     fn make_directories(&mut self, batch: &mut WriteBatch) -> Result<(), AuthError> {
         if self.space().node(&enabled_path()).is_some() {
             return Ok(());

@@ -12,12 +12,14 @@ use quorate_core::{
 use quorate_web::proto::mvccpb::Event;
 use std::{collections::BTreeSet, ops::ControlFlow};
 
-/// Bytes of changes in memory, above which they are written before the interval ends. If that fails, the
-/// watch stops.
+/// If more bytes of changes than this are in memory, they are written before the sync interval ends. If that
+/// write fails, the watch stops.
 const WAITING_BYTES: usize = 16 << 20;
-/// After this size, changes are written to the next file. A start reads the last file.
+/// Once a file has this size, changes are written to the next file. The size is limited because a starting
+/// backup reads the last file.
 const FILE_BYTES: u64 = 128 << 20;
-/// Time between records of a revision that stays the newest.
+/// While the cluster has no new changes, a record at this interval notes that the revision is still the
+/// newest.
 const UNCHANGED_MS: u64 = 10_000;
 
 /// The reason why a watch stopped.
@@ -29,13 +31,13 @@ pub(super) enum Stop {
     Gap(String),
 }
 
-/// The history that grows.
+/// The history to which new changes are appended.
 #[derive(Debug, Default)]
 pub(super) struct Recorder {
     open: Option<Open>,
     /// Leases of saved changes with unknown TTL.
     unknown_leases: BTreeSet<LeaseId>,
-    /// Leases that the newest snapshot or a record has.
+    /// Leases whose TTL is in the newest snapshot or in a record.
     known_leases: BTreeSet<LeaseId>,
 }
 
@@ -55,12 +57,13 @@ struct Open {
 }
 
 impl Recorder {
-    /// Continues after the last complete record. Without one, the next history begins.
+    /// Continues a history after its last complete record. If that is not possible, a new history begins.
     pub fn resume(history: &History) -> Result<Self, String> {
         let Some(mut end) = history.end()? else { return Ok(Self::default()) };
         let Some(base) = history.bases.last() else { return Ok(Self::default()) };
         if end.damage.is_some() {
-            // The next file could replace the damaged one, and hide that revisions are missing.
+            // If this history were continued, its next file could replace the damaged one, and hide that
+            // revisions are missing.
             return Ok(Self::default());
         }
         if end.rows.is_empty() {
@@ -68,7 +71,8 @@ impl Recorder {
             end.rows = changes_in_snapshot(&history.snapshot(base), base.revision)?;
         }
         if end.rows.is_empty() {
-            // Nothing could prove that the cluster still has the same data.
+            // Without saved changes to compare, the backup cannot check that the cluster still has the same
+            // data.
             return Ok(Self::default());
         }
         let writer = ChangeWriter::create(&history.changes_from(end.changed.next()))?;
@@ -120,7 +124,8 @@ impl Recorder {
         self.open.as_ref().map_or(0, |open| open.bytes)
     }
 
-    /// The next revision to watch. The newest saved one is compared with that of the cluster.
+    /// The revision at which the next watch starts. The watch repeats the newest saved revision, so that its
+    /// saved changes can be compared with those of the cluster.
     pub fn watch_from(&self) -> Revision {
         match &self.open {
             Some(open) if open.rows.is_empty() => open.newest.next(),
@@ -129,8 +134,8 @@ impl Recorder {
         }
     }
 
-    /// Prepares for a new watch, which may reach a cluster with other data. Before the first change, only
-    /// the snapshot has changes that the watch can compare.
+    /// Prepares for a new watch, which may reach a cluster with different data. If no change has been
+    /// recorded yet, the changes to compare with the cluster are read from the snapshot.
     pub fn prepare_watch(&mut self) -> ControlFlow<Stop> {
         let open = self.open.as_mut().filter(|open| open.rows.is_empty());
         // At revision 1, all clusters have the same keys.
@@ -208,8 +213,8 @@ impl Recorder {
         if open.writer.bytes() >= FILE_BYTES { open.next_file() } else { Ok(()) }
     }
 
-    /// Returns whether all changes up to a revision, which was the newest at this time, are on stable
-    /// storage.
+    /// Returns whether all changes up to `revision` are on stable storage. `time` is a moment at which
+    /// `revision` was the newest revision of the cluster.
     pub fn confirm(&mut self, revision: Revision, time: WallMs) -> bool {
         let Some(open) = self.open.as_mut().filter(|open| open.newest >= revision) else { return false };
         if open.newest == revision && time.0 >= open.time.0 + UNCHANGED_MS {
@@ -219,7 +224,8 @@ impl Recorder {
         self.sync().is_ok()
     }
 
-    /// Continues in a new file, so that older ones can be deleted with the snapshot before them.
+    /// Adds a snapshot, and continues in a new file of changes, so that the older files can be deleted
+    /// together with the previous snapshot.
     pub fn add_snapshot(&mut self, base: Base, leases: BTreeSet<LeaseId>) -> Result<(), String> {
         self.sync()?;
         let Some(open) = &mut self.open else { return Ok(()) };
@@ -240,7 +246,7 @@ impl Open {
     /// All records must have been synced.
     fn next_file(&mut self) -> Result<(), String> {
         let next = self.history.changes_from(self.newest.next());
-        // A file without changes is continued.
+        // If the current file has no changes yet, it stays in use.
         if next != self.writer.path() {
             self.writer = ChangeWriter::create(&next)?;
         }

@@ -30,7 +30,7 @@ impl Backup<'_> {
             let newest = history.bases.last().map_or(Revision(0), |base| base.revision);
             let least = newest.max(self.recorder.borrow().first_reached());
             let saved = self.save_snapshot(&history, least).await;
-            // Also after a failure, because old data may have filled the disk.
+            // Old data is deleted even if the snapshot failed, because that data may have filled the disk.
             let pruned = self.prune();
             match saved.and_then(|base| pruned.map(|()| base)) {
                 Ok(base) => {
@@ -87,7 +87,7 @@ impl Backup<'_> {
             Ok((base, state))
         });
         let (base, state) = described.map_err(|error| {
-            // It may have filled the disk. Another member may succeed.
+            // The unfinished file may have filled the disk. The next attempt may succeed with another member.
             let _ = fs::remove_file(&path);
             self.source.set(self.source.get() + 1);
             format!("{address}: {error}")

@@ -32,7 +32,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(3_600);
 const MEMBER: MemberId = MemberId(1);
 
 impl Backup<'_> {
-    /// Verifies the newest snapshot with the changes after it at the interval.
+    /// Regularly verifies the newest snapshot together with the changes after it.
     pub(super) async fn verify_regularly(&self) {
         let interval = self.options.verify_interval;
         let mut pause = PAUSE;
@@ -95,8 +95,8 @@ impl Backup<'_> {
         let mut expected = self.hash(revision).await?;
         let newest = expected.header.as_ref().map_or(0, |header| header.revision);
         if newest == revision.0 {
-            // If this revision was compacted, the hash is that of its data before the compaction. Without a
-            // revision, the cluster hashes its present data.
+            // If this revision was compacted, the cluster has returned the hash of the data from before the
+            // compaction. A request without a revision returns the hash of the present data.
             let present = self.hash(Revision(0)).await?;
             if present.header.as_ref().is_some_and(|header| header.revision == revision.0) {
                 expected = present;
@@ -156,7 +156,7 @@ fn try_restore(
         ));
     }
     let read = |error: RequestError| format!("cannot read the restored state ({error:?})");
-    // Quorate and etcd have different hashes.
+    // The cluster may be etcd or Quorate, which compute different hashes, so both are accepted.
     if view.hash_of_etcd(compacted, restored.keys.placeholder).map_err(read)? == expected.hash
         || view.hash_of_quorate(compacted).map_err(read)? == expected.hash
     {

@@ -144,7 +144,7 @@ fn run(
     loop {
         let request = requests.recv_timeout(POLL);
         while let Some(change) = changes.next().map_err(cannot_read)? {
-            // The watch began before the snapshot.
+            // The watch began before the snapshot, so the snapshot already contains the first changes.
             if change.revision <= base_end {
                 continue;
             }
@@ -194,6 +194,6 @@ fn take_base(
         };
         taken.inspect_err(|error| failure = Some(error.clone()))
     });
-    // A full disk is no damage of the file.
+    // An error of the import, such as a full disk, must not be reported as damage of the snapshot file.
     taken.map_err(|damage| failure.unwrap_or_else(|| damage.to_string()))
 }

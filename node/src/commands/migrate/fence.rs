@@ -60,7 +60,7 @@ impl Fence {
             .arg(HOLD)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            // Ctrl-C in the terminal must not end it.
+            // Ctrl-C in the terminal must not end the guard.
             .process_group(0)
             .spawn()
             .map_err(failed)?;
@@ -107,7 +107,7 @@ impl Drop for Fence {
 
 /// Runs the guard. It also lowers the fence if the first process hangs for longer than `max_pause`.
 pub async fn hold(client: &Client, max_pause: Duration) -> Outcome {
-    // A signal for both processes must not leave the fence up.
+    // The guard ignores these signals: one that is sent to both processes must not leave the fence up.
     let ignore = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()].map(signal);
     let mut requests = input::lines();
     // Unless this guard has activated MOVED, that alarm belongs to the switch-over of another command.
@@ -123,7 +123,8 @@ pub async fn hold(client: &Client, max_pause: Duration) -> Outcome {
         };
         let response =
             done.as_ref().map_or_else(|status| status.message().replace('\n', " "), |()| DONE.into());
-        // If the first process has ended, so has its input.
+        // If the first process has ended, this write fails. The guard's input is then closed, too, which ends
+        // the loop.
         let _ = print_line(response);
         if kept.is_some() && done.is_ok() {
             return Ok(ExitCode::SUCCESS);

@@ -91,7 +91,7 @@ pub fn run(options: &Options) -> Result<(), Box<dyn Error>> {
     let imported = write();
     bar.finish_and_clear();
     if imported.is_err() {
-        // They may have filled the disk.
+        // The unfinished files may have filled the disk.
         let _ = member.unfinished.remove();
     }
     let RestoredFrom { keys: imported, time, unknown_ttls } = imported?;

@@ -20,8 +20,8 @@ const FRAME_BYTES: usize = 16 << 10;
 /// library rejects them.
 const BLOCK_BYTES: usize = super::grpc_server::HTTP2_HEADER_BYTES as usize;
 
-/// Maximum number of frames of a header block. The library allows fewer. Each read of a part inspects all of
-/// them again.
+/// Maximum number of frames of a header block. The HTTP/2 library allows fewer. The limit is needed because
+/// all frames of an incomplete block are inspected again after each read.
 const BLOCK_FRAMES: usize = 96;
 
 const HEADERS: u8 = 1;
@@ -37,8 +37,8 @@ const SCHEMES: std::ops::RangeInclusive<usize> = 6..=7;
 const STATIC_ENTRIES: u64 = 61;
 /// Maximum number of entries in the client's table: it has 4,096 bytes, and an entry at least 32.
 const DYNAMIC_ENTRIES: u64 = 128;
-/// The value that replaces an empty authority, as a `:scheme`. Name and value are together as long as
-/// `:authority`.
+/// An empty authority that the client adds to its table is replaced by a `:scheme` with this value. That name
+/// and this value together are as long as the name `:authority`, so the entry keeps its size.
 const STAND_IN_SCHEME: &[u8] = b"abc";
 
 /// The bytes of one connection, between the client and the library.
@@ -333,7 +333,8 @@ fn replace(
 ) -> Option<Vec<u8>> {
     let mut out: Option<Vec<u8>> = None;
     let mut copied = 0;
-    // An empty authority was replaced by a scheme. A request may have only one scheme.
+    // Whether an empty authority was replaced by a scheme. If so, the real scheme is removed below, because a
+    // request may have only one.
     let mut has_stand_in = false;
     let mut replace = |field: &Field, with: &dyn Fn(&mut Vec<u8>)| {
         let out = out.get_or_insert_with(|| Vec::with_capacity(block.len() + 64));

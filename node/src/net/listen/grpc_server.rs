@@ -35,7 +35,8 @@ impl GrpcServer {
             .timer(TokioTimer::new())
             .auto_date_header(false)
             .max_concurrent_streams(streams)
-            // The library counts these over the whole life of a connection, which may be months.
+            // No limit, because the library counts reset streams over the whole life of a connection, which
+            // may be months.
             .max_local_error_reset_streams(None)
             .keep_alive_interval(keepalive.interval)
             .keep_alive_timeout(keepalive.timeout)
@@ -54,8 +55,8 @@ impl GrpcServer {
             routes.clone().serve(request.map(Body::new), Some(connection.clone())).map(Ok::<_, Infallible>)
         });
         let serving = self.http2.serve_connection(TokioIo::new(io), service);
-        // A task of its own waits in the same queue as the tasks of its RPCs. So it runs after all of them
-        // that are ready, and sends their responses in one write.
+        // The connection runs in a task of its own, which waits in the same queue as the tasks of its RPCs.
+        // So it runs after all RPCs that are ready, and sends their responses in one write.
         let task = tokio::spawn(async move {
             let mut serving = pin!(serving);
             tokio::select! {

@@ -14,7 +14,8 @@ use tokio::sync::Notify;
 
 /// The reason for which a connection is closed. The limiter logs it, once for many connections.
 pub(super) const IDLE_LONGEST: &str = "too many connections: closed the connection that was idle longest";
-/// One connection in this many is closed at once, because the search for idle connections visits all of them.
+/// 1/N of the connections, where N is this number, are closed together, because each search for idle
+/// connections visits all connections.
 const CLOSED_PART: usize = 64;
 
 /// The limiter of one server.
@@ -27,7 +28,7 @@ pub struct ConnectionLimiter {
 
 #[derive(Debug, Default)]
 struct Open {
-    /// By the order in which they were accepted. Invariant: at maximum `maximum`.
+    /// In the order in which they were accepted. Invariant: at most `maximum` entries.
     connections: BTreeMap<u64, Arc<Activity>>,
     accepted: u64,
 }

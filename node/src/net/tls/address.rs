@@ -34,8 +34,8 @@ type CheckedAddress = (CertificateDer<'static>, IpAddr);
 
 impl KnownAddresses {
     /// As in etcd, a certificate with host names is accepted only from the addresses of these hosts, and a
-    /// certificate without host names from every address. `peer_urls` are the URLs of the peer: a wildcard
-    /// cannot be looked up, so the hosts of these URLs are.
+    /// certificate without host names from every address. A name with a wildcard cannot be looked up, so the
+    /// hosts in `peer_urls`, the URLs of the peer, are looked up instead.
     ///
     /// # Errors
     /// The certificate is for other hosts.

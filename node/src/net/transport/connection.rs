@@ -494,8 +494,8 @@ async fn serve(
     Ok(())
 }
 
-/// Whether the roster has this id. The id in a hello is not authenticated. Only ids of members have metrics
-/// and clocks, so that their number is limited.
+/// Whether the roster has this id. The id in a hello is not authenticated, so metrics and clocks are kept
+/// only for the ids of members. This limits the number of metrics and clocks.
 fn is_member(transport: &Transport, id: MemberId) -> bool {
     (transport.0.settings.roster)().members.iter().any(|member| member.id == id)
 }

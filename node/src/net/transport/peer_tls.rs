@@ -41,7 +41,7 @@ struct Secure {
     /// If present, peers must connect from the hosts in their certificates.
     addresses: Option<KnownAddresses>,
     /// Handshakes run on their own thread, because a few in a row take as long as a heartbeat interval.
-    /// Encryption does not.
+    /// Established connections are not encrypted on that thread.
     handshakes: Handle,
 }
 

@@ -34,7 +34,7 @@ pub async fn join(registry: &Registry, member: MemberId, own: &str) -> Result<St
     let (members, key) = (format!("{folder}/members/"), format!("{folder}/members/{member}"));
     let size = size(&client, &format!("{folder}/_config/size")).await?;
     let rejected = |status: Status| format!("the registry rejected a request: {}", status.message());
-    // A full registry must stay as it is.
+    // Checks for a free place before writing, so that a full registry stays unchanged.
     first_members(client.range(&below(&members)).await.map_err(rejected)?.kvs, size, &key)?;
     client.txn(&when(Vec::new(), [put(&key, own, 0)], None)).await.map_err(rejected)?;
     let mut logged = 0;

@@ -56,7 +56,8 @@ impl ChangeReader {
 
     /// Whether the rest of the file is an interrupted write. After a power failure, it may end with zeros.
     fn is_cut(&mut self, error: FrameError) -> Result<bool, String> {
-        // A short record has reached the end. Reading on could find records that a backup has added since.
+        // A short record means that the end of the file was reached. Reading further could find records that
+        // a running backup has appended since.
         if !matches!(error, FrameError::Short { .. }) {
             self.fill(usize::MAX)?;
         }

@@ -168,7 +168,8 @@ struct Replay {
 }
 
 impl Replay {
-    /// Reads changes up to a revision, and then on until the TTLs of all leases are known.
+    /// Imports changes up to the revision `last`, and then reads further until the TTLs of all leases are
+    /// known.
     fn run(
         &mut self,
         files: &[PathBuf],
@@ -190,7 +191,8 @@ impl Replay {
                 let record = match reader.read() {
                     Ok(Some(record)) => record,
                     Ok(None) => break,
-                    // The next file may continue with the next revision.
+                    // The damage matters only if revisions are missing: the next file may begin with the next
+                    // revision.
                     Err(error) => {
                         damage = Some(error);
                         break;

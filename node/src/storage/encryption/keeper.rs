@@ -178,7 +178,7 @@ pub struct Keeper {
     path: PathBuf,
     master_file: PathBuf,
     key: [u8; KEY_BYTES],
-    /// The master key that encrypts the data key, and the result.
+    /// The master key that encrypts the data key. `wrapped` is the result of this encryption.
     master: MasterKey,
     wrapped: Wrapped,
     /// The error of the last attempt to read the master keys.

@@ -1,5 +1,6 @@
-//! `--encryption-key-file`: one master key per line, as a name and 32 bytes in base64. The first one encrypts
-//! data keys, and all decrypt them. Empty lines and lines that begin with `#` are ignored.
+//! `--encryption-key-file`: one master key per line, as a name and 32 bytes in base64. The first master key
+//! encrypts data keys. Each listed master key can decrypt the data keys that were encrypted with it. Empty
+//! lines and lines that begin with `#` are ignored.
 
 use super::data_key::KEY_BYTES;
 use base64::{Engine, engine::general_purpose::STANDARD};

@@ -114,8 +114,8 @@ pub(super) fn inspect(store: &Path, mark: &Mark) -> io::Result<JournalCheck> {
             )));
         }
         if previous.is_none() {
-            // Earlier journals are deleted, so their batches are in tables. They include all batches before
-            // the incomplete one.
+            // fjall has deleted the earlier journals, so their batches are in tables. The tables therefore
+            // contain all batches before the incomplete one.
             let torn = Batches::open(path, at)?.start()?;
             seqno = seqno.max(torn.map_or(0, |(number, _)| number.saturating_sub(1)));
         }

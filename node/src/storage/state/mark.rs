@@ -23,15 +23,15 @@ const SLOTS: u64 = 2;
 /// All journal data before this position is on stable storage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Mark {
-    /// Counts the marks. The highest number is valid.
+    /// Counts the marks. The mark with the highest number is the current one.
     pub number: u64,
     pub journal: u64,
     /// Offset in that journal.
     pub offset: u64,
     /// The highest sequence number of a batch.
     pub seqno: u64,
-    /// Set before the journals are truncated after this batch. No table may contain a later batch. `None`
-    /// after that was checked.
+    /// The sequence number of the batch after which the journals are truncated; set before the truncation. No
+    /// table may contain a later batch. Reset to `None` once the tables have been checked for that.
     pub truncated_after: Option<u64>,
 }
 

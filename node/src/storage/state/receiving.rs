@@ -70,7 +70,8 @@ impl Receiver {
         }
     }
 
-    /// Writes rows into a directory that was begun. Also returns how many bytes it stores by then.
+    /// Writes rows into a directory that [`Self::begin`] has opened. Returns a reader, and the number of
+    /// bytes that the directory stores after the write.
     ///
     /// # Errors
     /// The disk fails.

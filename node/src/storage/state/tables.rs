@@ -34,8 +34,9 @@ pub fn check(store: &Path, progress: &dyn Fn(usize)) -> io::Result<Vec<String>> 
     Ok(damaged)
 }
 
-/// Returns the lists of tables that were changed. fjall reads them without a check, and then panics or hides
-/// rows. It does notice a missing list, which is harmless in a keyspace that was being deleted.
+/// Returns the lists of tables that are damaged. fjall reads these lists without a check, and then panics or
+/// hides rows. Missing lists are not reported: fjall notices them itself, and they are harmless in a keyspace
+/// that was being deleted.
 pub(super) fn changed_lists(store: &Path) -> io::Result<Vec<String>> {
     let mut damaged = Vec::new();
     for (keyspace, current) in keyspaces(store)? {

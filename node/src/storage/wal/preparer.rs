@@ -20,8 +20,8 @@ const ZERO_FILL_BYTES: usize = 1 << 20;
 pub(super) enum FillSync {
     /// Once, because the next write waits for the segment.
     AtEnd,
-    /// After each piece. A sync of the log waits for all data that the disk has received before, and would
-    /// take a tenth of a second behind a whole segment.
+    /// After each piece. A sync of the log waits for all data that the disk has received earlier, so a whole
+    /// unsynced segment would delay it by a tenth of a second.
     EachPiece,
 }
 

@@ -90,7 +90,8 @@ fn tamper_response(response: &mut Response, pick: &mut impl FnMut(usize) -> usiz
     }
 }
 
-/// Compares both verdicts on many histories after so many random changes. Returns how many are still valid.
+/// Compares both verdicts on many histories after the given number of random changes. Returns how many are
+/// still valid.
 fn agree(seeds: std::ops::Range<u64>, settings: impl Fn(u64) -> Settings, tampers: u64) -> usize {
     let mut hold = 0;
     for seed in seeds {

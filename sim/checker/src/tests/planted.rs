@@ -3,7 +3,7 @@
 use super::script::{Script, delete, get, get_at, lost_write, put, stale_get, three_writes, two_puts};
 use crate::{Budget, Property, Verdict, check, history::*};
 
-/// The number of writes with unknown outcome and order: too many to try all orders.
+/// The number of writes whose outcome and order are unknown. There are too many to try all orders.
 const MANY: i64 = 13;
 
 fn many_puts(prefix: &str) -> impl Iterator<Item = Request> {

@@ -116,7 +116,8 @@ impl Script {
         self.breaks_either(property, property);
     }
 
-    /// The search finds one violation, and the replay of the witness another, because it knows more.
+    /// The search finds one violation. The replay of the witness finds a different one, because the witness
+    /// has more information.
     #[track_caller]
     pub(super) fn breaks_either(&self, searched: Property, witnessed: Property) {
         match check(&self.records, None, Budget::default()) {

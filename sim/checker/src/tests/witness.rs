@@ -1,5 +1,6 @@
 //! Checks with a witness: correct histories are valid whatever the unknown outcomes, errors in the log and in
-//! the witness are found, and the cost is linear. `planted` tests the violations that a search finds as well.
+//! the witness are found, and the cost is linear. The module `planted` tests the violations that can also be
+//! found without a witness.
 
 use super::generate::{Settings, history_and_witness};
 use super::script::{NO_SEARCH, Script, delete, get, get_at, lost_write, put, three_writes, two_puts};
@@ -370,8 +371,8 @@ fn verification_takes_linear_time() {
     }
 }
 
-/// Writes with unknown outcome and order before and after an acknowledged one, and one without an effect,
-/// which only the last read shows.
+/// An acknowledged write, with writes of unknown outcome and order before and after it. One of those has no
+/// effect, and only the last read shows this.
 fn entangled() -> Script {
     let mut script = Script::default();
     for n in 0..6 {

@@ -12,7 +12,8 @@ pub(super) fn follow(facts: &mut Facts, member: usize, consensus: &Consensus) ->
     let mirror = &mut facts.members[member];
     let last = consensus.last();
     let mut common = mirror.end().min(last.index.0);
-    // Terms of a log ascend, so the newest entry of equal term is where the two agree.
+    // Terms in a log ascend, so the mirror and the log agree up to the newest index at which both have the
+    // same term.
     while common > 0
         && consensus
             .term_at(LogIndex(common))

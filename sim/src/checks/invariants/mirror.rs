@@ -40,8 +40,8 @@ impl Mirror {
         self.in_flight.iter_mut().for_each(|write| write.1 = write.1.min(to));
     }
 
-    /// Replaces the log by that of a received state. The common part stays durable, and a log that contains
-    /// all of it keeps its later entries.
+    /// Replaces the log by that of a received state. Entries that both logs have stay durable. If the
+    /// member's log already contains the whole received log, it keeps its later entries, too.
     pub(super) fn install(&mut self, log: &[(Term, Hash128)]) {
         let agreed = self.log.iter().zip(log).take_while(|(own, other)| own == other).count();
         if agreed == log.len() {

@@ -46,8 +46,8 @@ impl VoteOnce {
         *promised = term.max(*promised);
     }
 
-    /// The member may restart in an earlier term. Its vote still counts: if it votes again in that term,
-    /// other members have wrongly accepted it.
+    /// A wiped member may restart in an earlier term. Its old vote still counts: a second vote in the same
+    /// term shows that other members have wrongly accepted the wiped member.
     pub(super) fn wiped(&mut self, member: usize) {
         self.members[member].2 = Term(0);
     }

@@ -18,7 +18,8 @@ use std::{
 
 const KEYS: usize = 1_000_000;
 const VALUE_BYTES: usize = 256;
-/// Keys that are overwritten while a snapshot is saved, and the duration of the writes before that.
+/// The number of keys that clients overwrite while a snapshot is saved, and how long they write before the
+/// save begins.
 const WRITTEN_KEYS: usize = 1_000;
 const QUIET: Duration = Duration::from_secs(5);
 /// Pause between two readings of a process's memory.

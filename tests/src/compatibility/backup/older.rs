@@ -1,5 +1,5 @@
-//! Imports data directories of older releases of etcd, which are kept in `tests/fixtures`. Each release was
-//! stopped once and then killed before it had written users, roles and the last changes of keys to its
+//! Imports data directories of older releases of etcd, which are kept in `tests/fixtures`. Each etcd was
+//! restarted once. Later it was killed before it had written users, roles and the last changes of keys to its
 //! database.
 
 use super::{Outcome, start};

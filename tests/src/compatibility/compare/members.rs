@@ -45,8 +45,8 @@ const EVERYWHERE: &[Case] = &[
 const ALONE: &[Case] =
     &[ctl("member remove {follower}"), http("/v3/cluster/member/remove", r#"{"ID":"{follower}"}"#)];
 
-/// One more or one fewer voter leaves a cluster of three its quorum. Every address is used once, because etcd
-/// derives member IDs from the address and the current second, and rejects removed IDs.
+/// A cluster of three keeps its quorum if one voter is added or removed. Every address is used once, because
+/// etcd derives member IDs from the address and the current second, and rejects removed IDs.
 const TOGETHER: &[Case] = &[
     ctl("member add new --peer-urls=http://127.0.0.1:11"),
     ctl("put with-a-fourth 1"),

@@ -140,7 +140,7 @@ async fn metrics_have_etcd_types_labels_and_buckets(server: &mut TestServer) -> 
 
 /// The rules for Prometheus that users load.
 const RULES: &str = include_str!("../../../../packaging/examples/alerts.yaml");
-/// Labels that Prometheus adds to each sample, and the one of buckets.
+/// Labels that Prometheus adds to each sample, and `le`, the label of histogram buckets.
 const ADDED_LABELS: [&str; 3] = ["instance", "job", "le"];
 
 /// Metrics in etcd's published alert rules and Grafana dashboard, with their types and the labels that are

@@ -88,8 +88,9 @@ impl Player {
     }
 
     pub async fn send(&mut self, step: &Step) -> ResponseText {
-        // Without this wait, the events that a late watch receives before a compaction or cancellation, and
-        // the reuse of watch IDs after a compaction, would depend on timing.
+        // First waits until all watches have caught up. Otherwise two things would depend on timing: which
+        // events a late watch receives before a compaction or cancellation, and which watch IDs are reused
+        // after a compaction.
         if matches!(step.request, Request::Compact(_) | Request::CancelWatch(..) | Request::Watch(..)) {
             self.watches.settle(self.revision).await;
         }

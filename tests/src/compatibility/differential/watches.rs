@@ -24,8 +24,8 @@ const NO_RIGHT: [&str; 2] = ["etcdserver: permission denied", "etcdserver: user 
 /// Pause between progress requests. The server responds only when all watches have caught up.
 const PROGRESS_POLL: Duration = Duration::from_millis(25);
 const PROGRESS_POLLS: usize = 400;
-/// Reading time for streams with progress delayed by a watch on a future revision. etcd updates late
-/// watches every 100 ms.
+/// How long a stream is read if it sends no progress response, because one of its watches waits for a future
+/// revision. etcd updates late watches every 100 ms.
 const LISTEN: Duration = Duration::from_millis(300);
 
 /// A stream belongs to the user that opened it.

@@ -24,7 +24,7 @@ pub struct Difference {
 }
 
 impl Difference {
-    /// Equal for differences that have only other numbers.
+    /// A text that is equal for two differences if they differ only in their numbers.
     pub fn kind(&self) -> String {
         let texts = self.responses.each_ref().map(|response| abbreviate(response.text()));
         texts.join("\n").replace(|character: char| character.is_ascii_digit(), "")
@@ -35,7 +35,7 @@ impl Difference {
 pub enum ProgramEnd {
     /// All responses were equal.
     Equal,
-    /// The row of the register that explains the difference.
+    /// The row of docs/reference/differences.md that explains the difference.
     KnownDifference(&'static str),
     Difference(Difference),
 }

@@ -1,5 +1,5 @@
-//! Generates random v2 requests. They use few keys, so that requests interact, all parameters, and
-//! occasionally invalid values.
+//! Generates random v2 requests. They use all parameters and occasionally invalid values. They use few keys,
+//! so that requests interact.
 
 use crate::harness::random::Random;
 use std::fmt;

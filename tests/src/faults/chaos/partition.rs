@@ -70,8 +70,8 @@ struct Effects {
 }
 
 impl Effects {
-    /// The gap without the length of a partition between all members, during which no write can be
-    /// acknowledged.
+    /// The gap, minus the length of the partition if it separates all members from each other. No write can
+    /// be acknowledged during such a partition.
     fn avoidable_gap(&self) -> Duration {
         if self.partition == Partition::All { self.gap.saturating_sub(self.length) } else { self.gap }
     }

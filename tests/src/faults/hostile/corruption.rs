@@ -187,8 +187,8 @@ fn corrupt_value(fixture: &mut Fixture) -> Outcome {
     require(flipped > 0, || "the value was not found in the member's memory".into())
 }
 
-/// While one member has no valid state and another is new, no two members confirm each other's state. That is
-/// no dispute, so there must be no CORRUPT alarm, which would reject all writes.
+/// While one member has no valid state and another is new, no two members confirm each other's state. This
+/// does not mean that their states differ, so there must be no CORRUPT alarm, which would reject all writes.
 fn replaced_during_repair() -> Outcome {
     let mut fixture = Fixture::new(MEMBERS.len(), &FLAGS)?;
     // The member can neither create the directory for a snapshot nor move these files away.

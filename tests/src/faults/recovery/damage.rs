@@ -68,8 +68,8 @@ pub fn flip(options: &Options) -> Outcome {
         file.write_all_at(&[byte[0] ^ 1 << random.below(8)], offset)?;
         let output = shell(&line(member))?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        // An unsynced end of a file may be damaged or an interrupted write. The check mentions it in both
-        // cases.
+        // Damage in the unsynced end of a file cannot be distinguished from an interrupted write. The check
+        // must mention it in either case.
         let is_missed = output.status.code() == Some(0) && text.lines().count() == intact.lines().count();
         file.write_all_at(&byte, offset)?;
         if is_missed && is_needed(path, &cluster.folder().join("aside"), &line(member))? {
@@ -144,7 +144,8 @@ pub fn judge_directories() -> Outcome {
     }
     let database = member.data_dir.join("member/snap/db");
     let file = fs::OpenOptions::new().write(true).open(&database)?;
-    // The first two pages only refer to the others, of which some are unused.
+    // Damages every page except the first two, which only refer to other pages. A single damaged page might
+    // be an unused one.
     for page in 2..fs::metadata(&database)?.len() / BLOCK_BYTES as u64 {
         file.write_all_at(&[0xff; 64], page * BLOCK_BYTES as u64)?;
     }

@@ -33,7 +33,8 @@ const WRITES: u64 = 400;
 /// The log message of a member that was left behind.
 const REMOVED: &str = "the member has been permanently removed from the cluster";
 const LIMIT: Duration = Duration::from_secs(30);
-/// The revision after a recovery is at least the one that the printed command adds.
+/// The amount by which the printed recovery command raises the revision. After a recovery, the revision must
+/// be above this number.
 const BUMP: i64 = 1_000_000_000;
 
 type Content = BTreeMap<String, String>;
@@ -160,7 +161,8 @@ fn content_of_log(member: &Member) -> Result<Content, Box<dyn Error>> {
     Ok(content)
 }
 
-/// A majority of the data directories must not be left behind, nor a survivor with newer writes.
+/// `quorate recover` must refuse if a majority of the data directories still exists, or if another survivor
+/// has newer writes than the chosen one.
 fn refuse_unsafe_choices(cluster: &Cluster, best: usize, keys: &str) -> Result<(), Box<dyn Error>> {
     let directories = |members: &[Member]| {
         members.iter().map(|m| m.data_dir.display().to_string()).collect::<Vec<_>>().join(" ")

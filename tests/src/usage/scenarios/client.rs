@@ -132,7 +132,8 @@ impl Client {
         &self.0.http
     }
 
-    /// The current member: its turn, address and channel.
+    /// Returns the current member: its *turn* (a counter that grows with each switch of members), its address
+    /// and its channel.
     pub(super) fn member(&self) -> (usize, &str, Channel) {
         let turn = self.0.turn.load(Ordering::Relaxed);
         let number = turn % self.0.addresses.len();

@@ -175,7 +175,8 @@ async fn test_succession(fixture: &mut Fixture, figures: &mut Figures) -> Result
     Ok(())
 }
 
-/// A leader that uses only a paused member must lose its certainty before the next leader is elected.
+/// A leader that is connected only to a paused member must stop assuming that it leads before the next leader
+/// is elected.
 async fn test_paused_member(fixture: &Fixture, figures: &mut Figures) -> Result<(), BoxError> {
     let [paused, other] = [fixture.client_of(0)?, fixture.client_of(1)?];
     let leading = win_election(&paused, "frozen").await?;

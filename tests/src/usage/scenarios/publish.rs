@@ -37,7 +37,7 @@ async fn subscribe(client: Client, from: u64, is_long_poll: bool, received: Rece
             Change::Put(entry) => {
                 received.get().push((entry.value.parse().unwrap_or(usize::MAX), Instant::now()))
             }
-            // Neither may occur here.
+            // Neither change may occur here, so both are recorded as an invalid message.
             Change::Deleted { .. } | Change::HistoryLost => received.get().push((usize::MAX, Instant::now())),
         }
     }

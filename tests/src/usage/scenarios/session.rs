@@ -113,8 +113,8 @@ impl Session {
         Self { entry, client: client.clone(), lease, ttl, renewed, keeper }
     }
 
-    /// Whether no other client can have the entry yet, judged only by the local clock and with a quarter of
-    /// the TTL as a safety margin.
+    /// Whether this client certainly still holds the entry. This is judged only by the local clock, with a
+    /// quarter of the TTL as a safety margin.
     pub fn surely_holds(&self) -> bool {
         self.renewed.borrow().elapsed() < self.ttl * 3 / 4
     }

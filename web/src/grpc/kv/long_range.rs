@@ -21,10 +21,10 @@ use std::{
 };
 use tonic::Status;
 
-/// Ranges with more key-values than this are streamed. Reading smaller ones at once saves a quarter of the
-/// processor time.
+/// A range whose key-values have more bytes than this is streamed. Reading a smaller range at once saves a
+/// quarter of the processor time.
 pub(crate) const LONG_RANGE_BYTES: u64 = 16 << 20;
-/// Key-values read at a time.
+/// Bytes of key-values that are read at a time.
 const SLICE_BYTES: usize = 512 << 10;
 /// A slow reader keeps the initial state alive for this long. Later chunks are read from newer states, as
 /// long as the revision is not compacted.

@@ -158,8 +158,8 @@ pub(super) fn call<B: Backend>(service: &Service<B>, request: &HttpRequest) -> R
         .map(timeout::of_gateway)
         .transpose()?
         .flatten();
-    // GET is used only by WebSocket. Cookies count only there, because browsers add them to requests of other
-    // sites.
+    // Only WebSocket uses GET. Cookies are accepted only for WebSocket, because browsers also add them to
+    // requests that other sites make.
     let cors = &service.server.options().cors;
     let from_browser =
         if request.method() == Method::GET { websocket::token(request.headers(), cors) } else { None };

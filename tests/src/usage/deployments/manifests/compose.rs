@@ -41,7 +41,7 @@ impl Service {
             let port = port.rsplit(':').next().unwrap_or(port).parse()?;
             checks.push(Check::Http { host: None, port, path: "/readyz".to_owned() });
         }
-        // Compose takes a single letter for a drive of Windows.
+        // Compose interprets a source of one letter as a Windows drive, not as the name of a volume.
         let volume = |volume: &String| {
             let (source, target) = volume.split_once(':').filter(|(source, _)| source.len() > 1)?;
             Some((format!("{NODE}/volumes/{source}"), target.to_owned()))
