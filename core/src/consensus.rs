@@ -231,9 +231,9 @@ impl Consensus {
         self.shared.state_bytes = bytes;
     }
 
-    /// Marks the state of a starting member as lost. No log that the member has names the current members, so
-    /// it must not count votes and cannot be elected. Its log is intact, so it votes and acknowledges
-    /// entries.
+    /// Marks the state of a starting member as lost. Without its state, the member cannot tell from its log
+    /// who the current members are, so it must not count votes and cannot be elected. Its log is intact, so
+    /// it votes and acknowledges entries.
     pub fn lose_state(&mut self) {
         self.shared.has_no_state = true;
     }
@@ -342,8 +342,8 @@ impl Consensus {
         self.leader().is_some_and(|leader| leader.transfer.is_none()) && !self.shared.is_full()
     }
 
-    /// Appends an entry that the leader itself proposes. The entry is never forwarded and is lost if the
-    /// leadership is.
+    /// Appends an entry that the leader itself proposes. The entry is never forwarded, so it may be lost if
+    /// this member stops leading.
     ///
     /// # Panics
     /// If [`Self::accepts_own`] is false.
@@ -453,6 +453,9 @@ impl Consensus {
             return;
         }
         let Envelope { from, term, message, .. } = envelope;
+        if message.proves_a_state() {
+            self.shared.ask_peer_for_state(from, out);
+        }
         match &message {
             // Digests are independent of the term.
             Message::Digest(message) => {
@@ -471,7 +474,10 @@ impl Consensus {
             }
             _ => {}
         }
-        if term < self.shared.term {
+        // Accept a request for a state even from an older term: its sender may never have learned the current
+        // term, because a rejected pre-vote does not raise its term.
+        let is_lost = matches!(message, Message::Snapshot(SnapshotMessage::Lost { .. }));
+        if term < self.shared.term && !is_lost {
             return self.on_stale(from, message, out);
         }
         if term > self.shared.term {
@@ -482,13 +488,7 @@ impl Consensus {
             Message::Read(message) => self.on_read_message(from, message, out),
             Message::Forward(message) => self.on_forward_message(from, message, out),
             Message::Lease(message) => self.shared.on_lease_message(from, message, out),
-            // Only a leader sends its state.
-            Message::Snapshot(SnapshotMessage::Want { .. }) if self.leader().is_none() => {}
-            Message::Snapshot(message) => {
-                if !matches!(message, SnapshotMessage::Offer(_)) || self.follow(from, out) {
-                    out.push(ConsensusEffect::State(ToStateHalf::Snapshot { from, message }));
-                }
-            }
+            Message::Snapshot(message) => self.on_snapshot_message(from, message, out),
             Message::Digest(_) => {}
         }
     }
@@ -532,12 +532,10 @@ impl Consensus {
         }
     }
 
-    /// Addresses a message from the state half, in the current term. `None` for an offer if this member does
-    /// not lead.
+    /// Addresses a message from the state half, in the current term.
     #[must_use]
-    pub fn envelope(&self, to: MemberId, message: SnapshotMessage) -> Option<Envelope> {
-        let may_leave = self.leader().is_some() || !matches!(message, SnapshotMessage::Offer(_));
-        may_leave.then(|| self.shared.envelope(to, message))
+    pub fn envelope(&self, to: MemberId, message: SnapshotMessage) -> Envelope {
+        self.shared.envelope(to, message)
     }
 
     /// Addresses a message to every other member.
@@ -578,8 +576,8 @@ impl Consensus {
         }
     }
 
-    /// Holds between any two inputs. The checks are cheap enough for production, where a violation ends the
-    /// process too.
+    /// Checks the invariants that must be true between any two inputs. The checks are cheap enough for
+    /// production, where a violation ends the process too.
     fn check_invariants(&self) {
         let Shared { leader, vote, log, settings, .. } = &self.shared;
         self.shared.check_invariants();

@@ -133,7 +133,8 @@ mutants! {
     AcceptWipedMember,
     /// A member that runs on an old copy of its data is accepted.
     AcceptOldCopy,
-    /// A new member learns its place only from a quorum, even if a quorum needs it.
+    /// A new member gets the list of members only if a quorum confirms it, even if no quorum is possible
+    /// without the new member.
     PlaceNeedsQuorum,
     /// A member announces only the address in its log, not the one to which it has moved.
     AdvertiseOldAddress,
@@ -171,7 +172,8 @@ mutants! {
     ExpiryKeepsV2Index,
     /// The cluster's time follows forward jumps of the leader's wall clock.
     ClusterTimeByWallClock,
-    /// V2 nodes in order are named by the leader's wall clock, so another leader breaks the order.
+    /// V2 nodes that are created in order get their names from the leader's wall clock, so another leader
+    /// breaks the order.
     V2OrderByWallClock,
     /// Compare-and-swap treats a hidden v2 directory as a file.
     SwapHiddenDirectory,
@@ -203,7 +205,7 @@ mutants! {
     /// A repeated lock request returns the revision of the retry as its fencing token, not that of its queue
     /// key.
     FencingTokenOfRetry,
-    /// An observer of an election takes every new candidate for the leader.
+    /// An observer of an election treats every new candidate as the leader.
     ObserveCandidates,
 
     // Comparison of the members' states.
@@ -211,6 +213,8 @@ mutants! {
     MajorityDiverged,
     /// A snapshot that replaces a diverged state voids the log, too.
     VoidLogOnReplacement,
+    /// A member that has lost its state asks only a leader for another, although there may never be one.
+    OnlyLeaderSendsState,
     /// The digest over all keys leaves out their values.
     DigestWithoutValues,
     /// A member with a diverged state is woken again and again to read it back.

@@ -32,12 +32,30 @@ pub struct Survivor {
     pub members: Configuration,
     /// The member does not start with this data, or only after it has received the state of others.
     pub is_damaged: bool,
+    /// Set if only the state is lost. The member can use any state that has applied this entry.
+    pub needs_state: Option<LogIndex>,
+}
+
+impl Survivor {
+    /// Whether this member certainly has the entry that the other's state must have applied. Two logs that end
+    /// in the same term agree as far as the shorter one goes.
+    fn can_repair(&self, other: &Self) -> bool {
+        let agreed =
+            if self.log_end.term == other.log_end.term { self.log_end.index } else { self.committed };
+        !self.is_damaged && other.needs_state.is_some_and(|needed| needed <= agreed)
+    }
 }
 
 /// Whether a member with this data can start and serve without any other member.
 #[must_use]
 pub fn is_usable(log: LogFound, state: StateFound) -> bool {
     matches!(decide(log, state, false), Start::GoOn | Start::Replay)
+}
+
+/// Whether a member with this data starts, and serves once another member has sent it a state.
+#[must_use]
+pub fn needs_state(log: LogFound, state: StateFound) -> bool {
+    decide(log, state, true) == Start::AwaitState
 }
 
 /// The survivor that continues, and the reasons against it.
@@ -67,6 +85,8 @@ pub enum Objection {
         better: MemberId,
         end: LogId,
     },
+    /// Another survivor has newer writes. It has lost its state, but can receive one.
+    Repairable(MemberId),
     Damaged,
     Learner,
 }
@@ -115,7 +135,9 @@ pub fn choose(
     let intact = survivors.iter().filter(|survivor| !survivor.is_damaged).map(|survivor| survivor.member);
     let answering =
         running.iter().filter(|(_, cluster)| **cluster == chosen.cluster).map(|(member, _)| *member);
-    let usable: BTreeSet<MemberId> = intact.chain(answering).collect();
+    let mut usable: BTreeSet<MemberId> = intact.chain(answering).collect();
+    let repairable = || survivors.iter().filter(|survivor| best.can_repair(survivor));
+    usable.extend(repairable().map(|survivor| survivor.member));
     let continued = running.iter().filter(|(_, cluster)| **cluster != chosen.cluster);
     let mut objections: Vec<Objection> = continued
         .map(|(member, cluster)| Objection::Continued { member: *member, cluster: *cluster })
@@ -127,6 +149,10 @@ pub fn choose(
     if !best.is_damaged && best.log_end > chosen.log_end {
         objections.push(Objection::Older { better: best.member, end: best.log_end });
     }
+    let newer = repairable().filter(|survivor| survivor.log_end > best.log_end.max(chosen.log_end));
+    objections.extend(
+        newer.max_by_key(|survivor| survivor.log_end).map(|newer| Objection::Repairable(newer.member)),
+    );
     if chosen.is_damaged {
         objections.push(Objection::Damaged);
     }
@@ -166,6 +192,12 @@ impl fmt::Display for Objection {
                 f,
                 "member {better} has newer writes: its log ends at entry {} of term {}",
                 end.index, end.term
+            ),
+            Self::Repairable(member) => write!(
+                f,
+                "member {member} has newer writes, but has lost its state store. Start all surviving members \
+                 as usual. Once this member logs that it has installed a snapshot, stop them, and compare \
+                 them again"
             ),
             Self::Damaged => write!(f, "the data of this member is damaged"),
             Self::Learner => write!(f, "this member is a learner, and never had a vote in the cluster"),
@@ -215,6 +247,7 @@ mod tests {
             committed: LogIndex(index.saturating_sub(1)),
             members: members(&[1, 2, 3, 4, 5], &[9]),
             is_damaged: false,
+            needs_state: None,
         }
     }
 
@@ -255,6 +288,24 @@ mod tests {
         assert_eq!(objections(&two[..1], &[3, 4, 5]), alive(&[1, 3, 4, 5]));
         let damaged = Survivor { is_damaged: true, ..survivor(3, 3, 10) };
         assert!(objections(&[two[0].clone(), two[1].clone(), damaged], &[]).is_empty());
+    }
+
+    #[test]
+    fn survivor_that_needs_only_a_state_is_not_given_up() {
+        let without_state = |member, needed| Survivor {
+            is_damaged: true,
+            needs_state: Some(LogIndex(needed)),
+            ..survivor(member, 3, 120)
+        };
+        let (intact, newer) = (survivor(1, 3, 100), Objection::Repairable(MemberId(2)));
+        assert_eq!(chosen(&[intact.clone(), without_state(2, 100)], None), (1, vec![newer.clone()]));
+        assert_eq!(chosen(&[intact.clone(), without_state(2, 101)], None), (1, vec![]), "no state fits");
+        assert_eq!(chosen(&[survivor(1, 2, 100), without_state(2, 100)], None), (1, vec![]), "overruled");
+        let alive = Objection::MajorityAlive([1, 2, 3].map(MemberId).into());
+        assert_eq!(
+            chosen(&[intact, without_state(3, 90), without_state(2, 90)], None),
+            (1, vec![alive, newer])
+        );
     }
 
     #[test]

@@ -300,6 +300,7 @@ fn snapshot_number(message: &SnapshotMessage) -> u8 {
         SnapshotMessage::Over { .. } => 3,
         SnapshotMessage::Gone { .. } => 4,
         SnapshotMessage::Want { .. } => 5,
+        SnapshotMessage::Lost { .. } => 6,
     }
 }
 
@@ -331,6 +332,7 @@ fn snapshot_messages() -> Vec<SnapshotMessage> {
         SnapshotMessage::Over { snapshot },
         SnapshotMessage::Gone { snapshot },
         SnapshotMessage::Want { first: LogIndex(301) },
+        SnapshotMessage::Lost { released: id(3, 300) },
     ]
 }
 
@@ -507,7 +509,7 @@ fn every_message_between_members_keeps_its_bytes() {
     assert_all_shown(&changes(), change_number, 5);
     assert_all_shown(&CHANGE_ERRORS, change_error_number, 8);
     assert_all_shown(&lease_messages(), lease_number, 3);
-    assert_all_shown(&snapshot_messages(), snapshot_number, 6);
+    assert_all_shown(&snapshot_messages(), snapshot_number, 7);
     assert_all_shown(&digest_messages(), digest_number, 2);
     let envelope = |message| Envelope { from: MemberId(0xb), to: MemberId(u64::MAX), term: Term(3), message };
     insta::assert_snapshot!(page(&messages().into_iter().map(envelope).collect::<Vec<_>>()));

@@ -4,6 +4,7 @@
 pub mod inject;
 pub mod left_behind;
 pub mod lost_quorum;
+pub mod lost_states;
 pub mod memory_rot;
 pub mod nemesis;
 pub mod old_copy;

@@ -123,8 +123,8 @@ fn a_partition_of_a_dead_member_does_not_matter() {
     let side = 0b001;
     let faults = vec![
         ScheduledFault { at_ms: 5_000, fault: Fault::Kill { member: 0, down_ms: 8_000, at_write: false } },
-        // Late enough after the kill that no message to the member is in flight, and over before the member
-        // restarts.
+        // The partition begins so long after the kill that no message to the member is in flight, and ends
+        // before the member restarts.
         ScheduledFault { at_ms: 9_000, fault: Fault::Symmetric { side, ms: 1_000 } },
     ];
     let outcomes = run(&quiet(3, faults), CheckOptions::default(), None);
@@ -172,7 +172,7 @@ fn membership_changes_cause_no_violation() {
         .zip(changes)
         .map(|(at, change)| ScheduledFault { at_ms: 3_000 * at, fault: Fault::Reconfigure(change) })
         .collect();
-    // Some changes do not find the members that they need.
+    // Runs several seeds, because in a single run some changes find no suitable member.
     let runs: Vec<_> =
         (0..4).map(|seed| run(&quiet(seed, faults.clone()), CheckOptions::default(), None)).collect();
     assert!(runs.iter().all(|run| run.violation.is_none()));
@@ -324,6 +324,20 @@ fn a_member_that_joined_later_gets_its_lost_state_back() {
     assert!(runs.iter().any(|run| run.fault_counters.mattered.contains_key(&FaultClass::Snapshot)));
 }
 
+/// The only member with a state has the shortest log, so it cannot be elected.
+#[test]
+fn members_without_a_state_get_one_although_there_is_no_leader() {
+    let runs = (0..6).map(|seed| {
+        let fault = Fault::LoseStates { spared: seed as usize % 3, lag_ms: 60, down_ms: 300 };
+        let faults = vec![ScheduledFault { at_ms: 15_000, fault }];
+        let outcomes =
+            run(&Schedule { short_log: true, ..quiet(seed, faults) }, CheckOptions::default(), None);
+        assert_eq!(outcomes.violation, None, "seed {seed}");
+        outcomes.fault_counters.mattered.contains_key(&FaultClass::LoseStates)
+    });
+    assert!(runs.filter(|mattered| *mattered).count() > 0);
+}
+
 /// A member without a state sends no message by itself.
 #[test]
 fn a_member_left_behind_without_its_state_stops() {
@@ -342,7 +356,8 @@ fn a_slow_reader_may_learn_late_that_it_owns_a_lock() {
     assert_eq!(run(&nemesis::schedule(5450), CheckOptions::default(), None).violation, None);
 }
 
-/// In seed 8417, the clock of the leader runs 30 % fast, which makes a rounded millisecond count.
+/// In seed 8417, the clock of the leader runs 30 % fast, so the check must allow for the rounding of cluster
+/// time to milliseconds.
 #[test]
 fn cluster_time_may_advance_as_fast_as_the_fastest_clock() {
     assert_eq!(run(&nemesis::schedule(8417), CheckOptions::default(), None).violation, None);

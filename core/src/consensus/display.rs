@@ -117,6 +117,9 @@ impl Display for Envelope {
                 write!(f, "Gone@{term} snapshot={}", snapshot.number)
             }
             Message::Snapshot(SnapshotMessage::Want { first }) => write!(f, "Want@{term} first={first}"),
+            Message::Snapshot(SnapshotMessage::Lost { released }) => {
+                write!(f, "Lost@{term} released={released}")
+            }
             Message::Digest(message) => write!(f, "Digest@{term} {message}"),
         }
     }

@@ -180,10 +180,23 @@ impl Message {
             Self::Forward(message) => matches!(message, ForwardMessage::Refused { .. }),
             Self::Lease(message) => !matches!(message, LeaseMessage::Request(_)),
             Self::Snapshot(message) => {
-                matches!(message, SnapshotMessage::Fetch { .. } | SnapshotMessage::Over { .. })
+                matches!(
+                    message,
+                    SnapshotMessage::Fetch { .. }
+                        | SnapshotMessage::Over { .. }
+                        | SnapshotMessage::Lost { .. }
+                )
             }
             Self::Digest(_) => true,
         }
+    }
+
+    /// Whether the message is one that members send without a leader, and only if they have a state.
+    pub(super) const fn proves_a_state(&self) -> bool {
+        matches!(
+            self,
+            Self::Raft(RaftMessage::PreVote { .. } | RaftMessage::RequestVote { .. }) | Self::Digest(_)
+        )
     }
 
     /// The highest log index in the message; 0 if it has none.

@@ -75,8 +75,9 @@ impl Consensus {
                 SnapshotMessage::Offer(_) | SnapshotMessage::Chunk { .. } | SnapshotMessage::Gone { .. },
             ) => true,
             // A member that has lost its state does not know the members.
+            _ if self.shared.has_no_state && message.proves_a_state() => true,
             Message::Raft(RaftMessage::PreVote { end } | RaftMessage::RequestVote { end, .. }) => {
-                self.shared.has_no_state || *end > self.last()
+                *end > self.last()
             }
             _ => false,
         }

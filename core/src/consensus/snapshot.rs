@@ -16,6 +16,10 @@
 //! This module handles only the start and the end of a transfer. On the leader, it detects that a member
 //! needs a snapshot. On the receiver, it makes the log continue after the snapshot's last entry. The state
 //! halves (`crate::member`) do the transfer itself, so no heartbeat, vote or append waits for it.
+//!
+//! A member that has lost its state cannot lead. If such members have the longest logs, no leader can be
+//! elected. So without a leader, any member sends its state to a member that has none. This is safe, because
+//! a state contains only committed entries.
 
 use super::{
     Consensus, ConsensusEffect, ToStateHalf, leader::Leader, log::Log, membership::Membership,
@@ -47,6 +51,9 @@ pub enum SnapshotMessage {
     /// The sender's own state has diverged. It asks for a state to which a log from `first` on can be
     /// applied.
     Want { first: LogIndex },
+    /// The sender has lost its state and knows no leader. It asks for a state that has applied `released`,
+    /// the entry after which its log continues. This entry is committed.
+    Lost { released: LogId },
 }
 
 /// Identifies a pinned state. States of two members have the same content but different row positions.
@@ -97,6 +104,7 @@ impl SnapshotMessage {
         match self {
             Self::Offer(snapshot) => snapshot.last.index,
             Self::Want { first } => *first,
+            Self::Lost { released } => released.index,
             Self::Fetch { .. } | Self::Chunk { .. } | Self::Over { .. } | Self::Gone { .. } => LogIndex(0),
         }
     }
@@ -152,6 +160,22 @@ impl Leader {
 }
 
 impl Consensus {
+    /// Passes a message to the state half, unless it would begin a transfer that is not allowed.
+    pub(super) fn on_snapshot_message(
+        &mut self,
+        from: MemberId,
+        message: SnapshotMessage,
+        out: &mut Vec<ConsensusEffect>,
+    ) {
+        match message {
+            SnapshotMessage::Lost { released } => self.shared.on_state_lost(from, released, out),
+            SnapshotMessage::Want { .. } if self.leader().is_none() => {}
+            // A member that has a state accepts only the state of its leader.
+            SnapshotMessage::Offer(_) if self.shared.leader != Some(from) && !self.shared.has_no_state => {}
+            message => out.push(ConsensusEffect::State(ToStateHalf::Snapshot { from, message })),
+        }
+    }
+
     /// Asks the leader for its state, because this member's has diverged. This member's log is intact, so it
     /// keeps voting and acknowledging. If it leads, it transfers leadership first, because others receive the
     /// leader's state.
@@ -167,6 +191,27 @@ impl Consensus {
 }
 
 impl Shared {
+    /// Asks a peer for its state if this member has none and no leader can send one.
+    pub(super) fn ask_peer_for_state(&self, peer: MemberId, out: &mut Vec<ConsensusEffect>) {
+        if self.has_no_state
+            && !self.leader_is_live()
+            && !planted(Mutant::OnlyLeaderSendsState)
+            && let Some(term) = self.term_of(self.applied)
+        {
+            self.send(peer, SnapshotMessage::Lost { released: LogId { term, index: self.applied } }, out);
+        }
+    }
+
+    /// Sends this member's state to a peer that has lost its own.
+    fn on_state_lost(&mut self, from: MemberId, released: LogId, out: &mut Vec<ConsensusEffect>) {
+        // This member may have the entry without knowing that it is committed.
+        if self.term_of(released.index) == Some(released.term) {
+            self.commit_through(released.index);
+        }
+        let message = SnapshotMessage::Want { first: released.index.next() };
+        out.push(ConsensusEffect::State(ToStateHalf::Snapshot { from, message }));
+    }
+
     /// Lets the log continue after a received state. If the log has reached that entry by itself, the state
     /// is rejected, unless it replaces a diverged one.
     pub(super) fn install(&mut self, installable: Installable, out: &mut Vec<ConsensusEffect>) {

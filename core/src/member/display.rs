@@ -228,6 +228,7 @@ impl Display for Said<'_> {
             SnapshotMessage::Over { .. } => write!(f, "over"),
             SnapshotMessage::Gone { .. } => write!(f, "gone"),
             SnapshotMessage::Want { first } => write!(f, "wants a state for a log from {first} on"),
+            SnapshotMessage::Lost { released } => write!(f, "has lost its state through {released}"),
         }
     }
 }

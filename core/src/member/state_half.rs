@@ -52,7 +52,7 @@ pub struct BatchLimits {
     pub persist_bytes: usize,
     /// ... or have waited this long.
     pub persist_delay: Duration,
-    /// The log half learns the applied index once it is this many entries behind ...
+    /// The applied index is reported to the log half once the last report is this many entries behind ...
     pub report_entries: u64,
     /// ... or this many bytes ...
     pub report_bytes: usize,
@@ -155,7 +155,11 @@ impl<R: StateReader> StateHalf<R> {
         now: Now,
     ) -> Self {
         let applied = machine.applied().index;
-        let agreement = Agreement::new(machine.member(), settings.agreement, now.monotonic);
+        let mut agreement = Agreement::new(machine.member(), settings.agreement, now.monotonic);
+        if machine.is_diverged() {
+            // Asks for another state at once.
+            agreement.repeat_at = now.monotonic;
+        }
         Self {
             machine,
             effects: Vec::new(),
@@ -266,7 +270,8 @@ impl<R: StateReader> StateHalf<R> {
         self.answer_reads(out);
         self.release_batches(now.monotonic, out);
         self.sync_when_due(out);
-        // Before the applied index, which makes the log half repeat a due announcement.
+        // Report the feature level first: when the log half receives the applied index, it repeats any
+        // announcement that it still considers due.
         self.report_feature_level(out);
         self.report_when_due(now.monotonic, out);
         self.report_v2_end(out);
@@ -376,7 +381,8 @@ impl<R: StateReader> StateHalf<R> {
         let newest = self.unsynced.drain(..covered).next_back();
         if let Some((_, applied)) = newest {
             self.synced_before = core::mem::replace(&mut self.synced, applied);
-            // Synced entries are applied, so the log half must learn the applied index first.
+            // Report the applied index first, so that the log half never sees a synced index above the
+            // applied one.
             self.report_through(self.synced_before, out);
             out.push(StateEffect::Log(ToLogHalf::Synced(self.synced_before)));
         }

@@ -1,4 +1,4 @@
-//! Tells an operator how a stopped member will start, before it does.
+//! Predicts for an operator how a stopped member will start.
 
 use super::{LogFound, Place, Start, StateFound, decide};
 use alloc::{format, string::String};
@@ -48,8 +48,8 @@ pub fn outlook(
             Severity::Repairable,
             format!(
                 "the state store in {} cannot be used ({}), and the log in {} {}, which is not enough to \
-                 rebuild it. Start this member as usual while a majority of the other members runs: they \
-                 send it their state",
+                 rebuild it. Start this member and the others as usual: a member with an intact state \
+                 sends it that state",
                 state_place.directory, state_place.found, log_place.directory, log_place.found
             ),
         ),

@@ -79,7 +79,7 @@ impl Member {
         member
     }
 
-    /// A follower of member 2 whose start is durable.
+    /// A member that follows member 2. Its new incarnation is already durable.
     pub(crate) fn following(settings: MemberSettings) -> Self {
         let mut member = Self::starting(settings);
         member.durable();

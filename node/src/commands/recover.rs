@@ -21,8 +21,8 @@ use std::{
 };
 use survey::{Origin, Survey};
 
-/// Number to add to the revision that the printed commands suggest. No cluster writes so much between the
-/// last write of a survivor and the loss.
+/// The value of `--bump-revision` in the printed commands. No cluster writes this many revisions between the
+/// last write that a survivor has and the loss of the majority.
 const SUGGESTED_BUMP: i64 = 1_000_000_000;
 
 #[derive(Args, Debug)]
@@ -80,7 +80,7 @@ impl Reason {
         match objection {
             Objection::MajorityAlive(_) => Self::MajorityAlive,
             Objection::Continued { .. } => Self::SecondCluster,
-            Objection::Older { .. } => Self::OlderLog,
+            Objection::Older { .. } | Objection::Repairable(_) => Self::OlderLog,
             Objection::Damaged => Self::Damaged,
             Objection::Learner => Self::Learner,
         }

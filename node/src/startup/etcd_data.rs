@@ -10,7 +10,8 @@
 //!  3. DATA/importing/member -> DATA/member
 //! ```
 
-use super::inspect::{LogReport, Progress, Report, Source, StateReport, disk_bytes};
+use super::inspect::{LogReport, Progress, Report, Source, StateReport};
+use crate::storage::disk_bytes;
 use crate::{
     config::Config,
     storage::{
@@ -138,7 +139,8 @@ fn import(config: &Config, path: &Path, log: &Path, unfinished: &Unfinished) -> 
             &serde_json::from_slice(json).map_err(|error| format!("member {id} in the database: {error}"))?,
         );
     }
-    // Without a term above that of new members, the others take this one for a member that has lost its data.
+    // The term must be above that of new members. Otherwise, the other members would conclude that this
+    // member has lost its data.
     let term = if log.entries.is_empty() {
         state.applied.term.max(BOOTSTRAP_TERM.next())
     } else {
@@ -286,7 +288,7 @@ fn unfinished_snapshot(database: &Path, applied: LogIndex) -> Option<PathBuf> {
     })
 }
 
-/// The same entry of the log, with a request that is judged again when it is applied.
+/// Converts an entry of etcd's log. The request in it is checked again when the entry is applied.
 fn convert(
     state: &EtcdState,
     members: &mut Members,

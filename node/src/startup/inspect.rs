@@ -9,7 +9,7 @@ use crate::{
     limits::memory::MemoryBudget,
     storage::{
         data_dir::{DataDir, KEY},
-        encryption, import,
+        disk_bytes, encryption, import,
         state::{check_files, has_damaged_mark},
         wal,
     },
@@ -27,14 +27,12 @@ use quorate_core::{
 use serde::{Deserialize, Serialize};
 use std::{
     fs, io,
-    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
-/// If the state store is lost, all members may be in the log. Up to this size, the log is kept in memory to
-/// find them.
+/// If the state store is lost, the log may still list all members of the cluster. A log up to this size is
+/// kept in memory to find them.
 const SMALL_LOG_BYTES: u64 = 256 << 20;
-const BLOCK_BYTES: u64 = 512;
 
 /// The directories of a member, as its flags name them.
 #[derive(Clone, Copy, Debug)]
@@ -63,6 +61,8 @@ pub struct Report {
     pub members: Vec<MemberReport>,
     /// The member can start and serve with this data alone.
     pub is_usable: bool,
+    /// The log is intact, and the member serves once another member has sent it a state.
+    pub needs_state: bool,
     pub findings: Vec<FindingReport>,
 }
 
@@ -143,6 +143,7 @@ impl Report {
                 ..Configuration::default()
             },
             is_damaged: !self.is_usable,
+            needs_state: self.needs_state.then(|| LogIndex(self.log.first_index.saturating_sub(1))),
         })
     }
 }
@@ -168,7 +169,7 @@ pub fn inspect(source: &Source<'_>, progress: Progress<'_>) -> Result<Report, St
     report.is_encrypted = directory.data_key().is_some();
     read(source, &directory, progress, &mut report)?;
     find_small_damage(source, &mut report)?;
-    // The readers name the files of the temporary directory.
+    // The findings name files in the temporary directory. The operator needs the paths in the data directory.
     let (shadow, root) = (directory.root().display().to_string(), source.root.display().to_string());
     for finding in &mut report.findings {
         finding.text = finding.text.replace(&shadow, &root);
@@ -258,6 +259,7 @@ fn judge(found: &Found, has_others: bool, (source, state): (&Source<'_>, &Path),
         report.find(finding.severity, finding.text);
     }
     report.is_usable = survivors::is_usable(log_found, state_found);
+    report.needs_state = survivors::needs_state(log_found, state_found);
     if let Some(torn_tail) = found.log.as_ref().ok().and_then(|log| log.torn_tail.as_ref()) {
         report.find(
             Severity::Note,
@@ -285,7 +287,7 @@ fn judge(found: &Found, has_others: bool, (source, state): (&Source<'_>, &Path),
     }
 }
 
-/// Damage of files that exist twice, and files that an earlier start has moved aside.
+/// Reports damage to one copy of data that is stored twice, and files that an earlier start has moved aside.
 fn find_small_damage(source: &Source<'_>, report: &mut Report) -> Result<(), String> {
     let member = source.root.join("member");
     if encryption::has_damaged_copy(&source.root.join(KEY)) {
@@ -324,11 +326,10 @@ fn find_small_damage(source: &Source<'_>, report: &mut Report) -> Result<(), Str
 }
 
 fn describe_segments(segments: &[(SegmentId, PathBuf)]) -> LogReport {
-    let files: Vec<fs::Metadata> = segments.iter().filter_map(|(_, path)| fs::metadata(path).ok()).collect();
-    let last_write = files.iter().filter_map(|file| file.modified().ok()).max();
+    let last_write = segments.iter().filter_map(|(_, path)| fs::metadata(path).ok()?.modified().ok()).max();
     LogReport {
         segments: segments.len(),
-        disk_bytes: files.iter().map(|file| file.blocks() * BLOCK_BYTES).sum(),
+        disk_bytes: segments.iter().map(|(_, path)| disk_bytes(path)).sum(),
         last_write: last_write.map(|at| DateTime::<Utc>::from(at).to_rfc3339_opts(SecondsFormat::Secs, true)),
         ..LogReport::default()
     }
@@ -382,11 +383,4 @@ fn describe_state(stored: &StoreSummary, report: &mut Report) {
              a majority of the others runs: they send it their state",
         );
     }
-}
-
-/// The space that a directory takes on the disk. Unreadable parts do not count.
-pub(super) fn disk_bytes(path: &Path) -> u64 {
-    let Ok(found) = fs::symlink_metadata(path) else { return 0 };
-    let inside = fs::read_dir(path).into_iter().flatten().flatten().map(|entry| disk_bytes(&entry.path()));
-    found.blocks() * BLOCK_BYTES + inside.sum::<u64>()
 }

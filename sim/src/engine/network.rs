@@ -260,6 +260,7 @@ pub fn digest(envelope: &Envelope, mix: &mut impl FnMut(u64)) {
         Message::Snapshot(SnapshotMessage::Over { snapshot }) => mix(19 ^ snapshot.number << 8),
         Message::Snapshot(SnapshotMessage::Gone { snapshot }) => mix(20 ^ snapshot.number << 8),
         Message::Snapshot(SnapshotMessage::Want { first }) => mix(21 ^ first.0 << 8),
+        Message::Snapshot(SnapshotMessage::Lost { released }) => mix(23 ^ released.index.0 << 8),
         Message::Digest(DigestMessage::Is { digest, .. }) => mix(*digest as u64),
         Message::Digest(DigestMessage::Take { revision }) => mix(22 ^ revision.0.cast_unsigned() << 8),
     }

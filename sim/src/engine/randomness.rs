@@ -26,6 +26,7 @@ pub enum Purpose {
     Start = 14,
     OldCopy = 15,
     LostQuorum = 16,
+    LostStates = 17,
 }
 
 /// A moment lasts 2 to this power of nanoseconds, about a millisecond.

@@ -12,7 +12,8 @@ use quorate_core::member::Body;
 /// For this time after a compaction, rejected reads and watches count as its effect.
 const COMPACTION_MATTERS: u64 = 5 * SECOND;
 
-/// After its election, a leader in a storm can send fewer appends with entries than this.
+/// In a storm ([`Fault::Storm`]), each new leader is killed soon after its election. The number of appends
+/// with entries that it can still send is drawn below this bound.
 const STORM_APPENDS: u64 = 4;
 
 /// The directed links that a fault cuts.
@@ -66,6 +67,7 @@ impl World {
             | Fault::Wipe { .. }
             | Fault::Shortage { .. }
             | Fault::Mislay { .. }
+            | Fault::LoseStates { .. }
             | Fault::OldCopy { .. } => self.inject_storage_fault(item, &fault),
             Fault::ClockDrift { .. }
             | Fault::ClockOffset { .. }
@@ -232,6 +234,7 @@ impl World {
                 self.mislay(member, directory);
             }
             Fault::OldCopy { member, down_ms } => self.begin_old_copy(item, member, down_ms * MILLISECOND),
+            Fault::LoseStates { spared, lag_ms, .. } => self.begin_losing_states(item, spared, lag_ms),
             _ => unreachable!("{fault:?} is injected elsewhere"),
         }
     }
@@ -329,6 +332,9 @@ impl World {
                 self.members[member].turn_delays.retain(|turn_delay| turn_delay.0 != item)
             }
             Fault::OldCopy { member, down_ms } => self.start_on_old_copy(item, member, down_ms * MILLISECOND),
+            Fault::LoseStates { spared, down_ms, .. } => {
+                self.lose_states(item, spared, down_ms * MILLISECOND)
+            }
             _ => self.network.remove_disturbance(item as u64),
         }
     }

@@ -36,14 +36,16 @@ use quorate_core::feature_level::FeatureLevel;
 use quorate_core::machine::{Machine, stored_applied};
 use quorate_core::start::{LogFound, StateFound, newest_members};
 use quorate_core::storage::MemoryStore;
-use quorate_core::survivors::{ChoiceError, Objection, Survivor, choose, continue_alone, is_usable};
+use quorate_core::survivors::{
+    ChoiceError, Objection, Survivor, choose, continue_alone, is_usable, needs_state,
+};
 use quorate_core::types::{LogId, LogIndex, RequestId, Revision};
 use quorate_core::wal::Recovered;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How many of a thousand runs lose their quorum.
 const LOST_QUORUM_PERMILLE: u64 = 200;
-/// How many of them lose it before there can be a leader.
+/// How many of a thousand losses happen before the first leader can be elected.
 const FOUNDERS_PERMILLE: u64 = 50;
 /// How many of a thousand losses follow a cut, when the logs of the members differ most.
 const AFTER_CUT_PERMILLE: u64 = 600;
@@ -135,8 +137,8 @@ impl World {
         }))
     }
 
-    /// Draws the members whose disks are spared: too few voters for a quorum, and any learners. Two voters
-    /// are preferred of which one has the longer log and the other the newer term.
+    /// Draws the members whose disks are spared: too few voters for a quorum, and any learners. If possible,
+    /// chooses two voters such that one has the longer log and the other has the newer last term.
     fn draw_spared(&self, rng: &mut Rng) -> Vec<usize> {
         let most = self.voters().len() / 2;
         let end = |member: usize| self.checks.log_end(member);
@@ -210,6 +212,7 @@ impl World {
             committed: log.commit,
             members: newest_members(&log, state.configuration()).cloned().unwrap_or_default(),
             is_damaged: !is_usable(LogFound::of(&log), found) || state.is_diverged(),
+            needs_state: needs_state(LogFound::of(&log), found).then_some(log.before.index),
         };
         Some(Found { survivor, log, state })
     }
@@ -274,11 +277,11 @@ impl Remains {
         let survivors: Vec<Survivor> = found.iter().map(|found| found.survivor.clone()).collect();
         let choice = choose(&survivors, &BTreeMap::new(), None);
         world.trace.log(self.at, || format!("the operator's choice among {survivors:?}: {choice:?}"));
+        let is_accepted =
+            |reason: &Objection| matches!(reason, Objection::Learner | Objection::Repairable(_));
         let position = match choice {
-            Ok(choice) if choice.objections.iter().all(|reason| *reason == Objection::Learner) => {
-                choice.position
-            }
-            // Only a violation is left to report.
+            Ok(choice) if choice.objections.iter().all(is_accepted) => choice.position,
+            // The cluster is not recovered. The world is returned only if it has a violation to report.
             Ok(_) | Err(ChoiceError::Nobody) => return world.checks.has_found().then_some(world),
             Err(error) => panic!("members of one cluster, each once: {error}"),
         };

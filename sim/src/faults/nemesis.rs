@@ -4,7 +4,7 @@
 use crate::engine::randomness::{Purpose, Rng};
 use crate::faults::schedule::{Fault, Schedule, ScheduledFault, SlowReturn};
 use crate::faults::snapshots::RECEIVER_PHASES;
-use crate::faults::{lost_quorum, old_copy, operator};
+use crate::faults::{lost_quorum, lost_states, old_copy, operator};
 use crate::member::start;
 
 const CHAOS_BEGIN_MS: u64 = 2_000;
@@ -82,6 +82,8 @@ pub fn schedule(seed: u64) -> Schedule {
     }
     start::draw(seed, members, &condemned, &mut faults);
     old_copy::draw(seed, members, &mut faults);
+    let lost_quorum_ms = lost_quorum::draw(seed, &faults);
+    let loses_states = lost_quorum_ms.is_none() && lost_states::draw(seed, members, &mut faults);
     let authenticates = Rng::new(seed, Purpose::Auth, 0).permille(AUTHENTICATING_PERMILLE);
     Schedule {
         seed,
@@ -90,8 +92,8 @@ pub fn schedule(seed: u64) -> Schedule {
         standing_cut,
         late_return,
         slow_return,
-        lost_quorum_ms: lost_quorum::draw(seed, &faults),
-        short_log,
+        lost_quorum_ms,
+        short_log: short_log || loses_states,
         authenticates,
         faults,
         ..Schedule::default()
@@ -113,8 +115,8 @@ fn power_cuts(seed: u64, faults: &[ScheduledFault]) -> Vec<ScheduledFault> {
     faults.iter().filter_map(cut).collect()
 }
 
-/// Adds an operator who changes the members. Then only the operator may lose members for good: together with
-/// rotting disks, the cluster could lose its quorum.
+/// Adds an operator who changes the members. Faults that can damage a member beyond repair are replaced by
+/// membership changes, because both kinds together could cost the cluster its quorum.
 fn reconfigure(rng: &mut Rng, faults: &mut Vec<ScheduledFault>) {
     for item in faults.iter_mut().filter(|item| item.fault.condemns().is_some()) {
         item.fault = operator::change(rng);
@@ -122,7 +124,7 @@ fn reconfigure(rng: &mut Rng, faults: &mut Vec<ScheduledFault>) {
     let cuts: Vec<u64> =
         faults.iter().filter(|item| item.fault.class().is_cut()).map(|item| item.at_ms).collect();
     for _ in 0..rng.between(2, CHANGES_MAX) {
-        // Many changes follow a cut, when a leader that is cut off does not know it yet.
+        // Many changes come right after a network cut, while a leader may be cut off without knowing it yet.
         let at_ms = if !cuts.is_empty() && rng.permille(600) {
             *rng.pick(&cuts) + rng.below(700)
         } else {

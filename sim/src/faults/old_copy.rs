@@ -20,10 +20,7 @@ const OLD_COPY_PERMILLE: u64 = 500;
 /// Adds the fault to some runs, with a random stream of its own.
 pub(crate) fn draw(seed: u64, members: usize, faults: &mut Vec<ScheduledFault>) {
     let mut rng = Rng::new(seed, Purpose::OldCopy, 0);
-    let may_lose_data = |item: &ScheduledFault| {
-        item.fault.condemns().is_some() || matches!(item.fault, Fault::Reconfigure(_) | Fault::Mislay { .. })
-    };
-    if faults.iter().any(may_lose_data) || !rng.permille(OLD_COPY_PERMILLE) {
+    if faults.iter().any(|item| item.fault.may_lose_data()) || !rng.permille(OLD_COPY_PERMILLE) {
         return;
     }
     for _ in 0..2 {
@@ -84,8 +81,8 @@ impl World {
         let (silence, now) = (self.parameters.election, host.clock.now(self.now).monotonic);
         let peer = Connections::new(host.id, process, &recovered, host.moves, silence, now);
         for other in copy.informed.clone() {
-            // With its state, a member loses its knowledge of the others until it has received a snapshot.
-            // Until then it cannot lead.
+            // A member that has lost its state knows nothing about the other members until it has received a
+            // snapshot, so it cannot reject the copy. It cannot lead during that time either.
             if self.members[other].process.is_none() || self.members[other].state_lost {
                 continue;
             }

@@ -153,7 +153,7 @@ pub enum Fault {
     Compaction {
         times: u64,
     },
-    /// Leadership is transferred. If `deaf_ms` is above 0, the old leader receives no messages for so long
+    /// Leadership is transferred. If `deaf_ms` is above 0, the old leader receives no messages for that long
     /// and may believe that it still leads.
     Transfer {
         target: usize,
@@ -224,6 +224,12 @@ pub enum Fault {
     /// log from before its last start.
     OldCopy {
         member: usize,
+        down_ms: u64,
+    },
+    /// One member receives no messages for `lag_ms`. Then all other members die and lose their state stores.
+    LoseStates {
+        spared: usize,
+        lag_ms: u64,
         down_ms: u64,
     },
 }
@@ -319,6 +325,7 @@ pub enum FaultClass {
     Shortage,
     Mislay,
     OldCopy,
+    LoseStates,
     /// A member missed the last writes and restarted after clients had stopped.
     LateReturn,
     /// A member with a slow link caught up while clients continued to write.
@@ -379,6 +386,7 @@ impl FaultClass {
         Self::Shortage,
         Self::Mislay,
         Self::OldCopy,
+        Self::LoseStates,
         Self::LateReturn,
         Self::SlowReturn,
         Self::Reconfigure,
@@ -401,7 +409,7 @@ impl FaultClass {
         matches!(self, Self::SnapshotCut | Self::SnapshotFlip | Self::SenderKill | Self::ReceiverKill)
     }
 
-    /// The condition under which a fault of this class counts as mattering.
+    /// The condition under which an injected fault of this class counts as having had an effect.
     #[must_use]
     pub const fn mattered_means(self) -> &'static str {
         match self {
@@ -449,6 +457,7 @@ impl FaultClass {
             Self::Shortage => "a member refused to start and kept its data",
             Self::Mislay => "the member refused to start, or asked for another state",
             Self::OldCopy => "the other members rejected a process on the copy",
+            Self::LoseStates => "all members without a state had a longer log than the spared one",
             Self::LateReturn => {
                 "the missing entries were released everywhere, so the member received a snapshot"
             }
@@ -518,6 +527,7 @@ impl Fault {
             Self::Shortage { .. } => FaultClass::Shortage,
             Self::Mislay { .. } => FaultClass::Mislay,
             Self::OldCopy { .. } => FaultClass::OldCopy,
+            Self::LoseStates { .. } => FaultClass::LoseStates,
         }
     }
 
@@ -549,6 +559,7 @@ impl Fault {
             | Self::Wipe { member, .. }
             | Self::Shortage { member, .. }
             | Self::Mislay { member, .. }
+            | Self::LoseStates { spared: member, .. }
             | Self::OldCopy { member, .. } => Some(member),
             _ => None,
         }
@@ -562,6 +573,12 @@ impl Fault {
             Self::LeaseDrift { ppm, .. } => ppm,
             _ => 0,
         }
+    }
+
+    /// Whether a member may lose its log or its state for good.
+    #[must_use]
+    pub const fn may_lose_data(&self) -> bool {
+        self.condemns().is_some() || matches!(self, Self::Reconfigure(_) | Self::Mislay { .. })
     }
 
     /// The member that the fault may put beyond repair.
@@ -628,8 +645,8 @@ pub struct Schedule {
     /// Members keep so little of the log that a member needs a snapshot after any pause.
     #[serde(default, skip_serializing_if = "is_false")]
     pub short_log: bool,
-    /// Clients use no leases. Expiry is no client's operation, so a search for a valid order (`--search`)
-    /// needs such runs.
+    /// Clients use no leases. An expiry is not an operation of any client, so a search for a valid order
+    /// (`--search`) needs such runs.
     #[serde(default, skip_serializing_if = "is_false")]
     pub without_leases: bool,
     /// An operator changes users and roles, and enables and disables authentication, while clients continue.

@@ -28,7 +28,7 @@ impl LogHalf {
             ToLogHalf::Synced(index) => self.step_consensus(now, ConsensusInput::StateSynced(index), out),
             ToLogHalf::Send { to, message } => {
                 assert!(self.is_open, "a snapshot message leaves before this incarnation is durable");
-                out.extend(self.consensus.envelope(to, message).map(LogEffect::Send));
+                out.push(LogEffect::Send(self.consensus.envelope(to, message)));
             }
             ToLogHalf::SnapshotEnded(peer) => {
                 self.step_consensus(now, ConsensusInput::SnapshotEnded(peer), out)

@@ -54,6 +54,7 @@ impl<R: StateReader> StateHalf<R> {
                 SnapshotMessage::Want { first } => {
                     self.outgoing.begin(now, from, first, &self.machine, self.stored_bytes, out)
                 }
+                SnapshotMessage::Lost { .. } => unreachable!("the log half turns this message into `Want`"),
             },
             ToStateHalf::Install { last, write } => self.incoming.on_install(last, write),
             ToStateHalf::NotInstalled => self.incoming.on_not_installed(out),
@@ -96,7 +97,8 @@ impl<R: StateReader> StateHalf<R> {
         let last = machine.applied().index;
         let before = core::mem::replace(&mut self.machine, machine);
         if before.revision() > self.machine.revision() {
-            // Its watchers saw revisions that never existed. Only the end of their streams tells them.
+            // Watchers of the old state have seen revisions that never existed in the cluster. They can learn
+            // this only if their streams end, so the process ends.
             out.push(StateEffect::Fatal(alloc::format!(
                 "the diverged state had reached revision {}, but the installed snapshot is at revision {}: \
                  start this member again",
@@ -119,7 +121,7 @@ impl<R: StateReader> StateHalf<R> {
         self.is_switching = true;
         out.push(StateEffect::Publish(self.machine.view()));
         self.answer_reads(out);
-        // Before the applied index is reported, like any other change of leases.
+        // Like all changes of leases, these must reach the log half before the applied index.
         if !leases.is_empty() {
             out.push(StateEffect::Log(ToLogHalf::Leases(leases)));
         }

@@ -64,7 +64,9 @@ impl Survey {
         if let Some(Stopped { report, .. }) =
             self.stopped.iter().find(|one| one.report.member_id == member.id)
         {
-            let damage = if !report.is_usable {
+            let damage = if report.needs_state {
+                "state lost"
+            } else if !report.is_usable {
                 "damaged"
             } else if report.is_damaged() {
                 "repairable"

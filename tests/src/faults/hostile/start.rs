@@ -35,6 +35,7 @@ pub const CLAIMS: &[Claim] = &[
     ("a start with too few file descriptors changes no data", too_few_descriptors),
     ("a member with data ignores changed initial flags", changed_flags),
     ("a founding member that lost its state recovers it by snapshot", founder_without_state),
+    ("two of three members lose their states and recover without a leader", majority_without_state),
 ];
 
 /// Makes the state store write its rows into many files.
@@ -155,7 +156,8 @@ fn without_rights(fixture: &Fixture, single: &mut Member) -> Result<(), Box<dyn 
     // The unprivileged user needs access to the folder and to a copy of the binary.
     fs::set_permissions(fixture.cluster.folder(), fs::Permissions::from_mode(0o755))?;
     let copy = fixture.cluster.folder().join("quorate");
-    // Another process copies: a child of this one could inherit the open file, which then cannot be run.
+    // Copies with `cp`. If this process wrote the copy itself, one of its children could inherit the open
+    // file, and a file that is open for writing cannot be executed.
     programs::output(Command::new("cp").arg(&single.binary).arg(&copy))?;
     single.binary = copy;
     single.wrapper =
@@ -324,16 +326,44 @@ fn founder_without_state() -> Outcome {
         let member = &mut fixture.cluster.members[lost];
         member.signal(Signal::SIGTERM)?;
         member.wait()?;
-        for entry in fs::read_dir(member.data_dir.join("member"))? {
-            let path = entry?.path();
-            if path.file_name().and_then(|name| name.to_str()).is_some_and(|name| name.starts_with("state")) {
-                fs::remove_dir_all(path)?;
-            }
-        }
+        delete_states(&member.data_dir)?;
         fixture.start_unharmed(lost)?;
         require(fixture.cluster.members[lost].log_text()?.contains("applied database snapshot"), || {
             "the member did not install a snapshot".into()
         })?;
+    }
+    Ok(())
+}
+
+/// The only member with a state has the shortest log, so it cannot be elected.
+fn majority_without_state() -> Outcome {
+    let mut fixture = Fixture::new(3, &["--snapshot-count", "100", "--snapshot-catchup-entries", "100"])?;
+    fixture.put_many(0, 700, 120_000)?;
+    let members = &mut fixture.cluster.members;
+    members[0].signal(Signal::SIGTERM)?;
+    members[0].wait()?;
+    members[1].wait_ready()?;
+    members[1].etcdctl(&["put", "last", "only in the logs of two members"])?;
+    for member in &mut members[1..] {
+        member.kill()?;
+        delete_states(&member.data_dir)?;
+    }
+    fixture.cluster.start_all()?;
+    for member in &fixture.cluster.members[1..] {
+        require(member.log_text()?.contains("has lost its state"), || {
+            format!("{} has rebuilt its state from its log, so the test proves nothing", member.name)
+        })?;
+    }
+    let last = fixture.member().etcdctl(&["get", "last"])?;
+    require(last.contains("only in the logs of two members"), || format!("the last write is lost: {last}"))
+}
+
+fn delete_states(data_dir: &Path) -> std::io::Result<()> {
+    for entry in fs::read_dir(data_dir.join("member"))? {
+        let path = entry?.path();
+        if path.file_name().and_then(|name| name.to_str()).is_some_and(|name| name.starts_with("state")) {
+            fs::remove_dir_all(path)?;
+        }
     }
     Ok(())
 }

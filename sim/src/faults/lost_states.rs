@@ -1,0 +1,68 @@
+//! All members but one lose their state stores at the same moment. The spared member has missed the last
+//! entries, so it cannot be elected. No write is lost, and the cluster must come back without an operator.
+
+use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
+use crate::engine::randomness::{Purpose, Rng};
+use crate::engine::world::{Event, World};
+use crate::faults::schedule::{Directory, Fault, FaultClass, ScheduledFault};
+
+/// Until this time, the fault is tried again if the spared member could still be elected.
+const RETRY_UNTIL: Nanos = 40 * SECOND;
+const RETRY_PAUSE: Nanos = 500 * MILLISECOND;
+
+/// Adds the fault if no other fault can destroy the spared state. Returns whether it did.
+pub(crate) fn draw(seed: u64, members: usize, faults: &mut Vec<ScheduledFault>) -> bool {
+    let mut rng = Rng::new(seed, Purpose::LostStates, 0);
+    let needs_states =
+        |item: &ScheduledFault| item.fault.may_lose_data() || matches!(item.fault, Fault::OldCopy { .. });
+    if faults.iter().any(needs_states) {
+        return false;
+    }
+    let (at_ms, spared) = (rng.between(10_000, 30_000), rng.below(members as u64) as usize);
+    let (lag_ms, down_ms) = (rng.long_tail(30, 500), rng.long_tail(50, 3_000));
+    faults.push(ScheduledFault { at_ms, fault: Fault::LoseStates { spared, lag_ms, down_ms } });
+    faults.sort_by_key(|item| item.at_ms);
+    true
+}
+
+impl World {
+    /// Lets the spared member miss all messages for `lag_ms`.
+    pub(crate) fn begin_losing_states(&mut self, item: usize, spared: usize, lag_ms: u64) {
+        self.fault_counters.fired(FaultClass::OneWay);
+        self.disturb(item as u64, &Fault::OneWay { member: spared, inbound: true, ms: lag_ms });
+        self.after(lag_ms * MILLISECOND, Event::FaultEnd { item });
+    }
+
+    /// Kills the other members and deletes their states. A member keeps its state if it has released an entry
+    /// that the spared member lacks, because this entry would be lost.
+    pub(crate) fn lose_states(&mut self, item: usize, spared: usize, down: Nanos) {
+        self.network.remove_disturbance(item as u64);
+        let consensus = |member: usize| Some(self.members[member].process.as_ref()?.log.consensus());
+        let Some(kept) = consensus(spared) else { return };
+        let (status, end) = (kept.status(), kept.last());
+        let loses_nothing = |member: &usize| {
+            consensus(*member).is_some_and(|other| {
+                let released = other.status().first.previous();
+                let has_same =
+                    kept.term_at(released).is_some_and(|term| other.term_at(released) == Some(term));
+                released <= status.durable && (released <= status.committed || has_same)
+            })
+        };
+        let struck: Vec<usize> =
+            (0..self.members.len()).filter(|member| *member != spared).filter(loses_nothing).collect();
+        let is_ahead = |member: &usize| {
+            consensus(*member).is_some_and(|other| other.last() > end && other.status().first.0 > 1)
+        };
+        if struck.iter().copied().filter(is_ahead).count() == self.members.len() - 1 {
+            self.fault_counters.mattered(FaultClass::LoseStates);
+        } else if self.now
+            < RETRY_UNTIL.min((self.schedule.chaos_end_ms * MILLISECOND).saturating_sub(2 * SECOND))
+        {
+            return self.after(RETRY_PAUSE, Event::Fault { item });
+        }
+        for member in struck {
+            self.kill(member, Some(down));
+            self.mislay(member, Directory::State);
+        }
+    }
+}
