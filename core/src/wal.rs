@@ -60,7 +60,7 @@ pub enum Record {
         state: StateNumber,
     },
     /// The directory of the state from here on. Written when another state replaces the current one under the
-    /// same log, and after each segment header, unless it is the first directory.
+    /// same log, and after each segment header, unless the state is still in its first directory.
     State(StateNumber),
     /// The owner from here on. Written when a member leaves all others behind, see
     /// [`Recovered::leave_others`].
@@ -107,8 +107,9 @@ pub struct Recovered {
     pub torn_tail: Option<String>,
     /// Segments with one damaged copy of the preamble. The first write repairs them.
     pub mended: Vec<SegmentId>,
-    /// The beginning of the first write. It makes durable what was read. A host that deletes files because of
-    /// the log's content carries these operations out before, which is harmless to do twice.
+    /// The operations with which the first write begins. They make the data that recovery has read durable. A
+    /// host must carry them out before it deletes any file because of the log's content. Carrying them out
+    /// twice is harmless.
     pub rewrites: Vec<WalOp>,
     pub planner: Planner,
 }
@@ -130,16 +131,16 @@ impl Recovered {
     /// from a later release, and the member alone decides the level of the new cluster.
     ///
     /// Another member that starts again with its old data may have committed different entries. It still
-    /// belongs to the old cluster, so members of the new one reject it from the first moment on. The id
-    /// comes first: if the disk has only a part of these records, the member belongs to no cluster with
-    /// others, and the operator repeats the step.
+    /// belongs to the old cluster, so members of the new one reject it from the first moment on. The new
+    /// cluster id is written first. So if only some of these records reach the disk, the member has already
+    /// left the old cluster, and the operator can repeat the step.
     pub(crate) fn leave_others(&mut self, peer_urls: Vec<String>, bump_revision: i64, level: FeatureLevel) {
         let member = self.identity.member;
         if !planted(Mutant::KeepClusterId) {
             self.identity.cluster = self.identity.successor(self.incarnation);
             self.planner.append(&Record::Identity(self.identity.clone()));
         }
-        // Entries of the bootstrap term would count as founders.
+        // Starts a new term, because a configuration in the bootstrap term would count as a list of founders.
         (self.term, self.vote) = (self.term.next(), None);
         self.planner.append(&Record::HardState { term: self.term, vote: None });
         self.push_command(&Command::AnnounceLevel(LevelAnnouncement { member, newest: level }));
@@ -263,7 +264,7 @@ pub struct WalSettings {
 
 impl Default for WalSettings {
     fn default() -> Self {
-        Self { segment_bytes: 64 << 20, spare_segments: 2 }
+        Self { segment_bytes: 32 << 20, spare_segments: 3 }
     }
 }
 

@@ -13,6 +13,7 @@ mod metrics;
 mod persister;
 mod reader;
 mod receiving;
+mod reclaimer;
 mod retired;
 mod tables;
 #[cfg(test)]
@@ -168,6 +169,10 @@ struct Keyspaces {
 }
 
 impl Keyspaces {
+    fn all(&self) -> impl Iterator<Item = &Keyspace> {
+        [&self.meta, &self.current_versions].into_iter().chain(self.revisions.values())
+    }
+
     /// Encrypts a value. The encryption binds it to the key of its row.
     fn seal(&self, table: Table, key: &[u8], value: Bytes) -> Bytes {
         let Some(data_key) = &self.data_key else { return value };
@@ -209,7 +214,7 @@ impl fmt::Debug for Keyspaces {
 pub struct StateStore {
     database: Database,
     path: PathBuf,
-    /// Data of this layer: the retired revision and the size of `CurrentVersions`.
+    /// Data of this layer: the retired revision, and the sizes of `CurrentVersions` and of each closed part.
     host: Keyspace,
     marks: MarkFile,
     memory: MemoryBudget,
@@ -237,7 +242,11 @@ const CURRENT_VERSION_BYTES_KEY: &[u8] = b"settled-bytes";
 fn options(memory: MemoryBudget) -> KeyspaceCreateOptions {
     KeyspaceCreateOptions::default()
         .max_memtable_size(memory.of(MEMTABLE) as u64)
-        .compaction_strategy(Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES)))
+        .compaction_strategy(leveled())
+}
+
+fn leveled() -> Arc<Leveled> {
+    Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES))
 }
 
 fn part_name(first: i64) -> String {

@@ -5,12 +5,14 @@
 //! Filling a new segment with zeros takes long. A second thread does this in advance, under a temporary name,
 //! and a rename turns the file into a segment.
 
+mod deleter;
 mod preparer;
 
 use crate::{
     storage::durable,
     telemetry::{durations::disk_seconds, throttle::Throttle},
 };
+use deleter::Deleter;
 use nix::errno::Errno;
 use preparer::{FillSync, Preparer, StopPreparer, zero_filled};
 use prometheus_client::{
@@ -158,12 +160,13 @@ pub struct Wal {
 pub struct WalThreads {
     writer: JoinHandle<()>,
     preparer: JoinHandle<()>,
+    deleter: JoinHandle<()>,
 }
 
 impl WalThreads {
     /// Waits until all queued writes are done. Every [`Wal`] must be dropped before.
     pub fn join(self) {
-        for thread in [self.writer, self.preparer] {
+        for thread in [self.writer, self.preparer, self.deleter] {
             if let Err(panic) = thread.join() {
                 std::panic::resume_unwind(panic);
             }
@@ -176,7 +179,7 @@ impl WalThreads {
 pub struct Listing {
     /// By segment id. [`quorate_core::wal::Recovery`] reads them in this order.
     pub segments: Vec<(SegmentId, PathBuf)>,
-    /// Segments that were being prepared when the process ended.
+    /// Segments that were being prepared or deleted when the process ended.
     unfinished: Vec<PathBuf>,
 }
 
@@ -210,8 +213,8 @@ pub fn list(directory: &Path) -> Result<Listing, WalError> {
 }
 
 impl Listing {
-    /// Removes segments that were being prepared. Only the member that has locked the data directory may call
-    /// this.
+    /// Removes segments that were being prepared or deleted. Only the member that has locked the data
+    /// directory may call this.
     ///
     /// # Errors
     /// Errors of the file system.
@@ -298,11 +301,13 @@ impl Wal {
                 .inc_by(std::fs::metadata(&path).map_err(failed("read the size of", &path))?.len());
         }
         let (writes, queue) = mpsc::sync_channel(QUEUED_WRITES);
+        let (deleter, deleting) = Deleter::start().map_err(failed("start thread for", directory))?;
         let writer = WalWriter {
             directory: directory.to_owned(),
             directory_file: File::open(directory).map_err(failed("open", directory))?,
             files: BTreeMap::new(),
             preparer: preparer.clone(),
+            deleter,
             metrics: metrics.clone(),
             alarm_bytes,
             syncs,
@@ -322,7 +327,7 @@ impl Wal {
             .spawn(move || background.run(&home))
             .map_err(failed("start thread for", directory))?;
         let wal = Self { directory: Arc::new(directory.to_owned()), writes, preparer, metrics };
-        Ok((wal, WalThreads { writer, preparer: background }))
+        Ok((wal, WalThreads { writer, preparer: background, deleter: deleting }))
     }
 
     /// Queues a write. Blocks while [`QUEUED_WRITES`] are queued.
@@ -390,6 +395,7 @@ struct WalWriter<L> {
     directory_file: File,
     files: BTreeMap<SegmentId, File>,
     preparer: Arc<Preparer>,
+    deleter: Deleter,
     metrics: Arc<WalMetrics>,
     alarm_bytes: u64,
     syncs: bool,
@@ -439,7 +445,7 @@ impl<L: WalListener> WalWriter<L> {
                 let path = self.path(*segment);
                 self.files.remove(segment);
                 let length = std::fs::metadata(&path).map_err(failed("read the size of", &path))?.len();
-                std::fs::remove_file(&path).map_err(failed("remove", &path))?;
+                self.deleter.delete(&path)?;
                 self.metrics.kept_bytes.dec_by(length);
                 Ok(())
             }

@@ -6,6 +6,7 @@ use super::{
     metrics::timed,
     options, part_name,
     receiving::Receiver,
+    reclaimer::Reclaimer,
     retired::{self, RetiredParts},
     sync_name,
 };
@@ -13,6 +14,7 @@ use crate::storage::data_dir::StateDirectories;
 use bytes::Bytes;
 use fjall::{Keyspace, OwnedWriteBatch};
 use quorate_core::{
+    codec,
     member::StoreWork,
     storage::{RowOp, Table, WriteBatch, parse_revision_key, revision_key},
     types::{BatchNumber, RevisionId, StateNumber, WriteNumber},
@@ -20,7 +22,11 @@ use quorate_core::{
 use std::{
     collections::BTreeMap,
     io,
-    sync::{Arc, atomic::Ordering, mpsc},
+    sync::{
+        Arc,
+        atomic::Ordering,
+        mpsc::{self, RecvTimeoutError},
+    },
     thread,
     time::Instant,
 };
@@ -33,7 +39,8 @@ const MERGE_BYTES: usize = 4 << 20;
 pub enum StateEvent {
     /// Batches up to this one are written, but not synced. The reader includes them.
     Persisted(BatchNumber, FjallReader),
-    /// Rows were retired. The reader does not include them.
+    /// A new reader without the retired rows. Use it in place of all earlier readers, which prevent disk
+    /// space from being freed.
     Retired(FjallReader),
     /// Batches up to this one are on stable storage.
     Synced(BatchNumber),
@@ -184,8 +191,16 @@ fn run(
     // When the first row of the state that is being received arrived.
     let mut receiving = None;
     loop {
-        writer.sweep();
-        let Some(job) = waiting.take().or_else(|| next_job(queue, &mut writer)) else { return };
+        match writer.free_space(Instant::now()) {
+            Ok(false) => {}
+            Ok(true) => report(StateEvent::Retired(writer.store.reader())),
+            Err(error) => return report(StateEvent::Failed(writer.store.explain(&error))),
+        }
+        let job = match waiting.take().map_or_else(|| next_job(queue, &writer), Ok) {
+            Ok(job) => job,
+            Err(RecvTimeoutError::Timeout) => continue,
+            Err(RecvTimeoutError::Disconnected) => return,
+        };
         let done = match job {
             Job::Commit { mut number, mut batch } => {
                 waiting = merge_next(queue, &mut number, &mut batch);
@@ -245,15 +260,13 @@ fn merge_next(queue: &mpsc::Receiver<Job>, number: &mut BatchNumber, batch: &mut
     None
 }
 
-/// Waits for a job, and deletes unused parts meanwhile. `None`: there will be no more jobs.
-fn next_job(queue: &mpsc::Receiver<Job>, writer: &mut StateWriter) -> Option<Job> {
-    while !writer.retired.is_empty() {
-        match queue.recv_timeout(retired::PAUSE) {
-            Err(mpsc::RecvTimeoutError::Timeout) => writer.sweep(),
-            job => return job.ok(),
-        }
+/// Waits for a job, but only briefly while there is space to free.
+fn next_job(queue: &mpsc::Receiver<Job>, writer: &StateWriter) -> Result<Job, RecvTimeoutError> {
+    if writer.retired.is_empty() && writer.reclaimer.is_idle() {
+        Ok(queue.recv()?)
+    } else {
+        queue.recv_timeout(retired::PAUSE)
     }
-    queue.recv().ok()
 }
 
 enum Done {
@@ -269,13 +282,17 @@ pub(super) struct StateWriter {
     written: BatchNumber,
     sizes: RevisionSizes,
     pub(super) retired: RetiredParts,
+    pub(super) reclaimer: Reclaimer,
 }
 
-/// Sizes of ranges of revisions in `Revisions`. The ranges are small in a small store, so that a small quota
-/// works, and few in a large one.
+/// Sizes of ranges of revisions in `Revisions`. A small store has small ranges, so that a small quota works.
+/// A large store has larger ranges, so that there are few of them.
+#[derive(Default)]
 struct RevisionSizes {
     /// By the first main revision of the range.
     steps: BTreeMap<i64, u64>,
+    /// The sum of `steps`.
+    bytes: u64,
     /// Size of the newest part.
     newest_bytes: u64,
     newest_main: i64,
@@ -285,15 +302,26 @@ struct RevisionSizes {
 /// Minimum size of a range: small in a small part, large in a large one.
 const FINE_STEP_BYTES: u64 = 4 << 10;
 const COARSE_STEP_BYTES: u64 = 256 << 10;
+/// Format of the stored ranges of a part. If a part's stored ranges have another format, its sizes are
+/// computed from its rows.
+const STEPS_VERSION: u8 = 1;
 
 impl RevisionSizes {
+    /// No range spans two parts, so the ranges of a part can be stored when it is closed.
+    fn begin_part(&mut self, first: i64) {
+        self.steps.entry(first).or_default();
+        (self.newest_bytes, self.close_newest) = (0, false);
+    }
+
     fn count(&mut self, main: i64, bytes: u64) {
         let step =
             if self.newest_bytes < PART_CLOSED_AT_RETIRE_BYTES { FINE_STEP_BYTES } else { COARSE_STEP_BYTES };
+        self.bytes += bytes;
         self.newest_bytes += bytes;
         self.newest_main = self.newest_main.max(main);
-        match self.steps.last_entry() {
-            Some(mut last) if *last.key() >= main || *last.get() < step => *last.get_mut() += bytes,
+        // After a crash, the newest part may be empty, and rows of the part before it are written again.
+        match self.steps.range_mut(..=main).next_back() {
+            Some((first, sum)) if *first == main || *sum < step => *sum += bytes,
             _ => {
                 self.steps.insert(main, bytes);
             }
@@ -307,24 +335,27 @@ impl RevisionSizes {
             if next > below {
                 break;
             }
-            self.steps.remove(&first);
+            self.bytes -= self.steps.remove(&first).unwrap_or(0);
         }
-        self.bytes()
-    }
-
-    fn bytes(&self) -> u64 {
-        self.steps.values().sum()
+        self.bytes
     }
 }
 
 impl StateWriter {
-    /// Computes the size of `Revisions` from its rows.
+    /// Computes the size of `Revisions`. Reads the rows only of parts whose sizes are not stored.
     pub(super) fn new(store: StateStore) -> Result<Self, StateError> {
-        let mut sizes =
-            RevisionSizes { steps: BTreeMap::new(), newest_bytes: 0, newest_main: 0, close_newest: false };
+        let mut sizes = RevisionSizes::default();
         let retired = revision_key(store.keyspaces.retired);
-        for part in store.keyspaces.revisions.values() {
-            sizes.newest_bytes = 0;
+        for (first, part) in &store.keyspaces.revisions {
+            sizes.begin_part(*first);
+            let stored = store.host.get(part_name(*first))?;
+            let decode =
+                |steps: &[u8]| codec::decode::<Vec<(i64, u64)>>(STEPS_VERSION, steps, usize::MAX).ok();
+            if let Some((steps, _)) = stored.as_deref().and_then(decode) {
+                sizes.bytes += steps.iter().map(|(_, bytes)| bytes).sum::<u64>();
+                sizes.steps.extend(steps);
+                continue;
+            }
             for row in part.range(retired.as_slice()..) {
                 let (key, value) = row.into_inner()?;
                 let id = parse_revision_key(&key)
@@ -332,8 +363,9 @@ impl StateWriter {
                 sizes.count(id.main.0, key.len() as u64 + store.keyspaces.value_bytes(value.len() as u64));
             }
         }
-        store.usage.revisions.store(sizes.bytes(), Ordering::Relaxed);
-        Ok(Self { store, written: BatchNumber::default(), sizes, retired: RetiredParts::default() })
+        store.usage.revisions.store(sizes.retire(store.keyspaces.retired.main.0), Ordering::Relaxed);
+        let (retired, reclaimer) = (RetiredParts::default(), Reclaimer::new(Instant::now()));
+        Ok(Self { store, written: BatchNumber::default(), sizes, retired, reclaimer })
     }
 
     fn commit(&mut self, number: BatchNumber, rows: WriteBatch) -> Result<BatchNumber, StateError> {
@@ -356,14 +388,14 @@ impl StateWriter {
                 RowOp::Delete { table: Table::CurrentVersions, key } => current_versions.push((key, None)),
                 RowOp::Put { table: Table::Revisions, key, value } => {
                     let main = main_of(&key)?;
-                    let part = self.part(main)?;
+                    let part = self.part(main, &mut batch)?;
                     self.sizes.count(main, (key.len() + value.len()) as u64);
                     // Unless the value is encrypted, this is the same allocation that readers have in memory.
                     let value = self.store.keyspaces.seal(Table::Revisions, &key, value);
                     batch.insert(&part, key, value);
                 }
                 RowOp::Delete { table: Table::Revisions, key } => {
-                    let part = self.part(main_of(&key)?)?;
+                    let part = self.part(main_of(&key)?, &mut batch)?;
                     batch.remove(&part, key);
                 }
             }
@@ -379,10 +411,11 @@ impl StateWriter {
         }
         if !current_versions.is_empty() {
             self.write_current_versions(last_changes(current_versions), &mut batch)?;
+            self.reclaimer.restart(Instant::now());
         }
         batch.commit()?;
         self.written = number;
-        self.store.usage.revisions.store(self.sizes.bytes(), Ordering::Relaxed);
+        self.store.usage.revisions.store(self.sizes.bytes, Ordering::Relaxed);
         Ok(number)
     }
 
@@ -421,20 +454,22 @@ impl StateWriter {
         Ok(())
     }
 
-    /// The part that contains a revision. All rows of a revision are in one part.
-    fn part(&mut self, main: i64) -> Result<Keyspace, StateError> {
+    /// The part that contains a revision. All rows of a revision are in one part. If this closes the newest
+    /// part, `batch` stores its sizes, so that a start need not read its rows for them.
+    fn part(&mut self, main: i64, batch: &mut OwnedWriteBatch) -> Result<Keyspace, StateError> {
         let full = self.sizes.newest_bytes >= PART_BYTES || self.sizes.close_newest;
-        if let Some((_, part)) = self.store.keyspaces.revisions.range(..=main).next_back() {
+        if let Some((first, part)) = self.store.keyspaces.revisions.range(..=main).next_back() {
             let is_newest = self.store.keyspaces.revisions.range(main + 1..).next().is_none();
             if !(full && is_newest && main > self.sizes.newest_main) {
                 return Ok(part.clone());
             }
+            let steps: Vec<_> = self.sizes.steps.range(first..).collect();
+            batch.insert(&self.store.host, part_name(*first), codec::encoded(STEPS_VERSION, &steps));
         }
         let part = self.store.database.keyspace(&part_name(main), || options(self.store.memory))?;
         sync_name(part.path())?;
         self.change_keyspaces(|keyspaces| drop(keyspaces.revisions.insert(main, part.clone())));
-        self.sizes.newest_bytes = 0;
-        self.sizes.close_newest = false;
+        self.sizes.begin_part(main);
         Ok(part)
     }
 
@@ -444,9 +479,17 @@ impl StateWriter {
         self.retired.add(std::mem::replace(&mut self.store.keyspaces, Arc::new(keyspaces)));
     }
 
-    /// Deletes a part that is empty and has no reader, if there is one.
-    pub(super) fn sweep(&mut self) {
-        self.retired.sweep(&self.store.keyspaces, Instant::now());
+    /// Deletes a part that is empty and has no reader, or does the next step of the [`Reclaimer`]. Returns
+    /// whether all readers must be replaced by new ones.
+    pub(super) fn free_space(&mut self, now: Instant) -> Result<bool, StateError> {
+        self.retired.sweep(&self.store.keyspaces, now);
+        let renews = self.retired.is_empty() && self.reclaimer.step(&mut self.store, now)?;
+        if renews {
+            // Add the current keyspaces to `retired`, so that `retired` stays non-empty until the earlier
+            // readers are gone.
+            self.change_keyspaces(|_| {});
+        }
+        Ok(renews)
     }
 
     pub(super) fn sync(&mut self) -> Result<BatchNumber, StateError> {
@@ -471,9 +514,11 @@ impl StateWriter {
             deleted = gone.iter().filter_map(|first| keyspaces.revisions.remove(first)).collect();
         });
         for part in deleted {
+            self.store.host.remove(part.name().as_bytes())?;
             self.store.database.delete_keyspace(part)?;
         }
         self.sizes.close_newest |= self.sizes.newest_bytes >= PART_CLOSED_AT_RETIRE_BYTES;
+        self.reclaimer.restart(Instant::now());
         let left = self.sizes.retire(below.main.0);
         self.store.usage.revisions.store(left, Ordering::Relaxed);
         Ok(())

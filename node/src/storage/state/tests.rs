@@ -756,3 +756,111 @@ fn a_newer_format_is_rejected_and_not_treated_as_damage() {
         );
     }
 }
+
+/// Rows of 64 KiB that do not compress, one for each number.
+fn random_rows(table: Table, numbers: std::ops::Range<i64>) -> WriteBatch {
+    let (mut batch, mut rng) = (WriteBatch::default(), rand_chacha::ChaCha8Rng::seed_from_u64(0));
+    for number in numbers {
+        let mut value = vec![0; 64 << 10];
+        rng.fill_bytes(&mut value);
+        batch.put(table, Bytes::copy_from_slice(&revision_key(id(number))), value.into());
+    }
+    batch
+}
+
+#[test]
+fn an_idle_store_frees_the_space_of_deleted_rows() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = StateStore::open(directory.path(), MemoryBudget::default(), data_key()).unwrap();
+    let (table, mut writer) = (store.keyspaces.current_versions.clone(), StateWriter::new(store).unwrap());
+    writer.write(BatchNumber(1), random_rows(Table::CurrentVersions, 0..512)).unwrap();
+    table.rotate_memtable_and_wait().unwrap();
+    let (mut deletes, before) = (WriteBatch::default(), writer.store.reader());
+    (16..512)
+        .for_each(|number| deletes.delete(Table::CurrentVersions, revision_key(id(number)).to_vec().into()));
+    writer.write(BatchNumber(2), deletes).unwrap();
+    writer.retire(id(1)).unwrap();
+    let rows =
+        |reader: &FjallReader| keys(reader, Table::CurrentVersions, &[], &[], Direction::Forward).len();
+    let (mut now, mut published) = (Instant::now(), writer.store.reader());
+    let mut step = |published: &mut FjallReader| {
+        now += Duration::from_secs(1);
+        if writer.free_space(now).unwrap() {
+            *published = writer.store.reader();
+        }
+    };
+    (0..10).for_each(|_| step(&mut published));
+    assert_eq!(rows(&before), 512);
+    drop(before);
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while crate::storage::disk_bytes(table.path()) > 4 << 20 {
+        assert!(Instant::now() < deadline, "the space of the deleted rows is still in use");
+        step(&mut published);
+        std::thread::park_timeout(Duration::from_millis(1));
+    }
+    assert_eq!(rows(&published), 16);
+}
+
+/// Compactions continue while the levels are merged. No deleted or replaced row may come back.
+#[test]
+fn merges_beside_writes_keep_the_newest_rows() {
+    let directory = tempfile::tempdir().unwrap();
+    let memory = MemoryBudget::of_process(Some(64 << 20));
+    let mut writer =
+        StateWriter::new(StateStore::open(directory.path(), memory, data_key()).unwrap()).unwrap();
+    let (mut model, mut rng) = (BTreeMap::new(), rand_chacha::ChaCha8Rng::seed_from_u64(1));
+    let (mut now, mut merges) = (Instant::now(), 0);
+    for round in 1..=600 {
+        let mut batch = WriteBatch::default();
+        for _ in 0..16 {
+            let key = Bytes::copy_from_slice(&(rng.next_u32() % 2_000).to_be_bytes());
+            // The store grows and shrinks in turns.
+            if round % 300 < 120 || rng.next_u32() % 16 == 0 {
+                let mut value = vec![0; 64 << 10];
+                rng.fill_bytes(&mut value);
+                model.insert(key.to_vec(), value.clone());
+                batch.put(Table::CurrentVersions, key, value.into());
+            } else {
+                model.remove(key.as_ref());
+                batch.delete(Table::CurrentVersions, key);
+            }
+        }
+        writer.write(BatchNumber(round), batch).unwrap();
+        // Pauses until the next merge has begun, or none is needed.
+        while round % 20 == 0 && !writer.reclaimer.is_idle() {
+            now += Duration::from_secs(60);
+            writer.free_space(now).unwrap();
+            if writer.reclaimer.merge.is_some() {
+                merges += 1;
+                break;
+            }
+            std::thread::park_timeout(Duration::from_millis(1));
+        }
+    }
+    let reader = writer.store.reader();
+    assert!(keys(&reader, Table::CurrentVersions, &[], &[], Direction::Forward).iter().eq(model.keys()));
+    for (key, value) in model {
+        assert!(reader.get(Table::CurrentVersions, &key).unwrap().unwrap() == value, "{key:?}");
+    }
+    assert!(merges > 0, "the test has caused no merge");
+}
+
+#[test]
+fn the_sizes_of_closed_parts_survive_a_restart() {
+    let directory = tempfile::tempdir().unwrap();
+    let open = || {
+        let store = StateStore::open(directory.path(), MemoryBudget::default(), data_key()).unwrap();
+        StateWriter::new(store).unwrap()
+    };
+    let mut writer = open();
+    for (part, first) in (1..).zip([2, 34, 66]) {
+        writer.write(BatchNumber(part), random_rows(Table::Revisions, first..first + 32)).unwrap();
+        // Closes the newest part.
+        writer.retire(id(4 * part.cast_signed())).unwrap();
+    }
+    assert!(writer.store.host.contains_key(part_name(34)).unwrap());
+    let bytes = writer.store.usage.bytes();
+    assert_eq!(bytes, (98 - 12) * (12 + (64 << 10)));
+    drop(writer);
+    assert_eq!(open().store.usage.bytes(), bytes);
+}

@@ -292,6 +292,7 @@ fn a_log_above_its_limit_is_reported_once_per_minute() {
     threads.join();
     assert_eq!(grown.iter().collect::<Vec<_>>(), [3 * 8_192], "only one warning per minute");
     assert_eq!(metrics.kept_bytes.get(), 4 * 8_192);
+    assert_eq!(std::fs::read_dir(home.path()).unwrap().count(), 4, "the removed segment has left no file");
     let (sender, _grown) = events::channel();
     let (wal, threads) = Wal::start_with(home.path(), LargeLog(sender), 20_000, true).unwrap();
     assert_eq!(wal.metrics().kept_bytes.get(), 4 * 8_192, "segments of an earlier process count");
