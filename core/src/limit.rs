@@ -48,6 +48,7 @@ limits! {
     PendingReads => "Limits::pending_reads",
     // Writes.
     ProposalBytes => "Member::proposals_bytes",
+    LargeWrites => "LARGE_WRITES_BYTES",
     PendingProposals => "Limits::pending_proposals",
     WaitingRequests => "MemberLimits::waiting_requests",
     UnappliedEntries => "Limits::unapplied_entries",

@@ -3,6 +3,7 @@
 pub(crate) mod budget;
 pub(crate) mod client;
 pub(crate) mod connection;
+mod large_writes;
 pub(crate) mod permit;
 pub(crate) mod refusals;
 pub(crate) mod timeout;
@@ -10,6 +11,7 @@ pub(crate) mod timeout;
 use crate::options::{Options, SNAPSHOTS_MAX};
 use budget::ByteBudget;
 use client::{Client, ClientId, Clients};
+use large_writes::LargeWrites;
 use refusals::Refusals;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
@@ -30,6 +32,7 @@ pub(crate) struct Limits {
     pub received: ByteBudget,
     /// One permit for each RPC that may still be opened.
     pub streams: Arc<Semaphore>,
+    pub large_writes: LargeWrites,
     pub refusals: Refusals,
     clients: Clients,
     snapshots: Arc<Semaphore>,
@@ -58,6 +61,7 @@ impl Limits {
             responses: ByteBudget::new(options.response_bytes),
             received: ByteBudget::new(options.received_bytes),
             streams: Arc::new(Semaphore::new(options.streams)),
+            large_writes: LargeWrites::new(),
             refusals: Refusals::default(),
             clients: Clients::default(),
             snapshots: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),

@@ -34,6 +34,7 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
+use tokio::sync::OwnedSemaphorePermit;
 
 /// A backend with the shared state of the client API.
 #[derive(Clone, Debug)]
@@ -60,7 +61,8 @@ pub(crate) struct Call {
 const SMALL_RESPONSE_BYTES: u64 = 64 << 10;
 /// Larger responses are read from the store on a blocking thread, while the worker serves other requests.
 const INLINE_RESPONSE_BYTES: u64 = 1 << 20;
-/// Searches of more keys run on a blocking thread, one at a time, because only processor time limits them.
+/// A read that searches more keys than this runs on a blocking thread. Such reads run one at a time, because
+/// they are limited only by processor time, not by a memory budget.
 const INLINE_SEARCHED_KEYS: u64 = 4_096;
 /// Peak memory of a response over gRPC as a multiple of its key-values: the key-values and the message.
 const COPIES: u64 = 2;
@@ -68,7 +70,8 @@ const COPIES: u64 = 2;
 const JSON_COPIES: u64 = 4;
 /// A linearizable read that takes longer counts as slow. etcd asks the leader again after this time.
 const SLOW_READ: Duration = Duration::from_millis(500);
-/// Maximum time that a response waits for memory: etcd's default timeout of a request.
+/// Maximum time that a response waits for memory, or a large write for its turn: etcd's default timeout of a
+/// request.
 const BUDGET_WAIT: Duration = Duration::from_secs(7);
 
 /// The cost of a read, which decides whether it runs on the worker or on a blocking thread.
@@ -123,6 +126,12 @@ impl Call {
         } else {
             error.into()
         }
+    }
+
+    /// How long the call may wait for a budget.
+    fn wait_limit(&self) -> Duration {
+        let left = |deadline: Instant| deadline.saturating_duration_since(Instant::now()).min(BUDGET_WAIT);
+        self.context.deadline.map_or(BUDGET_WAIT, left)
     }
 
     /// Waits until the client closes its connection. HTTP/1.1 has no other sign that a client no longer
@@ -193,8 +202,8 @@ impl<B: Backend> Service<B> {
         Ok(self.backend.current().auth().check_user(call.context.caller)?)
     }
 
-    /// Rejects the request if this member is a learner that cannot serve it, or has no leader but must. etcd
-    /// checks in this order.
+    /// Rejects the request if this member is a learner that cannot serve it, or if the request requires a
+    /// leader and there is none. etcd checks in this order.
     pub(crate) fn admit(&self, call: &Call, learner_serves: bool) -> Result<Status, ApiError> {
         let status = self.backend.status();
         if status.raft.is_learner && !learner_serves {
@@ -221,11 +230,8 @@ impl<B: Backend> Service<B> {
         if bytes <= SMALL_RESPONSE_BYTES {
             return Ok(ResponsePermit::default());
         }
-        let wait = call.context.deadline.map_or(BUDGET_WAIT, |deadline| {
-            deadline.saturating_duration_since(Instant::now()).min(BUDGET_WAIT)
-        });
         let taking = ResponsePermit::take(self.server.limits(), call.connection.as_ref(), bytes, progress);
-        tokio::time::timeout(wait, taking)
+        tokio::time::timeout(call.wait_limit(), taking)
             .await
             .map_err(|_| call.timeout_error(RequestError::TooManyRequests(Limit::ResponseBytes)))
     }
@@ -245,6 +251,10 @@ impl<B: Backend> Service<B> {
         };
         let _share = client.map(share).transpose()?;
         let mut timing = self.time(RequestKind::of(&command), KeyPrefix::of_command(&command), call);
+        let _turn = match self.server.limits().large_writes.must_wait(bytes) {
+            true => Some(Box::pin(self.large_write_turn(bytes, call)).await?),
+            false => None,
+        };
         let (context, mut timeline) = (Context { request_bytes: bytes, ..call.context }, Timeline::default());
         let result = self.backend.propose(command, context, &mut timeline).await;
         timing.timeline = Some(timeline);
@@ -253,6 +263,21 @@ impl<B: Backend> Service<B> {
             call.audit_entry.set_reply(reply);
         }
         timing.end(result)
+    }
+
+    /// A write that does not get its turn in time is never proposed.
+    async fn large_write_turn(
+        &self,
+        bytes: usize,
+        call: &Call,
+    ) -> Result<OwnedSemaphorePermit, RequestError> {
+        let (limit, turn) = (call.wait_limit(), self.server.limits().large_writes.turn(bytes));
+        let error = if limit < BUDGET_WAIT {
+            RequestError::TimedOut
+        } else {
+            RequestError::TooManyRequests(Limit::LargeWrites)
+        };
+        tokio::time::timeout(limit, turn).await.map_err(|_| error)
     }
 
     /// Starts to measure a request.

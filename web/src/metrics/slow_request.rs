@@ -12,8 +12,8 @@ use std::{borrow::Cow, net::SocketAddr, time::Duration};
 /// Bytes of a key in the log; longer keys are cut.
 const PREFIX_BYTES_MAX: usize = 64;
 
-/// A request that took longer than [`crate::Options::slow_request`] or [`crate::Options::slow_apply`]. The
-/// latter is for its last phase, which the host knows from `timeline`.
+/// A request that took longer than [`crate::Options::slow_request`], or had a last phase longer than
+/// [`crate::Options::slow_apply`]. The host computes the last phase from `timeline`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SlowRequest {
     pub kind: RequestKind,
@@ -23,7 +23,7 @@ pub struct SlowRequest {
     pub took: Duration,
     /// `None`: the request did not wait for the log, or its client has left before there was a response.
     pub timeline: Option<Timeline>,
-    /// Of the state that was read, or after the write.
+    /// The revision of the state that was read, or the revision after the write.
     pub revision: Option<Revision>,
     pub outcome: RequestOutcome,
 }
