@@ -105,12 +105,24 @@ enum Node<L: Leaf> {
     Inner(Arc<Inner<L>>),
 }
 
-#[derive(Clone)]
 struct Inner<L: Leaf> {
     /// One between each two children: greater than every key on its left, and at most the smallest key on its
     /// right. Copies of the node share the bounds, because they rarely change.
     bounds: Arc<[L::Key]>,
     children: Vec<Child<L>>,
+}
+
+impl<L: Leaf> Clone for Inner<L> {
+    fn clone(&self) -> Self {
+        // A copy increments the reference count of each child. In a large tree each count is a cache miss,
+        // and atomic increments wait for one miss after the other. These loads wait for all of them at once.
+        let count = |child: &Child<L>| match &child.node {
+            Node::Leaf(leaf) => Arc::strong_count(leaf),
+            Node::Inner(inner) => Arc::strong_count(inner),
+        };
+        core::hint::black_box(self.children.iter().map(count).sum::<usize>());
+        Self { bounds: Arc::clone(&self.bounds), children: self.children.clone() }
+    }
 }
 
 #[derive(Clone)]
