@@ -2,7 +2,7 @@
 //!
 //! - Servers: [`server::TestServer`] is a cluster with an API client for each member. [`process`] starts and
 //!   kills its processes, [`network`] partitions them, [`dns`] gives them names, [`collector`] receives their
-//!   spans, [`programs`] builds or finds their binaries.
+//!   spans, [`programs`] builds or finds their binaries, [`memory_limit`] limits their memory.
 //! - Requests: [`client`] sends them, [`message`] constructs them, [`stream`] reads watches.
 //! - Load: [`run::Run`] is a cluster under load. [`load`] contains the clients, [`recorder`] records their
 //!   operations, and [`witness`] reads the order of these operations from the Raft logs for the checker.
@@ -18,6 +18,7 @@ pub mod collector;
 pub mod dns;
 pub mod generator;
 pub mod load;
+pub mod memory_limit;
 pub mod message;
 pub mod network;
 pub mod open_loop;

@@ -1,8 +1,9 @@
-//! Measures etcd and Quorate in turns, and writes one report: [`speed`], [`footprint`] and [`never_stops`].
-//! docs/testing/benchmark.md describes the method.
+//! Measures etcd and Quorate in turns, and writes one report: [`speed`], [`footprint`], [`large`] and
+//! [`never_stops`]. docs/testing/benchmark.md describes the method.
 
 mod etcd_tool;
 mod footprint;
+mod large;
 mod never_stops;
 mod page;
 mod report;
@@ -11,6 +12,7 @@ mod speed;
 mod v2;
 
 use crate::harness::{
+    memory_limit::MemoryLimit,
     process::{Cluster, Server, Site},
     programs,
 };
@@ -34,8 +36,13 @@ pub struct Options {
     /// Run everything at tiny sizes. This shows that every row works; the figures mean nothing.
     #[arg(long)]
     smoke: bool,
-    /// Sections of the report to measure.
-    #[arg(long, value_delimiter = ',', default_value = "speed,footprint,never-stops")]
+    /// Sections of the report to measure. "large" and "little-memory" need root.
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "speed,footprint,never-stops",
+        default_value_if("smoke", "true", "speed,footprint,large,never-stops,little-memory")
+    )]
     sections: Vec<Section>,
     /// Measure only these rows, such as put-100,backup. "put" selects all rows that begin with "put-". With
     /// --v2 and --secure: parts of the rows' names.
@@ -77,7 +84,9 @@ pub struct Options {
 enum Section {
     Speed,
     Footprint,
+    Large,
     NeverStops,
+    LittleMemory,
 }
 
 fn seconds(text: &str) -> Result<Duration, Box<dyn Error + Send + Sync>> {
@@ -99,7 +108,7 @@ impl Options {
     }
 
     fn check_rows(&self) -> Result<(), String> {
-        let ids: Vec<_> = speed::ids().chain([footprint::ID]).chain(never_stops::ids()).collect();
+        let ids: Vec<_> = speed::ids().chain([footprint::ID, large::ID]).chain(never_stops::ids()).collect();
         match self.only.iter().find(|given| !ids.iter().any(|id| names(given, id))) {
             Some(unknown) if !self.v2 && !self.secure => {
                 Err(format!("--only: there is no row {unknown:?}; the rows are {}", ids.join(", ")))
@@ -154,9 +163,15 @@ fn measure(options: &Options, output: PathBuf) -> Result<Report, Box<dyn Error>>
     } else if options.secure {
         secure::run(&mut session)?;
     } else {
-        session.expect(speed::runs(options) + footprint::runs(options) + never_stops::runs(options));
+        session.expect(
+            speed::runs(options)
+                + footprint::runs(options)
+                + large::runs(options)
+                + never_stops::runs(options),
+        );
         speed::run(&mut session)?;
         footprint::run(&mut session)?;
+        large::run(&mut session)?;
         if options.smoke {
             // The elections and restarts of etcd alone would take half a minute.
             let others = session.contestants.drain(..session.contestants.len() - 1).count();
@@ -202,6 +217,30 @@ impl Contestant {
         cluster.start_all()?;
         Ok(cluster)
     }
+
+    /// Starts each member in a control group of its own, if there is a limit.
+    fn start_within(
+        &self,
+        size: usize,
+        flags: &[&str],
+        memory_bytes: Option<u64>,
+    ) -> Result<Limited, Box<dyn Error>> {
+        let mut limited = Limited { cluster: self.prepare(size, flags)?, limits: Vec::new() };
+        if let Some(bytes) = memory_bytes {
+            for member in &mut limited.cluster.members {
+                limited.limits.push(MemoryLimit::set(member, bytes)?);
+            }
+        }
+        limited.cluster.start_all()?;
+        Ok(limited)
+    }
+}
+
+/// A cluster with the memory limits of its members. The members must end first, so the order of the fields
+/// matters.
+struct Limited {
+    cluster: Cluster,
+    limits: Vec<MemoryLimit>,
 }
 
 /// One execution of the benchmark.

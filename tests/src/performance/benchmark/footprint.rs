@@ -105,7 +105,7 @@ pub async fn fill(
     Ok(())
 }
 
-fn mib(bytes: u64) -> f64 {
+pub fn mib(bytes: u64) -> f64 {
     bytes as f64 / f64::from(1 << 20)
 }
 

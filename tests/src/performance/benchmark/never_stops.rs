@@ -4,7 +4,7 @@
 mod events;
 
 use super::{
-    Contestant, Options, QUOTA, Section, Session,
+    Contestant, Limited, Options, QUOTA, Section, Session,
     footprint::fill,
     report::{Pause, percentiles_ms},
     settle,
@@ -28,6 +28,8 @@ const MEMBERS: usize = 3;
 const WRITTEN_KEYS: usize = 10_000;
 const VALUE_BYTES: usize = 256;
 const LARGE_VALUE_BYTES: usize = 64 << 10;
+/// Memory of each member in the section `little-memory`.
+const LITTLE_MEMORY_BYTES: u64 = 512_000_000;
 const POLL: Duration = Duration::from_millis(20);
 /// Time limit for each step of an event.
 const STEP_LIMIT: Duration = Duration::from_secs(180);
@@ -42,6 +44,8 @@ struct Sizes {
     large_values: usize,
     readers: usize,
     leases: usize,
+    /// `None` in a smoke run, which must not need root.
+    little_memory_bytes: Option<u64>,
     /// Duration of an event that has no end of its own.
     hold: Duration,
     /// Duration of the writes before and after an event.
@@ -61,6 +65,7 @@ impl Sizes {
                 large_values: 16,
                 readers: 2,
                 leases: 100,
+                little_memory_bytes: None,
                 hold: Duration::from_millis(50),
                 margin: Duration::from_millis(20),
                 write_limit: Duration::from_millis(500),
@@ -74,6 +79,7 @@ impl Sizes {
             large_values: (1 << 30) / LARGE_VALUE_BYTES,
             readers: 50,
             leases: 100_000,
+            little_memory_bytes: Some(LITTLE_MEMORY_BYTES),
             hold: options.event_seconds,
             margin: Duration::from_millis(500),
             write_limit: Duration::from_secs(5),
@@ -88,7 +94,10 @@ pub fn ids() -> impl Iterator<Item = &'static str> {
 
 /// The selected events, each with its number of runs in a round.
 fn selected(options: &Options) -> impl Iterator<Item = (&'static Event, usize)> {
-    let events = EVENTS.iter().filter(|event| options.selects(Section::NeverStops, event.id));
+    let section = |event: &Event| {
+        if event.store == Store::LittleMemory { Section::LittleMemory } else { Section::NeverStops }
+    };
+    let events = EVENTS.iter().filter(move |event| options.selects(section(event), event.id));
     events.map(|event| (event, if options.smoke { 1 } else { event.repeats }))
 }
 
@@ -104,23 +113,22 @@ pub fn run(session: &mut Session) -> Result<(), Box<dyn Error>> {
     // A worker thread closes dropped connections at once. Open ones would delay the stop of a member.
     let runtime = own_thread()?;
     for _ in 0..options.rounds(1) {
-        let mut clusters: Vec<Option<Cluster>> = session.contestants.iter().map(|_| None).collect();
+        let mut clusters: Vec<Option<Limited>> = session.contestants.iter().map(|_| None).collect();
+        let mut store = None;
         for (number, (event, repeats)) in selected(options).enumerate() {
-            // Filling takes a minute, so the events on many keys share their clusters.
-            let shares = event.store == Store::ManyKeys;
-            if !shares {
+            // Filling takes a minute, so consecutive events on the same store share their clusters.
+            if store.replace(event.store) != Some(event.store) {
                 clusters.fill_with(|| None);
             }
             let mut row = session.report.never_stops.remove(number);
             session.alternate(&mut row, repeats, |at| {
                 let prepare = || prepare(session, &runtime, &session.contestants[at], event.store, sizes);
-                let mut cluster = clusters[at].take().map_or_else(prepare, Ok)?;
-                let pause = measure(&runtime, &mut cluster, event, sizes)?;
-                if shares {
-                    cluster.start_all()?;
-                    settle(&cluster, sizes.settle_limit);
-                    clusters[at] = Some(cluster);
-                }
+                let mut limited = clusters[at].take().map_or_else(prepare, Ok)?;
+                let pause = measure(&runtime, &mut limited.cluster, event, sizes)?;
+                // Otherwise the background work of one server could disturb the next.
+                limited.cluster.start_all()?;
+                settle(&limited.cluster, sizes.settle_limit);
+                clusters[at] = Some(limited);
                 Ok(pause)
             });
             session.report.never_stops.insert(number, row);
@@ -140,21 +148,24 @@ fn prepare(
     contestant: &Contestant,
     store: Store,
     sizes: Sizes,
-) -> Result<Cluster, Box<dyn Error>> {
-    let cluster = contestant.start(MEMBERS, &QUOTA)?;
+) -> Result<Limited, Box<dyn Error>> {
+    let memory_bytes = sizes.little_memory_bytes.filter(|_| store == Store::LittleMemory);
+    let limited = contestant.start_within(MEMBERS, &QUOTA, memory_bytes)?;
     let (puts, keys, value_bytes, clients) = match store {
         Store::ManyKeys => (sizes.revisions, sizes.keys, VALUE_BYTES, 1_000),
-        Store::LargeValues => (sizes.large_values, sizes.large_values, LARGE_VALUE_BYTES, 32),
-        Store::Empty => return Ok(cluster),
+        Store::LargeValues | Store::LittleMemory => {
+            (sizes.large_values, sizes.large_values, LARGE_VALUE_BYTES, 32)
+        }
+        Store::Empty => return Ok(limited),
     };
     session.show(&format!("{MEMBERS} x {}: writing {keys} keys of {value_bytes} B", contestant.name));
-    runtime.block_on(fill(&cluster, puts, clients, |number| PutRequest {
+    runtime.block_on(fill(&limited.cluster, puts, clients, |number| PutRequest {
         key: format!("k/{:08}", number % keys).into(),
         value: value(number, value_bytes),
         ..PutRequest::default()
     }))?;
-    settle(&cluster, sizes.settle_limit);
-    Ok(cluster)
+    settle(&limited.cluster, sizes.settle_limit);
+    Ok(limited)
 }
 
 fn measure(
@@ -178,7 +189,7 @@ fn measure(
         })
     };
     write_margin()?;
-    let begin = Instant::now();
+    let (term, begin) = (scene.term()?, Instant::now());
     let note = (event.run)(&mut scene)?;
     let event_s = begin.elapsed().as_secs_f64();
     write_margin()?;
@@ -196,6 +207,7 @@ fn measure(
         writes: latencies.count(),
         retried: during().filter(|write| write.is_retried).count(),
         failed: during().filter(|write| !write.is_acknowledged).count(),
+        elections: scene.term()? - term,
         event_s,
         note,
         timeline: timeline(&writes, start, begin, end),

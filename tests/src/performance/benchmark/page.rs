@@ -50,6 +50,7 @@ fn footprint(report: &Report) -> String {
     let plot =
         |row| bars("Less is better", FOOTPRINTS.map(|(name, figure)| Group::of(name, row, figure)).into());
     section(&report.footprints(), &plots("wide", report.footprint.iter().map(plot)), "")
+        + &section(&report.large_stores(), "", "")
 }
 
 fn never_stops(report: &Report) -> String {

@@ -25,6 +25,7 @@ pub struct Report {
     pub servers: Vec<String>,
     pub speed: Vec<Row<Figures>>,
     pub footprint: Vec<Row<Footprint>>,
+    pub large: Vec<Row<Large>>,
     pub never_stops: Vec<Row<Pause>>,
 }
 
@@ -79,6 +80,26 @@ pub const FOOTPRINTS: [(&str, Figure<Footprint>); 6] = [
     ("start after kill -9, s", |run| run.start_s),
 ];
 
+/// CPU times are for one operation. All figures but the first are those of the large store.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Large {
+    pub small_put_us: f64,
+    pub put_us: f64,
+    pub put_ratio: f64,
+    pub get_us: f64,
+    pub resident_mib: f64,
+    pub start_s: f64,
+}
+
+const LARGE: [(&str, Figure<Large>); 6] = [
+    ("CPU of a put with 10,000 keys, µs", |run| run.small_put_us),
+    ("CPU of a put with 10,000,000 keys, µs", |run| run.put_us),
+    ("ratio of these two", |run| run.put_ratio),
+    ("CPU of a get from the disk, µs", |run| run.get_us),
+    ("resident memory, MiB", |run| run.resident_mib),
+    ("start after kill -9, s", |run| run.start_s),
+];
+
 /// The writes during one event.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Pause {
@@ -91,6 +112,8 @@ pub struct Pause {
     pub writes: u64,
     pub retried: usize,
     pub failed: usize,
+    /// By how much the term has risen.
+    pub elections: u64,
     pub event_s: f64,
     pub note: String,
     /// Seconds since the event began, each with the longest wait of a write that was due then, in ms.
@@ -279,7 +302,7 @@ impl Report {
         let mut all = Self::default();
         for path in paths {
             let read = || Ok::<Self, Box<dyn Error>>(serde_json::from_slice(&fs::read(path)?)?);
-            let Self { mut setting, servers, speed, footprint, never_stops } =
+            let Self { mut setting, servers, speed, footprint, large, never_stops } =
                 read().map_err(|error| format!("--merge {}: {error}", path.display()))?;
             if !all.servers.is_empty() && all.servers != servers {
                 let (path, expected) = (path.display(), &all.servers);
@@ -290,6 +313,7 @@ impl Report {
             all.setting.extend(setting);
             add(&mut all.speed, speed);
             add(&mut all.footprint, footprint);
+            add(&mut all.large, large);
             add(&mut all.never_stops, never_stops);
         }
         Ok(all)
@@ -300,8 +324,9 @@ impl Report {
         fn failed<T>(rows: &[Row<T>]) -> usize {
             rows.iter().filter_map(|row| row.outcomes.last()?.failure.as_ref()).count()
         }
-        let failed = failed(&self.speed) + failed(&self.footprint) + failed(&self.never_stops);
-        (self.speed.len() + self.footprint.len() + self.never_stops.len() - failed, failed)
+        let failed =
+            failed(&self.speed) + failed(&self.footprint) + failed(&self.large) + failed(&self.never_stops);
+        (self.speed.len() + self.footprint.len() + self.large.len() + self.never_stops.len() - failed, failed)
     }
 
     pub fn save(&self, path: &Path) -> Result<(), Box<dyn Error>> {
@@ -316,7 +341,14 @@ impl Report {
     }
 
     pub fn markdown(&self) -> String {
-        let tables = [self.rates(), self.latencies(), self.footprints(), self.pauses(), self.events()];
+        let tables = [
+            self.rates(),
+            self.latencies(),
+            self.footprints(),
+            self.large_stores(),
+            self.pauses(),
+            self.events(),
+        ];
         let tables: String =
             tables.iter().filter(|table| !table.rows.is_empty()).map(Table::markdown).collect();
         format!("{}\n{tables}", self.setting.join(" "))
@@ -403,6 +435,19 @@ impl Report {
         }
     }
 
+    pub fn large_stores(&self) -> Table {
+        let rows = |row| LARGE.map(|(name, figure)| [vec![name.into()], Row::compare(row, figure)].concat());
+        Table {
+            title: "More data than memory",
+            explanation: "One member with 2 GB of memory, and 10,000,000 keys of 32 B with values of 1 KB. The \
+                puts of 100 clients replace keys all over the store.",
+            head: [vec!["measure".into()], self.compared_heads("", "ratio")].concat(),
+            rows: self.large.iter().flat_map(rows).collect(),
+            is_numeric: true,
+            failures: self.large.iter().flat_map(Row::failures).collect(),
+        }
+    }
+
     pub fn pauses(&self) -> Table {
         let row = |row: &Row<Pause>| {
             let gaps = row.cells(|outcome| outcome.spread(|run| run.gap_ms).map(Spread::with_extremes));
@@ -410,9 +455,14 @@ impl Report {
                 row.cells(|outcome| outcome.spread(|run| run.longest_ms).map(|all| number(all.most)));
             let failed = row
                 .cells(|outcome| Some(outcome.runs.iter().map(|run| run.failed).sum::<usize>().to_string()));
-            [vec![row.name.clone()], gaps, slowest, failed].concat()
+            let p99 = row.cells(|outcome| outcome.spread(|run| run.p99_ms).map(|all| number(all.median)));
+            let elections =
+                row.cells(|outcome| Some(outcome.runs.iter().map(|run| run.elections).max()?.to_string()));
+            [vec![row.name.clone()], gaps, p99, slowest, failed, elections].concat()
         };
-        let heads = [" gap ms", " slowest ms", " failed"].map(|unit| self.event_heads(unit)).concat();
+        let heads = [" gap ms", " p99 ms", " slowest ms", " failed", " elections"]
+            .map(|unit| self.event_heads(unit))
+            .concat();
         Table {
             title: "Never stops",
             explanation: "Three members receive 2,000 writes per second. The gap is the longest time between \

@@ -3,7 +3,7 @@
 use super::{MEMBERS, POLL, STEP_LIMIT, Sizes, wait_until};
 use crate::harness::{
     client::Client,
-    closed_loop::{self, Until},
+    closed_loop::{self, Until, value},
     generator::{self, Connection, Failure, fields},
     message,
     open_loop::fill_with,
@@ -33,6 +33,7 @@ const STALLED_WINDOW: u32 = 65_535;
 /// The keys of leases are counted in only one of these folders, because counting all would delay writes.
 const LEASE_FOLDERS: usize = 100;
 const STATUS_LIMIT: Duration = Duration::from_secs(1);
+const FLOOD_VALUE_BYTES: usize = 1_000_000;
 const REJECTED_PAUSE: Duration = Duration::from_millis(100);
 
 /// The content of the store before an event, below `k/`.
@@ -40,6 +41,8 @@ const REJECTED_PAUSE: Duration = Duration::from_millis(100);
 pub enum Store {
     ManyKeys,
     LargeValues,
+    /// The same values, in members with little memory.
+    LittleMemory,
     Empty,
 }
 
@@ -62,8 +65,12 @@ const fn event(id: &'static str, name: &'static str, repeats: usize, run: fn(&mu
     Event { id, name, store: Store::ManyKeys, repeats, prepare: |_| Ok(()), run }
 }
 
+const fn in_little_memory(id: &'static str, name: &'static str, run: fn(&mut Scene) -> Note) -> Event {
+    Event { store: Store::LittleMemory, ..event(id, name, 1, run) }
+}
+
 /// The watcher needs the history, so it precedes the compaction. The delete is last on its store.
-pub static EVENTS: [Event; 14] = [
+pub static EVENTS: [Event; 18] = [
     event("quiet", "nothing else", 1, quiet),
     event("watcher-behind", "a watcher 500,000 revisions behind", 1, watcher_behind),
     event("watcher-stalled", "200 stalled watch streams", 1, stalled_watchers),
@@ -82,6 +89,10 @@ pub static EVENTS: [Event; 14] = [
         ..event("expiry", "100,000 leases expire at once", 1, expiry)
     },
     Event { store: Store::LargeValues, ..event("readers", "50 clients read ranges of 1 GiB", 1, readers) },
+    in_little_memory("little-quiet", "512 MB: nothing else", quiet),
+    in_little_memory("little-readers", "512 MB: 50 clients read ranges of 1 GiB", readers),
+    in_little_memory("little-stalled", "512 MB: 50 clients stop reading such ranges", stalled_readers),
+    in_little_memory("little-flood", "512 MB: 50 clients put values of 1 MB", flood),
 ];
 
 #[derive(Debug)]
@@ -102,6 +113,18 @@ impl Scene<'_> {
 
     fn status(&self, member: &Member) -> Result<StatusResponse, Box<dyn Error>> {
         Ok(self.runtime.block_on(Client::new(&member.client, STATUS_LIMIT)?.status())?)
+    }
+
+    /// The highest term of the members. Fails if one has ended by itself.
+    pub fn term(&self) -> Result<u64, Box<dyn Error>> {
+        let mut running = self.cluster.members.iter().filter(|member| member.pid().is_some());
+        running.try_fold(0, |term: u64, member| {
+            if member.has_ended()? {
+                return Err(format!("{} has ended; its log:\n{}", member.name, member.log_text()?).into());
+            }
+            let client = Client::new(&member.client, STEP_LIMIT)?;
+            Ok(term.max(self.runtime.block_on(client.status())?.raft_term))
+        })
     }
 
     fn id(&self, member: &Member) -> Result<u64, Box<dyn Error>> {
@@ -344,5 +367,47 @@ fn readers(scene: &mut Scene) -> Note {
         }
         let mib = connections.iter().map(Connection::received_bytes).sum::<u64>() >> 20;
         Ok(format!("{mib} MiB read, {} ranges rejected", rejected.get()))
+    })
+}
+
+/// Each client requests the whole store, and reads no more of the response than its first window.
+fn stalled_readers(scene: &mut Scene) -> Note {
+    let open = async |member: &Member| {
+        let channel = member.endpoint()?.initial_stream_window_size(STALLED_WINDOW).connect().await?;
+        let mut call = tonic::client::Grpc::new(channel);
+        call.ready().await?;
+        let request = tonic::Request::new(message::range("k/", "k0"));
+        let path = tonic::codegen::http::uri::PathAndQuery::from_static(generator::RANGE);
+        let codec = tonic_prost::ProstCodec::<RangeRequest, ()>::default();
+        // A rejected client has nothing to read.
+        Ok::<_, Box<dyn Error>>(call.server_streaming(request, path, codec).await.ok())
+    };
+    scene.runtime.block_on(async {
+        let members = scene.cluster.members.iter().cycle().take(scene.sizes.readers);
+        let (responses, ()) =
+            tokio::join!(try_join_all(members.map(open)), tokio::time::sleep(scene.sizes.hold));
+        Ok(format!("{} responses were begun", responses?.iter().flatten().count()))
+    })
+}
+
+fn flood(scene: &mut Scene) -> Note {
+    let (written, rejected, start) = (Cell::new(0), Cell::new(0), Instant::now());
+    let write = async |(client, connection): (usize, &Connection)| {
+        while start.elapsed() < scene.sizes.hold {
+            let value = value(written.get(), FLOOD_VALUE_BYTES);
+            let put = PutRequest { value, ..message::put(&format!("flood/{client}"), "") };
+            if connection.discard(generator::PUT, &put).await.is_ok() {
+                written.set(written.get() + 1);
+            } else {
+                rejected.set(rejected.get() + 1);
+                tokio::time::sleep(REJECTED_PAUSE).await;
+            }
+        }
+    };
+    scene.runtime.block_on(async {
+        let connections = Connection::open_many(&scene.cluster.addresses(), scene.sizes.readers).await?;
+        join_all(connections.iter().enumerate().map(write)).await;
+        let rate = written.get() as f64 / start.elapsed().as_secs_f64();
+        Ok(format!("{rate:.0} MB/s written, {} puts rejected", rejected.get()))
     })
 }

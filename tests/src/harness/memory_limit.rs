@@ -1,0 +1,42 @@
+//! A control group that limits the memory of a member, as a container does. The page cache counts, too.
+//! Creating one needs root.
+
+use super::process::Member;
+use std::{
+    error::Error,
+    fs,
+    path::{Path, PathBuf},
+    sync::atomic::{AtomicU32, Ordering},
+};
+
+/// The folder of the hierarchy and the file with the limit, in versions 1 and 2 of control groups.
+const VERSIONS: [(&str, &str); 2] =
+    [("/sys/fs/cgroup/memory", "memory.limit_in_bytes"), ("/sys/fs/cgroup", "memory.max")];
+
+/// Must be dropped after its member has ended.
+#[derive(Debug)]
+pub struct MemoryLimit(PathBuf);
+
+impl MemoryLimit {
+    /// Applies from the member's next start on.
+    pub fn set(member: &mut Member, bytes: u64) -> Result<Self, Box<dyn Error>> {
+        static CREATED: AtomicU32 = AtomicU32::new(0);
+        let (root, file) = VERSIONS[usize::from(!Path::new(VERSIONS[0].0).is_dir())];
+        let name =
+            format!("quorate-tests-{}-{}", std::process::id(), CREATED.fetch_add(1, Ordering::Relaxed));
+        let limit = Self(Path::new(root).join(name));
+        let folder = limit.0.display();
+        fs::create_dir(&limit.0)
+            .and_then(|()| fs::write(limit.0.join(file), bytes.to_string()))
+            .map_err(|error| format!("cannot create the control group {folder}: {error}; run as root"))?;
+        let enter = format!(r#"echo $$ > {folder}/cgroup.procs && exec "$0" "$@""#);
+        member.wrapper = vec!["/bin/sh".into(), "-c".into(), enter];
+        Ok(limit)
+    }
+}
+
+impl Drop for MemoryLimit {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir(&self.0);
+    }
+}
