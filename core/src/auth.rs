@@ -8,11 +8,13 @@
 mod change;
 mod error;
 mod grants;
+mod interval;
 mod rows;
 mod rules;
 
 pub use change::AuthChange;
 pub use error::AuthError;
+pub use interval::Interval;
 pub(crate) use rows::{read, write_changed};
 pub use rules::Caller;
 
@@ -48,11 +50,13 @@ pub enum PermissionKind {
 }
 
 impl PermissionKind {
-    const fn reads(self) -> bool {
+    #[must_use]
+    pub const fn reads(self) -> bool {
         matches!(self, Self::Read | Self::ReadWrite)
     }
 
-    const fn writes(self) -> bool {
+    #[must_use]
+    pub const fn writes(self) -> bool {
         matches!(self, Self::Write | Self::ReadWrite)
     }
 }
@@ -62,6 +66,14 @@ impl PermissionKind {
 pub struct Permission {
     pub kind: PermissionKind,
     pub range: KeyRange,
+}
+
+impl Permission {
+    /// Whether the key is in the range of this permission.
+    #[must_use]
+    pub fn covers(&self, key: &[u8]) -> bool {
+        Interval::of(&self.range).contains(key)
+    }
 }
 
 /// Stored. Fields are append-only, with a new version of the row's frame.
@@ -205,7 +217,8 @@ impl Auth {
     }
 
     /// Bytes that users and roles count against the quota.
-    pub(crate) const fn bytes(&self) -> u64 {
+    #[must_use]
+    pub const fn bytes(&self) -> u64 {
         self.bytes as u64
     }
 

@@ -21,6 +21,7 @@ extern crate alloc;
 pub mod admission;
 pub mod auth;
 pub mod backup;
+pub mod browse;
 pub mod codec;
 pub mod command;
 pub mod consensus;

@@ -172,6 +172,7 @@ pub struct Config {
     pub strict_reconfig_check: bool,
     pub learners_max: usize,
     pub gateway: bool,
+    pub console: bool,
     pub v2: V2Access,
     pub extensive_metrics: bool,
     /// Requests that take longer are logged.
@@ -343,6 +344,7 @@ impl Config {
             strict_reconfig_check: flag(given, "strict-reconfig-check")?,
             learners_max: number(given, "max-learners")?,
             gateway: flag(given, "enable-grpc-gateway")?,
+            console: flag(given, "console")?,
             v2: match (flag(given, "enable-v2")?, given.is_set("enable-v2")) {
                 (false, _) => V2Access::Off,
                 (true, false) => V2Access::Guarded,

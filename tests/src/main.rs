@@ -17,7 +17,8 @@ use performance::{benchmark, maintenance};
 use security::{encryption, secure};
 use std::process::ExitCode;
 use usage::{
-    clients, deployments, discovery, examples, kubernetes, logs, recipes, scenarios, service, tracing,
+    clients, console, deployments, discovery, examples, kubernetes, logs, recipes, scenarios, service,
+    tracing,
 };
 
 /// Test suites that run real server processes. etcd, etcdctl and etcd's benchmark 3.7.1 are built into
@@ -86,6 +87,8 @@ enum Suite {
     Clients(clients::Options),
     /// Run the programs in tests/examples and kill the leader under each; every program must continue.
     Examples(examples::Options),
+    /// Use every page of the web console in Chromium, against three members.
+    Console(console::Options),
     /// Start members with deployment commands and variables published for etcd, each in its own container.
     Deployments(deployments::Options),
     /// Start new clusters of etcd and Quorate whose members find each other by DNS or through another
@@ -139,6 +142,7 @@ fn main() -> ExitCode {
         Suite::Encryption => encryption::run(),
         Suite::Clients(options) => clients::run(&options),
         Suite::Examples(options) => examples::run(&options),
+        Suite::Console(options) => console::run(&options),
         Suite::Deployments(options) => deployments::run(&options),
         Suite::Discovery => discovery::run(),
         Suite::Service => service::run(),

@@ -1,6 +1,7 @@
 //! Suites that use a cluster as programs, published clients and deployments do.
 
 pub mod clients;
+pub mod console;
 pub mod deployments;
 pub mod discovery;
 pub mod examples;

@@ -83,6 +83,10 @@ pub enum ApiError {
     /// Invalid `grpc-timeout` over the gateway.
     InvalidTimeout(String),
     UnknownHealthService,
+    /// A page of another site has made a browser send the request.
+    CrossOrigin,
+    /// The leader has not handed over for the console; the text says why.
+    NotTransferred(String),
     NotFound,
     MethodNotAllowed,
     /// An error of a request that a lock or election has made for the client, see [`Self::relayed`].
@@ -334,6 +338,11 @@ impl ApiError {
             Self::VerifyOnly => (Unknown, FORM, "auth: token signing attempted with verify-only key"),
             Self::PasswordTooLong => (Unknown, FORM, "bcrypt: password length exceeds 72 bytes"),
             Self::UnknownHealthService => (NotFound, FORM, "unknown service"),
+            Self::CrossOrigin => (
+                PermissionDenied,
+                FORM,
+                "requests from this origin are not allowed: add the origin to --cors",
+            ),
             Self::NotFound => (NotFound, FORM, "Not Found"),
             Self::MethodNotAllowed => (Unimplemented, FORM, "Method Not Allowed"),
             Self::SessionExpired => (Unknown, RAFT, "mutex: session is expired"),
@@ -347,6 +356,10 @@ impl ApiError {
             }
             Self::MessageCut => (Unknown, FORM, "unexpected EOF"),
             Self::MessageMissing => (Unknown, FORM, "EOF"),
+            Self::NotTransferred(reason) => {
+                let text = format!("the leader has not handed over: {reason}");
+                return ErrorReply { code: FailedPrecondition, v2: FORM, text: text.into() };
+            }
             Self::UnknownEncoding(name) => {
                 let text = format!("grpc: Decompressor is not installed for grpc-encoding {name:?}");
                 return ErrorReply { code: Unimplemented, v2: FORM, text: text.into() };

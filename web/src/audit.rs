@@ -22,8 +22,8 @@ use std::{
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
-pub(crate) use subject::Audit;
-use subject::{Span, Subject};
+use subject::Span;
+pub(crate) use subject::{Audit, Subject};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use tonic::Code;
 

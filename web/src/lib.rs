@@ -1,5 +1,5 @@
-//! The client API: gRPC services, the JSON gateway, the v2 API, health checks and metrics, over one
-//! [`backend::Backend`].
+//! The client API: gRPC services, the JSON gateway, the v2 API, the web console, health checks and metrics,
+//! over one [`backend::Backend`].
 //!
 //! The host makes one [`ServerContext`] for the process. Each of its workers then passes its own backend to
 //! [`grpc_routes`] for HTTP/2 and to [`configure_http`] for HTTP/1.1.
@@ -8,6 +8,7 @@ pub mod api_error;
 mod audit;
 mod auth;
 pub mod backend;
+mod console;
 pub mod etcd_entry;
 mod events;
 pub mod grpc;
@@ -25,6 +26,11 @@ mod v2;
 
 pub use audit::AuditLog;
 pub use auth::tokens::{JsonTokens, SignMethod};
+pub use console::{
+    json::HexId,
+    observations::{Event, Observations},
+    reports::AskMember,
+};
 pub use events::{FailedLogin, ServerEvent};
 pub use grpc::{ResponseBody, Routes};
 pub use http::middleware::handle_http;
@@ -76,5 +82,11 @@ pub fn configure_http<B: Backend>(
         }
         ops::configure(config, &service);
         gateway::configure(config, &service);
+        console::configure(config, &service);
     }
+}
+
+/// Answers a question that another member has sent through its [`AskMember`].
+pub async fn answer_member<B: Backend>(backend: B, server: ServerContext, question: Vec<u8>) -> Vec<u8> {
+    console::reports::answer(&Service::new(backend, server), &question).await
 }

@@ -10,7 +10,7 @@ pub(crate) mod timeout;
 
 use crate::options::{Options, SNAPSHOTS_MAX};
 use budget::ByteBudget;
-use client::{Client, ClientId, Clients};
+use client::{Client, ClientId, Clients, ConnectedClient};
 use large_writes::LargeWrites;
 use refusals::Refusals;
 use std::sync::Arc;
@@ -73,6 +73,10 @@ impl Limits {
 
     pub fn client(&self, id: ClientId) -> Arc<Client> {
         self.clients.get(id, &self.options)
+    }
+
+    pub fn connected_clients(&self) -> Vec<ConnectedClient> {
+        self.clients.connected(&self.options)
     }
 
     /// Admits the download of a snapshot; `None` if [`SNAPSHOTS_MAX`] are running.

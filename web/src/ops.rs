@@ -1,6 +1,6 @@
 //! Endpoints for operators. Only `/config/local/log` needs authentication: the others change nothing.
 
-mod health;
+pub(crate) mod health;
 pub(crate) mod log_level;
 mod metrics;
 

@@ -74,6 +74,8 @@ pub struct Options {
     pub hosts: Hosts,
     /// Whether `/v3/` is served (`--enable-grpc-gateway`).
     pub gateway: bool,
+    /// Whether the web console is served (`--console`). It also needs the gateway.
+    pub console: bool,
     pub v2: V2Access,
     /// A request that takes longer is reported as slow (`--warning-unary-request-duration`).
     pub slow_request: Duration,
@@ -106,6 +108,7 @@ impl Default for Options {
             cors: Cors::default(),
             hosts: Hosts::default(),
             gateway: true,
+            console: true,
             v2: V2Access::default(),
             slow_request: Duration::from_millis(300),
             slow_apply: Duration::from_millis(100),

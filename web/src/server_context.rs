@@ -7,6 +7,7 @@ use crate::{
         passwords::Passwords,
         tokens::{JsonTokens, Tokens},
     },
+    console::{Console, observations::Observations, reports::AskMember},
     events::{Events, ServerEvent},
     limits::{
         Limits,
@@ -40,6 +41,7 @@ struct Parts {
     metrics: Metrics,
     events: Arc<Events>,
     audit: Option<AuditLog>,
+    console: Console,
     passwords: Passwords,
     tokens: Tokens,
     spans: OnceLock<SpanSource>,
@@ -55,12 +57,17 @@ impl ServerContext {
     /// of the client API.
     #[must_use]
     pub fn new(options: Options, registry: Registry) -> Self {
-        Self::with_audit_log(options, registry, None)
+        Self::with_logs(options, registry, None, Observations::default())
     }
 
-    /// As [`Self::new`], with an audit log.
+    /// As [`Self::new`], with an audit log, and with the host's observations for the console.
     #[must_use]
-    pub fn with_audit_log(options: Options, mut registry: Registry, audit: Option<AuditLog>) -> Self {
+    pub fn with_logs(
+        options: Options,
+        mut registry: Registry,
+        audit: Option<AuditLog>,
+        observations: Observations,
+    ) -> Self {
         let (options, events) = (Arc::new(options), Arc::new(Events::default()));
         let limits = Arc::new(Limits::new(Arc::clone(&options)));
         registry.register_collector(Box::new(limits.refusals.clone()));
@@ -69,6 +76,7 @@ impl ServerContext {
             metrics: Metrics::register(registry, &options, Arc::clone(&events)),
             events,
             audit,
+            console: Console::new(observations),
             passwords: Passwords::new(options.bcrypt_cost),
             tokens: Tokens::new(options.auth_token_ttl),
             spans: OnceLock::new(),
@@ -88,7 +96,7 @@ impl ServerContext {
 
     /// For the host: counts a connection that is rejected or closed because of a limit.
     pub fn refused(&self, limit: Limit) {
-        self.0.limits.refusals.add(limit);
+        self.0.limits.refusals.add(limit, None);
     }
 
     /// For the host: measures the commands that its state machine applies.
@@ -114,6 +122,16 @@ impl ServerContext {
         let _ = self.0.log_control.set(control);
     }
 
+    #[must_use]
+    pub fn observations(&self) -> &Observations {
+        &self.0.console.observations
+    }
+
+    /// For the host: lets the console reach the other members. Only the first call has an effect.
+    pub fn reach_members(&self, ask: AskMember) {
+        let _ = self.0.console.reports.ask.set(ask);
+    }
+
     /// For the host: traces requests from now on. Only the first source is kept.
     pub fn trace(&self, spans: SpanSource) {
         let _ = self.0.spans.set(spans);
@@ -130,10 +148,14 @@ impl ServerContext {
     }
 
     /// Counts an error that a client receives, if a limit has caused it.
-    pub(crate) fn counted(&self, error: impl Into<ApiError>) -> ApiError {
+    pub(crate) fn counted(&self, error: impl Into<ApiError>, connection: Option<&Connection>) -> ApiError {
         let error = error.into();
-        self.0.limits.refusals.add_error(&error);
+        self.0.limits.refusals.add_error(&error, connection.map(Connection::client_id));
         error
+    }
+
+    pub(crate) fn console(&self) -> &Console {
+        &self.0.console
     }
 
     pub(crate) fn limits(&self) -> &Arc<Limits> {

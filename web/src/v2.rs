@@ -78,7 +78,7 @@ async fn serve<B: Backend>(
     payload: Payload,
 ) -> Result<HttpResponse, Error> {
     let connection = request.conn_data::<Connection>().cloned();
-    let failed = |error: ApiError| from_api_error(service.server.counted(error));
+    let failed = |error: ApiError| from_api_error(service.server.counted(error, request.conn_data()));
     let call = Call::new(|_| None, None, Source::Gateway, connection).map_err(failed)?;
     let call = Call { audit_entry: audit::entry_of(request), ..call };
     service.admit(&call, false).map_err(failed)?;
@@ -133,7 +133,7 @@ async fn body<B: Backend>(
     while body
         .read_more()
         .await
-        .map_err(|error| service.server.counted(error))
+        .map_err(|error| service.server.counted(error, request.conn_data()))
         .map_err(|error| Error::of_request(ErrorCode::InvalidForm, error.reply().text.into_owned()))?
     {}
     Ok(body.bytes)
@@ -149,7 +149,7 @@ async fn get<B: Backend>(
     timing: &mut RequestTiming<'_>,
 ) -> Result<HttpResponse, Error> {
     let consistency = if read.quorum { Consistency::Linearizable } else { Consistency::Serializable };
-    let failed = |error: ApiError| from_api_error(service.server.counted(error));
+    let failed = |error: ApiError| from_api_error(service.server.counted(error, request.conn_data()));
     let mut timeline = Timeline::default();
     let view = service.backend.view(consistency, call.context, &mut timeline).await;
     timing.timeline = read.quorum.then_some(timeline);
@@ -184,7 +184,7 @@ async fn change<B: Backend>(
         None => Command::V2(request),
     };
     let reply = service.propose(command, bytes, call).await;
-    match reply.map_err(|error| from_api_error(service.server.counted(error)))? {
+    match reply.map_err(|error| from_api_error(service.server.counted(error, call.connection.as_ref())))? {
         Reply::V2(done) => {
             let event = done?.expect("every change by a client has an event");
             let head = Headers::new(&service.backend.status(), event.index);

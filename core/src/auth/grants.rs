@@ -1,37 +1,10 @@
 //! The keys that a user may read and write, as disjoint ranges.
 
 use super::Permission;
+use super::interval::{Interval, is_before};
 use crate::command::KeyRange;
 use crate::mutant::{Mutant, planted};
 use alloc::vec::Vec;
-use bytes::Bytes;
-
-/// All keys from `start` to before `end`. `None` is no upper bound.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct Interval {
-    start: Bytes,
-    end: Option<Bytes>,
-}
-
-/// Compares two ends. `None` is the greatest, although `Option` would order it first.
-fn is_before(end: Option<&Bytes>, other: Option<&Bytes>) -> bool {
-    match (end, other) {
-        (Some(end), Some(other)) => end < other,
-        (end, _) => end.is_some(),
-    }
-}
-
-impl Interval {
-    /// An empty range is treated as its first key, so that it requires permission as well.
-    fn of(range: &KeyRange) -> Self {
-        let end = match &range.end[..] {
-            b"\0" => None,
-            end if end <= &range.key[..] => Some([&range.key[..], b"\0"].concat().into()),
-            _ => Some(range.end.clone()),
-        };
-        Self { start: range.key.clone(), end }
-    }
-}
 
 /// Invariant: sorted, disjoint, and with a gap between neighbours.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -100,6 +73,11 @@ impl Grants {
         self.is_root || self.read.covers(&Interval::of(range))
     }
 
+    /// The parts of `wanted` that the user may read, in ascending order.
+    pub fn readable(&self, wanted: &Interval) -> Vec<Interval> {
+        self.read.0.iter().filter_map(|interval| interval.intersection(wanted)).collect()
+    }
+
     pub fn may_write(&self, range: &KeyRange) -> bool {
         self.is_root || self.write.covers(&Interval::of(range))
     }
@@ -118,6 +96,7 @@ impl Grants {
 mod tests {
     use super::*;
     use crate::auth::PermissionKind;
+    use bytes::Bytes;
 
     fn range(key: &str, end: &str) -> KeyRange {
         KeyRange { key: Bytes::copy_from_slice(key.as_bytes()), end: Bytes::copy_from_slice(end.as_bytes()) }

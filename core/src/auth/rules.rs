@@ -1,11 +1,12 @@
 //! Checks whether a caller may make a request.
 
-use super::{Account, Auth, AuthError, AuthRevision, UserId};
+use super::{Account, Auth, AuthError, AuthRevision, Interval, UserId};
 use crate::command::walk::{Branches, Visitor, walk};
 use crate::command::{Command, DeleteRange, KeyRange, Op, Put, Txn};
 use crate::lease::table::LeaseTable;
 use crate::mutant::{Mutant, planted};
 use crate::types::LeaseId;
+use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 
 /// The authenticated identity of a request.
@@ -92,6 +93,15 @@ impl Auth {
 
     pub fn check_read(&self, caller: Caller, range: &KeyRange) -> Result<(), AuthError> {
         permit(self.account_for_keys(caller)?, |account| account.grants.may_read(range))
+    }
+
+    /// The parts of `wanted` that the caller may read, in ascending order. Returns an error if there are none.
+    pub(crate) fn readable(&self, caller: Caller, wanted: &Interval) -> Result<Vec<Interval>, AuthError> {
+        let parts = match self.account_for_keys(caller)? {
+            Some(account) if !account.grants.is_root => account.grants.readable(wanted),
+            _ => vec![wanted.clone()],
+        };
+        if parts.is_empty() { Err(AuthError::PermissionDenied) } else { Ok(parts) }
     }
 
     pub fn check_write(&self, caller: Caller, range: &KeyRange) -> Result<(), AuthError> {

@@ -140,6 +140,11 @@ impl LeaseTable {
             .map(|((_, key), _)| key)
     }
 
+    /// All attached keys, ordered by lease.
+    pub fn attached(&self) -> impl Iterator<Item = (LeaseId, &Key)> {
+        self.attached.range::<(LeaseId, Key)>(None, None).map(|((lease, key), _)| (*lease, key))
+    }
+
     /// Bytes of the keys of a lease. Takes logarithmic time.
     pub fn key_bytes(&self, lease: LeaseId) -> u64 {
         let end = lease.0.checked_add(1).map(|next| (LeaseId(next), Key::default()));

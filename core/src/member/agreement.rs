@@ -68,6 +68,8 @@ pub(super) struct Agreement {
     digests: BTreeMap<MemberId, BTreeMap<DigestOf, u128>>,
     /// Members whose digest differed when a quorum had this member's. Bounded by the number of members.
     diverged: BTreeSet<MemberId>,
+    /// The newest entry at which a quorum had this member's digest.
+    pub agreed: LogIndex,
     /// When to repeat digests.
     pub repeat_at: Monotonic,
     /// The applied index at the last repetition.
@@ -87,6 +89,7 @@ impl Agreement {
             limits,
             digests: BTreeMap::new(),
             diverged: BTreeSet::new(),
+            agreed: LogIndex::default(),
             repeat_at: now + limits.repeat,
             rested_at: LogIndex::default(),
             alarm_at: Monotonic::default(),
@@ -128,6 +131,9 @@ impl Agreement {
         let digest_of = |member: MemberId| self.digests.get(&member)?.get(&of).copied();
         let Some(own) = digest_of(self.member) else { return };
         let is_right = reached(configuration, |member| digest_of(member) == Some(own));
+        if let (true, DigestOf::Log(index)) = (is_right, of) {
+            self.agreed = self.agreed.max(index);
+        }
         for (member, digests) in &self.digests {
             let newest = digests.iter().rev().find(|(other, _)| other.is_of_log() == of.is_of_log());
             let Some((_, digest)) = newest.filter(|(newest, _)| **newest == of) else { continue };

@@ -313,6 +313,12 @@ impl<R: StateReader> StateHalf<R> {
         self.machine.compaction_counts()
     }
 
+    /// The newest entry at which a quorum had this member's digest.
+    #[must_use]
+    pub const fn agreed(&self) -> LogIndex {
+        self.agreement.agreed
+    }
+
     #[must_use]
     pub fn applied(&self) -> LogIndex {
         self.machine.applied().index

@@ -44,7 +44,7 @@ fn caller(member: &Member, name: &str) -> Caller {
 
 /// A member with authentication enabled. Alice may read and write all keys that begin with `a`, and read the
 /// key `b`.
-fn guarded() -> (Member, Caller, Caller) {
+pub(crate) fn guarded() -> (Member, Caller, Caller) {
     let mut member = Member::new(10);
     let changes = [
         user("root"),

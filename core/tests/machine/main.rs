@@ -5,6 +5,7 @@ mod alone;
 mod apply;
 mod auth;
 mod backup;
+mod browse;
 mod compaction;
 mod confirmed_log;
 mod encoding;

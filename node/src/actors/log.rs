@@ -20,6 +20,7 @@ use quorate_core::{
     types::{MemberId, SegmentId, WriteNumber},
     wal::segment_file_name,
 };
+use quorate_web::{Event, HexId, Observations};
 use std::{
     fmt,
     sync::{
@@ -46,6 +47,7 @@ pub struct LogParts {
     pub inputs: mpsc::UnboundedReceiver<LogInput>,
     pub log_queue: LogQueue,
     pub state_queue: StateQueue,
+    pub observations: Observations,
 }
 
 impl fmt::Debug for LogParts {
@@ -199,6 +201,11 @@ impl LogActor {
             |leader: Option<MemberId>| leader.map_or_else(|| "none".to_owned(), |leader| leader.to_string());
         let before = self.parts.shared.leadership.send_replace(now);
         if before != now {
+            let (term, leader) = (now.term.0, now.leader.map(HexId));
+            self.parts.observations.add(match role {
+                Role::Candidate => Event::Campaigned { term },
+                _ => Event::LeaderChanged { term, leader },
+            });
             tracing::info!(
                 target: "quorate", term = now.term.0, leader = %text(now.leader),
                 previous_leader = %text(before.leader), ?role,
@@ -239,6 +246,7 @@ pub struct WalReporter {
     /// the log.
     pub durable: Arc<AtomicU64>,
     pub slow_syncs: Arc<SlowSyncs>,
+    pub observations: Observations,
 }
 
 impl WalListener for WalReporter {
@@ -249,6 +257,7 @@ impl WalListener for WalReporter {
     }
 
     fn synced(&mut self, took: Duration) {
+        self.observations.synced(took);
         self.slow_syncs.add(took, || Clock.now().monotonic);
     }
 

@@ -14,6 +14,7 @@ use quorate_core::{
     member::{DigestEvent, SnapshotEvent},
     types::MemberId,
 };
+use quorate_web::{Event, HexId, Observations};
 use std::{collections::BTreeMap, time::Instant};
 
 type Labels = Vec<(&'static str, String)>;
@@ -142,10 +143,11 @@ impl SnapshotMetrics {
         );
     }
 
-    pub(super) fn note_digest(&self, notice: &DigestEvent) {
+    pub(super) fn note_digest(&self, notice: &DigestEvent, observations: &Observations) {
         match notice {
             DigestEvent::Diverged(of) => {
                 self.differed.inc();
+                observations.add(Event::StateDamaged);
                 tracing::error!(
                     target: "quorate", compared = %of,
                     "the state of this member differs from a quorum of members; it serves no requests \
@@ -153,6 +155,7 @@ impl SnapshotMetrics {
                 );
             }
             DigestEvent::Unreadable(reason) => {
+                observations.add(Event::StateDamaged);
                 tracing::error!(
                     target: "quorate", error = reason,
                     "cannot read the state store; requesting a snapshot from another member"
@@ -168,7 +171,7 @@ impl SnapshotMetrics {
         }
     }
 
-    pub(super) fn note(&mut self, notice: &SnapshotEvent) {
+    pub(super) fn note(&mut self, notice: &SnapshotEvent, observations: &Observations) {
         match notice {
             SnapshotEvent::Sending { to: member, last } => {
                 self.begun.insert(*member, Instant::now());
@@ -183,6 +186,7 @@ impl SnapshotMetrics {
                 let begun = self.begun.remove(member);
                 let took_ms = milliseconds(begun);
                 self.sending.get_or_create(&to(*member)).set(0);
+                observations.add(Event::SnapshotSent { member: HexId(*member), took_ms, is_complete: *over });
                 if *over {
                     self.send_success.get_or_create(&to(*member)).inc();
                     self.send_seconds.observe(&to(*member), begun);
@@ -243,6 +247,7 @@ impl SnapshotMetrics {
                     self.receive_seconds.observe(&from(member), begun);
                 }
                 self.installed.inc();
+                observations.add(Event::SnapshotInstalled { took_ms });
                 tracing::info!(
                     target: "quorate", applied = %last, state = state.0, took_ms,
                     "applied database snapshot"

@@ -16,6 +16,7 @@ use quorate_core::{
     member::{LogInput, StateEffect, StateHalf, StateInput, StoreDone, StoreWork},
     types::WriteNumber,
 };
+use quorate_web::Observations;
 use std::{
     fmt,
     sync::{
@@ -54,6 +55,7 @@ pub struct StateParts {
     pub log_queue: LogQueue,
     pub snapshots: SnapshotMetrics,
     pub compactions: CompactionMetrics,
+    pub observations: Observations,
     /// The newest durable write of the log.
     pub durable: Arc<AtomicU64>,
 }
@@ -94,6 +96,7 @@ impl StateActor {
             self.carry_out(effect);
         }
         self.effects = effects;
+        self.parts.observations.set_agreed(self.parts.half.agreed());
         let finished = self.parts.half.compaction_finished();
         self.parts.compactions.on_progress(self.parts.half.view().compact_revision(), finished);
         self.parts
@@ -112,7 +115,10 @@ impl StateActor {
 
     fn carry_out(&mut self, effect: StateEffect<FjallReader>) {
         match effect {
-            StateEffect::Publish(view) => self.parts.shared.publish(view),
+            StateEffect::Publish(view) => {
+                self.parts.observations.published(&self.parts.shared.view.borrow(), &view);
+                self.parts.shared.publish(view);
+            }
             StateEffect::Answer(local_id, answer, timeline) => {
                 self.parts.shared.pending_replies.reply(local_id, (answer, timeline))
             }
@@ -127,8 +133,10 @@ impl StateActor {
                 let queue = self.parts.state_queue.clone();
                 tokio::task::spawn_blocking(move || drop(queue.send(StateInput::ChunkRead(read.run()))));
             }
-            StateEffect::Snapshot(notice) => self.parts.snapshots.note(&notice),
-            StateEffect::Digest(notice) => self.parts.snapshots.note_digest(&notice),
+            StateEffect::Snapshot(notice) => self.parts.snapshots.note(&notice, &self.parts.observations),
+            StateEffect::Digest(notice) => {
+                self.parts.snapshots.note_digest(&notice, &self.parts.observations)
+            }
             // If the log half has ended, it has logged the reason, and the process ends.
             StateEffect::Log(report) => drop(self.parts.log_queue.send(LogInput::State(report))),
             StateEffect::Fatal(reason) => fatal(&reason),

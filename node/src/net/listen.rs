@@ -477,6 +477,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Worker<T> {
                     shown.is_some() && self.options.tls.as_ref().is_some_and(Acceptor::names_users);
                 let connection = self.server_context.connect(Origin {
                     address,
+                    has_certificate: shown.is_some(),
                     certificate_name,
                     names_user,
                     skips_host_check: is_safe,

@@ -22,7 +22,7 @@ mod traffic;
 
 use crate::{clock::Clock, telemetry::throttle::Throttle};
 pub use clocks::MemberClocks;
-pub use connection::{ANSWER_TIMEOUT, request_members};
+pub use connection::{ANSWER_TIMEOUT, ask, request_members};
 use connection::{HELLO_BYTES, HELLO_TIMEOUT};
 use frame::{FrameReader, RECEIVE_BYTES};
 use hello::{PeerIdentity, PeerRejection};
@@ -34,7 +34,7 @@ use quorate_core::{
     consensus::{Configuration, Envelope, ForwardMessage, Message},
     types::{ClusterId, Incarnation, MemberId},
 };
-use quorate_web::ByteBudget;
+use quorate_web::{ByteBudget, Observations};
 use std::{
     fmt,
     sync::{
@@ -66,6 +66,9 @@ pub type CurrentRoster = Arc<dyn Fn() -> Roster + Send + Sync>;
 pub type NewestRoster =
     Arc<dyn Fn() -> futures::future::BoxFuture<'static, Result<Roster, String>> + Send + Sync>;
 
+/// Answers a question of another member's console.
+pub type Answer = Arc<dyn Fn(Vec<u8>) -> futures::future::BoxFuture<'static, Vec<u8>> + Send + Sync>;
+
 /// Settings and callbacks of the transport.
 #[derive(Clone)]
 pub struct PeerSettings {
@@ -87,6 +90,8 @@ pub struct PeerSettings {
     pub deliver: Deliver,
     pub roster: CurrentRoster,
     pub newest_roster: NewestRoster,
+    pub answer: Answer,
+    pub observations: Observations,
     pub traffic: Traffic,
     pub clocks: MemberClocks,
     pub tls: PeerTls,

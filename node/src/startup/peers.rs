@@ -7,8 +7,9 @@ use crate::{
     limits::memory::PEER_INBOX,
     net::{
         listen::{Bound, Endpoint, WorkerContext},
-        transport::{ANSWER_TIMEOUT, PeerEvent, PeerSettings, PeerTls, Transport},
+        transport::{ANSWER_TIMEOUT, PeerEvent, PeerSettings, PeerTls, Transport, ask},
     },
+    url::Url,
 };
 use actix::Arbiter;
 use quorate_core::{
@@ -17,6 +18,7 @@ use quorate_core::{
     timeline::Timeline,
 };
 use quorate_web::{
+    AskMember, answer_member,
     api_error::ApiError,
     backend::{Backend, Consistency, Context},
 };
@@ -60,6 +62,11 @@ pub(super) fn settings(
             let (shared, announced) = (Arc::clone(&shared), announced.clone());
             move || Roster::new(&shared.view.borrow(), &announced)
         }),
+        answer: Arc::new({
+            let (backend, server) = (backend.clone(), context.server_context.clone());
+            move |question| Box::pin(answer_member(backend.clone(), server.clone(), question))
+        }),
+        observations: context.server_context.observations().clone(),
         newest_roster: Arc::new(move || {
             let (backend, announced) = (backend.clone(), announced.clone());
             let configuration = shared.configuration.borrow().clone();
@@ -80,6 +87,14 @@ pub(super) fn settings(
         clocks: context.shared.clocks.clone(),
         tls,
     }
+}
+
+/// Carries the questions of the console to other members.
+pub(super) fn ask_member(transport: Transport) -> AskMember {
+    Box::new(move |urls, question| {
+        let (transport, urls) = (transport.clone(), Url::list(urls));
+        Box::pin(async move { ask(&transport, &urls?, question).await })
+    })
 }
 
 /// Whenever a confirmation is due, proposes a command which records that this member's log is durable up to a

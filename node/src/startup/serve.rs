@@ -39,7 +39,7 @@ use quorate_core::{
     timeline::Timeline,
 };
 use quorate_web::{
-    FindSync, LogControl, SpanSource,
+    FindSync, LogControl, Observations, SpanSource,
     backend::{Backend, Consistency, Context},
 };
 use rand_chacha::ChaCha20Rng;
@@ -94,6 +94,7 @@ pub(super) async fn serve(
     let (server, reason) = match early_stop {
         Some(reason) => (None, reason),
         None => {
+            member.context.server_context.observations().mark_current();
             actix_rt::spawn(peers::confirm_log(member.backend.clone(), Arc::clone(&member.own_log)));
             (Some(member.serve_clients(sockets.clients, sockets.http_clients)?), signals.next().await)
         }
@@ -138,7 +139,9 @@ impl RunningMember {
         let (inbox, inbox_inputs) = Inbound::queue();
         let (stop, stopped) = watch::channel(false);
 
+        let observations = Observations::default();
         let listener = WalReporter {
+            observations: observations.clone(),
             log: log_queue.clone(),
             durable: Arc::default(),
             slow_syncs: Arc::new(SlowSyncs::new(config.spans.is_some())),
@@ -165,7 +168,8 @@ impl RunningMember {
             config.audit.as_ref().map(|settings| AuditFile::start(settings, &mut metrics)).transpose()?;
         let audit_log = audit.as_ref().map(|audit| audit.log.clone());
         let spans = config.spans.as_ref().map(|settings| Spans::start(settings, &mut metrics)).transpose()?;
-        let server_context = settings::server_context(&config, metrics, audit_log, random.next_u64());
+        let server_context =
+            settings::server_context(&config, metrics, audit_log, observations.clone(), random.next_u64());
         client_events::log(&server_context, Arc::clone(&slow_syncs));
         server_context.control_log(LogControl { level: logging::level, set_level: logging::set_level });
         if let Some(spans) = &spans {
@@ -187,6 +191,7 @@ impl RunningMember {
         let peers =
             peers::settings(&config, &context, &fresh, &own_log, announced, tls.peers, random.next_u64());
         let transport = Transport::new(peers);
+        context.server_context.reach_members(peers::ask_member(transport.clone()));
         let mut seed = [0; 32];
         random.fill_bytes(&mut seed);
         let (log_half, state_half) = member::open(
@@ -207,6 +212,7 @@ impl RunningMember {
             log_queue: log_queue.clone(),
             snapshots,
             compactions,
+            observations: observations.clone(),
             durable,
         };
         let log_parts = LogParts {
@@ -219,6 +225,7 @@ impl RunningMember {
             inputs: log_inputs,
             log_queue,
             state_queue,
+            observations,
         };
         StateActor::start_in_arbiter(&threads::arbiter("state-half").handle(), |_| {
             StateActor::new(state_parts)

@@ -17,7 +17,7 @@ use quorate_core::{
     wal::Identity,
     watch::HubLimits,
 };
-use quorate_web::{AuditLog, Options, STREAM_BYTES, ServerContext};
+use quorate_web::{AuditLog, Observations, Options, STREAM_BYTES, ServerContext};
 use std::{sync::Arc, time::Duration};
 use tokio::sync::{mpsc, watch};
 
@@ -115,6 +115,7 @@ pub(super) fn server_context(
     config: &Config,
     metrics: Registry,
     audit: Option<AuditLog>,
+    observations: Observations,
     lease_seed: u64,
 ) -> ServerContext {
     let options = Options {
@@ -124,6 +125,7 @@ pub(super) fn server_context(
         lease_ttl_min_s: config.lease_ttl_min_s(),
         lease_seed,
         gateway: config.gateway,
+        console: config.console,
         v2: config.v2,
         slow_request: config.slow_request,
         slow_apply: config.slow_apply,
@@ -140,7 +142,7 @@ pub(super) fn server_context(
         streams: config.memory.of(STREAMS) / STREAM_BYTES,
         ..Options::default()
     };
-    ServerContext::with_audit_log(options, metrics, audit)
+    ServerContext::with_logs(options, metrics, audit, observations)
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Writes events of the client API to the process log: slow requests and failed logins.
+//! Writes events of the client API to the process log: slow requests and failed logins. The console shows
+//! the same slow requests.
 
 use super::{slow_syncs::SlowSyncs, throttle::Throttle};
 use crate::clock::Clock;
@@ -14,15 +15,17 @@ pub fn log(server_context: &ServerContext, slow_syncs: Arc<SlowSyncs>) {
     let options = server_context.options();
     let expected = Expected { request: options.slow_request, apply: options.slow_apply };
     let (failed_logins, slow_requests) = (Throttle::of_refusals(), Throttle::of_refusals());
+    let observations = server_context.observations().clone();
     server_context.on_event(move |event| match event {
         ServerEvent::FailedLogin(login) => log_failed_login(&login, &failed_logins),
         ServerEvent::SlowRequest(request) => {
             let waits = Waits::new(&request, Clock.now().monotonic);
+            let Some(expected) = expected.exceeded(request.took, waits.phases) else { return };
+            observations.count_slow(request.took);
             // A busy member may have many slow requests, so only those that are logged look for slow syncs.
-            if let Some(expected) = expected.exceeded(request.took, waits.phases)
-                && let Some(suppressed) = slow_requests.admit(Instant::now())
-            {
+            if let Some(suppressed) = slow_requests.admit(Instant::now()) {
                 let sync = slow_syncs.longest(waits.log.0, waits.log.1);
+                observations.keep_slow(&request, waits.phases, sync);
                 log_slow_request(&request, waits.phases, sync, expected, suppressed);
             }
         }

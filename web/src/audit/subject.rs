@@ -8,6 +8,7 @@ use crate::proto::{
     v3electionpb as election, v3lockpb as lock,
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use quorate_core::auth::Interval;
 use serde::Serialize;
 use std::borrow::Cow;
 
@@ -92,7 +93,11 @@ impl Subject {
         self.spans.push(Span { key, key_base64, recursive, cut, ..Span::default() });
     }
 
-    fn key(&mut self, key: &[u8]) {
+    pub fn prefix(&mut self, prefix: &[u8]) {
+        self.range(prefix, Interval::with_prefix(prefix).end.as_deref().unwrap_or(b"\0"));
+    }
+
+    pub fn key(&mut self, key: &[u8]) {
         self.range(key, &[]);
     }
 
@@ -116,7 +121,7 @@ impl Subject {
         self.names.push(format!("lease {:016x}", id.cast_unsigned()));
     }
 
-    fn member(&mut self, id: u64) {
+    pub fn member(&mut self, id: u64) {
         self.names.push(format!("member {id:x}"));
     }
 

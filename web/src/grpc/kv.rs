@@ -128,8 +128,8 @@ impl<B: Backend> Service<B> {
             chunks,
             permit: ResponsePermit::default(),
         };
-        let server = self.server.clone();
-        let counted = move |error| Status::from(server.counted(error));
+        let (server, connection) = (self.server.clone(), call.connection.clone());
+        let counted = move |error| Status::from(server.counted(error, connection.as_ref()));
         Ok(stream::try_unfold(stream, RangeStream::next).map_err(counted).boxed())
     }
 

@@ -64,7 +64,7 @@ impl Routes {
         connection: Option<Connection>,
     ) -> Response<ResponseBody> {
         let server = &self.0.server;
-        let (running, call, requests) = match self.begin(request, connection) {
+        let (running, call, requests) = match self.begin(request, connection.as_ref()) {
             Ok(begun) => begun,
             Err(rejection) => return *rejection,
         };
@@ -77,7 +77,7 @@ impl Routes {
         match responses {
             Ok(responses) => responses.into_http(running),
             Err(error) => {
-                let status = Status::from(server.counted(error));
+                let status = Status::from(server.counted(error, connection.as_ref()));
                 running.fail(&status);
                 status.into_http()
             }
@@ -89,11 +89,11 @@ impl Routes {
     fn begin(
         &self,
         request: Request<Body>,
-        connection: Option<Connection>,
+        connection: Option<&Connection>,
     ) -> Result<(RunningRpc, Result<Call, ApiError>, Requests), Rejection> {
         let server = &self.0.server;
         let reject = |status: StatusCode, error: ApiError| {
-            let mut rejection = Status::from(server.counted(error)).into_http();
+            let mut rejection = Status::from(server.counted(error, connection)).into_http();
             *rejection.status_mut() = status;
             Box::new(rejection)
         };
@@ -107,16 +107,16 @@ impl Routes {
         let timeout = timeout.map_err(|error| reject(StatusCode::BAD_REQUEST, error))?;
         let rpc = find(head.uri.path()).map_err(|error| reject(StatusCode::OK, error))?;
         let is_gzip = uses_gzip(header("grpc-encoding")).map_err(|error| reject(StatusCode::OK, error))?;
-        let permit = RpcPermit::try_take(server.limits(), connection.as_ref());
+        let permit = RpcPermit::try_take(server.limits(), connection);
         let permit = permit.map_err(|error| reject(StatusCode::OK, error.into()))?;
 
-        let client = connection.as_ref().and_then(Connection::address);
+        let client = connection.and_then(Connection::address);
         let span = RequestSpan::of_rpc(server.spans(), rpc.name(), header, client);
         let running =
             RunningRpc::begin(server.metrics(), rpc, header("client-api-version"), permit, span.clone());
-        let audit_entry = AuditEntry::begin(server.audit(), connection.as_ref());
-        let requests = Requests::new(body, server.clone(), connection.clone(), rpc, is_gzip);
-        let call = Call::new(header, timeout, Source::Grpc, connection);
+        let audit_entry = AuditEntry::begin(server.audit(), connection);
+        let requests = Requests::new(body, server.clone(), connection.cloned(), rpc, is_gzip);
+        let call = Call::new(header, timeout, Source::Grpc, connection.cloned());
         Ok((running, call.map(|call| Call { audit_entry, span, ..call }), requests))
     }
 

@@ -8,6 +8,7 @@ use crate::{
         watch_stream::{WatchReceiver, WatchSender, WatchStreamRequest},
     },
     grpc::convert,
+    limits::{client::ClientId, connection::Connection},
     proto::{
         encoded,
         etcdserverpb::{self as pb, watch_request::RequestUnion},
@@ -60,6 +61,7 @@ pub(crate) fn watch_responses<B: Backend>(
     ));
     let stream = WatchStream {
         service: service.clone(),
+        client: call.connection.as_ref().map(Connection::client_id),
         _sender: sender,
         receiver,
         invalid_request: Some(invalid_request),
@@ -78,6 +80,7 @@ pub(crate) fn watch_responses<B: Backend>(
 /// Responses of a stream on their way to the transport.
 struct WatchStream<B: Backend> {
     service: Service<B>,
+    client: Option<ClientId>,
     /// Dropping the sender closes the stream at the hub.
     _sender: WatchSender,
     receiver: WatchReceiver,
@@ -156,7 +159,7 @@ impl<B: Backend> WatchStream<B> {
             if let Some(invalid_request) =
                 this.failed.take_if(|invalid_request| invalid_request.creates_before <= this.created)
             {
-                this.service.server.limits().refusals.add_status(&invalid_request.status);
+                this.service.server.limits().refusals.add_status(&invalid_request.status, this.client);
                 return Some((Err(invalid_request.status), None));
             }
             tokio::select! {
@@ -168,7 +171,7 @@ impl<B: Backend> WatchStream<B> {
                     this.created += u64::from(response.created);
                     this.open.add(i64::from(response.created) - i64::from(response.canceled.is_some()));
                     if let Some(Canceled::TooManyWatches(limit)) = response.canceled {
-                        this.service.server.refused(limit.limit());
+                        this.service.server.limits().refusals.add(limit.limit(), this.client);
                     }
                     let message = convert::watch_response(&this.service.backend.status(), &response);
                     if response.created && let Ok((audit_entry, _span)) = this.audit_entries.try_recv() {

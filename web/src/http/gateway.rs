@@ -12,7 +12,8 @@ use actix_web::{
     web::{self, ServiceConfig},
 };
 use futures::StreamExt as _;
-use handler::{as_message, error_response, rpc, unary};
+use handler::{as_message, rpc, unary};
+pub(crate) use handler::{call, error_response, json_response};
 use stream::{lines, stream_rpc};
 
 /// Prefixes of all paths; `/v3beta` is an older name.

@@ -2,8 +2,13 @@
 //! clients of HTTP/1.0.
 
 use crate::{
+    api_error::ApiError,
+    http::{cross_origin, gateway::error_response},
     limits::connection::Connection,
-    options::{Options, cors},
+    options::{
+        Options,
+        cors::{self, Cors},
+    },
 };
 use actix_web::{
     Error, HttpResponse,
@@ -15,7 +20,8 @@ use actix_web::{
     },
 };
 
-/// Passes requests to `service`, except for `OPTIONS` and for requests with a host name that is not allowed.
+/// Passes requests to `service`, except for `OPTIONS`, for requests with a host name that is not allowed,
+/// and for forged requests.
 pub fn handle_http<B, S>(
     options: &Options,
     request: ServiceRequest,
@@ -29,11 +35,14 @@ where
     let skips_host_check = request.conn_data::<Connection>().is_some_and(Connection::skips_host_check);
     let (allowed, result) = if skips_host_check || options.hosts.allow(host) {
         let allowed = options.cors.allowed(request.headers().get(ORIGIN));
-        let is_request = request.method() != Method::OPTIONS;
-        (
-            allowed,
-            if is_request { Ok(service.call(request)) } else { Err((request, HttpResponse::Ok().finish())) },
-        )
+        let result = if request.method() == Method::OPTIONS {
+            Err((request, HttpResponse::Ok().finish()))
+        } else if is_forged(options, &request) {
+            Err((request, error_response(&ApiError::CrossOrigin)))
+        } else {
+            Ok(service.call(request))
+        };
+        (allowed, result)
     } else {
         let rejection = misdirected(host);
         (None, Err((request, rejection)))
@@ -64,6 +73,17 @@ where
         }
         Ok(response)
     }
+}
+
+/// Whether a page of another site tries to use the browser's place in the network, or its certificate. As in
+/// etcd, `--cors=*` allows the first. It never allows the second (Fetch standard, "CORS protocol and
+/// credentials").
+fn is_forged(options: &Options, request: &ServiceRequest) -> bool {
+    let may_change = !request.method().is_safe() || request.head().upgrade();
+    let has_certificate = || request.conn_data::<Connection>().is_some_and(Connection::has_certificate);
+    may_change
+        && (options.cors != Cors::Any || has_certificate())
+        && cross_origin::is_unlisted(request.headers(), &options.cors)
 }
 
 fn misdirected(host: &str) -> HttpResponse {

@@ -6,6 +6,7 @@
 //! body, and responses are read at the speed of the client.
 
 use crate::{
+    http::cross_origin,
     limits::connection::Connection,
     options::{Options, cors::Cors},
 };
@@ -18,7 +19,7 @@ use actix_web::{
     http::{
         StatusCode,
         header::{
-            COOKIE, HOST, HeaderMap, HeaderValue, ORIGIN, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY,
+            COOKIE, HeaderMap, HeaderValue, ORIGIN, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY,
             SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION, UPGRADE,
         },
     },
@@ -72,9 +73,7 @@ pub(crate) fn is_upgrade(context: &GuardContext<'_>) -> bool {
 /// Browsers add cookies to connections of any page, so for pages of other sites the cookie counts only if
 /// `--cors` lists their origin.
 pub(crate) fn token<'a>(headers: &'a HeaderMap, cors: &Cors) -> Option<&'a [u8]> {
-    let is_trusted = headers
-        .get(ORIGIN)
-        .is_none_or(|origin| is_same_origin(origin, headers.get(HOST)) || cors.lists(origin));
+    let is_trusted = !cross_origin::is_unlisted(headers, cors);
     let cookies = headers
         .get_all(COOKIE)
         .filter(|_| is_trusted)
@@ -84,12 +83,6 @@ pub(crate) fn token<'a>(headers: &'a HeaderMap, cors: &Cors) -> Option<&'a [u8]>
         let protocols = headers.get(SEC_WEBSOCKET_PROTOCOL)?.as_bytes();
         Some(protocols.strip_prefix(BEARER.as_bytes())?.trim_ascii_start().strip_prefix(b",")?.trim_ascii())
     })
-}
-
-/// Whether a page was loaded from this endpoint (RFC 6454: scheme, host and port).
-fn is_same_origin(origin: &HeaderValue, host: Option<&HeaderValue>) -> bool {
-    let named = origin.to_str().ok().and_then(|origin| origin.split_once("://")).map(|(_, named)| named);
-    named.zip(host).is_some_and(|(named, host)| host.as_bytes().eq_ignore_ascii_case(named.as_bytes()))
 }
 
 /// Upgrades the connection, and handles the request with `handler`. `has_one_request`: the body ends after

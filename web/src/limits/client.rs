@@ -6,7 +6,10 @@ use quorate_core::{auth::UserId, consensus::Limits};
 use std::{
     collections::HashMap,
     net::IpAddr,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{
+        Arc, Mutex, PoisonError, Weak,
+        atomic::{AtomicUsize, Ordering},
+    },
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -17,7 +20,7 @@ const CLIENT_RESERVE: usize = 4;
 pub(crate) const PASSWORDS_WAITING_MAX: usize = 4_096;
 
 /// A user or, before a login, an address.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) enum ClientId {
     User(UserId),
     /// `None` stands for all Unix sockets.
@@ -28,6 +31,8 @@ pub(crate) enum ClientId {
 #[derive(Debug)]
 pub(crate) struct Client {
     pub id: ClientId,
+    /// Open connections that count for this client.
+    pub connections: AtomicUsize,
     pub received: ByteBudget,
     pub responses: ByteBudget,
     proposals: ByteBudget,
@@ -42,16 +47,22 @@ pub(crate) struct Client {
     pub password_turn: Arc<Semaphore>,
 }
 
+/// The RPCs that one client may have open.
+const fn streams_share(options: &Options) -> usize {
+    options.streams - options.streams / CLIENT_RESERVE
+}
+
 impl Client {
     fn new(id: ClientId, options: &Options) -> Self {
         let share = |bytes: usize| ByteBudget::new(bytes - bytes / CLIENT_RESERVE);
         Self {
             id,
+            connections: AtomicUsize::new(0),
             received: share(options.received_bytes),
             responses: share(options.response_bytes),
             proposals: share(options.proposal_bytes),
             proposal_bytes_min: options.proposal_bytes / Limits::default().pending_proposals,
-            streams: Arc::new(Semaphore::new(options.streams - options.streams / CLIENT_RESERVE)),
+            streams: Arc::new(Semaphore::new(streams_share(options))),
             passwords: Arc::new(Semaphore::new(
                 PASSWORDS_WAITING_MAX - PASSWORDS_WAITING_MAX / CLIENT_RESERVE,
             )),
@@ -63,6 +74,15 @@ impl Client {
     pub fn propose(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         self.proposals.try_take(bytes.max(self.proposal_bytes_min) as u64)
     }
+}
+
+/// A client with at least one connection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ConnectedClient {
+    pub id: ClientId,
+    pub connections: usize,
+    /// Open gRPC calls, such as watches.
+    pub rpcs: usize,
 }
 
 /// Clients that are connected or have pending requests.
@@ -89,6 +109,16 @@ impl Clients {
         let client = Arc::new(Client::new(id, options));
         known.clients.insert(id, Arc::downgrade(&client));
         client
+    }
+
+    pub fn connected(&self, options: &Options) -> Vec<ConnectedClient> {
+        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let clients = known.clients.values().filter_map(Weak::upgrade).map(|client| ConnectedClient {
+            id: client.id,
+            connections: client.connections.load(Ordering::Relaxed),
+            rpcs: streams_share(options) - client.streams.available_permits(),
+        });
+        clients.filter(|client| client.connections > 0).collect()
     }
 }
 

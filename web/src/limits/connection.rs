@@ -34,6 +34,8 @@ pub struct Connection(Arc<State>);
 pub struct Origin {
     /// `None` for a Unix socket.
     pub address: Option<SocketAddr>,
+    /// Whether the client has shown a certificate.
+    pub has_certificate: bool,
     /// Common name (CN) of the client's certificate.
     pub certificate_name: Option<String>,
     /// Whether requests without a token are authenticated as the user in the certificate's common name, or as
@@ -67,10 +69,21 @@ struct State {
     disconnected: watch::Sender<bool>,
 }
 
+impl Drop for State {
+    fn drop(&mut self) {
+        self.client
+            .get_mut()
+            .unwrap_or_else(PoisonError::into_inner)
+            .connections
+            .fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
 impl Connection {
     pub(crate) fn new(limits: &Arc<Limits>, traffic: &Traffic, origin: Origin) -> Self {
         let address = origin.address.map(|address| address.ip().to_canonical());
         let client = limits.client(ClientId::Address(address));
+        client.connections.fetch_add(1, Ordering::Relaxed);
         Self(Arc::new(State {
             origin,
             client: Mutex::new(client),
@@ -142,7 +155,7 @@ impl Connection {
 
     /// For the host: counts a connection that it closes because of a limit.
     pub fn refused(&self, limit: Limit) {
-        self.0.limits.refusals.add(limit);
+        self.0.limits.refusals.add(limit, Some(self.client_id()));
     }
 
     pub(crate) fn skips_host_check(&self) -> bool {
@@ -159,6 +172,10 @@ impl Connection {
     #[must_use]
     pub fn certificate_name(&self) -> Option<&str> {
         self.0.origin.certificate_name.as_deref()
+    }
+
+    pub(crate) fn has_certificate(&self) -> bool {
+        self.0.origin.has_certificate
     }
 
     /// The user that requests without a token are authenticated as, see [`Origin::names_user`].
@@ -185,12 +202,18 @@ impl Connection {
     pub(crate) fn serve(&self, user: UserId) {
         let mut client = self.0.client.lock().unwrap_or_else(PoisonError::into_inner);
         if client.id != ClientId::User(user) {
+            client.connections.fetch_sub(1, Ordering::Relaxed);
             *client = self.0.limits.client(ClientId::User(user));
+            client.connections.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     pub(crate) fn client(&self) -> Arc<Client> {
         Arc::clone(&self.0.client.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(crate) fn client_id(&self) -> ClientId {
+        self.client().id
     }
 
     pub(crate) fn received(&self) -> &ByteBudget {

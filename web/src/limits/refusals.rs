@@ -1,6 +1,6 @@
 //! Counts requests that are rejected and connections that are closed because of a limit, by its name.
 
-use crate::api_error::ApiError;
+use crate::{api_error::ApiError, limits::client::ClientId};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric as _},
@@ -8,42 +8,76 @@ use prometheus_client::{
 };
 use quorate_core::{command::RequestError, limit::Limit};
 use std::{
+    collections::BTreeMap,
     error::Error,
     fmt,
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
+    time::SystemTime,
 };
 use tonic::Status;
 
+/// Pairs of a client and a limit that are counted. A new pair replaces the one with the oldest refusal.
+const REFUSED_CLIENTS_MAX: usize = 256;
+
 /// Clones count together.
 #[derive(Clone, Debug)]
-pub(crate) struct Refusals(Arc<[AtomicU64]>);
+pub(crate) struct Refusals {
+    by_limit: Arc<[AtomicU64]>,
+    by_client: Arc<Mutex<BTreeMap<(ClientId, Limit), Refused>>>,
+}
+
+/// The refusals of one client by one limit.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Refused {
+    pub count: u64,
+    pub last: SystemTime,
+}
 
 impl Default for Refusals {
     fn default() -> Self {
-        Self(Limit::ALL.iter().map(|_| AtomicU64::new(0)).collect())
+        Self { by_limit: Limit::ALL.iter().map(|_| AtomicU64::new(0)).collect(), by_client: Arc::default() }
     }
 }
 
 impl Refusals {
-    pub fn add(&self, limit: Limit) {
-        self.0[limit as usize].fetch_add(1, Ordering::Relaxed);
+    /// `client`: `None` if the connection was refused before it had one.
+    pub fn add(&self, limit: Limit, client: Option<ClientId>) {
+        self.by_limit[limit as usize].fetch_add(1, Ordering::Relaxed);
+        let Some(client) = client else { return };
+        let (mut by_client, last) =
+            (self.by_client.lock().unwrap_or_else(PoisonError::into_inner), SystemTime::now());
+        let count = by_client.remove(&(client, limit)).map_or(0, |before| before.count) + 1;
+        if by_client.len() == REFUSED_CLIENTS_MAX
+            && let Some((&oldest, _)) = by_client.iter().min_by_key(|(_, refused)| refused.last)
+        {
+            by_client.remove(&oldest);
+        }
+        by_client.insert((client, limit), Refused { count, last });
+    }
+
+    pub fn by_limit(&self) -> impl Iterator<Item = (Limit, u64)> {
+        Limit::ALL.iter().copied().zip(self.by_limit.iter().map(|count| count.load(Ordering::Relaxed)))
+    }
+
+    pub fn by_client(&self) -> BTreeMap<(ClientId, Limit), Refused> {
+        self.by_client.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Counts an error that a client receives, if a limit has caused it.
-    pub fn add_error(&self, error: &ApiError) {
+    pub fn add_error(&self, error: &ApiError, client: Option<ClientId>) {
         if let Some(limit) = limit_of(error) {
-            self.add(limit);
+            self.add(limit, client);
         }
     }
 
     /// As [`Self::add_error`], for an error that is already a gRPC status.
-    pub fn add_status(&self, status: &Status) {
+    pub fn add_status(&self, status: &Status, client: Option<ClientId>) {
         let source = status.source().and_then(|source| source.downcast_ref());
         if let Some(LimitReached(limit)) = source {
-            self.add(*limit);
+            self.add(*limit, client);
         }
     }
 }
@@ -56,9 +90,8 @@ impl Collector for Refusals {
             None,
             MetricType::Counter,
         )?;
-        for (limit, count) in Limit::ALL.iter().zip(&*self.0) {
-            ConstCounter::new(count.load(Ordering::Relaxed))
-                .encode(metric.encode_family(&[("limit", limit.name())])?)?;
+        for (limit, count) in self.by_limit() {
+            ConstCounter::new(count).encode(metric.encode_family(&[("limit", limit.name())])?)?;
         }
         Ok(())
     }
@@ -145,15 +178,18 @@ mod tests {
     fn refusals_are_counted_by_limit_as_errors_and_as_statuses() {
         let refusals = Refusals::default();
         let error = ApiError::from(RequestError::TooManyRequests(Limit::Snapshots));
-        refusals.add_error(&error);
-        refusals.add_status(&Status::from(error));
-        refusals.add_status(&Status::from(ApiError::from(RequestError::NoLeader)));
-        let counted: Vec<_> = Limit::ALL
-            .iter()
-            .zip(&*refusals.0)
-            .filter(|(_, count)| count.load(Ordering::Relaxed) > 0)
-            .map(|(limit, count)| (*limit, count.load(Ordering::Relaxed)))
-            .collect();
+        refusals.add_error(&error, None);
+        refusals.add_status(&Status::from(error), None);
+        refusals.add_status(&Status::from(ApiError::from(RequestError::NoLeader)), None);
+        let counted: Vec<_> = refusals.by_limit().filter(|(_, count)| *count > 0).collect();
         assert_eq!(counted, [(Limit::Snapshots, 2)]);
+    }
+
+    #[test]
+    fn only_the_latest_clients_are_counted() {
+        let (refusals, user) = (Refusals::default(), |id| ClientId::User(quorate_core::auth::UserId(id)));
+        (0..1_000).chain([999]).for_each(|id| refusals.add(Limit::TxnOps, Some(user(id))));
+        let by_client = refusals.by_client();
+        assert_eq!((by_client.len(), by_client[&(user(999), Limit::TxnOps)].count), (REFUSED_CLIENTS_MAX, 2));
     }
 }

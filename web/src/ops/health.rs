@@ -65,7 +65,7 @@ async fn unhealthy<B: Backend>(
     read(service, consistency).await.err().map(|error| format!("RANGE ERROR:{}", error_text(error)))
 }
 
-pub(super) const fn alarm_name(kind: AlarmKind) -> &'static str {
+pub(crate) const fn alarm_name(kind: AlarmKind) -> &'static str {
     match kind {
         AlarmKind::NoSpace => "NOSPACE",
         AlarmKind::Corrupt => "CORRUPT",

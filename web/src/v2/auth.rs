@@ -146,7 +146,7 @@ pub(super) async fn permitted<B: Backend>(
     path: &NodePath,
     access: Access,
 ) -> Result<Caller, Error> {
-    let failed = |refusal: RequestError| from_api_error(service.server.counted(refusal));
+    let failed = |refusal: RequestError| from_api_error(service.server.counted(refusal, request.conn_data()));
     if !is_admitted(service, view, request).await.map_err(failed)? {
         return Err(Error::of_request(ErrorCode::Unauthorized, GUARDED.into()));
     }
@@ -161,11 +161,16 @@ pub(super) async fn root<B: Backend>(
     view: &View<B::Reader>,
     request: &HttpRequest,
 ) -> Result<Caller, ErrorMessage> {
-    if !is_admitted(service, view, request).await.map_err(|error| service.server.counted(error))? {
+    if !is_admitted(service, view, request)
+        .await
+        .map_err(|error| service.server.counted(error, request.conn_data()))?
+    {
         return Err(ErrorMessage(StatusCode::UNAUTHORIZED, GUARDED.into()));
     }
     let auth = view.v2_auth();
-    let caller = caller(service, auth, request).await.map_err(|error| service.server.counted(error))?;
+    let caller = caller(service, auth, request)
+        .await
+        .map_err(|error| service.server.counted(error, request.conn_data()))?;
     caller.filter(|caller| auth.is_root(caller)).ok_or_else(|| AuthError::Unauthorized.into())
 }
 
@@ -246,11 +251,14 @@ async fn serve<B: Backend>(
     };
     let bytes = change.bytes();
     let command = Command::V2Guarded(Guarded { caller, change: GuardedChange::Auth(change) });
-    let changed =
-        match service.propose(command, bytes, &call).await.map_err(|error| service.server.counted(error))? {
-            Reply::V2Auth(changed) => changed?,
-            other => unreachable!("unexpected reply to a change of v2 users or roles: {other}"),
-        };
+    let changed = match service
+        .propose(command, bytes, &call)
+        .await
+        .map_err(|error| service.server.counted(error, request.conn_data()))?
+    {
+        Reply::V2Auth(changed) => changed?,
+        other => unreachable!("unexpected reply to a change of v2 users or roles: {other}"),
+    };
     let status = |is_new| if is_new { StatusCode::CREATED } else { StatusCode::OK };
     Ok(match (changed, target) {
         (Changed::User { is_new, roles }, Target::User(user)) => {
@@ -335,7 +343,7 @@ async fn user_change<B: Backend>(
                 .passwords()
                 .hash(counted.to_vec(), connection)
                 .await
-                .map_err(|error| service.server.counted(error))?,
+                .map_err(|error| service.server.counted(error, connection))?,
         )
     };
     Ok(AuthChange::User(UserChange { name: user, password, roles, grant, revoke }))

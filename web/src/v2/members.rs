@@ -106,7 +106,7 @@ async fn serve<B: Backend>(
                     &call,
                 )
                 .await
-                .map_err(|error| service.server.counted(error))?;
+                .map_err(|error| service.server.counted(error, request.conn_data()))?;
             let pb::Member { id, name, peer_ur_ls, client_ur_ls, .. } = added.member.unwrap_or_default();
             let shown = MemberJson {
                 id: MemberId(id).to_string(),
@@ -129,13 +129,17 @@ async fn serve<B: Backend>(
                     &call,
                 )
                 .await;
-            result.map_err(|error| member_error(service, id, name, error))?;
+            result.map_err(|error| {
+                member_error(service, id, name, service.server.counted(error, request.conn_data()))
+            })?;
             Ok(HttpResponse::NoContent().finish())
         }
         Method::DELETE => {
             let id = id(name)?;
             let result = service.member_remove(pb::MemberRemoveRequest { id: id.0 }, &call).await;
-            result.map_err(|error| member_error(service, id, name, error))?;
+            result.map_err(|error| {
+                member_error(service, id, name, service.server.counted(error, request.conn_data()))
+            })?;
             Ok(HttpResponse::NoContent().finish())
         }
         _ => Ok(method_not_allowed("GET,POST,DELETE,PUT")),
@@ -174,7 +178,6 @@ fn member_not_found(name: &str) -> ErrorMessage {
 
 /// Returns different errors for a removed member and for one that never existed.
 fn member_error<B: Backend>(service: &Service<B>, id: MemberId, name: &str, error: ApiError) -> ErrorMessage {
-    let error = service.server.counted(error);
     match error {
         ApiError::Request(RequestError::MemberNotFound)
             if service.backend.current().removed().contains(&id) =>

@@ -32,10 +32,11 @@ impl AuditedServer {
     fn new(reads: bool) -> Self {
         let mut registry = Registry::default();
         let log = AuditLog::new(reads, &mut registry);
-        let server_context = ServerContext::with_audit_log(
+        let server_context = ServerContext::with_logs(
             Options { bcrypt_cost: 4, v2: V2Access::Open, ..Options::default() },
             registry,
             Some(log.clone()),
+            quorate_web::Observations::default(),
         );
         Self { local: Local::new(), server_context, log }
     }

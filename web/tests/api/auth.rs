@@ -20,12 +20,12 @@ use std::time::Duration;
 use tonic::{Code, Request, Status};
 
 /// A member with the users root and alice. Alice may read and write all keys that begin with "a".
-struct Secured {
-    local: Local,
-    server_context: ServerContext,
+pub struct Secured {
+    pub local: Local,
+    pub server_context: ServerContext,
     routes: Routes,
-    root: String,
-    alice: String,
+    pub root: String,
+    pub alice: String,
 }
 
 fn auth(routes: &Routes) -> AuthClient<Routes> {
@@ -44,7 +44,7 @@ async fn log_in(routes: &Routes, name: &str, password: &str) -> Result<String, S
 }
 
 impl Secured {
-    async fn new(auth_token_ttl: Duration) -> Self {
+    pub async fn new(auth_token_ttl: Duration) -> Self {
         Self::open(ServerContext::new(
             Options { bcrypt_cost: 4, auth_token_ttl, ..Options::default() },
             Registry::default(),

@@ -2,6 +2,7 @@
 
 mod audit;
 mod auth;
+mod console;
 mod grpc;
 mod http;
 mod lease;

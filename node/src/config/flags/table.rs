@@ -423,6 +423,7 @@ pub const FLAGS: &[Flag] = &[
     ),
     served(AUTH, "bcrypt-cost", "10", "Cost of hashing a password, from 4 to 31. Each step doubles the time"),
     switch(API, "enable-grpc-gateway", "true", "Serve the JSON API under /v3/"),
+    switch(API, "console", "true", "Serve the web console to browsers at /. It needs --enable-grpc-gateway"),
     switch(
         API,
         "enable-v2",

@@ -5,7 +5,7 @@ use super::{
     frame::{FRAME_BYTES, Frame, FrameReader, ReadError},
     hello::{
         Channel, ClusterReply, Hello, HelloReply, MAGIC, MEMBERS_REQUEST, PROTOCOL, PeerIdentity,
-        PeerRejection,
+        PeerRejection, QUESTION, Question,
     },
     peer_tls::{PeerTls, Stream},
     queue::Queue,
@@ -23,7 +23,8 @@ use quorate_core::{
     codec::{self, FrameError},
     types::MemberId,
 };
-use quorate_web::ByteBudget;
+use quorate_web::{ByteBudget, Event, HexId, Observations};
+use serde::de::DeserializeOwned;
 use std::{
     collections::VecDeque,
     fmt, io,
@@ -43,11 +44,13 @@ use tokio::{
 pub(super) const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum size of a hello or its reply.
 pub(super) const HELLO_BYTES: usize = 4 << 10;
-/// Maximum size of a list of members, which no real cluster reaches.
-const CLUSTER_REPLY_BYTES: usize = 1 << 20;
+/// Maximum size of a list of members or of an answer to the console, which no real cluster reaches.
+const REPLY_BYTES: usize = 1 << 20;
 /// Time to answer a request for the members. A quorum may have to be asked, and a leader to be elected before
 /// that.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// A question of the console fails after this time without progress. The console may give up earlier.
+const QUESTION_STALL: Duration = Duration::from_secs(10);
 /// Initial interval between attempts to connect. It doubles with each attempt.
 const BACKOFF_FIRST: Duration = Duration::from_millis(20);
 /// Maximum interval. If [`super::PeerSettings::silence`] is shorter, that applies: when a quorum comes back,
@@ -185,8 +188,12 @@ pub(super) async fn dial(
                 queue.clear();
                 let settings = &transport.0.settings;
                 // Counted once, although there are two connections to each peer.
-                let _connected = (channel == Channel::Control)
-                    .then(|| settings.traffic.connected(settings.member, member));
+                let _connected = (channel == Channel::Control).then(|| {
+                    (
+                        settings.traffic.connected(settings.member, member),
+                        Observed::new(&settings.observations, member),
+                    )
+                });
                 let revoked = settings.tls.until_revoked(&stream);
                 let ended = tokio::select! {
                     ended = send(&transport, stream, &peer, &queue) => ended,
@@ -218,6 +225,22 @@ pub(super) async fn dial(
     }
 }
 
+/// Shows a peer as connected in the console, until this is dropped.
+struct Observed<'a>(&'a Observations, HexId);
+
+impl<'a> Observed<'a> {
+    fn new(observations: &'a Observations, member: MemberId) -> Self {
+        observations.add(Event::PeerConnected { member: HexId(member) });
+        Self(observations, HexId(member))
+    }
+}
+
+impl Drop for Observed<'_> {
+    fn drop(&mut self) {
+        self.0.add(Event::PeerLost { member: self.1 });
+    }
+}
+
 /// Passes on that this member must not run, if the reply says so.
 async fn report_rejection(transport: &Transport, reply: HelloReply) {
     let event = match reply {
@@ -233,21 +256,31 @@ async fn report_rejection(transport: &Transport, reply: HelloReply) {
 /// # Errors
 /// The reason why there is no response.
 pub async fn request_members(urls: &[Url], tls: &PeerTls) -> Result<ClusterReply, String> {
-    let request = async {
-        let mut stream = tls.connect(urls, 2 * ANSWER_TIMEOUT).await?;
-        write_all(&mut stream, MEMBERS_REQUEST, 2 * ANSWER_TIMEOUT).await?;
-        let receiving = Arc::new(ByteBudget::new(CLUSTER_REPLY_BYTES));
-        Ok::<_, End>(
-            FrameReader::new(CLUSTER_REPLY_BYTES, 2 * ANSWER_TIMEOUT, receiving)
-                .read(&mut stream)
-                .await?
-                .body,
-        )
-    };
-    match timeout(2 * ANSWER_TIMEOUT, request).await {
-        Ok(answer) => answer.map_err(|end| end.to_string()),
-        Err(_) => Err("no answer in time".into()),
-    }
+    let reply = timeout(2 * ANSWER_TIMEOUT, exchange(urls, tls, MEMBERS_REQUEST, 2 * ANSWER_TIMEOUT)).await;
+    reply.map_err(|_| "no answer in time")?.map_err(|end| end.to_string())
+}
+
+/// Sends a question of the console to the member at one of these URLs, and returns its answer.
+///
+/// # Errors
+/// The reason why there is no answer.
+pub async fn ask(transport: &Transport, urls: &[Url], body: Vec<u8>) -> Result<Vec<u8>, String> {
+    let (mut request, peer_urls) = (QUESTION.to_vec(), transport.peers().addresses.own_urls());
+    codec::encode(PROTOCOL, &Question { peer_urls, body }, &mut request);
+    exchange(urls, &transport.0.settings.tls, &request, QUESTION_STALL).await.map_err(|end| end.to_string())
+}
+
+/// Sends one request on a connection of its own, and reads one frame.
+async fn exchange<T: DeserializeOwned>(
+    urls: &[Url],
+    tls: &PeerTls,
+    request: &[u8],
+    stall: Duration,
+) -> Result<T, End> {
+    let mut stream = tls.connect(urls, stall).await?;
+    write_all(&mut stream, request, stall).await?;
+    let mut reader = FrameReader::new(REPLY_BYTES, stall, Arc::new(ByteBudget::new(REPLY_BYTES)));
+    Ok(reader.read(&mut stream).await?.body)
 }
 
 async fn handshake(
@@ -376,7 +409,7 @@ fn reject(transport: &Transport, from: &dyn fmt::Display, why: &dyn fmt::Display
     }
 }
 
-/// Accepts the hello of a peer. `None`: the process has asked for the members, and was answered.
+/// Accepts the hello of a peer. `None`: the process has only asked a question, and was answered.
 async fn accept_hello(
     transport: &Transport,
     stream: TcpStream,
@@ -388,14 +421,27 @@ async fn accept_hello(
     let accepted = timeout(HELLO_TIMEOUT, settings.tls.accept(stream, is_secure)).await;
     let mut stream = accepted.map_err(|_| End::Foreign("the TLS handshake timed out"))??;
     let mut reader = transport.hello_reader();
-    let hello = timeout(HELLO_TIMEOUT, read_hello(&mut stream, &mut reader)).await;
+    let hello = timeout(HELLO_TIMEOUT, read_opening(&mut stream, &mut reader)).await;
     // The certificate is checked after the hello, so that the peer waits for the reply and can log the reason
     // of a rejection.
-    let peer_urls = if let Ok(Ok(Some(hello))) = &hello { hello.peer_urls.as_slice() } else { &[] };
+    let peer_urls = match &hello {
+        Ok(Ok(Opening::Hello(Hello { peer_urls, .. }) | Opening::Question(Question { peer_urls, .. }))) => {
+            peer_urls.as_slice()
+        }
+        _ => &[],
+    };
     let certificate = settings.tls.check(&stream, address, peer_urls).await;
     let hello = match hello {
-        Ok(Ok(Some(hello))) => hello,
-        Ok(Ok(None)) => {
+        Ok(Ok(Opening::Hello(hello))) => hello,
+        Ok(Ok(Opening::Question(question))) => {
+            certificate.map_err(|reason| End::Rejection(PeerRejection::Refused(reason)))?;
+            let mut out = Vec::new();
+            codec::encode(PROTOCOL, &(settings.answer)(question.body).await, &mut out);
+            write_all(&mut stream, &out, transport.stall()).await?;
+            stream.shutdown().await?;
+            return Ok(None);
+        }
+        Ok(Ok(Opening::MembersRequest)) => {
             answer(transport, &mut stream, certificate.clone()).await?;
             return certificate
                 .map(|()| None)
@@ -522,10 +568,19 @@ async fn answer(
     stream.shutdown().await
 }
 
-/// `None`: the process asks for the members of the cluster.
-async fn read_hello(stream: &mut Stream, reader: &mut FrameReader) -> Result<Option<Hello>, End> {
+/// The first message of a connection.
+enum Opening {
+    Hello(Hello),
+    MembersRequest,
+    Question(Question),
+}
+
+async fn read_opening(stream: &mut Stream, reader: &mut FrameReader) -> Result<Opening, End> {
     if reader.expect(stream, MEMBERS_REQUEST).await?.is_ok() {
-        return Ok(None);
+        return Ok(Opening::MembersRequest);
+    }
+    if reader.expect(stream, QUESTION).await?.is_ok() {
+        return Ok(Opening::Question(reader.read(stream).await?.body));
     }
     if let Err(first) = reader.expect(stream, MAGIC).await? {
         return Err(End::Foreign(match first {
@@ -537,7 +592,7 @@ async fn read_hello(stream: &mut Stream, reader: &mut FrameReader) -> Result<Opt
             _ => "received unknown data instead of the protocol between members",
         }));
     }
-    Ok(Some(reader.read(stream).await?.body))
+    Ok(Opening::Hello(reader.read(stream).await?.body))
 }
 
 async fn receive(

@@ -21,6 +21,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 pub const MAGIC: &[u8; 8] = b"QUORATE\n";
 /// The whole request for the members of the cluster. The response is a [`ClusterReply`].
 pub const MEMBERS_REQUEST: &[u8; 8] = b"QUORATE?";
+/// The first bytes before a [`Question`]. The response is one frame with the bytes of the answer.
+pub const QUESTION: &[u8; 8] = b"QUORATE=";
 /// The version of the frames on a peer connection.
 pub const PROTOCOL: u8 = 1;
 
@@ -35,6 +37,14 @@ pub struct Hello {
     /// The sender's time, because the clocks of the members may differ.
     #[serde(deserialize_with = "or_none")]
     pub time: Option<WallMs>,
+}
+
+/// A question of the web console.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Question {
+    /// The URLs of the sender, for the check of its certificate.
+    pub peer_urls: Vec<String>,
+    pub body: Vec<u8>,
 }
 
 /// For fields that older releases do not send.

@@ -73,6 +73,8 @@ async fn peer_with_roster(member: u64, fresh: bool, silence: Duration, roster: R
             let answer = if newest.members.is_empty() { Err("no leader".into()) } else { Ok(newest.clone()) };
             Box::pin(async move { answer })
         }),
+        answer: Arc::new(|question| Box::pin(async move { [b"about ", &question[..]].concat() })),
+        observations: Observations::default(),
         traffic: Traffic::default(),
         clocks: MemberClocks::new(MemberId(member), now_of(member)),
         tls: PeerTls::default(),
@@ -310,6 +312,16 @@ async fn a_peer_with_a_rejected_certificate_receives_the_reason() {
     stream.write_all(&hello(1, 2)).await.unwrap();
     let (reply, _) = codec::decode::<HelloReply>(PROTOCOL, &read_all(stream).await, 4_096).unwrap();
     assert_eq!(reply, HelloReply::Refused(expected.into()));
+    let stranger = Transport::new(PeerSettings { tls, ..b.transport.0.settings.clone() });
+    assert!(ask(&stranger, &urls, b"you".into()).await.is_err(), "its question must not be answered");
+}
+
+#[tokio::test]
+async fn a_question_of_the_console_is_answered() {
+    let (a, mut b) = (peer(1, false, &[]).await, peer(2, false, &[]).await);
+    b.serve();
+    let urls = [Url::parse(&format!("http://{}", b.address)).unwrap()];
+    assert_eq!(ask(&a.transport, &urls, b"you".into()).await, Ok(b"about you".into()));
 }
 
 #[tokio::test]

@@ -84,7 +84,9 @@ where
                 span.end_rpc(response.as_ref().map_or_else(|error| error.reply().code, |_| Code::Ok));
                 response
             };
-            responding.await.map_or_else(|error| error_response(&server.counted(error)), show)
+            responding
+                .await
+                .map_or_else(|error| error_response(&server.counted(error, request.conn_data())), show)
         }
     })
 }
@@ -127,7 +129,7 @@ fn resource_of(
         .default_service(web::to(method_not_allowed))
 }
 
-fn json_response<A: Serialize>(WithPermit { response, permit }: WithPermit<A>) -> HttpResponse {
+pub(crate) fn json_response<A: Serialize>(WithPermit { response, permit }: WithPermit<A>) -> HttpResponse {
     match serde_json::to_vec(&response) {
         Ok(json) => {
             HttpResponse::Ok().content_type(ContentType::json()).body(ResponseBody::new(json.into(), permit))
@@ -140,7 +142,7 @@ async fn method_not_allowed() -> HttpResponse {
     error_response(&ApiError::MethodNotAllowed)
 }
 
-pub(super) fn error_response(error: &ApiError) -> HttpResponse {
+pub(crate) fn error_response(error: &ApiError) -> HttpResponse {
     let reply = error.reply();
     let status = StatusCode::from_u16(reply.http()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     if *error == ApiError::CertificateAtGateway {
@@ -150,7 +152,7 @@ pub(super) fn error_response(error: &ApiError) -> HttpResponse {
 }
 
 /// Metadata and authenticated caller of a request. The header `Grpc-Metadata-X` contains the metadata `x`.
-pub(super) fn call<B: Backend>(service: &Service<B>, request: &HttpRequest) -> Result<Call, ApiError> {
+pub(crate) fn call<B: Backend>(service: &Service<B>, request: &HttpRequest) -> Result<Call, ApiError> {
     let header = |name: &str| request.headers().get(name).map(|value| value.as_bytes());
     let connection = request.conn_data::<Connection>().cloned();
     let timeout = header(timeout::HEADER)

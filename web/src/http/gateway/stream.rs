@@ -86,7 +86,7 @@ where
         async move {
             match responses {
                 Ok(responses) => lines_with_status(responses).await,
-                Err(error) => error_response(&server.counted(error)),
+                Err(error) => error_response(&server.counted(error, request.conn_data())),
             }
         }
     })

@@ -1,0 +1,22 @@
+//! Reads for people who explore the store: folders with their sizes, a search, the history of a key, leases
+//! and lock queues. The web console shows them.
+//!
+//! Each read returns one page with a named bound, and the place at which the next page begins. It sees only
+//! keys that its caller may read with the API: other keys are neither returned nor counted.
+
+mod folder;
+mod history;
+mod leases;
+mod scope;
+mod search;
+
+pub use folder::{Child, Folder, Size};
+pub use history::{Change, History};
+pub use leases::{LeasePage, LeaseSummary, LockQueue, LockQueues, QueuedKey};
+pub use scope::Scope;
+pub use search::{Match, SearchCursor, SearchSlice};
+
+/// Maximum number of entries of a page.
+pub const PAGE_ENTRIES_MAX: usize = 200;
+/// A page ends with the entry at which its keys reach this size.
+pub const PAGE_KEY_BYTES: usize = 256 << 10;

@@ -1,0 +1,132 @@
+// Claims about other sites, users and permissions.
+
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import { browser, dialog, follow, go, inspect, open, press, sees } from './browser.js';
+import { base64, call, get, settings } from './members.js';
+
+const origin = `http://${settings.members[0]}`;
+
+async function logIn(page, name, password = `${name}'s`) {
+  await dialog(page).getByLabel('User').fill(name);
+  await dialog(page).getByLabel('Password').fill(password);
+  await press(dialog(page), 'Log in');
+}
+
+/** Runs `check` with a page of another origin. */
+async function fromAnotherSite(check) {
+  const site = createServer((_, response) => response.setHeader('Content-Type', 'text/html').end('<p>Another site'));
+  await once(site.listen(0, '127.0.0.1'), 'listening');
+  const page = await browser.newPage();
+  try {
+    await page.goto(`http://127.0.0.1:${site.address().port}/`);
+    await check(page);
+  } finally {
+    await page.close();
+    site.close();
+  }
+}
+
+export const claims = {
+  async 'the page runs no inline script, turns no text into markup, and reaches no other host'() {
+    assert.doesNotMatch(await (await fetch(origin, { headers: { Accept: 'text/html' } })).text(), /<script>| on\w+=/);
+    const page = await browser.newPage();
+    await page.goto(origin);
+    const outcomes = await page.evaluate((other) => Promise.all([
+      () => { document.body.append(Object.assign(document.createElement('script'), { text: 'window.ran = 1' })); },
+      () => { document.body.innerHTML = '<b>markup</b>'; },
+      () => fetch(`http://${other}/version`, { mode: 'no-cors' }),
+    ].map(async (act) => act()).map((done) => done.then(() => 'done', () => 'refused'))), settings.members[1]);
+    await page.close();
+    assert.deepEqual(outcomes, ['refused', 'refused', 'refused']);
+  },
+
+  'another site cannot show the console in a frame': () => fromAnotherSite(async (page) => {
+    await page.evaluate((src) => new Promise((onload) => {
+      document.body.append(Object.assign(document.createElement('iframe'), { src, onload: () => onload() }));
+    }), origin);
+    assert.match(page.frames()[1].url(), /^chrome-error:/);
+  }),
+
+  'another site cannot use the endpoints of the console': () => fromAnotherSite(async (page) => {
+    const { leader, members } = await call('console/api/cluster');
+    const request = { method: 'POST', body: JSON.stringify({ target: members.find(({ id }) => id !== leader).id }) };
+    const status = await page.evaluate(async ([url, request]) => (await fetch(url, request)).status,
+      [`${origin}/console/api/move-leader`, request]);
+    assert.equal(status, 403);
+  }),
+
+  async 'root logs in, and learns which rule lets a user read a key'() {
+    await call('v3/auth/role/add', { name: 'shop' });
+    for (const [permType, key, end] of [['READ', '/app/', '/app0'], ['READWRITE', '/app/flags/', '/app/flags0']]) {
+      await call('v3/auth/role/grant', { name: 'shop', perm: { permType, key: base64(key), range_end: base64(end) } });
+    }
+    for (const [user, role] of [['root', 'root'], ['alice', 'shop']]) {
+      await call('v3/auth/user/add', { name: user, password: `${user}'s` });
+      await call('v3/auth/user/grant', { user, role });
+    }
+    await call('v3/auth/enable');
+    const page = await open('users');
+    await logIn(page, 'root', 'wrong');
+    await sees(dialog(page), 'Wrong user name or password');
+    await inspect(page, 'login');
+    await logIn(page, 'root');
+    await page.getByRole('combobox').selectOption('alice');
+    await page.getByRole('textbox', { name: 'Key' }).fill('/app/config');
+    await press(page, 'Check');
+    await sees(page, 'alice may read this key');
+    await sees(page, 'The role shop may read keys with the prefix /app/.');
+    await sees(page, 'alice may not write this key');
+    await inspect(page, 'users');
+
+    await follow(page, 'v2 keys');
+    await page.getByLabel('v2 user').fill('root');
+    await page.getByLabel('v2 password').fill('root\'s');
+    await press(page, 'Log in');
+    await sees(page, 'site/');
+  },
+
+  async 'a user sees and changes only the keys that the API allows'() {
+    const page = await open('keys?prefix=/');
+    await logIn(page, 'alice');
+    await sees(page, 'Only the keys that you may read are shown');
+    assert.deepEqual(await page.locator('.tree a').allInnerTexts(), ['app/']);
+    await go(page, 'keys?find=hunter2&values=1');
+    await sees(page, 'Nothing found');
+    for (const path of ['keys?prefix=/secret/', 'watch?prefix=/', 'requests', 'key?key=/secret/password']) {
+      await go(page, 'cluster');
+      await sees(page, 'Members that answer');
+      await go(page, path);
+      await sees(page, 'Permission denied');
+    }
+    await inspect(page, 'denied');
+    await go(page, 'key?key=/app/routes.yaml');
+    await press(page, 'Delete');
+    await press(dialog(page), 'Delete');
+    await sees(dialog(page), 'Permission denied');
+    await press(dialog(page), 'Log in as another user');
+    await sees(page, 'This cluster requires a user name');
+  },
+
+  async 'a login sets no cookie, which a browser would add to the requests of other sites'() {
+    const page = await open('keys');
+    await logIn(page, 'root');
+    await sees(page, 'at revision');
+    assert.deepEqual(await page.context().cookies(), []);
+  },
+
+  async 'an expired login asks again and keeps the edit'() {
+    const page = await open('key?key=/app/flags/search&edit=1', { member: 2 });
+    await logIn(page, 'alice');
+    await page.getByRole('textbox', { name: 'Value' }).fill('on');
+    await sees(page, 'Your login has expired');
+    // On a slow machine, the next login may expire, too.
+    await page.addLocatorHandler(page.getByText('Your login has expired'), () => logIn(page, 'alice'));
+    await press(page, 'Review and save');
+    await press(dialog(page), 'Save');
+    await sees(page, 'version 2');
+    const { token } = await call('v3/auth/authenticate', { name: 'alice', password: 'alice\'s' });
+    assert.equal(await get('/app/flags/search', { token }), 'on');
+  },
+};

@@ -1,0 +1,63 @@
+// The system's Chromium. Each page fails its claim if a script throws, if the browser enforces the content
+// security policy against it, or if it sends a request to another host.
+
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import axe from 'axe-core';
+import { chromium } from 'playwright-core';
+import { LIMIT_MS, settings } from './members.js';
+
+const SCREENS = { desktop: { width: 1360, height: 800 }, phone: { width: 380, height: 760 } };
+
+const executablePath = execFileSync('sh', ['-c', 'command -v chromium || command -v chromium-browser']).toString();
+export const browser = await chromium.launch({ executablePath: executablePath.trim() });
+const opened = [];
+
+/** Opens a page of the console, such as `keys?prefix=/app/`, in a new profile. */
+export async function open(path, { member = 0, origin = `http://${settings.members[member]}` } = {}) {
+  const context = await browser.newContext({ viewport: SCREENS.desktop, ignoreHTTPSErrors: true });
+  context.setDefaultTimeout(LIMIT_MS);
+  const [page, faults] = [await context.newPage(), []];
+  page.on('pageerror', (error) => faults.push(error.stack));
+  page.on('console', (line) => /Content.Security.Policy|Trusted/i.test(line.text()) && faults.push(line.text()));
+  page.on('request', (request) => new URL(request.url()).origin === origin || faults.push(request.url()));
+  opened.push({ page, faults });
+  await page.goto(`${origin}/#/${path}`);
+  return page;
+}
+
+export async function closePages(printsText) {
+  const all = opened.splice(0);
+  for (const { page } of all) {
+    if (printsText) console.log(page.url(), JSON.stringify(await page.locator('body').innerText()));
+    await page.context().close();
+  }
+  assert.deepEqual(all.flatMap(({ faults }) => faults), []);
+}
+
+export const go = (page, path) => page.evaluate((path) => { location.hash = `#/${path}`; }, path);
+export const sees = (place, text) => place.getByText(text).filter({ visible: true }).first().waitFor();
+export const press = (place, name) => place.getByRole('button', { name, exact: true }).first().click();
+export const follow = (place, name) => place.getByRole('link', { name, exact: true }).first().click();
+export const dialog = (page) => page.getByRole('dialog').last();
+
+/** Checks the page as it is now with axe-core, and that it fits a phone. Saves pictures if they are wanted. */
+export async function inspect(page, name) {
+  if (!await page.evaluate(() => 'axe' in window)) await page.evaluate(axe.source);
+  const checked = [['light', 'desktop'], ['dark', 'phone']];
+  const pictured = settings.screenshots ? [['light', 'phone'], ['dark', 'desktop']] : [];
+  for (const [colorScheme, screen] of [...checked, ...pictured]) {
+    await page.emulateMedia({ colorScheme });
+    await page.setViewportSize(SCREENS[screen]);
+    const { violations } = await page.evaluate(() => axe.run({ resultTypes: ['violations'], preload: false }));
+    if (settings.screenshots) {
+      await page.screenshot({ path: `${settings.screenshots}/${name}-${colorScheme}-${screen}.png` });
+    }
+    const serious = violations.filter(({ impact }) => ['serious', 'critical'].includes(impact));
+    const found = serious.map(({ id, nodes }) => `${id}: ${nodes[0].html} ${nodes[0].failureSummary}`);
+    assert.deepEqual(found, [], `${name}, ${colorScheme}, ${screen}: ${found}`);
+    const width = await page.evaluate(() => document.documentElement.scrollWidth);
+    assert.ok(width <= SCREENS[screen].width, `${name} is ${width} pixels wide on a ${screen}`);
+  }
+  await page.setViewportSize(SCREENS.desktop);
+}

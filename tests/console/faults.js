@@ -1,0 +1,84 @@
+// Claims about slow, refused and lost requests, and about members that die while a page is open.
+
+import assert from 'node:assert/strict';
+import { setTimeout } from 'node:timers/promises';
+import { dialog, follow, inspect, open, press, sees } from './browser.js';
+import { base64, call, get, order, put, until } from './members.js';
+
+/** Longer than `--warning-unary-request-duration`, and shorter than an election timeout. */
+const PAUSE_MS = 450;
+
+const isServing = (member) => until(() => call('v3/kv/range', { key: base64('a') }, { member }));
+
+export const claims = {
+  async 'slow and refused requests appear with their phases and their clients'() {
+    const page = await open('requests');
+    await until(async () => {
+      for (const member of [1, 2]) await order('pause', member);
+      const slow = put('/app/slow', 'value').catch(() => {});
+      await setTimeout(PAUSE_MS);
+      for (const member of [1, 2]) await order('resume', member);
+      await slow;
+      return (await call('console/api/requests')).slow.some(({ key }) => key === '/app/slow');
+    });
+    const success = Array.from({ length: 200 }, () => ({ request_range: { key: base64('a') } }));
+    await assert.rejects(call('v3/kv/txn', { success }), /too many operations/);
+    await sees(page.getByRole('row', { name: /Put \/app\/slow/ }), /replicate \d+/);
+    await page.getByRole('row', { name: '127.0.0.1 --max-txn-ops 1' }).waitFor();
+    await inspect(page, 'requests');
+  },
+
+  async 'open pages show a killed member, a lost leader, and the return of both'() {
+    await isServing(0);
+    const [cluster, timeline, key] = [await open('cluster'), await open('timeline'), await open('key?key=/app/config')];
+    const [served, watch] = [await open('cluster', { member: 1 }), await open('watch?prefix=/app/', { member: 1 })];
+    await Promise.all([sees(served, 'Healthy'), sees(watch, /^live$/)]);
+    await order('kill', 1);
+    await sees(cluster.getByRole('region', { name: 'Member m2' }), 'no answer');
+    await sees(cluster.getByRole('region', { name: 'Member m1' }), /Not safe to stop/);
+    await until(() => put('/app/missed', 'while m2 was down'));
+    await sees(cluster, '2. m2 does not answer.');
+    await inspect(cluster, 'degraded');
+    await sees(served, 'Member m2 does not answer');
+    await served.getByRole('link', { name: 'Open on m1' }).waitFor();
+    assert.equal(await served.getByText('Safe to stop').first().isVisible(), false);
+    await inspect(served, 'lost');
+
+    await order('kill', 2);
+    await sees(key, 'This member has no leader');
+    await press(key, 'Edit');
+    await key.getByRole('textbox').fill('written after the outage');
+    await press(key, 'Review and save');
+    await press(dialog(key), 'Save');
+    await sees(dialog(key), /The cluster has no leader|did not confirm/);
+    for (const member of [1, 2]) await order('start', member);
+    await Promise.all([0, 1, 2].map(isServing));
+    await press(dialog(key), 'Save');
+    await sees(key, 'Saved at revision');
+    assert.equal(await get('/app/config'), 'written after the outage');
+
+    await Promise.all([sees(cluster, 'Healthy'), sees(watch, '/app/missed')]);
+    await served.getByText('does not answer').first().waitFor({ state: 'detached' });
+    await timeline.getByRole('row', { name: /m2 unreachable No connection from m1.*It lasted/ }).first().waitFor();
+  },
+
+  async 'the timeline has a lane for each member, with its events, and zooms'() {
+    const { member } = await call('v3/cluster/member/add', { peerURLs: ['http://127.0.0.1:1'], isLearner: true });
+    await call('v3/cluster/member/remove', { ID: member.ID });
+    const page = await open('cluster');
+    await follow(page, 'Timeline');
+    for (const label of ['leader of term', 'election', 'alarm NOSPACE', 'slow request', 'started', 'added', 'removed']) {
+      await sees(page.getByRole('table'), label);
+    }
+    assert.equal(await page.getByRole('row', { name: 'Added as a learner' }).count(), 1);
+    const timeline = page.locator('q-timeline');
+    for (const name of ['m1', 'm2', 'm3']) await sees(timeline, name);
+    await inspect(page, 'timeline');
+    const start = async () => (await timeline.locator('.range').innerText()).slice(0, 8);
+    const fitted = await start();
+    await timeline.getByRole('button', { name: 'Zoom in' }).click();
+    await until(async () => await start() !== fitted);
+    await timeline.getByRole('button', { name: /Fit/ }).click();
+    await until(async () => await start() === fitted);
+  },
+};

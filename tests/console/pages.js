@@ -1,0 +1,156 @@
+// Claims about each page: first with an empty store, then with content.
+
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { setTimeout } from 'node:timers/promises';
+import { dialog, follow, go, inspect, open, press, sees } from './browser.js';
+import { coordinate, fill } from './data.js';
+import { base64, call, get, put, settings, stopCommands, until } from './members.js';
+
+const LOAD_BYTES_MAX = 200_000;
+const IDLE_MS = 6000;
+
+/** Processor time of all members. */
+const membersMs = () => settings.pids.reduce((sum, pid) => {
+  const [user, system] = readFileSync(`/proc/${pid}/stat`, 'utf8').split(' ').slice(13, 15);
+  return sum + (Number(user) + Number(system)) * 10;
+}, 0);
+
+export const claims = {
+  async 'an empty page says why it is empty'() {
+    const page = await open('keys');
+    for (const [name, text] of Object.entries({
+      Keys: 'There are no keys yet', Watch: 'No changes yet', 'v2 keys': 'There are no v2 keys',
+      Leases: 'There are no leases', Locks: 'No lock is held', Elections: 'No election has a candidate',
+      Queues: 'There are no queues', Services: 'No service is registered', Requests: 'No request was refused',
+      'Users and roles': 'There are no users',
+    })) {
+      await follow(page.getByRole('banner'), name);
+      await sees(page, text);
+    }
+    await inspect(page, 'empty');
+  },
+
+  async 'the cluster page shows every member, also over TLS, and is small'() {
+    await fill();
+    const page = await open('cluster', { origin: `https://${settings.secure[0]}` });
+    await sees(page, 'Healthy');
+    for (const name of ['m1', 'm2', 'm3']) {
+      const card = page.getByRole('region', { name: `Member ${name}` });
+      for (const text of ['Safe to stop', 'connected to 2 peers', 'agrees', 'longest']) await sees(card, text);
+    }
+    assert.equal(await page.getByText('leader', { exact: true }).count(), 1);
+    const bytes = await page.evaluate(() => performance.getEntries()
+      .filter(({ name }) => !name.includes('/api/')).reduce((sum, entry) => sum + (entry.transferSize ?? 0), 0));
+    console.log(`the console loads ${bytes} bytes`);
+    assert.ok(bytes > 0 && bytes < LOAD_BYTES_MAX);
+    await inspect(page, 'cluster');
+  },
+
+  async 'an idle page sends two requests in two seconds'() {
+    const page = await open('cluster');
+    await sees(page, 'Healthy');
+    const tools = await page.context().newCDPSession(page);
+    await tools.send('Performance.enable', { timeDomain: 'threadTicks' });
+    const pageMs = async () =>
+      (await tools.send('Performance.getMetrics')).metrics.find(({ name }) => name === 'TaskDuration').value * 1000;
+    let requests = 0;
+    page.on('request', () => requests++);
+    const [before, begun] = [[await pageMs(), membersMs()], Date.now()];
+    await setTimeout(IDLE_MS);
+    const [after, took] = [[await pageMs(), membersMs()], Date.now() - begun];
+    const [ofPage, ofMembers] = after.map((ms, at) => ((ms - before[at]) / took * 100).toFixed(2));
+    console.log(`an idle page uses ${ofPage} % of a processor, and three members ${ofMembers} % in all`);
+    assert.ok(requests <= took / 1000 + 2, `${requests} requests`);
+  },
+
+  async 'a follower moves the leader'() {
+    const { leader, members } = await call('console/api/cluster');
+    const [serving, target] = members.filter(({ id }) => id !== leader);
+    const page = await open('cluster', { origin: serving.client_urls[0] });
+    const card = page.getByRole('region', { name: `Member ${target.name}` });
+    await press(card, 'Make leader');
+    await press(dialog(page), 'Move the leader');
+    await sees(card, /^leader$/);
+    assert.equal(BigInt((await call('v3/maintenance/status')).leader).toString(16), target.id);
+  },
+
+  async 'an alarm appears with its next step, without a reload'() {
+    const page = await open('cluster');
+    await sees(page, 'Healthy');
+    const alarm = { memberID: (await call('v3/maintenance/status')).header.member_id, alarm: 'NOSPACE' };
+    await call('v3/maintenance/alarm', { ...alarm, action: 'ACTIVATE' });
+    try {
+      await sees(page, 'Alarm NOSPACE, raised for m1');
+      await sees(page, 'etcdctl alarm disarm');
+      await inspect(page, 'alarm');
+    } finally {
+      await call('v3/maintenance/alarm', { ...alarm, action: 'DEACTIVATE' });
+    }
+    await sees(page, 'Healthy');
+  },
+
+  async 'a watch shows changes, filters them, and misses none during a pause'() {
+    const page = await open('watch?prefix=/live/');
+    await sees(page, /^live$/);
+    await put('/live/first', '{"state":"starting"}');
+    await put('/elsewhere', 'unwatched');
+    await sees(page, '/live/first');
+    await press(page, 'Pause');
+    const { header } = await put('/live/second', '{"state":"ready"}');
+    await call('v3/kv/deleterange', { key: base64('/live/first') });
+    await sees(page, `Resume from revision ${header.revision - 1}`);
+    await press(page, 'Resume');
+    await sees(page, /^delete$/);
+    assert.deepEqual(await page.locator('td a').allInnerTexts(), ['/live/first', '/live/second', '/live/first']);
+    await inspect(page, 'watch');
+    await page.getByLabel('Filter').fill('ready');
+    assert.deepEqual(await page.locator('td a').allInnerTexts(), ['/live/second']);
+  },
+
+  async 'the v2 keys are a tree of their own'() {
+    const page = await open('v2');
+    await press(page, 'Content of site/');
+    await press(page, 'Content of hosts/');
+    await sees(page, /^a$/);
+    await inspect(page, 'v2');
+    await follow(page, 'title');
+    await sees(page, 'Shop');
+  },
+
+  async 'locks, elections, queues and services show their clients in order'() {
+    await coordinate();
+    const page = await open('locks');
+    for (const [name, rows] of Object.entries({
+      locks: [/holder.* left/s, /waits as no\. 1/],
+      elections: [/leader.*10\.0\.0\.1/s, /waits as no\. 1.*10\.0\.0\.2/s],
+      queues: [/invoice 4711.*claimed/s, /invoice 4712.*waits/s],
+      services: [/10\.0\.0\.1:80\s+1\s+\d+ s/, /10\.0\.0\.2:80\s+2\s+\d+ s/],
+    })) {
+      await go(page, name);
+      await until(async () => rows[0].test(await page.locator('tbody tr').first().innerText()));
+      const shown = await page.locator('tbody tr').allInnerTexts();
+      assert.equal(shown.length, rows.length);
+      rows.forEach((row, at) => assert.match(shown[at], row));
+      await inspect(page, name);
+    }
+  },
+
+  async 'a lease is revoked after a confirmation that names its keys'() {
+    const page = await open('leases');
+    const row = page.getByRole('row', { name: /sessions/ });
+    await sees(row, 'of 1 h');
+    await inspect(page, 'leases');
+    stopCommands();
+    await until(async () => await page.getByRole('button', { name: 'Revoke' }).count() === 1);
+    await press(row, 'Revoke');
+    for (const text of ['deletes 2 keys', '/sessions/ada/cart']) await sees(dialog(page), text);
+    await inspect(page, 'revoke');
+    await press(dialog(page), 'Cancel');
+    assert.equal(await get('/sessions/ada'), 'active');
+    await press(row, 'Revoke');
+    await press(dialog(page), 'Revoke');
+    await sees(page, 'There are no leases');
+    assert.equal(await get('/sessions/ada'), undefined);
+  },
+};

@@ -1,0 +1,22 @@
+// Checks the claims about the web console in order: later ones use the keys and users of earlier ones.
+// `cargo run --release -p tests -- console` starts the members and runs this file.
+
+import { claims as access } from './access.js';
+import { browser, closePages } from './browser.js';
+import { claims as faults } from './faults.js';
+import { claims as keys } from './keys.js';
+import { stopCommands } from './members.js';
+import { claims as pages } from './pages.js';
+
+let [passed, failed] = [0, 0];
+for (const [claim, check] of Object.entries({ ...pages, ...keys, ...faults, ...access })) {
+  const errors = [];
+  await check().catch((error) => errors.push(error));
+  await closePages(errors.length > 0).catch((error) => errors.push(error));
+  console.log(errors.length > 0 ? `FAILED: ${claim}\n${errors.map((error) => error.stack).join('\n')}` : claim);
+  errors.length > 0 ? failed++ : passed++;
+}
+console.log(`console: ${passed} passed, ${failed} failed`);
+stopCommands();
+await browser.close();
+process.exit(failed > 0 ? 1 : 0);

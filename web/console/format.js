@@ -1,0 +1,116 @@
+// Keys, numbers and times as people read them.
+
+const STRICT = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
+/** Bytes that become a string with one call; a call with millions of arguments would fail. */
+const PIECE_BYTES = 8192;
+
+/** @param {Bytes} bytes */
+export function toArray(bytes) {
+  const array = new Uint8Array(bytes.length);
+  for (let at = 0; at < bytes.length; at++) array[at] = bytes.charCodeAt(at);
+  return array;
+}
+
+/** @param {Uint8Array} array @returns {Bytes} */
+export function fromArray(array) {
+  let bytes = '';
+  for (let at = 0; at < array.length; at += PIECE_BYTES) {
+    bytes += String.fromCharCode(...array.subarray(at, at + PIECE_BYTES));
+  }
+  return bytes;
+}
+
+/** @param {string} text */
+export const fromText = (text) => fromArray(new TextEncoder().encode(text));
+
+/** Returns `null` unless the bytes are UTF-8 without control characters. @param {Bytes} bytes */
+export function toText(bytes) {
+  if (/[\0-\x08\x0b\x0c\x0e-\x1f\x7f]/.test(bytes)) return null;
+  try {
+    return STRICT.decode(toArray(bytes));
+  } catch {
+    return null;
+  }
+}
+
+/** @param {string} character */
+export const hexByte = (character) => character.charCodeAt(0).toString(16).padStart(2, '0');
+
+/**
+ * Bytes on one line, with `\xNN` for those that are not text. `parseKey` is the inverse.
+ * @param {Bytes} bytes
+ */
+export function printable(bytes) {
+  const escape = (/** @type {string} */ character) => `\\x${hexByte(character)}`;
+  const escaped = bytes.replace(/\\(?=x[0-9a-f]{2})|[\0-\x1f\x7f]/g, escape);
+  return toText(escaped) ?? escaped.replace(/[\x80-\xff]/g, escape);
+}
+
+/** @param {string | null} text @returns {Bytes} */
+export function parseKey(text) {
+  return fromText(text ?? '').replace(/\\x([0-9a-f]{2})/g, (_, hex) => String.fromCharCode(parseInt(hex, 16)));
+}
+
+/** The start of a value, on one line. @param {Bytes} bytes */
+export function preview(bytes, most = 120) {
+  const start = bytes.slice(0, most).replace(/\s+/g, ' ');
+  // A character that was cut in half is left out.
+  return bytes.length > most ? `${printable(start.replace(/[\xc0-\xff][\x80-\xbf]*$/, ''))}…` : printable(start);
+}
+
+/** The end of the range of all keys with a prefix (etcd API, KV). @param {Bytes} prefix */
+export function prefixEnd(prefix) {
+  const kept = prefix.replace(/\xff+$/, '');
+  return kept ? kept.slice(0, -1) + String.fromCharCode(kept.charCodeAt(kept.length - 1) + 1) : '\0';
+}
+
+/** The fields of a request for all keys with a prefix. @param {Bytes} prefix */
+export const withPrefix = (prefix) => ({ key: btoa(prefix || '\0'), range_end: btoa(prefixEnd(prefix)) });
+
+/** @param {number | string} value */
+export const number = (value) => Number(value).toLocaleString('en');
+
+/** @param {number} value @param {string} noun */
+export const count = (value, noun) => `${number(value)} ${noun}${value === 1 ? '' : 's'}`;
+
+/** @param {number} bytes */
+export function size(bytes) {
+  const unit = Math.min(4, Math.floor(Math.log2(Math.max(bytes, 1)) / 10));
+  const value = bytes / 1024 ** unit;
+  return `${value.toFixed(unit && value < 100 ? 1 : 0)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][unit]}`;
+}
+
+/** @param {number} ms */
+export function duration(ms) {
+  if (ms < 1000) return `${Number(ms.toFixed(ms < 10 ? 1 : 0))} ms`;
+  const s = Math.floor(ms / 1000);
+  if (s < 60) return `${s < 10 ? Number((ms / 1000).toFixed(1)) : s} s`;
+  const [minutes, hours, days] = [s / 60, s / 3600, s / 86400].map(Math.floor);
+  const text = days ? `${days} d ${hours % 24} h`
+    : hours ? `${hours} h ${minutes % 60} min` : `${minutes} min ${s % 60} s`;
+  return text.replace(/ 0 \w+$/, '');
+}
+
+/** The local time of day, with the date if it is not today. @param {number} ms */
+export function clock(ms) {
+  const date = new Date(ms);
+  const isToday = date.toDateString() === new Date().toDateString();
+  return isToday ? date.toLocaleTimeString('sv') : date.toLocaleString('sv');
+}
+
+/** A lease ID in hexadecimal, as etcdctl prints it. @param {string} decimal */
+export const leaseId = (decimal) => BigInt.asUintN(64, BigInt(decimal)).toString(16).padStart(16, '0');
+
+/** @param {Session} session @param {string | null} id */
+export const memberName = (session, id) => session.members.find((member) => member.id === id)?.name || `${id}`;
+
+/**
+ * The address of a page. Empty parameters are left out.
+ * @param {string} page
+ * @param {Record<string, string | false | null>} params
+ */
+export function link(page, params = {}) {
+  const query = Object.entries(params).filter(([, value]) => value)
+    .map(([name, value]) => `${name}=${encodeURIComponent(`${value}`).replaceAll('%2F', '/')}`);
+  return `#/${page}${query.length ? '?' : ''}${query.join('&')}`;
+}

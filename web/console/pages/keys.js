@@ -1,0 +1,122 @@
+// The keys below a prefix as a tree or as a list, the search, and bookmarks.
+
+import { post } from '../api.js';
+import { fill, h } from '../dom.js';
+import { count, link, number, parseKey, printable, size } from '../format.js';
+import { search } from '../search.js';
+import { deleteKeys, exportKeys, importKeys } from '../subtree.js';
+import { breadcrumbs, tree } from '../tree.js';
+import {
+  ask, attempt, badge, bar, button, code, empty, field, form, heading, input, muted, tabs,
+} from '../widgets.js';
+
+const BOOKMARKS = 'quorate-bookmarks';
+const BOOKMARKS_MAX = 50;
+
+/** @param {Bytes} prefix */
+export const folderLink = (prefix) => link('keys', { prefix: printable(prefix) });
+
+/** @returns {{label: string, href: string}[]} */
+const bookmarks = () => JSON.parse(localStorage.getItem(BOOKMARKS) ?? '[]');
+
+/** @param {string} label @param {string} href */
+export function bookmarkButton(label, href, changed = () => {}) {
+  const others = () => bookmarks().filter((bookmark) => bookmark.href !== href);
+  const toggle = button('Bookmark', () => {
+    const adds = toggle.ariaPressed !== 'true';
+    const all = adds ? [...others(), { label, href }].slice(-BOOKMARKS_MAX) : others();
+    localStorage.setItem(BOOKMARKS, JSON.stringify(all));
+    toggle.ariaPressed = `${adds}`;
+    changed();
+  }, 'star');
+  toggle.ariaPressed = `${others().length < bookmarks().length}`;
+  return toggle;
+}
+
+/** @param {Page} page */
+export function keys(page) {
+  const [prefix, flat, text] = [parseKey(page.params.get('prefix')), page.params.has('flat'), page.params.get('find')];
+  const shown = printable(prefix);
+  const marks = h('div', { class: 'chips' });
+  const showMarks = () => fill(marks, bookmarks().map(({ label, href }) => h('a', { class: 'mono', href }, label)));
+  showMarks();
+  const wanted = input({ type: 'search', value: text ?? '', placeholder: 'part of a key' });
+  const inValues = h('input', { type: 'checkbox', checked: page.params.has('values') });
+  const find = () => {
+    const address = link('keys', { prefix: shown, find: wanted.value, values: inValues.checked && '1' });
+    if (location.hash === address) page.reload();
+    else location.hash = address;
+  };
+  return [
+    heading('Keys', '', actions(page, prefix)),
+    form(find, field(prefix ? 'Search in this folder' : 'Search in all keys', wanted), h('label', { class: 'check' }, inValues, 'Also in values'),
+      h('button', {}, 'Search')),
+    marks,
+    h('div', { class: 'spread' }, breadcrumbs(prefix, folderLink, printable), h('div', { class: 'actions' },
+      prefix && bookmarkButton(shown, folderLink(prefix), showMarks),
+      tabs('View', [
+        ['Tree', folderLink(prefix), !flat && !text],
+        ['Flat', link('keys', { prefix: shown, flat: '1' }), flat && !text],
+      ]))),
+    text ? search(page, prefix, text, inValues.checked) : page.load(() => folder(page, prefix, flat)),
+  ];
+}
+
+/** @param {Page} page @param {Bytes} prefix */
+function actions(page, prefix) {
+  const thenReload = (/** @type {() => Promise<unknown>} */ act) => attempt(async () => await act() && page.reload());
+  const picker = h('input', { type: 'file', accept: '.json', hidden: true });
+  picker.onchange = thenReload(async () => {
+    const [file] = picker.files ?? [];
+    picker.value = '';
+    return file && importKeys(prefix, file, page.session);
+  });
+  const create = () => {
+    const name = input({ class: 'mono', value: printable(prefix), required: true });
+    const act = () => { location.hash = link('key', { key: name.value, edit: '1' }); };
+    ask({ title: 'New key', body: field('Key', name), confirm: 'Continue', act });
+    name.setSelectionRange(name.value.length, name.value.length);
+  };
+  return [
+    button('New key', create, 'primary'),
+    h('a', { class: 'button', href: link('watch', { prefix: printable(prefix) }) }, 'Watch'),
+    button('Export', attempt(() => exportKeys(prefix))),
+    button('Import', () => picker.click()), picker,
+    prefix && button('Delete', thenReload(() => deleteKeys(prefix)), 'risky'),
+  ];
+}
+
+/** @param {Page} page @param {Bytes} root @param {boolean} flat */
+async function folder(page, root, flat) {
+  const read = (/** @type {Bytes} */ prefix, from = '') =>
+    post('console/api/keys', { prefix: btoa(prefix), flat, from }, page.signal);
+  const first = await read(root);
+
+  /** @type {(prefix: Bytes, found: typeof first) => import('../tree.js').Level} */
+  const level = (prefix, { children, next }) => ({
+    more: next === null ? undefined : async () => level(prefix, await read(prefix, next)),
+    entries: children.map((child) => {
+      const path = atob('key' in child ? child.key : child.prefix);
+      const name = printable(path.slice(prefix.length) || path);
+      const bytes = [size(child.bytes), bar(['accent', child.bytes / first.bytes])];
+      if ('key' in child) {
+        const columns = [child.lease !== '0' && badge('muted', 'lease'), bytes];
+        return { name, href: link('key', { key: printable(path) }), columns };
+      }
+      const open = async () => level(path, await read(path));
+      return { name, href: folderLink(path), columns: [count(child.keys, 'key'), bytes], open };
+    }),
+  });
+
+  const partial = !first.is_complete && ' Only the keys that you may read are shown and counted.';
+  if (first.keys === 0) {
+    return empty(root ? 'No keys have this prefix' : 'There are no keys yet', partial || [
+      'Add one with the button above, or with ', code(`etcdctl put ${printable(root)}greeting hello`), '.',
+    ]);
+  }
+  return [
+    tree(['Name', 'Keys', 'Size'], level(root, first)),
+    h('p', {}, muted(`${count(first.keys, 'key')}, ${size(first.bytes)}, at revision ${number(first.revision)}.`,
+      partial)),
+  ];
+}

@@ -1,0 +1,146 @@
+// Export, import and deletion of all keys with a prefix. Each shows a preview first, and changes only keys
+// that are still as the preview has shown them.
+
+import { isUnchanged, post, read } from './api.js';
+import { h } from './dom.js';
+import { count, number, printable, size, withPrefix } from './format.js';
+import { ask, badge, callout, code, notify } from './widgets.js';
+
+/** A browser holds the whole file in memory. */
+const FILE_BYTES_MAX = 128 << 20;
+/** Keys that a preview names. */
+const KEYS_NAMED_MAX = 10;
+/** Size that one response of an export aims at, and its maximum number of keys. */
+const PAGE_BYTES = 4 << 20;
+const PAGE_KEYS_MAX = 5000;
+/** Bytes of a transaction for each key, in addition to its name and value. */
+const OPERATION_BYTES = 64;
+
+/** @param {Content[]} named @param {number} all */
+export const keyList = (named, all) => h('ul', { class: 'keys mono' },
+  named.slice(0, KEYS_NAMED_MAX).map((item) => h('li', {}, item)),
+  all > KEYS_NAMED_MAX && h('li', { class: 'muted' }, `and ${number(all - KEYS_NAMED_MAX)} more`));
+
+/** @param {Bytes} prefix */
+async function survey(prefix) {
+  // This fails unless the user may read all keys, so the preview is complete.
+  await post('v3/kv/range', { ...withPrefix(prefix), count_only: true });
+  const found = await post('console/api/keys', { prefix: btoa(prefix), flat: true });
+  const names = found.children.map((child) => 'key' in child && printable(atob(child.key)));
+  const where = prefix ? ['with the prefix ', code(printable(prefix))] : 'in the whole store';
+  const summary = h('p', {}, h('strong', {}, count(found.keys, 'key')), ` (${size(found.bytes)}) `, where, ':');
+  return { ...found, preview: [summary, keyList(names, found.keys)] };
+}
+
+/** Saves the keys of one revision in the format of `etcdctl get --write-out json`. @param {Bytes} prefix */
+export async function exportKeys(prefix) {
+  const { revision, keys, bytes, preview } = await survey(prefix);
+  if (bytes > FILE_BYTES_MAX) {
+    const body = callout('warn', `${size(bytes)} is too much for a browser`,
+      `The limit is ${size(FILE_BYTES_MAX)}. Export a longer prefix, or use `, code('quorate snapshot save'), '.');
+    return ask({ title: 'Export keys', body });
+  }
+  const progress = h('progress', { 'aria-label': 'Exported', max: keys, value: 0 });
+  const act = async () => {
+    const limit = Math.min(PAGE_KEYS_MAX, Math.ceil(PAGE_BYTES * keys / bytes) || 1);
+    const [range, pages] = [{ ...withPrefix(prefix), revision, limit }, /** @type {string[]} */ ([])];
+    for (let more = true; more;) {
+      const { kvs = [], more: hasMore = false } = await read(range);
+      pages.push(...kvs.map(({ key, value }) => JSON.stringify({ key, value })));
+      range.key = btoa(`${atob(kvs.at(-1)?.key ?? '')}\0`);
+      [more, progress.value] = [hasMore, pages.length];
+    }
+    const file = new Blob([`{"header":{"revision":${revision}},"kvs":[\n`, pages.join(',\n'), '\n]}\n']);
+    const href = URL.createObjectURL(file);
+    h('a', { href, download: `keys-${revision}.json` }).click();
+    setTimeout(() => URL.revokeObjectURL(href), 60_000);
+  };
+  const note = h('p', { class: 'muted' }, 'The file has keys and values, but neither leases nor history.');
+  return ask({ title: 'Export keys', body: [preview, note, progress], confirm: 'Download', act });
+}
+
+/** @param {Bytes} prefix */
+export async function deleteKeys(prefix) {
+  const { revision, keys, preview } = await survey(prefix);
+  const act = async () => {
+    const range = withPrefix(prefix);
+    const compare = [{ ...range, target: 'MOD', result: 'LESS', mod_revision: revision + 1 }];
+    const done = await post('v3/kv/txn', { compare, success: [{ request_delete_range: range }] });
+    if (!done.succeeded) {
+      throw new Error('Keys were written here after this preview, so nothing was deleted. Open a new preview.');
+    }
+    notify(`Deleted ${count(Number(done.responses?.[0].response_delete_range?.deleted ?? 0), 'key')}.`);
+  };
+  const note = h('p', { class: 'muted' }, 'The history keeps the values until the next compaction.');
+  const confirm = `Delete ${count(keys, 'key')}`;
+  return ask({ title: 'Delete keys', body: [preview, note], confirm, act, isDangerous: true });
+}
+
+/** @typedef {{key: string, value: string, stored?: KeyValue}} Imported Keys and values are in base64. */
+
+/** @param {File} file @returns {Promise<Imported[]>} */
+async function parse(file) {
+  if (file.size > 2 * FILE_BYTES_MAX) throw new Error(`The file is larger than ${size(2 * FILE_BYTES_MAX)}.`);
+  try {
+    /** @type {{kvs: KeyValue[]}} */
+    const { kvs } = JSON.parse(await file.text());
+    // If a key occurs twice, its last value counts.
+    const values = new Map(kvs.map(({ key, value = '' }) => [btoa(atob(key)), btoa(atob(value))]));
+    return [...values].map(([key, value]) => ({ key, value }));
+  } catch {
+    throw new Error('The file is neither an export of this console nor output of etcdctl get --write-out json.');
+  }
+}
+
+/** Splits keys into groups that fit into one transaction. @param {Imported[]} keys @param {Session} session */
+function batches(keys, { max_txn_ops, max_request_bytes }) {
+  /** @type {Imported[][]} */
+  const all = [];
+  let bytes = Infinity;
+  for (const imported of keys) {
+    const more = 2 * imported.key.length + imported.value.length + OPERATION_BYTES;
+    if (bytes + more > max_request_bytes || all.at(-1)?.length === max_txn_ops) all.push([]), bytes = 0;
+    all.at(-1)?.push(imported);
+    bytes += more;
+  }
+  return all;
+}
+
+/** Imports the keys of a file that have the prefix. @param {Bytes} prefix @param {File} file @param {Session} session */
+export async function importKeys(prefix, file, session) {
+  const all = await parse(file);
+  const keys = all.filter(({ key }) => atob(key).startsWith(prefix));
+  notify(`Comparing ${count(keys.length, 'key')} with the store…`);
+  for (const batch of batches(keys, session)) {
+    const { responses = [] } =
+      await post('v3/kv/txn', { success: batch.map(({ key }) => ({ request_range: { key } })) });
+    batch.forEach((imported, at) => { imported.stored = responses[at].response_range?.kvs?.[0]; });
+  }
+  const changed = keys.filter(({ value, stored }) => !stored || (stored.value ?? '') !== value);
+  const added = changed.filter(({ stored }) => !stored).length;
+  const progress = h('progress', { 'aria-label': 'Imported', max: changed.length || 1, value: 0 });
+  const pending = batches(changed, session);
+  const act = async () => {
+    for (; pending.length > 0; progress.value += pending.shift()?.length ?? 0) {
+      const compare = pending[0].map(({ key, stored }) => isUnchanged(key, stored?.mod_revision ?? '0'));
+      const success = pending[0].map(({ key, value, stored }) =>
+        ({ request_put: { key, value, ignore_lease: Boolean(stored) } }));
+      if (!(await post('v3/kv/txn', { compare, success })).succeeded) {
+        throw new Error(`A key was written after this preview. ${number(progress.value)} of `
+          + `${count(changed.length, 'key')} were imported. Import the file again for the others.`);
+      }
+    }
+    notify(`Imported ${count(changed.length, 'key')}.`);
+  };
+  const named = changed.slice(0, KEYS_NAMED_MAX).map(({ key, stored }) =>
+    [stored ? badge('warn', 'changed') : badge('good', 'new'), ' ', printable(atob(key))]);
+  const body = [
+    h('p', {}, h('strong', {}, `${number(added)} new, ${number(changed.length - added)} changed`),
+      `, ${number(keys.length - changed.length)} equal. No key is deleted.`),
+    all.length > keys.length && callout('warn', `${count(all.length - keys.length, 'key')} left out`,
+      'Only keys with the prefix ', code(printable(prefix)), ' are imported here.'),
+    changed.length > 0 && [keyList(named, changed.length), progress],
+  ];
+  const confirm = changed.length > 0 ? `Import ${count(changed.length, 'key')}` : undefined;
+  return ask({ title: 'Import keys', body, confirm, act });
+}

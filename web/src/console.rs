@@ -1,0 +1,64 @@
+//! The web console: a page for browsers at `/`, and the JSON endpoints under `/console/api` that the page
+//! needs besides the gateway. docs/reference/console-api.md describes the endpoints.
+//!
+//! The page itself is in `web/console`. It has no privileges: it sends the token of its user with each
+//! request, and each endpoint checks that user as the gateway does.
+
+mod cluster;
+mod endpoint;
+mod files;
+pub(crate) mod json;
+mod keys;
+mod leases;
+pub(crate) mod observations;
+pub(crate) mod reports;
+mod requests;
+mod search;
+mod stopping;
+mod users;
+
+use crate::{api_error::ApiError, backend::Backend, http::gateway::error_response, service::Service};
+use actix_web::web::{self, ServiceConfig};
+use endpoint::endpoint;
+use observations::Observations;
+use reports::Reports;
+use search::SearchTurns;
+
+/// State of the console that all workers share.
+#[derive(Debug)]
+pub(crate) struct Console {
+    pub observations: Observations,
+    pub reports: Reports,
+    searches: SearchTurns,
+}
+
+impl Console {
+    pub fn new(observations: Observations) -> Self {
+        Self { observations, reports: Reports::default(), searches: SearchTurns::default() }
+    }
+}
+
+pub(crate) fn configure<B: Backend>(config: &mut ServiceConfig, service: &Service<B>) {
+    let options = service.server.options();
+    // Without the gateway, the operator wants no keys to be read over HTTP/1.1.
+    if !(options.console && options.gateway) {
+        return;
+    }
+    config.service(
+        web::scope("/console/api")
+            .service(endpoint(service, users::session))
+            .service(endpoint(service, users::list))
+            .service(endpoint(service, users::explain))
+            .service(endpoint(service, cluster::status))
+            .service(endpoint(service, cluster::timeline))
+            .service(endpoint(service, cluster::move_leader))
+            .service(endpoint(service, keys::folder))
+            .service(endpoint(service, keys::history))
+            .service(endpoint(service, search::slice))
+            .service(endpoint(service, leases::list))
+            .service(endpoint(service, leases::locks))
+            .service(endpoint(service, requests::list))
+            .default_service(web::to(|| async { error_response(&ApiError::NotFound) })),
+    );
+    files::configure(config);
+}

@@ -1,0 +1,111 @@
+//! The members with their status and their recent events, alarms, and the transfer of leadership.
+
+use super::{
+    endpoint::{Served, request},
+    json::{HexId, now_ms},
+    reports,
+    stopping::Health,
+};
+use crate::{
+    api_error::ApiError,
+    backend::Backend,
+    limits::permit::WithPermit,
+    ops::health::alarm_name,
+    service::{Call, Service},
+};
+use quorate_core::command::{Alarm, AlarmKind, RequestError};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ClusterRequest {}
+request!(ClusterRequest, "cluster", changes: false);
+
+pub(super) async fn status<B: Backend>(service: Service<B>, _: ClusterRequest, call: Call) -> Served {
+    service.require_user(&call)?;
+    let reports = reports::gather(&service, false).await;
+    let view = service.backend.current();
+    let members = view.members();
+    let name = |id| {
+        let named = members.iter().find(|member| member.id == id && !member.name.is_empty());
+        named.map_or_else(|| id.to_string(), |member| member.name.clone())
+    };
+    let health = Health { configuration: view.configuration(), reports: &reports, name: &name };
+    let leader = health.leader();
+    let members = members.iter().filter_map(|member| Some((member, reports.get(&member.id)?)));
+    let members = members.map(|(member, report)| {
+        let lag = report.as_ref().ok().zip(leader);
+        json!({
+            "id": HexId(member.id),
+            "name": name(member.id),
+            "is_learner": member.is_learner,
+            "client_urls": member.client_urls,
+            "peer_urls": member.peer_urls,
+            "status": report.as_ref().ok(),
+            "error": report.as_ref().err(),
+            "lag": lag.map(|(report, (_, commit_index))| commit_index.saturating_sub(report.applied_index)),
+            "may_stop": health.may_stop(member.id),
+        })
+    });
+    Ok(WithPermit::free(json!({
+        "cluster": service.backend.status().cluster.to_string(),
+        "leader": leader.map(|(id, _)| HexId(id)),
+        "revision": view.revision(),
+        "compact_revision": view.compact_revision(),
+        "keys": view.key_count(),
+        "members": members.collect::<Value>(),
+        "alarms": view.alarms().iter().map(alarm).collect::<Value>(),
+    })))
+}
+
+fn alarm(alarm: &Alarm) -> Value {
+    let (reason, next_step) = match alarm.kind {
+        AlarmKind::NoSpace => (
+            "The data has reached its quota. The cluster serves reads and deletes, but no puts.",
+            "Delete keys, run `etcdctl compact` with the newest revision, and then `etcdctl alarm disarm`. \
+             Or restart the members with a higher `--quota-backend-bytes`, and then disarm the alarm.",
+        ),
+        AlarmKind::Corrupt => (
+            "The states of the members differ, and no majority agrees on one. The cluster serves no writes.",
+            "Compare the members with `etcdctl endpoint hashkv --cluster`. Replace each damaged member, or \
+             restore a backup, and then run `etcdctl alarm disarm`.",
+        ),
+    };
+    json!({ "alarm": alarm_name(alarm.kind), "member": HexId(alarm.member), "reason": reason, "next_step": next_step })
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct TimelineRequest {}
+request!(TimelineRequest, "timeline", changes: false);
+
+pub(super) async fn timeline<B: Backend>(service: Service<B>, _: TimelineRequest, call: Call) -> Served {
+    service.require_user(&call)?;
+    let reports = reports::gather(&service, true).await;
+    let members = reports.iter().map(|(id, report)| {
+        let events = report.as_ref().map_or(&[][..], |report| &report.events);
+        json!({ "id": HexId(*id), "events": events, "error": report.as_ref().err() })
+    });
+    Ok(WithPermit::free(json!({ "now_ms": now_ms(), "members": members.collect::<Value>() })))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct MoveLeaderRequest {
+    target: HexId,
+}
+request!(MoveLeaderRequest, "move-leader", changes: true, |request, subject| subject.member(request.target.0.0));
+
+/// Unlike the RPC `MoveLeader`, any member serves this.
+pub(super) async fn move_leader<B: Backend>(
+    service: Service<B>,
+    request: MoveLeaderRequest,
+    call: Call,
+) -> Served {
+    service.require_root(&call)?;
+    let (leader, members) = (service.backend.status().raft.leader, service.backend.current().members());
+    let leader = members.iter().find(|member| Some(member.id) == leader).ok_or(RequestError::NoLeader)?;
+    reports::transfer(&service, leader, request.target).await.map_err(ApiError::NotTransferred)?;
+    Ok(WithPermit::free(json!({})))
+}

@@ -1,0 +1,112 @@
+//! The steps that all endpoints of the console share: from a JSON body to a JSON response, with the caller,
+//! the limits and the audit log of the gateway.
+
+use crate::{
+    api_error::ApiError,
+    audit::Audit,
+    backend::{Backend, Consistency},
+    http::{
+        cross_origin,
+        gateway::{call, error_response, json_response},
+        request_body::Body,
+    },
+    limits::permit::{ResponsePermit, WithPermit},
+    service::{Call, Service},
+};
+use actix_web::{
+    HttpRequest, Resource,
+    http::header::{CACHE_CONTROL, HeaderValue, X_CONTENT_TYPE_OPTIONS},
+    web::{self, Payload},
+};
+use futures::{FutureExt as _, future::LocalBoxFuture};
+use quorate_core::{browse::PAGE_KEY_BYTES, mvcc::View};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use std::{rc::Rc, sync::Arc};
+
+/// The result of an endpoint.
+pub(super) type Served = Result<WithPermit<Value>, ApiError>;
+
+/// Parses a body, and serves the request in it.
+type Serve = Rc<dyn Fn(&[u8], Call) -> Result<LocalBoxFuture<'static, Served>, ApiError>>;
+
+/// Declares the path of a request, whether it changes something, and its keys and names for the audit log.
+macro_rules! request {
+    ($request:ty, $path:literal, changes: $changes:literal $(, |$value:ident, $subject:ident| $describe:expr)?) => {
+        impl $crate::audit::Audit for $request {
+            const METHOD: &'static str = concat!("console/", $path);
+            const CHANGES: bool = $changes;
+            $(fn describe(&self, $subject: &mut $crate::audit::Subject) {
+                let $value = self;
+                $describe;
+            })?
+        }
+    };
+}
+pub(super) use request;
+
+/// The resource for requests of the type `Q`, which [`request`] has declared.
+pub(super) fn endpoint<B, Q, Serving>(
+    service: &Service<B>,
+    serve: fn(Service<B>, Q, Call) -> Serving,
+) -> Resource
+where
+    B: Backend,
+    Q: Audit + DeserializeOwned + 'static,
+    Serving: Future<Output = Served> + 'static,
+{
+    let serving = service.clone();
+    let parse = move |body: &[u8], call: Call| {
+        let body = if body.trim_ascii().is_empty() { b"{}" } else { body };
+        let request: Q =
+            serde_json::from_slice(body).map_err(|error| ApiError::BadJson(error.to_string()))?;
+        call.audit_entry.set_request(&request);
+        Ok(serve(serving.clone(), request, call).boxed_local())
+    };
+    resource(Q::METHOD.trim_start_matches("console"), service.clone(), Rc::new(parse))
+}
+
+fn resource<B: Backend>(path: &str, service: Service<B>, serve: Serve) -> Resource {
+    let post = move |request: HttpRequest, payload: Payload| {
+        let (service, serve) = (service.clone(), Rc::clone(&serve));
+        async move {
+            let mut response = match respond(&service, &request, payload, &serve).await {
+                Ok(response) => json_response(response),
+                Err(error) => error_response(&service.server.counted(error, request.conn_data())),
+            };
+            response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+            response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+            response
+        }
+    };
+    let other_method = || async { error_response(&ApiError::MethodNotAllowed) };
+    web::resource(path).route(web::post().to(post)).default_service(web::to(other_method))
+}
+
+async fn respond<B: Backend>(
+    service: &Service<B>,
+    request: &HttpRequest,
+    payload: Payload,
+    serve: &Serve,
+) -> Served {
+    if cross_origin::is_unlisted(request.headers(), &service.server.options().cors) {
+        return Err(ApiError::CrossOrigin);
+    }
+    let call = call(service, request)?;
+    let mut body = Body::new(payload, service.server.limits(), call.connection.as_ref());
+    while body.read_more().await? {}
+    let served = serve(&body.bytes, call.clone())?.await;
+    call.audit_entry.finish(&served);
+    served
+}
+
+/// Returns this member's newest state, and memory for one page from it. The read is serializable, so that
+/// operators can look at a cluster without a leader.
+pub(super) async fn page_view<B: Backend>(
+    service: &Service<B>,
+    call: &Call,
+) -> Result<(Arc<View<B::Reader>>, ResponsePermit), ApiError> {
+    service.require_user(call)?;
+    let permit = service.permit(PAGE_KEY_BYTES as u64, call).await?;
+    Ok((service.view(Consistency::Serializable, call).await?, permit))
+}

@@ -1,0 +1,217 @@
+//! Questions from one member to another, on behalf of the console. A browser reaches only one member, so that
+//! member asks the others for their status, and asks the leader to hand over.
+//!
+//! The host carries questions and answers over the peer port without reading them. They are JSON, so that
+//! members of different releases understand each other. They contain no key and no address of a client.
+
+use super::{
+    json::{HexId, now_ms, unix_ms},
+    observations::TimedEvent,
+};
+use crate::{
+    api_error::ApiError,
+    backend::{Backend, Context},
+    service::Service,
+};
+use futures::future::{BoxFuture, join_all};
+use quorate_core::{command::Member, types::MemberId};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{Arc, OnceLock},
+    time::{Duration, Instant},
+};
+use tokio::{sync::Mutex, time::timeout};
+
+/// Time for the report of another member.
+const REPORT_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// Time for the answer of the leader, which waits until its successor is elected.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Reports are reused for this time, so the traffic between members does not grow with the browsers.
+const REPORTS_FRESH: Duration = Duration::from_millis(500);
+
+/// Sends a question to the member at these peer URLs. Returns its answer, or the reason why there is none.
+pub type AskMember =
+    Box<dyn Fn(&[String], Vec<u8>) -> BoxFuture<'static, Result<Vec<u8>, String>> + Send + Sync>;
+
+#[derive(Serialize, Deserialize)]
+struct Question {
+    /// Another cluster may have taken over the address.
+    cluster: u64,
+    to: HexId,
+    topic: Topic,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Topic {
+    Report { with_events: bool },
+    TransferTo(HexId),
+}
+
+/// The status of one member, as it sees itself.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Report {
+    pub version: String,
+    /// The member's own clock, in milliseconds since 1970.
+    pub now_ms: u64,
+    pub uptime_ms: u64,
+    pub term: u64,
+    pub leader: Option<HexId>,
+    pub commit_index: u64,
+    pub applied_index: u64,
+    pub db_bytes: i64,
+    pub db_bytes_in_use: i64,
+    pub quota_bytes: i64,
+    pub fsync_median_us: Option<u64>,
+    pub fsync_longest_us: Option<u64>,
+    pub connected_peers: Vec<HexId>,
+    /// The newest entry at which a quorum had this member's digest; 0 if none was compared yet.
+    pub agreed_index: u64,
+    pub is_diverged: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub events: Vec<TimedEvent>,
+}
+
+/// The report of each member, or the reason why it is missing.
+pub(super) type Gathered = BTreeMap<MemberId, Result<Report, String>>;
+
+#[derive(Default)]
+pub(crate) struct Reports {
+    pub ask: OnceLock<AskMember>,
+    /// The last reports without and with events. The lock is held while they are gathered.
+    last: [Mutex<Option<(Instant, Arc<Gathered>)>>; 2],
+}
+
+impl fmt::Debug for Reports {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Reports").finish_non_exhaustive()
+    }
+}
+
+/// The reports of all members. The times of their events are on this member's clock.
+pub(super) async fn gather<B: Backend>(service: &Service<B>, with_events: bool) -> Arc<Gathered> {
+    let mut last = service.server.console().reports.last[usize::from(with_events)].lock().await;
+    if let Some((_, gathered)) = last.as_ref().filter(|(at, _)| at.elapsed() < REPORTS_FRESH) {
+        return Arc::clone(gathered);
+    }
+    let report = async |member: Member| {
+        let asked_ms = now_ms();
+        let report = ask::<_, Report>(service, &member, Topic::Report { with_events }, REPORT_TIMEOUT).await;
+        (member.id, report.map(|report| on_own_clock(report, asked_ms, now_ms())))
+    };
+    let members = service.backend.current().members();
+    let gathered = Arc::new(join_all(members.into_iter().map(report)).await.into_iter().collect());
+    *last = Some((Instant::now(), Arc::clone(&gathered)));
+    gathered
+}
+
+/// Moves events by the least difference between the clocks that explains the time of the report.
+fn on_own_clock(mut report: Report, asked_ms: u64, answered_ms: u64) -> Report {
+    let own_ms = report.now_ms.clamp(asked_ms, answered_ms.max(asked_ms));
+    for event in &mut report.events {
+        event.at_ms = event.at_ms.saturating_add(own_ms).saturating_sub(report.now_ms);
+    }
+    report
+}
+
+/// Asks `leader` to hand over to `target`. The caller has checked the permission.
+pub(super) async fn transfer<B: Backend>(
+    service: &Service<B>,
+    leader: &Member,
+    target: HexId,
+) -> Result<(), String> {
+    ask::<_, ()>(service, leader, Topic::TransferTo(target), TRANSFER_TIMEOUT).await?;
+    for last in &service.server.console().reports.last {
+        *last.lock().await = None;
+    }
+    Ok(())
+}
+
+async fn ask<B: Backend, A: DeserializeOwned>(
+    service: &Service<B>,
+    member: &Member,
+    topic: Topic,
+    limit: Duration,
+) -> Result<A, String> {
+    let status = service.backend.status();
+    let question = encode(&Question { cluster: status.cluster.0, to: HexId(member.id), topic });
+    let answer = if member.id == status.raft.member {
+        answer(service, &question).await
+    } else {
+        let ask = service.server.console().reports.ask.get().ok_or("this member has no peer connections")?;
+        let answering = timeout(limit, ask(&member.peer_urls, question));
+        answering.await.map_err(|_| format!("no answer within {limit:?}"))??
+    };
+    serde_json::from_slice(&answer).map_err(|error| format!("cannot read the answer: {error}"))?
+}
+
+/// Answers the question of a member.
+pub(crate) async fn answer<B: Backend>(service: &Service<B>, question: &[u8]) -> Vec<u8> {
+    let refuse = |reason: String| encode(&Err::<(), _>(reason));
+    let status = service.backend.status();
+    let Question { cluster, to, topic } = match serde_json::from_slice(question) {
+        Ok(question) => question,
+        Err(error) => return refuse(format!("cannot read the question: {error}")),
+    };
+    if (cluster, to.0) != (status.cluster.0, status.raft.member) {
+        return refuse("another member answers at this peer URL".into());
+    }
+    match topic {
+        Topic::Report { with_events } => {
+            let service = service.clone();
+            // The host's thread for peers also sends heartbeats, and there may be thousands of events.
+            let encoded = move || encode(&Ok::<_, ()>(report(&service, with_events)));
+            tokio::task::spawn_blocking(encoded).await.unwrap_or_else(|error| refuse(error.to_string()))
+        }
+        Topic::TransferTo(target) => {
+            let transferred = service.backend.transfer(target.0, Context::internal(None)).await;
+            encode(&transferred.map_err(|error| ApiError::from(error).reply().text))
+        }
+    }
+}
+
+fn encode(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).expect("strings and numbers can always be encoded")
+}
+
+fn report<B: Backend>(service: &Service<B>, with_events: bool) -> Report {
+    let (status, view, now_ms) = (service.backend.status(), service.backend.current(), now_ms());
+    let observations = &service.server.console().observations;
+    let (fsync_median_us, fsync_longest_us) = observations.syncs_us().unzip();
+    Report {
+        version: env!("CARGO_PKG_VERSION").into(),
+        now_ms,
+        uptime_ms: now_ms.saturating_sub(unix_ms(service.server.started())),
+        term: status.raft.term.0,
+        leader: status.raft.leader.map(HexId),
+        commit_index: status.raft.committed.max(view.applied().index).0,
+        applied_index: view.applied().index.0,
+        db_bytes: status.db_bytes,
+        db_bytes_in_use: status.db_bytes_in_use,
+        quota_bytes: status.quota_bytes,
+        fsync_median_us,
+        fsync_longest_us,
+        connected_peers: observations.connected_peers(),
+        agreed_index: observations.agreed(),
+        is_diverged: view.check_not_diverged().is_err(),
+        events: if with_events { observations.events() } else { Vec::new() },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::console::observations::Event;
+
+    #[test]
+    fn events_of_a_member_with_a_wrong_clock_are_moved() {
+        let moved = |now_ms| {
+            let events = vec![TimedEvent { at_ms: now_ms - 100, event: Event::Started }];
+            on_own_clock(Report { now_ms, events, ..Report::default() }, 5_000, 5_010).events[0].at_ms
+        };
+        assert_eq!([moved(1_000), moved(5_004), moved(9_000)], [4_900, 4_904, 4_910]);
+    }
+}

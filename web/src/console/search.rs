@@ -1,0 +1,140 @@
+//! The search through keys and values. A request searches one slice and returns a cursor, so the member keeps
+//! nothing between requests, and a client cancels a search by not asking again.
+
+use super::{
+    endpoint::{Served, page_view, request},
+    json::Base64,
+};
+use crate::{
+    api_error::ApiError,
+    backend::Backend,
+    limits::permit::WithPermit,
+    service::{Call, Service},
+};
+use memchr::memmem::Finder;
+use nix::time::{ClockId, clock_gettime};
+use quorate_core::{browse::SearchCursor, codec, mvcc::View, types::LogIndex};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::{num::NonZero, thread::available_parallelism, time::Duration};
+use tokio::{
+    sync::Mutex,
+    time::{Instant, sleep_until},
+};
+
+/// While the member applies writes, all searches together use at most this percentage of its processors.
+const SEARCH_CPU_PERCENT: u32 = 4;
+/// The format of cursors.
+const CURSOR_VERSION: u8 = 1;
+
+/// Slices take turns: one runs at a time, after the pause that the one before has earned.
+#[derive(Debug, Default)]
+pub(super) struct SearchTurns(Mutex<Turn>);
+
+#[derive(Debug, Default)]
+struct Turn {
+    /// The applied index at the end of the last slice.
+    applied: LogIndex,
+    paused_until: Option<Instant>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SearchRequest {
+    text: String,
+    #[serde(default)]
+    prefix: Base64,
+    #[serde(default)]
+    in_values: bool,
+    cursor: Option<Base64>,
+}
+// The text is not logged, because it may be a value.
+request!(SearchRequest, "search", changes: false, |request, subject| subject.prefix(&request.prefix.0));
+
+pub(super) async fn slice<B: Backend>(service: Service<B>, request: SearchRequest, call: Call) -> Served {
+    let SearchRequest { text, prefix, in_values, cursor } = request;
+    let cursor = cursor.as_ref().map(decode).transpose()?;
+    // A caller without permission takes no turn.
+    service.backend.current().scope(call.context.caller, prefix.0.clone())?;
+    let mut turn = service.server.console().searches.0.lock().await;
+    if let Some(until) = turn.paused_until.take() {
+        sleep_until(until).await;
+    }
+    let (view, permit) = page_view(&service, &call).await?;
+    let (scope, begun) = (view.scope(call.context.caller, prefix.0)?, Instant::now());
+    let search = move |view: &View<B::Reader>| {
+        let before = thread_cpu();
+        let slice = view.search(&scope, in_values, cursor, &mut finder(&text))?;
+        Ok((slice, thread_cpu().saturating_sub(before)))
+    };
+    let (slice, cpu) = service.read(view, u64::MAX, search).await?;
+    let applied = service.backend.current().applied().index;
+    if std::mem::replace(&mut turn.applied, applied) != applied {
+        turn.paused_until = Some(begun + period(cpu, available_parallelism().map_or(1, NonZero::get)));
+    }
+    let matches = slice
+        .matches
+        .into_iter()
+        .map(|found| json!({ "key": Base64(found.key), "excerpt": Base64(found.excerpt) }));
+    let response = json!({
+        "revision": slice.revision,
+        "matches": matches.collect::<Value>(),
+        "remaining": slice.remaining,
+        "cursor": slice.next.as_ref().map(encode),
+    });
+    Ok(WithPermit { response, permit })
+}
+
+/// The time from the begin of a slice that used `cpu` to the begin of the next one.
+fn period(cpu: Duration, processors: usize) -> Duration {
+    cpu * 100 / SEARCH_CPU_PERCENT.saturating_mul(u32::try_from(processors).unwrap_or(u32::MAX))
+}
+
+/// The processor time of this thread. The elapsed time of a slice would include the time of other threads.
+fn thread_cpu() -> Duration {
+    clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).expect("Linux has a clock for each thread").into()
+}
+
+/// Finds `text`. If it has no capital letter, it also matches capital letters of ASCII.
+fn finder(text: &str) -> impl FnMut(&[u8]) -> Option<usize> {
+    let (finder, ignores_case) = (Finder::new(text), !text.bytes().any(|byte| byte.is_ascii_uppercase()));
+    let mut lowered = Vec::new();
+    move |searched| {
+        if !ignores_case {
+            return finder.find(searched);
+        }
+        lowered.clear();
+        lowered.extend(searched.iter().map(u8::to_ascii_lowercase));
+        finder.find(&lowered)
+    }
+}
+
+fn encode(cursor: &SearchCursor) -> Base64 {
+    let mut bytes = Vec::new();
+    codec::encode(CURSOR_VERSION, cursor, &mut bytes);
+    Base64(bytes.into())
+}
+
+fn decode(Base64(bytes): &Base64) -> Result<SearchCursor, ApiError> {
+    let invalid =
+        |_| ApiError::BadJson("invalid cursor: send the cursor of the last response, or none".into());
+    codec::decode(CURSOR_VERSION, bytes, bytes.len()).map(|(cursor, _)| cursor).map_err(invalid)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_text_with_capital_letters_must_match_in_case() {
+        assert_eq!(finder("web")(b"a WebServer"), Some(2));
+        assert_eq!(finder("Web")(b"a webserver"), None);
+        assert_eq!(finder("Web")(b"a WebServer"), Some(2));
+    }
+
+    #[test]
+    fn slices_use_their_share_of_the_processors() {
+        assert_eq!(period(Duration::from_millis(8), 2), Duration::from_millis(100));
+        assert_eq!(period(Duration::from_millis(8), 50), Duration::from_millis(4));
+    }
+}

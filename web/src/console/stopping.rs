@@ -1,0 +1,121 @@
+//! Whether the cluster keeps its quorum if an operator stops a member.
+
+use super::{json::HexId, reports::Gathered};
+use quorate_core::{entry::Configuration, types::MemberId};
+use serde::Serialize;
+
+/// A member that has applied this many entries less than the leader has committed is not counted on. Reports
+/// are taken at slightly different times, so a member of a busy cluster always seems a little behind.
+const LAG_ENTRIES_MAX: u64 = 5_000;
+
+#[derive(PartialEq, Eq, Debug, Serialize)]
+pub(super) struct Verdict {
+    is_safe: bool,
+    reason: String,
+}
+
+/// The members with their reports.
+pub(super) struct Health<'a> {
+    pub configuration: &'a Configuration,
+    pub reports: &'a Gathered,
+    pub name: &'a dyn Fn(MemberId) -> String,
+}
+
+impl Health<'_> {
+    /// The member that says that it leads, in the highest term, with its commit index.
+    pub fn leader(&self) -> Option<(MemberId, u64)> {
+        let answered = self.reports.iter().filter_map(|(id, report)| Some((*id, report.as_ref().ok()?)));
+        let leaders = answered.filter(|(id, report)| report.leader == Some(HexId(*id)));
+        leaders.max_by_key(|(_, report)| report.term).map(|(id, report)| (id, report.commit_index))
+    }
+
+    pub fn may_stop(&self, member: MemberId) -> Verdict {
+        let Configuration { voters, outgoing, .. } = self.configuration;
+        let verdict = |is_safe, reason: &str| Verdict { is_safe, reason: reason.into() };
+        if !self.configuration.is_voter(member) {
+            return verdict(true, "A learner does not count for the majority.");
+        }
+        if !outgoing.is_empty() {
+            return verdict(false, "The voters are changing. Wait until the change has ended.");
+        }
+        let Some((leader, commit_index)) = self.leader() else {
+            return verdict(false, "No leader answers. The cluster needs every member to elect one.");
+        };
+        let others = voters.iter().copied().filter(|id| *id != member);
+        let problem = |id| Some(format!(" {} {}.", (self.name)(id), self.problem(id, leader, commit_index)?));
+        let problems: Vec<String> = others.filter_map(problem).collect();
+        let (left, needed) = (voters.len() - 1 - problems.len(), voters.len() / 2 + 1);
+        let mut reason =
+            format!("Without it, {left} of {} voters are ready; the cluster needs {needed}.", voters.len());
+        reason.extend(problems);
+        if left >= needed && member == leader {
+            reason += " The leader hands over before it stops.";
+        }
+        Verdict { is_safe: left >= needed, reason }
+    }
+
+    /// The reason why the cluster cannot count on a voter.
+    fn problem(&self, member: MemberId, leader: MemberId, commit_index: u64) -> Option<&'static str> {
+        match self.reports.get(&member) {
+            None | Some(Err(_)) => Some("does not answer"),
+            Some(Ok(report)) if report.is_diverged => Some("waits for a correct state"),
+            Some(Ok(report)) if report.leader != Some(HexId(leader)) => Some("does not follow the leader"),
+            Some(Ok(report)) => (commit_index.saturating_sub(report.applied_index) > LAG_ENTRIES_MAX)
+                .then_some("is far behind"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::console::reports::Report;
+
+    /// Asks about `member` of three voters and the learner 4. Member 1 leads; `change` alters member 3.
+    fn verdict(member: u64, change: impl Fn(Report) -> Result<Report, String>) -> (bool, String) {
+        let leader = Some(HexId(MemberId(1)));
+        let healthy = Report { leader, commit_index: 9_000, applied_index: 9_000, ..Report::default() };
+        let mut reports: Gathered = (1..=4).map(|id| (MemberId(id), Ok(healthy.clone()))).collect();
+        reports.insert(MemberId(3), change(healthy));
+        let configuration = Configuration {
+            voters: (1..=3).map(MemberId).collect(),
+            learners: [MemberId(4)].into(),
+            ..Configuration::default()
+        };
+        let health =
+            Health { configuration: &configuration, reports: &reports, name: &|id| format!("m{id}") };
+        let Verdict { is_safe, reason } = health.may_stop(MemberId(member));
+        (is_safe, reason)
+    }
+
+    #[test]
+    fn a_member_may_stop_if_a_healthy_majority_remains() {
+        assert_eq!(
+            verdict(2, Ok),
+            (true, "Without it, 2 of 3 voters are ready; the cluster needs 2.".into())
+        );
+        assert!(verdict(1, Ok).1.ends_with("The leader hands over before it stops."));
+        assert!(verdict(3, |_| Err("refused".into())).0, "it is down already");
+        assert!(verdict(4, |_| Err("refused".into())).0, "a learner");
+    }
+
+    #[test]
+    fn an_unhealthy_voter_does_not_count() {
+        let refused = |problem| {
+            (false, format!("Without it, 1 of 3 voters are ready; the cluster needs 2. m3 {problem}."))
+        };
+        assert_eq!(verdict(2, |_| Err("refused".into())), refused("does not answer"));
+        assert_eq!(
+            verdict(2, |report| Ok(Report { applied_index: 3_999, ..report })),
+            refused("is far behind")
+        );
+        assert_eq!(
+            verdict(2, |report| Ok(Report { leader: None, ..report })),
+            refused("does not follow the leader")
+        );
+        assert_eq!(
+            verdict(2, |report| Ok(Report { is_diverged: true, ..report })),
+            refused("waits for a correct state")
+        );
+    }
+}

@@ -1,0 +1,23 @@
+//! Recognises requests that a page of another site has made a browser send (cross-site request forgery).
+//! A browser sends some of them without asking the server first, so the server must refuse them itself.
+
+use crate::options::cors::Cors;
+use actix_web::http::header::{HOST, HeaderMap, HeaderValue, ORIGIN};
+
+/// Whether the request comes from a page of another origin, and `--cors` does not list that origin. `*` lists
+/// none. Programs send neither of the headers that tell this.
+pub(crate) fn is_unlisted(headers: &HeaderMap, cors: &Cors) -> bool {
+    let origin = headers.get(ORIGIN);
+    // Browsers send the first header only to loopback and over TLS. It also holds behind a proxy.
+    let is_foreign = match headers.get("sec-fetch-site") {
+        Some(site) => site != "same-origin" && site != "none",
+        None => origin.is_some_and(|origin| !is_same_origin(origin, headers.get(HOST))),
+    };
+    is_foreign && !origin.is_some_and(|origin| cors.lists(origin))
+}
+
+/// Whether a page was loaded from this endpoint (RFC 6454: scheme, host and port).
+fn is_same_origin(origin: &HeaderValue, host: Option<&HeaderValue>) -> bool {
+    let named = origin.to_str().ok().and_then(|origin| origin.split_once("://")).map(|(_, named)| named);
+    named.zip(host).is_some_and(|(named, host)| host.as_bytes().eq_ignore_ascii_case(named.as_bytes()))
+}

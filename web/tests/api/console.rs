@@ -1,0 +1,192 @@
+//! The web console's files and endpoints, and its defences. The suite `console` uses the page in a browser.
+
+use crate::{auth::Secured, local::Local};
+use actix_web::{
+    App,
+    http::header::HeaderMap,
+    test::{self, TestRequest},
+};
+use prometheus_client::registry::Registry;
+use quorate_web::{Cors, Options, ServerContext, answer_member, configure_http, handle_http};
+use serde_json::{Value, json};
+use std::{path::Path, time::Duration};
+
+/// Each endpoint with a valid request, and whether only root may use it.
+const ENDPOINTS: [(&str, &str, bool); 12] = [
+    ("session", "", false),
+    ("cluster", "", false),
+    ("timeline", "", false),
+    ("move-leader", r#"{"target":"8e9e05c52164694d"}"#, true),
+    ("keys", "", false),
+    ("history", r#"{"key":"YQ=="}"#, false),
+    ("search", r#"{"text":"a"}"#, false),
+    ("leases", "", false),
+    ("locks", "", false),
+    ("users", "", false),
+    ("access", r#"{"user":"alice","key":"YQ=="}"#, false),
+    ("requests", "", true),
+];
+
+async fn send(local: &Local, server: &ServerContext, request: TestRequest) -> (u16, HeaderMap, String) {
+    let (routes, server) = (configure_http(local.clone(), server), server.clone());
+    let app = App::new()
+        .configure(routes)
+        .wrap_fn(move |request, next| handle_http(server.options(), request, next));
+    let response = test::call_service(&test::init_service(app).await, request.to_request()).await;
+    let (status, headers) = (response.status().as_u16(), response.headers().clone());
+    (status, headers, String::from_utf8(test::read_body(response).await.into()).expect("text"))
+}
+
+fn server(options: Options) -> ServerContext {
+    ServerContext::new(options, Registry::default())
+}
+
+fn post(path: &str, body: &str) -> TestRequest {
+    TestRequest::post().uri(path).set_payload(body.to_owned())
+}
+
+fn page() -> TestRequest {
+    TestRequest::get().uri("/").insert_header(("Accept", "text/html,*/*;q=0.8"))
+}
+
+async fn call(secured: &Secured, token: &str, endpoint: &str, body: &str) -> (u16, Value) {
+    let mut request = post(&format!("/console/api/{endpoint}"), body);
+    if !token.is_empty() {
+        request = request.insert_header(("Authorization", token));
+    }
+    let (status, _, body) = send(&secured.local, &secured.server_context, request).await;
+    (status, serde_json::from_str(&body).expect("JSON"))
+}
+
+#[actix_web::test]
+async fn only_browsers_get_the_page() {
+    let (local, server) = (Local::new(), server(Options::default()));
+    assert_eq!(send(&local, &server, page()).await.0, 200);
+    for request in
+        [TestRequest::get().insert_header(("Accept", "*/*")), page().method("POST".parse().unwrap())]
+    {
+        let (status, _, body) = send(&local, &server, request.uri("/")).await;
+        assert_eq!((status, body.as_str()), (404, "404 page not found\n"));
+    }
+}
+
+#[actix_web::test]
+async fn the_console_is_off_by_its_flag_and_without_the_gateway() {
+    for options in
+        [Options { console: false, ..Options::default() }, Options { gateway: false, ..Options::default() }]
+    {
+        let (local, server) = (Local::new(), server(options));
+        for request in [page(), TestRequest::get().uri("/console/app.js"), post("/console/api/keys", "")] {
+            assert_eq!(send(&local, &server, request).await.0, 404);
+        }
+    }
+}
+
+#[actix_web::test]
+async fn every_file_of_the_page_is_served_and_can_be_cached() {
+    let (local, server) = (Local::new(), server(Options::default()));
+    let root = Path::new(&std::env::var("CARGO_MANIFEST_DIR").expect("run by cargo")).join("console");
+    for folder in ["", "pages/"] {
+        for entry in std::fs::read_dir(root.join(folder)).unwrap() {
+            let name = entry.unwrap().file_name().into_string().unwrap();
+            if ["index.html", "types.d.ts", "pages"].contains(&name.as_str()) {
+                continue;
+            }
+            let request = || TestRequest::get().uri(&format!("/console/{folder}{name}"));
+            let (status, headers, _) = send(&local, &server, request()).await;
+            assert_eq!(status, 200, "add {folder}{name} to web/src/console/files.rs");
+            let cached = request().insert_header(("If-None-Match", headers.get("ETag").unwrap()));
+            assert_eq!(send(&local, &server, cached).await.0, 304);
+        }
+    }
+}
+
+#[actix_web::test]
+async fn every_endpoint_is_documented_and_checks_its_caller() {
+    let secured = Secured::new(Duration::from_secs(300)).await;
+    let documented = include_str!("../../../docs/reference/console-api.md");
+    let routes = include_str!("../../src/console.rs").matches(".service(endpoint(").count();
+    assert_eq!(routes, ENDPOINTS.len(), "add the new endpoint to this test");
+    for (endpoint, body, is_for_root) in ENDPOINTS {
+        assert!(documented.contains(&format!("`{endpoint}`")), "{endpoint} is not documented");
+        let mut statuses = Vec::new();
+        for token in ["", "wrong", &secured.alice, &secured.root] {
+            statuses.push(call(&secured, token, endpoint, body).await.0);
+        }
+        assert_eq!(statuses, [400, 401, if is_for_root { 403 } else { 200 }, 200], "{endpoint}");
+    }
+}
+
+#[actix_web::test]
+async fn a_user_learns_only_its_own_rules() {
+    let secured = Secured::new(Duration::from_secs(300)).await;
+    let permission = json!({ "reads": true, "writes": true, "key": "YQ==", "range_end": "Yg==" });
+    let users = json!({
+        "users": [{ "name": "alice", "roles": ["app"], "has_password": true }],
+        "roles": [{ "name": "app", "permissions": [permission] }],
+    });
+    assert_eq!(call(&secured, &secured.alice, "users", "").await, (200, users));
+    let rule = json!({ "role": "app", "permission": permission });
+    for (request, expected) in [
+        (r#"{"user":"alice","key":"YXg="}"#, (200, json!({ "read": rule, "write": rule }))),
+        (r#"{"user":"alice","key":"Yg=="}"#, (200, json!({ "read": null, "write": null }))),
+        (
+            r#"{"user":"root","key":"Yg=="}"#,
+            (403, json!({ "code": 7, "message": "etcdserver: permission denied" })),
+        ),
+    ] {
+        assert_eq!(call(&secured, &secured.alice, "access", request).await, expected);
+    }
+}
+
+#[actix_web::test]
+async fn invalid_requests_name_their_mistake() {
+    let secured = Secured::new(Duration::from_secs(300)).await;
+    for (endpoint, body, expected) in [
+        ("keys", r#"{"prefixx":""}"#, "unknown field `prefixx`"),
+        ("keys", r#"{"prefix":"/"}"#, "invalid base64"),
+        ("search", r#"{"text":"a","cursor":"AAAA"}"#, "invalid cursor"),
+        ("move-leader", r#"{"target":"m1"}"#, "a member ID must be a hexadecimal number"),
+        (
+            "move-leader",
+            r#"{"target":"1"}"#,
+            "the leader has not handed over: etcdserver: bad leader transferee",
+        ),
+    ] {
+        let (status, error) = call(&secured, &secured.root, endpoint, body).await;
+        assert!(status == 400 && error["message"].as_str().unwrap().contains(expected), "{status} {error}");
+    }
+}
+
+#[actix_web::test]
+async fn pages_of_other_sites_need_a_listed_origin() {
+    let listed = || Cors::Only(["https://friend".into()].into());
+    for (cors, origin, site, gateway, console) in [
+        (Cors::Any, "http://member", None, 200, 200),
+        (Cors::Any, "https://evil", None, 200, 403),
+        (Cors::Any, "null", Some("cross-site"), 200, 403),
+        (listed(), "https://proxy", Some("same-origin"), 200, 200),
+        (listed(), "https://friend", Some("cross-site"), 200, 200),
+        (listed(), "https://evil", None, 403, 403),
+        (listed(), "http://member:81", Some("same-site"), 403, 403),
+    ] {
+        let (local, server) = (Local::new(), server(Options { cors, ..Options::default() }));
+        for (path, body, expected) in
+            [("/v3/kv/put", r#"{"key":"YQ=="}"#, gateway), ("/console/api/keys", "", console)]
+        {
+            let mut request =
+                post(path, body).insert_header(("Host", "member")).insert_header(("Origin", origin));
+            if let Some(site) = site {
+                request = request.insert_header(("Sec-Fetch-Site", site));
+            }
+            assert_eq!(send(&local, &server, request).await.0, expected, "{path} from {origin}");
+        }
+    }
+}
+
+#[actix_web::test]
+async fn a_member_answers_no_question_that_is_meant_for_another() {
+    let question = br#"{"cluster":1,"to":"8e9e05c52164694d","topic":{"report":{"with_events":false}}}"#;
+    let answer = answer_member(Local::new(), server(Options::default()), question.into()).await;
+    assert_eq!(answer, br#"{"Err":"another member answers at this peer URL"}"#);
+}
