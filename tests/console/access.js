@@ -16,7 +16,9 @@ async function logIn(page, name, password = `${name}'s`) {
 
 /** Runs `check` with a page of another origin. */
 async function fromAnotherSite(check) {
-  const site = createServer((_, response) => response.setHeader('Content-Type', 'text/html').end('<p>Another site'));
+  const site = createServer((_, response) =>
+    response.setHeader('Content-Type', 'text/html').end('<p>Another site'),
+  );
   await once(site.listen(0, '127.0.0.1'), 'listening');
   const page = await browser.newPage();
   try {
@@ -30,39 +32,83 @@ async function fromAnotherSite(check) {
 
 export const claims = {
   async 'the page runs no inline script, turns no text into markup, and reaches no other host'() {
-    assert.doesNotMatch(await (await fetch(origin, { headers: { Accept: 'text/html' } })).text(), /<script>| on\w+=/);
+    assert.doesNotMatch(
+      await (await fetch(origin, { headers: { Accept: 'text/html' } })).text(),
+      /<script>| on\w+=/,
+    );
     const page = await browser.newPage();
     await page.goto(origin);
-    const outcomes = await page.evaluate((other) => Promise.all([
-      () => { document.body.append(Object.assign(document.createElement('script'), { text: 'window.ran = 1' })); },
-      () => { document.body.innerHTML = '<b>markup</b>'; },
-      () => fetch(`http://${other}/version`, { mode: 'no-cors' }),
-    ].map(async (act) => act()).map((done) => done.then(() => 'done', () => 'refused'))), settings.members[1]);
+    const outcomes = await page.evaluate(
+      (other) =>
+        Promise.all(
+          [
+            () => {
+              document.body.append(
+                Object.assign(document.createElement('script'), { text: 'window.ran = 1' }),
+              );
+            },
+            () => {
+              document.body.innerHTML = '<b>markup</b>';
+            },
+            () => fetch(`http://${other}/version`, { mode: 'no-cors' }),
+          ]
+            .map(async (act) => act())
+            .map((done) =>
+              done.then(
+                () => 'done',
+                () => 'refused',
+              ),
+            ),
+        ),
+      settings.members[1],
+    );
     await page.close();
     assert.deepEqual(outcomes, ['refused', 'refused', 'refused']);
   },
 
-  'another site cannot show the console in a frame': () => fromAnotherSite(async (page) => {
-    await page.evaluate((src) => new Promise((onload) => {
-      document.body.append(Object.assign(document.createElement('iframe'), { src, onload: () => onload() }));
-    }), origin);
-    assert.match(page.frames()[1].url(), /^chrome-error:/);
-  }),
+  'another site cannot show the console in a frame': () =>
+    fromAnotherSite(async (page) => {
+      await page.evaluate(
+        (src) =>
+          new Promise((onload) => {
+            document.body.append(
+              Object.assign(document.createElement('iframe'), { src, onload: () => onload() }),
+            );
+          }),
+        origin,
+      );
+      assert.match(page.frames()[1].url(), /^chrome-error:/);
+    }),
 
-  'another site cannot use the endpoints of the console': () => fromAnotherSite(async (page) => {
-    const { leader, members } = await call('console/api/cluster');
-    const request = { method: 'POST', body: JSON.stringify({ target: members.find(({ id }) => id !== leader).id }) };
-    const status = await page.evaluate(async ([url, request]) => (await fetch(url, request)).status,
-      [`${origin}/console/api/move-leader`, request]);
-    assert.equal(status, 403);
-  }),
+  'another site cannot use the endpoints of the console': () =>
+    fromAnotherSite(async (page) => {
+      const { leader, members } = await call('console/api/cluster');
+      const request = {
+        method: 'POST',
+        body: JSON.stringify({ target: members.find(({ id }) => id !== leader).id }),
+      };
+      const status = await page.evaluate(
+        async ([url, request]) => (await fetch(url, request)).status,
+        [`${origin}/console/api/move-leader`, request],
+      );
+      assert.equal(status, 403);
+    }),
 
   async 'root logs in, and learns which rule lets a user read a key'() {
     await call('v3/auth/role/add', { name: 'shop' });
-    for (const [permType, key, end] of [['READ', '/app/', '/app0'], ['READWRITE', '/app/flags/', '/app/flags0']]) {
-      await call('v3/auth/role/grant', { name: 'shop', perm: { permType, key: base64(key), range_end: base64(end) } });
+    for (const [permType, key, end] of [
+      ['READ', '/app/', '/app0'],
+      ['READWRITE', '/app/flags/', '/app/flags0'],
+    ]) {
+      await call('v3/auth/role/grant', {
+        name: 'shop',
+        perm: { permType, key: base64(key), range_end: base64(end) },
+      });
     }
-    for (const [user, role] of [['root', 'root'], ['alice', 'shop']]) {
+    for (const [user, role] of [
+      ['root', 'root'],
+      ['alice', 'shop'],
+    ]) {
       await call('v3/auth/user/add', { name: user, password: `${user}'s` });
       await call('v3/auth/user/grant', { user, role });
     }
@@ -82,7 +128,7 @@ export const claims = {
 
     await follow(page, 'v2 keys');
     await page.getByLabel('v2 user').fill('root');
-    await page.getByLabel('v2 password').fill('root\'s');
+    await page.getByLabel('v2 password').fill("root's");
     await press(page, 'Log in');
     await sees(page, 'site/');
   },
@@ -126,7 +172,7 @@ export const claims = {
     await press(page, 'Review and save');
     await press(dialog(page), 'Save');
     await sees(page, 'version 2');
-    const { token } = await call('v3/auth/authenticate', { name: 'alice', password: 'alice\'s' });
+    const { token } = await call('v3/auth/authenticate', { name: 'alice', password: "alice's" });
     assert.equal(await get('/app/flags/search', { token }), 'on');
   },
 };

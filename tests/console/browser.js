@@ -9,7 +9,10 @@ import { LIMIT_MS, settings } from './members.js';
 
 const SCREENS = { desktop: { width: 1360, height: 800 }, phone: { width: 380, height: 760 } };
 
-const executablePath = execFileSync('sh', ['-c', 'command -v chromium || command -v chromium-browser']).toString();
+const executablePath = execFileSync('sh', [
+  '-c',
+  'command -v chromium || command -v chromium-browser',
+]).toString();
 export const browser = await chromium.launch({ executablePath: executablePath.trim() });
 const opened = [];
 
@@ -19,7 +22,10 @@ export async function open(path, { member = 0, origin = `http://${settings.membe
   context.setDefaultTimeout(LIMIT_MS);
   const [page, faults] = [await context.newPage(), []];
   page.on('pageerror', (error) => faults.push(error.stack));
-  page.on('console', (line) => /Content.Security.Policy|Trusted/i.test(line.text()) && faults.push(line.text()));
+  page.on(
+    'console',
+    (line) => /Content.Security.Policy|Trusted/i.test(line.text()) && faults.push(line.text()),
+  );
   page.on('request', (request) => new URL(request.url()).origin === origin || faults.push(request.url()));
   opened.push({ page, faults });
   await page.goto(`${origin}/#/${path}`);
@@ -32,24 +38,42 @@ export async function closePages(printsText) {
     if (printsText) console.log(page.url(), JSON.stringify(await page.locator('body').innerText()));
     await page.context().close();
   }
-  assert.deepEqual(all.flatMap(({ faults }) => faults), []);
+  assert.deepEqual(
+    all.flatMap(({ faults }) => faults),
+    [],
+  );
 }
 
-export const go = (page, path) => page.evaluate((path) => { location.hash = `#/${path}`; }, path);
+export const go = (page, path) =>
+  page.evaluate((path) => {
+    location.hash = `#/${path}`;
+  }, path);
 export const sees = (place, text) => place.getByText(text).filter({ visible: true }).first().waitFor();
 export const press = (place, name) => place.getByRole('button', { name, exact: true }).first().click();
 export const follow = (place, name) => place.getByRole('link', { name, exact: true }).first().click();
 export const dialog = (page) => page.getByRole('dialog').last();
 
-/** Checks the page as it is now with axe-core, and that it fits a phone. Saves pictures if they are wanted. */
+/**
+ * Checks the page as it is now with axe-core, and that it fits a phone. Saves pictures if they are wanted.
+ */
 export async function inspect(page, name) {
-  if (!await page.evaluate(() => 'axe' in window)) await page.evaluate(axe.source);
-  const checked = [['light', 'desktop'], ['dark', 'phone']];
-  const pictured = settings.screenshots ? [['light', 'phone'], ['dark', 'desktop']] : [];
+  if (!(await page.evaluate(() => 'axe' in window))) await page.evaluate(axe.source);
+  const checked = [
+    ['light', 'desktop'],
+    ['dark', 'phone'],
+  ];
+  const pictured = settings.screenshots
+    ? [
+        ['light', 'phone'],
+        ['dark', 'desktop'],
+      ]
+    : [];
   for (const [colorScheme, screen] of [...checked, ...pictured]) {
     await page.emulateMedia({ colorScheme });
     await page.setViewportSize(SCREENS[screen]);
-    const { violations } = await page.evaluate(() => axe.run({ resultTypes: ['violations'], preload: false }));
+    const { violations } = await page.evaluate(() =>
+      axe.run({ resultTypes: ['violations'], preload: false }),
+    );
     if (settings.screenshots) {
       await page.screenshot({ path: `${settings.screenshots}/${name}-${colorScheme}-${screen}.png` });
     }

@@ -30,8 +30,15 @@ export const claims = {
 
   async 'open pages show a killed member, a lost leader, and the return of both'() {
     await isServing(0);
-    const [cluster, timeline, key] = [await open('cluster'), await open('timeline'), await open('key?key=/app/config')];
-    const [served, watch] = [await open('cluster', { member: 1 }), await open('watch?prefix=/app/', { member: 1 })];
+    const [cluster, timeline, key] = [
+      await open('cluster'),
+      await open('timeline'),
+      await open('key?key=/app/config'),
+    ];
+    const [served, watch] = [
+      await open('cluster', { member: 1 }),
+      await open('watch?prefix=/app/', { member: 1 }),
+    ];
     await Promise.all([sees(served, 'Healthy'), sees(watch, /^live$/)]);
     await order('kill', 1);
     await sees(cluster.getByRole('region', { name: 'Member m2' }), 'no answer');
@@ -59,15 +66,29 @@ export const claims = {
 
     await Promise.all([sees(cluster, 'Healthy'), sees(watch, '/app/missed')]);
     await served.getByText('does not answer').first().waitFor({ state: 'detached' });
-    await timeline.getByRole('row', { name: /m2 unreachable No connection from m1.*It lasted/ }).first().waitFor();
+    await timeline
+      .getByRole('row', { name: /m2 unreachable No connection from m1.*It lasted/ })
+      .first()
+      .waitFor();
   },
 
   async 'the timeline has a lane for each member, with its events, and zooms'() {
-    const { member } = await call('v3/cluster/member/add', { peerURLs: ['http://127.0.0.1:1'], isLearner: true });
+    const { member } = await call('v3/cluster/member/add', {
+      peerURLs: ['http://127.0.0.1:1'],
+      isLearner: true,
+    });
     await call('v3/cluster/member/remove', { ID: member.ID });
     const page = await open('cluster');
     await follow(page, 'Timeline');
-    for (const label of ['leader of term', 'election', 'alarm NOSPACE', 'slow request', 'started', 'added', 'removed']) {
+    for (const label of [
+      'leader of term',
+      'election',
+      'alarm NOSPACE',
+      'slow request',
+      'started',
+      'added',
+      'removed',
+    ]) {
       await sees(page.getByRole('table'), label);
     }
     assert.equal(await page.getByRole('row', { name: 'Added as a learner' }).count(), 1);
@@ -77,8 +98,8 @@ export const claims = {
     const start = async () => (await timeline.locator('.range').innerText()).slice(0, 8);
     const fitted = await start();
     await timeline.getByRole('button', { name: 'Zoom in' }).click();
-    await until(async () => await start() !== fitted);
+    await until(async () => (await start()) !== fitted);
     await timeline.getByRole('button', { name: /Fit/ }).click();
-    await until(async () => await start() === fitted);
+    await until(async () => (await start()) === fitted);
   },
 };

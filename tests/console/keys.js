@@ -50,7 +50,10 @@ export const claims = {
     await sees(page, 'Nothing found');
     await search(page, 'reykjavík', true);
     await sees(page, '1 match at revision');
-    assert.deepEqual(await page.locator('.matches a, mark').allInnerTexts(), ['/customers/1234', 'Reykjavík']);
+    assert.deepEqual(await page.locator('.matches a, mark').allInnerTexts(), [
+      '/customers/1234',
+      'Reykjavík',
+    ]);
     await search(page, 'Oslo', true);
     await sees(page, 'Paused after 200 matches');
     await inspect(page, 'search');
@@ -70,7 +73,8 @@ export const claims = {
     assert.match(await value(page), /^{\n {2}"replicas": 3,\n {2}"id": 9007199254740993,/);
     await inspect(page, 'key');
     for (const [form, expected] of Object.entries({
-      YAML: /id: 9007199254740993\nlog:\n {2}level: debug\nzones:\n {2}- east/, Text: /^{"replicas":3,/,
+      YAML: /id: 9007199254740993\nlog:\n {2}level: debug\nzones:\n {2}- east/,
+      Text: /^{"replicas":3,/,
       Hex: /^000000 {2}7b 22 72/,
     })) {
       await press(page, form);
@@ -78,8 +82,16 @@ export const claims = {
     }
     await go(page, 'key?key=/registry/pods/shop/web-0');
     await sees(page, 'Kubernetes');
-    for (const line of ['kind: Pod', 'creationTimestamp: "2026-01-01T00:00:00Z"', 'app: web', 'image: nginx:1.29',
-      'containerPort: 8080', 'memory: "256Mi"', 'field 36:\n    field 1: linux', 'phase: Running']) {
+    for (const line of [
+      'kind: Pod',
+      'creationTimestamp: "2026-01-01T00:00:00Z"',
+      'app: web',
+      'image: nginx:1.29',
+      'containerPort: 8080',
+      'memory: "256Mi"',
+      'field 36:\n    field 1: linux',
+      'phase: Running',
+    ]) {
       assert.ok((await value(page)).includes(line), line);
     }
     await inspect(page, 'kubernetes');
@@ -103,9 +115,20 @@ export const claims = {
 
   async 'any two revisions are compared, and an old value is restored'() {
     const page = await open('key?key=/app/config');
-    await page.getByRole('radio', { name: /Compare from/ }).last().check();
-    await page.getByRole('radio', { name: /Compare to/ }).nth(1).check();
-    const expected = ['-   "replicas": 2,', '+   "replicas": 3,', '-     "level": "info"', '+     "level": "warn"'];
+    await page
+      .getByRole('radio', { name: /Compare from/ })
+      .last()
+      .check();
+    await page
+      .getByRole('radio', { name: /Compare to/ })
+      .nth(1)
+      .check();
+    const expected = [
+      '-   "replicas": 2,',
+      '+   "replicas": 3,',
+      '-     "level": "info"',
+      '+     "level": "warn"',
+    ];
     await until(async () => `${await changed(page)}` === `${expected}`);
     await page.getByRole('button', { name: 'Restore' }).last().click();
     await press(dialog(page), 'Restore');
@@ -114,7 +137,10 @@ export const claims = {
   },
 
   async 'a key with any bytes is edited in hexadecimal and keeps its lease'() {
-    const [key, { ID }] = [Buffer.from('/bytes/\xff\\x41', 'latin1'), await call('v3/lease/grant', { TTL: 3600 })];
+    const [key, { ID }] = [
+      Buffer.from('/bytes/\xff\\x41', 'latin1'),
+      await call('v3/lease/grant', { TTL: 3600 }),
+    ];
     await put(key, 'a\r\n', ID);
     const page = await open('keys?prefix=/bytes/');
     await page.locator('.tree a').click();
@@ -126,6 +152,22 @@ export const claims = {
     await sees(page, 'Saved at revision');
     const [stored] = (await call('v3/kv/range', { key: base64(key) })).kvs;
     assert.deepEqual([stored.value, stored.lease], [base64('b\r\n'), ID]);
+
+    await call('v3/lease/revoke', { ID });
+    await press(page, 'Show the newest state');
+    await sees(page, 'This key does not exist');
+    await press(page, 'Restore');
+    await sees(dialog(page), 'This key will never expire');
+  },
+
+  async 'values that are made to be slow to decode open like others'() {
+    const fields = Buffer.from('\x08\x01'.repeat(400_000));
+    await put(`/slow/${'a'.repeat(100_000)}/b`, 'a\r'.repeat(500_000));
+    await put('/slow/fields', Buffer.concat([Buffer.from('k8s\0\x12\x80\xea\x30', 'latin1'), fields]));
+    for (const key of [`/slow/${'a'.repeat(100_000)}/b`, '/slow/fields']) {
+      await sees(await open(`key?key=${key}`), /^current$/);
+    }
+    await call('v3/kv/deleterange', { key: base64('/slow/'), range_end: base64('/slow0') });
   },
 
   async 'a key is created, deleted, and restored after a compaction'() {

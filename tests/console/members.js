@@ -20,17 +20,24 @@ export async function order(verb, member) {
 }
 
 export async function call(path, body = {}, { token, member = 0 } = {}) {
-  const request = { method: 'POST', body: JSON.stringify(body), headers: token ? { Authorization: token } : {} };
+  const request = {
+    method: 'POST',
+    body: JSON.stringify(body),
+    headers: token ? { Authorization: token } : {},
+  };
   const response = await fetch(`http://${settings.members[member]}/${path}`, request);
   if (!response.ok) throw new Error(`${path}: ${await response.text()}`);
   return response.json();
 }
 
-export const put = (key, value, lease) => call('v3/kv/put', { key: base64(key), value: base64(value), lease });
+export const put = (key, value, lease) =>
+  call('v3/kv/put', { key: base64(key), value: base64(value), lease });
 
 export async function putAll(pairs) {
   for (let at = 0; at < pairs.length; at += 100) {
-    const puts = pairs.slice(at, at + 100).map(([key, value]) => ({ key: base64(key), value: base64(value) }));
+    const puts = pairs
+      .slice(at, at + 100)
+      .map(([key, value]) => ({ key: base64(key), value: base64(value) }));
     await call('v3/kv/txn', { success: puts.map((request_put) => ({ request_put })) });
   }
 }

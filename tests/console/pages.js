@@ -11,18 +11,25 @@ const LOAD_BYTES_MAX = 200_000;
 const IDLE_MS = 6000;
 
 /** Processor time of all members. */
-const membersMs = () => settings.pids.reduce((sum, pid) => {
-  const [user, system] = readFileSync(`/proc/${pid}/stat`, 'utf8').split(' ').slice(13, 15);
-  return sum + (Number(user) + Number(system)) * 10;
-}, 0);
+const membersMs = () =>
+  settings.pids.reduce((sum, pid) => {
+    const [user, system] = readFileSync(`/proc/${pid}/stat`, 'utf8').split(' ').slice(13, 15);
+    return sum + (Number(user) + Number(system)) * 10;
+  }, 0);
 
 export const claims = {
   async 'an empty page says why it is empty'() {
     const page = await open('keys');
     for (const [name, text] of Object.entries({
-      Keys: 'There are no keys yet', Watch: 'No changes yet', 'v2 keys': 'There are no v2 keys',
-      Leases: 'There are no leases', Locks: 'No lock is held', Elections: 'No election has a candidate',
-      Queues: 'There are no queues', Services: 'No service is registered', Requests: 'No request was refused',
+      Keys: 'There are no keys yet',
+      Watch: 'No changes yet',
+      'v2 keys': 'There are no v2 keys',
+      Leases: 'There are no leases',
+      Locks: 'No lock is held',
+      Elections: 'No election has a candidate',
+      Queues: 'There are no queues',
+      Services: 'No service is registered',
+      Requests: 'No request was refused',
       'Users and roles': 'There are no users',
     })) {
       await follow(page.getByRole('banner'), name);
@@ -37,11 +44,16 @@ export const claims = {
     await sees(page, 'Healthy');
     for (const name of ['m1', 'm2', 'm3']) {
       const card = page.getByRole('region', { name: `Member ${name}` });
-      for (const text of ['Safe to stop', 'connected to 2 peers', 'agrees', 'longest']) await sees(card, text);
+      for (const text of ['Safe to stop', 'connected to 2 peers', 'agrees', 'longest'])
+        await sees(card, text);
     }
     assert.equal(await page.getByText('leader', { exact: true }).count(), 1);
-    const bytes = await page.evaluate(() => performance.getEntries()
-      .filter(({ name }) => !name.includes('/api/')).reduce((sum, entry) => sum + (entry.transferSize ?? 0), 0));
+    const bytes = await page.evaluate(() =>
+      performance
+        .getEntries()
+        .filter(({ name }) => !name.includes('/api/'))
+        .reduce((sum, entry) => sum + (entry.transferSize ?? 0), 0),
+    );
     console.log(`the console loads ${bytes} bytes`);
     assert.ok(bytes > 0 && bytes < LOAD_BYTES_MAX);
     await inspect(page, 'cluster');
@@ -53,13 +65,14 @@ export const claims = {
     const tools = await page.context().newCDPSession(page);
     await tools.send('Performance.enable', { timeDomain: 'threadTicks' });
     const pageMs = async () =>
-      (await tools.send('Performance.getMetrics')).metrics.find(({ name }) => name === 'TaskDuration').value * 1000;
+      (await tools.send('Performance.getMetrics')).metrics.find(({ name }) => name === 'TaskDuration').value *
+      1000;
     let requests = 0;
     page.on('request', () => requests++);
     const [before, begun] = [[await pageMs(), membersMs()], Date.now()];
     await setTimeout(IDLE_MS);
     const [after, took] = [[await pageMs(), membersMs()], Date.now() - begun];
-    const [ofPage, ofMembers] = after.map((ms, at) => ((ms - before[at]) / took * 100).toFixed(2));
+    const [ofPage, ofMembers] = after.map((ms, at) => (((ms - before[at]) / took) * 100).toFixed(2));
     console.log(`an idle page uses ${ofPage} % of a processor, and three members ${ofMembers} % in all`);
     assert.ok(requests <= took / 1000 + 2, `${requests} requests`);
   },
@@ -97,12 +110,17 @@ export const claims = {
     await put('/elsewhere', 'unwatched');
     await sees(page, '/live/first');
     await press(page, 'Pause');
-    const { header } = await put('/live/second', '{"state":"ready"}');
+    const { header } = await put('/live/second', '{"state":"ready","note":"voilà"}');
     await call('v3/kv/deleterange', { key: base64('/live/first') });
     await sees(page, `Resume from revision ${header.revision - 1}`);
     await press(page, 'Resume');
     await sees(page, /^delete$/);
-    assert.deepEqual(await page.locator('td a').allInnerTexts(), ['/live/first', '/live/second', '/live/first']);
+    assert.deepEqual(await page.locator('td a').allInnerTexts(), [
+      '/live/first',
+      '/live/second',
+      '/live/first',
+    ]);
+    await sees(page, 'voilà');
     await inspect(page, 'watch');
     await page.getByLabel('Filter').fill('ready');
     assert.deepEqual(await page.locator('td a').allInnerTexts(), ['/live/second']);
@@ -142,7 +160,7 @@ export const claims = {
     await sees(row, 'of 1 h');
     await inspect(page, 'leases');
     stopCommands();
-    await until(async () => await page.getByRole('button', { name: 'Revoke' }).count() === 1);
+    await until(async () => (await page.getByRole('button', { name: 'Revoke' }).count()) === 1);
     await press(row, 'Revoke');
     for (const text of ['deletes 2 keys', '/sessions/ada/cart']) await sees(dialog(page), text);
     await inspect(page, 'revoke');

@@ -13,7 +13,9 @@ for (const [claim, check] of Object.entries({ ...pages, ...keys, ...faults, ...a
   const errors = [];
   await check().catch((error) => errors.push(error));
   await closePages(errors.length > 0).catch((error) => errors.push(error));
-  console.log(errors.length > 0 ? `FAILED: ${claim}\n${errors.map((error) => error.stack).join('\n')}` : claim);
+  console.log(
+    errors.length > 0 ? `FAILED: ${claim}\n${errors.map((error) => error.stack).join('\n')}` : claim,
+  );
   errors.length > 0 ? failed++ : passed++;
 }
 console.log(`console: ${passed} passed, ${failed} failed`);

@@ -89,7 +89,12 @@ export async function post(path, body = {}, signal = new AbortController().signa
 export const read = (range, signal) => post('v3/kv/range', { ...range, serializable: true }, signal);
 
 /** The condition that a key is unchanged. @param {string} key In base64. @param {string} revision */
-export const isUnchanged = (key, revision) => ({ key, target: 'MOD', result: 'EQUAL', mod_revision: revision });
+export const isUnchanged = (key, revision) => ({
+  key,
+  target: 'MOD',
+  result: 'EQUAL',
+  mod_revision: revision,
+});
 
 /** @param {unknown} error @returns {{title: string, next: string, isDenied?: boolean}} */
 export function explain(error) {
@@ -108,7 +113,9 @@ export function explain(error) {
   if (/timed out|leader changed|deadline exceeded/.test(message)) {
     return {
       title: 'The cluster did not confirm the request in time',
-      next: 'The leader may have changed. A change may or may not have been made: check before you repeat it.',
+      next:
+        'The leader may have changed. ' +
+        'A change may or may not have been made: check before you repeat it.',
     };
   }
   if (message.endsWith('no leader')) {

@@ -35,18 +35,26 @@ const PAGES = {
   users: { title: 'Users and roles', show: users, group: 'Access' },
 };
 
-const find = (/** @type {string} */ selector) => /** @type {HTMLElement} */ (document.querySelector(selector));
+const find = (/** @type {string} */ selector) =>
+  /** @type {HTMLElement} */ (document.querySelector(selector));
 
 /** @type {Session | undefined} */ let session;
 /** @type {AbortController | undefined} */ let visit;
 /** @type {Promise<void> | undefined} */ let loggingIn;
 
-login.ask = (reason) => loggingIn ??= logIn(reason).finally(() => { loggingIn = undefined; });
+login.ask = (reason) =>
+  (loggingIn ??= logIn(reason).finally(() => {
+    loggingIn = undefined;
+  }));
 
 /** @param {string} reason */
 async function logIn(reason) {
   const name = input({ autocomplete: 'username', required: true, value: session?.user ?? '' });
-  const password = input({ type: 'password', autocomplete: 'current-password', autofocus: Boolean(name.value) });
+  const password = input({
+    type: 'password',
+    autocomplete: 'current-password',
+    autofocus: Boolean(name.value),
+  });
   const act = async () => {
     const body = JSON.stringify({ name: name.value, password: password.value });
     const response = await send('v3/auth/authenticate', { method: 'POST', body }).catch((error) => {
@@ -99,28 +107,43 @@ function route(movesFocus = true) {
   const name = Object.hasOwn(PAGES, asked) ? asked : 'cluster';
   const { title, show, under } = PAGES[name];
   visit?.abort();
-  const { signal } = visit = new AbortController();
+  const { signal } = (visit = new AbortController());
   document.title = `${title} · ${memberName(session, session.member)} · Quorate`;
-  update(find('header nav'), Object.entries(PAGES).filter(([, page]) => !page.under).map(([id, page]) => [
-    page.group && h('span', { class: 'group' }, page.group),
-    h('a', { href: link(id), 'aria-current': id === (under ?? name) && 'page' }, page.title),
-  ]));
+  update(
+    find('header nav'),
+    Object.entries(PAGES)
+      .filter(([, page]) => !page.under)
+      .map(([id, page]) => [
+        page.group && h('span', { class: 'group' }, page.group),
+        h('a', { href: link(id), 'aria-current': id === (under ?? name) && 'page' }, page.title),
+      ]),
+  );
   const root = find('#page');
-  fill(root, show({
-    root, signal, session, params: new URLSearchParams(query), reload: () => route(),
-    load: (render) => loader(render, signal, false),
-    live: (render) => loader(render, signal, true),
-  }));
+  fill(
+    root,
+    show({
+      root,
+      signal,
+      session,
+      params: new URLSearchParams(query),
+      reload: () => route(),
+      load: (render) => loader(render, signal, false),
+      live: (render) => loader(render, signal, true),
+    }),
+  );
   find('#menu').ariaExpanded = 'false';
   if (movesFocus) root.querySelector('h1')?.focus();
 }
 
 /** Links to the consoles of the other members. @param {Session} session */
 function otherMembers({ members, member }) {
-  const links = members.filter(({ id }) => id !== member).sort((a, b) => a.name.localeCompare(b.name)).flatMap(({ name, client_urls }) => {
-    const url = client_urls.find((url) => /^https?:/.test(url));
-    return url ? [h('a', { class: 'button', href: `${url}/${location.hash}` }, `Open on ${name}`)] : [];
-  });
+  const links = members
+    .filter(({ id }) => id !== member)
+    .sort((a, b) => a.name.localeCompare(b.name))
+    .flatMap(({ name, client_urls }) => {
+      const url = client_urls.find((url) => /^https?:/.test(url));
+      return url ? [h('a', { class: 'button', href: `${url}/${location.hash}` }, `Open on ${name}`)] : [];
+    });
   return links.length > 0 && h('div', { class: 'actions' }, links);
 }
 
@@ -133,9 +156,17 @@ function showSession(next) {
     h('span', {}, muted('Member '), memberName(session, session.member)),
     session.user && [h('span', {}, muted('User '), session.user), button('Log out', logOut)],
   ]);
-  update(find('#banner'), !session.leader && callout('warn', 'This member has no leader',
-    'Changes fail, and the data on this page may be out of date. The cluster needs a majority of its members.',
-    otherMembers(session)));
+  update(
+    find('#banner'),
+    !session.leader &&
+      callout(
+        'warn',
+        'This member has no leader',
+        'Changes fail, and the data on this page may be out of date. ' +
+          'The cluster needs a majority of its members.',
+        otherMembers(session),
+      ),
+  );
   if (isNewUser) route(false);
 }
 
@@ -145,14 +176,23 @@ async function refreshSession() {
     showSession(await post('console/api/session'));
   } catch (error) {
     isLost = error instanceof ApiError && error.status === 0;
-    update(find('#banner'), isLost && session
-      ? callout('bad', `Member ${memberName(session, session.member)} does not answer`,
-        'This page shows its last answers, and continues when the member is back.', otherMembers(session))
-      : problem(error));
+    update(
+      find('#banner'),
+      isLost && session
+        ? callout(
+            'bad',
+            `Member ${memberName(session, session.member)} does not answer`,
+            'This page shows its last answers, and continues when the member is back.',
+            otherMembers(session),
+          )
+        : problem(error),
+    );
   }
   document.body.classList.toggle('lost', isLost);
 }
 
-find('#menu').onclick = () => { find('#menu').ariaExpanded = `${find('#menu').ariaExpanded === 'false'}`; };
+find('#menu').onclick = () => {
+  find('#menu').ariaExpanded = `${find('#menu').ariaExpanded === 'false'}`;
+};
 addEventListener('hashchange', () => route());
 repeat(refreshSession);

@@ -32,7 +32,7 @@ function compare(before, after) {
   const lines = before.slice(0, start).map((line) => [' ', line]);
   for (let i = 0, j = 0; i < a.length || j < b.length;) {
     const adds = i === a.length || (j < b.length && common[i * width + j + 1] > common[(i + 1) * width + j]);
-    if (a[i] === b[j]) lines.push([' ', a[i++]]), j++;
+    if (a[i] === b[j]) (lines.push([' ', a[i++]]), j++);
     else lines.push(adds ? ['+', b[j++]] : ['-', a[i++]]);
   }
   return lines.concat(before.slice(before.length - end).map((line) => [' ', line]));
@@ -41,7 +41,7 @@ function compare(before, after) {
 /** `null` is a key that does not exist. @param {Bytes | null} before @param {Bytes | null} after */
 export function diff(before, after) {
   if (before === after) return empty('No difference', 'The two values are equal.');
-  const [a, b] = comparable(before, after).map((text) => text === null ? [] : text.split('\n'));
+  const [a, b] = comparable(before, after).map((text) => (text === null ? [] : text.split('\n')));
   const lines = compare(a, b);
   const isNear = (/** @type {number} */ at) =>
     lines.slice(Math.max(0, at - CONTEXT_LINES), at + CONTEXT_LINES + 1).some(([sign]) => sign !== ' ');
@@ -56,7 +56,9 @@ export function diff(before, after) {
       break;
     }
     const [sign, text] = lines[at];
-    shown.push(h(/** @type {const} */ ({ ' ': 'span', '-': 'del', '+': 'ins' })[sign], {}, `${sign} ${text}`));
+    shown.push(
+      h(/** @type {const} */ ({ ' ': 'span', '-': 'del', '+': 'ins' })[sign], {}, `${sign} ${text}`),
+    );
   }
   return h('pre', { class: 'diff', tabindex: 0, role: 'group', 'aria-label': 'Difference' }, shown);
 }

@@ -16,7 +16,8 @@ export function h(tag, attributes = {}, ...children) {
     : document.createElement(tag);
   for (const [name, value] of Object.entries(attributes)) {
     if (typeof value === 'function') Object.assign(element, { [name]: value });
-    else if (value !== false && value !== undefined) element.setAttribute(name, value === true ? '' : `${value}`);
+    else if (value !== false && value !== undefined)
+      element.setAttribute(name, value === true ? '' : `${value}`);
   }
   element.append(...nodes(children));
   return /** @type {any} */ (element);
@@ -53,7 +54,9 @@ export function update(element, content) {
 
 /** @param {Element} element @param {Element} next */
 function patch(element, next) {
-  element.getAttributeNames().filter((name) => !next.hasAttribute(name))
+  element
+    .getAttributeNames()
+    .filter((name) => !next.hasAttribute(name))
     .forEach((name) => element.removeAttribute(name));
   for (const { name, value } of next.attributes) {
     if (element.getAttribute(name) !== value) element.setAttribute(name, value);

@@ -8,30 +8,46 @@ import { fromText, hexByte, number, printable, toText } from './format.js';
 import { ask, attempt, button, callout, code, field, notify } from './widgets.js';
 
 /** `null` if the key does not exist. @param {KeyValue | undefined} stored */
-export const valueOf = (stored) => stored ? atob(stored.value ?? '') : null;
+export const valueOf = (stored) => (stored ? atob(stored.value ?? '') : null);
 
 /**
- * Asks for a confirmation, and writes the key. The key keeps its lease.
- * @param {{key: Bytes, stored: KeyValue | undefined, value: Bytes | null, title: string, confirm: string}} change
- *   A value of `null` deletes the key.
+ * Asks for a confirmation, and writes the key. A key that exists keeps its lease.
+ * @param {{key: Bytes, stored: KeyValue | undefined, value: Bytes | null, hadLease?: boolean, title: string,
+ *   confirm: string}} change A value of `null` deletes the key. `hadLease`: whether a restored value had one.
  * @returns {Promise<boolean>} Whether the key was changed.
  */
-export async function change({ key, stored, value, title, confirm }) {
+export async function change({ key, stored, value, hadLease, title, confirm }) {
+  hadLease ||= Boolean(stored?.lease);
   const name = btoa(key);
   /** @type {Content} */
   let conflict = null;
   for (;;) {
-    const write = value === null
-      ? { request_delete_range: { key: name } }
-      : { request_put: { key: name, value: btoa(value), ignore_lease: Boolean(stored) } };
+    const write =
+      value === null
+        ? { request_delete_range: { key: name } }
+        : { request_put: { key: name, value: btoa(value), ignore_lease: Boolean(stored) } };
     const compare = [isUnchanged(name, stored?.mod_revision ?? '0')];
     /** @type {TxnResponse | undefined} */
     let done;
     const act = async () => {
-      done = await post('v3/kv/txn', { compare, success: [write], failure: [{ request_range: { key: name } }] });
+      done = await post('v3/kv/txn', {
+        compare,
+        success: [write],
+        failure: [{ request_range: { key: name } }],
+      });
     };
-    const body = [h('p', {}, code(printable(key))), conflict, diff(valueOf(stored), value)];
-    const isDangerous = value === null || conflict !== null;
+    const forever =
+      hadLease &&
+      value !== null &&
+      !stored?.lease &&
+      callout(
+        'warn',
+        'This key will never expire',
+        'It had a lease, but gets none now. ' +
+          'If it belongs to a lock, it blocks that lock until you delete it.',
+      );
+    const body = [h('p', {}, code(printable(key))), forever, conflict, diff(valueOf(stored), value)];
+    const isDangerous = value === null || Boolean(conflict || forever);
     await ask({ title, body, confirm, act, isDangerous, isWide: true });
     if (!done) return false;
     if (done.succeeded) {
@@ -40,10 +56,16 @@ export async function change({ key, stored, value, title, confirm }) {
     }
     const newer = done.responses?.[0].response_range?.kvs?.[0];
     conflict = [
-      callout('warn', 'Nothing was saved', newer
-        ? `Another client has written this key at revision ${number(newer.mod_revision)}.`
-        : 'Another client has deleted this key.', ' Cancel to go back, or replace that change with yours.'),
-      h('h3', {}, 'The change of the other client'), diff(valueOf(stored), valueOf(newer)),
+      callout(
+        'warn',
+        'Nothing was saved',
+        newer
+          ? `Another client has written this key at revision ${number(newer.mod_revision)}.`
+          : 'Another client has deleted this key.',
+        ' Cancel to go back, or replace that change with yours.',
+      ),
+      h('h3', {}, 'The change of the other client'),
+      diff(valueOf(stored), valueOf(newer)),
       h('h3', {}, 'Your change, applied to the key as it is now'),
     ];
     [stored, title, confirm] = [newer, 'Conflict', value === null ? 'Delete anyway' : 'Overwrite'];
@@ -75,6 +97,10 @@ export function editor(key, stored, close) {
     if (await change({ key, stored, value, title: 'Save this change?', confirm: 'Save' })) close();
   });
   setTimeout(() => area.focus());
-  return h('div', { class: 'stack' }, field(text === null ? 'Value in hexadecimal' : 'Value', area),
-    h('div', { class: 'actions' }, button('Review and save', review, 'primary'), button('Discard', close)));
+  return h(
+    'div',
+    { class: 'stack' },
+    field(text === null ? 'Value in hexadecimal' : 'Value', area),
+    h('div', { class: 'actions' }, button('Review and save', review, 'primary'), button('Discard', close)),
+  );
 }

@@ -3,6 +3,7 @@
 const STRICT = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 /** Bytes that become a string with one call; a call with millions of arguments would fail. */
 const PIECE_BYTES = 8192;
+const PREVIEW_BYTES = 120;
 
 /** @param {Bytes} bytes */
 export function toArray(bytes) {
@@ -48,15 +49,20 @@ export function printable(bytes) {
 
 /** @param {string | null} text @returns {Bytes} */
 export function parseKey(text) {
-  return fromText(text ?? '').replace(/\\x([0-9a-f]{2})/g, (_, hex) => String.fromCharCode(parseInt(hex, 16)));
+  return fromText(text ?? '').replace(/\\x([0-9a-f]{2})/g, (_, hex) =>
+    String.fromCharCode(parseInt(hex, 16)),
+  );
+}
+
+/** A part of a value, on one line. Characters that its ends cut in half are left out. @param {Bytes} bytes */
+export function excerpt(bytes) {
+  const cut = /^[\x80-\xbf]+|([\xc0-\xff]|[\xe0-\xff][\x80-\xbf]|[\xf0-\xff][\x80-\xbf]{2})$/g;
+  return printable(bytes.replace(cut, '').replace(/[ \t\r\n]+/g, ' '));
 }
 
 /** The start of a value, on one line. @param {Bytes} bytes */
-export function preview(bytes, most = 120) {
-  const start = bytes.slice(0, most).replace(/\s+/g, ' ');
-  // A character that was cut in half is left out.
-  return bytes.length > most ? `${printable(start.replace(/[\xc0-\xff][\x80-\xbf]*$/, ''))}…` : printable(start);
-}
+export const preview = (bytes) =>
+  excerpt(bytes.slice(0, PREVIEW_BYTES)) + (bytes.length > PREVIEW_BYTES ? '…' : '');
 
 /** The end of the range of all keys with a prefix (etcd API, KV). @param {Bytes} prefix */
 export function prefixEnd(prefix) {
@@ -86,8 +92,11 @@ export function duration(ms) {
   const s = Math.floor(ms / 1000);
   if (s < 60) return `${s < 10 ? Number((ms / 1000).toFixed(1)) : s} s`;
   const [minutes, hours, days] = [s / 60, s / 3600, s / 86400].map(Math.floor);
-  const text = days ? `${days} d ${hours % 24} h`
-    : hours ? `${hours} h ${minutes % 60} min` : `${minutes} min ${s % 60} s`;
+  const text = days
+    ? `${days} d ${hours % 24} h`
+    : hours
+      ? `${hours} h ${minutes % 60} min`
+      : `${minutes} min ${s % 60} s`;
   return text.replace(/ 0 \w+$/, '');
 }
 
@@ -102,7 +111,8 @@ export function clock(ms) {
 export const leaseId = (decimal) => BigInt.asUintN(64, BigInt(decimal)).toString(16).padStart(16, '0');
 
 /** @param {Session} session @param {string | null} id */
-export const memberName = (session, id) => session.members.find((member) => member.id === id)?.name || `${id}`;
+export const memberName = (session, id) =>
+  session.members.find((member) => member.id === id)?.name || `${id}`;
 
 /**
  * The address of a page. Empty parameters are left out.
@@ -110,7 +120,8 @@ export const memberName = (session, id) => session.members.find((member) => memb
  * @param {Record<string, string | false | null>} params
  */
 export function link(page, params = {}) {
-  const query = Object.entries(params).filter(([, value]) => value)
+  const query = Object.entries(params)
+    .filter(([, value]) => value)
     .map(([name, value]) => `${name}=${encodeURIComponent(`${value}`).replaceAll('%2F', '/')}`);
   return `#/${page}${query.length ? '?' : ''}${query.join('&')}`;
 }

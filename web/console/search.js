@@ -2,7 +2,7 @@
 
 import { post } from './api.js';
 import { fill, h } from './dom.js';
-import { number, printable } from './format.js';
+import { excerpt, number, printable } from './format.js';
 import { button, empty, keyLink, problem } from './widgets.js';
 
 /** The search pauses after this many new matches. */
@@ -10,28 +10,37 @@ const MATCHES_AT_ONCE = 200;
 
 /** Marks the first place that has the text. @param {string} shown @param {string} text */
 function marked(shown, text) {
-  const at = shown.replace(/[A-Z]/g, (letter) => /[A-Z]/.test(text) ? letter : letter.toLowerCase()).indexOf(text);
+  const at = shown
+    .replace(/[A-Z]/g, (letter) => (/[A-Z]/.test(text) ? letter : letter.toLowerCase()))
+    .indexOf(text);
   const end = at + text.length;
   return at < 0 ? shown : [shown.slice(0, at), h('mark', {}, shown.slice(at, end)), shown.slice(end)];
 }
 
 /** @param {Page} page @param {Bytes} prefix @param {string} text @param {boolean} inValues */
 export function search(page, prefix, text, inValues) {
-  const [status, progress] = [h('span', { role: 'status' }), h('progress', { 'aria-label': 'Searched', value: 0 })];
-  const [control, list, end] = [button('Cancel', () => running.abort()), h('ul', { class: 'matches' }), h('div')];
+  const [status, progress] = [
+    h('span', { role: 'status' }),
+    h('progress', { 'aria-label': 'Searched', value: 0 }),
+  ];
+  const [control, list, end] = [
+    button('Cancel', () => running.abort()),
+    h('ul', { class: 'matches' }),
+    h('div'),
+  ];
   /** @type {Set<string>} The server may return a key twice. */ const found = new Set();
   /** @type {string | null} */ let cursor = null;
   let [running, total] = [new AbortController(), 0];
 
   /** @param {{key: string, excerpt: string}} match */
-  const add = ({ key, excerpt }) => {
+  const add = (match) => {
+    const { key } = match;
     if (found.has(key)) return;
     found.add(key);
     const name = keyLink(atob(key));
     fill(name, marked(printable(atob(key)), text));
-    // The excerpt may begin and end inside a character.
-    const value = atob(excerpt).replace(/^[\x80-\xbf]+|[\xc0-\xff][\x80-\xbf]{0,2}$/g, '').replace(/\s+/g, ' ');
-    list.append(h('li', {}, name, value && h('div', { class: 'mono muted' }, marked(printable(value), text))));
+    const value = excerpt(atob(match.excerpt));
+    list.append(h('li', {}, name, value && h('div', { class: 'mono muted' }, marked(value, text))));
   };
 
   const run = async () => {
@@ -52,9 +61,17 @@ export function search(page, prefix, text, inValues) {
         if (cursor) continue;
         fill(status, `${matches()} at revision ${number(slice.revision)}`);
         control.hidden = progress.hidden = true;
-        return found.size || fill(end, empty('Nothing found',
-          `No ${inValues ? 'key or value' : 'key'} that you may read here contains “${text}”.`,
-          /[A-Z]/.test(text) && ' A text with capital letters must match exactly.'));
+        return (
+          found.size ||
+          fill(
+            end,
+            empty(
+              'Nothing found',
+              `No ${inValues ? 'key or value' : 'key'} that you may read here contains “${text}”.`,
+              /[A-Z]/.test(text) && ' A text with capital letters must match exactly.',
+            ),
+          )
+        );
       }
       fill(status, `Paused after ${matches()}`);
     } catch (error) {

@@ -17,9 +17,13 @@ const PAGE_KEYS_MAX = 5000;
 const OPERATION_BYTES = 64;
 
 /** @param {Content[]} named @param {number} all */
-export const keyList = (named, all) => h('ul', { class: 'keys mono' },
-  named.slice(0, KEYS_NAMED_MAX).map((item) => h('li', {}, item)),
-  all > KEYS_NAMED_MAX && h('li', { class: 'muted' }, `and ${number(all - KEYS_NAMED_MAX)} more`));
+export const keyList = (named, all) =>
+  h(
+    'ul',
+    { class: 'keys mono' },
+    named.slice(0, KEYS_NAMED_MAX).map((item) => h('li', {}, item)),
+    all > KEYS_NAMED_MAX && h('li', { class: 'muted' }, `and ${number(all - KEYS_NAMED_MAX)} more`),
+  );
 
 /** @param {Bytes} prefix */
 async function survey(prefix) {
@@ -28,7 +32,14 @@ async function survey(prefix) {
   const found = await post('console/api/keys', { prefix: btoa(prefix), flat: true });
   const names = found.children.map((child) => 'key' in child && printable(atob(child.key)));
   const where = prefix ? ['with the prefix ', code(printable(prefix))] : 'in the whole store';
-  const summary = h('p', {}, h('strong', {}, count(found.keys, 'key')), ` (${size(found.bytes)}) `, where, ':');
+  const summary = h(
+    'p',
+    {},
+    h('strong', {}, count(found.keys, 'key')),
+    ` (${size(found.bytes)}) `,
+    where,
+    ':',
+  );
   return { ...found, preview: [summary, keyList(names, found.keys)] };
 }
 
@@ -36,13 +47,18 @@ async function survey(prefix) {
 export async function exportKeys(prefix) {
   const { revision, keys, bytes, preview } = await survey(prefix);
   if (bytes > FILE_BYTES_MAX) {
-    const body = callout('warn', `${size(bytes)} is too much for a browser`,
-      `The limit is ${size(FILE_BYTES_MAX)}. Export a longer prefix, or use `, code('quorate snapshot save'), '.');
+    const body = callout(
+      'warn',
+      `${size(bytes)} is too much for a browser`,
+      `The limit is ${size(FILE_BYTES_MAX)}. Export a longer prefix, or use `,
+      code('quorate snapshot save'),
+      '.',
+    );
     return ask({ title: 'Export keys', body });
   }
   const progress = h('progress', { 'aria-label': 'Exported', max: keys, value: 0 });
   const act = async () => {
-    const limit = Math.min(PAGE_KEYS_MAX, Math.ceil(PAGE_BYTES * keys / bytes) || 1);
+    const limit = Math.min(PAGE_KEYS_MAX, Math.ceil((PAGE_BYTES * keys) / bytes) || 1);
     const [range, pages] = [{ ...withPrefix(prefix), revision, limit }, /** @type {string[]} */ ([])];
     for (let more = true; more;) {
       const { kvs = [], more: hasMore = false } = await read(range);
@@ -67,7 +83,9 @@ export async function deleteKeys(prefix) {
     const compare = [{ ...range, target: 'MOD', result: 'LESS', mod_revision: revision + 1 }];
     const done = await post('v3/kv/txn', { compare, success: [{ request_delete_range: range }] });
     if (!done.succeeded) {
-      throw new Error('Keys were written here after this preview, so nothing was deleted. Open a new preview.');
+      throw new Error(
+        'Keys were written here after this preview, so nothing was deleted. Open a new preview.',
+      );
     }
     notify(`Deleted ${count(Number(done.responses?.[0].response_delete_range?.deleted ?? 0), 'key')}.`);
   };
@@ -88,59 +106,102 @@ async function parse(file) {
     const values = new Map(kvs.map(({ key, value = '' }) => [btoa(atob(key)), btoa(atob(value))]));
     return [...values].map(([key, value]) => ({ key, value }));
   } catch {
-    throw new Error('The file is neither an export of this console nor output of etcdctl get --write-out json.');
+    throw new Error(
+      'The file is neither an export of this console nor output of etcdctl get --write-out json.',
+    );
   }
 }
 
-/** Splits keys into groups that fit into one transaction. @param {Imported[]} keys @param {Session} session */
+/**
+ * Splits keys into groups that fit into one transaction.
+ * @param {Imported[]} keys
+ * @param {Session} session
+ */
 function batches(keys, { max_txn_ops, max_request_bytes }) {
   /** @type {Imported[][]} */
   const all = [];
   let bytes = Infinity;
   for (const imported of keys) {
     const more = 2 * imported.key.length + imported.value.length + OPERATION_BYTES;
-    if (bytes + more > max_request_bytes || all.at(-1)?.length === max_txn_ops) all.push([]), bytes = 0;
+    if (bytes + more > max_request_bytes || all.at(-1)?.length === max_txn_ops) (all.push([]), (bytes = 0));
     all.at(-1)?.push(imported);
     bytes += more;
   }
   return all;
 }
 
-/** Imports the keys of a file that have the prefix. @param {Bytes} prefix @param {File} file @param {Session} session */
+/**
+ * Imports the keys of a file that have the prefix.
+ * @param {Bytes} prefix
+ * @param {File} file
+ * @param {Session} session
+ */
 export async function importKeys(prefix, file, session) {
   const all = await parse(file);
   const keys = all.filter(({ key }) => atob(key).startsWith(prefix));
   notify(`Comparing ${count(keys.length, 'key')} with the store…`);
   for (const batch of batches(keys, session)) {
-    const { responses = [] } =
-      await post('v3/kv/txn', { success: batch.map(({ key }) => ({ request_range: { key } })) });
-    batch.forEach((imported, at) => { imported.stored = responses[at].response_range?.kvs?.[0]; });
+    const { responses = [] } = await post('v3/kv/txn', {
+      success: batch.map(({ key }) => ({ request_range: { key } })),
+    });
+    batch.forEach((imported, at) => {
+      imported.stored = responses[at].response_range?.kvs?.[0];
+    });
   }
   const changed = keys.filter(({ value, stored }) => !stored || (stored.value ?? '') !== value);
   const added = changed.filter(({ stored }) => !stored).length;
+  const emptied = changed.filter(({ value, stored }) => stored && !value).length;
   const progress = h('progress', { 'aria-label': 'Imported', max: changed.length || 1, value: 0 });
   const pending = batches(changed, session);
   const act = async () => {
     for (; pending.length > 0; progress.value += pending.shift()?.length ?? 0) {
       const compare = pending[0].map(({ key, stored }) => isUnchanged(key, stored?.mod_revision ?? '0'));
-      const success = pending[0].map(({ key, value, stored }) =>
-        ({ request_put: { key, value, ignore_lease: Boolean(stored) } }));
-      if (!(await post('v3/kv/txn', { compare, success })).succeeded) {
-        throw new Error(`A key was written after this preview. ${number(progress.value)} of `
-          + `${count(changed.length, 'key')} were imported. Import the file again for the others.`);
-      }
+      const success = pending[0].map(({ key, value, stored }) => ({
+        request_put: { key, value, ignore_lease: Boolean(stored) },
+      }));
+      const stop = (/** @type {string} */ reason) => {
+        const done = `At least ${number(progress.value)} of ${count(changed.length, 'key')} were imported`;
+        throw new Error(`${reason}. ${done}. Import the file again for the others.`);
+      };
+      const { succeeded } = await post('v3/kv/txn', { compare, success }).catch((error) =>
+        stop(error.message),
+      );
+      if (!succeeded) stop('A key was written after this preview');
     }
     notify(`Imported ${count(changed.length, 'key')}.`);
   };
-  const named = changed.slice(0, KEYS_NAMED_MAX).map(({ key, stored }) =>
-    [stored ? badge('warn', 'changed') : badge('good', 'new'), ' ', printable(atob(key))]);
+  const named = changed
+    .slice(0, KEYS_NAMED_MAX)
+    .map(({ key, stored }) => [
+      stored ? badge('warn', 'changed') : badge('good', 'new'),
+      ' ',
+      printable(atob(key)),
+    ]);
   const body = [
-    h('p', {}, h('strong', {}, `${number(added)} new, ${number(changed.length - added)} changed`),
-      `, ${number(keys.length - changed.length)} equal. No key is deleted.`),
-    all.length > keys.length && callout('warn', `${count(all.length - keys.length, 'key')} left out`,
-      'Only keys with the prefix ', code(printable(prefix)), ' are imported here.'),
+    h(
+      'p',
+      {},
+      h('strong', {}, `${number(added)} new, ${number(changed.length - added)} changed`),
+      `, ${number(keys.length - changed.length)} equal. No key is deleted.`,
+    ),
+    all.length > keys.length &&
+      callout(
+        'warn',
+        `${count(all.length - keys.length, 'key')} left out`,
+        'Only keys with the prefix ',
+        code(printable(prefix)),
+        ' are imported here.',
+      ),
+    emptied > 0 &&
+      callout(
+        'warn',
+        `${count(emptied, 'value')} would become empty`,
+        'Was the file made with ',
+        code('--keys-only'),
+        '?',
+      ),
     changed.length > 0 && [keyList(named, changed.length), progress],
   ];
   const confirm = changed.length > 0 ? `Import ${count(changed.length, 'key')}` : undefined;
-  return ask({ title: 'Import keys', body, confirm, act });
+  return ask({ title: 'Import keys', body, confirm, act, isDangerous: emptied > 0 });
 }

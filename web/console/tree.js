@@ -12,7 +12,11 @@ import { button, problem } from './widgets.js';
 export function tree(columns, level) {
   const list = h('ul');
   append(list, level);
-  const head = h('div', { class: 'row head', 'aria-hidden': 'true' }, columns.map((name) => h('span', {}, name)));
+  const head = h(
+    'div',
+    { class: 'row head', 'aria-hidden': 'true' },
+    columns.map((name) => h('span', {}, name)),
+  );
   return h('div', { class: 'tree' }, head, list);
 }
 
@@ -20,12 +24,16 @@ export function tree(columns, level) {
 function append(list, { entries, more }) {
   list.append(...nodes(entries.map(item)));
   if (!more) return;
-  const last = h('li', { class: 'more' }, button('Show more', async () => {
-    const first = list.children.length - 1;
-    last.remove();
-    await load(list, more);
-    list.children[first]?.querySelector('a')?.focus();
-  }));
+  const last = h(
+    'li',
+    { class: 'more' },
+    button('Show more', async () => {
+      const first = list.children.length - 1;
+      last.remove();
+      await load(list, more);
+      list.children[first]?.querySelector('a')?.focus();
+    }),
+  );
   list.append(last);
 }
 
@@ -34,10 +42,14 @@ async function load(list, read) {
   try {
     append(list, await read());
   } catch (error) {
-    const failed = h('li', {}, problem(error, () => {
-      failed.remove();
-      load(list, read);
-    }));
+    const failed = h(
+      'li',
+      {},
+      problem(error, () => {
+        failed.remove();
+        load(list, read);
+      }),
+    );
     list.append(failed);
   }
 }
@@ -45,17 +57,37 @@ async function load(list, read) {
 /** @param {Entry} entry */
 function item({ name, href, columns, open }) {
   const below = h('div');
-  const toggle = open && h('button', {
-    type: 'button', class: 'toggle', 'aria-expanded': 'false', 'aria-label': `Content of ${name}`,
-    onclick: () => {
-      const [opens, list] = [toggle?.ariaExpanded === 'false', h('ul')];
-      toggle?.setAttribute('aria-expanded', `${opens}`);
-      fill(below, opens && list);
-      if (opens) load(list, open);
-    },
-  });
-  const label = h('span', { class: open ? 'name' : 'name leaf' }, toggle, h('a', { class: 'mono', href }, name));
-  return h('li', {}, h('div', { class: 'row' }, label, columns.map((cell) => h('span', {}, cell))), below);
+  const toggle =
+    open &&
+    h('button', {
+      type: 'button',
+      class: 'toggle',
+      'aria-expanded': 'false',
+      'aria-label': `Content of ${name}`,
+      onclick: () => {
+        const [opens, list] = [toggle?.ariaExpanded === 'false', h('ul')];
+        toggle?.setAttribute('aria-expanded', `${opens}`);
+        fill(below, opens && list);
+        if (opens) load(list, open);
+      },
+    });
+  const label = h(
+    'span',
+    { class: open ? 'name' : 'name leaf' },
+    toggle,
+    h('a', { class: 'mono', href }, name),
+  );
+  return h(
+    'li',
+    {},
+    h(
+      'div',
+      { class: 'row' },
+      label,
+      columns.map((cell) => h('span', {}, cell)),
+    ),
+    below,
+  );
 }
 
 /**

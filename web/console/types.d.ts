@@ -2,71 +2,170 @@
 // Only the type checker uses this file. Keys and values are in base64.
 
 interface Session {
-  user: string | null; is_root: boolean; is_auth_enabled: boolean; is_open_to_any_site: boolean;
-  serves_v2: boolean; max_txn_ops: number; max_request_bytes: number; member: string; leader: string | null;
+  user: string | null;
+  is_root: boolean;
+  is_auth_enabled: boolean;
+  is_open_to_any_site: boolean;
+  serves_v2: boolean;
+  max_txn_ops: number;
+  max_request_bytes: number;
+  member: string;
+  leader: string | null;
   members: { id: string; name: string; client_urls: string[] }[];
 }
 
 interface MemberStatus {
-  version: string; uptime_ms: number; term: number; leader: string | null; applied_index: number;
-  db_bytes: number; db_bytes_in_use: number; quota_bytes: number; fsync_median_us: number | null;
-  fsync_longest_us: number | null; connected_peers: string[]; agreed_index: number; is_diverged: boolean;
+  version: string;
+  uptime_ms: number;
+  term: number;
+  leader: string | null;
+  applied_index: number;
+  db_bytes: number;
+  db_bytes_in_use: number;
+  quota_bytes: number;
+  fsync_median_us: number | null;
+  fsync_longest_us: number | null;
+  connected_peers: string[];
+  agreed_index: number;
+  is_diverged: boolean;
 }
 
 interface ClusterMember {
-  id: string; name: string; is_learner: boolean; client_urls: string[]; peer_urls: string[];
-  status: MemberStatus | null; error: string | null; lag: number | null;
+  id: string;
+  name: string;
+  is_learner: boolean;
+  client_urls: string[];
+  peer_urls: string[];
+  status: MemberStatus | null;
+  error: string | null;
+  lag: number | null;
   may_stop: { is_safe: boolean; reason: string };
 }
 
 interface Cluster {
-  cluster: string; leader: string | null; revision: number; compact_revision: number; keys: number;
-  members: ClusterMember[]; alarms: { alarm: string; member: string; reason: string; next_step: string }[];
+  cluster: string;
+  leader: string | null;
+  revision: number;
+  compact_revision: number;
+  keys: number;
+  members: ClusterMember[];
+  alarms: { alarm: string; member: string; reason: string; next_step: string }[];
 }
 
 /** Each kind has only some of the fields. */
 interface MemberEvent {
-  at_ms: number; kind: string; term: number; leader: string | null; member: string; is_learner: boolean;
-  alarm: string; took_ms: number; is_complete: boolean; count: number; longest_ms: number;
+  at_ms: number;
+  kind: string;
+  term: number;
+  leader: string | null;
+  member: string;
+  is_learner: boolean;
+  alarm: string;
+  took_ms: number;
+  is_complete: boolean;
+  count: number;
+  longest_ms: number;
 }
 
-interface Events { now_ms: number; members: { id: string; events: MemberEvent[]; error: string | null }[] }
+interface Events {
+  now_ms: number;
+  members: { id: string; events: MemberEvent[]; error: string | null }[];
+}
 
 type Child =
   | { prefix: string; keys: number; bytes: number }
   | { key: string; bytes: number; mod_revision: number; lease: string };
 
-interface Change { revision: number; version: number; bytes: number; lease: string }
-interface Lease { lease: string; ttl_s: number; remaining_s: number | null; key_count: number; keys: string[] }
-interface QueuedKey { key: string; lease: string; create_revision: number; has_value: boolean }
-interface LockQueue { name: string; remaining_s: number | null; key_count: number; keys: QueuedKey[] }
-interface Permission { reads: boolean; writes: boolean; key: string; range_end: string }
-interface Rule { role: string; permission: Permission | null }
-interface Phases { queue_ms: number; fsync_ms: number; replicate_ms: number; apply_ms: number }
+interface Change {
+  revision: number;
+  version: number;
+  bytes: number;
+  lease: string;
+}
+interface Lease {
+  lease: string;
+  ttl_s: number;
+  remaining_s: number | null;
+  key_count: number;
+  keys: string[];
+}
+interface QueuedKey {
+  key: string;
+  lease: string;
+  create_revision: number;
+  has_value: boolean;
+}
+interface LockQueue {
+  name: string;
+  remaining_s: number | null;
+  key_count: number;
+  keys: QueuedKey[];
+}
+interface Permission {
+  reads: boolean;
+  writes: boolean;
+  key: string;
+  range_end: string;
+}
+interface Rule {
+  role: string;
+  permission: Permission | null;
+}
+interface Phases {
+  queue_ms: number;
+  fsync_ms: number;
+  replicate_ms: number;
+  apply_ms: number;
+}
 
 interface SlowRequest {
-  at_ms: number; kind: string; key: string; client: string; outcome: string; took_ms: number;
+  at_ms: number;
+  kind: string;
+  key: string;
+  client: string;
+  outcome: string;
+  took_ms: number;
   phases: Phases | null;
 }
 
 interface KeyValue {
-  key: string; value?: string; create_revision?: string; mod_revision: string; version?: string; lease?: string;
+  key: string;
+  value?: string;
+  create_revision?: string;
+  mod_revision: string;
+  version?: string;
+  lease?: string;
 }
 
-interface RangeResponse { header: { revision: string }; kvs?: KeyValue[]; more?: boolean; count?: string }
+interface RangeResponse {
+  header: { revision: string };
+  kvs?: KeyValue[];
+  more?: boolean;
+  count?: string;
+}
 
 interface TxnResponse {
-  header: { revision: string }; succeeded?: boolean;
+  header: { revision: string };
+  succeeded?: boolean;
   responses?: { response_range?: RangeResponse; response_delete_range?: { deleted?: string } }[];
 }
 
 interface WatchResponse {
-  header: { revision?: string }; created?: boolean; canceled?: boolean; cancel_reason?: string;
-  compact_revision?: string; events?: { type?: 'DELETE'; kv: KeyValue }[];
+  header: { revision?: string };
+  created?: boolean;
+  canceled?: boolean;
+  cancel_reason?: string;
+  compact_revision?: string;
+  events?: { type?: 'DELETE'; kv: KeyValue }[];
 }
 
 interface V2Node {
-  key?: string; value?: string; dir?: boolean; nodes?: V2Node[]; ttl?: number; modifiedIndex?: number;
+  key?: string;
+  value?: string;
+  dir?: boolean;
+  nodes?: V2Node[];
+  ttl?: number;
+  modifiedIndex?: number;
 }
 
 interface Responses {
@@ -75,11 +174,19 @@ interface Responses {
   'console/api/timeline': Events;
   'console/api/move-leader': {};
   'console/api/keys': {
-    revision: number; keys: number; bytes: number; is_complete: boolean; children: Child[]; next: string | null;
+    revision: number;
+    keys: number;
+    bytes: number;
+    is_complete: boolean;
+    children: Child[];
+    next: string | null;
   };
   'console/api/history': { compact_revision: number; changes: Change[]; next: number | null };
   'console/api/search': {
-    revision: number; matches: { key: string; excerpt: string }[]; remaining: number; cursor: string | null;
+    revision: number;
+    matches: { key: string; excerpt: string }[];
+    remaining: number;
+    cursor: string | null;
   };
   'console/api/leases': { leases: Lease[]; next: string | null };
   'console/api/locks': { locks: LockQueue[]; is_cut: boolean };
@@ -89,9 +196,12 @@ interface Responses {
   };
   'console/api/access': { read: Rule | null; write: Rule | null };
   'console/api/requests': {
-    slow_after_ms: number; slow: SlowRequest[]; refused_by_limit: { limit: string; count: number }[];
+    slow_after_ms: number;
+    slow: SlowRequest[];
+    refused_by_limit: { limit: string; count: number }[];
     refused_by_client: { client: string; limit: string; count: number; last_ms: number }[];
-    client_count: number; clients: { client: string; connections: number; rpcs: number }[];
+    client_count: number;
+    clients: { client: string; connections: number; rpcs: number }[];
   };
   'v3/auth/authenticate': { token: string };
   'v3/kv/range': RangeResponse;

@@ -17,7 +17,10 @@ class Literal {
   }
 }
 
-/** Returns the tokens of an object or array in JSON, or `null` for other texts. @param {string | null} text */
+/**
+ * Returns the tokens of an object or array in JSON, or `null` for other texts.
+ * @param {string | null} text
+ */
 function jsonTokens(text) {
   if (text === null || !/^\s*[[{]/.test(text)) return null;
   try {
@@ -32,11 +35,13 @@ function jsonTokens(text) {
 function indent(tokens) {
   let depth = 0;
   const newline = () => `\n${'  '.repeat(Math.min(depth, 40))}`;
-  return tokens.map((token, at) => {
-    if ('[{'.includes(token)) return ']}'.includes(tokens[at + 1]) ? token : (depth++, token + newline());
-    if (']}'.includes(token)) return '[{'.includes(tokens[at - 1]) ? token : (depth--, newline() + token);
-    return token === ',' ? `,${newline()}` : token === ':' ? ': ' : token;
-  }).join('');
+  return tokens
+    .map((token, at) => {
+      if ('[{'.includes(token)) return ']}'.includes(tokens[at + 1]) ? token : (depth++, token + newline());
+      if (']}'.includes(token)) return '[{'.includes(tokens[at - 1]) ? token : (depth--, newline() + token);
+      return token === ',' ? `,${newline()}` : token === ':' ? ': ' : token;
+    })
+    .join('');
 }
 
 /** @param {string} text @returns {unknown} */
@@ -50,8 +55,10 @@ function parseJson(text) {
 /** @param {unknown} value @returns {string} */
 function scalar(value) {
   if (value instanceof Literal) return value.text;
-  const isPlain = typeof value === 'string' && /^[A-Za-z/_][\w./@:-]*( [\w./@-]+)*$/.test(value)
-    && !/^(true|false|null|yes|no|on|off|y|n)$|:( |$)/i.test(value);
+  const isPlain =
+    typeof value === 'string' &&
+    /^[A-Za-z/_][\w./@:-]*( [\w./@-]+)*$/.test(value) &&
+    !/^(true|false|null|yes|no|on|off|y|n)$|:( |$)/i.test(value);
   return isPlain ? value : typeof value === 'bigint' ? `${value}` : JSON.stringify(value);
 }
 
@@ -62,18 +69,23 @@ const isNested = (value) =>
 /** @param {unknown} value @returns {string[]} */
 function yaml(value) {
   if (!isNested(value)) return [scalar(value)];
-  if (Array.isArray(value)) return value.flatMap((item) => yaml(item).map((line, at) => (at ? '  ' : '- ') + line));
-  return Object.entries(value).flatMap(([name, item]) => isNested(item)
-    ? [`${scalar(name)}:`, ...yaml(item).map((line) => `  ${line}`)]
-    : [`${scalar(name)}: ${scalar(item)}`]);
+  if (Array.isArray(value))
+    return value.flatMap((item) => yaml(item).map((line, at) => (at ? '  ' : '- ') + line));
+  return Object.entries(value).flatMap(([name, item]) =>
+    isNested(item)
+      ? [`${scalar(name)}:`, ...yaml(item).map((line) => `  ${line}`)]
+      : [`${scalar(name)}: ${scalar(item)}`],
+  );
 }
 
 /** @param {Bytes} bytes */
 function hex(bytes) {
-  return (bytes.match(/[^]{1,16}/g) ?? []).map((row, at) => {
-    const offset = (at * 16).toString(16).padStart(6, '0');
-    return `${offset}  ${[...row].map(hexByte).join(' ').padEnd(47)}  ${row.replace(/[^ -~]/g, '.')}`;
-  }).join('\n');
+  return (bytes.match(/[^]{1,16}/g) ?? [])
+    .map((row, at) => {
+      const offset = (at * 16).toString(16).padStart(6, '0');
+      return `${offset}  ${[...row].map(hexByte).join(' ').padEnd(47)}  ${row.replace(/[^ -~]/g, '.')}`;
+    })
+    .join('\n');
 }
 
 /** Colours the names of fields, and comments. @param {string} text */
@@ -94,8 +106,10 @@ function forms(bytes) {
   /** @type {Map<string, () => string>} */
   const found = new Map();
   if (object) found.set('Kubernetes', () => yaml(object).join('\n'));
-  if (tokens) found.set('JSON', () => indent(tokens)).set('YAML', () => yaml(parseJson(text ?? '')).join('\n'));
-  else if (text && /^(---|[\w"][^\n:]*:( |$))/m.test(text) && text.includes('\n')) found.set('YAML', () => text);
+  if (tokens)
+    found.set('JSON', () => indent(tokens)).set('YAML', () => yaml(parseJson(text ?? '')).join('\n'));
+  else if (text && /^(---|[\w"].{0,200}:( |$))/m.test(text) && text.includes('\n'))
+    found.set('YAML', () => text);
   if (text !== null) found.set('Text', () => text);
   return found.set('Hex', () => hex(bytes));
 }
@@ -106,25 +120,31 @@ function forms(bytes) {
  * @param {Bytes | null} after
  */
 export function comparable(before, after) {
-  const both = [before, after].map((bytes) => bytes === null ? null : forms(bytes));
+  const both = [before, after].map((bytes) => (bytes === null ? null : forms(bytes)));
   for (const name of ['Kubernetes', 'JSON', 'Text']) {
-    const texts = both.every((found) => !found || found.has(name)) && both.map((found) => found?.get(name)?.());
+    const texts =
+      both.every((found) => !found || found.has(name)) && both.map((found) => found?.get(name)?.());
     if (texts && texts[0] !== texts[1]) return texts.map((text) => text ?? null);
   }
-  return [before, after].map((bytes) => bytes === null ? null : hex(bytes));
+  return [before, after].map((bytes) => (bytes === null ? null : hex(bytes)));
 }
 
 /** @param {Bytes} bytes */
 export function viewer(bytes) {
   if (!bytes) return h('p', { class: 'muted' }, 'The value is empty.');
   const content = h('pre', { tabindex: 0, role: 'group', 'aria-label': 'Value' });
-  const buttons = [...forms(bytes)].map(([name, text]) => button(name, () => {
-    buttons.forEach((other) => { other.ariaPressed = `${other.textContent === name}`; });
-    content.className = name.toLowerCase();
-    const cut = bytes.length > COLOURED_BYTES_MAX && `\n⋯ only the first ${size(COLOURED_BYTES_MAX)} are shown`;
-    if (name === 'Hex') fill(content, hex(bytes.slice(0, COLOURED_BYTES_MAX)), cut);
-    else fill(content, name === 'Text' ? text() : coloured(text()));
-  }));
+  const buttons = [...forms(bytes)].map(([name, text]) =>
+    button(name, () => {
+      buttons.forEach((other) => {
+        other.ariaPressed = `${other.textContent === name}`;
+      });
+      content.className = name.toLowerCase();
+      const cut =
+        bytes.length > COLOURED_BYTES_MAX && `\n⋯ only the first ${size(COLOURED_BYTES_MAX)} are shown`;
+      if (name === 'Hex') fill(content, hex(bytes.slice(0, COLOURED_BYTES_MAX)), cut);
+      else fill(content, name === 'Text' ? text() : coloured(text()));
+    }),
+  );
   buttons[0].click();
   const choice = h('div', { class: 'tabs', role: 'group', 'aria-label': 'Form of the value' }, buttons);
   return h('div', { class: 'stack' }, choice, content);

@@ -10,16 +10,20 @@ const NOTICE_MS = 6000;
 
 /** @param {Content} title @param {Content} lead @param {Content[]} actions */
 export function heading(title, lead, ...actions) {
-  return h('div', { class: 'heading' },
+  return h(
+    'div',
+    { class: 'heading' },
     h('div', {}, h('h1', { tabindex: -1 }, title), lead && h('p', { class: 'muted' }, lead)),
-    actions.length > 0 && h('div', { class: 'actions' }, actions));
+    actions.length > 0 && h('div', { class: 'actions' }, actions),
+  );
 }
 
 /** @param {Content} title @param {Content[]} content */
 export const section = (title, ...content) => h('section', {}, h('h2', {}, title), content);
 
 /** @param {Content} label @param {(event: Event) => unknown} onclick */
-export const button = (label, onclick, kind = '') => h('button', { type: 'button', class: kind, onclick }, label);
+export const button = (label, onclick, kind = '') =>
+  h('button', { type: 'button', class: kind, onclick }, label);
 
 /** @param {Tone} tone @param {Content} text */
 export const badge = (tone, text) => h('span', { class: `badge ${tone}` }, text);
@@ -83,15 +87,30 @@ export function table(columns, rows) {
   const head = columns.map((_, at) => h('th', { class: align(at) }, name(at)));
   const cell = (/** @type {Content} */ content, /** @type {number} */ at) =>
     h('td', { class: align(at), 'data-label': name(at) }, h('div', {}, content));
-  return h('table', {}, h('thead', {}, h('tr', {}, head)),
-    h('tbody', {}, rows.map((row) => h('tr', {}, row.map(cell)))));
+  return h(
+    'table',
+    {},
+    h('thead', {}, h('tr', {}, head)),
+    h(
+      'tbody',
+      {},
+      rows.map((row) => h('tr', {}, row.map(cell))),
+    ),
+  );
 }
 
 /** Names with their values. @param {([string, Content] | false)[]} pairs */
-export const facts = (pairs, kind = 'facts') => h('dl', { class: kind },
-  pairs.map((pair) => pair && h('div', {}, h('dt', {}, pair[0]), h('dd', {}, pair[1]))));
+export const facts = (pairs, kind = 'facts') =>
+  h(
+    'dl',
+    { class: kind },
+    pairs.map((pair) => pair && h('div', {}, h('dt', {}, pair[0]), h('dd', {}, pair[1]))),
+  );
 
-/** Shares of a whole, from 0 to 1. The text beside the bar has the numbers. @param {[Tone, number][]} parts */
+/**
+ * Shares of a whole, from 0 to 1. The text beside the bar has the numbers.
+ * @param {[Tone, number][]} parts
+ */
 export function bar(...parts) {
   let x = 0;
   const rects = parts.map(([tone, share]) => {
@@ -103,8 +122,12 @@ export function bar(...parts) {
 }
 
 /** Links between the forms of a page. @param {string} label @param {[string, string, boolean][]} links */
-export const tabs = (label, links) => h('nav', { class: 'tabs', 'aria-label': label },
-  links.map(([text, href, isCurrent]) => h('a', { href, 'aria-current': isCurrent && 'page' }, text)));
+export const tabs = (label, links) =>
+  h(
+    'nav',
+    { class: 'tabs', 'aria-label': label },
+    links.map(([text, href, isCurrent]) => h('a', { href, 'aria-current': isCurrent && 'page' }, text)),
+  );
 
 /** Confirms that something was done. @param {string} text */
 export function notify(text) {
@@ -139,9 +162,17 @@ export function ask({ title, body, confirm, act, isDangerous, isRequired, isWide
     }
     submit.disabled = cancel.disabled = isActing = false;
   };
-  const dialog = h('dialog', { 'aria-label': title, class: isWide && 'wide' },
-    h('form', { onsubmit }, h('h2', {}, title), h('div', { class: 'stack' }, body, errors),
-      h('div', { class: 'actions' }, !isRequired && cancel, confirm && submit)));
+  const dialog = h(
+    'dialog',
+    { 'aria-label': title, class: isWide && 'wide' },
+    h(
+      'form',
+      { onsubmit },
+      h('h2', {}, title),
+      h('div', { class: 'stack' }, body, errors),
+      h('div', { class: 'actions' }, !isRequired && cancel, confirm && submit),
+    ),
+  );
   document.getElementById('notice')?.replaceChildren();
   document.body.append(dialog);
   dialog.showModal();
@@ -156,5 +187,7 @@ export function ask({ title, body, confirm, act, isDangerous, isRequired, isWide
 }
 
 /** A handler that shows its error in a dialog. @param {() => Promise<unknown>} act */
-export const attempt = (act) => () => act().catch((error) =>
-  error.name === 'AbortError' || ask({ title: 'Nothing was changed', body: problem(error) }));
+export const attempt = (act) => () =>
+  act().catch(
+    (error) => error.name === 'AbortError' || ask({ title: 'Nothing was changed', body: problem(error) }),
+  );

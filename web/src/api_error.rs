@@ -338,11 +338,9 @@ impl ApiError {
             Self::VerifyOnly => (Unknown, FORM, "auth: token signing attempted with verify-only key"),
             Self::PasswordTooLong => (Unknown, FORM, "bcrypt: password length exceeds 72 bytes"),
             Self::UnknownHealthService => (NotFound, FORM, "unknown service"),
-            Self::CrossOrigin => (
-                PermissionDenied,
-                FORM,
-                "requests from this origin are not allowed: add the origin to --cors",
-            ),
+            Self::CrossOrigin => {
+                (PermissionDenied, FORM, "requests from this origin are not allowed: add it to --cors")
+            }
             Self::NotFound => (NotFound, FORM, "Not Found"),
             Self::MethodNotAllowed => (Unimplemented, FORM, "Method Not Allowed"),
             Self::SessionExpired => (Unknown, RAFT, "mutex: session is expired"),

@@ -119,10 +119,6 @@ impl Call {
         self.connection.as_ref().and_then(Connection::address)
     }
 
-    pub(crate) fn has_certificate(&self) -> bool {
-        self.connection.as_ref().is_some_and(Connection::has_certificate)
-    }
-
     /// `DeadlineExceeded` if the caller's own deadline has passed, otherwise `error`.
     fn timeout_error(&self, error: RequestError) -> ApiError {
         if self.context.deadline.is_some_and(|deadline| deadline <= Instant::now()) {

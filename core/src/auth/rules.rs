@@ -95,7 +95,7 @@ impl Auth {
         permit(self.account_for_keys(caller)?, |account| account.grants.may_read(range))
     }
 
-    /// The parts of `wanted` that the caller may read, in ascending order. Returns an error if there are none.
+    /// The parts of `wanted` that the caller may read, in ascending order. An error if there are none.
     pub(crate) fn readable(&self, caller: Caller, wanted: &Interval) -> Result<Vec<Interval>, AuthError> {
         let parts = match self.account_for_keys(caller)? {
             Some(account) if !account.grants.is_root => account.grants.readable(wanted),

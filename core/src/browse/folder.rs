@@ -43,11 +43,16 @@ pub struct Folder {
 }
 
 impl<R: StateReader> View<R> {
+    /// Takes logarithmic time for each permission of the caller.
+    #[must_use]
+    pub fn size(&self, scope: &Scope) -> Size {
+        scope.measure(&self.store.index, Interval::with_prefix(&scope.prefix))
+    }
+
     /// The children of the scope's prefix from the key `from` on. Without a separator, every key is a child.
     #[must_use]
     pub fn folder(&self, scope: &Scope, separator: Option<u8>, from: Bytes) -> Folder {
-        let index = &self.store.index;
-        let size = scope.measure(index, Interval::with_prefix(&scope.prefix));
+        let (index, size) = (&self.store.index, self.size(scope));
         let (mut children, mut key_bytes, mut from) = (Vec::new(), 0, Some(from));
         while let Some((key, version)) = from.take().and_then(|from| self.first_key(scope, from)) {
             if children.len() == PAGE_ENTRIES_MAX || key_bytes >= PAGE_KEY_BYTES {

@@ -10,8 +10,6 @@ use crate::types::{LeaseId, Revision};
 use alloc::{collections::BTreeMap, format, vec::Vec};
 use bytes::Bytes;
 
-/// Keys with a lease that are checked for whether they wait in a lock queue.
-const KEYS_VISITED_MAX: usize = 1 << 18;
 /// Keys that are returned for each lease or queue. The others are only counted.
 const KEYS_SHOWN_MAX: usize = 10;
 
@@ -55,7 +53,7 @@ pub struct LockQueue {
 pub struct LockQueues {
     /// Ordered by name.
     pub queues: Vec<LockQueue>,
-    /// Whether there may be more queues than one page holds.
+    /// Whether there are more queues than one page holds.
     pub is_cut: bool,
 }
 
@@ -87,11 +85,14 @@ impl<R: StateReader> View<R> {
     /// proportion to the keys with a lease.
     #[must_use]
     pub fn lock_queues(&self, scope: &Scope) -> LockQueues {
-        let mut attached = self.store.leases.attached();
         let mut by_name: BTreeMap<&[u8], Vec<&Key>> = BTreeMap::new();
-        for (lease, key) in attached.by_ref().take(KEYS_VISITED_MAX).filter(|(_, key)| scope.contains(key)) {
+        for (lease, key) in self.store.leases.attached().filter(|(_, key)| scope.contains(key)) {
             if let Some(name) = queue_name(key, lease) {
                 by_name.entry(name).or_default().push(key);
+            }
+            // One more name than fits tells that the page is cut.
+            if by_name.len() > PAGE_ENTRIES_MAX + 1 {
+                by_name.pop_last();
             }
         }
         let (mut queues, mut key_bytes) = (Vec::new(), 0);
@@ -107,7 +108,7 @@ impl<R: StateReader> View<R> {
                 first_keys(keys.into_iter(), &mut key_bytes).map(|(key, version)| queued(key, &version));
             queues.push(LockQueue { name: Bytes::copy_from_slice(name), key_count, keys: keys.collect() });
         }
-        LockQueues { queues, is_cut: attached.next().is_some() }
+        LockQueues { queues, is_cut: false }
     }
 }
 

@@ -239,4 +239,13 @@ fn leases_and_lock_queues_show_only_readable_keys_in_the_order_of_arrival() {
     };
     assert_eq!(queues(root), [(0x2b, false), (0x1a, false), (0x3c, true)]);
     assert_eq!(queues(alice), [(0x2b, false), (0x1a, false)]);
+
+    for number in (0..300).rev() {
+        let queued = Put { lease: LeaseId(0x4d), ..put(&format!("m{number:03}/4d"), "") };
+        member.apply_for(root, &Command::Put(queued)).unwrap();
+    }
+    let view = member.machine.view();
+    let page = view.lock_queues(&view.scope(root, Bytes::new()).unwrap());
+    assert!(page.is_cut);
+    assert_eq!((page.queues[0].key_count, &page.queues[PAGE_ENTRIES_MAX - 1].name[..]), (2, &b"m198"[..]));
 }

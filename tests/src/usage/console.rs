@@ -36,10 +36,7 @@ pub fn run(options: &Options) -> Result<bool, Box<dyn Error>> {
         return large::run();
     }
     let folder = programs::install("console", "npm ci --ignore-scripts")?;
-    let sources = programs::workspace().join("web/console");
-    let check_types = "node_modules/.bin/tsc --allowJs --checkJs --strict --noUnusedLocals --noEmit \
-                       --target es2023 --module es2022 --types '' \"$0\"/app.js \"$0\"/types.d.ts";
-    programs::output(Command::new("sh").args(["-c", check_types]).arg(sources).current_dir(&folder))?;
+    programs::output(Command::new("./check-sources").arg(programs::workspace()).current_dir(&folder))?;
 
     let mut cluster =
         Cluster::prepare(Server::Quorate, Site::on_loopback(3)?, &["--auto-tls", "--bcrypt-cost", "4"])?;

@@ -21,25 +21,46 @@ const EVENTS_LISTED_MAX = 50;
 /** @param {Page} page */
 export function events(page) {
   const timeline = new Timeline();
-  timeline.formatTime = (ms, stepMs) => clock(ms) + (stepMs < 1000 ? (ms % 1000 / 1000).toFixed(3).slice(1) : '');
+  timeline.formatTime = (ms, stepMs) =>
+    clock(ms) + (stepMs < 1000 ? ((ms % 1000) / 1000).toFixed(3).slice(1) : '');
   const name = (/** @type {string} */ id) => memberName(page.session, id);
   const list = page.live(async () => {
     const { now_ms, members } = await post('console/api/timeline', {}, page.signal);
-    const seen = members.flatMap(({ id, events }) => events.map((event) => ({ ...event, seenBy: id })))
+    const seen = members
+      .flatMap(({ id, events }) => events.map((event) => ({ ...event, seenBy: id })))
       .sort((a, b) => a.at_ms - b.at_ms);
     const spans = [...terms(seen, now_ms), ...outages(seen, now_ms, name)];
     const marks = distinct(seen).flatMap((event) => mark(event, name) ?? []);
-    const ids = new Set([...members.map(({ id }) => id), ...[...spans, ...marks].map(({ lane }) => `${lane}`)]);
+    const ids = new Set([
+      ...members.map(({ id }) => id),
+      ...[...spans, ...marks].map(({ lane }) => `${lane}`),
+    ]);
     // Members without a name were removed, or have not started.
     const order = (/** @type {string} */ id) => `${Number(name(id) === id)}${name(id)}`;
-    const lanes = [...ids].sort((a, b) => order(a).localeCompare(order(b))).map((id) => ({ id, label: name(id) }));
+    const lanes = [...ids]
+      .sort((a, b) => order(a).localeCompare(order(b)))
+      .map((id) => ({ id, label: name(id) }));
     timeline.data = { from: seen[0]?.at_ms ?? now_ms - 1000, to: now_ms, lanes, spans, marks };
-    const listed = [...marks, ...spans.map((span) => ({ ...span, at: span.from }))].sort((a, b) => b.at - a.at);
-    return section('Latest events', table(['Time', 'Member', 'Event', 'Details'],
-      listed.slice(0, EVENTS_LISTED_MAX).map(({ at, lane, tone, label, detail }) =>
-        [h('span', { class: 'time' }, clock(at)), name(`${lane}`), badge(tone, label), detail])));
+    const listed = [...marks, ...spans.map((span) => ({ ...span, at: span.from }))].sort(
+      (a, b) => b.at - a.at,
+    );
+    return section(
+      'Latest events',
+      table(
+        ['Time', 'Member', 'Event', 'Details'],
+        listed
+          .slice(0, EVENTS_LISTED_MAX)
+          .map(({ at, lane, tone, label, detail }) => [
+            h('span', { class: 'time' }, clock(at)),
+            name(`${lane}`),
+            badge(tone, label),
+            detail,
+          ]),
+      ),
+    );
   });
-  const lead = 'Leaders, outages, snapshots, alarms and slow requests, as far as the running members remember.';
+  const lead =
+    'Leaders, outages, snapshots, alarms and slow requests, as far as the running members remember.';
   return [heading('Timeline', lead), timeline, list];
 }
 
@@ -68,7 +89,12 @@ function terms(seen, now) {
   return spans;
 }
 
-/** The times in which any member could not reach another. @param {Seen[]} seen @param {number} now @param {Name} name */
+/**
+ * The times in which any member could not reach another.
+ * @param {Seen[]} seen
+ * @param {number} now
+ * @param {Name} name
+ */
 function outages(seen, now, name) {
   /** @type {Span[]} */
   const spans = [];
@@ -80,7 +106,7 @@ function outages(seen, now, name) {
       if (!outage) {
         /** @type {Span} */
         const span = { lane: member, from: at_ms, to: now, tone: 'bad', label: 'unreachable' };
-        open.set(member, outage = { span, waiting: new Set(), all: new Set() });
+        open.set(member, (outage = { span, waiting: new Set(), all: new Set() }));
         spans.push(span);
       }
       outage.waiting.add(seenBy);
@@ -115,21 +141,39 @@ function mark(event, name) {
   /** @type {(lane: string, tone: Mark['tone'], label: string, detail: string) => Mark} */
   const of = (lane, tone, label, detail) => ({ lane, at, tone, label, detail });
   switch (event.kind) {
-    case 'started': return of(seenBy, 'good', 'started', 'The process started.');
-    case 'campaigned': return of(seenBy, 'warn', 'election', `Asked for votes in term ${event.term}.`);
-    case 'member_added': return of(member, 'good', 'added', `Added as a ${event.is_learner ? 'learner' : 'voter'}.`);
-    case 'member_promoted': return of(member, 'good', 'promoted', 'The learner became a voter.');
-    case 'member_removed': return of(member, 'warn', 'removed', 'Removed from the cluster.');
-    case 'alarm_raised': return of(member, 'bad', `alarm ${alarm}`, 'The alarm was raised.');
-    case 'alarm_cleared': return of(member, 'good', `${alarm} disarmed`, 'The alarm was disarmed.');
-    case 'state_damaged': return of(seenBy, 'bad', 'state damaged', 'Asked another member for a correct state.');
+    case 'started':
+      return of(seenBy, 'good', 'started', 'The process started.');
+    case 'campaigned':
+      return of(seenBy, 'warn', 'election', `Asked for votes in term ${event.term}.`);
+    case 'member_added':
+      return of(member, 'good', 'added', `Added as a ${event.is_learner ? 'learner' : 'voter'}.`);
+    case 'member_promoted':
+      return of(member, 'good', 'promoted', 'The learner became a voter.');
+    case 'member_removed':
+      return of(member, 'warn', 'removed', 'Removed from the cluster.');
+    case 'alarm_raised':
+      return of(member, 'bad', `alarm ${alarm}`, 'The alarm was raised.');
+    case 'alarm_cleared':
+      return of(member, 'good', `${alarm} disarmed`, 'The alarm was disarmed.');
+    case 'state_damaged':
+      return of(seenBy, 'bad', 'state damaged', 'Asked another member for a correct state.');
     case 'snapshot_installed':
       return of(seenBy, 'accent', 'snapshot installed', `Received and installed in ${duration(took_ms)}.`);
     case 'snapshot_sent':
       return event.is_complete
         ? of(seenBy, 'accent', 'snapshot sent', `Sent to ${name(member)} in ${duration(took_ms)}.`)
-        : of(seenBy, 'warn', 'snapshot aborted', `${name(member)} stopped receiving after ${duration(took_ms)}.`);
+        : of(
+            seenBy,
+            'warn',
+            'snapshot aborted',
+            `${name(member)} stopped receiving after ${duration(took_ms)}.`,
+          );
     case 'slow_requests':
-      return of(seenBy, 'warn', count(event.count, 'slow request'), `The longest took ${duration(event.longest_ms)}.`);
+      return of(
+        seenBy,
+        'warn',
+        count(event.count, 'slow request'),
+        `The longest took ${duration(event.longest_ms)}.`,
+      );
   }
 }

@@ -7,7 +7,19 @@ import { search } from '../search.js';
 import { deleteKeys, exportKeys, importKeys } from '../subtree.js';
 import { breadcrumbs, tree } from '../tree.js';
 import {
-  ask, attempt, badge, bar, button, code, empty, field, form, heading, input, muted, tabs,
+  ask,
+  attempt,
+  badge,
+  bar,
+  button,
+  code,
+  empty,
+  field,
+  form,
+  heading,
+  input,
+  muted,
+  tabs,
 } from '../widgets.js';
 
 const BOOKMARKS = 'quorate-bookmarks';
@@ -22,23 +34,35 @@ const bookmarks = () => JSON.parse(localStorage.getItem(BOOKMARKS) ?? '[]');
 /** @param {string} label @param {string} href */
 export function bookmarkButton(label, href, changed = () => {}) {
   const others = () => bookmarks().filter((bookmark) => bookmark.href !== href);
-  const toggle = button('Bookmark', () => {
-    const adds = toggle.ariaPressed !== 'true';
-    const all = adds ? [...others(), { label, href }].slice(-BOOKMARKS_MAX) : others();
-    localStorage.setItem(BOOKMARKS, JSON.stringify(all));
-    toggle.ariaPressed = `${adds}`;
-    changed();
-  }, 'star');
+  const toggle = button(
+    'Bookmark',
+    () => {
+      const adds = toggle.ariaPressed !== 'true';
+      const all = adds ? [...others(), { label, href }].slice(-BOOKMARKS_MAX) : others();
+      localStorage.setItem(BOOKMARKS, JSON.stringify(all));
+      toggle.ariaPressed = `${adds}`;
+      changed();
+    },
+    'star',
+  );
   toggle.ariaPressed = `${others().length < bookmarks().length}`;
   return toggle;
 }
 
 /** @param {Page} page */
 export function keys(page) {
-  const [prefix, flat, text] = [parseKey(page.params.get('prefix')), page.params.has('flat'), page.params.get('find')];
+  const [prefix, flat, text] = [
+    parseKey(page.params.get('prefix')),
+    page.params.has('flat'),
+    page.params.get('find'),
+  ];
   const shown = printable(prefix);
   const marks = h('div', { class: 'chips' });
-  const showMarks = () => fill(marks, bookmarks().map(({ label, href }) => h('a', { class: 'mono', href }, label)));
+  const showMarks = () =>
+    fill(
+      marks,
+      bookmarks().map(({ label, href }) => h('a', { class: 'mono', href }, label)),
+    );
   showMarks();
   const wanted = input({ type: 'search', value: text ?? '', placeholder: 'part of a key' });
   const inValues = h('input', { type: 'checkbox', checked: page.params.has('values') });
@@ -49,22 +73,35 @@ export function keys(page) {
   };
   return [
     heading('Keys', '', actions(page, prefix)),
-    form(find, field(prefix ? 'Search in this folder' : 'Search in all keys', wanted), h('label', { class: 'check' }, inValues, 'Also in values'),
-      h('button', {}, 'Search')),
+    form(
+      find,
+      field(prefix ? 'Search in this folder' : 'Search in all keys', wanted),
+      h('label', { class: 'check' }, inValues, 'Also in values'),
+      h('button', {}, 'Search'),
+    ),
     marks,
-    h('div', { class: 'spread' }, breadcrumbs(prefix, folderLink, printable), h('div', { class: 'actions' },
-      prefix && bookmarkButton(shown, folderLink(prefix), showMarks),
-      tabs('View', [
-        ['Tree', folderLink(prefix), !flat && !text],
-        ['Flat', link('keys', { prefix: shown, flat: '1' }), flat && !text],
-      ]))),
+    h(
+      'div',
+      { class: 'spread' },
+      breadcrumbs(prefix, folderLink, printable),
+      h(
+        'div',
+        { class: 'actions' },
+        prefix && bookmarkButton(shown, folderLink(prefix), showMarks),
+        tabs('View', [
+          ['Tree', folderLink(prefix), !flat && !text],
+          ['Flat', link('keys', { prefix: shown, flat: '1' }), flat && !text],
+        ]),
+      ),
+    ),
     text ? search(page, prefix, text, inValues.checked) : page.load(() => folder(page, prefix, flat)),
   ];
 }
 
 /** @param {Page} page @param {Bytes} prefix */
 function actions(page, prefix) {
-  const thenReload = (/** @type {() => Promise<unknown>} */ act) => attempt(async () => await act() && page.reload());
+  const thenReload = (/** @type {() => Promise<unknown>} */ act) =>
+    attempt(async () => (await act()) && page.reload());
   const picker = h('input', { type: 'file', accept: '.json', hidden: true });
   picker.onchange = thenReload(async () => {
     const [file] = picker.files ?? [];
@@ -73,16 +110,27 @@ function actions(page, prefix) {
   });
   const create = () => {
     const name = input({ class: 'mono', value: printable(prefix), required: true });
-    const act = () => { location.hash = link('key', { key: name.value, edit: '1' }); };
+    const act = () => {
+      location.hash = link('key', { key: name.value, edit: '1' });
+    };
     ask({ title: 'New key', body: field('Key', name), confirm: 'Continue', act });
     name.setSelectionRange(name.value.length, name.value.length);
   };
   return [
     button('New key', create, 'primary'),
     h('a', { class: 'button', href: link('watch', { prefix: printable(prefix) }) }, 'Watch'),
-    button('Export', attempt(() => exportKeys(prefix))),
-    button('Import', () => picker.click()), picker,
-    prefix && button('Delete', thenReload(() => deleteKeys(prefix)), 'risky'),
+    button(
+      'Export',
+      attempt(() => exportKeys(prefix)),
+    ),
+    button('Import', () => picker.click()),
+    picker,
+    prefix &&
+      button(
+        'Delete',
+        thenReload(() => deleteKeys(prefix)),
+        'risky',
+      ),
   ];
 }
 
@@ -110,13 +158,24 @@ async function folder(page, root, flat) {
 
   const partial = !first.is_complete && ' Only the keys that you may read are shown and counted.';
   if (first.keys === 0) {
-    return empty(root ? 'No keys have this prefix' : 'There are no keys yet', partial || [
-      'Add one with the button above, or with ', code(`etcdctl put ${printable(root)}greeting hello`), '.',
-    ]);
+    return empty(
+      root ? 'No keys have this prefix' : 'There are no keys yet',
+      partial || [
+        'Add one with the button above, or with ',
+        code(`etcdctl put ${printable(root)}greeting hello`),
+        '.',
+      ],
+    );
   }
   return [
     tree(['Name', 'Keys', 'Size'], level(root, first)),
-    h('p', {}, muted(`${count(first.keys, 'key')}, ${size(first.bytes)}, at revision ${number(first.revision)}.`,
-      partial)),
+    h(
+      'p',
+      {},
+      muted(
+        `${count(first.keys, 'key')}, ${size(first.bytes)}, at revision ${number(first.revision)}.`,
+        partial,
+      ),
+    ),
   ];
 }

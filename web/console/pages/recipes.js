@@ -7,7 +7,8 @@ import { badge, code, empty, heading, keyLink, muted, section, table } from '../
 import { remaining, remainingOf, revokeButton } from './leases.js';
 
 /** Queues or services on one page, and the jobs or addresses that are shown of each. */
-const NAMES_MAX = 10, ROWS_MAX = 20;
+const NAMES_MAX = 10,
+  ROWS_MAX = 20;
 
 /**
  * One section for each folder below `root`.
@@ -19,13 +20,24 @@ function folders(page, { name, root, none, show }) {
   return page.live(async () => {
     const request = { prefix: btoa(root), from: btoa(parseKey(from)) };
     const { children } = await post('console/api/keys', request, page.signal);
-    const all = children.flatMap((child) => 'prefix' in child ? [atob(child.prefix)] : []);
-    const sections = await Promise.all(all.slice(0, NAMES_MAX).map(async (folder) =>
-      section(h('span', { class: 'mono' }, printable(folder.slice(root.length, -1))), await show(folder))));
+    const all = children.flatMap((child) => ('prefix' in child ? [atob(child.prefix)] : []));
+    const sections = await Promise.all(
+      all
+        .slice(0, NAMES_MAX)
+        .map(async (folder) =>
+          section(h('span', { class: 'mono' }, printable(folder.slice(root.length, -1))), await show(folder)),
+        ),
+    );
     const next = all[NAMES_MAX];
-    return [all.length > 0 ? sections : none, h('div', { class: 'actions' },
-      from && h('a', { class: 'button', href: link(name) }, 'First page'),
-      next && h('a', { class: 'button', href: link(name, { from: printable(next) }) }, 'Next page'))];
+    return [
+      all.length > 0 ? sections : none,
+      h(
+        'div',
+        { class: 'actions' },
+        from && h('a', { class: 'button', href: link(name) }, 'First page'),
+        next && h('a', { class: 'button', href: link(name, { from: printable(next) }) }, 'Next page'),
+      ),
+    ];
   });
 }
 
@@ -42,20 +54,33 @@ export function queues(page) {
       read({ ...withPrefix(`${folder}claims/`), limit: ROWS_MAX }, signal),
       read({ key: btoa(`${folder}condition`) }, signal),
     ]);
-    const rows = await Promise.all((jobs.kvs ?? []).map(async ({ key, value = '' }) => {
-      const place = atob(key).slice(`${folder}jobs/`.length);
-      const lease = claims.kvs?.find((claim) => atob(claim.key) === `${folder}claims/${place}`)?.lease;
-      return [
-        keyLink(atob(key), preview(atob(value)) || 'empty job'), number(parseInt(place, 10) || 0),
-        lease ? [badge('good', 'claimed'), muted(' ', remaining(await remainingOf(lease, signal)), ' left')] : 'waits',
-        lease && revokeButton(lease, 'The job is handed out again, but its consumer may keep running.'),
-      ];
-    }));
+    const rows = await Promise.all(
+      (jobs.kvs ?? []).map(async ({ key, value = '' }) => {
+        const place = atob(key).slice(`${folder}jobs/`.length);
+        const lease = claims.kvs?.find((claim) => atob(claim.key) === `${folder}claims/${place}`)?.lease;
+        return [
+          keyLink(atob(key), preview(atob(value)) || 'empty job'),
+          number(parseInt(place, 10) || 0),
+          lease
+            ? [badge('good', 'claimed'), muted(' ', remaining(await remainingOf(lease, signal)), ' left')]
+            : 'waits',
+          lease && revokeButton(lease, 'The job is handed out again, but its consumer may keep running.'),
+        ];
+      }),
+    );
     const all = Number(jobs.count ?? 0);
     return [
-      h('p', { class: 'muted' }, `${count(all, 'job')}, ${number(claims.count ?? 0)} claimed.`,
-        condition.kvs && [' Consumers wait for the condition ', code(preview(atob(condition.kvs[0].value ?? '')))]),
-      all > 0 && table(['Job', 'Priority', 'State', 'Action'], rows), more(all),
+      h(
+        'p',
+        { class: 'muted' },
+        `${count(all, 'job')}, ${number(claims.count ?? 0)} claimed.`,
+        condition.kvs && [
+          ' Consumers wait for the condition ',
+          code(preview(atob(condition.kvs[0].value ?? ''))),
+        ],
+      ),
+      all > 0 && table(['Job', 'Priority', 'State', 'Action'], rows),
+      more(all),
     ];
   };
   const none = empty('There are no queues', 'Add a job with ', code('quorate queue push NAME JOB'), '.');
@@ -70,15 +95,22 @@ export function services(page) {
   /** @param {Bytes} folder */
   const show = async (folder) => {
     const { kvs = [], count: all = 0 } = await read({ ...withPrefix(folder), limit: ROWS_MAX }, page.signal);
-    const rows = await Promise.all(kvs.map(async ({ key, value = '', lease }) => [
-      keyLink(atob(key), printable(atob(key).slice(folder.length))),
-      /"weight":\s*(\d+)/.exec(atob(value))?.[1] ?? muted('none'),
-      lease ? remaining(await remainingOf(lease, page.signal)) : muted('never expires'),
-      lease && revokeButton(lease, 'A service that still runs registers again.'),
-    ]));
+    const rows = await Promise.all(
+      kvs.map(async ({ key, value = '', lease }) => [
+        keyLink(atob(key), printable(atob(key).slice(folder.length))),
+        /"weight":\s*(\d+)/.exec(atob(value))?.[1] ?? muted('none'),
+        lease ? remaining(await remainingOf(lease, page.signal)) : muted('never expires'),
+        lease && revokeButton(lease, 'A service that still runs registers again.'),
+      ]),
+    );
     return [table(['Address', 'Weight', 'Time left', 'Action'], rows), more(Number(all))];
   };
-  const none = empty('No service is registered', 'Register one with ', code('quorate service register NAME ADDRESS'), '.');
+  const none = empty(
+    'No service is registered',
+    'Register one with ',
+    code('quorate service register NAME ADDRESS'),
+    '.',
+  );
   return [
     heading('Services', 'An address stays while its process renews its lease.'),
     folders(page, { name: 'services', root: 'services/', none, show }),

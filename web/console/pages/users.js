@@ -4,63 +4,137 @@ import { post } from '../api.js';
 import { fill, h } from '../dom.js';
 import { parseKey, prefixEnd, printable } from '../format.js';
 import {
-  badge, callout, code, empty, field, form, heading, input, muted, problem, section, table,
+  badge,
+  callout,
+  code,
+  empty,
+  field,
+  form,
+  heading,
+  input,
+  muted,
+  problem,
+  section,
+  table,
 } from '../widgets.js';
 
 /** @param {Permission} permission @returns {Content} */
 function describe({ reads, writes, key, range_end }) {
   const [start, end] = [atob(key), atob(range_end)];
-  const keys = end === '' ? ['the key ', code(printable(start))]
-    : end === '\0' && /^\0?$/.test(start) ? 'all keys'
-      : end === prefixEnd(start) ? ['keys with the prefix ', code(printable(start))]
-        : ['keys from ', code(printable(start)), end === '\0' ? ' on' : [' to before ', code(printable(end))]];
+  const keys =
+    end === ''
+      ? ['the key ', code(printable(start))]
+      : end === '\0' && /^\0?$/.test(start)
+        ? 'all keys'
+        : end === prefixEnd(start)
+          ? ['keys with the prefix ', code(printable(start))]
+          : [
+              'keys from ',
+              code(printable(start)),
+              end === '\0' ? ' on' : [' to before ', code(printable(end))],
+            ];
   return [reads && writes ? 'read and write ' : reads ? 'read ' : 'write ', keys];
 }
 
 /** @param {string} user @param {string} verb @param {Rule | null} rule */
 function verdict(user, verb, rule) {
-  if (!rule) return callout('bad', `${user} may not ${verb} this key`, `No role of this user may ${verb} it.`);
-  return callout('good', `${user} may ${verb} this key`, 'The role ', code(rule.role), ' may ',
-    rule.permission ? describe(rule.permission) : 'do everything', '.');
+  if (!rule)
+    return callout('bad', `${user} may not ${verb} this key`, `No role of this user may ${verb} it.`);
+  return callout(
+    'good',
+    `${user} may ${verb} this key`,
+    'The role ',
+    code(rule.role),
+    ' may ',
+    rule.permission ? describe(rule.permission) : 'do everything',
+    '.',
+  );
 }
 
 /** @param {string[]} names @param {string | null} own */
 function question(names, own) {
-  const user = h('select', {}, names.map((name) => h('option', { value: name, selected: name === own }, name)));
-  const [key, answer] = [input({ class: 'mono', required: true }), h('div', { class: 'pair', role: 'status' })];
-  const check = () => post('console/api/access', { user: user.value, key: btoa(parseKey(key.value)) }).then(
-    ({ read, write }) => fill(answer, verdict(user.value, 'read', read), verdict(user.value, 'write', write)),
-    (error) => fill(answer, problem(error)));
-  return section('May a user read or write a key?',
-    form(check, field('User', user), field('Key', key), h('button', {}, 'Check')), answer);
+  const user = h(
+    'select',
+    {},
+    names.map((name) => h('option', { value: name, selected: name === own }, name)),
+  );
+  const [key, answer] = [
+    input({ class: 'mono', required: true }),
+    h('div', { class: 'pair', role: 'status' }),
+  ];
+  const check = () =>
+    post('console/api/access', { user: user.value, key: btoa(parseKey(key.value)) }).then(
+      ({ read, write }) =>
+        fill(answer, verdict(user.value, 'read', read), verdict(user.value, 'write', write)),
+      (error) => fill(answer, problem(error)),
+    );
+  return section(
+    'May a user read or write a key?',
+    form(check, field('User', user), field('Key', key), h('button', {}, 'Check')),
+    answer,
+  );
 }
 
 /** @param {Page} page */
 export function users(page) {
   const { is_auth_enabled, is_root, user } = page.session;
-  return [heading('Users and roles', !is_root && 'You see only your own user and its roles.'), page.load(async () => {
-    const { users, roles } = await post('console/api/users', {}, page.signal);
-    const off = !is_auth_enabled && callout('warn', 'Authentication is off',
-      'Every client may do everything. The rules here apply after ', code('etcdctl auth enable'), '.');
-    if (users.length + roles.length === 0) {
-      return [off, empty('There are no users', 'Begin with ', code('etcdctl user add root'), '.')];
-    }
-    const permissions = (/** @type {typeof roles[0]} */ role) => role.name === 'root' ? 'do everything'
-      : role.permissions.length > 0 ? role.permissions.map((one) => h('div', {}, describe(one))) : muted('nothing');
-    return [
-      off,
-      users.length > 0 && [
-        question(users.map(({ name }) => name), user),
-        section('Users', table(['User', 'Roles', 'Login'], users.map(({ name, roles, has_password }) => [
-          [name, name === user && muted(' (you)')],
-          roles.length > 0 ? roles.map((role) => [badge('accent', role), ' ']) : muted('none'),
-          has_password ? 'password' : 'certificate only',
-        ]))),
-      ],
-      roles.length > 0 && section('Roles', table(['Role', 'May', 'Users'], roles.map((role) => [
-        role.name, permissions(role),
-        users.filter(({ roles }) => roles.includes(role.name)).map(({ name }) => name).join(', ') || muted('none'),
-      ]))),
-    ];
-  })];
+  return [
+    heading('Users and roles', !is_root && 'You see only your own user and its roles.'),
+    page.load(async () => {
+      const { users, roles } = await post('console/api/users', {}, page.signal);
+      const off =
+        !is_auth_enabled &&
+        callout(
+          'warn',
+          'Authentication is off',
+          'Every client may do everything. The rules here apply after ',
+          code('etcdctl auth enable'),
+          '.',
+        );
+      if (users.length + roles.length === 0) {
+        return [off, empty('There are no users', 'Begin with ', code('etcdctl user add root'), '.')];
+      }
+      const permissions = (/** @type {typeof roles[0]} */ role) =>
+        role.name === 'root'
+          ? 'do everything'
+          : role.permissions.length > 0
+            ? role.permissions.map((one) => h('div', {}, describe(one)))
+            : muted('nothing');
+      return [
+        off,
+        users.length > 0 && [
+          question(
+            users.map(({ name }) => name),
+            user,
+          ),
+          section(
+            'Users',
+            table(
+              ['User', 'Roles', 'Login'],
+              users.map(({ name, roles, has_password }) => [
+                [name, name === user && muted(' (you)')],
+                roles.length > 0 ? roles.map((role) => [badge('accent', role), ' ']) : muted('none'),
+                has_password ? 'password' : 'certificate only',
+              ]),
+            ),
+          ),
+        ],
+        roles.length > 0 &&
+          section(
+            'Roles',
+            table(
+              ['Role', 'May', 'Users'],
+              roles.map((role) => [
+                role.name,
+                permissions(role),
+                users
+                  .filter(({ roles }) => roles.includes(role.name))
+                  .map(({ name }) => name)
+                  .join(', ') || muted('none'),
+              ]),
+            ),
+          ),
+      ];
+    }),
+  ];
 }

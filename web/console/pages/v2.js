@@ -19,7 +19,10 @@ const address = (path) => link('v2', { path: path.replace(/^\//, '') });
 /** @param {string} path @param {AbortSignal} signal @returns {Promise<V2Node>} */
 async function get(path, signal) {
   // The browser would resolve these parts, and so leave the v2 API.
-  const parts = path.split('/').filter((part) => !/^\.{0,2}$/.test(part)).map(encodeURIComponent);
+  const parts = path
+    .split('/')
+    .filter((part) => !/^\.{0,2}$/.test(part))
+    .map(encodeURIComponent);
   const headers = new Headers(authorization ? { Authorization: authorization } : {});
   return (await (await send(`v2/keys/${parts.join('/')}?sorted=true`, { headers, signal })).json()).node;
 }
@@ -29,12 +32,14 @@ function level(nodes, signal) {
   const rest = nodes.slice(ENTRIES_AT_ONCE);
   return {
     more: rest.length > 0 ? async () => level(rest, signal) : undefined,
-    entries: nodes.slice(0, ENTRIES_AT_ONCE).map(({ key = '', dir, value = '', ttl }) => ({
-      name: key.slice(key.lastIndexOf('/') + 1) + (dir ? '/' : ''),
-      href: address(dir ? `${key}/` : key),
-      columns: [ttl !== undefined && duration(ttl * 1000), !dir && size(fromText(value).length)],
-      open: dir ? async () => level((await get(key, signal)).nodes ?? [], signal) : undefined,
-    })),
+    entries: nodes
+      .slice(0, ENTRIES_AT_ONCE)
+      .map(({ key = '', dir, value = '', ttl }) => ({
+        name: key.slice(key.lastIndexOf('/') + 1) + (dir ? '/' : ''),
+        href: address(dir ? `${key}/` : key),
+        columns: [ttl !== undefined && duration(ttl * 1000), !dir && size(fromText(value).length)],
+        open: dir ? async () => level((await get(key, signal)).nodes ?? [], signal) : undefined,
+      })),
   };
 }
 
@@ -47,7 +52,12 @@ function loginForm(page, reason) {
   };
   return [
     empty(authorization ? 'This user may not read these v2 keys' : 'The v2 API needs its own login', reason),
-    form(logIn, field('v2 user', name), field('v2 password', password), h('button', { class: 'primary' }, 'Log in')),
+    form(
+      logIn,
+      field('v2 user', name),
+      field('v2 password', password),
+      h('button', { class: 'primary' }, 'Log in'),
+    ),
   ];
 }
 
@@ -57,13 +67,24 @@ async function show(page, path) {
     const { dir, nodes, value = '', ttl, modifiedIndex = 0 } = await get(path, page.signal);
     if (nodes) return tree(['Name', 'Time left', 'Size'], level(nodes, page.signal));
     if (dir) {
-      return empty(path ? 'This directory is empty' : 'There are no v2 keys', 'Add one with ',
-        code(`curl ${location.origin}/v2/keys/${path}greeting -X PUT -d value=hello`), '.');
+      return empty(
+        path ? 'This directory is empty' : 'There are no v2 keys',
+        'Add one with ',
+        code(`curl ${location.origin}/v2/keys/${path}greeting -X PUT -d value=hello`),
+        '.',
+      );
     }
-    return [facts([
-      ['Size', size(fromText(value).length)], ['Changed at index', number(modifiedIndex)],
-      ['Time left', ttl === undefined ? 'never expires' : duration(ttl * 1000)],
-    ], 'tiles small'), viewer(fromText(value))];
+    return [
+      facts(
+        [
+          ['Size', size(fromText(value).length)],
+          ['Changed at index', number(modifiedIndex)],
+          ['Time left', ttl === undefined ? 'never expires' : duration(ttl * 1000)],
+        ],
+        'tiles small',
+      ),
+      viewer(fromText(value)),
+    ];
   } catch (error) {
     if (error instanceof ApiError && error.status === 401) return loginForm(page, error.message);
     if (error instanceof ApiError && error.status === 404) {

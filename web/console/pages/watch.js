@@ -4,20 +4,36 @@ import { ApiError, open, post } from '../api.js';
 import { fill, h, update } from '../dom.js';
 import { clock, link, number, parseKey, preview, printable, withPrefix } from '../format.js';
 import {
-  badge, button, callout, code, empty, field, form, heading, input, keyLink, muted, problem, table,
+  badge,
+  button,
+  callout,
+  code,
+  empty,
+  field,
+  form,
+  heading,
+  input,
+  keyLink,
+  muted,
+  problem,
+  table,
 } from '../widgets.js';
 
 /** The newest changes that are kept, and those of them that are shown. */
-const CHANGES_KEPT_MAX = 2000, CHANGES_SHOWN_MAX = 100;
+const CHANGES_KEPT_MAX = 2000,
+  CHANGES_SHOWN_MAX = 100;
 /** Bytes of each value that are kept for the filter. */
 const VALUE_BYTES_MAX = 1024;
-const DRAW_MS = 250, RECONNECT_MS = 1000;
+const DRAW_MS = 250,
+  RECONNECT_MS = 1000;
 
 /** @typedef {{at: number, revision: number, isDelete: boolean, key: Bytes, value: Bytes}} Seen */
 
 /** The responses of a stream: one line of JSON each. @param {Response} response */
 async function* responses(response) {
-  const reader = /** @type {ReadableStream} */ (response.body).pipeThrough(new TextDecoderStream()).getReader();
+  const reader = /** @type {ReadableStream} */ (response.body)
+    .pipeThrough(new TextDecoderStream())
+    .getReader();
   for (let rest = ''; ;) {
     const { value, done } = await reader.read().catch(() => ({ value: '', done: true }));
     if (done) throw new ApiError(0, 'the stream has ended');
@@ -36,7 +52,12 @@ export function watch(page) {
   const prefix = parseKey(page.params.get('prefix'));
   const [prefixInput, fromInput] = [
     input({ class: 'mono', value: printable(prefix), placeholder: 'all keys' }),
-    input({ inputmode: 'numeric', pattern: '[0-9]*', value: page.params.get('from') ?? '', placeholder: 'now' }),
+    input({
+      inputmode: 'numeric',
+      pattern: '[0-9]*',
+      value: page.params.get('from') ?? '',
+      placeholder: 'now',
+    }),
   ];
   const filter = input({ type: 'search', placeholder: 'text in key or value', oninput: () => draw() });
   const [state, resume, list, errors] = [h('span', { role: 'status' }), h('span'), h('div'), h('div')];
@@ -50,19 +71,39 @@ export function watch(page) {
     const wanted = parseKey(filter.value);
     const shown = seen.filter(({ key, value }) => key.includes(wanted) || value.includes(wanted));
     update(resume, next > 0 && muted('Resume from revision ', code(next)));
-    update(list, shown.length > 0
-      ? table(['Received', '>Revision', 'Change', 'Key', 'Value'], shown.slice(-CHANGES_SHOWN_MAX).reverse().map(row))
-      : seen.length > 0
-        ? empty('No change matches the filter', `The last ${number(seen.length)} changes were searched.`)
-        : empty('No changes yet', 'Changes appear here as they happen. Enter a revision to see earlier ones.'));
+    update(
+      list,
+      shown.length > 0
+        ? table(
+            ['Received', '>Revision', 'Change', 'Key', 'Value'],
+            shown.slice(-CHANGES_SHOWN_MAX).reverse().map(row),
+          )
+        : seen.length > 0
+          ? empty(
+              'No change matches the filter',
+              `It sees the last ${number(seen.length)} changes, and the first KiB of each value.`,
+            )
+          : empty(
+              'No changes yet',
+              'Changes appear here as they happen. Enter a revision to see earlier ones.',
+            ),
+    );
   };
 
   /** @param {WatchResponse} response */
   const receive = ({ header, created, events = [] }) => {
     if (created) next ||= Number(header.revision) + 1;
+    // A progress notification: the watch has delivered every change up to its revision.
+    else if (events.length === 0) next = Math.max(next, Number(header.revision) + 1);
     for (const { type, kv } of events.slice(-CHANGES_KEPT_MAX)) {
-      const value = atob((kv.value ?? '').slice(0, VALUE_BYTES_MAX / 3 * 4 & ~3));
-      seen.push({ at: Date.now(), revision: Number(kv.mod_revision), isDelete: Boolean(type), key: atob(kv.key), value });
+      const value = atob((kv.value ?? '').slice(0, ((VALUE_BYTES_MAX / 3) * 4) & ~3));
+      seen.push({
+        at: Date.now(),
+        revision: Number(kv.mod_revision),
+        isDelete: Boolean(type),
+        key: atob(kv.key),
+        value,
+      });
       next = Number(kv.mod_revision) + 1;
     }
     seen = seen.slice(-CHANGES_KEPT_MAX);
@@ -74,7 +115,7 @@ export function watch(page) {
   const follow = async (signal) => {
     // A watch reports a missing permission and an expired login only as texts, unlike a read.
     await post('v3/kv/range', { ...withPrefix(prefix), count_only: true, serializable: true }, signal);
-    const create_request = { ...withPrefix(prefix), start_revision: next };
+    const create_request = { ...withPrefix(prefix), start_revision: next, progress_notify: true };
     for await (const response of responses(await open('v3/watch', { create_request }, signal, false))) {
       if (response.canceled) return response;
       update(state, badge('good', 'live'));
@@ -88,10 +129,16 @@ export function watch(page) {
     fill(errors);
     while (!signal.aborted) {
       try {
-        const { compact_revision, cancel_reason } = await follow(signal) ?? {};
+        const { compact_revision, cancel_reason } = (await follow(signal)) ?? {};
         if (!compact_revision) throw new ApiError(400, cancel_reason ?? 'the watch was cancelled');
-        fill(errors, callout('warn', `The changes before revision ${number(compact_revision)} are compacted`,
-          'Resume continues with the oldest change that is kept.'));
+        fill(
+          errors,
+          callout(
+            'warn',
+            `The changes before revision ${number(compact_revision)} are compacted`,
+            'This page may have missed some. Resume continues with the oldest change that is kept.',
+          ),
+        );
         next = Number(compact_revision);
         pause();
       } catch (error) {
@@ -115,19 +162,26 @@ export function watch(page) {
     draw();
   };
   const toggle = button('Pause', pause);
-  const start = () => { location.hash = link('watch', { prefix: prefixInput.value, from: fromInput.value }); };
+  const start = () => {
+    location.hash = link('watch', { prefix: prefixInput.value, from: fromInput.value });
+  };
   run();
   draw();
   return [
     heading('Watch', 'Changes of keys as they happen, newest first.'),
     form(start, field('Prefix', prefixInput), field('From revision', fromInput), h('button', {}, 'Watch')),
     h('div', { class: 'toolbar' }, field('Filter', filter), toggle),
-    h('div', { class: 'spread' }, state, resume), errors, list,
+    h('div', { class: 'spread' }, state, resume),
+    errors,
+    list,
   ];
 }
 
 /** @param {Seen} change */
 const row = ({ at, revision, isDelete, key, value }) => [
-  h('span', { class: 'time' }, clock(at)), number(revision), isDelete ? badge('bad', 'delete') : badge('good', 'put'),
-  keyLink(key), !isDelete && h('span', { class: 'mono muted' }, preview(value)),
+  h('span', { class: 'time' }, clock(at)),
+  number(revision),
+  isDelete ? badge('bad', 'delete') : badge('good', 'put'),
+  keyLink(key),
+  !isDelete && h('span', { class: 'mono muted' }, preview(value)),
 ];

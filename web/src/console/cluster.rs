@@ -13,6 +13,7 @@ use crate::{
     ops::health::alarm_name,
     service::{Call, Service},
 };
+use bytes::Bytes;
 use quorate_core::command::{Alarm, AlarmKind, RequestError};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -31,7 +32,14 @@ pub(super) async fn status<B: Backend>(service: Service<B>, _: ClusterRequest, c
         let named = members.iter().find(|member| member.id == id && !member.name.is_empty());
         named.map_or_else(|| id.to_string(), |member| member.name.clone())
     };
-    let health = Health { configuration: view.configuration(), reports: &reports, name: &name };
+    let status = service.backend.status();
+    let scope = view.scope(call.context.caller, Bytes::new());
+    let health = Health {
+        configuration: view.configuration(),
+        reports: &reports,
+        asked: status.raft.member,
+        name: &name,
+    };
     let leader = health.leader();
     let members = members.iter().filter_map(|member| Some((member, reports.get(&member.id)?)));
     let members = members.map(|(member, report)| {
@@ -49,11 +57,11 @@ pub(super) async fn status<B: Backend>(service: Service<B>, _: ClusterRequest, c
         })
     });
     Ok(WithPermit::free(json!({
-        "cluster": service.backend.status().cluster.to_string(),
+        "cluster": status.cluster.to_string(),
         "leader": leader.map(|(id, _)| HexId(id)),
         "revision": view.revision(),
         "compact_revision": view.compact_revision(),
-        "keys": view.key_count(),
+        "keys": scope.map_or(0, |scope| view.size(&scope).keys),
         "members": members.collect::<Value>(),
         "alarms": view.alarms().iter().map(alarm).collect::<Value>(),
     })))
@@ -72,7 +80,8 @@ fn alarm(alarm: &Alarm) -> Value {
              restore a backup, and then run `etcdctl alarm disarm`.",
         ),
     };
-    json!({ "alarm": alarm_name(alarm.kind), "member": HexId(alarm.member), "reason": reason, "next_step": next_step })
+    let (alarm, member) = (alarm_name(alarm.kind), HexId(alarm.member));
+    json!({ "alarm": alarm, "member": member, "reason": reason, "next_step": next_step })
 }
 
 #[derive(Deserialize)]
@@ -95,7 +104,9 @@ pub(super) async fn timeline<B: Backend>(service: Service<B>, _: TimelineRequest
 pub(super) struct MoveLeaderRequest {
     target: HexId,
 }
-request!(MoveLeaderRequest, "move-leader", changes: true, |request, subject| subject.member(request.target.0.0));
+request!(MoveLeaderRequest, "move-leader", changes: true, |request, subject| {
+    subject.member(request.target.0.0)
+});
 
 /// Unlike the RPC `MoveLeader`, any member serves this.
 pub(super) async fn move_leader<B: Backend>(

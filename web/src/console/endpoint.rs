@@ -32,7 +32,10 @@ type Serve = Rc<dyn Fn(&[u8], Call) -> Result<LocalBoxFuture<'static, Served>, A
 
 /// Declares the path of a request, whether it changes something, and its keys and names for the audit log.
 macro_rules! request {
-    ($request:ty, $path:literal, changes: $changes:literal $(, |$value:ident, $subject:ident| $describe:expr)?) => {
+    (
+        $request:ty, $path:literal, changes: $changes:literal
+        $(, |$value:ident, $subject:ident| $describe:expr)?
+    ) => {
         impl $crate::audit::Audit for $request {
             const METHOD: &'static str = concat!("console/", $path);
             const CHANGES: bool = $changes;

@@ -40,7 +40,8 @@ pub(super) async fn list<B: Backend>(service: Service<B>, _: RequestsRequest, ca
     let client_count = clients.len();
     clients.sort_unstable_by_key(|client| (Reverse(client.connections), client.id));
     let clients = clients.iter().take(CLIENTS_SHOWN_MAX).map(|client| {
-        json!({ "client": name(client.id, view.auth()), "connections": client.connections, "rpcs": client.rpcs })
+        let name = name(client.id, view.auth());
+        json!({ "client": name, "connections": client.connections, "rpcs": client.rpcs })
     });
     Ok(WithPermit::free(json!({
         "slow_after_ms": milliseconds(service.server.options().slow_request),

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     api_error::ApiError,
-    backend::Backend,
+    backend::{Backend, Consistency},
     limits::permit::WithPermit,
     service::{Call, Service},
 };
@@ -54,13 +54,14 @@ request!(SearchRequest, "search", changes: false, |request, subject| subject.pre
 pub(super) async fn slice<B: Backend>(service: Service<B>, request: SearchRequest, call: Call) -> Served {
     let SearchRequest { text, prefix, in_values, cursor } = request;
     let cursor = cursor.as_ref().map(decode).transpose()?;
-    // A caller without permission takes no turn.
-    service.backend.current().scope(call.context.caller, prefix.0.clone())?;
+    // A caller waits for its memory before its turn, so that it cannot delay the searches of others. It
+    // keeps no view while it waits for the turn.
+    let (_, permit) = page_view(&service, &call).await?;
     let mut turn = service.server.console().searches.0.lock().await;
-    if let Some(until) = turn.paused_until.take() {
+    if let Some(until) = turn.paused_until {
         sleep_until(until).await;
     }
-    let (view, permit) = page_view(&service, &call).await?;
+    let view = service.view(Consistency::Serializable, &call).await?;
     let (scope, begun) = (view.scope(call.context.caller, prefix.0)?, Instant::now());
     let search = move |view: &View<B::Reader>| {
         let before = thread_cpu();

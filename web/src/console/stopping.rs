@@ -18,6 +18,8 @@ pub(super) struct Verdict {
 pub(super) struct Health<'a> {
     pub configuration: &'a Configuration,
     pub reports: &'a Gathered,
+    /// The member that has this configuration.
+    pub asked: MemberId,
     pub name: &'a dyn Fn(MemberId) -> String,
 }
 
@@ -32,26 +34,45 @@ impl Health<'_> {
     pub fn may_stop(&self, member: MemberId) -> Verdict {
         let Configuration { voters, outgoing, .. } = self.configuration;
         let verdict = |is_safe, reason: &str| Verdict { is_safe, reason: reason.into() };
-        if !self.configuration.is_voter(member) {
-            return verdict(true, "A learner does not count for the majority.");
-        }
         if !outgoing.is_empty() {
             return verdict(false, "The voters are changing. Wait until the change has ended.");
         }
         let Some((leader, commit_index)) = self.leader() else {
             return verdict(false, "No leader answers. The cluster needs every member to elect one.");
         };
+        if let Some(problem) = self.problem(self.asked, leader, commit_index) {
+            return verdict(false, &format!("{} {problem}. Ask another member.", (self.name)(self.asked)));
+        }
+        if !voters.contains(&member) {
+            return verdict(true, "A learner does not count for the majority.");
+        }
         let others = voters.iter().copied().filter(|id| *id != member);
         let problem = |id| Some(format!(" {} {}.", (self.name)(id), self.problem(id, leader, commit_index)?));
-        let problems: Vec<String> = others.filter_map(problem).collect();
+        let problems: Vec<String> = others.clone().filter_map(problem).collect();
         let (left, needed) = (voters.len() - 1 - problems.len(), voters.len() / 2 + 1);
         let mut reason =
             format!("Without it, {left} of {} voters are ready; the cluster needs {needed}.", voters.len());
         reason.extend(problems);
         if left >= needed && member == leader {
+            let ready = others.filter(|id| self.problem(*id, leader, commit_index).is_none());
+            let votes =
+                |id| ready.clone().filter(|voter| *voter == id || self.is_connected(id, *voter)).count();
+            if ready.clone().all(|id| votes(id) < needed) {
+                return verdict(
+                    false,
+                    "The other voters are not connected, so they could not elect a leader.",
+                );
+            }
             reason += " The leader hands over before it stops.";
         }
         Verdict { is_safe: left >= needed, reason }
+    }
+
+    fn is_connected(&self, one: MemberId, other: MemberId) -> bool {
+        let report = |member| self.reports.get(&member)?.as_ref().ok();
+        let reaches =
+            |from, to| report(from).is_some_and(|report| report.connected_peers.contains(&HexId(to)));
+        reaches(one, other) && reaches(other, one)
     }
 
     /// The reason why the cluster cannot count on a voter.
@@ -74,7 +95,14 @@ mod tests {
     /// Asks about `member` of three voters and the learner 4. Member 1 leads; `change` alters member 3.
     fn verdict(member: u64, change: impl Fn(Report) -> Result<Report, String>) -> (bool, String) {
         let leader = Some(HexId(MemberId(1)));
-        let healthy = Report { leader, commit_index: 9_000, applied_index: 9_000, ..Report::default() };
+        let connected_peers = (1..=4).map(|id| HexId(MemberId(id))).collect();
+        let healthy = Report {
+            leader,
+            connected_peers,
+            commit_index: 9_000,
+            applied_index: 9_000,
+            ..Report::default()
+        };
         let mut reports: Gathered = (1..=4).map(|id| (MemberId(id), Ok(healthy.clone()))).collect();
         reports.insert(MemberId(3), change(healthy));
         let configuration = Configuration {
@@ -82,8 +110,12 @@ mod tests {
             learners: [MemberId(4)].into(),
             ..Configuration::default()
         };
-        let health =
-            Health { configuration: &configuration, reports: &reports, name: &|id| format!("m{id}") };
+        let health = Health {
+            configuration: &configuration,
+            reports: &reports,
+            asked: MemberId(1),
+            name: &|id| format!("m{id}"),
+        };
         let Verdict { is_safe, reason } = health.may_stop(MemberId(member));
         (is_safe, reason)
     }
@@ -97,6 +129,12 @@ mod tests {
         assert!(verdict(1, Ok).1.ends_with("The leader hands over before it stops."));
         assert!(verdict(3, |_| Err("refused".into())).0, "it is down already");
         assert!(verdict(4, |_| Err("refused".into())).0, "a learner");
+    }
+
+    #[test]
+    fn the_leader_may_not_stop_if_the_others_cannot_reach_each_other() {
+        let cut = |report| Ok(Report { connected_peers: vec![HexId(MemberId(1))], ..report });
+        assert_eq!([verdict(1, cut).0, verdict(2, cut).0], [false, true]);
     }
 
     #[test]

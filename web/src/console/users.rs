@@ -6,8 +6,8 @@ use super::{
 };
 use crate::{
     backend::Backend,
-    limits::permit::WithPermit,
-    options::{cors::Cors, v2_access::V2Access},
+    limits::{connection::Connection, permit::WithPermit},
+    options::{cors::Cors, hosts::Hosts, v2_access::V2Access},
     service::{Call, ReadCost, Service},
 };
 use quorate_core::{
@@ -31,6 +31,10 @@ pub(super) async fn session<B: Backend>(service: Service<B>, _: SessionRequest, 
         Caller::User(id) | Caller::OldToken(id) => auth.name_of(id),
         Caller::Anonymous | Caller::InvalidToken => None,
     };
+    let connection = call.connection.as_ref();
+    let may_rebind = options.hosts == Hosts::Any && !connection.is_some_and(Connection::skips_host_check);
+    let is_reachable =
+        may_rebind || options.cors == Cors::Any && !connection.is_some_and(Connection::has_certificate);
     let members = view.members().into_iter().map(
         |member| json!({ "id": HexId(member.id), "name": member.name, "client_urls": member.client_urls }),
     );
@@ -38,7 +42,7 @@ pub(super) async fn session<B: Backend>(service: Service<B>, _: SessionRequest, 
         "user": user,
         "is_root": auth.check_root(call.context.caller).is_ok(),
         "is_auth_enabled": auth.is_enabled(),
-        "is_open_to_any_site": !auth.is_enabled() && options.cors == Cors::Any && !call.has_certificate(),
+        "is_open_to_any_site": !auth.is_enabled() && is_reachable,
         "serves_v2": options.v2 != V2Access::Off,
         "max_txn_ops": options.max_txn_ops,
         "max_request_bytes": options.max_request_bytes,

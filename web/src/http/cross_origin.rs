@@ -5,7 +5,7 @@ use crate::options::cors::Cors;
 use actix_web::http::header::{HOST, HeaderMap, HeaderValue, ORIGIN};
 
 /// Whether the request comes from a page of another origin, and `--cors` does not list that origin. `*` lists
-/// none. Programs send neither of the headers that tell this.
+/// none. Few programs send one of the headers that tell this.
 pub(crate) fn is_unlisted(headers: &HeaderMap, cors: &Cors) -> bool {
     let origin = headers.get(ORIGIN);
     // Browsers send the first header only to loopback and over TLS. It also holds behind a proxy.
