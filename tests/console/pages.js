@@ -1,21 +1,33 @@
 // Claims about each page: first with an empty store, then with content.
 
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { setTimeout } from 'node:timers/promises';
 import { dialog, follow, go, inspect, open, press, sees } from './browser.js';
 import { coordinate, fill } from './data.js';
 import { base64, call, get, put, settings, stopCommands, until } from './members.js';
 
 const LOAD_BYTES_MAX = 200_000;
-const IDLE_MS = 6000;
+const IDLE_MS = 4000;
 
-/** Processor time of all members. */
-const membersMs = () =>
-  settings.pids.reduce((sum, pid) => {
-    const [user, system] = readFileSync(`/proc/${pid}/stat`, 'utf8').split(' ').slice(13, 15);
-    return sum + (Number(user) + Number(system)) * 10;
-  }, 0);
+/** Processor time of the threads of all members. */
+function membersMs() {
+  const threads = settings.pids.flatMap((pid) =>
+    readdirSync(`/proc/${pid}/task`).map((id) => `/proc/${pid}/task/${id}`),
+  );
+  return threads.reduce(
+    (sum, thread) => sum + parseInt(readFileSync(`${thread}/schedstat`, 'utf8')) / 1e6,
+    0,
+  );
+}
+
+/** The percentage of a processor that each of the clocks counts while nothing happens. */
+async function idlePercent(...clocks) {
+  const read = () => Promise.all(clocks.map((clock) => clock()));
+  const [before, begun] = [await read(), Date.now()];
+  await setTimeout(IDLE_MS);
+  return (await read()).map((ms, at) => (((ms - before[at]) / (Date.now() - begun)) * 100).toFixed(2));
+}
 
 export const claims = {
   async 'an empty page says why it is empty'() {
@@ -36,6 +48,9 @@ export const claims = {
       await sees(page, text);
     }
     await inspect(page, 'empty');
+    await page.setViewportSize({ width: 380, height: 760 });
+    await press(page, 'Menu');
+    await inspect(page, 'menu');
   },
 
   async 'the cluster page shows every member, also over TLS, and is small'() {
@@ -60,6 +75,7 @@ export const claims = {
   },
 
   async 'an idle page sends two requests in two seconds'() {
+    const [alone] = await idlePercent(membersMs);
     const page = await open('cluster');
     await sees(page, 'Healthy');
     const tools = await page.context().newCDPSession(page);
@@ -69,12 +85,12 @@ export const claims = {
       1000;
     let requests = 0;
     page.on('request', () => requests++);
-    const [before, begun] = [[await pageMs(), membersMs()], Date.now()];
-    await setTimeout(IDLE_MS);
-    const [after, took] = [[await pageMs(), membersMs()], Date.now() - begun];
-    const [ofPage, ofMembers] = after.map((ms, at) => (((ms - before[at]) / took) * 100).toFixed(2));
-    console.log(`an idle page uses ${ofPage} % of a processor, and three members ${ofMembers} % in all`);
-    assert.ok(requests <= took / 1000 + 2, `${requests} requests`);
+    const begun = Date.now();
+    const [ofPage, ofMembers] = await idlePercent(pageMs, membersMs);
+    console.log(
+      `percent of a processor: page ${ofPage}, three members ${ofMembers}, without the page ${alone}`,
+    );
+    assert.ok(requests <= (Date.now() - begun) / 1000 + 2, `${requests} requests`);
   },
 
   async 'a follower moves the leader'() {

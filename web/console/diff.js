@@ -49,6 +49,8 @@ export function diff(before, after) {
   for (let at = 0; at < lines.length; at++) {
     const first = at;
     while (at < lines.length && !isNear(at)) at++;
+    // A note would take as much room as a single line.
+    if (at === first + 1) at = first;
     if (at > first) shown.push(h('span', { class: 'muted' }, `  ⋯ ${count(at - first, 'unchanged line')}`));
     if (at === lines.length) break;
     if (shown.length >= LINES_SHOWN_MAX) {

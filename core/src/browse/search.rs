@@ -127,11 +127,14 @@ impl<R: StateReader> Search<'_, R> {
                     break;
                 }
                 self.work += KEY_WORK_BYTES + key.len();
+                if !self.in_values && (self.find)(key).is_none() {
+                    continue;
+                }
                 let Some(version) = record.live_at(self.revision) else { continue };
                 if self.in_values {
                     self.work += ROW_WORK_BYTES * SCANNED_ROWS_PER_READ as usize + version.length as usize;
                     unread.push((record, version));
-                } else if (self.find)(key).is_some() {
+                } else {
                     self.add(key, &[]);
                 }
                 if unread.len() == VALUES_AT_ONCE {

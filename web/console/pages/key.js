@@ -76,7 +76,7 @@ async function summary(page, key, stored) {
           ['Version', number(stored.version ?? 0)],
           ['Created at revision', number(stored.create_revision ?? 0)],
           ['Changed at revision', number(stored.mod_revision)],
-          ['Lease', lease ? h('span', { class: 'mono' }, leaseId(lease)) : 'none'],
+          lease !== undefined && ['Lease', h('span', { class: 'mono' }, leaseId(lease))],
           lease !== undefined && ['Time left', remaining(await remainingOf(lease, page.signal))],
         ],
         'tiles small',

@@ -13,10 +13,14 @@ use crate::{
 };
 use memchr::memmem::Finder;
 use nix::time::{ClockId, clock_gettime};
-use quorate_core::{browse::SearchCursor, codec, mvcc::View, types::LogIndex};
+use quorate_core::{browse::SearchCursor, codec, command::RequestError, mvcc::View, types::LogIndex};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use std::{num::NonZero, thread::available_parallelism, time::Duration};
+use std::{
+    num::NonZero,
+    thread::{self, available_parallelism},
+    time::Duration,
+};
 use tokio::{
     sync::Mutex,
     time::{Instant, sleep_until},
@@ -24,6 +28,8 @@ use tokio::{
 
 /// While the member applies writes, all searches together use at most this percentage of its processors.
 const SEARCH_CPU_PERCENT: u32 = 4;
+/// A thread with this niceness gets a tenth of the time of a competing thread.
+const SEARCH_NICENESS: i32 = 10;
 /// The format of cursors.
 const CURSOR_VERSION: u8 = 1;
 
@@ -64,9 +70,8 @@ pub(super) async fn slice<B: Backend>(service: Service<B>, request: SearchReques
     let view = service.view(Consistency::Serializable, &call).await?;
     let (scope, begun) = (view.scope(call.context.caller, prefix.0)?, Instant::now());
     let search = move |view: &View<B::Reader>| {
-        let before = thread_cpu();
-        let slice = view.search(&scope, in_values, cursor, &mut finder(&text))?;
-        Ok((slice, thread_cpu().saturating_sub(before)))
+        let (slice, cpu) = in_background(|| view.search(&scope, in_values, cursor, &mut finder(&text)))?;
+        Ok((slice?, cpu))
     };
     let (slice, cpu) = service.read(view, u64::MAX, search).await?;
     let applied = service.backend.current().applied().index;
@@ -91,9 +96,20 @@ fn period(cpu: Duration, processors: usize) -> Duration {
     cpu * 100 / SEARCH_CPU_PERCENT.saturating_mul(u32::try_from(processors).unwrap_or(u32::MAX))
 }
 
-/// The processor time of this thread. The elapsed time of a slice would include the time of other threads.
-fn thread_cpu() -> Duration {
-    clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).expect("Linux has a clock for each thread").into()
+/// Runs `work` on a thread that gives way to the member's other threads. Returns the processor time of that
+/// thread, too: the elapsed time would include the time of the others.
+fn in_background<T: Send>(work: impl FnOnce() -> T + Send) -> Result<(T, Duration), RequestError> {
+    let run = || {
+        // On Linux, this changes only the calling thread. If it fails, the pause still protects writes.
+        let _ = rustix::process::nice(SEARCH_NICENESS);
+        let result = work();
+        (result, clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).expect("each thread has a clock").into())
+    };
+    thread::scope(|scope| {
+        let spawned = thread::Builder::new().name("search".into()).spawn_scoped(scope, run);
+        let joined = spawned.map_err(|_| RequestError::StorageFailed)?.join();
+        Ok(joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    })
 }
 
 /// Finds `text`. If it has no capital letter, it also matches capital letters of ASCII.

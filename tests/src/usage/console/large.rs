@@ -7,7 +7,6 @@ use crate::harness::{
     generator::{Connection, PUT, TXN},
     message,
     process::{Cluster, Server},
-    statistics::median,
 };
 use quorate_web::proto::etcdserverpb::PutRequest;
 use serde_json::{Value, json};
@@ -26,8 +25,8 @@ const PUTS_PER_TXN: usize = 100;
 const WANTED: &str = "needle";
 const CLIENTS: usize = 64;
 /// The load runs in turns with and without a search, because the speed of a machine drifts.
-const TURNS: usize = 12;
-const TURN: Duration = Duration::from_secs(1);
+const TURNS: usize = 30;
+const TURN: Duration = Duration::from_millis(600);
 const LIMIT: Duration = Duration::from_secs(60);
 
 type Failed = Box<dyn Error>;
@@ -69,14 +68,12 @@ pub fn run() -> Result<bool, Failed> {
                 rates[usize::from(searches)] =
                     rate(&runtime, &connections, searches.then_some((&client, in_values)))?;
             }
-            shares.push(rates[1] / rates[0]);
+            shares.push(f64::ln(rates[1] / rates[0]));
         }
-        shares.sort_by(f64::total_cmp);
-        let (least, most) = (shares[0], shares[TURNS - 1]);
-        println!(
-            "rate of puts beside a search through {name}: {:.3} ({least:.2} to {most:.2})",
-            median(shares)
-        );
+        let mean = shares.iter().sum::<f64>() / TURNS as f64;
+        let error = shares.iter().map(|share| (share - mean).powi(2)).sum::<f64>().sqrt() / TURNS as f64;
+        let percent = format!("{:.1} ± {:.1} %", 100.0 * mean.exp(), 100.0 * error);
+        println!("rate of puts beside a search through {name}: {percent}");
     }
     Ok(true)
 }
@@ -140,7 +137,7 @@ fn beside_load<T: Send>(
     thread::scope(|scope| {
         let worker = scope.spawn(work);
         while !worker.is_finished() {
-            puts_per_second(runtime, connections, TURN / 4)?;
+            puts_per_second(runtime, connections, TURN / 3)?;
         }
         Ok(worker.join().map_err(|_| "the search has panicked")??)
     })
