@@ -285,7 +285,7 @@ mod tests {
             (SnapshotEvent::Sending { to: member, last }, 0, true),
             (SnapshotEvent::SendingEnded { to: member, over: true }, 0, true),
         ] {
-            metrics.note(&notice);
+            metrics.note(&notice, &Observations::default());
             let mut text = String::new();
             encode_registry(&mut text, &registry).unwrap();
             assert!(

@@ -78,11 +78,14 @@ pub(super) struct Report {
 /// The report of each member, or the reason why it is missing.
 pub(super) type Gathered = BTreeMap<MemberId, Result<Report, String>>;
 
+/// Reports with the time at which the last of them arrived.
+type Dated = (Instant, Arc<Gathered>);
+
 #[derive(Default)]
 pub(crate) struct Reports {
     pub ask: OnceLock<AskMember>,
     /// The last reports without and with events. The lock is held while they are gathered.
-    last: [Mutex<Option<(Instant, Arc<Gathered>)>>; 2],
+    last: [Mutex<Option<Dated>>; 2],
 }
 
 impl fmt::Debug for Reports {

@@ -487,7 +487,7 @@ mod tests {
             (Some("null"), &Cors::Any, false),
         ] {
             let mut request = TestRequest::default()
-                .insert_header((HOST, "a.example:2379"))
+                .insert_header(("Host", "a.example:2379"))
                 .insert_header((COOKIE, "token=a"));
             if let Some(origin) = origin {
                 request = request.insert_header((ORIGIN, origin));

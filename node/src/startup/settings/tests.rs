@@ -20,8 +20,13 @@ async fn send(flags: &[&str], request: &str) -> String {
     log.register(&mut metrics);
     let (_stop, stop) = watch::channel(false);
     let shared = Shared::of_a_new_member(directory.path());
-    let context =
-        worker_context(&config, shared, Inbound::queue().0, server_context(&config, metrics, None, 0), stop);
+    let context = worker_context(
+        &config,
+        shared,
+        Inbound::queue().0,
+        server_context(&config, metrics, None, Observations::default(), 0),
+        stop,
+    );
     let socket =
         listen::bind(&Url::parse("http://127.0.0.1:0").unwrap(), "listen-client-urls", false).unwrap();
     let Bound::Tcp(listener) = &socket else { panic!("a TCP URL") };
