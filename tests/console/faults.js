@@ -40,6 +40,8 @@ export const claims = {
       await open('watch?prefix=/app/', { member: 1 }),
     ];
     await Promise.all([sees(served, 'Healthy'), sees(watch, /^live$/)]);
+    await sees(cluster, 'agrees');
+    await inspect(cluster, 'cluster');
     await order('kill', 1);
     await sees(cluster.getByRole('region', { name: 'Member m2' }), 'no answer');
     await sees(cluster.getByRole('region', { name: 'Member m1' }), /Not safe to stop/);

@@ -59,8 +59,7 @@ export const claims = {
     await sees(page, 'Healthy');
     for (const name of ['m1', 'm2', 'm3']) {
       const card = page.getByRole('region', { name: `Member ${name}` });
-      for (const text of ['Safe to stop', 'connected to 2 peers', 'agrees', 'longest'])
-        await sees(card, text);
+      for (const text of ['Safe to stop', 'connected to 2 peers', 'longest']) await sees(card, text);
     }
     assert.equal(await page.getByText('leader', { exact: true }).count(), 1);
     const bytes = await page.evaluate(() =>
@@ -71,7 +70,6 @@ export const claims = {
     );
     console.log(`the console loads ${bytes} bytes`);
     assert.ok(bytes > 0 && bytes < LOAD_BYTES_MAX);
-    await inspect(page, 'cluster');
   },
 
   async 'an idle page sends two requests in two seconds'() {

@@ -1,6 +1,7 @@
 // Keys, numbers and times as people read them.
 
 const STRICT = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
+const NUMBERS = new Intl.NumberFormat('en');
 /** Bytes that become a string with one call; a call with millions of arguments would fail. */
 const PIECE_BYTES = 8192;
 const PREVIEW_BYTES = 120;
@@ -74,7 +75,7 @@ export function prefixEnd(prefix) {
 export const withPrefix = (prefix) => ({ key: btoa(prefix || '\0'), range_end: btoa(prefixEnd(prefix)) });
 
 /** @param {number | string} value */
-export const number = (value) => Number(value).toLocaleString('en');
+export const number = (value) => NUMBERS.format(Number(value));
 
 /** @param {number} value @param {string} noun */
 export const count = (value, noun) => `${number(value)} ${noun}${value === 1 ? '' : 's'}`;

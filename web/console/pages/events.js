@@ -59,8 +59,7 @@ export function events(page) {
       ),
     );
   });
-  const lead =
-    'Leaders, outages, snapshots, alarms and slow requests, as far as the running members remember.';
+  const lead = 'The events that the running members remember.';
   return [heading('Timeline', lead), timeline, list];
 }
 

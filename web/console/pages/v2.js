@@ -98,7 +98,7 @@ async function show(page, path) {
 export function v2(page) {
   const path = page.params.get('path') ?? '';
   return [
-    heading('v2 keys', 'The keys of the v2 API are separate from those of v3.'),
+    heading('v2 keys', 'These keys are separate from those of v3.'),
     page.session.serves_v2
       ? [breadcrumbs(path, address, (part) => part), page.load(() => show(page, path))]
       : empty('The v2 API is off', 'This member was started with ', code('--enable-v2=false'), '.'),
