@@ -27,7 +27,7 @@ use tokio::{
 };
 
 /// While the member applies writes, all searches together use at most this percentage of its processors.
-const SEARCH_CPU_PERCENT: u32 = 4;
+const SEARCH_CPU_PERCENT: u32 = 5;
 /// A thread with this niceness gets a tenth of the time of a competing thread.
 const SEARCH_NICENESS: i32 = 10;
 /// The format of cursors.
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn slices_use_their_share_of_the_processors() {
-        assert_eq!(period(Duration::from_millis(8), 2), Duration::from_millis(100));
-        assert_eq!(period(Duration::from_millis(8), 50), Duration::from_millis(4));
+        assert_eq!(period(Duration::from_millis(10), 2), Duration::from_millis(100));
+        assert_eq!(period(Duration::from_millis(10), 50), Duration::from_millis(4));
     }
 }
