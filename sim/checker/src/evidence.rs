@@ -2,6 +2,7 @@
 //! the operations with unknown outcome. Each is compared with everything that clients read of this revision.
 
 use crate::budget::Meter;
+use crate::display::List;
 use crate::history::{Delivery, Event, KeyValue, OpId, Request, Response, Value, Watch};
 use crate::linearizability::slot;
 use crate::model::{Change, Model};
@@ -139,7 +140,7 @@ impl<'a> Evidence<'a> {
             }
         }
         if let Some(events) = self.watches.iter().find_map(|watch| watch.events.get(&revision)) {
-            text.push_str(&format!("; a watch delivered {}", short(events)));
+            text.push_str(&format!("; a watch delivered {}", short(&List(events))));
         }
         (ids, text)
     }

@@ -15,6 +15,7 @@
 
 mod budget;
 mod dead_end;
+mod display;
 mod evidence;
 pub mod history;
 pub mod lease;

@@ -2,7 +2,6 @@
 
 use crate::history::{ClientId, Delivery, Nanos, OpId, Outcome, Record, Refused, Request, Response, Watch};
 use crate::violation::{Property, Violation};
-use serde::Serialize;
 use std::collections::HashMap;
 use std::fmt;
 
@@ -142,7 +141,7 @@ impl<'a> History<'a> {
             Outcome::Ok { response, rank } => {
                 if !matches_request(operation.request, response) {
                     let text = format!(
-                        "operation {} requested {:?}, but returned {}",
+                        "operation {} requested {}, but returned {}",
                         operation.id,
                         short(operation.request),
                         short(response)
@@ -236,16 +235,16 @@ impl fmt::Display for Operation<'_> {
         write!(f, "operation {} of client {} ({}", self.id, self.client, short(self.request))?;
         match self.outcome {
             OpOutcome::Ok { response, .. } => write!(f, " -> {})", short(response)),
-            OpOutcome::Refused(refused) => write!(f, " -> refused: {})", short(refused)),
+            OpOutcome::Refused(refused) => write!(f, " -> rejected: {})", short(refused)),
             OpOutcome::Unknown => write!(f, " -> outcome unknown)"),
         }
     }
 }
 
-/// A part of a history as JSON, shortened.
-pub(crate) fn short(part: &impl Serialize) -> String {
-    const CHARACTERS_MAX: usize = 400;
-    let text = serde_json::to_string(part).expect("histories are plain data");
+/// A part of a history in words, shortened.
+pub(crate) fn short(part: &impl fmt::Display) -> String {
+    const CHARACTERS_MAX: usize = 900;
+    let text = part.to_string();
     match text.char_indices().nth(CHARACTERS_MAX) {
         Some((end, _)) => format!("{}...", &text[..end]),
         None => text,

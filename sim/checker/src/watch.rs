@@ -5,6 +5,7 @@
 //! the changes that it requested, beginning at its start revision and ending between two revisions. A resumed
 //! watch is a new watch from the revision after the last event.
 
+use crate::display::List;
 use crate::evidence::wants;
 use crate::history::{Delivery, Event, KeyValue, OpId, Request};
 use crate::model::Model;
@@ -156,7 +157,8 @@ impl<'a> WatchCheck<'a> {
             } else {
                 Property::WatchOrdered
             };
-            let text = format!("delivered {}, but {} belong together", short(&group), short(&due));
+            let text =
+                format!("delivered {}, but {} belong together", short(&List(group)), short(&List(&due)));
             return Err(self.violation(property, Some(revision), text));
         }
         for (due, got) in due.iter().zip(group) {
@@ -177,8 +179,8 @@ impl<'a> WatchCheck<'a> {
         let text = format!(
             "delivered {} with the previous value {} instead of {}",
             short(&got.kv),
-            short(&got.prev_kv),
-            short(&expected)
+            List(got.prev_kv.as_slice()),
+            List(expected.as_slice())
         );
         Err(self.violation(Property::WatchPreviousValue, Some(revision), text))
     }
