@@ -1,13 +1,16 @@
 //! Runs many seeds in parallel, shows progress, and plants mutants.
 
 pub mod cli;
+mod export;
+pub mod progress;
 #[cfg(any(test, feature = "mutants"))]
 pub mod regressions;
 pub mod report;
 pub mod shrink;
 
 use crate::campaign::cli::Arguments;
-use crate::campaign::report::{Summary, explain};
+use crate::campaign::progress::{Campaign, Merged, Progress};
+use crate::campaign::report::Summary;
 use crate::campaign::shrink::shrink;
 use crate::checks::history::CheckOptions;
 #[cfg(feature = "mutants")]
@@ -16,26 +19,33 @@ use crate::engine::run::run;
 use crate::engine::world::Outcomes;
 use crate::faults::nemesis;
 use crate::faults::schedule::Schedule;
+use crate::recording::words;
+use crate::story::Story;
+// Unlike the standard macros, these ignore a closed pipe.
+use anstream::{eprintln, print, println};
 use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
 #[cfg(feature = "mutants")]
 use std::collections::BTreeMap;
 use std::{
     ops::Range,
+    path::Path,
     process::ExitCode,
     sync::{
         atomic::{AtomicU64, Ordering},
         mpsc,
     },
     thread,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 const CLEAN: u8 = 0;
 const VIOLATION: u8 = 1;
 const USAGE: u8 = 2;
-/// No violation was found, but a history could not be decided.
+/// No violation was found, but a history could not be decided, or a shard is missing.
 const UNDECIDED: u8 = 3;
+/// A campaign that is killed loses the results of at most this much time.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub fn main() -> ExitCode {
     let arguments = Arguments::parse();
@@ -54,7 +64,13 @@ fn execute(arguments: &Arguments) -> Result<u8, String> {
         return mutants(arguments.jobs, arguments.known);
     }
     if let Some(seeds) = &arguments.seeds {
-        return Ok(run_many(seeds, arguments));
+        return run_many(seeds, arguments);
+    }
+    if !arguments.merge.is_empty() {
+        let shards: Result<Vec<_>, _> = arguments.merge.iter().map(|file| Progress::load(file)).collect();
+        let merged = Merged::of(&shards?)?;
+        print!("{}{merged}", merged.table_of_faults());
+        return Ok(merged.exit_code());
     }
     let mut schedule = match &arguments.replay {
         Some(file) => Schedule::load(file)?,
@@ -66,60 +82,94 @@ fn execute(arguments: &Arguments) -> Result<u8, String> {
         );
     }
     schedule.mutant = mutant.or(schedule.mutant);
+    let save =
+        |schedule: &Schedule| arguments.save.iter().try_for_each(|file| write(file, &schedule.to_text()));
+    save(&schedule)?;
     if arguments.shrink {
-        schedule = shrink(&schedule, check_options(arguments), arguments.jobs)?;
+        schedule = shrink(&schedule, check_options(arguments), arguments.jobs, &save)?;
     }
-    if let Some(file) = &arguments.save {
-        std::fs::write(file, schedule.to_text()).map_err(|error| format!("{}: {error}", file.display()))?;
-    }
-    Ok(run_one(&schedule, arguments))
+    run_one(&schedule, arguments)
+}
+
+/// Replaces a file in one step, so that a killed process leaves the old or the new contents. Devices and
+/// links, such as /dev/stdout, are written in place.
+fn write(file: &Path, text: &str) -> Result<(), String> {
+    let written = if file.symlink_metadata().is_ok_and(|found| !found.is_file()) {
+        std::fs::write(file, text)
+    } else {
+        let mut partial = file.as_os_str().to_owned();
+        partial.push(".partial");
+        std::fs::write(&partial, text).and_then(|()| std::fs::rename(&partial, file))
+    };
+    written.map_err(|error| format!("cannot write {}: {error}", file.display()))
 }
 
 fn command(arguments: &Arguments, schedule: &Schedule) -> String {
-    let what = match arguments.save.as_ref().or(arguments.replay.as_ref()) {
-        Some(file) => format!("--replay {}", file.display()),
-        None => format!("--seed {}", schedule.seed),
-    };
+    match arguments.save.as_ref().or(arguments.replay.as_ref()) {
+        Some(file) => format!("{} --replay {}", command_without_seed(arguments), file.display()),
+        None => format!("{} --seed {}", command_without_seed(arguments), schedule.seed),
+    }
+}
+
+fn command_without_seed(arguments: &Arguments) -> String {
     let features = if cfg!(feature = "mutants") { " --features mutants" } else { "" };
     let mutant = arguments.mutant.as_ref().map_or(String::new(), |name| format!(" --mutant {name}"));
     let without =
         arguments.without_checker.map_or(String::new(), |checker| format!(" --without-checker {checker}"));
     let search = if arguments.search { " --search" } else { "" };
-    format!("cargo run -p sim{features} -- {what}{mutant}{without}{search}")
+    let check = if arguments.check { " --check" } else { "" };
+    format!("cargo run -p sim{features} --{mutant}{without}{search}{check}")
 }
 
 fn check_options(arguments: &Arguments) -> CheckOptions {
     CheckOptions { ignored: arguments.without_checker, by_search: arguments.search }
 }
 
-fn run_one(schedule: &Schedule, arguments: &Arguments) -> u8 {
+fn run_one(schedule: &Schedule, arguments: &Arguments) -> Result<u8, String> {
     let options = check_options(arguments);
     let begun = Instant::now();
     let outcomes = run(schedule, options, None);
+    let took = begun.elapsed();
+    if outcomes.violation.is_none() && arguments.check && !is_deterministic(schedule, options, &outcomes) {
+        return Ok(VIOLATION);
+    }
+    if outcomes.violation.is_none() && !arguments.explain {
+        let mut summary = Summary::default();
+        summary.add(schedule.seed, &outcomes);
+        print!("{}", summary.text(took, 1));
+        println!("trace {}", outcomes.hash);
+    }
+    tell(schedule, &outcomes, arguments)?;
+    if let Some(file) = &arguments.export {
+        export::export(&outcomes, file)?;
+    }
     if outcomes.violation.is_some() {
-        print!("{}", explain(schedule, options, &command(arguments, schedule), arguments.trace));
-        return VIOLATION;
+        return Ok(VIOLATION);
     }
-    if arguments.check && !is_deterministic(schedule, options, &outcomes) {
-        return VIOLATION;
+    if !arguments.explain {
+        println!("seed {}: {}", schedule.seed, outcomes.undecided.as_deref().unwrap_or("no violation found"));
     }
-    let mut summary = Summary::default();
-    summary.add(schedule.seed, &outcomes);
-    print!("{}", summary.text(begun.elapsed(), 1));
-    println!("trace {}", outcomes.hash);
-    if arguments.trace > 0 {
-        let log = crate::engine::trace::SharedTraceLog::default();
-        drop(run(schedule, options, Some(std::sync::Arc::clone(&log))));
-        let lines = &log.lock().expect("the run is over").lines;
-        lines.iter().skip(lines.len().saturating_sub(arguments.trace)).for_each(|line| println!("{line}"));
+    Ok(if outcomes.undecided.is_some() { UNDECIDED } else { CLEAN })
+}
+
+/// Prints and writes as much of a run's story as the arguments request, and at least a violation.
+fn tell(schedule: &Schedule, outcomes: &Outcomes, arguments: &Arguments) -> Result<(), String> {
+    let has_failed = outcomes.violation.is_some();
+    if !has_failed && !arguments.explain && arguments.report.is_none() && arguments.trace == 0 {
+        return Ok(());
     }
-    match outcomes.undecided {
-        Some(text) => {
-            println!("seed {}: {text}", schedule.seed);
-            UNDECIDED
-        }
-        None => CLEAN,
+    let options = check_options(arguments);
+    let mut story = Story::of(schedule, options, outcomes, command(arguments, schedule));
+    if let Some(runs) = arguments.inevitable {
+        story.measure_odds(schedule, options, runs, arguments.jobs);
     }
+    story.last_notes(arguments.trace).iter().for_each(|note| println!("{note}"));
+    if arguments.explain || story.odds.is_some() {
+        print!("{}", story.explanation());
+    } else if has_failed {
+        print!("{}", story.summary());
+    }
+    arguments.report.iter().try_for_each(|file| write(file, &story.page()))
 }
 
 fn is_deterministic(schedule: &Schedule, options: CheckOptions, outcomes: &Outcomes) -> bool {
@@ -132,57 +182,102 @@ fn is_deterministic(schedule: &Schedule, options: CheckOptions, outcomes: &Outco
 }
 
 /// The result of one of many seeds.
-struct Done {
+pub struct Done {
     seed: u64,
-    outcomes: Outcomes,
+    pub outcomes: Outcomes,
     /// With `--check`: whether a second run gave the same trace.
     is_deterministic: bool,
 }
 
-fn run_many(seeds: &Range<u64>, arguments: &Arguments) -> u8 {
+impl Done {
+    /// Why the seed has failed, in one line.
+    fn verdict(&self) -> Option<String> {
+        match &self.outcomes.violation {
+            Some(violation) => {
+                let claim = violation.text.split("\n  ").next().unwrap_or_default().replace('\n', " ");
+                Some(format!("violation of {}: {}", violation.checker, words::plain(&claim)))
+            }
+            None => (!self.is_deterministic).then(|| "two runs have different traces".into()),
+        }
+    }
+}
+
+fn run_many(seeds: &Range<u64>, arguments: &Arguments) -> Result<u8, String> {
+    let options = check_options(arguments);
+    let build =
+        arguments.results.as_ref().map(|_| run(&nemesis::schedule(0), options, None).hash.to_string());
+    let campaign = Campaign {
+        seeds: seeds.clone(),
+        options: command_without_seed(arguments),
+        build: build.unwrap_or_default(),
+    };
+    let mut progress = Progress::new(campaign, arguments.shard.unwrap_or_default());
+    if let Some(file) = &arguments.results {
+        progress = progress.resume(file)?;
+    }
+    let begun = Instant::now();
+    let (mut summary, mut failed) = run_remaining(&mut progress, arguments)?;
+    if summary.seeds > 0 {
+        print!("{}", summary.text(begun.elapsed(), arguments.jobs));
+    }
+    let left = progress.remaining();
+    if !left.is_empty() {
+        println!("the time is over, and {} seeds have not run", left.end - left.start);
+    }
+    failed.sort_unstable();
+    if let Some(first) = failed.first() {
+        println!("{} seeds failed: {failed:?}\n", failed.len());
+        let schedule = nemesis::schedule(*first);
+        tell(&schedule, &run(&schedule, options, None), arguments)?;
+        return Ok(VIOLATION);
+    }
+    // A resumed shard may have failed before it stopped.
+    let merged = Merged::of(&[progress])?;
+    if arguments.results.is_some() {
+        print!("{merged}");
+    }
+    match merged.exit_code_of_seeds() {
+        CLEAN => println!("no violation found"),
+        UNDECIDED => println!("no violation found, but some seeds are undecided"),
+        _ => {}
+    }
+    Ok(merged.exit_code_of_seeds())
+}
+
+/// Runs the seeds of a shard until none is left or the time is over. Returns those that have failed.
+fn run_remaining(progress: &mut Progress, arguments: &Arguments) -> Result<(Summary, Vec<u64>), String> {
+    let save =
+        |progress: &Progress| arguments.results.iter().try_for_each(|file| write(file, &progress.to_text()));
+    let (positions, seed_of) = (progress.remaining(), progress.seeds());
     let style = ProgressStyle::with_template("{bar:40} {pos}/{len} seeds, {per_sec}, {eta} left {msg}")
         .expect("a valid template");
-    let bar = ProgressBar::new(seeds.end - seeds.start).with_style(style);
-    // With `suspend`, the line is printed even if no progress bar is shown, for example when the output goes
-    // to a file.
-    let print_line = |line: String| bar.suspend(|| println!("{line}"));
+    let bar = ProgressBar::new(positions.end.saturating_sub(positions.start)).with_style(style);
+    let (mut summary, mut failed) = (Summary::default(), Vec::new());
     let begun = Instant::now();
-    let options = check_options(arguments);
-    let mut summary = Summary::default();
-    let mut failed = Vec::new();
-    run_each(seeds, nemesis::schedule, arguments.jobs, options, arguments.check, |done| {
+    save(progress)?;
+    let (mut saved_at, mut saved) = (begun, Ok(()));
+    let schedule_of = |position| nemesis::schedule(seed_of(position));
+    run_each(&positions, schedule_of, arguments.jobs, check_options(arguments), arguments.check, |done| {
+        let (seed, verdict) = (seed_of(done.seed), done.verdict());
         bar.inc(1);
-        summary.add(done.seed, &done.outcomes);
-        if let Some(violation) = &done.outcomes.violation {
-            print_line(format!("seed {}: violation of {}: {}", done.seed, violation.checker, violation.text));
-            failed.push(done.seed);
-        } else if !done.is_deterministic {
-            print_line(format!("seed {} is not deterministic", done.seed));
-            failed.push(done.seed);
-        } else if let Some(text) = &done.outcomes.undecided {
-            print_line(format!("seed {}: {text}", done.seed));
+        summary.add(seed, &done.outcomes);
+        failed.extend(verdict.as_ref().map(|_| seed));
+        if let Some(text) = verdict.as_ref().or(done.outcomes.undecided.as_ref()) {
+            // With `suspend`, the line is printed even if no progress bar is shown.
+            bar.suspend(|| println!("seed {seed}: {text}"));
         }
-        true
+        progress.add(done.seed, &done.outcomes, verdict);
+        if saved_at.elapsed() >= SAVE_INTERVAL {
+            (saved_at, saved) = (Instant::now(), save(progress));
+        }
+        saved.is_ok() && arguments.minutes.is_none_or(|limit| begun.elapsed() < limit)
     });
     bar.finish_and_clear();
-    print!("{}", summary.text(begun.elapsed(), arguments.jobs));
-    failed.sort_unstable();
-    let Some(first) = failed.first() else {
-        if summary.undecided > 0 {
-            println!("no violation found, but {} seeds are undecided", summary.undecided);
-            return UNDECIDED;
-        }
-        println!("no violation found");
-        return CLEAN;
-    };
-    println!("{} seeds failed: {failed:?}\n", failed.len());
-    let schedule = nemesis::schedule(*first);
-    print!("{}", explain(&schedule, options, &command(arguments, &schedule), arguments.trace));
-    VIOLATION
+    saved.and_then(|()| save(progress)).map(|()| (summary, failed))
 }
 
 /// Runs seeds on `jobs` threads until `on_done` returns false.
-fn run_each(
+pub fn run_each(
     seeds: &Range<u64>,
     schedule_of: impl Fn(u64) -> Schedule + Sync,
     jobs: u16,

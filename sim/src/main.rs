@@ -6,7 +6,9 @@
 //! - `clients`: the workload, and the sessions and watches of clients
 //! - `faults`: the schedule of a seed, and the injection of its faults
 //! - `checks`: invariants after every step, and the history of a run against the committed log
-//! - `campaign`: the command line, many seeds in parallel, mutants, shrinking, and reports
+//! - `campaign`: the command line, many seeds in parallel, mutants, shrinking, and exports
+//! - `recording`: the events of a run in words, on request
+//! - `story`: the explanation of a run from its recording, as text and as a page
 
 #[cfg(madsim)]
 mod campaign;
@@ -20,6 +22,10 @@ mod engine;
 mod faults;
 #[cfg(madsim)]
 mod member;
+#[cfg(madsim)]
+mod recording;
+#[cfg(madsim)]
+mod story;
 #[cfg(all(test, madsim))]
 mod tests;
 

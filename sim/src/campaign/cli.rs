@@ -1,16 +1,17 @@
 //! The command line.
 
+use crate::campaign::progress::Shard;
 use crate::checks::invariants::Checker;
 use clap::Parser;
-use std::{ops::Range, path::PathBuf};
+use std::{ops::Range, path::PathBuf, time::Duration};
 
 /// Simulate clusters with faults on virtual time, and check every guarantee
 ///
-/// Runs the production code with simulated clocks, disks and network. A failing seed prints the violation,
-/// the events before it and the command that reproduces it.
+/// Runs the production code with simulated clocks, disks and network. A failing seed prints the broken
+/// promise, the facts that contradict it, and the command that reproduces it.
 ///
 /// Exit code: 0 no violation, 1 violation, 2 wrong usage, 3 no violation, but a history could not be decided
-/// (only with --search).
+/// (only with --search), or a shard is missing (only with --merge).
 #[derive(Debug, Parser)]
 #[command(name = "sim", version)]
 pub struct Arguments {
@@ -55,6 +56,41 @@ pub struct Arguments {
     /// Print the last LINES events of a single run
     #[arg(long, value_name = "LINES", default_value_t = 0)]
     pub trace: usize,
+    /// Print the story of a single run, or of the first failing seed: the violation and its causes
+    #[arg(long, conflicts_with_all = ["mutants", "merge"])]
+    pub explain: bool,
+    /// Write the story of --explain to a self-contained HTML page with a timeline
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["mutants", "merge"])]
+    pub report: Option<PathBuf>,
+    /// Add to the story when the violation became inevitable: repeat the run RUNS times with new random
+    /// numbers from each of 20 times on
+    #[arg(long, value_name = "RUNS", num_args = 0..=1, default_missing_value = "50")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..), conflicts_with_all = ["mutants", "merge"])]
+    pub inevitable: Option<u16>,
+    /// Write the history of a single run with the order of its log, for sim/verify.py
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["seeds", "mutants", "merge"])]
+    pub export: Option<PathBuf>,
+    /// With --seeds: start no further seed after this many minutes
+    #[arg(long, requires = "seeds", conflicts_with_all = SINGLE, value_parser = minutes)]
+    pub minutes: Option<Duration>,
+    /// With --seeds: run only part I of N equal parts, counted from 0
+    #[arg(long, requires = "seeds", conflicts_with_all = SINGLE, value_name = "I/N")]
+    pub shard: Option<Shard>,
+    /// With --seeds: keep the results in this file, and resume from the file if it exists
+    #[arg(long, requires = "seeds", conflicts_with_all = SINGLE, value_name = "FILE")]
+    pub results: Option<PathBuf>,
+    /// Print the sum of the files that shards have written with --results
+    #[arg(long, group = "what", value_name = "FILE", num_args = 1..)]
+    pub merge: Vec<PathBuf>,
+}
+
+/// The arguments that exclude `--seeds`.
+const SINGLE: [&str; 4] = ["seed", "replay", "mutants", "merge"];
+
+fn minutes(text: &str) -> Result<Duration, String> {
+    let minutes =
+        text.parse::<f64>().ok().and_then(|minutes| Duration::try_from_secs_f64(minutes * 60.0).ok());
+    minutes.ok_or_else(|| "expected a number of minutes, such as 50 or 0.5".into())
 }
 
 fn range(text: &str) -> Result<Range<u64>, String> {

@@ -2,6 +2,7 @@
 //! Tests run them on the normal code, where all checks must pass. Each schedule also names a mutant. The
 //! campaign runs the schedule with this mutant, and then a check must fail.
 
+pub use crate::campaign::shrink::neighbour;
 use crate::faults::schedule::Schedule;
 use std::path::Path;
 
@@ -20,13 +21,4 @@ pub fn saved() -> Result<Vec<(String, Schedule)>, String> {
     }
     saved.sort_by(|a, b| a.0.cmp(&b.0));
     Ok(saved)
-}
-
-/// The same faults, requests and parameters with other random delays. A change of the actors moves everything
-/// by microseconds, so one of these variants (a *neighbour*) may find the bug when the saved schedule no
-/// longer does.
-#[must_use]
-pub fn neighbour(schedule: &Schedule, number: u64) -> Schedule {
-    let parameters_of = schedule.parameters_of.or(Some(schedule.seed));
-    Schedule { seed: schedule.seed + number, parameters_of, ..schedule.clone() }
 }

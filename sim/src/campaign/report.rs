@@ -1,14 +1,8 @@
-//! The summary of many seeds, and the explanation of one that failed.
+//! The summary of many seeds.
 
-use crate::checks::history::CheckOptions;
-use crate::engine::run::run;
-use crate::engine::trace::SharedTraceLog;
 use crate::engine::world::Outcomes;
-use crate::faults::schedule::{FaultClass, Schedule};
-use std::{collections::BTreeMap, fmt::Write, sync::Arc, time::Duration};
-
-/// At least this many events before a failure are printed.
-const EVENTS_SHOWN_MIN: usize = 60;
+use crate::faults::schedule::FaultClass;
+use std::{collections::BTreeMap, fmt::Write, time::Duration};
 
 /// Sums over seeds.
 #[derive(Debug, Default)]
@@ -106,35 +100,4 @@ impl Summary {
 
 fn get(map: &BTreeMap<FaultClass, u64>, class: FaultClass) -> u64 {
     map.get(&class).copied().unwrap_or(0)
-}
-
-/// Runs a failing schedule again with a full trace, and describes the violation, the events before it, and
-/// how to reproduce it.
-#[must_use]
-pub fn explain(schedule: &Schedule, options: CheckOptions, command: &str, lines_shown: usize) -> String {
-    let log = SharedTraceLog::default();
-    let outcomes = run(schedule, options, Some(Arc::clone(&log)));
-    let lines_shown = lines_shown.max(EVENTS_SHOWN_MIN);
-    let mut text = String::new();
-    let _ = writeln!(text, "seed {} has a violation.", schedule.seed);
-    let lines = &log.lock().unwrap_or_else(std::sync::PoisonError::into_inner).lines;
-    let skipped = lines.len().saturating_sub(lines_shown);
-    let _ = writeln!(text, "\nThe last {} events:", lines.len().min(lines_shown));
-    for line in lines.iter().skip(skipped) {
-        let _ = writeln!(text, "  {line}");
-    }
-    match &outcomes.violation {
-        Some(violation) => {
-            let _ = writeln!(text, "\nViolation of {}: {}", violation.checker, violation.text);
-        }
-        None => {
-            let _ = writeln!(
-                text,
-                "\nThe second run found no violation: the simulator is not deterministic here. Please report \
-                 this."
-            );
-        }
-    }
-    let _ = writeln!(text, "\nTo reproduce: {command}");
-    text
 }

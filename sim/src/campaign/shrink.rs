@@ -4,10 +4,12 @@
 use crate::checks::history::CheckOptions;
 use crate::checks::invariants::Checker;
 use crate::clients::script::ScriptStep;
-use crate::engine::clock::{MILLISECOND, Nanos};
+use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::run::run;
 use crate::engine::trace::SharedTraceLog;
 use crate::faults::schedule::{Fault, Schedule, ScheduledFault};
+use crate::recording::words;
+use anstream::println;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
 use std::{
@@ -16,6 +18,14 @@ use std::{
     time::Duration,
 };
 
+/// A candidate runs only this long after the time of the violation.
+const GRACE: Nanos = 5 * SECOND;
+/// Each large cut is tried with this many other random delays.
+const NEIGHBOURS: u64 = 40;
+
+/// Saves a schedule, so that an interrupted shrinking keeps its progress.
+type Save<'a> = dyn Fn(&Schedule) -> Result<(), String> + 'a;
+
 /// A fault or client step that may be removed.
 #[derive(Clone, Debug)]
 enum Part {
@@ -23,23 +33,30 @@ enum Part {
     ScriptStep(ScriptStep),
 }
 
-#[derive(Debug)]
-struct Shrinker {
+struct Shrinker<'a> {
     options: CheckOptions,
     jobs: usize,
     /// The check that found the failure. A violation of another check is another failure.
     checker: Checker,
     /// The smallest schedule that still fails.
     schedule: Schedule,
+    /// The time of its violation; [`Nanos::MAX`] for an assertion.
+    fails_at: Nanos,
     runs: u64,
     bar: ProgressBar,
+    save: &'a Save<'a>,
 }
 
 /// Shrinks a schedule with a violation, with `jobs` runs in parallel.
 ///
 /// # Errors
-/// The schedule has no violation.
-pub fn shrink(schedule: &Schedule, options: CheckOptions, jobs: u16) -> Result<Schedule, String> {
+/// The schedule has no violation, or the result cannot be saved.
+pub fn shrink(
+    schedule: &Schedule,
+    options: CheckOptions,
+    jobs: u16,
+    save: &Save<'_>,
+) -> Result<Schedule, String> {
     let log = SharedTraceLog::default();
     let outcomes = run(schedule, options, Some(Arc::clone(&log)));
     let violation = outcomes.violation.ok_or("this run has no violation, so there is nothing to shrink")?;
@@ -51,22 +68,26 @@ pub fn shrink(schedule: &Schedule, options: CheckOptions, jobs: u16) -> Result<S
         jobs: usize::from(jobs),
         checker: violation.checker,
         schedule: schedule.clone(),
+        fails_at: violation.at,
         runs: 1,
         bar,
+        save,
     };
-    shrinking.print(&format!("violation of {}: {}", violation.checker, violation.text));
+    shrinking.print(&format!("violation of {}: {}", violation.checker, words::plain(&violation.text)));
     if !schedule.scripted {
         let steps = std::mem::take(&mut log.lock().unwrap_or_else(PoisonError::into_inner).steps);
         shrinking.script(steps);
     }
     shrinking.simplify();
+    shrinking.cut();
     shrinking.remove();
     shrinking.shorten();
     shrinking.bar.finish_and_clear();
+    save(&shrinking.schedule)?;
     Ok(shrinking.schedule)
 }
 
-impl Shrinker {
+impl Shrinker<'_> {
     fn print(&self, text: &str) {
         let (faults, steps, runs) = (self.schedule.faults.len(), self.schedule.steps.len(), self.runs);
         let clients =
@@ -85,21 +106,25 @@ impl Shrinker {
             self.runs,
             self.schedule.faults.len() + self.schedule.steps.len()
         ));
-        let (options, checker) = (self.options, self.checker);
-        let fails = |schedule: &Schedule| {
-            run(schedule, options, None).violation.is_some_and(|found| found.checker == checker)
+        let (options, checker, horizon) = (self.options, self.checker, self.fails_at.saturating_add(GRACE));
+        let fails_at = |schedule: &Schedule| {
+            // The second world of a lost quorum runs only if the whole first one passes.
+            let horizon = schedule.lost_quorum_ms.is_none().then_some(horizon);
+            let found = run(&Schedule { horizon, ..schedule.clone() }, options, None).violation;
+            found.filter(|found| found.checker == checker).map(|found| found.at)
         };
-        let failing = thread::scope(|scope| {
+        let ended: Vec<Option<Nanos>> = thread::scope(|scope| {
             let running: Vec<_> =
-                candidates.iter().map(|schedule| scope.spawn(move || fails(schedule))).collect();
-            let ended: Vec<bool> =
-                running.into_iter().map(|run| run.join().expect("a run catches its panics")).collect();
-            ended.iter().position(|fails| *fails)
+                candidates.iter().map(|schedule| scope.spawn(move || fails_at(schedule))).collect();
+            running.into_iter().map(|run| run.join().expect("a run catches its panics")).collect()
         });
-        if let Some(at) = failing {
-            self.schedule = candidates.into_iter().nth(at).expect("it ran");
+        let position = ended.iter().position(Option::is_some)?;
+        self.fails_at = ended[position]?;
+        self.schedule = candidates.into_iter().nth(position).expect("it ran");
+        if let Err(error) = (self.save)(&self.schedule) {
+            self.print(&error);
         }
-        failing
+        Some(position)
     }
 
     fn tries(&mut self, change: impl FnOnce(&mut Schedule)) -> bool {
@@ -126,6 +151,27 @@ impl Shrinker {
         self.tries(|schedule| schedule.lost_quorum_ms = None);
         self.tries(|schedule| schedule.short_log = false);
         self.tries(|schedule| schedule.authenticates = false);
+    }
+
+    /// Removes everything after the violation, and then as many early client steps as possible at once.
+    ///
+    /// A bug that depends on timing disappears with almost any single step, because all later events move.
+    /// With other random delays, it often comes back.
+    fn cut(&mut self) {
+        let end = self.fails_at;
+        self.tries(|schedule| {
+            schedule.faults.retain(|item| item.at_ms * MILLISECOND <= end);
+            schedule.steps.retain(|step| step.at_ns <= end);
+        });
+        let count = self.schedule.steps.len();
+        for kept in [0, 20, 80, 320].into_iter().filter(|kept| *kept < count / 2) {
+            let smaller =
+                Schedule { steps: self.schedule.steps[count - kept..].to_vec(), ..self.schedule.clone() };
+            let variants: Vec<Schedule> = (0..NEIGHBOURS).map(|number| neighbour(&smaller, number)).collect();
+            if variants.chunks(self.jobs).any(|some| self.try_each(some.to_vec()).is_some()) {
+                return self.print(&format!("kept only the last {kept} client steps"));
+            }
+        }
     }
 
     fn parts(&self) -> Vec<Part> {
@@ -197,6 +243,15 @@ impl Shrinker {
         }
         self.print("shortened and rounded the times");
     }
+}
+
+/// The same faults, requests and parameters with other random delays. A change of the actors moves everything
+/// by microseconds, so one of these variants (a *neighbour*) may find the bug when the saved schedule no
+/// longer does.
+#[must_use]
+pub fn neighbour(schedule: &Schedule, number: u64) -> Schedule {
+    let parameters_of = schedule.parameters_of.or(Some(schedule.seed));
+    Schedule { seed: schedule.seed + number, parameters_of, ..schedule.clone() }
 }
 
 /// The fault with its duration number `field` halved. `None` if there is no such duration, or if it is 0.

@@ -225,7 +225,7 @@ impl World {
             auth.root()
         };
         auth.callers.insert(op, caller);
-        self.trace.log(self.now, || format!("operation {op} is asked by {caller:?}"));
+        self.trace.record(|recording| recording.add_caller(self.now, member, op, caller));
         caller
     }
 

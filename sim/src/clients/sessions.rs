@@ -171,8 +171,7 @@ impl World {
 
     fn invoke(&mut self, client: Option<usize>, name: u32, member: usize, op: OpId, request: Request) {
         self.attach(name, member);
-        self.trace
-            .log(self.now, || format!("client {name} asks member {member}, operation {op}: {request:?}"));
+        self.trace.record(|recording| recording.add_call(self.now, member, op, &request));
         self.sessions.history.push(Record::Invoke {
             op,
             client: name,
@@ -427,7 +426,7 @@ impl World {
 
     pub(crate) fn on_reply(&mut self, op: OpId, outcome: Outcome) {
         let Some(operation) = self.sessions.ops.remove(&op) else { return };
-        self.trace.log(self.now, || format!("operation {op} ends: {outcome:?}"));
+        self.trace.record(|recording| recording.add_return(self.now, op, &outcome));
         self.sessions.history.push(Record::Return { op, at: self.now, outcome: outcome.clone() });
         match &outcome {
             Outcome::Ok { response, .. } => {

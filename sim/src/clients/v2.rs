@@ -9,6 +9,7 @@ use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::randomness::Rng;
 use crate::engine::world::{Event, World};
 use crate::member::host::PendingRequest;
+use crate::recording::words;
 use quorate_checker::history::OpId;
 use quorate_core::auth::Caller;
 use quorate_core::command::{Command, Reply, RequestError, prepare};
@@ -194,8 +195,7 @@ impl World {
     }
 
     pub(crate) fn invoke_v2(&mut self, client: usize, member: usize, op: OpId, call: V2Call) {
-        self.trace
-            .log(self.now, || format!("client {client} asks member {member}, v2 operation {op}: {call:?}"));
+        self.trace.record(|recording| recording.add_call(self.now, member, op, &words::debug(&call)));
         let leaves =
             matches!(call, V2Call::Wait { .. }) || self.rng.permille(self.parameters.cancel_permille);
         let max_wait =
@@ -342,7 +342,7 @@ impl World {
         }
         operation.ended = Some((moment, outcome.clone()));
         let client = operation.client;
-        self.trace.log(self.now, || format!("v2 operation {op} ends: {outcome:?}"));
+        self.trace.record(|recording| recording.add_return(self.now, op, &words::debug(&outcome)));
         self.resume_client(client, ActionResult::V2(outcome));
     }
 

@@ -37,9 +37,7 @@ pub(crate) struct Stream {
 impl World {
     pub(crate) fn open_watch(&mut self, client: usize, member: usize, op: OpId, request: Watch) {
         self.attach(client as u32, member);
-        self.trace.log(self.now, || {
-            format!("client {client} watches at member {member}, operation {op}: {request:?}")
-        });
+        self.trace.record(|recording| recording.add_call(self.now, member, op, &request));
         self.sessions.history.push(Record::Invoke {
             op,
             client: client as u32,
@@ -240,7 +238,7 @@ impl World {
             } else {
                 Outcome::Ok { response: Response::Watch { revision }, rank: None }
             };
-            self.trace.log(self.now, || format!("watch {op} is open: {outcome:?}"));
+            self.trace.record(|recording| recording.add_return(self.now, op, &outcome));
             self.sessions.history.push(Record::Return { op, at: self.now, outcome: outcome.clone() });
             if matches!(outcome, Outcome::Refused(_)) {
                 self.sessions.watches.get_mut(&op).expect("just seen").ended = true;
@@ -257,7 +255,7 @@ impl World {
     }
 
     fn deliver(&mut self, op: OpId, delivery: Delivery) {
-        self.trace.log(self.now, || format!("watch {op}: {delivery:?}"));
+        self.trace.record(|recording| recording.add_delivery(self.now, op, &delivery));
         self.sessions.history.push(Record::Delivered { watch: op, at: self.now, delivery: delivery.clone() });
         let stream = self.sessions.watches.get_mut(&op).expect("a watch");
         let client = stream.client;
@@ -297,6 +295,7 @@ impl World {
             stream.ended = true;
             let client = stream.client;
             let outcome = Outcome::Refused(Refused::Other("connection refused".into()));
+            self.trace.record(|recording| recording.add_return(self.now, op, &outcome));
             self.sessions.history.push(Record::Return { op, at: self.now, outcome: outcome.clone() });
             self.resume_client(client, ActionResult::Outcome(outcome));
         }

@@ -73,7 +73,7 @@ impl RecoveryState {
 impl World {
     pub(crate) fn on_phase(&mut self, phase: Phase) {
         self.phase = phase;
-        self.trace.log(self.now, || format!("phase: {phase:?}"));
+        self.trace.record(|recording| recording.add_phase(self.now, phase, &self.schedule));
         let timeout = self.parameters.election;
         match phase {
             Phase::Chaos => {}

@@ -1,16 +1,13 @@
-//! The trace of a run. A 128-bit hash over all events is always computed. Lines of text are recorded only if
-//! the caller asks for them.
+//! The trace of a run. A 128-bit hash over all events is always computed. The events themselves are recorded
+//! only if the caller asks for them.
 
 use crate::clients::script::ScriptStep;
 use crate::engine::clock::Nanos;
+use crate::recording::Recording;
 use std::{
-    collections::VecDeque,
     fmt,
     sync::{Arc, Mutex, PoisonError},
 };
-
-/// The maximum number of lines kept.
-pub const LINES_MAX: usize = 100_000;
 
 /// A rolling 128-bit hash that distinguishes two runs. It is not cryptographic.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -54,8 +51,8 @@ impl fmt::Display for Hash128 {
 /// The recorded trace of a run.
 #[derive(Debug, Default)]
 pub struct TraceLog {
-    /// The last [`LINES_MAX`] events.
-    pub lines: VecDeque<String>,
+    /// The first world, and the one after a lost quorum.
+    pub worlds: Vec<Recording>,
     /// Every step of every client.
     pub steps: Vec<ScriptStep>,
 }
@@ -73,6 +70,9 @@ pub struct Trace {
 impl Trace {
     #[must_use]
     pub fn new(log: Option<SharedTraceLog>) -> Self {
+        if let Some(log) = &log {
+            log.lock().unwrap_or_else(PoisonError::into_inner).worlds.push(Recording::default());
+        }
         Self { hash: Hash128::default(), log, ignores_steps: false }
     }
 
@@ -84,12 +84,15 @@ impl Trace {
     /// Adds a line if the trace is recorded.
     #[inline]
     pub fn log(&self, at: Nanos, line: impl FnOnce() -> String) {
+        self.record(|recording| recording.add_line(at, &line()));
+    }
+
+    /// Calls `record` if the trace is recorded.
+    #[inline]
+    pub fn record(&self, record: impl FnOnce(&mut Recording)) {
         if let Some(log) = &self.log {
-            let lines = &mut log.lock().unwrap_or_else(PoisonError::into_inner).lines;
-            if lines.len() == LINES_MAX {
-                lines.pop_front();
-            }
-            lines.push_back(format!("{:>12.6} {}", at as f64 / 1e9, line()));
+            let mut log = log.lock().unwrap_or_else(PoisonError::into_inner);
+            record(log.worlds.last_mut().expect("each trace adds its world"));
         }
     }
 

@@ -93,7 +93,7 @@ pub(crate) enum Event {
 
 impl Event {
     /// The member whose process must run for this event, and its incarnation (`None`: any).
-    fn runs_in(&self, world: &World) -> Option<(usize, Option<u64>)> {
+    pub(crate) fn runs_in(&self, world: &World) -> Option<(usize, Option<u64>)> {
         match self {
             Self::Arrive { to, .. } => Some((*to, None)),
             Self::PeerClosed { member, incarnation, .. }
@@ -472,9 +472,10 @@ impl World {
                 self.loss = Nanos::MAX;
             }
             self.now = at;
-            self.rng.seek(at);
-            self.network.seek(at);
-            self.members.iter_mut().for_each(|host| host.seek(at));
+            let place = self.schedule.redraw.map_or(at, |redraw| redraw.shift(at));
+            self.rng.seek(place);
+            self.network.seek(place);
+            self.members.iter_mut().for_each(|host| host.seek(place));
             self.events += 1;
             self.trace.hash.mix(at);
             self.trace.hash.mix(event.kind());
@@ -489,11 +490,13 @@ impl World {
                     continue;
                 }
             }
+            self.record_event(&event);
             self.dispatch(event);
+            self.record_members();
             if let Some(found) = self.checks.found() {
                 return Some(found);
             }
-            if self.done {
+            if self.done || self.schedule.horizon.is_some_and(|horizon| self.now > horizon) {
                 return None;
             }
             if self.now > WORLD_END {

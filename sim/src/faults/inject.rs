@@ -45,7 +45,7 @@ impl World {
     pub(crate) fn on_fault(&mut self, item: usize) {
         let fault = self.schedule.faults[item].fault.clone();
         let class = fault.class();
-        self.trace.log(self.now, || format!("fault: {fault:?}"));
+        self.trace.record(|recording| recording.add_fault(self.now, &fault, &self.schedule));
         self.sessions.history.push(Record::Fault { at: self.now, what: format!("{fault:?}") });
         self.fault_counters.fired(class);
         match fault {
@@ -311,7 +311,6 @@ impl World {
             return;
         }
         let fault = self.schedule.faults[item].fault.clone();
-        self.trace.log(self.now, || format!("over: {fault:?}"));
         match fault {
             Fault::Pause { member, .. } => self.resume(member),
             Fault::SlowDisk { member, .. } => self.members[member].slow.retain(|slow| slow.0 != item),
@@ -393,7 +392,7 @@ impl World {
 
     /// Ends all faults and restarts every member that can run.
     pub(crate) fn heal(&mut self) {
-        self.trace.log(self.now, || "all is healed".into());
+        self.trace.log(self.now, || "all faults are healed".into());
         self.network.remove_disturbances();
         self.storm = (0, 0);
         self.snapshot_faults.disarm();

@@ -30,6 +30,7 @@ use crate::faults::operator;
 use crate::faults::schedule::{Change, Fault, FaultClass, Schedule, ScheduledFault};
 use crate::member::connections::Connections;
 use crate::member::host::Member;
+use crate::recording::words::names;
 use quorate_checker::history::{OpId, Record};
 use quorate_core::command::{Command, decode_command};
 use quorate_core::feature_level::FeatureLevel;
@@ -269,7 +270,9 @@ impl Remains {
             world.members[member] = host;
             world.stop_copy(member);
         }
-        world.trace.log(self.at, || format!("only the disks of members {spared:?} are left"));
+        world.trace.log(self.at, || {
+            format!("the quorum is lost: only the disks of {} are left", names(spared.clone()))
+        });
         let release = release(&self.facts, self.schedule.members, world.parameters.upgrades, &mut rng);
         world.continued = Some(Continued::new(release, self.newest));
 
@@ -302,7 +305,12 @@ impl Remains {
             return Some(world);
         };
         let members = newest_members(&log, state.configuration()).cloned().unwrap_or_default();
-        world.trace.log(self.at, || format!("member {survivor} continues as {:?}", log.identity));
+        world.trace.log(self.at, || {
+            format!(
+                "member {survivor} of cluster {} continues as cluster {}",
+                world.cluster, log.identity.cluster
+            )
+        });
         world.cluster = log.identity.cluster;
         world.checks.continue_from(self.facts, survivor, end.index);
         world.continue_operator(members, end.index, OPS_START);
@@ -327,6 +335,8 @@ impl Remains {
             short_log: first.short_log,
             without_leases: first.without_leases,
             authenticates: first.authenticates,
+            redraw: first.redraw,
+            horizon: first.horizon,
             faults: first.faults.iter().filter(|item| item.fault == Fault::Tiny).cloned().collect(),
             ..Schedule::default()
         }

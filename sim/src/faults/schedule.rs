@@ -13,6 +13,7 @@
 use crate::clients::script::ScriptStep;
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::network::MEMBERS_MAX;
+use crate::engine::randomness::Redraw;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::{fmt, path::Path};
@@ -655,6 +656,12 @@ pub struct Schedule {
     /// The mutant that this schedule finds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mutant: Option<String>,
+    /// Set only while [`crate::story::odds`] repeats a run.
+    #[serde(skip)]
+    pub redraw: Option<Redraw>,
+    /// The run ends at this time. Set only while a failing run is repeated many times.
+    #[serde(skip)]
+    pub horizon: Option<Nanos>,
     /// Clients execute `steps` and nothing else.
     #[serde(default, skip_serializing_if = "is_false")]
     pub scripted: bool,

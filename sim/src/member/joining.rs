@@ -126,7 +126,7 @@ impl World {
         host.joining = None;
         if place.identity.member != host.id {
             let id = place.identity.member;
-            return self.checks.report(Checker::Membership, || format!("member {member} joins as {id}"));
+            return self.checks.report(Checker::Membership, || format!("member {member} joins as n{id}"));
         }
         host.place_from_members = Some((host.incarnation, place.configuration));
         self.start(member);

@@ -31,7 +31,6 @@ impl World {
         if late && significant {
             self.fault_counters.mattered(FaultClass::DelayTail);
         }
-        self.trace.log(self.now, || format!("{from} -> {to}: {envelope}"));
         self.send_to_log_half(to, LogInput::Peer(envelope));
     }
 
@@ -51,7 +50,9 @@ impl World {
         }
         // Messages on a cut link are counted as lost by [`crate::engine::network::Network::send`].
         if self.network.cut(member, to).is_none() && !self.connects(member, to) {
-            return self.trace.log(self.now, || format!("{member} -> {to}: not connected: {envelope}"));
+            return self
+                .trace
+                .record(|recording| recording.add_lost_message(self.now, &envelope, "no connection"));
         }
         if let Message::Raft(RaftMessage::Append { entries, .. }) = &envelope.message
             && self.parameters.tiny
@@ -65,7 +66,7 @@ impl World {
                 self.members[member].process.as_mut().and_then(|process| process.appends_left.as_mut())
         {
             if *left == 0 {
-                self.trace.log(self.now, || format!("{member} -> {to}: lost to a storm: {envelope}"));
+                self.trace.record(|recording| recording.add_lost_message(self.now, &envelope, "lost"));
                 return;
             }
             *left -= 1;
@@ -81,10 +82,7 @@ impl World {
         }
         let late = transmission.cause == Some(FaultClass::DelayTail)
             && transmission.arrivals[0].is_some_and(|at| at - self.now > self.parameters.heartbeat);
-        if transmission.arrivals[0].is_none() {
-            self.trace
-                .log(self.now, || format!("{member} -> {to}: lost to {:?}: {envelope}", transmission.cause));
-        }
+        self.trace.record(|recording| recording.add_message(self.now, &envelope, &transmission));
         if let Some(at) = transmission.arrivals[1] {
             self.at(
                 at,

@@ -85,7 +85,7 @@ impl World {
         if let StoreCrash::WillNotOpen = store {
             self.members[member].rotten = true;
         }
-        self.trace.log(self.now, || format!("member {member} dies: disk so far {disk:?}, store {store:?}"));
+        self.trace.record(|recording| recording.add_death(self.now, member, power_lost));
         self.checks.on_crash(member);
         self.break_connections(&process);
         self.network.close_connections(member);
@@ -222,6 +222,7 @@ impl World {
                 self.checks.on_install(member, *last);
             }
         }
+        self.record_members();
         self.observe(member);
         let incarnation = self.members[member].incarnation;
         for effect in out.drain(..) {
@@ -368,6 +369,7 @@ impl World {
     }
 
     fn execute(&mut self, member: usize, effect: LogEffect) {
+        self.record_log_effect(member, &effect);
         match effect {
             LogEffect::Wal(work) => self.on_wal_work(member, work),
             LogEffect::Send(envelope) => self.send(member, envelope),
@@ -392,6 +394,7 @@ impl World {
     }
 
     fn execute_state(&mut self, member: usize, effect: StateEffect<MemoryStore>) {
+        self.record_state_effect(member, &effect);
         match effect {
             StateEffect::Store(work) => self.on_store_work(member, work),
             StateEffect::Publish(view) => self.on_publish(member, view),
@@ -409,7 +412,6 @@ impl World {
     }
 
     fn on_member_event(&mut self, member: usize, event: MemberEvent) {
-        self.trace.log(self.now, || format!("member {member}: {event}"));
         match event {
             MemberEvent::RoleChanged { term, role, .. } => {
                 self.members[member].process.as_mut().expect("runs").role = role;
@@ -420,7 +422,7 @@ impl World {
             MemberEvent::InvalidMessage { peer, .. } if !self.is_member(self.name(peer)) => {}
             MemberEvent::InvalidMessage { peer, reason } => {
                 self.checks.report(Checker::Health, || {
-                    format!("member {member} rejects a message of {peer}, which is correct: {reason}")
+                    format!("member {member} rejects a message of n{peer}, which is correct: {reason}")
                 });
             }
             MemberEvent::LogDamaged(_) if self.members[member].rotten => {

@@ -141,9 +141,12 @@ impl World {
         let others = log.as_ref().ok().and_then(start::has_others).unwrap_or(!has_changed_flags);
         let decision =
             start::decide(log.as_ref().map_or_else(|(found, _)| *found, LogFound::of), found, others);
-        self.trace.log(self.now, || {
-            format!("member {member} finds {found:?} and {:?}: {decision:?}", log.as_ref().map(LogFound::of))
-        });
+        if !matches!(decision, Start::GoOn | Start::BeginAsNew) {
+            let log = log.as_ref().map(LogFound::of);
+            self.trace.log(self.now, || {
+                format!("member {member} finds state {found:?}, log {log:?}: {decision:?}")
+            });
+        }
         if let Start::Refuse(refused) = decision {
             return self.on_start_refused(member, refused, &log.err().map(|(_, why)| why), &state);
         }
@@ -210,18 +213,11 @@ impl World {
         machine: Machine<MemoryStore>,
         has_changed_flags: bool,
     ) {
-        if recovered.torn_tail.is_some() {
+        if let Some(tail) = &recovered.torn_tail {
+            self.trace
+                .log(self.now, || format!("member {member} truncates a torn tail of its log: {tail:?}"));
             self.fault_counters.mattered(FaultClass::Torn);
         }
-        self.trace.log(self.now, || {
-            let (incarnation, term, base, cut) =
-                (recovered.incarnation, recovered.term, recovered.base, &recovered.torn_tail);
-            format!(
-                "member {member} starts: boot {incarnation}, term {term}, log from {base}, applied {}, cut \
-                 {cut:?}",
-                machine.applied().index
-            )
-        });
         let host = &self.members[member];
         let is_placed =
             host.place_from_members.as_ref().is_some_and(|(incarnation, _)| *incarnation == host.incarnation);

@@ -26,7 +26,7 @@ impl VoteOnce {
             return Err((
                 Checker::VoteOnce,
                 format!(
-                    "member {member} voted for both {} and {to} in term {term}",
+                    "member {member} voted for both n{} and n{to} in term {term}",
                     vote.unwrap_or_default()
                 ),
             ));

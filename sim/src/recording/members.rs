@@ -1,0 +1,574 @@
+//! Follows each member from outside, and notes the changes of its role, log, disk and state.
+
+use super::{Kind, Lane, Recording, contents, words};
+use crate::engine::clock::Nanos;
+use crate::engine::world::{Event, World};
+use crate::member::host::{Process, StoreTask};
+use quorate_checker::history::OpId;
+use quorate_core::auth::{Caller, ROOT};
+use quorate_core::command::{Command, decode_with_header};
+use quorate_core::consensus::{Entry, Payload, Role};
+use quorate_core::member::{
+    LocalRequestId, LogEffect, MemberEvent, StateEffect, StoreWork, ToStateHalf, WalWork,
+};
+use quorate_core::storage::MemoryStore;
+use quorate_core::types::{LogIndex, WriteNumber};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// A process gets at most this many notes that its state differs, because differences spread.
+const DIFFERENCES_MAX: usize = 3;
+
+/// The state of a member at one time.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Sample {
+    pub at: Nanos,
+    pub member: usize,
+    /// `None` while the member is down.
+    pub role: Option<Role>,
+    pub term: u64,
+    pub leader: Option<usize>,
+    /// The first and the last index of the log, and the last one that the disk has synced.
+    pub first: u64,
+    pub last: u64,
+    pub synced: u64,
+    pub committed: u64,
+    pub applied: u64,
+    pub revision: i64,
+    pub compacted: i64,
+    pub membership: String,
+}
+
+impl Sample {
+    pub const COLUMNS: [&str; 9] =
+        ["member", "role", "term", "log", "synced", "committed", "applied", "revision", "membership"];
+
+    pub(super) fn stopped(&self, at: Nanos) -> Self {
+        Self { at, role: None, leader: None, ..self.clone() }
+    }
+
+    #[must_use]
+    pub fn role_text(&self) -> String {
+        match (self.role, self.leader) {
+            (None, _) => "down".into(),
+            (Some(Role::Follower), Some(leader)) => format!("follows {}", Lane::Member(leader)),
+            (Some(role), _) => role.to_string(),
+        }
+    }
+
+    /// A cell for each of [`Self::COLUMNS`].
+    #[must_use]
+    pub fn cells(&self) -> [String; 9] {
+        [
+            Lane::Member(self.member).to_string(),
+            self.role_text(),
+            self.term.to_string(),
+            if self.last < self.first {
+                format!("after {}", self.last)
+            } else {
+                format!("{} to {}", self.first, self.last)
+            },
+            self.synced.to_string(),
+            self.committed.to_string(),
+            self.applied.to_string(),
+            format!("{} to {}", self.compacted.max(1), self.revision),
+            self.membership.clone(),
+        ]
+    }
+}
+
+/// The recorder's knowledge of one member.
+#[derive(Debug, Default)]
+pub(super) struct Tracker {
+    sample: Sample,
+    /// The term of each entry of the log.
+    terms: BTreeMap<u64, u64>,
+    /// Writes to the log that are not synced, each with the term and the last index that it covers.
+    writes: VecDeque<(WriteNumber, u64, u64)>,
+    synced_term: u64,
+    /// The term and the index of the newest acknowledgement.
+    acknowledged: (u64, u64),
+    /// The applied index of each batch in the queue of the state store, of the last written batch, and of the
+    /// last synced one.
+    batches: VecDeque<u64>,
+    state_written: u64,
+    state_synced: u64,
+    /// The index of the last snapshot that was installed.
+    installed: u64,
+    /// The items in which the state has differed from that of other members, and the number of such notes.
+    differing: BTreeSet<String>,
+    differences: usize,
+}
+
+impl Tracker {
+    /// A remark if a message promises a term or an index that the disk does not have yet.
+    pub(super) fn unsynced(&self, term: u64, index: u64) -> String {
+        if index > self.sample.synced {
+            format!(", although its log is synced only up to index {}", self.sample.synced)
+        } else if term > self.synced_term {
+            format!(", although its disk still has term {}", self.synced_term)
+        } else {
+            String::new()
+        }
+    }
+
+    pub(super) fn acknowledge(&mut self, term: u64, index: u64) -> String {
+        let (before_term, before) = std::mem::replace(&mut self.acknowledged, (term, index));
+        let known = if before_term == term { before } else { before.min(self.sample.committed) };
+        let new =
+            if index > known { words::entries(known + 1, index) } else { format!("index {index} again") };
+        format!("acknowledges {new}{}", self.unsynced(term, index))
+    }
+}
+
+impl World {
+    /// Notes the changes of all members since the last call.
+    #[inline]
+    pub(crate) fn record_members(&self) {
+        self.trace.record(|recording| {
+            for (member, host) in self.members.iter().enumerate() {
+                if let Some(process) = &host.process {
+                    Observer { world: self, recording, member, process }.follow();
+                }
+            }
+        });
+    }
+
+    /// Notes an event before it is dispatched.
+    #[inline]
+    pub(crate) fn record_event(&self, event: &Event) {
+        self.trace.record(|recording| {
+            (recording.now, recording.turn) = (self.now, None);
+            if let Some((member, _)) = event.runs_in(self)
+                && let Some(process) = &self.members[member].process
+            {
+                Observer { world: self, recording, member, process }.on_event(event);
+            }
+        });
+    }
+
+    #[inline]
+    pub(crate) fn record_log_effect(&self, member: usize, effect: &LogEffect) {
+        self.record_at(member, |observer| observer.on_log_effect(effect));
+    }
+
+    #[inline]
+    pub(crate) fn record_state_effect(&self, member: usize, effect: &StateEffect<MemoryStore>) {
+        self.record_at(member, |observer| observer.on_state_effect(effect));
+    }
+
+    #[inline]
+    fn record_at(&self, member: usize, record: impl FnOnce(&mut Observer<'_>)) {
+        self.trace.record(|recording| {
+            if let Some(process) = &self.members[member].process {
+                record(&mut Observer { world: self, recording, member, process });
+            }
+        });
+    }
+}
+
+impl Recording {
+    pub fn add_death(&mut self, at: Nanos, member: usize, power_lost: bool) {
+        let (name, tracker) = (Lane::Member(member), self.tracker(member));
+        let cause = if power_lost { "in a power cut" } else { "but its page cache survives" };
+        let Sample { last, synced, applied, term, .. } = tracker.sample;
+        let text = format!(
+            "{name} dies {cause}. Term {term}, synced {}; log up to index {last}, synced {synced}; state at \
+             index {applied}, written {}, synced {}",
+            tracker.synced_term, tracker.state_written, tracker.state_synced
+        );
+        tracker.sample = tracker.sample.stopped(at);
+        let sample = tracker.sample.clone();
+        self.samples.push(sample);
+        self.add(at, name, Kind::Restart, text);
+    }
+
+    pub(super) fn tracker(&mut self, member: usize) -> &mut Tracker {
+        if self.trackers.len() <= member {
+            self.trackers.resize_with(member + 1, Tracker::default);
+        }
+        &mut self.trackers[member]
+    }
+
+    /// The role of a member and its progress.
+    pub(super) fn standing(&mut self, member: usize) -> String {
+        let Tracker { sample, terms, .. } = self.tracker(member);
+        let Sample { term, committed, applied, .. } = *sample;
+        let older = terms.get(&committed).filter(|older| **older < term);
+        let older = older.map_or_else(String::new, |older| format!(" from the older term {older}"));
+        format!("{} in term {term}, commit index {committed}{older}, applied {applied}", sample.role_text())
+    }
+
+    pub fn add_caller(&mut self, at: Nanos, member: usize, op: OpId, caller: Caller) {
+        let text = format!("operation {op} is sent as {}", self.caller(caller));
+        self.add(at, Lane::Member(member), Kind::Service, text);
+    }
+
+    /// The name of a caller. The name of a deleted user stays known.
+    fn caller(&self, caller: Caller) -> String {
+        match caller {
+            Caller::User(id) => self.users.get(&id).map_or_else(
+                || format!("the unknown user {}", id.0),
+                |name| format!("user {name:?} (id {})", id.0),
+            ),
+            other => format!("{other:?}"),
+        }
+    }
+}
+
+/// Looks at one running member.
+struct Observer<'a> {
+    world: &'a World,
+    recording: &'a mut Recording,
+    member: usize,
+    process: &'a Process,
+}
+
+impl Observer<'_> {
+    fn note(&mut self, kind: Kind, predicate: &str) {
+        let name = Lane::Member(self.member);
+        self.recording.add(self.world.now, name, kind, format!("{name} {predicate}"));
+    }
+
+    fn tracker(&mut self) -> &mut Tracker {
+        self.recording.tracker(self.member)
+    }
+
+    fn follow(&mut self) {
+        let (status, view) = (self.process.log.status(), &self.process.view);
+        let old = self.tracker().sample.clone();
+        let mut new = Sample {
+            member: self.member,
+            role: Some(self.process.role),
+            term: status.term.0,
+            leader: status.leader.map(words::index),
+            first: status.first.0,
+            last: self.process.log.consensus().last().index.0,
+            committed: status.committed.0,
+            applied: view.applied().index.0,
+            revision: view.revision().0,
+            compacted: view.compact_revision().0,
+            membership: words::configuration(self.process.log.consensus().configuration()),
+            ..old
+        };
+        if old.role.is_none() {
+            self.on_start(&mut new);
+        } else {
+            if new.leader == Some(self.member) && (old.leader, old.term) != (new.leader, new.term) {
+                self.note(
+                    Kind::Leadership,
+                    &format!("becomes leader in term {}; {}", new.term, new.membership),
+                );
+            }
+            new.synced = self.follow_disk(old.synced, &new);
+            self.follow_commit(&old, &new);
+            self.follow_state(&old, &new);
+        }
+        if new != old {
+            new.at = self.world.now;
+            self.recording.samples.push(new.clone());
+            self.tracker().sample = new;
+        }
+    }
+
+    fn on_start(&mut self, new: &mut Sample) {
+        let consensus = self.process.log.consensus();
+        let Sample { term, first, last, applied, revision, .. } = *new;
+        let terms = (first..=last).filter_map(|index| Some((index, consensus.term_at(LogIndex(index))?.0)));
+        let terms: BTreeMap<u64, u64> = terms.collect();
+        self.recording.entries.extend(terms.iter().map(|(index, term)| (*index, *term)));
+        // Data that has survived in the page cache is not synced yet.
+        let old = std::mem::take(self.tracker());
+        new.synced = old.sample.synced.min(last);
+        *self.tracker() = Tracker {
+            terms,
+            synced_term: old.synced_term.min(term),
+            state_written: applied,
+            state_synced: old.state_synced.min(applied),
+            ..Tracker::default()
+        };
+        let (boot, membership) = (self.process.incarnation, &new.membership);
+        let text = format!(
+            "starts as incarnation {boot}. Term {term}; log from index {first} to {last}; state at index \
+             {applied} with revision {revision}; {membership}"
+        );
+        self.note(Kind::Restart, &text);
+        self.compare_state();
+    }
+
+    /// Notes dropped, new and synced entries. Returns the last synced index.
+    fn follow_disk(&mut self, mut synced: u64, new: &Sample) -> u64 {
+        let consensus = self.process.log.consensus();
+        let is_gone = |(index, term): &(&u64, &u64)| {
+            **index > new.last || consensus.term_at(LogIndex(**index)).is_some_and(|now| now.0 != **term)
+        };
+        let gone = self.tracker().terms.iter().rev().take_while(is_gone).last().map(|(index, _)| *index);
+        if let Some(first) = gone {
+            let dropped = self.tracker().terms.split_off(&first);
+            let (last, _) = dropped.last_key_value().expect("it has the first");
+            self.note(Kind::Replication, &format!("drops {} from its log", words::entries(first, *last)));
+            self.tracker().writes.iter_mut().for_each(|write| write.2 = write.2.min(first - 1));
+            synced = synced.min(first - 1);
+        }
+        let known = self.tracker().terms.last_key_value().map_or(0, |(index, _)| *index);
+        let added = (known + 1..=new.last).filter_map(|index| consensus.entry(LogIndex(index)));
+        self.on_entries(&added.collect::<Vec<_>>());
+        let waiting = self.process.writes.front().map(|write| write.number);
+        let is_done = |write: &mut (WriteNumber, u64, u64)| waiting.is_none_or(|number| write.0 < number);
+        while let Some((_, term, last)) = self.tracker().writes.pop_front_if(is_done) {
+            if std::mem::replace(&mut self.tracker().synced_term, term) < term {
+                self.note(Kind::Role, &format!("has synced term {term}"));
+            }
+            if last > synced {
+                self.note(Kind::Replication, &format!("has synced {}", words::entries(synced + 1, last)));
+                synced = last;
+            }
+        }
+        synced
+    }
+
+    fn on_entries(&mut self, entries: &[&Entry]) {
+        let mut copied = Vec::new();
+        for entry in entries {
+            let (index, term) = (entry.id.index.0, entry.id.term.0);
+            self.tracker().terms.insert(index, term);
+            if self.recording.entries.insert((index, term)) {
+                let payload = self.payload(&entry.payload);
+                self.note(Kind::Proposal, &format!("appends entry {index} in term {term}: {payload}"));
+            } else {
+                copied.push(entry.id);
+            }
+        }
+        if let (Some(first), Some(last)) = (copied.first(), copied.last()) {
+            let entries = words::entries(first.index.0, last.index.0);
+            let of = if first.term == last.term { "of" } else { "up to" };
+            self.note(Kind::Replication, &format!("copies {entries} {of} term {}", last.term));
+        }
+    }
+
+    fn payload(&mut self, payload: &Payload) -> String {
+        let (request, bytes) = match payload {
+            Payload::Empty => return "the empty entry of a new leader".into(),
+            Payload::Configuration { configuration, .. } => {
+                let (membership, standing) = (words::configuration(configuration), self.standing());
+                return format!("membership change to {membership} ({standing})");
+            }
+            Payload::Command { request, command } => (request, command),
+        };
+        let Ok((command, header)) = decode_with_header(bytes) else { return "an invalid command".into() };
+        let op = self.world.sessions.proposed.get(request);
+        let call =
+            op.and_then(|op| self.recording.notes.iter().rev().find(|note| note.kind == Kind::Call(*op)));
+        let mut text = match (op, call.and_then(|call| call.text.split_once(": ")), &command) {
+            (Some(op), Some((_, call)), _) => format!("{call} (operation {op}, request {request})"),
+            (_, _, Command::Compact(compact)) => format!("auto-compaction at revision {}", compact.revision),
+            _ => words::command(&command),
+        };
+        let caller = self.recording.caller(header.caller);
+        if header.caller != Caller::Anonymous && !caller.contains(ROOT) {
+            text += &format!(", as {caller}");
+        }
+        text.extend(header.time.map(|time| format!(", at cluster time {} ms", time.0)));
+        text
+    }
+
+    fn follow_commit(&mut self, old: &Sample, new: &Sample) {
+        if new.first > old.first {
+            let (first, synced) = (new.first, self.tracker().state_synced);
+            let text =
+                format!("releases its log before index {first}; its state is synced at index {synced}");
+            self.note(Kind::Store, &text);
+        }
+        if new.committed <= old.committed {
+            return;
+        }
+        let entries = words::entries(old.committed + 1, new.committed);
+        if new.leader != Some(self.member) {
+            return self.note(Kind::Replication, &format!("learns of the commit of {entries}"));
+        }
+        self.tracker().sample.synced = new.synced;
+        let term = self.tracker().terms.get(&new.committed).copied();
+        let holds = |tracker: &Tracker| {
+            tracker.sample.synced >= new.committed && tracker.terms.get(&new.committed).copied() == term
+        };
+        let holders = self.recording.trackers.iter().enumerate().filter(|(_, tracker)| holds(tracker));
+        let holders = words::names(holders.map(|(member, _)| member));
+        let older = term.filter(|term| *term != new.term);
+        let older = older.map_or_else(String::new, |term| format!(", the last from the older term {term},"));
+        let Sample { term, membership, .. } = new;
+        let text =
+            format!("commits {entries}{older} as leader of term {term}. Synced on {holders}; {membership}");
+        self.note(Kind::Commit, &text);
+    }
+
+    fn follow_state(&mut self, old: &Sample, new: &Sample) {
+        if new.applied == old.applied {
+            return;
+        }
+        let mut text = words::entries(old.applied + 1, new.applied);
+        let is_snapshot = self.tracker().installed == new.applied;
+        text = format!("{} {text}", if is_snapshot { "gets from a snapshot" } else { "applies" });
+        match new.revision - old.revision {
+            0 => {}
+            1 => text += &format!(", making revision {}", new.revision),
+            _ => text += &format!(", making revisions {} to {}", old.revision + 1, new.revision),
+        }
+        if new.compacted != old.compacted {
+            text += &format!(", and has compacted at revision {}", new.compacted);
+        }
+        self.note(Kind::Apply, &text);
+        self.compare_state();
+    }
+
+    /// Compares the state with the first one that any member had at the same applied index.
+    fn compare_state(&mut self) {
+        let view = &self.process.view;
+        self.recording.users.extend(view.auth().users().map(|(name, user)| (user.id, name.to_owned())));
+        let (index, ours) = (view.applied().index.0, contents::of(view));
+        let Some((other, theirs)) = self.recording.contents.get(&index).filter(|_| index > 0) else {
+            self.recording.contents.insert(index, (self.member, ours));
+            return;
+        };
+        let names = contents::differing(&ours, theirs);
+        let tracker = &mut self.recording.trackers[self.member];
+        if names.is_subset(&tracker.differing) || tracker.differences == DIFFERENCES_MAX {
+            return;
+        }
+        let name = Lane::Member(self.member).to_string();
+        let other = if *other == self.member { format!("{name} earlier") } else { words::names([*other]) };
+        let items = contents::compare(&names, [(&name, &ours), (&other, theirs)]);
+        tracker.differing.extend(names);
+        tracker.differences += 1;
+        self.note(Kind::Anomaly, &format!("has a different state after entry {index} than {other}:{items}"));
+    }
+
+    fn on_event(&mut self, event: &Event) {
+        let inputs = match event {
+            Event::RunLog { .. } => {
+                format!("the inputs of its log half {}", words::list(&self.process.inbox))
+            }
+            Event::RunState { .. } => {
+                format!("the inputs of its state half {}", words::list(&self.process.state_inbox))
+            }
+            Event::Request { op } | Event::V2Request { op } | Event::Chunk { op, .. } => {
+                format!("operation {op}")
+            }
+            _ => format!("{event:?}").split(' ').take(1).collect(),
+        };
+        self.recording.turn = Some(format!("{} was handling {inputs}", Lane::Member(self.member)));
+        match event {
+            Event::Request { op } | Event::V2Request { op } | Event::WatchOpen { op } => {
+                let (standing, revision) = (self.standing(), self.process.view.revision());
+                let size = self.world.parameters.member.quota_bytes.map_or_else(String::new, |quota| {
+                    format!(", {} of {quota} bytes used", self.process.stored_bytes)
+                });
+                self.note(
+                    Kind::Service,
+                    &format!("receives operation {op} ({standing}, revision {revision}{size})"),
+                );
+            }
+            Event::Chunk { op, .. } => {
+                let revision = self.process.view.revision();
+                self.note(
+                    Kind::Service,
+                    &format!("reads a further chunk of operation {op} (its revision is {revision})"),
+                );
+            }
+            Event::StoreDone { .. } => self.on_store_done(),
+            _ => {}
+        }
+    }
+
+    fn on_store_done(&mut self) {
+        let task = self.process.tasks.front();
+        let tracker = self.tracker();
+        let text = match task {
+            Some(StoreTask::Persist(..)) => {
+                tracker.state_written = tracker.batches.pop_front().unwrap_or_default();
+                return;
+            }
+            Some(StoreTask::Sync) => {
+                tracker.state_synced = tracker.state_written;
+                format!("has synced its state at index {}", tracker.state_synced)
+            }
+            Some(StoreTask::SyncState(state)) => format!("has synced the received state {state}"),
+            Some(StoreTask::SwitchState(state)) => {
+                (tracker.state_written, tracker.state_synced) = (tracker.installed, tracker.installed);
+                format!("has switched to the received state {state}")
+            }
+            _ => return,
+        };
+        self.note(Kind::Store, &text);
+    }
+
+    fn on_log_effect(&mut self, effect: &LogEffect) {
+        match effect {
+            LogEffect::Wal(WalWork::Write { number, .. }) => {
+                let Sample { term, last, .. } = self.tracker().sample;
+                self.tracker().writes.push_back((*number, term, last));
+            }
+            LogEffect::State(ToStateHalf::Serve { local_id, index, .. }) => {
+                self.note_request(*local_id, &format!("gets read index {index} for"), "");
+            }
+            LogEffect::State(ToStateHalf::Install { last, .. }) => {
+                self.tracker().installed = last.index.0;
+                self.note(Kind::Milestone, &format!("installs a snapshot at {}", words::position(*last)));
+            }
+            // [`Self::follow`] has noted a new leader before its first entry.
+            LogEffect::Event(
+                MemberEvent::RoleChanged { role: Role::Leader, .. } | MemberEvent::NoLongerFresh,
+            ) => {}
+            LogEffect::Event(MemberEvent::RoleChanged { term, role, leader }) => {
+                let of = leader.map(|leader| format!(" of n{leader}")).unwrap_or_default();
+                if self.process.role == Role::Leader {
+                    self.note(Kind::Leadership, &format!("steps down and becomes {role}{of} in term {term}"));
+                } else {
+                    self.note(Kind::Role, &format!("becomes {role}{of} in term {term}"));
+                }
+            }
+            LogEffect::Event(MemberEvent::Compacting(_)) => {
+                self.note(Kind::Store, &format!("starts {effect}"))
+            }
+            LogEffect::Event(MemberEvent::Opened) => self.note(Kind::Role, "has synced its incarnation"),
+            LogEffect::Event(event) => self.note(Kind::Milestone, &format!("reports: {event}")),
+            LogEffect::Answer(local_id, answer, _) => self.on_answer(*local_id, answer.as_ref().err()),
+            LogEffect::Fatal(reason) => self.note(Kind::Milestone, &format!("stops itself: {reason}")),
+            _ => {}
+        }
+    }
+
+    fn on_state_effect(&mut self, effect: &StateEffect<MemoryStore>) {
+        match effect {
+            StateEffect::Store(StoreWork::Persist { applied, .. }) => {
+                self.tracker().batches.push_back(applied.index.0);
+                self.note(Kind::Store, &format!("writes its state at index {}", applied.index));
+            }
+            StateEffect::Store(StoreWork::Retire { table, below }) => {
+                let synced = self.tracker().state_synced;
+                let text = format!(
+                    "deletes {table:?} rows below {below} for good; its state is synced at index {synced}"
+                );
+                self.note(Kind::Store, &text);
+            }
+            StateEffect::Answer(local_id, answer, _) => self.on_answer(*local_id, answer.as_ref().err()),
+            StateEffect::Fatal(reason) => self.note(Kind::Milestone, &format!("stops itself: {reason}")),
+            _ => {}
+        }
+    }
+
+    fn on_answer(&mut self, local_id: LocalRequestId, error: Option<&impl std::fmt::Debug>) {
+        let error =
+            error.map_or_else(String::new, |error| format!(" with the error {}", words::debug(error)));
+        self.note_request(local_id, "answers", &error);
+    }
+
+    fn note_request(&mut self, local_id: LocalRequestId, verb: &str, rest: &str) {
+        if let Some(op) = self.process.pending.get(&local_id).and_then(|pending| pending.op) {
+            let standing = self.standing();
+            self.note(Kind::Service, &format!("{verb} operation {op}{rest} ({standing})"));
+        }
+    }
+
+    fn standing(&mut self) -> String {
+        self.recording.standing(self.member)
+    }
+}

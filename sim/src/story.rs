@@ -1,0 +1,150 @@
+//! The story of a run: the broken promise, the facts that contradict it, and the events that led there.
+
+pub mod odds;
+mod page;
+mod promises;
+mod selection;
+mod subjects;
+mod terminal;
+mod thread;
+mod timeline;
+
+use crate::checks::history::{CheckOptions, CheckOutcome, check_history};
+use crate::checks::invariants::{Checker, Violation};
+use crate::engine::clock::{MILLISECOND, Nanos};
+use crate::engine::parameters::Parameters;
+use crate::engine::run::run;
+use crate::engine::trace::SharedTraceLog;
+use crate::engine::world::Outcomes;
+use crate::faults::schedule::Schedule;
+use crate::recording::{Note, Recording, words};
+use odds::Odds;
+use selection::Selection;
+use std::sync::{Arc, PoisonError};
+
+/// Longer texts of events are cut. The facts are never cut.
+const LETTERS_MAX: usize = 240;
+
+#[derive(Debug)]
+pub struct Story {
+    /// One sentence: the broken promise, or that none was broken.
+    title: String,
+    /// The rule that holds in a correct cluster.
+    promise: String,
+    /// The words of the check that failed.
+    verdict: String,
+    /// The size and the settings of the cluster.
+    setting: String,
+    /// The time of the violation, or the end of a run without one.
+    pub moment: Nanos,
+    checker: Option<Checker>,
+    recording: Recording,
+    selection: Selection,
+    pub odds: Option<Odds>,
+    /// The command that repeats the run. It names a planted mutant, so it is always shown last.
+    command: String,
+}
+
+impl Story {
+    /// Runs the schedule again, and records it. `expected`: the outcome of the run without a recording.
+    #[must_use]
+    pub fn of(schedule: &Schedule, options: CheckOptions, expected: &Outcomes, command: String) -> Self {
+        let (outcomes, recording) = record(schedule, options);
+        let violation = outcomes.violation.as_ref();
+        let (title, promise, mut verdict) = match violation {
+            Some(Violation { checker, text, .. }) => {
+                let promise = promises::of(*checker);
+                (promise.broken.into(), promise.rule.into(), words::plain(text))
+            }
+            None => passed(&outcomes),
+        };
+        let checker = violation.map(|violation| violation.checker);
+        let selection = Selection::of(&recording, checker, &verdict);
+        verdict = break_lines(&verdict);
+        if (outcomes.hash, &outcomes.violation) != (expected.hash, &expected.violation) {
+            let first = expected.violation.as_ref().map_or("no violation", |violation| &violation.text);
+            verdict += &format!("\nThe run was not repeatable. Please report this. At first it had: {first}");
+        }
+        let (moment, setting) = (selection.moment, setting(schedule));
+        Self { title, promise, verdict, setting, moment, checker, recording, selection, odds: None, command }
+    }
+
+    /// The last events of the run.
+    #[must_use]
+    pub fn last_notes(&self, count: usize) -> &[Note] {
+        &self.recording.notes[self.recording.notes.len().saturating_sub(count)..]
+    }
+
+    fn notes<'a>(&'a self, places: impl IntoIterator<Item = &'a usize>) -> impl Iterator<Item = &'a Note> {
+        places.into_iter().map(|place| &self.recording.notes[*place])
+    }
+
+    fn heading_of_verdict(&self) -> String {
+        match self.checker {
+            Some(checker) => format!("At {}, the check {checker} found", words::seconds(self.moment)),
+            None => "The checks found".into(),
+        }
+    }
+
+    const fn heading_of_events(&self) -> &'static str {
+        if self.checker.is_some() { "How it came about" } else { "Faults, crashes and leaders" }
+    }
+}
+
+/// Runs a schedule. Returns the recording of the world that has the violation, or else of the first world.
+fn record(schedule: &Schedule, options: CheckOptions) -> (Outcomes, Recording) {
+    let log = SharedTraceLog::default();
+    let outcomes = run(schedule, options, Some(Arc::clone(&log)));
+    let mut worlds =
+        std::mem::take(&mut log.lock().unwrap_or_else(PoisonError::into_inner).worlds).into_iter();
+    let mut recording = worlds.next().unwrap_or_default();
+    // The history of the first world is checked only after the second world has run.
+    let is_of_first = |violation: &Violation| match check_history(&outcomes.recorded, options) {
+        CheckOutcome::Failed(_, text) => text == violation.text,
+        CheckOutcome::Passed | CheckOutcome::Undecided(_) => false,
+    };
+    if let (Some(second), Some(violation)) = (worlds.next(), &outcomes.violation)
+        && !is_of_first(violation)
+    {
+        recording.continue_with(second);
+    }
+    recording.finish();
+    (outcomes, recording)
+}
+
+/// Puts the two sides of a long contradiction below each other, and cuts the lines about the log around it.
+fn break_lines(verdict: &str) -> String {
+    let line = |line: &str| match line.len() {
+        ..=LETTERS_MAX => line.to_owned(),
+        _ if line.starts_with("  ") => words::shorten(line, LETTERS_MAX),
+        _ => line.replace(", but ", ",\nbut ").replace(" should have ", "\nshould have "),
+    };
+    verdict.lines().map(line).collect::<Vec<_>>().join("\n")
+}
+
+/// The title, the promise and the verdict of a run without a violation.
+fn passed(outcomes: &Outcomes) -> (String, String, String) {
+    let Outcomes { operations, elections, .. } = outcomes;
+    let counts = format!("no violation in {operations} operations and {elections} elections");
+    let promise = "The invariants hold after every step, and every response fits the committed log.".into();
+    match &outcomes.undecided {
+        Some(text) => ("The history could not be decided".into(), promise, format!("{counts}, but {text}")),
+        None => ("No promise was broken".into(), promise, counts),
+    }
+}
+
+fn setting(schedule: &Schedule) -> String {
+    let Parameters { heartbeat, election, member, .. } = Parameters::draw(schedule);
+    let quota = member.quota_bytes.map_or_else(String::new, |bytes| format!(", quota {bytes} bytes"));
+    format!(
+        "Seed {}: {} members, heartbeat {} ms, election timeout {} ms, retention {}{quota}",
+        schedule.seed,
+        schedule.members,
+        heartbeat / MILLISECOND,
+        election / MILLISECOND,
+        words::debug(&member.retention),
+    )
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,92 @@
+//! A story as one HTML page that loads nothing else. The text needs no script; the timeline does.
+
+use super::odds::Odds;
+use super::timeline::{ms, tone};
+use super::{LETTERS_MAX, Story};
+use crate::engine::clock::Nanos;
+use crate::recording::{Note, Sample, words};
+
+const TIMELINE: &str = include_str!("../../../web/console/timeline.js");
+const SCRIPT: &str = include_str!("page.js");
+const STYLE: &str = include_str!("page.css");
+
+impl Story {
+    #[must_use]
+    pub fn page(&self) -> String {
+        let [title, setting, promise, verdict, command] =
+            [&self.title, &self.setting, &self.promise, &self.verdict, &self.command]
+                .map(|text| escape(text));
+        let tone = if self.checker.is_some() { "bad" } else { "good" };
+        let remarks =
+            self.selection.remarks.iter().map(|text| format!("<p class=remark>{}</p>", escape(text)));
+        let facts = self.list(self.notes(&self.selection.facts), usize::MAX) + &remarks.collect::<String>();
+        let (found, events) = (self.heading_of_verdict(), self.heading_of_events());
+        let facts = section("The facts", &facts);
+        let events = section(events, &self.list(self.notes(&self.selection.events), LETTERS_MAX));
+        let last = self.list(self.notes(&self.selection.last), LETTERS_MAX);
+        let last = section("The last steps of the members involved", &last);
+        let odds = section(
+            "When did it become inevitable?",
+            &self.odds.iter().map(|odds| self.chart(odds)).collect::<String>(),
+        );
+        let columns: String =
+            Sample::COLUMNS.iter().map(|name| format!("<th scope=col>{name}</th>")).collect();
+        // Inside a script element, no text may look like a tag.
+        let data = self.timeline().to_string().replace('<', "\\u003c");
+        format!(
+            include_str!("page.html"),
+            title = title,
+            setting = setting,
+            promise = promise,
+            verdict = verdict,
+            command = command,
+            tone = tone,
+            found = found,
+            facts = facts,
+            events = events,
+            last = last,
+            odds = odds,
+            columns = columns,
+            data = data,
+            timeline = TIMELINE,
+            script = SCRIPT,
+            style = STYLE
+        )
+    }
+
+    fn list<'a>(&self, notes: impl Iterator<Item = &'a Note>, letters_max: usize) -> String {
+        let row = |note: &Note| {
+            let is_fact = self.notes(&self.selection.facts).any(|fact| std::ptr::eq(fact, note));
+            let class = if is_fact { "fact" } else { tone(note) };
+            let (time, text) = (words::seconds(note.at), escape(&words::shorten(&note.text, letters_max)));
+            format!(
+                "<li class={class}><button data-at={}>{time}</button> <span>{text}</span></li>\n",
+                ms(note.at)
+            )
+        };
+        let rows: String = notes.map(row).collect();
+        if rows.is_empty() { rows } else { format!("<ol>\n{rows}</ol>") }
+    }
+
+    fn chart(&self, odds: &Odds) -> String {
+        let row = |(from, failures): (&Nanos, &usize)| {
+            let class = if odds.step().is_some_and(|(_, to)| to == *from) { "fact" } else { "muted" };
+            let (at, time, runs) = (ms(*from), words::seconds(*from), odds.runs);
+            format!(
+                "<li class={class}><button data-at={at}>{time}</button> <label><progress max={runs} \
+                 value={failures}></progress> {failures} of {runs}</label></li>\n"
+            )
+        };
+        let rows: String = odds.failures.iter().map(row).collect();
+        let events = self.list(self.notes_of_step(odds), LETTERS_MAX);
+        format!("<p>{}</p><ol>{rows}</ol><p><strong>{}</strong></p>{events}", Odds::METHOD, odds.conclusion())
+    }
+}
+
+fn section(heading: &str, body: &str) -> String {
+    if body.is_empty() { String::new() } else { format!("<section><h2>{heading}</h2>\n{body}</section>") }
+}
+
+fn escape(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+}

@@ -1,0 +1,201 @@
+//! The promise behind each check, in plain words.
+
+use crate::checks::invariants::Checker;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Promise {
+    pub(super) focus: Focus,
+    pub(super) broken: &'static str,
+    pub(super) rule: &'static str,
+}
+
+/// The kind of events that explains a violation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Focus {
+    /// Replication and elections, at all members.
+    Log,
+    /// The disk and the state store of a member.
+    Storage,
+    /// The way of a request through the cluster.
+    Request,
+    /// The commands that changed a state.
+    State,
+    /// Revisions, which the verdict names without the word.
+    Revisions,
+    Auth,
+    /// All members: the verdict names no cause.
+    Cluster,
+}
+
+/// For a check that has no row in [`PROMISES`].
+pub(super) const GENERAL: Promise =
+    Promise { focus: Focus::Cluster, broken: "A check has failed", rule: "Every check passes in every run." };
+
+pub(super) fn of(checker: Checker) -> Promise {
+    let row = PROMISES.iter().find(|(of, ..)| *of == checker);
+    row.map_or(GENERAL, |&(_, focus, broken, rule)| Promise { focus, broken, rule })
+}
+
+const PROMISES: &[(Checker, Focus, &str, &str)] = &[
+    (
+        Checker::ElectionSafety,
+        Focus::Log,
+        "Two members lead in the same term",
+        "A term has at most one leader.",
+    ),
+    (
+        Checker::LogMatching,
+        Focus::Log,
+        "Two logs differ although they have the same entry",
+        "Logs that have an entry with the same index and term are equal up to this entry.",
+    ),
+    (
+        Checker::LeaderCompleteness,
+        Focus::Log,
+        "A new leader lacks a committed entry",
+        "A committed entry is in the log of every later leader.",
+    ),
+    (
+        Checker::StateMachineSafety,
+        Focus::Log,
+        "The committed log contradicts itself",
+        "All members commit the same entry at an index, and each request is committed at most once.",
+    ),
+    (
+        Checker::CommittedIsDurable,
+        Focus::Log,
+        "A committed entry is not on the disks of a quorum",
+        "An entry is committed only after a majority of the voters has synced it. In a joint configuration, \
+         this holds for both sets of voters.",
+    ),
+    (
+        Checker::AppliedAtMostCommitted,
+        Focus::Log,
+        "A member has applied an entry that is not committed",
+        "A member applies only committed entries.",
+    ),
+    (
+        Checker::VoteOnce,
+        Focus::Log,
+        "A member has forgotten its vote or its term",
+        "A member votes at most once in a term, and keeps its vote and its term across a crash.",
+    ),
+    (
+        Checker::DurableLogSurvives,
+        Focus::Storage,
+        "Synced entries did not survive a restart",
+        "Entries that a member has counted as synced are in its log after any crash.",
+    ),
+    (
+        Checker::RevisionMonotone,
+        Focus::State,
+        "The revision went back",
+        "Revisions only grow, and no revision is used for different data.",
+    ),
+    (
+        Checker::ReadSeesCommitted,
+        Focus::Request,
+        "A linearizable read returned stale data",
+        "A linearizable read sees every entry that was committed before the read arrived.",
+    ),
+    (
+        Checker::Health,
+        Focus::Storage,
+        "A member failed, and no fault explains it",
+        "A member stops, discards data or rejects a peer only if a fault has given it a reason.",
+    ),
+    (
+        Checker::Assertion,
+        Focus::Storage,
+        "An assertion in the code has failed",
+        "No sequence of faults and requests makes a member panic.",
+    ),
+    (
+        Checker::Linearizability,
+        Focus::Request,
+        "A response contradicts the committed log",
+        "Each operation takes effect at most once, between its call and its return. A rejected operation \
+         has no effect.",
+    ),
+    (
+        Checker::Watch,
+        Focus::State,
+        "A watch delivered wrong events, or missed some",
+        "A watch delivers every requested change from its start on, once and in order, or is cancelled.",
+    ),
+    (
+        Checker::Digests,
+        Focus::State,
+        "The states of members differ",
+        "Members that have applied the same entries have the same state, and only a member that differs \
+         from a quorum counts as diverged.",
+    ),
+    (
+        Checker::Liveness,
+        Focus::Cluster,
+        "The cluster does not make progress",
+        "While a quorum is connected, the cluster keeps a leader and serves requests, and members catch up.",
+    ),
+    (
+        Checker::Quota,
+        Focus::Request,
+        "A member accepted a write beyond its quota",
+        "Every member rejects a write for which its state store has no room.",
+    ),
+    (
+        Checker::StateBehindLog,
+        Focus::Storage,
+        "The stored state and the log of a member do not fit together",
+        "After any crash, the log has the last entry of the stored state, and all entries after it.",
+    ),
+    (
+        Checker::IncarnationGate,
+        Focus::Storage,
+        "A member sent a message before its start was on disk",
+        "A member sends nothing before its new incarnation is synced, so that it never reuses a request id.",
+    ),
+    (
+        Checker::V2,
+        Focus::State,
+        "The v2 API contradicts the committed log",
+        "Every v2 response and event follows from the log, and the cluster time advances steadily.",
+    ),
+    (
+        Checker::Leases,
+        Focus::Request,
+        "A lease did not last as promised",
+        "A lease lasts for its time to live after its last acknowledged renewal, and expires soon after. A \
+         response about a lease was true at some moment of its call.",
+    ),
+    (
+        Checker::Membership,
+        Focus::Cluster,
+        "The members of the cluster are not those in the log",
+        "Each member lists and accepts exactly the members of the committed log, with their own data.",
+    ),
+    (
+        Checker::Retention,
+        Focus::Revisions,
+        "Auto-compaction ignored the retention",
+        "Auto-compaction keeps all history within the retention, and eventually removes older history.",
+    ),
+    (
+        Checker::Locks,
+        Focus::Revisions,
+        "A lock or an election has the wrong owner",
+        "The owner is the client with the oldest key in the queue. It is notified, and its fencing token \
+         is the revision at which this key was created.",
+    ),
+    (
+        Checker::Chunks,
+        Focus::Request,
+        "The chunks of a range do not add up",
+        "The chunks of a range are together the range at one revision, with the size that was announced.",
+    ),
+    (
+        Checker::Auth,
+        Focus::Auth,
+        "A permission was not enforced correctly",
+        "Each command, response and watch event obeys the users and roles at its place in the log.",
+    ),
+];

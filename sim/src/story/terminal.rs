@@ -1,0 +1,76 @@
+//! A story as text for a terminal.
+
+use super::odds::Odds;
+use super::{LETTERS_MAX, Story};
+use crate::recording::{Note, Sample, words};
+
+/// The width of a bar for 100 %.
+const BAR: usize = 25;
+
+impl Story {
+    /// The verdict and the facts.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        let hint = "Add --explain for the events that led there, or --report FILE.html for a timeline.";
+        format!("{}\n{hint}\nTo reproduce: {}\n", self.head(), self.command)
+    }
+
+    #[must_use]
+    pub fn explanation(&self) -> String {
+        let row = |place: &usize| {
+            let mark = if self.selection.facts.contains(place) { '>' } else { ' ' };
+            line(mark, &self.recording.notes[*place], LETTERS_MAX)
+        };
+        let sections = [
+            (self.heading_of_events(), self.selection.events.iter().map(row).collect()),
+            ("The members at that moment", self.members()),
+            ("The last steps of the members involved", self.selection.last.iter().map(row).collect()),
+            ("When did it become inevitable?", self.odds.iter().map(|odds| self.bars(odds)).collect()),
+        ];
+        let sections: String = sections.iter().map(|(heading, body)| section(heading, body)).collect();
+        format!("{}{sections}\nTo reproduce: {}\n", self.head(), self.command)
+    }
+
+    fn head(&self) -> String {
+        let indent = |text: &String| format!("  {}\n", text.replace('\n', "\n  "));
+        let facts = self.notes(&self.selection.facts).map(|note| line('>', note, usize::MAX));
+        let facts: String = facts.chain(self.selection.remarks.iter().map(indent)).collect();
+        format!(
+            "{}\n{}\n{}{}{}",
+            self.title.to_uppercase(),
+            self.setting,
+            section("The promise", &indent(&self.promise)),
+            section(&self.heading_of_verdict(), &indent(&self.verdict)),
+            section("The facts", &facts)
+        )
+    }
+
+    fn members(&self) -> String {
+        let samples = self.recording.samples_at(self.moment).into_iter().map(Sample::cells);
+        let rows: Vec<_> = [Sample::COLUMNS.map(String::from)].into_iter().chain(samples).collect();
+        let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
+        let cell = |(column, text): (usize, &String)| format!("  {text:<0$}", width(column));
+        rows.iter()
+            .map(|row| row.iter().enumerate().map(cell).collect::<String>().trim_end().to_owned() + "\n")
+            .collect()
+    }
+
+    fn bars(&self, odds: &Odds) -> String {
+        let bar = |(from, failures): (&u64, &usize)| {
+            let bar = "#".repeat((failures * BAR).div_ceil(odds.runs));
+            format!("  {:>10}  {bar:<BAR$} {failures} of {}\n", words::seconds(*from), odds.runs)
+        };
+        let bars: String = odds.failures.iter().map(bar).collect();
+        let events: String = self.notes_of_step(odds).map(|note| line(' ', note, LETTERS_MAX)).collect();
+        format!("  {}\n{bars}  {}\n{events}", Odds::METHOD, odds.conclusion())
+    }
+}
+
+fn section(heading: &str, body: &str) -> String {
+    if body.is_empty() { String::new() } else { format!("\n{heading}\n{body}") }
+}
+
+fn line(mark: char, note: &Note, letters_max: usize) -> String {
+    let text = words::shorten(&note.to_string(), letters_max);
+    format!("{mark} {}\n", text.replace('\n', "\n                "))
+}
