@@ -12,6 +12,7 @@ use crate::engine::randomness::Rng;
 use crate::engine::world::{Event, Phase, World};
 use crate::faults::schedule::{Change, Fault, FaultClass};
 use crate::member::host::Member;
+use crate::member::joining::initial_cluster;
 use quorate_checker::history::OpId;
 use quorate_core::auth::Caller;
 use quorate_core::command::{Command, Member as Listed, MemberAttributes, Reply, RequestError, prepare};
@@ -211,12 +212,14 @@ impl World {
                 if added.is_empty() {
                     return Vec::new();
                 }
-                // No API of production offers this change. The joint configuration ends only after most of
-                // the new voters run, but the members that ran before may not list them yet. So the new
-                // voters cannot ask those members, and get the list of members from the operator.
+                // The change cannot be committed before a new voter runs, so the operator starts the new
+                // voters at once, with the intended members in their flags.
+                let mut intended = self.operator.members.without_outgoing().peer_urls;
+                intended.retain(|member, _| !removed.contains(member));
+                intended.extend(added.clone());
                 for member in added.keys() {
                     let member = self.name(*member);
-                    self.members[member].place_from_operator = true;
+                    self.members[member].initial_cluster = Some(initial_cluster(intended.clone()));
                     self.start_soon(member);
                 }
                 vec![MembershipChange::Replace { removed, added }]

@@ -13,7 +13,7 @@ use quorate_core::consensus::Configuration;
 use quorate_core::machine::View;
 use quorate_core::member::LogInput;
 use quorate_core::storage::MemoryStore;
-use quorate_core::types::{LogId, LogIndex, MemberId, Monotonic};
+use quorate_core::types::{ClusterId, LogId, LogIndex, MemberId, Monotonic};
 use quorate_core::wal::Recovered;
 use std::{collections::BTreeMap, time::Duration};
 
@@ -65,6 +65,11 @@ impl Connections {
 
     pub fn configure(&mut self, configuration: &Configuration) {
         self.addresses.configure(configuration);
+    }
+
+    #[must_use]
+    pub const fn cluster(&self) -> ClusterId {
+        self.identity.cluster
     }
 
     #[must_use]

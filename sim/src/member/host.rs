@@ -9,10 +9,11 @@ use crate::faults::old_copy::OldCopy;
 use crate::faults::schedule::FaultClass;
 use crate::member::connections::Connections;
 use crate::member::disk::SimDisk;
+use crate::member::joining::InitialCluster;
 use crate::member::start::Mislaid;
 use crate::member::store::SimStore;
 use quorate_checker::history::OpId;
-use quorate_core::consensus::{Configuration, Entry, Role};
+use quorate_core::consensus::{Entry, Role};
 use quorate_core::joining::Joining;
 use quorate_core::lease::LeaseCall;
 use quorate_core::member::{
@@ -82,12 +83,8 @@ pub struct Member {
     pub has_failed_log_read: bool,
     /// The process is asking the other members for its id and the list of members.
     pub joining: Option<Joining>,
-    /// The operator has given the process its id and the list of members.
-    pub place_from_operator: bool,
-    /// The members with their addresses, as the process printed them when it could not join.
-    pub printed_members: Option<BTreeMap<String, Vec<String>>>,
-    /// The incarnation in which the process received its id from other members, and the members at that time.
-    pub place_from_members: Option<(u64, Configuration)>,
+    /// The members in the flags of a joining member. They stay the same until the operator changes them.
+    pub initial_cluster: Option<InitialCluster>,
     pub fail_next_sync: Option<Nanos>,
     /// The next apply that reads the state store fails.
     pub fail_next_apply: bool,
@@ -138,9 +135,7 @@ impl Member {
             left_behind: false,
             has_failed_log_read: false,
             joining: None,
-            place_from_operator: false,
-            printed_members: None,
-            place_from_members: None,
+            initial_cluster: None,
             fail_next_sync: None,
             fail_next_apply: false,
             wall_fault: None,

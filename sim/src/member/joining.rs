@@ -1,5 +1,5 @@
-//! New members ask the running cluster for their id, as in production. Their operator gives them the current
-//! list of members.
+//! New members ask the running cluster for their id, as in production. Their operator only writes their
+//! flags, and corrects the flags if the process ends with an error.
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
@@ -12,6 +12,8 @@ use quorate_core::joining::{
     ASK_AGAIN_AFTER, CONFIRM_TIMEOUT, ClusterReply, JOIN_TIMEOUT, JoinError, Joining, Place,
 };
 use quorate_core::member::{Answer, Body, LogInput, Request};
+use quorate_core::types::MemberId;
+use quorate_core::wal::Identity;
 use std::collections::BTreeMap;
 
 /// Client number of new members. Each operation id also has the numbers of the new member and of the member
@@ -20,6 +22,14 @@ const JOINING_CLIENT: u64 = 4_000;
 /// The minimum pause before a process that could not join is restarted.
 const PAUSE: Nanos = 300 * MILLISECOND;
 
+/// The value of `--initial-cluster`: the name and the peer URLs of each member.
+pub(crate) type InitialCluster = BTreeMap<String, Vec<String>>;
+
+/// The simulated operator names each member after its id.
+pub(crate) fn initial_cluster(members: impl IntoIterator<Item = (MemberId, Vec<String>)>) -> InitialCluster {
+    members.into_iter().map(|(id, urls)| (id.to_string(), urls)).collect()
+}
+
 /// Whether a new member sent this operation.
 pub(crate) const fn is_op(op: OpId) -> bool {
     op / 1_000_000 == JOINING_CLIENT
@@ -27,19 +37,12 @@ pub(crate) const fn is_op(op: OpId) -> bool {
 
 impl World {
     /// A member without entries asks all others for its *place* (its id and the list of members), and starts
-    /// once it has an answer.
-    pub(crate) fn begin_joining(&mut self, member: usize) {
-        let (id, incarnation) = (self.members[member].id, self.members[member].incarnation);
-        let listed = self.operator.members.without_outgoing();
-        if !listed.contains(id) {
-            return self
-                .trace
-                .log(self.now, || format!("member {member} is on no list, and nobody starts it"));
-        }
-        let listed = || listed.peer_urls.iter().map(|(id, urls)| (id.to_string(), urls.clone())).collect();
-        let flags: BTreeMap<String, Vec<String>> =
-            self.members[member].printed_members.take().unwrap_or_else(listed);
-        let joining = Joining::new(flags, id.to_string());
+    /// once it has an answer. `known`: the identity in the log of an earlier start.
+    pub(crate) fn begin_joining(&mut self, member: usize, known: Option<Identity>) {
+        let listed = self.listed_with(member);
+        let host = &mut self.members[member];
+        let (flags, incarnation) = (host.initial_cluster.get_or_insert(listed).clone(), host.incarnation);
+        let joining = Joining::new(flags, host.id.to_string()).known_as(known);
         let others: Vec<usize> = joining.others().map(|(name, _)| self.named(name)).collect();
         self.members[member].joining = Some(joining);
         for of in others {
@@ -47,6 +50,13 @@ impl World {
             self.after(latency, Event::RequestPlace { member, incarnation, of });
         }
         self.after(JOIN_TIMEOUT.as_nanos() as Nanos, Event::GiveUpJoining { member, incarnation });
+    }
+
+    /// The flags that an operator writes from the output of `member list`, with the new member itself.
+    fn listed_with(&self, member: usize) -> InitialCluster {
+        let host = &self.members[member];
+        let listed = self.operator.members.without_outgoing().peer_urls;
+        initial_cluster(listed.into_iter().chain([(host.id, peer_urls(host.id, host.moves))]))
     }
 
     fn named(&self, name: &str) -> usize {
@@ -74,11 +84,7 @@ impl World {
         let has_leader =
             self.members[of].process.as_ref().is_some_and(|process| process.log.status().leader.is_some());
         if roster.needs_no_quorum(has_leader) {
-            return self.on_place_answer(
-                member,
-                of,
-                Ok(ClusterReply::Members(roster.describe(self.cluster))),
-            );
+            return self.on_place_answer(member, of, Ok(self.describe(of, &roster)));
         }
         let committed = self.checks.committed();
         let deadline = Some(self.members[of].clock.now(self.now).monotonic + CONFIRM_TIMEOUT);
@@ -99,11 +105,16 @@ impl World {
         let (member, of) = (other / 1_000, other % 1_000);
         let logged = self.logged_roster(of);
         let answer = match answer {
-            Ok(_) => ClusterReply::Members(self.roster(of).describe(self.cluster)),
-            Err(_) if logged.has_newcomers() => ClusterReply::Members(logged.describe(self.cluster)),
+            Ok(_) => self.describe(of, &self.roster(of)),
+            Err(_) if logged.has_newcomers() => self.describe(of, &logged),
             Err(error) => ClusterReply::Unknown(format!("{error:?}")),
         };
         self.on_place_answer(member, of, Ok(answer));
+    }
+
+    fn describe(&self, member: usize, roster: &Roster) -> ClusterReply {
+        let process = self.members[member].process.as_ref().expect("only while it runs");
+        ClusterReply::Members(roster.describe(process.connections.cluster()))
     }
 
     fn logged_roster(&self, member: usize) -> Roster {
@@ -124,12 +135,11 @@ impl World {
     fn use_place(&mut self, member: usize, place: Place) {
         let host = &mut self.members[member];
         host.joining = None;
-        if place.identity.member != host.id {
-            let id = place.identity.member;
-            return self.checks.report(Checker::Membership, || format!("member {member} joins as {id}"));
+        if place.identity != (Identity { cluster: self.cluster, member: host.id }) {
+            let text = || format!("member {member} joins as {:?}", place.identity);
+            return self.checks.report(Checker::Membership, text);
         }
-        host.place_from_members = Some((host.incarnation, place.configuration));
-        self.start(member);
+        self.start_at(member, Some(place));
     }
 
     pub(crate) fn on_give_up_joining(&mut self, member: usize) {
@@ -144,12 +154,13 @@ impl World {
         self.trace.log(self.now, || format!("member {member} cannot join: {error}"));
         let host = &mut self.members[member];
         host.joining = None;
-        if let JoinError::Differs { running, .. } = error {
-            let members =
-                running.members.iter().map(|member| (member.member.to_string(), member.peer_urls.clone()));
-            host.printed_members = Some(members.collect())
-                .filter(|members: &BTreeMap<_, _>| members.contains_key(&host.id.to_string()));
-        }
+        host.initial_cluster = match error {
+            JoinError::Differs { running, .. } => {
+                let printed = running.members.iter().map(|member| (member.member, member.peer_urls.clone()));
+                Some(initial_cluster(printed)).filter(|flags| flags.contains_key(&host.id.to_string()))
+            }
+            _ => None,
+        };
         if let JoinError::Wiped(_) = error {
             return self.checks.report(Checker::Membership, || {
                 format!("member {member} never had data, but cannot join: {error}")

@@ -13,6 +13,7 @@ use crate::member::process::founders;
 use crate::member::store::SimStore;
 use quorate_core::consensus::{Configuration, Settings};
 use quorate_core::feature_level::FeatureLevel;
+use quorate_core::joining::Place;
 use quorate_core::machine::{Machine, MachineLimits, MachineSettings, stored_applied};
 use quorate_core::member;
 use quorate_core::start::{self, LogFound, Start, StartError, StateFound};
@@ -89,7 +90,13 @@ pub(crate) type NoLog = (LogFound, String);
 impl World {
     /// Starts a process: recovers its log, opens its state, and makes its new incarnation durable.
     pub(crate) fn start(&mut self, member: usize) {
-        if self.members[member].process.is_some() || self.members[member].lost {
+        self.start_at(member, None);
+    }
+
+    /// `place`: the answer of the other members, if this process has asked them.
+    pub(crate) fn start_at(&mut self, member: usize, place: Option<Place>) {
+        let host = &self.members[member];
+        if host.process.is_some() || host.joining.is_some() || host.lost {
             return;
         }
         self.members[member].has_run = true;
@@ -160,7 +167,12 @@ impl World {
         }
         host.state_lost = decision == Start::AwaitState;
         host.mislaid = Mislaid::default();
-        let recovered = log.unwrap_or_else(|_| self.begin_log(member));
+        let has_entries = log.as_ref().is_ok_and(|log| log.planner.end().index > LogIndex(0));
+        if !has_entries && !self.is_founder(member) && place.is_none() {
+            return self.begin_joining(member, log.ok().map(|log| log.identity));
+        }
+        let recovered = log.unwrap_or_else(|_| self.begin_log(member, place.as_ref()));
+        let configuration = self.known_members(member, &recovered, place, has_changed_flags);
         let machine = machine.map_or_else(|| self.open_machine(member, &recovered), Ok);
         let mut machine = machine.expect("an empty store");
         if decision == Start::AwaitState {
@@ -169,7 +181,12 @@ impl World {
         if self.schedule.authenticates {
             machine.observe(self.auth.observer());
         }
-        self.run_process(member, recovered, machine, has_changed_flags);
+        self.run_process(member, recovered, machine, configuration);
+    }
+
+    /// Whether the flags of the member have `--initial-cluster-state=new`.
+    const fn is_founder(&self, member: usize) -> bool {
+        member < self.schedule.members
     }
 
     pub(crate) fn open_machine(
@@ -180,7 +197,7 @@ impl World {
         let host = &self.members[member];
         Machine::open(
             MachineSettings {
-                member: host.id,
+                member: log.identity.member,
                 incarnation: log.incarnation,
                 limits: MachineLimits {
                     feature_level: self.feature_level(member),
@@ -208,7 +225,7 @@ impl World {
         member: usize,
         recovered: Recovered,
         machine: Machine<MemoryStore>,
-        has_changed_flags: bool,
+        configuration: Configuration,
     ) {
         if recovered.torn_tail.is_some() {
             self.fault_counters.mattered(FaultClass::Torn);
@@ -222,19 +239,12 @@ impl World {
                 machine.applied().index
             )
         });
-        let host = &self.members[member];
-        let is_placed =
-            host.place_from_members.as_ref().is_some_and(|(incarnation, _)| *incarnation == host.incarnation);
-        if recovered.planner.end().index == LogIndex(0) && !is_placed && !host.place_from_operator {
-            return self.begin_joining(member);
-        }
-        let configuration = self.known_members(member, &recovered, has_changed_flags);
         let needs_copy = self.needs_copy(member);
         let host = &mut self.members[member];
         let now = host.clock.now(self.now);
         let incarnation = recovered.incarnation;
         let consensus = Settings {
-            member: host.id,
+            member: recovered.identity.member,
             incarnation,
             heartbeat_interval: Duration::from_nanos(self.parameters.heartbeat),
             election_timeout: Duration::from_nanos(self.parameters.election),
@@ -286,19 +296,16 @@ impl World {
 
     /// The members according to log and flags. A new member with an empty log has them from the other
     /// members.
-    fn known_members(&self, member: usize, log: &Recovered, has_changed_flags: bool) -> Configuration {
-        let founds = member < self.schedule.members && log.identity.cluster == CLUSTER;
-        let named = match log.planner.end().index {
-            LogIndex(0) => Some(
-                self.members[member]
-                    .place_from_members
-                    .as_ref()
-                    .map_or(&self.operator.members, |(_, members)| members)
-                    .clone(),
-            ),
-            _ if founds && !has_changed_flags => Some(bootstrap_entries(&founders(self.schedule.members)).1),
-            _ => None,
-        };
+    fn known_members(
+        &self,
+        member: usize,
+        log: &Recovered,
+        place: Option<Place>,
+        has_changed_flags: bool,
+    ) -> Configuration {
+        let founds = self.is_founder(member) && log.identity.cluster == CLUSTER && !has_changed_flags;
+        let founding = || founds.then(|| bootstrap_entries(&founders(self.schedule.members)).1);
+        let named = place.map(|place| place.configuration).or_else(founding);
         start::first_members(log).cloned().or(named).unwrap_or_default()
     }
 
@@ -345,10 +352,15 @@ impl World {
         })
     }
 
-    fn begin_log(&self, member: usize) -> Recovered {
-        let identity = Identity { cluster: self.cluster, member: self.members[member].id };
-        let founds = member < self.schedule.members;
-        let entries = if founds { bootstrap_entries(&founders(self.schedule.members)).0 } else { Vec::new() };
+    /// A founder takes its identity and first entries from its flags, a joining member from its place.
+    fn begin_log(&self, member: usize, place: Option<&Place>) -> Recovered {
+        let (identity, entries) = match place {
+            Some(place) => (place.identity.clone(), Vec::new()),
+            None => (
+                Identity { cluster: CLUSTER, member: self.members[member].id },
+                bootstrap_entries(&founders(self.schedule.members)).0,
+            ),
+        };
         Planner::bootstrap(identity, entries, self.parameters.wal, self.wal_seed(member))
     }
 
