@@ -12,6 +12,7 @@ use crate::campaign::shrink::shrink;
 use crate::checks::history::CheckOptions;
 #[cfg(feature = "mutants")]
 use crate::checks::invariants::Checker;
+use crate::clients::coverage::SEEDS_FOR_ALL_CELLS;
 use crate::engine::run::run;
 use crate::engine::world::Outcomes;
 use crate::faults::nemesis;
@@ -168,6 +169,11 @@ fn run_many(seeds: &Range<u64>, arguments: &Arguments) -> u8 {
     print!("{}", summary.text(begun.elapsed(), arguments.jobs));
     failed.sort_unstable();
     let Some(first) = failed.first() else {
+        let empty = summary.coverage.empty();
+        if summary.seeds >= SEEDS_FOR_ALL_CELLS && !empty.is_empty() {
+            println!("the workload never draws these cells of the API:\n  {}", empty.join("\n  "));
+            return VIOLATION;
+        }
         if summary.undecided > 0 {
             println!("no violation found, but {} seeds are undecided", summary.undecided);
             return UNDECIDED;

@@ -1,8 +1,11 @@
 //! Simulated clients, and their sessions with members.
 
 pub mod chunks;
+pub mod compactions;
 pub mod convert;
+pub mod coverage;
 pub mod locks;
+pub mod requests;
 pub mod script;
 pub mod sessions;
 pub mod v2;

@@ -126,6 +126,33 @@ pub struct Range {
     /// Keys created after this revision are left out; 0: no limit.
     #[serde(default)]
     pub max_create_revision: i64,
+    /// The other filters of the API; 0: no limit.
+    #[serde(default)]
+    pub min_create_revision: i64,
+    #[serde(default)]
+    pub min_mod_revision: i64,
+    #[serde(default)]
+    pub max_mod_revision: i64,
+    /// Any order of the API. If it is set, `order` is ignored.
+    #[serde(default)]
+    pub sort: Option<(SortTarget, SortOrder)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum SortTarget {
+    Key,
+    Version,
+    Create,
+    Mod,
+    Value,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum SortOrder {
+    /// Ascending. Without a filter, only the first keys are sorted: one more than the limit.
+    None,
+    Ascend,
+    Descend,
 }
 
 /// The order of the keys in a response, to which `limit` applies.
@@ -277,6 +304,24 @@ impl Default for Keys {
     /// All keys.
     fn default() -> Self {
         Self { key: vec![0], end: Some(Vec::new()) }
+    }
+}
+
+impl Range {
+    /// The order of the response in the terms of the API.
+    #[must_use]
+    pub fn sorting(&self) -> (SortTarget, SortOrder) {
+        self.sort.unwrap_or(match self.order {
+            Order::Key => (SortTarget::Key, SortOrder::None),
+            Order::CreatedFirst => (SortTarget::Create, SortOrder::Ascend),
+            Order::CreatedLast => (SortTarget::Create, SortOrder::Descend),
+        })
+    }
+
+    #[must_use]
+    pub fn is_filtered(&self) -> bool {
+        [self.min_create_revision, self.max_create_revision, self.min_mod_revision, self.max_mod_revision]
+            != [0; 4]
     }
 }
 

@@ -4,13 +4,10 @@
 //! state can be evaluated again.
 
 use crate::history::{
-    Compare, DeleteRange, Event, Key, KeyValue, Keys, Order, Put, Range, Refused, Relation, Request,
-    Response, Target, Txn, Value,
+    Compare, DeleteRange, Event, Key, KeyValue, Keys, Put, Range, Refused, Relation, Request, Response,
+    SortOrder, SortTarget, Target, Txn, Value,
 };
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The revision of an empty store.
 pub const FIRST_REVISION: i64 = 1;
@@ -333,6 +330,20 @@ fn satisfies(compare: &Compare, stored: Option<&Version>) -> bool {
     }
 }
 
+/// Keys with equal sort values stay in ascending order.
+fn sort(kvs: &mut [KeyValue], target: SortTarget, order: SortOrder) {
+    kvs.sort_by(|a, b| {
+        let ascending = match target {
+            SortTarget::Key => a.key.cmp(&b.key),
+            SortTarget::Version => a.version.cmp(&b.version),
+            SortTarget::Create => a.create_revision.cmp(&b.create_revision),
+            SortTarget::Mod => a.mod_revision.cmp(&b.mod_revision),
+            SortTarget::Value => a.value.cmp(&b.value),
+        };
+        if order == SortOrder::Descend { ascending.reverse() } else { ascending }
+    });
+}
+
 fn key_value(key: &[u8], version: &Version) -> KeyValue {
     KeyValue {
         key: key.to_vec(),
@@ -384,9 +395,10 @@ impl Execution<'_> {
     fn range(&self, range: &Range) -> Response {
         let revision = self.revision();
         let limit = usize::try_from(range.limit).ok().filter(|&limit| limit > 0).unwrap_or(usize::MAX);
-        // With another order or a filter, the limit applies only after all keys are read.
-        let is_plain = range.order == Order::Key && range.max_create_revision == 0;
-        let taken = if is_plain { limit } else { usize::MAX };
+        let (target, order) = range.sorting();
+        // With a sort order or a filter, the limit applies only after all keys are read.
+        let is_plain = order == SortOrder::None && !range.is_filtered();
+        let taken = if is_plain { limit.saturating_add(1) } else { usize::MAX };
         let mut kvs = Vec::new();
         let mut count = 0;
         let mut take = |kv: &dyn Fn() -> KeyValue| {
@@ -401,22 +413,19 @@ impl Execution<'_> {
         } else {
             self.newest(&range.keys).values().for_each(|kv| take(&|| kv.clone()));
         }
-        let mut more = !range.count_only && count > kvs.len();
-        if !is_plain {
-            kvs.retain(|kv| {
-                range.max_create_revision == 0 || kv.create_revision <= range.max_create_revision
-            });
-            match range.order {
-                Order::Key => {}
-                Order::CreatedFirst => kvs.sort_by_key(|kv| kv.create_revision),
-                Order::CreatedLast => kvs.sort_by_key(|kv| Reverse(kv.create_revision)),
-            }
-            more = kvs.len() > limit;
-            kvs.truncate(limit);
-        }
+        let within = |revision, min, max| (min == 0 || revision >= min) && (max == 0 || revision <= max);
+        kvs.retain(|kv| {
+            within(kv.create_revision, range.min_create_revision, range.max_create_revision)
+                && within(kv.mod_revision, range.min_mod_revision, range.max_mod_revision)
+        });
+        sort(&mut kvs, target, order);
+        let more = kvs.len() > limit;
+        kvs.truncate(limit);
         if range.keys_only {
-            // etcd answers this from its index alone, which does not have the lease.
-            kvs.iter_mut().for_each(|kv| (kv.value, kv.lease) = (Value::new(), 0));
+            // Unless it sorts by value, etcd answers this from its index alone, which does not have the lease.
+            let has_lease = target == SortTarget::Value;
+            kvs.iter_mut()
+                .for_each(|kv| (kv.value, kv.lease) = (Value::new(), if has_lease { kv.lease } else { 0 }));
         }
         Response::Range { revision, kvs, more, count: i64::try_from(count).expect("few keys") }
     }

@@ -1,6 +1,7 @@
 //! The summary of many seeds, and the explanation of one that failed.
 
 use crate::checks::history::CheckOptions;
+use crate::clients::coverage::Coverage;
 use crate::engine::run::run;
 use crate::engine::trace::SharedTraceLog;
 use crate::engine::world::Outcomes;
@@ -20,6 +21,7 @@ pub struct Summary {
     pub simulated_s: f64,
     /// Seeds with a history that could not be decided.
     pub undecided: u64,
+    pub coverage: Coverage,
     completed: Vec<u64>,
     /// Number of events and seed of each run: a measure of cost that does not depend on the machine.
     longest: Vec<(u64, u64)>,
@@ -37,6 +39,7 @@ impl Summary {
         self.events += outcomes.events;
         self.simulated_s += outcomes.simulated as f64 / 1e9;
         self.undecided += u64::from(outcomes.undecided.is_some());
+        self.coverage.add(&outcomes.cells);
         self.completed.push(outcomes.completed);
         for (class, times) in &outcomes.fault_counters.fired {
             *self.fired.entry(*class).or_default() += times;
@@ -100,6 +103,7 @@ impl Summary {
                 class.mattered_means()
             );
         }
+        let _ = writeln!(text, "{}", self.coverage.text());
         text
     }
 }

@@ -6,13 +6,15 @@
 mod rules;
 
 use crate::checks::invariants::Checker;
-use crate::clients::workload::KEYS;
+use crate::clients::convert;
+use crate::clients::coverage::CallerKind;
+use crate::clients::requests::{KEYS, LONG_LEASES};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::world::{Event, Phase, World};
-use quorate_checker::history::{Key, OpId, Request, Response};
-use quorate_core::auth::{Auth, AuthChange, Caller, Permission, PermissionKind, ROOT, UserId};
-use quorate_core::command::{ApplyError, Command, KeyRange, prepare};
+use quorate_checker::history::{Key, OpId, Range, Request, Response};
+use quorate_core::auth::{Auth, AuthChange, AuthRevision, Caller, Permission, PermissionKind, ROOT, UserId};
+use quorate_core::command::{ApplyError, Command, KeyRange, decode_with_header, prepare};
 use quorate_core::machine::ApplyObserver;
 use quorate_core::member::Body;
 use quorate_core::types::LogIndex;
@@ -54,7 +56,11 @@ pub(crate) struct AuthChecks {
     pub(crate) denied: BTreeSet<LogIndex>,
     /// The caller of each operation.
     callers: BTreeMap<OpId, Caller>,
+    /// The revision at which each user has logged in last.
+    tokens: BTreeMap<&'static str, AuthRevision>,
     applied: Applied,
+    /// The newest command that any member has applied.
+    decided: LogIndex,
 }
 
 impl AuthChecks {
@@ -65,7 +71,9 @@ impl AuthChecks {
             verdicts: BTreeMap::new(),
             denied: BTreeSet::new(),
             callers: BTreeMap::new(),
+            tokens: BTreeMap::new(),
             applied: Applied::default(),
+            decided: LogIndex(0),
         }
     }
 
@@ -79,6 +87,14 @@ impl AuthChecks {
 
     fn root(&self) -> Caller {
         self.rules_at(LogIndex(u64::MAX)).user(ROOT).map_or(Caller::Anonymous, Caller::User)
+    }
+
+    /// Whether it is still unknown if this committed command ends a lease. The permission of an ordinary user
+    /// depends on the keys of the lease, so it is known only once a member has applied the command.
+    pub(crate) fn is_undecided(&self, index: LogIndex, caller: Caller, command: &Command) -> bool {
+        matches!(command, Command::LeaseRevoke(_))
+            && index > self.decided
+            && self.rules_at(index).check(caller, command) == Verdict::UpToLease
     }
 
     fn on_committed(&mut self, index: LogIndex, caller: Caller, command: &Command) -> Verdict {
@@ -196,37 +212,59 @@ impl World {
         self.after(pause, Event::Authorize);
     }
 
-    /// Draws the caller of a request. Requests for other than shared keys, and all requests after the faults,
-    /// are sent by root.
+    /// Draws the caller of a request. Requests for other than shared keys and leases, and all requests after
+    /// the faults, are sent by root.
     pub(crate) fn caller(&mut self, member: usize, op: OpId, request: &Request) -> Caller {
-        if !self.schedule.authenticates {
-            return Caller::Anonymous;
-        }
-        let auth = &mut self.auth;
-        auth.rng.seek(self.now);
-        let is_shared = first_key(request).is_some_and(|key| key.starts_with(b"k"));
-        let caller = if self.phase == Phase::Chaos && is_shared && auth.rng.permille(USERS_PERMILLE) {
-            let process = self.members[member].process.as_ref();
-            let known: Vec<UserId> = process
-                .iter()
-                .flat_map(|process| process.view.auth().users())
-                .map(|(_, user)| user.id)
-                .collect();
-            match auth.rng.below(20) {
-                0 => Caller::InvalidToken,
-                // Sometimes a user that was deleted.
-                1..=3 => {
-                    Caller::User(UserId(auth.rng.between(2, auth.rules_at(LogIndex(u64::MAX)).revision + 1)))
-                }
-                _ if !known.is_empty() => Caller::User(*auth.rng.pick(&known)),
-                _ => Caller::Anonymous,
-            }
-        } else {
-            auth.root()
+        let process = self.members[member].process.as_ref().filter(|_| self.schedule.authenticates);
+        let Some(view) = process.map(|process| Arc::clone(&process.view)) else { return Caller::Anonymous };
+        let is_shared = match *request {
+            Request::LeaseGrant { lease, .. } => lease < LONG_LEASES,
+            // After a lost quorum, the checks must know the effect of entries that no member has applied.
+            Request::LeaseRevoke { .. } => self.schedule.lost_quorum_ms.is_none(),
+            _ => first_key(request).is_some_and(|key| key.starts_with(b"k")),
         };
-        auth.callers.insert(op, caller);
+        self.auth.rng.seek(self.now);
+        let is_root = self.phase != Phase::Chaos || !is_shared || !self.auth.rng.permille(USERS_PERMILLE);
+        let (caller, kind) = match self.auth.rng.below(20) {
+            _ if is_root => (self.auth.root(), CallerKind::Root),
+            0 => (Caller::InvalidToken, CallerKind::InvalidToken),
+            1 => (Caller::Anonymous, CallerKind::Anonymous),
+            // Sometimes a user that was deleted.
+            2..=4 => {
+                let newest = self.auth.rules_at(LogIndex(u64::MAX)).revision;
+                (Caller::User(UserId(self.auth.rng.between(2, newest + 1))), CallerKind::User)
+            }
+            _ => self.token_caller(member, view.auth(), view.applied().index),
+        };
+        if view.auth().is_enabled() {
+            self.sessions.cells.on_caller(request, kind);
+        }
+        self.auth.callers.insert(op, caller);
         self.trace.log(self.now, || format!("operation {op} is asked by {caller:?}"));
         caller
+    }
+
+    /// A user logs in or uses an earlier token. The member finds the caller from the token, as in production.
+    fn token_caller(&mut self, member: usize, auth: &Auth, applied: LogIndex) -> (Caller, CallerKind) {
+        let name = *self.auth.rng.pick(&USERS);
+        let earlier = *self.auth.tokens.entry(name).or_insert(auth.revision());
+        let issued = if self.auth.rng.permille(300) { earlier } else { auth.revision() };
+        if self.auth.rng.permille(100) {
+            self.auth.tokens.insert(name, issued);
+        }
+        let (caller, rules) = (auth.caller(name, issued), self.auth.rules_at(applied));
+        let expected = rules.caller(name, issued.0);
+        if caller != expected && !self.members[member].left_behind {
+            self.checks.report(Checker::Auth, || {
+                format!("member {member} accepts a token of {name} as {caller:?} instead of {expected:?}")
+            });
+        }
+        let kind = match caller {
+            _ if rules.user(name).is_some_and(|user| user.0 > issued.0) => CallerKind::FormerUser,
+            Caller::OldToken(_) => CallerKind::OldToken,
+            _ => CallerKind::User,
+        };
+        (caller, kind)
     }
 
     pub(crate) fn caller_of(&self, op: OpId) -> Caller {
@@ -240,7 +278,12 @@ impl World {
         caller: Caller,
         command: &Command,
     ) -> bool {
-        !self.schedule.authenticates || self.auth.on_committed(index, caller, command) != Verdict::Forbidden
+        !self.schedule.authenticates
+            || match self.auth.on_committed(index, caller, command) {
+                Verdict::Allowed => true,
+                Verdict::UpToLease => !self.auth.denied.contains(&index),
+                Verdict::Forbidden => false,
+            }
     }
 
     /// Compares the commands that a member applied or rejected in this turn with the rules.
@@ -251,7 +294,13 @@ impl World {
             if is_denied {
                 self.auth.denied.insert(index);
             }
-            match self.auth.verdicts.get(&index) {
+            self.auth.decided = self.auth.decided.max(index);
+            self.follow_log();
+            let verdict = match self.auth.verdicts.get(&index).copied() {
+                Some(Verdict::UpToLease) => self.revocation_verdict(member, index),
+                verdict => verdict,
+            };
+            match verdict {
                 Some(Verdict::Forbidden) if refused.is_none() => {
                     self.checks.report(Checker::Auth, || {
                         format!("member {member} executes entry {index}, which is forbidden to its caller")
@@ -268,6 +317,18 @@ impl World {
                 _ => {}
             }
         }
+    }
+
+    /// An ordinary user may revoke a lease only with the permission to write all its keys. `None` if the entry
+    /// is no revocation, or if the published state is not the one directly before the entry.
+    fn revocation_verdict(&self, member: usize, index: LogIndex) -> Option<Verdict> {
+        let host = &self.members[member];
+        host.process.as_ref().filter(|process| process.view.applied().index.next() == index)?;
+        let (command, header) = decode_with_header(self.checks.committed_command(index)?.2).ok()?;
+        let Command::LeaseRevoke(revoke) = command else { return None };
+        let all = host.peek(&convert::range(&Range::default()))?;
+        let mut attached = all.kvs.iter().map(convert::key_value).filter(|kv| kv.lease == revoke.lease.0);
+        Some(Verdict::of(attached.all(|kv| self.auth.rules_at(index).allows(header.caller, &kv.key, true))))
     }
 
     pub(crate) fn check_response(&mut self, member: usize, op: OpId, response: &Response) {

@@ -62,11 +62,20 @@ fn keys(keys: &history::Keys) -> KeyRange {
     KeyRange { key: keys.key.clone().into(), end: end.into() }
 }
 
-fn range(request: &history::Range) -> Range {
-    let (sort_order, sort_target) = match request.order {
-        Order::Key => (SortOrder::None, SortTarget::Key),
-        Order::CreatedFirst => (SortOrder::Ascend, SortTarget::Create),
-        Order::CreatedLast => (SortOrder::Descend, SortTarget::Create),
+#[must_use]
+pub fn range(request: &history::Range) -> Range {
+    let (target, order) = request.sorting();
+    let sort_target = match target {
+        history::SortTarget::Key => SortTarget::Key,
+        history::SortTarget::Version => SortTarget::Version,
+        history::SortTarget::Create => SortTarget::Create,
+        history::SortTarget::Mod => SortTarget::Mod,
+        history::SortTarget::Value => SortTarget::Value,
+    };
+    let sort_order = match order {
+        history::SortOrder::None => SortOrder::None,
+        history::SortOrder::Ascend => SortOrder::Ascend,
+        history::SortOrder::Descend => SortOrder::Descend,
     };
     Range {
         range: keys(&request.keys),
@@ -77,8 +86,10 @@ fn range(request: &history::Range) -> Range {
         count_only: request.count_only,
         sort_order,
         sort_target,
+        min_create_revision: Revision(request.min_create_revision),
         max_create_revision: Revision(request.max_create_revision),
-        ..Range::default()
+        min_mod_revision: Revision(request.min_mod_revision),
+        max_mod_revision: Revision(request.max_mod_revision),
     }
 }
 

@@ -1,7 +1,9 @@
 //! Sessions of clients with members: requests, responses, watch streams, and the recorded history.
 
 use crate::checks::invariants::Checker;
+use crate::clients::compactions::Compacting;
 use crate::clients::convert::{self, Route};
+use crate::clients::coverage::Cells;
 use crate::clients::script::ScriptStep;
 use crate::clients::watches::Stream;
 use crate::clients::workload::{Action, ActionResult, Signal};
@@ -12,14 +14,15 @@ use crate::member::host::{PendingRequest, Process};
 use quorate_checker::history::{OpId, Outcome, Record, Refused, Request, Response};
 use quorate_core::auth::Caller;
 use quorate_core::command::{
-    Alarm, AlarmChange, AlarmKind, Command, KeyRange, OpReply, RequestError, prepare, validate,
+    Alarm, AlarmChange, AlarmKind, Command, KeyRange, OpReply, Range, RequestError, SortTarget, prepare,
+    validate,
 };
 use quorate_core::member::{
     Answer as MemberAnswer, Body, LocalRequestId, LogInput, Request as MemberRequest,
 };
 use quorate_core::mvcc::View;
 use quorate_core::storage::MemoryStore;
-use quorate_core::types::RequestId;
+use quorate_core::types::{RequestId, Revision};
 use std::{
     collections::BTreeMap,
     task::{Context, Waker},
@@ -55,6 +58,7 @@ pub(crate) struct Sessions {
     attached: BTreeMap<u32, (usize, u64)>,
     pub(crate) invoked: u64,
     pub(crate) completed: u64,
+    pub(crate) cells: Cells,
     pub(crate) next_stream: u64,
     probes: u64,
     relief_planned: bool,
@@ -229,6 +233,7 @@ impl World {
         let (member, incarnation, deadline) = (operation.member, operation.incarnation, operation.deadline);
         let request = operation.request.take().expect("a request arrives once");
         let caller = self.caller(member, op, &request);
+        let compacts = self.count_cells(member, op, &request);
         let host = &mut self.members[member];
         let alive = incarnation == host.incarnation;
         // A new member serves no clients before it has applied the founding configuration.
@@ -263,7 +268,8 @@ impl World {
         };
         let call = if let Body::Lease(call) = body { Some((call, self.now)) } else { None };
         let local_id = process.open_ticket(Some(op), route, self.checks.committed());
-        process.pending.get_mut(&local_id).expect("just opened").call = call;
+        let pending = process.pending.get_mut(&local_id).expect("just opened");
+        (pending.call, pending.compacts) = (call, compacts);
         self.sessions.ops.get_mut(&op).expect("just seen").local_id = Some(local_id);
         let now = host.clock.now(self.now).monotonic;
         let deadline = deadline.map(|after| now + std::time::Duration::from_nanos(after));
@@ -279,6 +285,19 @@ impl World {
         if let Some((call, _)) = call {
             self.on_lease_call(call);
         }
+    }
+
+    /// Records the options of a request. Returns its revision if it is a physical compaction.
+    fn count_cells(&mut self, member: usize, op: OpId, request: &Request) -> Option<Revision> {
+        let host = Some(&self.members[member]).filter(|host| host.process.is_some())?;
+        let Request::Compact { revision } = *request else {
+            self.sessions.cells.on_request(request, host, false);
+            return None;
+        };
+        // With tiny slices, a physical compaction takes longer than a healed cluster may let a client wait.
+        let physical = self.phase == Phase::Chaos && !op.is_multiple_of(3);
+        self.sessions.cells.on_compaction(revision, physical, host);
+        physical.then_some(Revision(revision))
     }
 
     /// Sends a request of the simulator itself and ignores the response.
@@ -347,7 +366,13 @@ impl World {
             Err(RequestError::OutcomeUnknown) => Outcome::Unknown,
             Err(error) => Outcome::Refused(convert::refused(&error)),
         };
-        self.reply(op, outcome);
+        match pending.compacts.filter(|_| matches!(outcome, Outcome::Ok { .. })) {
+            Some(revision) => {
+                let process = self.members[member].process.as_mut().expect("runs");
+                process.compacting.push(Compacting { op, revision, outcome });
+            }
+            None => self.reply(op, outcome),
+        }
     }
 
     /// Serves a confirmed read from the newest published view.
@@ -356,7 +381,9 @@ impl World {
         let view = &self.members[member].process.as_ref().expect("runs").view;
         self.checks.on_read_answered(member, op, pending.committed, view.applied().index);
         let answer = match pending.route {
-            Some(Route::Range(range)) if op.is_multiple_of(3) => return self.begin_chunks(member, op, range),
+            Some(Route::Range(range)) if op.is_multiple_of(3) && has_chunks(&range) => {
+                return self.begin_chunks(member, op, range);
+            }
             Some(Route::Range(range)) => {
                 let answer = may_read(view, caller, &range.range).and_then(|()| view.range(&range));
                 answer.map(|reply| convert::range_response(&reply))
@@ -496,6 +523,7 @@ impl World {
             .values()
             .filter(|pending| !pending.cancelled)
             .filter_map(|pending| pending.op)
+            .chain(process.compacting.iter().map(|compacting| compacting.op))
             .collect();
         for op in ops {
             if crate::clients::v2::is_op(op) {
@@ -512,7 +540,7 @@ impl World {
         for waiting in &process.v2_waiting {
             self.reply_v2(waiting.op, crate::clients::v2::Outcome::Unknown);
         }
-        let watches: Vec<OpId> = process.streams.values().copied().collect();
+        let watches: Vec<OpId> = process.watches.values().copied().collect();
         for op in watches {
             self.after(5 * MILLISECOND, Event::WatchBroken { op });
         }
@@ -526,6 +554,11 @@ pub(crate) fn may_read(
     range: &KeyRange,
 ) -> Result<(), RequestError> {
     Ok(view.auth().check_read(caller, range)?)
+}
+
+/// Whether a range can be sent in chunks.
+fn has_chunks(range: &Range) -> bool {
+    range.sort_target == SortTarget::Key && range.is_in_key_order() && !range.is_filtered()
 }
 
 fn outcome_of(answer: Result<Response, RequestError>) -> Outcome {

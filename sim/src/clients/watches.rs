@@ -12,8 +12,13 @@ use quorate_checker::history::{
 };
 use quorate_core::storage::MemoryStore;
 use quorate_core::types::{Monotonic, StreamId, WatchId};
-use quorate_core::watch::{Canceled, HubEffect, HubInput, WatchResponse};
+use quorate_core::watch::{Canceled, HubEffect, HubInput, WatchRequest, WatchResponse};
 use std::collections::VecDeque;
+
+/// How many of a thousand watches join a stream that has other watches, if the member has one.
+const SHARED_PERMILLE: u64 = 500;
+/// The watch id of responses that concern the whole stream or no watch.
+const NO_WATCH: WatchId = WatchId(-1);
 
 /// A watch and its stream.
 #[derive(Debug)]
@@ -22,6 +27,8 @@ pub(crate) struct Stream {
     pub(crate) member: usize,
     incarnation: u64,
     stream: StreamId,
+    id: WatchId,
+    /// `None` once the hub has handled the request.
     request: Option<Watch>,
     pub(crate) created: bool,
     /// The stream is broken or cancelled, so later responses are ignored.
@@ -52,6 +59,7 @@ impl World {
             member,
             incarnation: self.members[member].incarnation,
             stream: StreamId(self.sessions.next_stream),
+            id: WatchId(0),
             request: Some(request),
             created: false,
             ended: false,
@@ -69,59 +77,74 @@ impl World {
         self.after(latency, Event::WatchOpen { op });
     }
 
-    fn live(&mut self, op: OpId) -> Option<(usize, StreamId)> {
+    /// The member of a watch, if the watch has not ended and the member serves clients.
+    fn live(&self, op: OpId) -> Option<usize> {
         let stream = self.sessions.watches.get(&op).filter(|stream| !stream.ended)?;
         let host = &self.members[stream.member];
         let founders = self.schedule.members as u64;
         let serves = |process: &Process| process.log.is_open() && process.view.applied().index.0 >= founders;
         host.process.as_ref().filter(|process| host.incarnation == stream.incarnation && serves(process))?;
-        Some((stream.member, stream.stream))
+        Some(stream.member)
     }
 
     pub(crate) fn on_watch_open(&mut self, op: OpId) {
-        let Some((member, stream)) = self.live(op) else {
+        let Some(member) = self.live(op) else {
             let latency = self.client_latency();
             return self.after(latency, Event::WatchBroken { op });
         };
-        let watch = self.sessions.watches.get_mut(&op).expect("just seen");
-        let request = watch.request.take().expect("a watch is opened once");
-        let caller = self.caller(member, op, &Request::Watch(request.clone()));
-        self.members[member].process.as_mut().expect("runs").streams.insert(stream, op);
-        self.step_hub(member, HubInput::<MemoryStore>::Open(stream));
-        let progress_notify = op.is_multiple_of(2);
-        let fragment = op.is_multiple_of(3);
-        let request = quorate_core::watch::WatchRequest {
-            progress_notify,
-            fragment,
-            caller,
+        let is_shared = self.share_stream(member, op);
+        let Stream { stream, id, request, .. } = &self.sessions.watches[&op];
+        let (stream, id, request) = (*stream, *id, request.clone().expect("a watch is opened once"));
+        let sent = WatchRequest {
+            progress_notify: op.is_multiple_of(2),
+            fragment: op.is_multiple_of(3),
+            caller: self.caller(member, op, &Request::Watch(request.clone())),
+            watch: id,
             ..convert::watch(&request)
         };
-        self.step_hub(member, HubInput::<MemoryStore>::Create(stream, request.clone()));
-        if self.parameters.hub.stream_watches == 1 {
-            self.step_hub(member, HubInput::<MemoryStore>::Create(stream, request));
+        self.sessions.cells.on_watch(&request, &sent, is_shared, &self.members[member]);
+        if !is_shared {
+            self.step_hub(member, HubInput::<MemoryStore>::Open(stream));
         }
+        self.members[member].process.as_mut().expect("runs").watches.insert((stream, id), op);
+        self.step_hub(member, HubInput::<MemoryStore>::Create(stream, sent));
+        self.sessions.watches.get_mut(&op).expect("just seen").request = None;
     }
 
-    pub(crate) fn on_watch_drained(&mut self, op: OpId, bytes: usize) {
-        if let Some((member, stream)) = self.live(op) {
-            self.step_hub(member, HubInput::<MemoryStore>::Drained(stream, bytes));
-        }
+    /// Sometimes moves a new watch to the stream of another one, as etcd's client does for the watches of one
+    /// process. Such a watch chooses its id; the first watch of a stream gets 0 from the hub.
+    fn share_stream(&mut self, member: usize, op: OpId) -> bool {
+        let open = &self.members[member].process.as_ref().expect("runs").watches;
+        let other = open.values().nth(self.rng.below(open.len() as u64) as usize);
+        let Some(other) = other.filter(|_| self.rng.permille(SHARED_PERMILLE)) else { return false };
+        let Stream { stream, drain_delay, .. } = self.sessions.watches[other];
+        let watch = self.sessions.watches.get_mut(&op).expect("it is being opened");
+        (watch.stream, watch.id, watch.drain_delay) = (stream, WatchId(op.cast_signed()), drain_delay);
+        true
+    }
+
+    /// The watches that the hub of a member has on a stream.
+    fn watches_on(&self, member: usize, stream: StreamId) -> impl Iterator<Item = (WatchId, OpId)> {
+        let watches = &self.members[member].process.as_ref().expect("runs").watches;
+        watches.range((stream, NO_WATCH)..=(stream, WatchId(i64::MAX))).map(|((_, id), op)| (*id, *op))
     }
 
     pub(crate) fn on_watch_signal(&mut self, op: OpId, close: bool) {
-        let served =
-            self.sessions.watches.get(&op).map(|stream| (stream.member, stream.incarnation, stream.stream));
-        let Some((member, incarnation, stream)) = served else { return };
-        if self.members[member].incarnation != incarnation {
+        let Some(&Stream { member, incarnation, stream, id, .. }) = self.sessions.watches.get(&op) else {
+            return;
+        };
+        if self.members[member].incarnation != incarnation || self.members[member].process.is_none() {
             return;
         }
-        let Some(process) = self.members[member].process.as_mut() else { return };
-        if close {
-            process.streams.remove(&stream);
-            self.step_hub(member, HubInput::<MemoryStore>::Close(stream));
+        let input = if !close {
+            HubInput::Progress(stream)
+        } else if self.watches_on(member, stream).any(|(other, _)| other != id) {
+            HubInput::Cancel(stream, id)
         } else {
-            self.step_hub(member, HubInput::<MemoryStore>::Progress(stream));
-        }
+            self.members[member].process.as_mut().expect("runs").watches.remove(&(stream, id));
+            HubInput::Close(stream)
+        };
+        self.step_hub(member, input);
     }
 
     pub(crate) fn on_signal(&mut self, signal: Signal) {
@@ -159,17 +182,7 @@ impl World {
 
     fn after_hub(&mut self, member: usize, effects: Vec<HubEffect>) {
         for HubEffect { stream, response } in effects {
-            let Some(op) = self.members[member].process.as_ref().expect("runs").streams.get(&stream).copied()
-            else {
-                continue;
-            };
-            let keys: Vec<_> = response.events.iter().map(|event| event.kv.key()).collect();
-            self.check_shown_keys(member, op, &keys);
-            let latency = self.client_latency();
-            let watch = self.sessions.watches.get_mut(&op).expect("streams are of watches");
-            watch.in_order = (watch.in_order + 1).max(self.now + latency);
-            let at = watch.in_order;
-            self.at(at, Event::WatchResponse { op, response: Box::new(response) });
+            self.send_on_stream(member, stream, &response);
         }
         let host = &mut self.members[member];
         let incarnation = host.incarnation;
@@ -186,32 +199,47 @@ impl World {
         }
     }
 
+    /// Sends a response to the watches that it concerns. Progress concerns all watches of the stream.
+    fn send_on_stream(&mut self, member: usize, stream: StreamId, response: &WatchResponse) {
+        let concerns = |(id, op): &(WatchId, OpId)| match response.watch {
+            NO_WATCH if response.created => self.sessions.watches[op].request.is_some(),
+            NO_WATCH => true,
+            watch => watch == *id,
+        };
+        let receivers: Vec<(WatchId, OpId)> = self.watches_on(member, stream).filter(concerns).collect();
+        let Some((_, first)) = receivers.first() else {
+            return self.checks.report(Checker::Watch, || {
+                format!("member {member} responds for watch {}, which is not on the stream", response.watch)
+            });
+        };
+        let latency = self.client_latency();
+        let is_quick = self.phase >= Phase::Stopping;
+        let delay = if is_quick { MILLISECOND } else { self.sessions.watches[first].drain_delay };
+        let (incarnation, bytes) = (self.members[member].incarnation, response.bytes());
+        self.after(latency + delay, Event::WatchDrained { member, incarnation, stream, bytes });
+        let keys: Vec<_> = response.events.iter().map(|event| event.kv.key()).collect();
+        for (id, op) in receivers {
+            self.check_shown_keys(member, op, &keys);
+            if response.canceled.is_some() {
+                self.members[member].process.as_mut().expect("runs").watches.remove(&(stream, id));
+            }
+            let watch = self.sessions.watches.get_mut(&op).expect("streams are of watches");
+            watch.in_order = (watch.in_order + 1).max(self.now + latency);
+            let at = watch.in_order;
+            self.at(at, Event::WatchResponse { op, response: Box::new(response.clone()) });
+        }
+    }
+
     pub(crate) fn on_watch_response(&mut self, op: OpId, response: &WatchResponse) {
-        let quick = self.phase >= Phase::Stopping;
         let Some(stream) = self.sessions.watches.get_mut(&op).filter(|stream| !stream.ended) else { return };
-        let delay = if quick { MILLISECOND } else { stream.drain_delay };
         let client = stream.client;
         let revision = response.revision.0;
         let mut delivery = None;
-        if response.created && stream.created {
-            if !matches!(response.canceled, Some(Canceled::TooManyWatches(_))) {
-                let text = || {
-                    format!(
-                        "the stream of watch {op} may have one watch, but the second one got {:?}",
-                        response.canceled
-                    )
-                };
-                return self.checks.report(Checker::Watch, text);
-            }
-            self.fault_counters.mattered(FaultClass::Tiny);
-            return self.after(delay, Event::WatchDrained { op, bytes: response.bytes() });
-        }
         if response.created {
             stream.created = true;
-        } else if response.watch != WatchId(0) && response.watch != WatchId(-1) {
-            return self.checks.report(Checker::Watch, || {
-                format!("watch {op} got a response for watch {}, which is not on its stream", response.watch)
-            });
+            if let Some(Canceled::TooManyWatches(_)) = response.canceled {
+                self.fault_counters.mattered(FaultClass::Tiny);
+            }
         } else if let Some(Canceled::Forbidden(_)) = &response.canceled {
             delivery = Some(Delivery::Closed);
         } else if let Some(canceled) = &response.canceled {
@@ -232,8 +260,6 @@ impl World {
                 delivery = Some(Delivery::Events { revision, events: std::mem::take(&mut stream.fragments) });
             }
         }
-        let bytes = response.bytes();
-        self.after(delay, Event::WatchDrained { op, bytes });
         if response.created {
             let outcome = if response.canceled.is_some() {
                 Outcome::Refused(Refused::Other(format!("{:?}", response.canceled)))

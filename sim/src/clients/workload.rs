@@ -2,13 +2,11 @@
 //! [`Port`].
 
 use crate::clients::locks::{Claim, use_lock};
+use crate::clients::requests::{LONG_LEASES, RequestDraw, Seen, lease_request, new_watch};
 use crate::clients::v2;
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::randomness::Rng;
-use quorate_checker::history::{
-    Compare, DeleteRange, Delivery, Key, Keys, OpId, Outcome, Put, Range, Refused, Relation, Request,
-    Response, Target, Txn, Watch,
-};
+use quorate_checker::history::{Delivery, OpId, Outcome, Refused, Request, Response, Watch};
 use serde::{Deserialize, Serialize};
 use std::{
     cell::{Cell, RefCell},
@@ -21,18 +19,12 @@ use std::{
 /// Clients that send requests. In addition, [`WATCHERS`] clients watch.
 pub const CLIENTS: u32 = 8;
 pub const WATCHERS: u32 = 4;
-/// The number of lease ids that all clients share.
-const LEASES: u64 = 9;
-/// Ids of long leases start here.
-const LONG_LEASES: i64 = 100;
 /// How many of a thousand operations concern leases.
 const LEASES_PERMILLE: u64 = 250;
 /// How many of a thousand operations are preceded by the use of a lock.
 const LOCKS_PERMILLE: u64 = 20;
 /// After this many operations, a client grants no more long leases.
 const EARLY_OPERATIONS: u64 = 20;
-/// The number of keys that all clients share: few, so that operations collide.
-pub const KEYS: u64 = 24;
 
 /// An action of a client that waits for a result.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -181,167 +173,14 @@ pub struct WorkloadShape {
     pub leases: bool,
 }
 
-fn key(rng: &mut Rng) -> Key {
-    // Half of all requests go to a quarter of the keys.
-    let number = if rng.permille(500) { rng.below(KEYS / 4) } else { rng.below(KEYS) };
-    format!("k{number:02}").into_bytes()
-}
-
-fn keys(rng: &mut Rng) -> Keys {
-    let key = key(rng);
-    let end = match rng.below(6) {
-        0..=2 => None,
-        3 => Some(Vec::new()),
-        _ => {
-            let mut end = key.clone();
-            *end.last_mut().expect("not empty") += rng.below(9) as u8;
-            Some(end)
-        }
-    };
-    Keys { key, end }
-}
-
-fn value(op: OpId, index: u64, shape: WorkloadShape, rng: &mut Rng) -> Vec<u8> {
-    let mut value = format!("{op}.{index}").into_bytes();
-    if rng.permille(100) {
-        value.resize(value.len() + shape.value_bytes as usize, b'.');
-    }
-    value
-}
-
-fn put(key: Key, value: Vec<u8>, shape: WorkloadShape, rng: &mut Rng) -> Put {
-    let put = Put { key, value, prev_kv: rng.permille(300), ..Put::default() };
-    if !shape.leases {
-        return put;
-    }
-    match rng.below(20) {
-        0..=5 => Put { lease: lease(rng), ..put },
-        6 => Put { ignore_lease: true, ..put },
-        _ => put,
-    }
-}
-
-/// One of a few lease ids that all clients share.
-fn lease(rng: &mut Rng) -> i64 {
-    rng.below(LEASES).cast_signed() - 2
-}
-
-/// A request for a lease, mostly a short one. `long`: the id of a long lease that gets no keepalives, so that
-/// it expires during the run, even if the leader changes.
-fn lease_request(long: Option<i64>, rng: &mut Rng) -> Request {
-    if let Some(lease) = long.filter(|_| rng.permille(300)) {
-        return Request::LeaseGrant { lease, ttl_s: rng.between(10, 40).cast_signed() };
-    }
-    // 0 means no lease.
-    let lease = match lease(rng) {
-        0 => LEASES.cast_signed(),
-        id => id,
-    };
-    match rng.below(20) {
-        0..=5 => Request::LeaseGrant { lease, ttl_s: rng.between(1, 6).cast_signed() },
-        6 => Request::LeaseRevoke { lease },
-        7..=9 => Request::LeaseTimeToLive { lease },
-        _ => Request::LeaseKeepAlive { lease },
-    }
-}
-
-/// A revision to read or watch from, sometimes compacted or in the future.
-fn some_revision(known: i64, rng: &mut Rng) -> i64 {
-    match rng.below(10) {
-        0 => known + rng.long_tail(0, 40).cast_signed(),
-        _ => (known - rng.long_tail(0, 200).cast_signed()).max(1),
-    }
-}
-
-fn range(known: i64, rng: &mut Rng) -> Range {
-    Range {
-        keys: keys(rng),
-        revision: if rng.permille(250) { some_revision(known, rng) } else { 0 },
-        limit: if rng.permille(200) { rng.between(1, 4).cast_signed() } else { 0 },
-        serializable: rng.permille(250),
-        keys_only: rng.permille(100),
-        count_only: rng.permille(100),
-        ..Range::default()
-    }
-}
-
-fn compare(known: i64, rng: &mut Rng) -> Compare {
-    let relation = *rng.pick(&[Relation::Equal, Relation::NotEqual, Relation::Greater, Relation::Less]);
-    let target = match rng.below(5) {
-        4 => Target::Lease(rng.below(LEASES).cast_signed() - 2),
-        0 => Target::Version(rng.below(3).cast_signed()),
-        1 => Target::Create((known - rng.long_tail(0, 60).cast_signed()).max(0)),
-        2 => Target::Mod((known - rng.long_tail(0, 60).cast_signed()).max(0)),
-        _ => Target::Value(format!("{}", rng.between(1, 8)).into_bytes()),
-    };
-    let keys = if rng.permille(800) { Keys { key: key(rng), end: None } } else { keys(rng) };
-    Compare { keys, relation, target }
-}
-
-/// Operations of a txn. No key is written twice in all branches together, as etcd requires.
-fn branch(
-    op: OpId,
-    index: &mut u64,
-    depth: u32,
-    free: &mut Vec<u64>,
-    known: i64,
-    shape: WorkloadShape,
-    rng: &mut Rng,
-) -> Vec<Request> {
-    let mut requests = Vec::new();
-    for _ in 0..rng.between(0, 3) {
-        *index += 1;
-        let request = match rng.below(10) {
-            0..=4 if !free.is_empty() => {
-                let number = free.swap_remove(rng.below(free.len() as u64) as usize);
-                let key = format!("k{number:02}").into_bytes();
-                Request::Put(put(key, value(op, *index, shape, rng), shape, rng))
-            }
-            5 if !free.is_empty() => {
-                let number = free.swap_remove(rng.below(free.len() as u64) as usize);
-                let key = format!("k{number:02}").into_bytes();
-                Request::DeleteRange(DeleteRange {
-                    keys: Keys { key, end: None },
-                    prev_kv: rng.permille(300),
-                })
-            }
-            6 if depth > 0 => Request::Txn(txn(op, index, depth - 1, free, known, shape, rng)),
-            _ => Request::Range(Range { revision: 0, serializable: false, ..range(known, rng) }),
-        };
-        requests.push(request);
-    }
-    requests
-}
-
-fn txn(
-    op: OpId,
-    index: &mut u64,
-    depth: u32,
-    free: &mut Vec<u64>,
-    known: i64,
-    shape: WorkloadShape,
-    rng: &mut Rng,
-) -> Txn {
-    let compare = (0..rng.below(3)).map(|_| compare(known, rng)).collect();
-    let success = branch(op, index, depth, free, known, shape, rng);
-    let failure = branch(op, index, depth, free, known, shape, rng);
-    Txn { compare, success, failure }
-}
-
-fn request(op: OpId, known: i64, shape: WorkloadShape, rng: &mut Rng) -> Request {
-    if !rng.permille(shape.write_permille) {
-        return Request::Range(range(known, rng));
-    }
-    match rng.below(100) {
-        0..=54 => Request::Put(put(key(rng), value(op, 0, shape, rng), shape, rng)),
-        55..=67 => Request::DeleteRange(DeleteRange { keys: keys(rng), prev_kv: rng.permille(300) }),
-        68..=97 => Request::Txn(txn(op, &mut 0, 1, &mut (0..KEYS).collect(), known, shape, rng)),
-        _ => Request::Compact { revision: (known - rng.long_tail(0, 150).cast_signed()).max(1) },
-    }
-}
-
 /// A client that sends requests until the run stops it.
-pub async fn operate(port: Port, mut rng: Rng, mut lock_rng: Rng, shape: WorkloadShape) {
+pub async fn operate(
+    port: Port,
+    seen: Rc<RefCell<Seen>>,
+    mut rng: Rng,
+    mut lock_rng: Rng,
+    shape: WorkloadShape,
+) {
     let mut member = rng.below(port.members() as u64) as usize;
     port.sleep(rng.below(shape.pause)).await;
     while !port.is_stopping() {
@@ -361,9 +200,10 @@ pub async fn operate(port: Port, mut rng: Rng, mut lock_rng: Rng, shape: Workloa
             let is_early = *port.ops.borrow() < EARLY_OPERATIONS;
             lease_request(is_early.then(|| LONG_LEASES + i64::from(port.client)), &mut rng)
         } else {
-            request(op, known, shape, &mut rng)
+            RequestDraw::new(op, known, &seen.borrow(), shape, &mut rng).request()
         };
-        let outcome = port.call(member, op, request).await;
+        let outcome = port.call(member, op, request.clone()).await;
+        seen.borrow_mut().learn(&request, &outcome);
         let failed = matches!(&outcome, Outcome::Unknown | Outcome::Refused(Refused::Other(_)));
         if failed || rng.permille(50) {
             member = rng.below(port.members() as u64) as usize;
@@ -374,7 +214,7 @@ pub async fn operate(port: Port, mut rng: Rng, mut lock_rng: Rng, shape: Workloa
 }
 
 /// A client that watches, resumes after an interruption, and sometimes closes its watch.
-pub async fn observe(port: Port, mut rng: Rng) {
+pub async fn observe(port: Port, seen: Rc<RefCell<Seen>>, mut rng: Rng) {
     port.sleep(rng.below(500 * MILLISECOND)).await;
     let mut last = port.revision();
     let mut template = new_watch(&mut rng);
@@ -437,19 +277,8 @@ pub async fn observe(port: Port, mut rng: Rng) {
             template.start_revision = next;
         } else {
             template = new_watch(&mut rng);
-            template.start_revision = if rng.permille(500) { 0 } else { some_revision(last, &mut rng) };
+            template.start_revision =
+                if rng.permille(500) { 0 } else { seen.borrow().some_revision(last, &mut rng) };
         }
-    }
-}
-
-fn new_watch(rng: &mut Rng) -> Watch {
-    Watch {
-        // All keys of clients. Keys before them may be damaged in memory (`MemoryRot`), and members may
-        // return anything for those.
-        keys: if rng.permille(400) { Keys { key: b"k".to_vec(), end: Some(Vec::new()) } } else { keys(rng) },
-        start_revision: 0,
-        prev_kv: rng.permille(300),
-        no_put: rng.permille(100),
-        no_delete: rng.permille(100),
     }
 }

@@ -407,10 +407,7 @@ impl World {
         if self.alive().count() * 2 <= self.current().len() {
             return Some("most members are down".into());
         }
-        if let Some(text) = self.unfinished_upgrade() {
-            return Some(text);
-        }
-        self.diverged_member()
+        self.unfinished_upgrade().or_else(|| self.stuck_compaction()).or_else(|| self.diverged_member())
     }
 
     /// Once all members run the same release, the cluster must use everything that this release supports.

@@ -71,6 +71,7 @@ pub fn run(schedule: &Schedule, options: CheckOptions, log: Option<SharedTraceLo
             events: 0,
             simulated: 0,
             fault_counters: crate::member::host::FaultCounters::default(),
+            cells: crate::clients::coverage::Cells::default(),
             recorded: Recorded::default(),
             undecided: None,
             remains: None,

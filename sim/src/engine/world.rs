@@ -5,6 +5,7 @@
 
 use crate::checks::history::Recorded;
 use crate::checks::invariants::{Checker, Checks, Violation};
+use crate::clients::coverage::Cells;
 use crate::clients::script::replay;
 use crate::clients::v2::{self, V2_CLIENTS, operate_v2};
 use crate::clients::workload::{CLIENTS, Port, WATCHERS, observe, operate};
@@ -22,9 +23,9 @@ use quorate_checker::history::{OpId, Outcome};
 use quorate_core::consensus::Envelope;
 use quorate_core::member::{LogEffect, ReadChunk, StateInput};
 use quorate_core::storage::MemoryStore;
-use quorate_core::types::{ClusterId, LogIndex, MemberId, SegmentId};
+use quorate_core::types::{ClusterId, LogIndex, MemberId, SegmentId, StreamId};
 use quorate_core::wal::bootstrap_entries;
-use quorate_core::watch::WatchResponse;
+use quorate_core::watch::{HubInput, WatchResponse};
 use std::{
     cell::Cell,
     cmp::Reverse,
@@ -82,7 +83,7 @@ pub(crate) enum Event {
     Timer { client: usize, number: u64 },
     WatchOpen { op: OpId },
     WatchResponse { op: OpId, response: Box<WatchResponse> },
-    WatchDrained { op: OpId, bytes: usize },
+    WatchDrained { member: usize, incarnation: u64, stream: StreamId, bytes: usize },
     WatchSignal { op: OpId, close: bool },
     WatchBroken { op: OpId },
     Rot { item: usize, tries: u64 },
@@ -104,6 +105,7 @@ impl Event {
             | Self::StateEffects { member, incarnation }
             | Self::Wake { member, incarnation, .. }
             | Self::HubWake { member, incarnation }
+            | Self::WatchDrained { member, incarnation, .. }
             | Self::CheckRemoval { member, incarnation }
             | Self::Publish { member, incarnation }
             | Self::DiskDone { member, incarnation }
@@ -113,7 +115,7 @@ impl Event {
             | Self::LogRead { member, incarnation, .. } => Some((*member, Some(*incarnation))),
             Self::Request { op } => world.sessions.ops.get(op).map(|op| (op.member, None)),
             Self::V2Request { op } => world.v2_member(*op).map(|member| (member, None)),
-            Self::WatchOpen { op } | Self::WatchDrained { op, .. } | Self::WatchSignal { op, .. } => {
+            Self::WatchOpen { op } | Self::WatchSignal { op, .. } => {
                 world.sessions.watches.get(op).map(|watch| (watch.member, None))
             }
             _ => None,
@@ -142,7 +144,7 @@ impl Event {
             Self::Timer { client, .. } => 16 ^ (*client as u64) << 8,
             Self::WatchOpen { op } => 17 ^ op << 8,
             Self::WatchResponse { op, response } => 18 ^ op << 8 ^ response.revision.0.cast_unsigned() << 40,
-            Self::WatchDrained { op, .. } => 19 ^ op << 8,
+            Self::WatchDrained { stream, .. } => 19 ^ stream.0 << 8,
             Self::WatchSignal { op, .. } => 20 ^ op << 8,
             Self::WatchBroken { op } => 21 ^ op << 8,
             Self::Fault { item } => 22 ^ (*item as u64) << 8,
@@ -273,6 +275,7 @@ pub struct Outcomes {
     pub events: u64,
     pub simulated: Nanos,
     pub fault_counters: FaultCounters,
+    pub cells: Cells,
     /// The records that are checked at the end of the run, and the reason if that check was undecided.
     pub recorded: Recorded,
     pub undecided: Option<String>,
@@ -293,6 +296,7 @@ impl Outcomes {
         self.events += second.events;
         self.simulated += second.simulated - loss;
         self.fault_counters.add(&second.fault_counters);
+        self.cells.merge(second.cells);
         self.recorded_after = Some(second.recorded);
     }
 
@@ -359,6 +363,7 @@ impl World {
             events: 0,
             schedule,
         };
+        let seen = Rc::default();
         for client in 0..CLIENTS + WATCHERS + V2_CLIENTS {
             let port = Port::new(client, Rc::clone(&world.slots_for_clients));
             let rng = Rng::new(seed, Purpose::Client, u64::from(client));
@@ -367,9 +372,9 @@ impl World {
                 Box::pin(replay(port.clone(), steps.cloned().collect()))
             } else if client < CLIENTS {
                 let lock_rng = Rng::new(seed, Purpose::Turns, u64::from(client));
-                Box::pin(operate(port.clone(), rng, lock_rng, world.parameters.workload))
+                Box::pin(operate(port.clone(), Rc::clone(&seen), rng, lock_rng, world.parameters.workload))
             } else if client < CLIENTS + WATCHERS {
-                Box::pin(observe(port.clone(), rng))
+                Box::pin(observe(port.clone(), Rc::clone(&seen), rng))
             } else {
                 Box::pin(operate_v2(port.clone(), rng))
             };
@@ -429,6 +434,7 @@ impl World {
             events: self.events,
             simulated: self.now,
             fault_counters: self.fault_counters,
+            cells: self.sessions.cells,
             recorded: Recorded {
                 witness: crate::checks::history::witness(
                     &self.checks,
@@ -574,7 +580,9 @@ impl World {
             Event::Timer { client, number } => self.on_timer(client, number),
             Event::WatchOpen { op } => self.on_watch_open(op),
             Event::WatchResponse { op, response } => self.on_watch_response(op, &response),
-            Event::WatchDrained { op, bytes } => self.on_watch_drained(op, bytes),
+            Event::WatchDrained { member, stream, bytes, .. } => {
+                self.step_hub(member, HubInput::Drained(stream, bytes))
+            }
             Event::WatchSignal { op, close } => self.on_watch_signal(op, close),
             Event::WatchBroken { op } => self.on_watch_broken(op),
             Event::Rot { item, tries } => self.on_rot(item, tries),

@@ -3,8 +3,8 @@
 //!
 //! The loss is simulated separately, and the original run continues with all its disks. At the moment chosen
 //! for the loss, [`Remains`] only copies the data of the members that are to survive. After the run, a second
-//! world begins with the copies. So a schedule gives the same run with and without the loss, and both worlds
-//! have all checks.
+//! world begins with the copies. So the loss does not disturb the first world, and both worlds have all
+//! checks.
 //!
 //! The second world checks these promises, too:
 //!

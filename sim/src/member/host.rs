@@ -2,6 +2,7 @@
 //! with their queues.
 
 use crate::clients::chunks::Chunked;
+use crate::clients::compactions::Compacting;
 use crate::clients::convert::Route;
 use crate::engine::clock::{MemberClock, Nanos};
 use crate::engine::randomness::{Purpose, Rng};
@@ -13,6 +14,7 @@ use crate::member::joining::InitialCluster;
 use crate::member::start::Mislaid;
 use crate::member::store::SimStore;
 use quorate_checker::history::OpId;
+use quorate_core::command::{Range, RangeReply};
 use quorate_core::consensus::{Entry, Role};
 use quorate_core::joining::Joining;
 use quorate_core::lease::LeaseCall;
@@ -22,8 +24,8 @@ use quorate_core::member::{
 use quorate_core::mvcc::View;
 use quorate_core::storage::{MemoryStore, Table, WalOp, WriteBatch};
 use quorate_core::types::{
-    BatchNumber, Incarnation, LogId, LogIndex, MemberId, Monotonic, RequestId, RevisionId, SegmentId,
-    StateNumber, StreamId, Term, WriteNumber,
+    BatchNumber, Incarnation, LogId, LogIndex, MemberId, Monotonic, RequestId, Revision, RevisionId,
+    SegmentId, StateNumber, StreamId, Term, WatchId, WriteNumber,
 };
 use quorate_core::watch::Hub;
 use std::{
@@ -200,6 +202,16 @@ impl Member {
         }
     }
 
+    /// Reads from the published view for a check. This read does not use up a planned read error.
+    #[must_use]
+    pub fn peek(&self, range: &Range) -> Option<RangeReply> {
+        let view = &self.process.as_ref()?.view;
+        let planned = self.store.fail_read(0);
+        let reply = view.range(range).ok();
+        self.store.fail_read(planned);
+        reply
+    }
+
     #[must_use]
     pub fn leads(&self) -> bool {
         self.process.as_ref().is_some_and(|process| process.role == Role::Leader)
@@ -261,6 +273,8 @@ pub struct PendingRequest {
     pub committed: LogIndex,
     /// The request exceeded the quota when the member received it.
     pub exceeds_quota: bool,
+    /// The revision of a physical compaction.
+    pub compacts: Option<Revision>,
     /// The log index of its entry.
     pub rank: Option<LogIndex>,
     /// The client no longer waits for a response.
@@ -315,7 +329,10 @@ pub struct Process {
     /// The newest request for which the operation is recorded.
     pub proposed: u64,
     pub pending: BTreeMap<LocalRequestId, PendingRequest>,
-    pub streams: BTreeMap<StreamId, OpId>,
+    pub watches: BTreeMap<(StreamId, WatchId), OpId>,
+    /// Physical compactions that are not finished, and whether the process has installed a snapshot.
+    pub compacting: Vec<Compacting>,
+    pub has_installed: bool,
     pub v2_waiting: Vec<crate::clients::v2::Waiting>,
     /// Ranges that are being sent in chunks.
     pub chunked: BTreeMap<OpId, Chunked>,
@@ -368,7 +385,9 @@ impl Process {
             next_ticket: 0,
             proposed: 0,
             pending: BTreeMap::new(),
-            streams: BTreeMap::new(),
+            watches: BTreeMap::new(),
+            compacting: Vec::new(),
+            has_installed: false,
             v2_waiting: Vec::new(),
             chunked: BTreeMap::new(),
         }
@@ -400,6 +419,7 @@ impl Process {
                 call: None,
                 committed,
                 exceeds_quota: false,
+                compacts: None,
                 rank: None,
                 cancelled: false,
             },

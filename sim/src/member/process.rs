@@ -303,6 +303,7 @@ impl World {
             self.plan_state_turn(member);
         }
         self.plan_wake(member, Half::State);
+        self.answer_compactions(member);
     }
 
     /// Checks the invariants of the member's log before any effect of the turn is executed.
@@ -315,13 +316,17 @@ impl World {
     }
 
     /// Processes newly committed entries.
-    fn follow_log(&mut self) {
+    pub(crate) fn follow_log(&mut self) {
         while self.followed < self.checks.committed() {
             self.followed = self.followed.next();
             let Some((term, request, command)) = self.checks.committed_command(self.followed) else {
                 continue;
             };
             let Ok((command, Header { time, caller })) = decode_with_header(command) else { continue };
+            if self.auth.is_undecided(self.followed, caller, &command) {
+                self.followed = self.followed.previous();
+                return;
+            }
             if let Some(time) = time {
                 self.check_cluster_time(term, time);
             }

@@ -5,6 +5,9 @@ use quorate_core::auth::{AuthChange, Caller, Permission, PermissionKind, ROOT, U
 use quorate_core::command::{Command, DeleteRange, KeyRange, Op, Put, Txn};
 use quorate_core::types::LeaseId;
 
+/// The id in a token that is valid but names no user.
+const NOBODY: UserId = UserId(0);
+
 /// The verdict of the rules on a command.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Verdict {
@@ -15,7 +18,7 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    const fn of(is_allowed: bool) -> Self {
+    pub const fn of(is_allowed: bool) -> Self {
         if is_allowed { Self::Allowed } else { Self::Forbidden }
     }
 }
@@ -24,6 +27,8 @@ impl Verdict {
 struct User {
     name: String,
     id: UserId,
+    /// Tokens from before this revision are invalid.
+    password_since: u64,
     roles: Vec<String>,
 }
 
@@ -68,7 +73,15 @@ impl Rules {
         self.users.iter().find(|user| user.name == name).map(|user| user.id)
     }
 
-    /// `None`: the user does not exist.
+    /// The caller with a token that was issued to this user at this revision.
+    #[must_use]
+    pub fn caller(&self, name: &str, issued: u64) -> Caller {
+        let user = self.users.iter().find(|user| user.name == name && user.password_since <= issued);
+        let id = user.map_or(NOBODY, |user| user.id);
+        if issued < self.revision { Caller::OldToken(id) } else { Caller::User(id) }
+    }
+
+    /// `None`: the user does not exist, or the token is old.
     fn is_root(&self, caller: Caller) -> Option<bool> {
         let Caller::User(id) = caller else { return None };
         let user = self.users.iter().find(|user| user.id == id)?;
@@ -146,19 +159,18 @@ impl Rules {
 
     #[must_use]
     pub fn check(&self, caller: Caller, command: &Command) -> Verdict {
-        let known = Verdict::of(!self.is_enabled || self.is_root(caller).is_some());
+        // An old token is good for requests that name no keys.
+        let renewed = if let Caller::OldToken(id) = caller { Caller::User(id) } else { caller };
+        let is_root = if self.is_enabled { self.is_root(renewed) } else { Some(true) };
         match command {
             Command::Put(put) => self.check_put(caller, put),
             Command::DeleteRange(delete) => self.check_delete(caller, delete),
             Command::Txn(txn) => self.check_txn(caller, txn),
-            Command::LeaseGrant(_) => known,
-            Command::LeaseRevoke(_) if self.is_enabled && self.is_root(caller) == Some(false) => {
-                Verdict::UpToLease
-            }
-            Command::LeaseRevoke(_) => known,
+            Command::LeaseGrant(_) => Verdict::of(is_root.is_some() || caller == Caller::User(NOBODY)),
+            Command::LeaseRevoke(_) if is_root == Some(false) => Verdict::UpToLease,
+            Command::LeaseRevoke(_) => Verdict::of(is_root.is_some()),
             Command::Auth(change) => {
-                let is_allowed = !self.is_enabled || self.is_root(caller) == Some(true);
-                Verdict::of(is_allowed && self.clone().change(change).is_some())
+                Verdict::of(is_root == Some(true) && self.clone().change(change).is_some())
             }
             _ => Verdict::Allowed,
         }
@@ -181,7 +193,12 @@ impl Rules {
                 if name.is_empty() || self.user(name).is_some() {
                     return None;
                 }
-                self.users.push(User { name: name.clone(), id: UserId(next), roles: Vec::new() });
+                self.users.push(User {
+                    name: name.clone(),
+                    id: UserId(next),
+                    password_since: next,
+                    roles: Vec::new(),
+                });
                 true
             }
             AuthChange::DeleteUser { name } => {
@@ -189,7 +206,10 @@ impl Rules {
                 self.users.retain(|user| user.name != *name);
                 true
             }
-            AuthChange::ChangePassword { name, .. } => self.user(name).is_some().then_some(true)?,
+            AuthChange::ChangePassword { name, .. } => {
+                self.users.iter_mut().find(|user| user.name == *name)?.password_since = next;
+                true
+            }
             AuthChange::GrantRole { user, role } => {
                 if role != ROOT && !self.roles.iter().any(|known| known.name == *role) {
                     return None;

@@ -1,0 +1,56 @@
+//! Physical compactions. As in production, the host holds the response back until the state half reports that
+//! the compaction is finished. By then, the compacted rows must be gone from the state store.
+
+use crate::checks::invariants::Checker;
+use crate::engine::world::World;
+use crate::member::host::StoreTask;
+use quorate_checker::history::{OpId, Outcome};
+use quorate_core::storage::{Table, parse_revision_key};
+use quorate_core::types::Revision;
+
+/// A compaction that is applied, and the response that waits for its end.
+#[derive(Debug)]
+pub struct Compacting {
+    pub op: OpId,
+    pub revision: Revision,
+    pub outcome: Outcome,
+}
+
+impl World {
+    /// Sends the responses to finished compactions.
+    pub(crate) fn answer_compactions(&mut self, member: usize) {
+        let host = &mut self.members[member];
+        let process = host.process.as_mut().expect("runs");
+        let finished = process.state.compaction_finished();
+        let done: Vec<Compacting> =
+            process.compacting.extract_if(.., |compacting| compacting.revision <= finished).collect();
+        let Some(revision) = done.iter().map(|compacting| compacting.revision).max() else { return };
+        let is_retiring = process.tasks.iter().any(|task| matches!(task, StoreTask::Retire(..)));
+        let oldest =
+            host.store.reader().keys(Table::Revisions).next().and_then(|key| parse_revision_key(key));
+        // The sender of a snapshot may have compacted rows without deleting them.
+        if let Some(oldest) = oldest.filter(|oldest| oldest.main < revision)
+            && !is_retiring
+            && !process.has_installed
+        {
+            self.checks.report(Checker::Retention, || {
+                format!(
+                    "member {member} has finished the physical compaction at {revision}, but still stores \
+                     the change {oldest}"
+                )
+            });
+        }
+        for Compacting { op, outcome, .. } in done {
+            self.reply(op, outcome);
+        }
+    }
+
+    /// A physical compaction that a member neither answers nor works on.
+    pub(crate) fn stuck_compaction(&self) -> Option<String> {
+        self.alive().find_map(|member| {
+            let process = self.members[member].process.as_ref()?;
+            let stuck = process.compacting.first().filter(|_| !process.state.has_background_work())?;
+            Some(format!("member {member} does not finish the physical compaction at {}", stuck.revision))
+        })
+    }
+}
