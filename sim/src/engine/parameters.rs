@@ -158,9 +158,8 @@ impl Parameters {
             apply_delay: rng.long_tail(100_000, 5 * MILLISECOND),
             apply_cost: rng.long_tail(2_000, MILLISECOND),
             hides_removals: seed.is_multiple_of(3),
-            // No seed in `mutants.txt` has an upgrade, so each of those seeds still finds its mutant. Runs
-            // with membership changes have no upgrade, because a member that joins after it would need the
-            // newer release, too.
+            // Runs with membership changes have no upgrade, because a member that joins after it would need
+            // the newer release, too.
             upgrades: seed % 28 >= 25 && !schedule.reconfigures(),
             fails_log_reads: matches!(seed % 28, 23 | 24),
             strict_reconfig: seed.is_multiple_of(2),

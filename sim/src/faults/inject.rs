@@ -1,6 +1,6 @@
 //! Injects the faults of a schedule, and ends them.
 
-use crate::engine::clock::{MILLISECOND, SECOND};
+use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::network::{Disturbance, Links, MEMBERS_MAX, link, links};
 use crate::engine::world::{Event, World};
 use crate::faults::schedule::{Fault, FaultClass};
@@ -64,6 +64,7 @@ impl World {
             | Fault::ApplyReadError { .. }
             | Fault::RowRot { .. }
             | Fault::JournalRot { .. }
+            | Fault::LoseSync { .. }
             | Fault::Wipe { .. }
             | Fault::Shortage { .. }
             | Fault::Mislay { .. }
@@ -218,6 +219,12 @@ impl World {
                     self.fault_counters.mattered(class);
                 }
                 self.kill(member, Some(down_ms * MILLISECOND));
+            }
+            Fault::LoseSync { member, down_ms, at_release: true } => {
+                self.members[member].lose_sync_at_release = Some(down_ms * MILLISECOND)
+            }
+            Fault::LoseSync { member, down_ms, at_release: false } => {
+                self.lose_newest_sync(member, down_ms * MILLISECOND)
             }
             Fault::Wipe { member, down_ms } => {
                 self.kill(member, Some(down_ms * MILLISECOND));
@@ -410,6 +417,7 @@ impl World {
             host.fail_next_sync = None;
             host.fail_next_apply = false;
             host.kill_at_write = None;
+            host.lose_sync_at_release = None;
             host.store.fail_read(0);
             host.clock.set_drift(now, 0);
             self.end_strobe(member);
@@ -430,10 +438,20 @@ impl World {
         }
     }
 
+    /// See [`Fault::LoseSync`].
+    pub(crate) fn lose_newest_sync(&mut self, member: usize, down: Nanos) {
+        let has_run = self.kill(member, Some(down));
+        let host = &mut self.members[member];
+        // The earlier state could lack the mark of a diverged or lost state.
+        let is_marked = self.memory_rot.any || host.state_lost || host.unreadable;
+        if has_run && !is_marked && host.store.lose_newest_sync() {
+            self.fault_counters.mattered(FaultClass::LoseSync);
+        }
+    }
+
     fn rot_log(&mut self, member: usize) {
         let host = &mut self.members[member];
         let flipped = host.disk.rot(host.disk_rng.stream(), host.proven);
-        host.rotten |= flipped.is_some();
         self.trace.log(self.now, || format!("a bit of member {member} flipped at {flipped:?}"));
     }
 }

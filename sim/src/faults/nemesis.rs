@@ -15,7 +15,7 @@ const FAULTS_MAX: u64 = 26;
 /// How many of a thousand runs end with a cut that stays for a while.
 const STANDING_CUT_PERMILLE: u64 = 100;
 /// The number of cases in [`draw`].
-const KINDS: u64 = 28;
+const KINDS: u64 = 29;
 /// How many of a thousand runs have storms, in which leaders die one after another while entries travel one
 /// by one.
 const STORMY_PERMILLE: u64 = 80;
@@ -34,6 +34,9 @@ const AUTHENTICATING_PERMILLE: u64 = 400;
 /// How many of a thousand runs have members so far behind that they need snapshots, with faults in the
 /// transfers.
 const LAGGING_PERMILLE: u64 = 250;
+
+/// How many of a thousand runs without membership changes have members in which bits flip again and again.
+const ROTTING_PERMILLE: u64 = 300;
 
 #[must_use]
 pub fn schedule(seed: u64) -> Schedule {
@@ -79,6 +82,8 @@ pub fn schedule(seed: u64) -> Schedule {
     let short_log = needs_snapshots || rng.permille(500) || slow_return.is_some();
     if standing_cut.is_none() && rng.permille(RECONFIGURING_PERMILLE) {
         reconfigure(&mut rng, &mut faults);
+    } else if rng.permille(ROTTING_PERMILLE) {
+        keep_rotting(&mut rng, &condemned, &mut faults);
     }
     start::draw(seed, members, &condemned, &mut faults);
     old_copy::draw(seed, members, &mut faults);
@@ -132,6 +137,24 @@ fn reconfigure(rng: &mut Rng, faults: &mut Vec<ScheduledFault>) {
         };
         faults.push(ScheduledFault { at_ms, fault: operator::change(rng) });
     }
+    faults.sort_by_key(|item| item.at_ms);
+}
+
+/// Adds damage that a running member can repair. The last bit flips so late that only this repair, and not the
+/// usual release of the log, removes it in time.
+fn keep_rotting(rng: &mut Rng, condemned: &[usize], faults: &mut Vec<ScheduledFault>) {
+    let in_memory = rng.permille(500);
+    for _ in 0..rng.between(2, 6) {
+        let (at_ms, member) = (rng.between(CHAOS_BEGIN_MS, CHAOS_END_MS - 1_000), *rng.pick(condemned));
+        let fault = match rng.below(4) {
+            0 => Fault::RowRot { member },
+            1 | 2 if in_memory => Fault::MemoryRot { member, of_value: rng.permille(500) },
+            _ => Fault::LogRot { member },
+        };
+        faults.push(ScheduledFault { at_ms, fault });
+    }
+    let member = *rng.pick(condemned);
+    faults.push(ScheduledFault { at_ms: CHAOS_END_MS - 1, fault: Fault::LogRot { member } });
     faults.sort_by_key(|item| item.at_ms);
 }
 
@@ -192,6 +215,7 @@ fn draw(rng: &mut Rng, allowed: &[u64], members: usize, condemned: &[usize]) -> 
         24 => Fault::LeaseDrift { ppm: rng.between(20_000, 100_000), ms: 3 * ms },
         25 => Fault::ClockStrobe { member, wall_ms: hour(rng), period_ms: rng.long_tail(1, 500), ms: 3 * ms },
         26 => Fault::SlowCpu { member, turn_us: rng.long_tail(200, 20_000), ms },
+        27 => Fault::LoseSync { member, down_ms, at_release: rng.permille(700) },
         _ => {
             let (all, within_ms) = ((1 << members) - 1, rng.between(1, 10));
             // All members, or a majority: all but one, or all but two of five.

@@ -136,6 +136,13 @@ pub enum Fault {
         member: usize,
         down_ms: u64,
     },
+    /// The process dies, and its state store falls back to the sync before the newest one. `at_release`: not
+    /// at once, but directly after the next removal of a segment from its log.
+    LoseSync {
+        member: usize,
+        down_ms: u64,
+        at_release: bool,
+    },
     ClockDrift {
         member: usize,
         ppm: i64,
@@ -303,6 +310,7 @@ pub enum FaultClass {
     RowRot,
     MemoryRot,
     JournalRot,
+    LoseSync,
     ClockDrift,
     ClockOffset,
     ClockStep,
@@ -366,6 +374,7 @@ impl FaultClass {
         Self::RowRot,
         Self::MemoryRot,
         Self::JournalRot,
+        Self::LoseSync,
         Self::ClockDrift,
         Self::ClockOffset,
         Self::ClockStep,
@@ -438,6 +447,7 @@ impl FaultClass {
             Self::RowRot => "a member stopped, or rejected its state, because of it",
             Self::MemoryRot => "the member noticed that its state has diverged",
             Self::JournalRot => "the state store did not open, or lost batches that were not synced",
+            Self::LoseSync => "the state store fell back to its sync before the newest",
             Self::ClockDrift => "the role or the leader changed at the drifting member",
             Self::ClockOffset | Self::ClockStep | Self::ClockStrobe => {
                 "a member with this wall clock became leader and set the cluster time"
@@ -503,6 +513,7 @@ impl Fault {
             Self::RowRot { .. } => FaultClass::RowRot,
             Self::MemoryRot { .. } => FaultClass::MemoryRot,
             Self::JournalRot { .. } => FaultClass::JournalRot,
+            Self::LoseSync { .. } => FaultClass::LoseSync,
             Self::ClockDrift { .. } => FaultClass::ClockDrift,
             Self::ClockOffset { .. } => FaultClass::ClockOffset,
             Self::ClockStep { .. } => FaultClass::ClockStep,
@@ -550,6 +561,7 @@ impl Fault {
             | Self::ApplyReadError { member }
             | Self::RowRot { member }
             | Self::JournalRot { member, .. }
+            | Self::LoseSync { member, .. }
             | Self::ClockDrift { member, .. }
             | Self::ClockOffset { member, .. }
             | Self::ClockStep { member, .. }

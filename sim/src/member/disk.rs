@@ -21,6 +21,9 @@ use std::fmt;
 const SECTOR: usize = 512;
 type Sector = [u8; SECTOR];
 const ZEROS: Sector = [0; SECTOR];
+/// A segment begins with two copies of its preamble and with its header, each at the start of a sector.
+const FRONT_SECTORS: usize = 3;
+const FRONT_BYTES: u64 = 48;
 
 /// Why an operation failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -88,6 +91,8 @@ pub struct SimDisk {
     names: BTreeMap<SegmentId, FileId>,
     durable_names: BTreeMap<SegmentId, FileId>,
     pending: Vec<NameChange>,
+    /// The position of each flipped bit, and the damaged byte.
+    flips: Vec<(SegmentId, u64, u8)>,
     /// Every create and write fails while this is set.
     pub full: bool,
     /// Every sync fails while this is set.
@@ -217,24 +222,23 @@ impl SimDisk {
         file.read(offset.min(file.length), (offset + u64::from(length)).min(file.length))
     }
 
-    /// Flips one durable bit in a sector that is not all zeros and ends at or before `end`. Returns its
-    /// position, or `None` if there is no such sector. The flipped bit must be before the newest sync mark,
-    /// because damage after that mark looks like a torn tail.
+    /// Flips one durable bit before `end`: at the front of a segment, in its records, or anywhere in the file.
+    /// Returns its position, or `None` if there is no such bit. The flipped bit must be before the newest sync
+    /// mark, because damage after that mark looks like a torn tail.
     pub fn rot(&mut self, rng: &mut impl RngCore, end: (SegmentId, u64)) -> Option<(SegmentId, u64)> {
-        let sectors: Vec<(SegmentId, FileId, u64)> = self
-            .durable_names
-            .iter()
-            .flat_map(|(segment, file)| {
-                self.files[file].durable.keys().map(|sector| (*segment, *file, *sector))
-            })
-            .filter(|(segment, _, sector)| (*segment, (sector + 1) * SECTOR as u64) <= end)
-            .collect();
-        let bound = u64::try_from(sectors.len()).ok().filter(|count| *count > 0)?;
-        let (segment, file, sector) = sectors[usize::try_from(below(rng, bound)).ok()?];
-        let byte = usize::try_from(below(rng, SECTOR as u64)).ok()?;
-        let bit = below(rng, 8);
-        let file = self.files.get_mut(&file)?;
-        let durable = file.durable.get_mut(&sector)?;
+        let segments: Vec<_> = self.durable_names.range(..=end.0).collect();
+        let (&segment, file) = *pick(rng, &segments)?;
+        let file = self.files.get_mut(file)?;
+        let limit = if segment == end.0 { end.1 } else { file.length };
+        let starts = file.durable.keys().map(|sector| sector * SECTOR as u64);
+        let written: Vec<u64> = starts.filter(|start| start + SECTOR as u64 <= limit).collect();
+        let offset = match below(rng, 4) {
+            0 => pick(rng, &written[..written.len().min(FRONT_SECTORS)])? + below(rng, FRONT_BYTES),
+            1 if limit > 0 => below(rng, limit),
+            _ => pick(rng, &written)? + below(rng, SECTOR as u64),
+        };
+        let (sector, byte, bit) = (offset / SECTOR as u64, offset as usize % SECTOR, below(rng, 8));
+        let durable = file.durable.entry(sector).or_insert(ZEROS);
         let before = durable[byte];
         durable[byte] ^= 1 << bit;
         for cached in
@@ -245,7 +249,23 @@ impl SimDisk {
             }
         }
         self.counters.bits_rotten += 1;
-        Some((segment, sector * SECTOR as u64 + byte as u64))
+        self.flips.push((segment, offset, before ^ 1 << bit));
+        Some((segment, offset))
+    }
+
+    /// The segments that still have a flipped bit. A bit is repaired once its segment is removed, or its byte
+    /// is written again.
+    pub fn rotten(&self) -> impl Iterator<Item = SegmentId> {
+        self.flips.iter().filter_map(|(segment, offset, damaged)| {
+            let file = &self.files[self.durable_names.get(segment)?];
+            let sector = file.durable.get(&(offset / SECTOR as u64)).unwrap_or(&ZEROS);
+            (sector[*offset as usize % SECTOR] == *damaged).then_some(*segment)
+        })
+    }
+
+    #[must_use]
+    pub fn has_rot(&self) -> bool {
+        self.rotten().next().is_some()
     }
 
     fn file(&mut self, segment: SegmentId) -> Result<&mut File, DiskError> {
@@ -350,6 +370,10 @@ impl File {
 
 fn below(rng: &mut impl RngCore, bound: u64) -> u64 {
     rng.next_u64() % bound
+}
+
+fn pick<'a, T>(rng: &mut impl RngCore, from: &'a [T]) -> Option<&'a T> {
+    from.get(below(rng, from.len().max(1) as u64) as usize)
 }
 
 fn one_in(rng: &mut impl RngCore, bound: u64) -> bool {

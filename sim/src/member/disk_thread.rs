@@ -36,7 +36,8 @@ impl World {
         let proves = process.reported_at_flush;
         let holds = (process.log.status().term, process.log.consensus().last());
         let written = std::mem::replace(&mut process.written, holds);
-        let carries = Carries { hard_state: holds.0 != written.0, entries: holds.1 != written.1 };
+        let release = ops.iter().any(|op| matches!(op, WalOp::Remove { .. } | WalOp::Recycle { .. }));
+        let carries = Carries { hard_state: holds.0 != written.0, entries: holds.1 != written.1, release };
         process.writes.push_back(DiskWrite {
             number,
             carries,
@@ -135,6 +136,9 @@ impl World {
             process.ends.extend(write.end.map(|end| (write.number, end)));
             self.checks.on_durable(member, write.number);
             self.send_to_log_half(member, LogInput::Wal(WalDone::Durable(write.number)));
+            if let Some(down) = self.members[member].lose_sync_at_release.take_if(|_| write.carries.release) {
+                self.lose_newest_sync(member, down);
+            }
         }
         self.pump_disk(member);
     }
@@ -153,9 +157,24 @@ impl World {
         let mut bytes = host.disk.read(segment, offset, length);
         if self.parameters.fails_log_reads && self.phase == Phase::Chaos && host.rng.permille(FAILED_READS) {
             bytes.truncate(host.rng.below(bytes.len() as u64) as usize);
-            host.has_failed_log_read = true;
+            host.process.as_mut().expect("runs").failed_reads.insert(segment);
             self.fault_counters.fired(FaultClass::ReadError);
         }
         self.send_to_log_half(member, LogInput::Wal(WalDone::Read { segment, offset, bytes }));
+    }
+
+    /// A member reports a damaged segment. Only a fault in this very segment explains that.
+    pub(crate) fn on_log_damaged(&mut self, member: usize, segment: SegmentId) {
+        let host = &mut self.members[member];
+        let process = host.process.as_mut().expect("runs");
+        if host.disk.rotten().any(|rotten| rotten == segment) {
+            self.fault_counters.mattered(FaultClass::LogRot);
+        } else if process.failed_reads.contains(&segment) {
+            self.fault_counters.mattered(FaultClass::ReadError);
+        } else {
+            self.checks.report(Checker::Health, || {
+                format!("member {member} finds segment {segment} damaged, although it has no flipped bit")
+            });
+        }
     }
 }

@@ -29,7 +29,7 @@ use quorate_core::types::{
 };
 use quorate_core::watch::Hub;
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
 };
 
@@ -51,8 +51,8 @@ pub struct Member {
     pub has_run: bool,
     /// How often the member has moved to another address.
     pub moves: u64,
-    /// Bits of the log have flipped.
-    pub rotten: bool,
+    /// A power failure has destroyed the state store at some time.
+    pub has_lost_store: bool,
     /// The state was lost, and the log does not reach back far enough: the member needs a snapshot.
     pub state_lost: bool,
     /// The number of active faults that keep the process from opening its files.
@@ -81,8 +81,6 @@ pub struct Member {
     pub wiped: bool,
     /// Another member has continued the cluster alone, and this one has data of the lost cluster.
     pub left_behind: bool,
-    /// Whether a read of the log has ever failed.
-    pub has_failed_log_read: bool,
     /// The process is asking the other members for its id and the list of members.
     pub joining: Option<Joining>,
     /// The members in the flags of a joining member. They stay the same until the operator changes them.
@@ -94,6 +92,8 @@ pub struct Member {
     pub wall_fault: Option<FaultClass>,
     /// The process will die during the next write and be down for this long.
     pub kill_at_write: Option<Nanos>,
+    /// The store will lose its newest sync after the next removal of a segment, with this downtime.
+    pub lose_sync_at_release: Option<Nanos>,
     pub rng: Rng,
     pub disk_rng: Rng,
     pub store_rng: Rng,
@@ -119,7 +119,7 @@ impl Member {
             lost: false,
             has_run: false,
             moves: 0,
-            rotten: false,
+            has_lost_store: false,
             state_lost: false,
             short: 0,
             mislaid: Mislaid::default(),
@@ -135,13 +135,13 @@ impl Member {
             turn_delays: Vec::new(),
             wiped: false,
             left_behind: false,
-            has_failed_log_read: false,
             joining: None,
             initial_cluster: None,
             fail_next_sync: None,
             fail_next_apply: false,
             wall_fault: None,
             kill_at_write: None,
+            lose_sync_at_release: None,
             rng: Rng::new(seed, Purpose::Host, part),
             disk_rng: Rng::new(seed, Purpose::Disk, part),
             store_rng: Rng::new(seed, Purpose::Store, part),
@@ -176,7 +176,7 @@ impl Member {
     pub fn is_intact(&self) -> bool {
         let is_damaged = self.lost
             || self.wiped
-            || self.rotten
+            || self.disk.has_rot()
             || self.diverged
             || self.unreadable
             || self.mislaid.is_any()
@@ -225,6 +225,8 @@ pub struct Carries {
     pub hard_state: bool,
     /// New entries, or a truncation.
     pub entries: bool,
+    /// The removal of a segment.
+    pub release: bool,
 }
 
 /// The halves of a member. Each runs in its own thread.
@@ -315,6 +317,8 @@ pub struct Process {
     /// The changes in the newest durable write.
     pub durable: Carries,
     pub disk_busy: bool,
+    /// Segments in which a read of this process has failed.
+    pub failed_reads: BTreeSet<SegmentId>,
     /// The newest write that was reported to the log half as durable, now and at its last flush.
     pub reported: WriteNumber,
     pub reported_at_flush: WriteNumber,
@@ -375,6 +379,7 @@ impl Process {
             written,
             durable: Carries::default(),
             disk_busy: false,
+            failed_reads: BTreeSet::new(),
             reported: WriteNumber::default(),
             reported_at_flush: WriteNumber::default(),
             ends: VecDeque::new(),

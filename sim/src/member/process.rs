@@ -83,7 +83,7 @@ impl World {
             }
         }
         if let StoreCrash::WillNotOpen = store {
-            self.members[member].rotten = true;
+            self.members[member].has_lost_store = true;
         }
         self.trace.log(self.now, || format!("member {member} dies: disk so far {disk:?}, store {store:?}"));
         self.checks.on_crash(member);
@@ -118,7 +118,7 @@ impl World {
     /// Whether the disk is beyond repair, or a scheduled fault may put it there.
     fn condemned(&self, member: usize) -> bool {
         self.members[member].lost
-            || self.members[member].rotten
+            || self.members[member].has_lost_store
             || self.schedule.faults.iter().any(|item| item.fault.condemns() == Some(member))
     }
 
@@ -428,17 +428,7 @@ impl World {
                     format!("member {member} rejects a message of {peer}, which is correct: {reason}")
                 });
             }
-            MemberEvent::LogDamaged(_) if self.members[member].rotten => {
-                self.fault_counters.mattered(FaultClass::LogRot)
-            }
-            MemberEvent::LogDamaged(_) if self.members[member].has_failed_log_read => {
-                self.fault_counters.mattered(FaultClass::ReadError)
-            }
-            MemberEvent::LogDamaged(segment) => {
-                self.checks.report(Checker::Health, || {
-                    format!("member {member} finds segment {segment} damaged, although no bit was flipped")
-                });
-            }
+            MemberEvent::LogDamaged(segment) => self.on_log_damaged(member, segment),
             MemberEvent::QuotaExceeded { .. } => self.on_quota_exceeded(),
             MemberEvent::Removed => self.on_removed(member),
             MemberEvent::Opened => self.on_publish_name(member),

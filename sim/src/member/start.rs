@@ -448,13 +448,15 @@ impl World {
                     format!("member {member} has applied {state:?}, beyond the end of its log")
                 });
             }
-            StartError::LogDamaged | StartError::LogMissing | StartError::LogUnfinished if host.rotten => {
+            StartError::LogDamaged | StartError::LogMissing | StartError::LogUnfinished
+                if host.disk.has_rot() =>
+            {
                 self.fault_counters.mattered(FaultClass::BitRot);
                 return self.lose(member, &format!("{log:?}"));
             }
             StartError::LogDamaged | StartError::LogMissing | StartError::LogUnfinished => {
                 let text =
-                    || format!("member {member} rejects its log, although no bit was flipped: {log:?}");
+                    || format!("member {member} rejects its log, although it has no flipped bit: {log:?}");
                 return self.checks.report(Checker::DurableLogSurvives, text);
             }
         }

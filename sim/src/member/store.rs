@@ -37,12 +37,14 @@ pub struct SimStore {
     journal: usize,
     /// The store cannot be opened, because synced data is missing or damaged.
     lost: bool,
+    /// The state at the sync before the newest one, unless rows were deleted or damaged since.
+    earlier: Option<MemoryStore>,
 }
 
 impl SimStore {
     #[must_use]
     pub fn new() -> Self {
-        Self { states: vec![MemoryStore::default()], journal: 0, lost: false }
+        Self { states: vec![MemoryStore::default()], journal: 0, lost: false, earlier: None }
     }
 
     /// A copy, as if an operator had copied the directory.
@@ -86,6 +88,13 @@ impl SimStore {
 
     /// Makes everything committed so far durable.
     pub fn sync(&mut self) {
+        if self.unsynced() > 0 {
+            self.earlier = Some(self.states[0].clone());
+        }
+        self.settle();
+    }
+
+    fn settle(&mut self) {
         self.journal += self.unsynced();
         if self.journal > JOURNAL_BATCHES {
             self.journal = 0;
@@ -95,6 +104,7 @@ impl SimStore {
 
     /// Deletes rows immediately and durably, also from every state that a crash could fall back to.
     pub fn retire(&mut self, table: Table, below: RevisionId) {
+        self.earlier = None;
         for state in &mut self.states {
             state.retire(table, below);
         }
@@ -108,8 +118,14 @@ impl SimStore {
         let kept = rng.between(0, self.unsynced() as u64) as usize;
         let lost = self.unsynced() - kept;
         self.states.truncate(kept + 1);
-        self.sync();
+        self.settle();
         StoreCrash::Lost(lost)
+    }
+
+    /// Falls back to the sync before the newest one, as a journal does if its damaged end looks like a torn
+    /// tail. Returns false if that state is gone.
+    pub fn lose_newest_sync(&mut self) -> bool {
+        self.earlier.take().map(|earlier| self.states = vec![earlier]).is_some()
     }
 
     /// The read with this number fails, counted from now on and starting with 1; 0: no read fails. Returns
@@ -122,6 +138,7 @@ impl SimStore {
     pub fn rot_row(&mut self, rng: &mut Rng) -> Option<(Table, Bytes)> {
         let tables = [Table::Meta, Table::Revisions, Table::CurrentVersions];
         let synced = self.states[0].clone();
+        self.earlier = None;
         let filled: Vec<Table> =
             tables.into_iter().filter(|table| synced.keys(*table).next().is_some()).collect();
         let table = *filled.get(rng.below(filled.len() as u64) as usize)?;
@@ -216,6 +233,20 @@ mod tests {
                 "a snapshot does not change"
             );
         }
+    }
+
+    #[test]
+    fn a_lost_sync_leaves_the_state_of_the_sync_before() {
+        let mut store = SimStore::new();
+        for revision in 3..9 {
+            put(&mut store, revision);
+            if revision < 7 {
+                store.sync();
+            }
+        }
+        store.crash(&mut Rng::new(1, Purpose::Store, 0), false);
+        assert!(store.lose_newest_sync() && !store.lose_newest_sync());
+        assert_eq!(keys(&store, Direction::Forward), [3, 4, 5]);
     }
 
     #[test]

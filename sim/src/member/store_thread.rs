@@ -101,7 +101,8 @@ impl World {
             StoreTask::SyncState(state) => {
                 let (number, store) = host.receiving.as_mut().expect("begun before it is synced");
                 assert_eq!(*number, state, "another state than the one received");
-                store.sync();
+                // A received state has only one sync, and no earlier one to fall back to.
+                *store = store.copied();
                 let (reader, stored_bytes) = (store.reader(), store.bytes());
                 self.send_to_state_half(
                     member,

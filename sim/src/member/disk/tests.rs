@@ -157,6 +157,24 @@ fn rot_flips_one_durable_bit() {
 }
 
 #[test]
+fn rot_ends_when_the_byte_is_rewritten_or_its_segment_removed() {
+    for is_removed in [false, true] {
+        let mut disk = disk(&[create(1, 4_096), write(1, 600, vec![7; 10]), sync(1), WalOp::SyncDirectory]);
+        let before = disk.read(SegmentId(1), 0, 4_096).to_vec();
+        disk.rot(&mut rng(1), (SegmentId(u64::MAX), 0)).unwrap();
+        let repair = match is_removed {
+            true => [WalOp::Remove { segment: SegmentId(1) }, WalOp::SyncDirectory],
+            false => [write(1, 0, before), sync(1)],
+        };
+        for op in repair {
+            assert!(disk.has_rot(), "the repair is not durable yet");
+            disk.apply(&op).unwrap();
+        }
+        assert!(!disk.has_rot());
+    }
+}
+
+#[test]
 fn zeroed_sectors_take_no_memory() {
     let disk = disk(&[create(1, 64 << 20), sync(1), write(1, 60 << 20, vec![1])]);
     let sectors: usize = disk.files.values().map(|file| file.durable.len() + file.volatile.len()).sum();
