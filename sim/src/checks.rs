@@ -1,8 +1,11 @@
 //! Checks: invariants after every step, and the recorded history at the end of a run.
 
 pub mod auth;
+pub mod effort;
 pub mod history;
 pub mod invariants;
+pub mod latency;
 pub mod leases;
+pub mod repair;
 pub mod retention;
 pub mod v2;

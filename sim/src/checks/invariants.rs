@@ -68,10 +68,18 @@ pub enum Checker {
     Chunks,
     /// A member executed a forbidden command, rejected an allowed one, or returned a key without permission.
     Auth,
+    /// A learner was promoted before it had caught up.
+    Promotion,
+    /// A member could not start again, although it had time to repair the damage that it has found.
+    Repair,
+    /// A member did needless work: an election, a snapshot, or turns without progress.
+    Effort,
+    /// A write or the replacement of a killed leader took longer than necessary.
+    Latency,
 }
 
 impl Checker {
-    pub const ALL: [Self; 26] = [
+    pub const ALL: [Self; 30] = [
         Self::ElectionSafety,
         Self::LogMatching,
         Self::LeaderCompleteness,
@@ -98,6 +106,10 @@ impl Checker {
         Self::Locks,
         Self::Chunks,
         Self::Auth,
+        Self::Promotion,
+        Self::Repair,
+        Self::Effort,
+        Self::Latency,
     ];
 }
 
@@ -246,6 +258,14 @@ impl Checks {
         let log = &self.facts.members[member].log;
         let term = log.last().map_or(Term(0), |(term, _)| *term);
         LogId { term, index: LogIndex(log.len() as u64) }
+    }
+
+    /// The last committed entry that is durable in a member's log.
+    #[must_use]
+    pub fn durable_committed(&self, member: usize) -> LogIndex {
+        let mirror = &self.facts.members[member];
+        let agreed = mirror.log.iter().zip(&self.facts.committed).take_while(|(own, other)| own == other);
+        mirror.durable_end().min(LogIndex(agreed.count() as u64))
     }
 
     /// Whether any write to the member's log was reported durable.

@@ -1,9 +1,10 @@
 //! Clients that use locks and elections. They run the code of these services, [`quorate_core::lock_queue`],
 //! with a simulated member as the backend.
 //!
-//! Three rules are checked. A response that grants a lock or names a leader must match the state at the
-//! response's revision. A write with a fencing token never follows a write with a newer one. After all faults
-//! are healed, the first client in the queue is notified.
+//! Four rules are checked. A response that grants a lock or names a leader must match the state at the
+//! response's revision. A write with a fencing token never follows a write with a newer one. An owner keeps
+//! its queue key until it releases the lock or its lease ends, even if it abandons another call for the same
+//! lock. After all faults are healed, the first client in the queue is notified.
 
 use crate::checks::invariants::Checker;
 use crate::clients::convert;
@@ -16,7 +17,7 @@ use quorate_checker::history::{
     Compare, DeleteRange, Delivery, Event, Keys, OpId, Outcome, Put, Relation, Request, Response, Target,
     Txn, Watch,
 };
-use quorate_core::command::{self, TxnReply};
+use quorate_core::command::{self, CompareTarget, TxnReply};
 use quorate_core::lock_queue::{
     self, Acquisition, Leader, Observation, Ownership, QueueKey, Source, Waiter, WaiterEffect, WaiterInput,
     below, leader_query, prefix,
@@ -40,6 +41,8 @@ const MAX_WAIT: Nanos = 60 * SECOND;
 /// After all faults are healed, the first client in the queue must be notified within this time, plus the
 /// time that the state machine may stall.
 const NOTIFICATION_DELAY_MAX: Nanos = 3 * SECOND;
+/// The longest time between the query of a waiter and its watch.
+const WATCH_DELAY_MAX: Nanos = SECOND;
 /// A client that takes longer than this to read each response of its watch may fall behind by itself.
 const SLOW_READER: Nanos = 100 * MILLISECOND;
 
@@ -54,6 +57,8 @@ pub enum Claim {
     Owns { created: Revision, revision: Revision },
     /// The lock owner wrote, and replaced a write by the owner with the fencing token `before`.
     Wrote { created: Revision, before: i64 },
+    /// An abandoned call has removed the queue key with which its client owns the lock.
+    Robbed { created: Revision },
     /// An observer was told of a leader. `after`: the create and mod revisions of the previous leader's key.
     Leads { leader: Leader, after: (Revision, Revision) },
 }
@@ -105,12 +110,14 @@ pub async fn use_lock(port: &Port, member: usize, rng: &mut Rng) {
     let Some(lease) = lease else { return };
     let campaigns = rng.permille(500);
     let mut member = member;
+    let mut owned = None;
     for _ in 0..CALLS_MAX {
         pause(port, rng).await;
         let value = campaigns.then(|| port.next_op().to_string().into());
         let acquisition = Acquisition { name: NAME.into(), lease: Some(lease), value };
-        match acquire(port, member, acquisition, rng).await {
+        match acquire(port, member, acquisition, owned, rng).await {
             Some(Some(ownership)) => {
+                owned = Some(ownership.queue_key.created);
                 let is_over = write_as_owner(port, member, &ownership, campaigns, rng).await;
                 // In half of the remaining cases, the client forgets that it owns the lock, and acquires it
                 // again.
@@ -137,10 +144,12 @@ async fn grant(port: &Port, member: usize, rng: &mut Rng) -> Option<LeaseId> {
 }
 
 /// A call of `Lock` or `Campaign`, as a member executes it. `None`: it failed, or the client gave up.
+/// `owned`: the fencing token from an earlier call with the same lease.
 async fn acquire(
     port: &Port,
     member: usize,
     acquisition: Acquisition,
+    owned: Option<Revision>,
     rng: &mut Rng,
 ) -> Option<Option<Ownership>> {
     let max_wait = if rng.permille(250) { rng.long_tail(MILLISECOND, 3 * SECOND) } else { MAX_WAIT };
@@ -152,6 +161,8 @@ async fn acquire(
             WaiterEffect::GrantLease { .. } => grant(port, member, rng).await.map(WaiterInput::Lease),
             WaiterEffect::Txn(txn) => run_txn(port, member, &txn).await.map(WaiterInput::Txn),
             WaiterEffect::Watch { keys, from } => {
+                // The queue may change between the query and the watch.
+                port.sleep(rng.long_tail(1_000, WATCH_DELAY_MAX)).await;
                 let key = waits.get_or_insert_with(|| keys[1].clone());
                 let watch = port.next_op();
                 claim(port, Claim::Waits { member, key: key.clone(), watch });
@@ -170,10 +181,15 @@ async fn acquire(
     if let Some(Some(ownership)) = &ownership {
         claim(port, Claim::Owns { created: ownership.queue_key.created, revision: ownership.owned_at });
     }
-    let is_received = ownership.is_some() && !rng.permille(50);
+    let is_received = ownership.is_some() && !rng.permille(if owned.is_some() { 500 } else { 50 });
     if let Some(leave) = waiter.leave().filter(|_| !is_received) {
         for _ in 0..LEAVE_ATTEMPTS {
-            if run_txn(port, member, &leave).await.is_some() {
+            if let Some(reply) = run_txn(port, member, &leave).await {
+                let is_removed =
+                    |created: &Revision| leave.compare[0].target == CompareTarget::Create(*created);
+                if let Some(created) = owned.filter(|_| reply.succeeded).filter(is_removed) {
+                    claim(port, Claim::Robbed { created });
+                }
                 break;
             }
             pause(port, rng).await;
@@ -363,6 +379,9 @@ impl World {
                 });
             }
             Claim::Wrote { .. } => {}
+            Claim::Robbed { created } => self.checks.report(Checker::Locks, || {
+                format!("the lock owner that queued at {created} lost its key to a call that it abandoned")
+            }),
             Claim::Leads { leader, after } => {
                 let modified = leader.kv.mod_revision();
                 // The observer may have seen the leader's key as it was written, or as it is at this

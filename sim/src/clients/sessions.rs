@@ -429,7 +429,7 @@ impl World {
 
     pub(crate) fn on_disarm(&mut self) {
         // The members are being compared, so nothing may change any more.
-        if matches!(self.phase, Phase::Stopping | Phase::Converging | Phase::Judged) {
+        if self.phase >= Phase::Stopping {
             return;
         }
         let alarmed: Vec<_> = self.members.iter().map(|host| host.id).collect();

@@ -119,6 +119,7 @@ impl World {
                 self.after(SECOND, Event::Phase(Phase::Converging));
             }
             Phase::Converging => self.converge(),
+            Phase::Measuring => self.check_failover(),
             Phase::Judged if self.difference().is_some() => {
                 // Auto-compaction has changed the leader's state in the meantime.
                 self.recovery.converge_until = self.now + TIMEOUTS_MAX * timeout;
@@ -162,12 +163,9 @@ impl World {
 
     /// The term must not have changed. Then a member catches up over a slow link, or clients stop.
     fn check_steady(&mut self) {
-        let timeout = self.parameters.election;
+        self.check_repairs();
         let (before, after) = (self.recovery.term, self.max_term());
-        // A leader with a diverged state steps down, which changes the term.
-        let last_divergence =
-            self.memory_rot.last_divergence.is_some_and(|at| at + 2 * STEADY_TIMEOUTS * timeout > self.now);
-        if before != after && !last_divergence {
+        if before != after && !self.has_diverged_recently() {
             self.checks.report(Checker::Liveness, || {
                 format!(
                     "all members serve, but within {STEADY_TIMEOUTS} election timeouts term {before} \
@@ -181,6 +179,12 @@ impl World {
             self.move_without_announcement();
             self.plan_stop();
         }
+    }
+
+    /// A leader with a diverged state steps down, which changes the term.
+    pub(crate) fn has_diverged_recently(&self) -> bool {
+        let recently = 2 * STEADY_TIMEOUTS * self.parameters.election;
+        self.memory_rot.last_divergence.is_some_and(|at| at + recently > self.now)
     }
 
     /// Waits until all leases have expired and all members agree.
@@ -201,6 +205,9 @@ impl World {
             return self.after(QUIET + SECOND, Event::Phase(Phase::Converging));
         }
         let Some(difference) = self.difference() else {
+            if self.begin_measurement() {
+                return;
+            }
             let at = (self.now + 2 * SECOND).max(self.run_min_end());
             return self.at(at, Event::Phase(Phase::Judged));
         };
@@ -325,6 +332,7 @@ impl World {
     }
 
     pub(crate) fn on_probed(&mut self, op: OpId, outcome: &Outcome) {
+        self.on_measured_write(op, outcome);
         let member =
             usize::try_from(op / 1_000_000).expect("small") - crate::clients::sessions::PROBES as usize;
         if self.phase == Phase::Cut && !matches!(outcome, Outcome::Ok { .. }) {

@@ -202,6 +202,8 @@ pub(crate) enum Phase {
     Stopping,
     /// Repeated until all members agree.
     Converging,
+    /// In some runs, latencies are measured after the members agree. Then the members must agree again.
+    Measuring,
     /// All watch events have had time to arrive, and the final states are compared.
     Judged,
 }
@@ -232,6 +234,7 @@ pub struct World {
     pub(crate) followed: LogIndex,
     pub(crate) leases: crate::checks::leases::LeaseChecks,
     pub(crate) retention: crate::checks::retention::RetentionChecks,
+    pub(crate) measurement: crate::checks::latency::Measurement,
     pub(crate) lock_checks: crate::clients::locks::LockChecks,
     pub(crate) auth: crate::checks::auth::AuthChecks,
     pub(crate) operator: crate::faults::operator::Operator,
@@ -338,6 +341,7 @@ impl World {
             followed: LogIndex(0),
             leases,
             retention: crate::checks::retention::RetentionChecks::new(&schedule),
+            measurement: crate::checks::latency::Measurement::default(),
             lock_checks: crate::clients::locks::LockChecks::default(),
             auth: crate::checks::auth::AuthChecks::new(seed),
             operator: crate::faults::operator::Operator::default(),
@@ -600,6 +604,12 @@ impl World {
     pub(crate) fn alive(&self) -> impl Iterator<Item = usize> + '_ {
         (0..self.members.len())
             .filter(|member| self.members[*member].process.is_some() && self.is_member(*member))
+    }
+
+    /// The running member that leads in the newest term.
+    pub(crate) fn leader(&self) -> Option<usize> {
+        let term = |member: &usize| self.members[*member].process.as_ref().map(|run| run.log.status().term);
+        self.alive().filter(|member| self.members[*member].leads()).max_by_key(term)
     }
 
     pub(crate) fn run_min_end(&self) -> Nanos {

@@ -38,6 +38,10 @@ const LAGGING_PERMILLE: u64 = 250;
 /// How many of a thousand runs without membership changes have members in which bits flip again and again.
 const ROTTING_PERMILLE: u64 = 300;
 
+/// How many of a thousand runs end with a measurement of latencies. The measurement kills a leader, which ends
+/// its watches before they are checked for missing events.
+const MEASURING_PERMILLE: u64 = 300;
+
 #[must_use]
 pub fn schedule(seed: u64) -> Schedule {
     let mut rng = Rng::new(seed, Purpose::Schedule, 0);
@@ -100,6 +104,7 @@ pub fn schedule(seed: u64) -> Schedule {
         lost_quorum_ms,
         short_log: short_log || loses_states,
         authenticates,
+        measures_latency: rng.permille(MEASURING_PERMILLE),
         faults,
         ..Schedule::default()
     }

@@ -31,6 +31,9 @@ const UNCERTAIN_PAUSE: Nanos = 12 * SECOND;
 /// How often a removed member tries to reach others that know of its removal.
 const REMOVAL_CHECK_PAUSE: Nanos = 200 * MILLISECOND;
 
+/// Tenths of the log that a learner must have for its promotion, as in etcd.
+const PROMOTION_TENTHS: u64 = 9;
+
 /// Pause before a member publishes its name again.
 const NAME_PAUSE: Nanos = SECOND;
 
@@ -323,6 +326,7 @@ impl World {
             };
             let before = std::mem::replace(&mut self.operator.members, configuration);
             self.note_change(&before);
+            self.check_promotions(&before);
             for member in 0..self.members.len() {
                 let host = &mut self.members[member];
                 let incarnation = host.incarnation;
@@ -341,6 +345,22 @@ impl World {
                     }
                     _ => {}
                 }
+            }
+        }
+    }
+
+    /// A learner may become a voter only once it has most of the log, so that commits need not wait for it.
+    fn check_promotions(&mut self, before: &Configuration) {
+        let entry = self.operator.known;
+        for learner in before.learners.intersection(&self.operator.members.voters) {
+            let member = self.name(*learner);
+            let has = self.checks.durable_committed(member);
+            if has.0 * 10 < entry.previous().0 * PROMOTION_TENTHS {
+                self.checks.report(Checker::Promotion, || {
+                    format!(
+                        "entry {entry} promotes member {member}, which has only the entries through {has}"
+                    )
+                });
             }
         }
     }

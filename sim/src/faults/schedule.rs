@@ -664,6 +664,9 @@ pub struct Schedule {
     /// An operator changes users and roles, and enables and disables authentication, while clients continue.
     #[serde(default, skip_serializing_if = "is_false")]
     pub authenticates: bool,
+    /// The run ends with a measurement of latencies. See [`crate::checks::latency`].
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub measures_latency: bool,
     /// The mutant that this schedule finds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mutant: Option<String>,

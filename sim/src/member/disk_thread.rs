@@ -82,7 +82,7 @@ impl World {
             self.fault_counters.mattered(FaultClass::DiskFull);
             return self.fail_disk(member, 500 * MILLISECOND);
         }
-        let mut time = host.disk_rng.long_tail(200_000, 6 * MILLISECOND);
+        let mut time = host.disk_rng.long_tail(200_000, 6 * MILLISECOND) + self.measurement.sync_delay();
         for (_, most) in &host.slow {
             time += host.disk_rng.long_tail(*most / 4, *most);
             write.slowed = true;
@@ -167,6 +167,7 @@ impl World {
     pub(crate) fn on_log_damaged(&mut self, member: usize, segment: SegmentId) {
         let host = &mut self.members[member];
         let process = host.process.as_mut().expect("runs");
+        process.damaged.entry(segment).or_insert(self.now);
         if host.disk.rotten().any(|rotten| rotten == segment) {
             self.fault_counters.mattered(FaultClass::LogRot);
         } else if process.failed_reads.contains(&segment) {

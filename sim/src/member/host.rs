@@ -1,6 +1,7 @@
 //! A member and its host: disk, state store and clocks and, while the process runs, the production actors
 //! with their queues.
 
+use crate::checks::effort::Turns;
 use crate::clients::chunks::Chunked;
 use crate::clients::compactions::Compacting;
 use crate::clients::convert::Route;
@@ -305,9 +306,9 @@ pub struct Process {
     pub state_busy: bool,
     /// When the invariants of the whole state are checked next.
     pub check_due: Nanos,
-    /// When the last turn of either half ended; and for each half the current second and the turns in it.
+    /// When the last turn of either half ended.
     pub turned_at: Nanos,
-    pub turns: [(u64, u64); 2],
+    pub turns: [Turns; 2],
     /// The planned wake-up of each half.
     pub wake_planned: [Option<Nanos>; 2],
     pub hub_wake_planned: Option<Nanos>,
@@ -319,6 +320,8 @@ pub struct Process {
     pub disk_busy: bool,
     /// Segments in which a read of this process has failed.
     pub failed_reads: BTreeSet<SegmentId>,
+    /// When the process has reported each damaged segment.
+    pub damaged: BTreeMap<SegmentId, Nanos>,
     /// The newest write that was reported to the log half as durable, now and at its last flush.
     pub reported: WriteNumber,
     pub reported_at_flush: WriteNumber,
@@ -372,7 +375,7 @@ impl Process {
             state_busy: false,
             check_due: 0,
             turned_at,
-            turns: [(0, 0); 2],
+            turns: [Turns::default(); 2],
             wake_planned: [None; 2],
             hub_wake_planned: None,
             writes: VecDeque::new(),
@@ -380,6 +383,7 @@ impl Process {
             durable: Carries::default(),
             disk_busy: false,
             failed_reads: BTreeSet::new(),
+            damaged: BTreeMap::new(),
             reported: WriteNumber::default(),
             reported_at_flush: WriteNumber::default(),
             ends: VecDeque::new(),

@@ -71,8 +71,9 @@ impl World {
             *left -= 1;
         }
         self.apply_chunk_faults(member, to, &mut envelope);
+        let leaves = self.now + self.measurement.network_delay();
         let transmission =
-            self.network.send(self.now, member, to, envelope.bytes(), envelope.message.is_bulk());
+            self.network.send(leaves, member, to, envelope.bytes(), envelope.message.is_bulk());
         let significant = is_significant(&envelope.message);
         if let Some(class) = transmission.cause.filter(|_| {
             significant && transmission.arrivals[0].is_none() && self.members[to].process.is_some()

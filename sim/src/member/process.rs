@@ -28,8 +28,6 @@ const POWER_LOSS_AFTER_FAILURE_PERMILLE: u64 = 200;
 const STATE_CHECK_INTERVAL: Nanos = 5 * SECOND;
 /// The maximum duration of a turn, without the time to apply entries.
 const TURN_MAX: Nanos = MILLISECOND;
-/// The maximum number of turns of one half per second. More mean an endless loop.
-const TURNS_MAX: u64 = 5_000;
 
 impl World {
     /// The fault that explains a failed read with this reason, if any.
@@ -162,26 +160,18 @@ impl World {
 
     /// Begins a turn of one half. Returns the time at which it processes its inputs and the time at which it
     /// flushes.
-    fn begin_turn(&mut self, member: usize, half: Half) -> [Now; 2] {
+    fn begin_turn(&mut self, member: usize) -> [Now; 2] {
         let host = &mut self.members[member];
         let took = host.rng.long_tail(0, TURN_MAX);
         let process = host.process.as_mut().expect("only while it runs");
         let begun = self.now.saturating_sub(took).max(std::mem::replace(&mut process.turned_at, self.now));
-        let (second, turns) = &mut process.turns[half as usize];
-        *turns = if *second == self.now / SECOND { *turns + 1 } else { 1 };
-        *second = self.now / SECOND;
-        if *turns > TURNS_MAX {
-            self.checks.report(Checker::Health, || {
-                format!("the {half:?} half of member {member} is in an endless loop")
-            });
-        }
         [begun, self.now].map(|at| host.clock.now(at))
     }
 
     /// One turn of the log half's thread.
     pub(crate) fn take_log_turn(&mut self, member: usize) {
         let mut out = std::mem::take(&mut self.log_effects);
-        let [begun, now] = self.begin_turn(member, Half::Log);
+        let [begun, now] = self.begin_turn(member);
         let host = &mut self.members[member];
         let process = host.process.as_mut().expect("only while it runs");
         process.run_planned = false;
@@ -223,6 +213,7 @@ impl World {
             }
         }
         self.observe(member);
+        self.check_turn(member, Half::Log, now.monotonic);
         let incarnation = self.members[member].incarnation;
         for effect in out.drain(..) {
             // An earlier effect may have ended the process.
@@ -242,7 +233,7 @@ impl World {
     /// One turn of the state half's thread. Its effects are visible only after the time that the turn takes.
     pub(crate) fn take_state_turn(&mut self, member: usize) {
         let is_sound = self.is_comparable(member);
-        let [begun, now] = self.begin_turn(member, Half::State);
+        let [begun, now] = self.begin_turn(member);
         let host = &mut self.members[member];
         let process = host.process.as_mut().expect("only while it runs");
         let mut out = Vec::new();
@@ -279,6 +270,7 @@ impl World {
         }
         self.after(cost, Event::StateEffects { member, incarnation });
         self.check_applied(member);
+        self.check_turn(member, Half::State, now.monotonic);
     }
 
     /// Executes the effects of the state half in order, with pauses after published views, so that others run
@@ -382,6 +374,7 @@ impl World {
                         let host = &mut self.members[member];
                         host.process.as_mut().expect("runs").rank(host.id, entries, replies);
                     }
+                    ToStateHalf::SendSnapshot { to, first } => self.check_snapshot_need(member, *to, *first),
                     ToStateHalf::Install { .. } => self.apply_installer_faults(member),
                     _ => {}
                 }
@@ -417,6 +410,9 @@ impl World {
         self.trace.log(self.now, || format!("member {member}: {event}"));
         match event {
             MemberEvent::RoleChanged { term, role, .. } => {
+                if self.members[member].leads() {
+                    self.check_step_down(member, term);
+                }
                 self.members[member].process.as_mut().expect("runs").role = role;
                 self.checks.on_role(member, term, role);
                 self.on_role_changed(member, term, role);
@@ -463,6 +459,7 @@ impl World {
     fn on_role_changed(&mut self, member: usize, term: Term, role: Role) {
         if role == Role::Leader {
             self.leases.on_promoted(term, self.now);
+            self.on_measured_election();
             self.kill_new_leader(member);
             if let Some(class) = self.members[member].wall_fault {
                 self.fault_counters.mattered(class);

@@ -1,0 +1,74 @@
+//! Needless work: turns without progress, and elections and snapshots that a healed cluster does not need.
+
+use crate::checks::invariants::Checker;
+use crate::engine::clock::{Nanos, SECOND};
+use crate::engine::world::{Phase, World};
+use crate::member::host::Half;
+use quorate_core::types::{LogIndex, MemberId, Monotonic, Term};
+
+/// The maximum number of turns of one half per second.
+const TURNS_MAX: u64 = 5_000;
+/// The maximum number of turns in a row after which a half still has the same deadline in the past.
+const OVERDUE_TURNS_MAX: u64 = 100;
+/// A member may have this many entries more than its leader knows, because it died before it acknowledged
+/// them.
+const UNACKNOWLEDGED_MAX: u64 = 16;
+
+/// Counts the turns of one half.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Turns {
+    second: u64,
+    in_second: u64,
+    deadline: Monotonic,
+    overdue: u64,
+}
+
+impl Turns {
+    /// Records the end of a turn. Returns false if the half is in an endless loop.
+    fn count(&mut self, at: Nanos, now: Monotonic, deadline: Monotonic) -> bool {
+        self.in_second = if self.second == at / SECOND { self.in_second + 1 } else { 1 };
+        self.overdue = if deadline == self.deadline && deadline <= now { self.overdue + 1 } else { 0 };
+        (self.second, self.deadline) = (at / SECOND, deadline);
+        self.in_second <= TURNS_MAX && self.overdue <= OVERDUE_TURNS_MAX
+    }
+}
+
+impl World {
+    pub(crate) fn check_turn(&mut self, member: usize, half: Half, now: Monotonic) {
+        let process = self.members[member].process.as_mut().expect("runs");
+        let deadline = process.deadline(half);
+        let turns = &mut process.turns[half as usize];
+        if !turns.count(self.now, now, deadline) {
+            self.checks.report(Checker::Effort, || {
+                format!("the {half:?} half of member {member} is in an endless loop: {turns:?}")
+            });
+        }
+    }
+
+    /// Once every member of the healed cluster serves, an established leader must stay until it is killed.
+    pub(crate) fn check_step_down(&mut self, member: usize, term: Term) {
+        let is_established = self.leases.promoted.1 + self.parameters.election <= self.now;
+        let running = self.voters().into_iter().filter(|voter| self.members[*voter].process.is_some());
+        let has_quorum = running.count() * 2 > self.voters().len();
+        if self.phase >= Phase::Accepted && is_established && has_quorum && !self.has_diverged_recently() {
+            self.checks.report(Checker::Effort, || {
+                format!("leader {member} steps down in term {term}, although it reaches a quorum")
+            });
+        }
+    }
+
+    /// In a healed cluster, a member gets a snapshot only if it needs an entry before `first`, the oldest one
+    /// that its leader can send.
+    pub(crate) fn check_snapshot_need(&mut self, member: usize, to: MemberId, first: LogIndex) {
+        let receiver = self.name(to);
+        let has = self.checks.durable_committed(receiver);
+        if self.phase > Phase::Steady && has.0 >= first.0 + UNACKNOWLEDGED_MAX {
+            self.checks.report(Checker::Effort, || {
+                format!(
+                    "leader {member} sends a snapshot to member {receiver}, which has the entries through \
+                     {has}, although it can send entries from {first} on"
+                )
+            });
+        }
+    }
+}
