@@ -1,6 +1,7 @@
 //! Faults: the schedule that lists them, the nemesis that draws the schedule from a seed, and the code that
 //! injects the faults.
 
+pub mod aims;
 pub mod inject;
 pub mod left_behind;
 pub mod lost_quorum;

@@ -11,7 +11,7 @@ use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::world::{Event, Phase, World};
 use crate::faults::schedule::FaultClass;
 use crate::member::host::{PendingRequest, Process};
-use quorate_checker::history::{OpId, Outcome, Record, Refused, Request, Response};
+use quorate_checker::history::{Keys, OpId, Outcome, Record, Refused, Request, Response};
 use quorate_core::auth::Caller;
 use quorate_core::command::{
     Alarm, AlarmChange, AlarmKind, Command, KeyRange, OpReply, Range, RequestError, SortTarget, prepare,
@@ -226,6 +226,14 @@ impl World {
             quorate_checker::history::Put { key, value: op.to_string().into_bytes(), ..Default::default() };
         self.invoke(None, name, member, op, Request::Put(put));
         op
+    }
+
+    /// A linearizable read by the simulator itself.
+    pub(crate) fn read_as_world(&mut self, member: usize) {
+        let name = PROBES + member as u32;
+        let op = self.next_world_op(name);
+        let range = quorate_checker::history::Range { keys: Keys::one(*b"probe"), ..Default::default() };
+        self.invoke(None, name, member, op, Request::Range(range));
     }
 
     pub(crate) fn on_request(&mut self, op: OpId) {

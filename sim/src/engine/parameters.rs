@@ -187,7 +187,6 @@ impl Parameters {
         self.limits.unapplied_entries = rng.between(8, 60);
         self.limits.pending_proposals = rng.between(4, 16) as usize;
         self.limits.pending_reads = rng.between(4, 16) as usize;
-        self.limits.forward_window = rng.between(16, 64) as usize;
         self.machine.unpersisted_bytes = rng.between(500, 8_000) as usize;
         self.hub.stream_bytes = rng.between(100, 2_000) as usize;
         self.hub.hub_bytes = rng.between(400, 8_000) as usize;
@@ -216,7 +215,7 @@ fn consensus_limits(rng: &mut Rng, state_rng: &mut Rng) -> Limits {
         unapplied_entries: roomy.unapplied_entries,
         pending_proposals: roomy.pending_proposals,
         pending_reads: roomy.pending_reads,
-        forward_window: roomy.forward_window,
+        forward_window: *state_rng.pick(&[4, 16, roomy.forward_window]),
         unapplied_bytes: roomy.unapplied_bytes,
         retained_entries: rng.between(0, 200),
         kept_bytes: roomy.kept_bytes,

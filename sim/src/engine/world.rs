@@ -14,6 +14,7 @@ use crate::engine::network::Network;
 use crate::engine::parameters::Parameters;
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::trace::{Hash128, SharedTraceLog, Trace};
+use crate::faults::aims::{AimStep, Aiming};
 use crate::faults::left_behind::Continued;
 use crate::faults::lost_quorum::Remains;
 use crate::faults::schedule::{FaultClass, Schedule};
@@ -53,6 +54,7 @@ pub(crate) enum Event {
     RequestPlace { member: usize, incarnation: u64, of: usize },
     GiveUpJoining { member: usize, incarnation: u64 },
     RunLog { member: usize, incarnation: u64 },
+    LogEffects { member: usize, incarnation: u64 },
     RunState { member: usize, incarnation: u64 },
     StateEffects { member: usize, incarnation: u64 },
     Wake { member: usize, incarnation: u64, half: Half },
@@ -89,6 +91,7 @@ pub(crate) enum Event {
     Rot { item: usize, tries: u64 },
     Fault { item: usize },
     FaultEnd { item: usize },
+    Aim { item: usize, step: AimStep },
     Phase(Phase),
 }
 
@@ -101,6 +104,7 @@ impl Event {
             | Self::RequestPlace { member, incarnation, .. }
             | Self::GiveUpJoining { member, incarnation }
             | Self::RunLog { member, incarnation }
+            | Self::LogEffects { member, incarnation }
             | Self::RunState { member, incarnation }
             | Self::StateEffects { member, incarnation }
             | Self::Wake { member, incarnation, .. }
@@ -151,6 +155,8 @@ impl Event {
             Self::FaultEnd { item } => 23 ^ (*item as u64) << 8,
             Self::Phase(phase) => 24 ^ (*phase as u64) << 8,
             Self::StateEffects { .. } => 25,
+            Self::LogEffects { .. } => 46,
+            Self::Aim { item, .. } => 47 ^ (*item as u64) << 8,
             Self::Relief => 27,
             Self::Disarm => 28,
             Self::V2Request { op } => 30 ^ op << 8,
@@ -252,6 +258,7 @@ pub struct World {
     /// How many more new leaders will be killed, and the maximum delay after each election.
     pub(crate) storm: (u64, Nanos),
     pub(crate) storm_victims: u64,
+    pub(crate) aiming: Option<Aiming>,
     /// Faults that wait for the next snapshot transfer.
     pub(crate) snapshot_faults: crate::faults::snapshots::SnapshotFaults,
     /// The id of the cluster whose members [`Self::alive`] lists.
@@ -356,6 +363,7 @@ impl World {
             transfer_to: None,
             storm: (0, 0),
             storm_victims: 0,
+            aiming: None,
             snapshot_faults: crate::faults::snapshots::SnapshotFaults::default(),
             cluster: CLUSTER,
             continued: None,
@@ -542,6 +550,7 @@ impl World {
             Event::RequestPlace { member, of, .. } => self.on_place_request(member, of),
             Event::GiveUpJoining { member, .. } => self.on_give_up_joining(member),
             Event::RunLog { member, .. } => self.take_log_turn(member),
+            Event::LogEffects { member, .. } => self.on_log_effects(member),
             Event::RunState { member, .. } => self.take_state_turn(member),
             Event::StateEffects { member, .. } => self.on_state_effects(member),
             Event::Wake { member, half, .. } => self.on_wake(member, half),
@@ -592,6 +601,7 @@ impl World {
             Event::Rot { item, tries } => self.on_rot(item, tries),
             Event::Fault { item } => self.on_fault(item),
             Event::FaultEnd { item } => self.on_fault_end(item),
+            Event::Aim { item, step } => self.on_aim_step(item, step),
             Event::Phase(phase) => self.on_phase(phase),
         }
     }

@@ -3,6 +3,7 @@
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::network::{Disturbance, Links, MEMBERS_MAX, link, links};
 use crate::engine::world::{Event, World};
+use crate::faults::aims::AimStep;
 use crate::faults::schedule::{Fault, FaultClass};
 use crate::member::host::Half;
 use crate::member::store::JournalRot;
@@ -54,6 +55,7 @@ impl World {
             | Fault::Storm { .. }
             | Fault::Pause { .. }
             | Fault::SlowCpu { .. }
+            | Fault::Stutter { .. }
             | Fault::KillTogether { .. } => self.inject_process_fault(item, &fault),
             Fault::SlowDisk { .. }
             | Fault::FsyncError { .. }
@@ -106,6 +108,7 @@ impl World {
             Fault::SenderKill { down_ms } => self.arm_snapshot_fault(item, class, 0, down_ms),
             Fault::ReceiverKill { phase, down_ms } => self.arm_snapshot_fault(item, class, phase, down_ms),
             Fault::Tiny => {}
+            Fault::Aim(_) => self.on_aim_step(item, AimStep::Begin),
             Fault::Reconfigure(change) => self.order(change),
             Fault::OneWay { ms, .. }
             | Fault::Symmetric { ms, .. }
@@ -163,6 +166,10 @@ impl World {
             }
             Fault::SlowCpu { member, turn_us, ms } => {
                 self.members[member].turn_delays.push((item, turn_us * 1_000));
+                self.after(ms * MILLISECOND, Event::FaultEnd { item });
+            }
+            Fault::Stutter { member, gap_us, ms } => {
+                self.members[member].stutter = Some(gap_us * 1_000);
                 self.after(ms * MILLISECOND, Event::FaultEnd { item });
             }
             Fault::KillTogether { side, within_ms, down_ms } => {
@@ -334,6 +341,7 @@ impl World {
                     self.replan_wake(member);
                 }
             }
+            Fault::Stutter { member, .. } => self.members[member].stutter = None,
             Fault::ClockStrobe { member, .. } => self.end_strobe(member),
             Fault::SlowCpu { member, .. } => {
                 self.members[member].turn_delays.retain(|turn_delay| turn_delay.0 != item)
@@ -403,6 +411,7 @@ impl World {
         self.trace.log(self.now, || "all is healed".into());
         self.network.remove_disturbances();
         self.storm = (0, 0);
+        self.aiming = None;
         self.snapshot_faults.disarm();
         for member in 0..self.members.len() {
             let now = self.now;
@@ -412,6 +421,7 @@ impl World {
             }
             host.slow.clear();
             host.turn_delays.clear();
+            host.stutter = None;
             host.full = 0;
             host.short = 0;
             host.fail_next_sync = None;

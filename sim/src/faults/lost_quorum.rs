@@ -25,6 +25,7 @@ use crate::engine::parameters::Parameters;
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::trace::SharedTraceLog;
 use crate::engine::world::{Event, World};
+use crate::faults::aims::Aim;
 use crate::faults::left_behind::Continued;
 use crate::faults::operator;
 use crate::faults::schedule::{Change, Fault, FaultClass, Schedule, ScheduledFault};
@@ -74,8 +75,11 @@ pub(crate) fn draw(seed: u64, faults: &[ScheduledFault]) -> Option<u64> {
     }
     let cuts: Vec<u64> =
         faults.iter().filter(|item| item.fault.class().is_cut()).map(|item| item.at_ms).collect();
+    let own_removal = Fault::Aim(Aim::RivalChanges { removes_itself: true });
     Some(if rng.permille(FOUNDERS_PERMILLE) {
         rng.below(300)
+    } else if let Some(item) = faults.iter().find(|item| item.fault == own_removal) {
+        item.at_ms + rng.between(500, 2_500)
     } else if !cuts.is_empty() && rng.permille(AFTER_CUT_PERMILLE) {
         (*rng.pick(&cuts) + rng.between(100, 3_000)).min(LOSS_MS.1)
     } else {
@@ -138,7 +142,8 @@ impl World {
     }
 
     /// Draws the members whose disks are spared: too few voters for a quorum, and any learners. If possible,
-    /// chooses two voters such that one has the longer log and the other has the newer last term.
+    /// chooses two voters such that one has the longer log and the other has the newer last term. A voter that
+    /// has its own removal in its log is spared alone.
     fn draw_spared(&self, rng: &mut Rng) -> Vec<usize> {
         let most = self.voters().len() / 2;
         let end = |member: usize| self.checks.log_end(member);
@@ -150,6 +155,13 @@ impl World {
         for at in 0..voters.len() {
             let other = at + rng.below((voters.len() - at) as u64) as usize;
             voters.swap(at, other);
+        }
+        let is_leaving = |voter: &&usize| {
+            let host = &self.members[**voter];
+            host.process.as_ref().is_some_and(|run| !run.log.consensus().configuration().contains(host.id))
+        };
+        if let Some(leaving) = voters.iter().find(is_leaving) {
+            return vec![*leaving];
         }
         let pairs = voters.iter().flat_map(|a| voters.iter().map(move |b| (*a, *b)));
         let differ = |(a, b): &(usize, usize)| end(*a).term > end(*b).term && end(*a).index < end(*b).index;

@@ -4,7 +4,7 @@
 use crate::engine::randomness::{Purpose, Rng};
 use crate::faults::schedule::{Fault, Schedule, ScheduledFault, SlowReturn};
 use crate::faults::snapshots::RECEIVER_PHASES;
-use crate::faults::{lost_quorum, lost_states, old_copy, operator};
+use crate::faults::{aims, lost_quorum, lost_states, old_copy, operator};
 use crate::member::start;
 
 const CHAOS_BEGIN_MS: u64 = 2_000;
@@ -15,7 +15,7 @@ const FAULTS_MAX: u64 = 26;
 /// How many of a thousand runs end with a cut that stays for a while.
 const STANDING_CUT_PERMILLE: u64 = 100;
 /// The number of cases in [`draw`].
-const KINDS: u64 = 29;
+const KINDS: u64 = 30;
 /// How many of a thousand runs have storms, in which leaders die one after another while entries travel one
 /// by one.
 const STORMY_PERMILLE: u64 = 80;
@@ -89,6 +89,7 @@ pub fn schedule(seed: u64) -> Schedule {
     } else if rng.permille(ROTTING_PERMILLE) {
         keep_rotting(&mut rng, &condemned, &mut faults);
     }
+    aims::draw(seed, members, &mut faults);
     start::draw(seed, members, &condemned, &mut faults);
     old_copy::draw(seed, members, &mut faults);
     let lost_quorum_ms = lost_quorum::draw(seed, &faults);
@@ -221,6 +222,7 @@ fn draw(rng: &mut Rng, allowed: &[u64], members: usize, condemned: &[usize]) -> 
         25 => Fault::ClockStrobe { member, wall_ms: hour(rng), period_ms: rng.long_tail(1, 500), ms: 3 * ms },
         26 => Fault::SlowCpu { member, turn_us: rng.long_tail(200, 20_000), ms },
         27 => Fault::LoseSync { member, down_ms, at_release: rng.permille(700) },
+        28 => Fault::Stutter { member, gap_us: rng.long_tail(200, 20_000), ms },
         _ => {
             let (all, within_ms) = ((1 << members) - 1, rng.between(1, 10));
             // All members, or a majority: all but one, or all but two of five.

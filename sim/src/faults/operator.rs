@@ -159,6 +159,17 @@ impl World {
         Some(leader)
     }
 
+    /// Whether a second operator may remove a voter without endangering the quorum.
+    pub(crate) fn may_remove_voter(&self) -> bool {
+        self.schedule.reconfigures() && self.operator.steps.is_empty() && self.is_settled()
+    }
+
+    /// A second operator asks a running member to remove another, and does not read the response.
+    pub(crate) fn request_removal(&mut self, member: usize, removed: usize) {
+        self.operator.certain_from = self.now + UNCERTAIN_PAUSE;
+        self.request_change(member, MembershipChange::Remove(self.members[removed].id));
+    }
+
     fn request_change(&mut self, member: usize, change: MembershipChange) -> OpId {
         self.operator.ops += 1;
         let op = OPERATOR_CLIENT * 1_000_000 + self.operator.ops;

@@ -13,6 +13,7 @@
 use crate::clients::script::ScriptStep;
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::network::MEMBERS_MAX;
+use crate::faults::aims::Aim;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::{fmt, path::Path};
@@ -204,6 +205,15 @@ pub enum Fault {
         turn_us: u64,
         ms: u64,
     },
+    /// Up to `gap_us` pass between the effects of each flush of the log half. Sometimes the process dies in
+    /// such a gap.
+    Stutter {
+        member: usize,
+        gap_us: u64,
+        ms: u64,
+    },
+    /// A scripted situation, from the next moment at which there is a leader.
+    Aim(Aim),
     /// The members in `side` (one bit each) die one after another within `within_ms`.
     KillTogether {
         side: u64,
@@ -328,6 +338,13 @@ pub enum FaultClass {
     LeaseDrift,
     ClockStrobe,
     SlowCpu,
+    Stutter,
+    RivalChanges,
+    TwoVotes,
+    LateAcks,
+    LateForwards,
+    OldReplies,
+    DeposedRead,
     KillTogether,
     Wipe,
     Shortage,
@@ -390,6 +407,13 @@ impl FaultClass {
         Self::LeaseDrift,
         Self::ClockStrobe,
         Self::SlowCpu,
+        Self::Stutter,
+        Self::RivalChanges,
+        Self::TwoVotes,
+        Self::LateAcks,
+        Self::LateForwards,
+        Self::OldReplies,
+        Self::DeposedRead,
         Self::KillTogether,
         Self::Wipe,
         Self::Shortage,
@@ -462,6 +486,13 @@ impl FaultClass {
             Self::ReceiverKill => "the receiver reached that phase",
             Self::LeaseDrift => "a lease expired by a drifting clock",
             Self::SlowCpu => "the log half had more inputs than it processes in one turn",
+            Self::Stutter => "the process died between two effects of one flush",
+            Self::RivalChanges => "the second leader was cut off with its change",
+            Self::TwoVotes => "the second vote waited for the sync of the first",
+            Self::LateAcks => "the old leader was elected again and got them",
+            Self::LateForwards => "a forwarded request was kept",
+            Self::OldReplies => "a reply met a new request with its number",
+            Self::DeposedRead => "the old leader got the read after the new one was elected",
             Self::KillTogether => "two of the members had writes that were not durable",
             Self::Wipe => "the other members rejected it",
             Self::Shortage => "a member refused to start and kept its data",
@@ -533,6 +564,8 @@ impl Fault {
             Self::LeaseDrift { .. } => FaultClass::LeaseDrift,
             Self::ClockStrobe { .. } => FaultClass::ClockStrobe,
             Self::SlowCpu { .. } => FaultClass::SlowCpu,
+            Self::Stutter { .. } => FaultClass::Stutter,
+            Self::Aim(aim) => aim.class(),
             Self::KillTogether { .. } => FaultClass::KillTogether,
             Self::Wipe { .. } => FaultClass::Wipe,
             Self::Shortage { .. } => FaultClass::Shortage,
@@ -568,6 +601,7 @@ impl Fault {
             | Self::ClockStrobe { member, .. }
             | Self::Transfer { target: member, .. }
             | Self::SlowCpu { member, .. }
+            | Self::Stutter { member, .. }
             | Self::Wipe { member, .. }
             | Self::Shortage { member, .. }
             | Self::Mislay { member, .. }

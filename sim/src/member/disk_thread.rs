@@ -87,6 +87,7 @@ impl World {
             time += host.disk_rng.long_tail(*most / 4, *most);
             write.slowed = true;
         }
+        time += std::mem::take(&mut host.stall);
         process.disk_busy = true;
         let incarnation = host.incarnation;
         let death = host.kill_at_write.take().map(|down| (host.disk_rng.below(time), down));
@@ -94,6 +95,7 @@ impl World {
             self.fault_counters.mattered(FaultClass::Kill);
             self.after(at, Event::Die { member, incarnation, down });
         }
+        time += self.aim_at_sync(member);
         self.after(time, Event::DiskDone { member, incarnation });
     }
 

@@ -20,7 +20,8 @@ use quorate_core::consensus::{Entry, Role};
 use quorate_core::joining::Joining;
 use quorate_core::lease::LeaseCall;
 use quorate_core::member::{
-    Body, LocalRequestId, LogHalf, LogInput, PendingReply, Request, StateEffect, StateHalf, StateInput,
+    Body, LocalRequestId, LogEffect, LogHalf, LogInput, PendingReply, Request, StateEffect, StateHalf,
+    StateInput,
 };
 use quorate_core::mvcc::View;
 use quorate_core::storage::{MemoryStore, Table, WalOp, WriteBatch};
@@ -78,6 +79,10 @@ pub struct Member {
     pub full: u32,
     /// Active faults that slow the CPU: index of the fault, and the delay of every turn.
     pub turn_delays: Vec<(usize, Nanos)>,
+    /// The maximum time between two effects of the log half.
+    pub stutter: Option<Nanos>,
+    /// Extra time for the next sync.
+    pub stall: Nanos,
     /// The disk was replaced by an empty one. Members that know that this member ran reject it.
     pub wiped: bool,
     /// Another member has continued the cluster alone, and this one has data of the lost cluster.
@@ -134,6 +139,8 @@ impl Member {
             slow: Vec::new(),
             full: 0,
             turn_delays: Vec::new(),
+            stutter: None,
+            stall: 0,
             wiped: false,
             left_behind: false,
             joining: None,
@@ -300,7 +307,8 @@ pub struct Process {
     pub down: Option<Nanos>,
     pub inbox: VecDeque<LogInput>,
     pub state_inbox: VecDeque<StateInput<MemoryStore>>,
-    /// Effects of the state half's last turn that have not been executed yet.
+    /// Effects of each half's last turn that have not been executed yet.
+    pub log_effects: VecDeque<LogEffect>,
     pub state_effects: VecDeque<StateEffect<MemoryStore>>,
     pub run_planned: bool,
     pub state_busy: bool,
@@ -370,6 +378,7 @@ impl Process {
             down: None,
             inbox: VecDeque::new(),
             state_inbox: VecDeque::new(),
+            log_effects: VecDeque::new(),
             state_effects: VecDeque::new(),
             run_planned: false,
             state_busy: false,

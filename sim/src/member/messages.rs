@@ -70,6 +70,9 @@ impl World {
             }
             *left -= 1;
         }
+        if self.aim_at_message(member, to, &envelope) {
+            return self.trace.log(self.now, || format!("{member} -> {to}: held back: {envelope}"));
+        }
         self.apply_chunk_faults(member, to, &mut envelope);
         let leaves = self.now + self.measurement.network_delay();
         let transmission =

@@ -28,6 +28,8 @@ const POWER_LOSS_AFTER_FAILURE_PERMILLE: u64 = 200;
 const STATE_CHECK_INTERVAL: Nanos = 5 * SECOND;
 /// The maximum duration of a turn, without the time to apply entries.
 const TURN_MAX: Nanos = MILLISECOND;
+/// In how many of a thousand gaps between two effects a stuttering process dies.
+const STUTTER_DEATH_PERMILLE: u64 = 10;
 
 impl World {
     /// The fault that explains a failed read with this reason, if any.
@@ -47,7 +49,6 @@ impl World {
     /// Ends the process. Its disk and store keep what a crash leaves. `down`: when it restarts; `None`:
     /// never. Returns false if it was not running.
     pub(crate) fn kill(&mut self, member: usize, down: Option<Nanos>) -> bool {
-        let members = self.members.len();
         let may_break = self.may_lose(member);
         let host = &mut self.members[member];
         let Some(process) = host.process.take() else { return false };
@@ -87,19 +88,24 @@ impl World {
         self.checks.on_crash(member);
         self.break_connections(&process);
         self.network.close_connections(member);
-        for other in (0..members).filter(|other| *other != member) {
-            if self.network.cut(member, other).is_none() {
-                let delay = self.rng.long_tail(150_000, 5 * MILLISECOND);
-                let (incarnation, peer) = (self.members[other].incarnation, self.members[member].id);
-                self.after(delay, Event::PeerClosed { member: other, incarnation, peer });
-            }
-        }
+        self.close_connections(member);
         self.parked[member].retain(|event| matches!(event, Event::Request { .. } | Event::WatchOpen { .. }));
         self.unpark(member);
         if let Some(down) = down {
             self.after(down, Event::Restart { member, incarnation });
         }
         true
+    }
+
+    /// The members that are not cut off from this one notice that its connections are closed.
+    pub(crate) fn close_connections(&mut self, member: usize) {
+        for other in (0..self.members.len()).filter(|other| *other != member) {
+            if self.network.cut(member, other).is_none() {
+                let delay = self.rng.long_tail(150_000, 5 * MILLISECOND);
+                let (incarnation, peer) = (self.members[other].incarnation, self.members[member].id);
+                self.after(delay, Event::PeerClosed { member: other, incarnation, peer });
+            }
+        }
     }
 
     /// Whether a majority of the members stays intact if this member is damaged beyond repair, too. Always
@@ -174,7 +180,6 @@ impl World {
         let [begun, now] = self.begin_turn(member);
         let host = &mut self.members[member];
         let process = host.process.as_mut().expect("only while it runs");
-        process.run_planned = false;
         for _ in 0..self.parameters.inputs_per_flush {
             let Some(input) = process.inbox.pop_front() else { break };
             match &input {
@@ -214,20 +219,47 @@ impl World {
         }
         self.observe(member);
         self.check_turn(member, Half::Log, now.monotonic);
-        let incarnation = self.members[member].incarnation;
-        for effect in out.drain(..) {
-            // An earlier effect may have ended the process.
-            if self.members[member].incarnation == incarnation {
-                self.execute(member, effect);
+        self.members[member].process.as_mut().expect("runs").log_effects.extend(out.drain(..));
+        self.log_effects = out;
+        self.on_log_effects(member);
+    }
+
+    /// Executes the effects of the log half in order. Its next turn begins only after the last one.
+    pub(crate) fn on_log_effects(&mut self, member: usize) {
+        // An effect may end the process.
+        while let Some(process) = self.members[member].process.as_mut() {
+            let Some(effect) = process.log_effects.pop_front() else {
+                process.run_planned = false;
+                process.reported_at_flush = process.reported;
+                if !process.inbox.is_empty() {
+                    self.plan_log_turn(member, 0);
+                }
+                return self.plan_wake(member, Half::Log);
+            };
+            self.execute(member, effect);
+            if self.stutters(member) {
+                return;
             }
         }
-        self.log_effects = out;
-        let Some(process) = self.members[member].process.as_mut() else { return };
-        process.reported_at_flush = process.reported;
-        if more {
-            self.plan_log_turn(member, 0);
+    }
+
+    /// Interrupts the effects of the log half, see [`crate::faults::schedule::Fault::Stutter`].
+    fn stutters(&mut self, member: usize) -> bool {
+        let host = &mut self.members[member];
+        let (Some(most), Some(process)) = (host.stutter, &host.process) else { return false };
+        // The checks take the time of an election from its event, so events are never delayed.
+        let effects = &process.log_effects;
+        if effects.is_empty() || effects.iter().any(|effect| matches!(effect, LogEffect::Event(_))) {
+            return false;
         }
-        self.plan_wake(member, Half::Log);
+        let (incarnation, gap) = (host.incarnation, host.rng.long_tail(0, most));
+        if host.rng.permille(STUTTER_DEATH_PERMILLE) {
+            self.fault_counters.mattered(FaultClass::Stutter);
+            self.kill(member, Some(SECOND / 4));
+        } else {
+            self.after(gap, Event::LogEffects { member, incarnation });
+        }
+        true
     }
 
     /// One turn of the state half's thread. Its effects are visible only after the time that the turn takes.
@@ -460,6 +492,7 @@ impl World {
         if role == Role::Leader {
             self.leases.on_promoted(term, self.now);
             self.on_measured_election();
+            self.aim_at_new_leader(member);
             self.kill_new_leader(member);
             if let Some(class) = self.members[member].wall_fault {
                 self.fault_counters.mattered(class);

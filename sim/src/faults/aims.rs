@@ -1,0 +1,339 @@
+//! Aimed situations. Random faults rarely create them, because several things must happen in the right order
+//! within milliseconds. An aim waits for a leader and then follows a script that reacts to elections, messages
+//! and syncs. Only one aim is active at a time; all other faults continue.
+
+use crate::engine::clock::{MILLISECOND, Nanos};
+use crate::engine::network::{Disturbance, links};
+use crate::engine::randomness::{Purpose, Rng};
+use crate::engine::world::{Event, Phase, World};
+use crate::faults::schedule::{Change, Fault, FaultClass, ScheduledFault};
+use quorate_core::consensus::{Envelope, ForwardMessage, LeaseMessage, Message, RaftMessage, ReadMessage};
+use quorate_core::member::Body;
+use quorate_core::types::{ReadId, WriteNumber};
+use serde::{Deserialize, Serialize};
+
+/// How many of a thousand runs have aims.
+const AIMING_PERMILLE: u64 = 600;
+const AIMS_MS: (u64, u64) = (3_000, 38_000);
+/// An aim ends after this many election timeouts.
+const AIM_TIMEOUTS: Nanos = 8;
+/// Pause before an aim looks again for its starting position.
+const RETRY_PAUSE: Nanos = 300 * MILLISECOND;
+/// Longer than a round trip with a sync in a healthy cluster.
+const MOMENT: Nanos = 20 * MILLISECOND;
+/// The maximum number of messages that an aim keeps.
+const KEPT_MAX: usize = 256;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Aim {
+    /// Two leaders in a row are each cut off and asked to remove a member. With four voters, the quorums of
+    /// the two results do not overlap. `removes_itself`: the first leader is asked to remove itself.
+    RivalChanges { removes_itself: bool },
+    /// A member votes again while the sync of its first vote stalls, and dies before the second is durable.
+    TwoVotes,
+    /// A leader loses its uncommitted entries, leads again, and gets the acknowledgements of its earlier term.
+    LateAcks,
+    /// Copies of forwarded requests arrive seconds later.
+    LateForwards,
+    /// A follower restarts twice, and gets the replies to its earlier process when it uses their numbers again.
+    OldReplies,
+    /// A leader begins a round of reads and is replaced without knowing it. It gets another read, and then the
+    /// responses to the round.
+    DeposedRead,
+}
+
+impl Aim {
+    pub const fn class(self) -> FaultClass {
+        match self {
+            Self::RivalChanges { .. } => FaultClass::RivalChanges,
+            Self::TwoVotes => FaultClass::TwoVotes,
+            Self::LateAcks => FaultClass::LateAcks,
+            Self::LateForwards => FaultClass::LateForwards,
+            Self::OldReplies => FaultClass::OldReplies,
+            Self::DeposedRead => FaultClass::DeposedRead,
+        }
+    }
+}
+
+/// A step of a script that happens at a planned time.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum AimStep {
+    Begin,
+    /// The leader and its companions are cut off from the other members.
+    Isolate,
+    /// The leader is connected again, but not its companions.
+    Reconnect,
+    /// The old leader gets its leadership back.
+    Transfer,
+    /// The connections of the leader break, so the others elect a new one at once.
+    Depose,
+    Read,
+    KillFollower,
+    End,
+}
+
+/// The active aim.
+#[derive(Debug)]
+pub(crate) struct Aiming {
+    item: usize,
+    aim: Aim,
+    /// The leader at the beginning, and the other running voters in random order.
+    leader: usize,
+    followers: Vec<usize>,
+    /// Whether another leader was elected since.
+    is_replaced: bool,
+    /// The write whose sync was stalled.
+    stalled: Option<WriteNumber>,
+    /// Messages that will arrive later.
+    kept: Vec<Envelope>,
+}
+
+impl Aiming {
+    /// The followers that are a minority together with the leader.
+    fn companions(&self) -> &[usize] {
+        &self.followers[..self.followers.len() / 2 - 1]
+    }
+}
+
+/// Adds aims to some runs, with a random stream of their own.
+pub(crate) fn draw(seed: u64, members: usize, faults: &mut Vec<ScheduledFault>) {
+    let mut rng = Rng::new(seed, Purpose::Aim, 0);
+    if !rng.permille(AIMING_PERMILLE) {
+        return;
+    }
+    let reconfigures = faults.iter().any(|item| matches!(item.fault, Fault::Reconfigure(_)));
+    let mut add = |at_ms, fault| faults.push(ScheduledFault { at_ms, fault });
+    if reconfigures {
+        let to_four = if members < 4 { Change::Grow { learner: false } } else { Change::Shrink { voter: 0 } };
+        add(1_500, Fault::Reconfigure(to_four));
+        add(rng.between(3_000, 6_000), Fault::Aim(Aim::RivalChanges { removes_itself: rng.permille(400) }));
+    }
+    for _ in 0..rng.between(1, 4) {
+        let at_ms = rng.between(AIMS_MS.0, AIMS_MS.1);
+        let aim =
+            *rng.pick(&[Aim::TwoVotes, Aim::LateAcks, Aim::LateForwards, Aim::OldReplies, Aim::DeposedRead]);
+        if aim == Aim::DeposedRead && reconfigures {
+            add(at_ms - rng.below(20), Fault::Reconfigure(Change::Swap { voter: rng.below(60) }));
+        }
+        add(at_ms, Fault::Aim(aim));
+    }
+    faults.sort_by_key(|item| item.at_ms);
+}
+
+impl World {
+    pub(crate) fn on_aim_step(&mut self, item: usize, step: AimStep) {
+        let Some(aiming) = self.aiming.as_ref().filter(|aiming| aiming.item == item) else {
+            if matches!(step, AimStep::Begin) && self.phase == Phase::Chaos && !self.begin_aim(item) {
+                self.after(RETRY_PAUSE, Event::Aim { item, step });
+            }
+            return;
+        };
+        let (leader, follower, companions) =
+            (aiming.leader, aiming.followers[0], aiming.companions().to_vec());
+        match step {
+            AimStep::Begin => unreachable!("an aim begins once"),
+            AimStep::Isolate => {
+                self.isolate(item, &[&[leader][..], &companions].concat());
+                self.probe(leader);
+            }
+            AimStep::Reconnect => self.isolate(item, &companions),
+            AimStep::Transfer => {
+                if let Some(current) = self.leader() {
+                    self.send_internal_request(current, Body::Transfer(self.members[leader].id));
+                }
+            }
+            AimStep::Depose => {
+                self.close_connections(leader);
+                self.isolate(item, &[leader]);
+            }
+            AimStep::Read => {
+                if aiming.is_replaced && self.members[leader].leads() {
+                    self.fault_counters.mattered(FaultClass::DeposedRead);
+                }
+                self.read_as_world(leader);
+            }
+            AimStep::KillFollower => drop(self.kill(follower, Some(MOMENT))),
+            AimStep::End => self.end_aim(),
+        }
+    }
+
+    /// Returns false if the cluster is not in the starting position.
+    fn begin_aim(&mut self, item: usize) -> bool {
+        let Fault::Aim(aim) = self.schedule.faults[item].fault else { unreachable!("only for aims") };
+        let Some(leader) = self.leader().filter(|_| self.aiming.is_none()) else { return false };
+        let follows = |voter: &usize| *voter != leader && self.members[*voter].process.is_some();
+        let mut followers: Vec<usize> = self.voters().into_iter().filter(follows).collect();
+        let may_begin = match aim {
+            Aim::RivalChanges { .. } => followers.len() >= 3 && self.may_remove_voter(),
+            _ => followers.len() >= 2,
+        };
+        if !may_begin {
+            return false;
+        }
+        let first = self.rng.below(followers.len() as u64) as usize;
+        followers.rotate_left(first);
+        self.trace.log(self.now, || format!("{aim:?} begins at leader {leader}, followers {followers:?}"));
+        let timeout = self.parameters.election;
+        let mut steps = vec![(AIM_TIMEOUTS * timeout, AimStep::End)];
+        match aim {
+            Aim::RivalChanges { removes_itself } => {
+                self.isolate(item, &[leader]);
+                self.request_removal(leader, if removes_itself { leader } else { followers[0] });
+            }
+            // Leaves a bare majority, so that every candidate needs the vote of the first follower.
+            Aim::TwoVotes => {
+                for member in followers.iter().skip(self.voters().len() / 2 + 1).chain([&leader]) {
+                    self.kill(*member, Some(AIM_TIMEOUTS / 2 * timeout));
+                }
+            }
+            Aim::LateAcks => steps.push((5 * MOMENT, AimStep::Isolate)),
+            Aim::LateForwards => {}
+            Aim::OldReplies => {
+                steps.extend([0, AIM_TIMEOUTS / 2].map(|at| (at * timeout, AimStep::KillFollower)))
+            }
+            // The leader steps down after one election timeout without responses.
+            Aim::DeposedRead => {
+                self.read_as_world(leader);
+                let late = timeout * 2 / 3;
+                steps = vec![(MOMENT, AimStep::Depose), (late, AimStep::Read), (late + MOMENT, AimStep::End)];
+            }
+        }
+        for (delay, step) in steps {
+            self.after(delay, Event::Aim { item, step });
+        }
+        self.aiming = Some(Aiming {
+            item,
+            aim,
+            leader,
+            followers,
+            is_replaced: false,
+            stalled: None,
+            kept: Vec::new(),
+        });
+        true
+    }
+
+    /// Heals the cut of the aim, and delivers the messages that it has kept.
+    fn end_aim(&mut self) {
+        let Aiming { item, aim, kept, .. } = self.aiming.take().expect("an aim is active");
+        self.network.remove_disturbance(item as u64);
+        if aim == Aim::LateForwards && !kept.is_empty() {
+            self.fault_counters.mattered(FaultClass::LateForwards);
+        }
+        self.deliver_late(kept);
+    }
+
+    pub(crate) fn aim_at_new_leader(&mut self, member: usize) {
+        let Some(aiming) = &mut self.aiming else { return };
+        let (item, leader, timeout) = (aiming.item, aiming.leader, self.parameters.election);
+        let is_second = member != leader && !std::mem::replace(&mut aiming.is_replaced, true);
+        match aiming.aim {
+            // The companion is the member that the first leader removes, or any other if that one leads.
+            Aim::RivalChanges { .. } if is_second => {
+                let companion =
+                    *aiming.followers.iter().find(|other| **other != member).expect("three followers");
+                self.isolate(item, &[member, companion]);
+                self.request_removal(member, leader);
+                self.fault_counters.mattered(FaultClass::RivalChanges);
+            }
+            Aim::LateAcks if is_second => {
+                self.after(timeout / 2, Event::Aim { item, step: AimStep::Reconnect });
+                self.after(timeout, Event::Aim { item, step: AimStep::Transfer });
+            }
+            Aim::LateAcks if member == leader && !aiming.kept.is_empty() => {
+                self.fault_counters.mattered(FaultClass::LateAcks);
+                self.end_aim();
+            }
+            _ => {}
+        }
+    }
+
+    /// Keeps a message that the aim needs. Returns true if the message must not be sent now.
+    pub(crate) fn aim_at_message(&mut self, from: usize, to: usize, envelope: &Envelope) -> bool {
+        let Some(aiming) = self.aiming.as_mut().filter(|_| self.network.cut(from, to).is_none()) else {
+            return false;
+        };
+        let is_kept = match (aiming.aim, &envelope.message) {
+            (Aim::LateAcks, Message::Raft(RaftMessage::Appended { .. })) | (Aim::DeposedRead, _) => {
+                to == aiming.leader
+            }
+            (Aim::LateForwards, Message::Forward(ForwardMessage::Request(_) | ForwardMessage::Change(_))) => {
+                true
+            }
+            (Aim::OldReplies, message) => to == aiming.followers[0] && !answered(message).is_empty(),
+            _ => false,
+        };
+        if is_kept && aiming.kept.len() < KEPT_MAX {
+            aiming.kept.push(envelope.clone());
+        }
+        let is_held = is_kept && aiming.aim == Aim::DeposedRead;
+        if aiming.aim == Aim::OldReplies {
+            let reuses = |old: &ReadId| {
+                let is_like = |new: &ReadId| (new.member, new.sequence) == (old.member, old.sequence);
+                asked(&envelope.message).iter().any(|new| is_like(new) && new != old)
+            };
+            let old: Vec<Envelope> =
+                aiming.kept.extract_if(.., |reply| answered(&reply.message).iter().any(reuses)).collect();
+            if !old.is_empty() {
+                self.fault_counters.mattered(FaultClass::OldReplies);
+            }
+            self.deliver_late(old);
+        }
+        is_held
+    }
+
+    /// The extra time for the sync that a member begins now.
+    pub(crate) fn aim_at_sync(&mut self, member: usize) -> Nanos {
+        let host = &self.members[member];
+        let write = host.process.as_ref().and_then(|process| process.writes.front()).expect("it writes");
+        let is_voter = |aiming: &&mut Aiming| aiming.aim == Aim::TwoVotes && aiming.followers[0] == member;
+        let Some(aiming) = self.aiming.as_mut().filter(is_voter).filter(|_| write.carries.hard_state) else {
+            return 0;
+        };
+        match aiming.stalled.replace(write.number) {
+            None => 2 * self.parameters.election,
+            Some(first) if first != write.number && write.begun + MOMENT < self.now => {
+                self.fault_counters.mattered(FaultClass::TwoVotes);
+                self.after(MOMENT / 2, Event::Die { member, incarnation: host.incarnation, down: MOMENT });
+                self.aiming = None;
+                MOMENT
+            }
+            Some(_) => 0,
+        }
+    }
+
+    /// Replaces the cut of the aim by one between these members and all others.
+    fn isolate(&mut self, item: usize, side: &[usize]) {
+        self.trace.log(self.now, || format!("members {side:?} are cut off"));
+        let (id, class) = (item as u64, FaultClass::Symmetric);
+        let links = links(self.members.len(), |a, b| side.contains(&a) != side.contains(&b));
+        self.fault_counters.fired(class);
+        self.network.remove_disturbance(id);
+        self.network.disturb(Disturbance { id, class, links, permille: 1_000, delay: 0 });
+    }
+
+    fn deliver_late(&mut self, envelopes: Vec<Envelope>) {
+        for envelope in envelopes {
+            let to = self.name(envelope.to);
+            self.after(0, Event::Arrive { to, envelope, number: 0, copy: true, late: false });
+        }
+    }
+}
+
+/// The reads and lease calls that a message asks for.
+fn asked(message: &Message) -> Vec<ReadId> {
+    match message {
+        Message::Read(ReadMessage::Request(reads)) => reads.clone(),
+        Message::Lease(LeaseMessage::Request(calls)) => calls.iter().map(|(id, _)| *id).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// The reads and lease calls that a message answers.
+fn answered(message: &Message) -> Vec<ReadId> {
+    match message {
+        Message::Read(ReadMessage::Reply { reads, .. }) => reads.clone(),
+        Message::Lease(LeaseMessage::Reply(answers)) => answers.iter().map(|(id, _)| *id).collect(),
+        _ => Vec::new(),
+    }
+}
