@@ -2,6 +2,9 @@
 //!
 //! Without the `mutants` feature [`planted`] is `false` at compile time and no mutant is part of the binary.
 
+#[cfg(feature = "mutants")]
+use core::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+
 /// Declares [`Mutant`] and the list of all mutants in one place.
 macro_rules! mutants {
     ($($(#[doc = $doc:literal])+ $name:ident,)+) => {
@@ -30,6 +33,18 @@ mutants! {
     LeadWithoutQuorum,
     /// A leader steps down unless every member answers.
     StepDownUnlessAllAnswer,
+    /// A longer log counts as newer, even if its last term is older (Raft §5.4.1).
+    CompareIndexBeforeTerm,
+    /// A member votes for a second candidate in the same term.
+    VoteTwice,
+    /// A new vote counts as durable with the sync of the previous one.
+    SecondVoteWithFirstSync,
+    /// Half of an even number of voters count as a majority.
+    HalfIsMajority,
+    /// Followers wait for a whole election timeout, although the connection of their leader has closed.
+    IgnoreClosedLeader,
+    /// A leader steps down when the connection of any follower closes.
+    StepDownOnClosedPeer,
 
     // Membership.
     /// A membership change waits neither for the previous one to be applied nor for a commit in the leader's
@@ -41,6 +56,12 @@ mutants! {
     ForgetOutgoingVoters,
     /// The promotion of a learner to a voter is not stored.
     ForgetPromotion,
+    /// A new leader changes the members before it has committed an entry of its own term.
+    ChangeBeforeOwnTermCommit,
+    /// A configuration stays in force although its entry was truncated.
+    KeepTruncatedConfiguration,
+    /// A learner is promoted however far it is behind.
+    PromoteLaggingLearner,
 
     // Replication.
     /// Entries of an older term are committed by counting replicas (Raft §5.4.2, figure 8).
@@ -59,6 +80,20 @@ mutants! {
     NoSnapshotWhenIdle,
     /// A follower with too many unapplied bytes ignores appends, even if no committed entry is left to apply.
     IgnoreAppendsWhenFull,
+    /// A follower accepts entries after any entry with the right index, regardless of its term.
+    SkipPreviousTerm,
+    /// A follower commits up to the end of its log, not only up to the end of the append.
+    CommitUnverifiedEntries,
+    /// Heartbeats have the commit index of the leader, even for a follower that lacks these entries.
+    HeartbeatCommitsUnmatched,
+    /// A leader counts acknowledgements from its earlier terms.
+    AcceptOldAcks,
+    /// A leader sends entries only after its own sync, so that a write costs two syncs.
+    AppendAfterOwnSync,
+    /// A follower acknowledges entries only when an empty append asks, so a write costs two round trips.
+    AckOnlyWhenAsked,
+    /// A leader sends a snapshot instead of reading entries from its WAL.
+    SnapshotInsteadOfLog,
 
     // Reads.
     /// A leader serves reads before it has committed an entry of its own term.
@@ -80,6 +115,16 @@ mutants! {
     WriteAppliedIndexApart,
     /// A state store with missing rows is opened anyway.
     OpenWithMissingRows,
+    /// A member refuses to start after a write that a power failure has torn.
+    TornTailAsDamage,
+    /// The name of a new segment is not synced.
+    CreateWithoutDirectorySync,
+    /// The log is released through the newest sync of the state store instead of the one before.
+    ReleaseLogAtNewestSync,
+    /// A received state replaces the old one before the log durably continues from it.
+    SwitchBeforeInstallDurable,
+    /// A damaged segment is reported, but stays until the log is released as usual.
+    KeepDamagedSegment,
 
     // Key-value store.
     /// After a restart the store's revision is that of the newest live key, even if keys were deleted after
@@ -101,6 +146,26 @@ mutants! {
     IgnoreRetention,
     /// Auto-compaction measures the age of history by the wall clock.
     RetentionByWallClock,
+    /// A range in a txn fails as compacted only once this member's background work has reached its revision.
+    TxnRangeByLocalCompaction,
+    /// A range at the compact revision fails as compacted.
+    CompactRevisionUnreadable,
+    /// A physical compaction is answered before its rows are deleted.
+    FinishCompactionEarly,
+    /// The count of a range includes only the keys within its limit.
+    CountWithinLimit,
+    /// A range reports more keys although its limit equals their number.
+    MoreAtExactLimit,
+    /// A sorted range with a limit sorts only the first keys.
+    LimitBeforeSort,
+    /// The minimum revision of a filter is left out.
+    MinimumFilterExcludes,
+    /// A put with `ignore_value` stores an empty value.
+    IgnoreValueClearsValue,
+    /// A stored value counts as equal to any of its prefixes.
+    CompareValueByPrefix,
+    /// A delete that finds no key makes a new revision.
+    EmptyDeleteRaisesRevision,
 
     // Ranges that are read in chunks.
     /// Later chunks of a range show the newest state instead of the first chunk's.
@@ -121,6 +186,12 @@ mutants! {
     WatchSkipsCompacted,
     /// `Retire` is emitted before the sync that it depends on.
     RetireBeforeSync,
+    /// Progress is reported for a stream as soon as one of its watches is synced.
+    ProgressOfAnyWatch,
+    /// A slow watcher continues one revision too early.
+    RepeatEventsAfterDrain,
+    /// A watch from the compact revision is cancelled as compacted.
+    CancelAtCompactRevision,
 
     // Hosting of a member.
     /// A member handles messages and campaigns before its incarnation is durable.
@@ -154,6 +225,8 @@ mutants! {
     TimeoutAsNotDone,
     /// Only the leader checks the quota.
     QuotaOnlyOnLeader,
+    /// A leader appends a copy of a forwarded request that has left its window of known requests.
+    AcceptOldForward,
 
     // The v2 tree.
     /// The history of the v2 tree is lost at a restart.
@@ -193,6 +266,10 @@ mutants! {
     LeasesByWallClock,
     /// The keys of a lease are forgotten at a restart.
     ForgetLeaseKeys,
+    /// A deleted key stays attached to its lease.
+    DeleteKeepsLeaseKey,
+    /// A keepalive leaves the checkpoint in the log, so the next leader ends the lease too early.
+    KeepAliveKeepsCheckpoint,
 
     // Locks and elections of clients.
     /// A waiter overlooks a lock queue key created directly before its own, so both own the lock.
@@ -207,6 +284,8 @@ mutants! {
     FencingTokenOfRetry,
     /// An observer of an election treats every new candidate as the leader.
     ObserveCandidates,
+    /// An abandoned call removes the queue key of an earlier call, with which the client owns the lock.
+    AbandonedCallReleasesLock,
 
     // Comparison of the members' states.
     /// A member that agrees with the quorum counts as diverged, not the member that differs.
@@ -241,6 +320,12 @@ mutants! {
     PreviousValueWithoutRead,
     /// A deleted user is back after a restart, with all its roles.
     RestoreDeletedUser,
+    /// A token stays valid after its user has changed the password, or was deleted and added again.
+    AcceptTokenOfOldPassword,
+    /// A token from before the last change of users and roles gives access to keys.
+    AcceptOldToken,
+    /// Every user may revoke a lease, even without the permission to write its keys.
+    RevokeWithoutPermission,
 
     // Recovery from a lost quorum.
     /// The survivor keeps the id of the lost cluster.
@@ -257,12 +342,25 @@ mutants! {
 
 /// 0 for none, else the number of the planted mutant plus one.
 #[cfg(feature = "mutants")]
-static PLANTED: core::sync::atomic::AtomicU8 = core::sync::atomic::AtomicU8::new(0);
+static PLANTED: AtomicU8 = AtomicU8::new(0);
+
+/// Whether the code has reached the place of the planted mutant.
+#[cfg(feature = "mutants")]
+static MET: AtomicBool = AtomicBool::new(false);
 
 /// Plants one mutant in this process, or none. Call it before any actor runs.
 #[cfg(feature = "mutants")]
 pub fn plant(mutant: Option<Mutant>) {
-    PLANTED.store(mutant.map_or(0, |mutant| mutant as u8 + 1), core::sync::atomic::Ordering::SeqCst);
+    PLANTED.store(mutant.map_or(0, |mutant| mutant as u8 + 1), Ordering::SeqCst);
+    MET.store(false, Ordering::SeqCst);
+}
+
+/// Whether the code has asked for the planted mutant since it was planted. A mutant that was never met shows a
+/// gap in the faults or the workload; one that was met and survived may also show a gap in the checks.
+#[cfg(feature = "mutants")]
+#[must_use]
+pub fn was_met() -> bool {
+    MET.load(Ordering::SeqCst)
 }
 
 /// Whether this mutant is planted.
@@ -270,7 +368,13 @@ pub fn plant(mutant: Option<Mutant>) {
 #[must_use]
 pub fn planted(mutant: Mutant) -> bool {
     #[cfg(feature = "mutants")]
-    return PLANTED.load(core::sync::atomic::Ordering::Relaxed) == mutant as u8 + 1;
+    {
+        let is_planted = PLANTED.load(Ordering::Relaxed) == mutant as u8 + 1;
+        if is_planted && !MET.load(Ordering::Relaxed) {
+            MET.store(true, Ordering::Relaxed);
+        }
+        is_planted
+    }
     #[cfg(not(feature = "mutants"))]
     {
         let _ = mutant;

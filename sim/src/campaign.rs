@@ -294,7 +294,8 @@ fn mutants(jobs: u16, known: bool) -> Result<u8, String> {
         let failure = |seeds| first_failure(&seeds, nemesis::schedule, jobs);
         let again = seeds.get(&name).and_then(|seed| failure(*seed..seed + 1));
         let Some((seed, checker)) = again.or_else(|| failure(0..SEEDS_TO_KILL_MAX)) else {
-            println!("{name:<27} {:>13}  not found", format!("> {SEEDS_TO_KILL_MAX}"));
+            let fate = if quorate_core::mutant::was_met() { "survived" } else { "never met" };
+            println!("{name:<27} {:>13}  {fate}", format!("> {SEEDS_TO_KILL_MAX}"));
             code = VIOLATION;
             continue;
         };
@@ -309,7 +310,9 @@ fn mutants(jobs: u16, known: bool) -> Result<u8, String> {
         killers.push(seed);
     }
     killers.sort_unstable();
-    println!("median {}", killers.get(killers.len() / 2).map_or(0, |seed| seed + 1));
+    let median = killers.get(killers.len() / 2).map_or(0, |seed| seed + 1);
+    println!("found: {} of {} mutants, in a median of {median} seeds", killers.len(), Mutant::ALL.len());
+    killers.dedup();
     code = code.max(replay_regressions(jobs)?);
     quorate_core::mutant::plant(None);
     let falsely: Vec<u64> = killers

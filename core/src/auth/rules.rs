@@ -30,8 +30,10 @@ impl Auth {
     /// was deleted or changed its password since then, the caller matches no user.
     #[must_use]
     pub fn caller(&self, name: &str, revision: AuthRevision) -> Caller {
-        let id =
-            self.user(name).filter(|user| user.password_since <= revision).map_or(NOBODY, |user| user.id);
+        let id = self
+            .user(name)
+            .filter(|user| user.password_since <= revision || planted(Mutant::AcceptTokenOfOldPassword))
+            .map_or(NOBODY, |user| user.id);
         if revision < self.revision { Caller::OldToken(id) } else { Caller::User(id) }
     }
 
@@ -55,7 +57,9 @@ impl Auth {
     /// Like [`Self::account`], for requests that concern keys.
     fn account_for_keys(&self, caller: Caller) -> Result<Option<&Account>, AuthError> {
         match self.account(caller)? {
-            Some(_) if matches!(caller, Caller::OldToken(_)) => Err(AuthError::OldRevision),
+            Some(_) if matches!(caller, Caller::OldToken(_)) && !planted(Mutant::AcceptOldToken) => {
+                Err(AuthError::OldRevision)
+            }
             account => Ok(account),
         }
     }
@@ -125,7 +129,7 @@ impl Auth {
         leases: &LeaseTable,
     ) -> Result<(), AuthError> {
         permit(self.account_for_lease(caller, lease, leases)?, |account| {
-            account.may_write_keys_of(lease, leases)
+            account.may_write_keys_of(lease, leases) || planted(Mutant::RevokeWithoutPermission)
         })
     }
 

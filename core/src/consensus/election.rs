@@ -45,10 +45,16 @@ impl Shared {
             .collect()
     }
 
+    /// Whether a log with this end is at least as new as this member's (Raft §5.4.1).
+    fn is_up_to_date(&self, end: LogId) -> bool {
+        let own = self.log.last();
+        end >= own || (end.index > own.index && planted(Mutant::CompareIndexBeforeTerm))
+    }
+
     /// Grants the vote to the first candidate of the term whose log is at least as new as this member's.
     pub(super) fn on_request_vote(&mut self, from: MemberId, end: LogId, out: &mut Vec<ConsensusEffect>) {
         let free = self.vote == Some(from) || (self.vote.is_none() && self.leader.is_none());
-        let granted = free && end >= self.log.last();
+        let granted = self.is_up_to_date(end) && (free || planted(Mutant::VoteTwice));
         if granted {
             if self.vote.is_none() {
                 self.vote = Some(from);
@@ -71,7 +77,7 @@ impl Shared {
         end: LogId,
         out: &mut Vec<ConsensusEffect>,
     ) {
-        let granted = asked > self.term && end >= self.log.last() && !self.leader_is_live();
+        let granted = asked > self.term && self.is_up_to_date(end) && !self.leader_is_live();
         let term = if granted { asked } else { self.term };
         let message = RaftMessage::PreVoteReply { granted }.into();
         let envelope = Envelope { from: self.member(), to: from, term, message };
@@ -138,8 +144,11 @@ impl Consensus {
     }
 
     pub(super) fn on_peer_closed(&mut self, peer: MemberId, out: &mut Vec<ConsensusEffect>) {
+        if self.leader().is_some() && planted(Mutant::StepDownOnClosedPeer) {
+            return self.become_follower(None, out);
+        }
         let shared = &mut self.shared;
-        if shared.leader != Some(peer) || peer == shared.member() {
+        if shared.leader != Some(peer) || peer == shared.member() || planted(Mutant::IgnoreClosedLeader) {
             return;
         }
         shared.forget_leader(out);

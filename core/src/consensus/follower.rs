@@ -56,7 +56,7 @@ impl Shared {
         }
         let known = self.term_of(previous.index);
         let known = if planted(Mutant::UnknownTermMatches) { Some(known.unwrap_or_default()) } else { known };
-        if known != Some(previous.term) {
+        if known.is_none_or(|term| term != previous.term && !planted(Mutant::SkipPreviousTerm)) {
             if previous.index <= self.commit {
                 return self.report_invalid(from, "replaced a committed entry", out);
             }
@@ -85,8 +85,11 @@ impl Shared {
         // An empty append that raises the commit index is only an announcement and needs no answer. Any other
         // empty append asks which entries this log has.
         let is_announcement = is_empty && commit.min(matched) > self.commit;
-        self.commit_through(commit.min(matched));
-        if !is_announcement {
+        let verified = if planted(Mutant::CommitUnverifiedEntries) { self.log.last().index } else { matched };
+        self.commit_through(commit.min(verified));
+        if !is_empty && planted(Mutant::AckOnlyWhenAsked) {
+            self.send_after_hard_state(from, RaftMessage::HeartbeatReply { round }, out);
+        } else if !is_announcement {
             self.acknowledge(from, matched, round);
         }
     }

@@ -217,7 +217,9 @@ impl Shared {
     pub(super) fn truncate(&mut self, from: LogIndex) {
         assert!(from > self.commit, "truncation at {from}, but entries up to {} are committed", self.commit);
         self.log.truncate(from);
-        self.membership.truncate(from);
+        if self.membership.changed_at() >= from && !planted(Mutant::KeepTruncatedConfiguration) {
+            self.membership.truncate(from);
+        }
         self.durability.record(&Record::Truncate { from });
         if let Some(acknowledgement) = &mut self.acknowledgement {
             acknowledgement.matched = acknowledgement.matched.min(from.previous());
@@ -297,7 +299,9 @@ impl Shared {
         let surplus = self.durability.planner().surplus(unneeded, kept_bytes);
         let through =
             unneeded.min(LogIndex(self.replicated.0.saturating_sub(limits.retained_entries)).max(surplus));
-        let through = through.max(self.log_check.damaged().min(synced));
+        let damaged = self.log_check.damaged().min(synced);
+        let through =
+            if damaged > through && !planted(Mutant::KeepDamagedSegment) { damaged } else { through };
         if through > self.released {
             self.released = through;
             self.durability.planner_mut().release(self.released);

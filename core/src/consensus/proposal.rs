@@ -12,7 +12,6 @@ use super::{
 };
 use crate::command::{self, RequestError};
 use crate::limit::Limit;
-#[cfg(feature = "mutants")]
 use crate::mutant::{Mutant, planted};
 use crate::types::{Incarnation, LocalRequestId, MemberId, Monotonic, RequestId, Term};
 use alloc::{
@@ -159,7 +158,9 @@ impl DedupWindow {
         if request.incarnation > self.incarnation {
             *self = Self { incarnation: request.incarnation, ..Self::default() };
         }
-        if request.sequence < self.oldest || !self.seen.insert(request.sequence) {
+        if (request.sequence < self.oldest && !planted(Mutant::AcceptOldForward))
+            || !self.seen.insert(request.sequence)
+        {
             return false;
         }
         if self.seen.len() > size_max {

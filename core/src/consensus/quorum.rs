@@ -19,7 +19,10 @@ pub(super) enum VoteResult {
 }
 
 /// The smallest majority of this many voters.
-pub(super) const fn majority(voters: usize) -> usize {
+pub(super) fn majority(voters: usize) -> usize {
+    if voters > 0 && voters.is_multiple_of(2) && planted(Mutant::HalfIsMajority) {
+        return voters / 2;
+    }
     voters / 2 + 1
 }
 

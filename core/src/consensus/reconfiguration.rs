@@ -63,8 +63,10 @@ impl Leader {
         let is_settled = |shared: &Shared| {
             shared.applied >= shared.membership.changed_at() || planted(Mutant::OverlapMemberChanges)
         };
-        if !is_settled(shared) || (shared.commit < self.term_start && !planted(Mutant::OverlapMemberChanges))
-        {
+        let has_committed = shared.commit >= self.term_start
+            || planted(Mutant::OverlapMemberChanges)
+            || planted(Mutant::ChangeBeforeOwnTermCommit);
+        if !is_settled(shared) || !has_committed {
             return;
         }
         shared.led.promoted += u64::from(core::mem::take(&mut self.promotes));
@@ -124,7 +126,9 @@ impl Leader {
         }
         if let MembershipChange::Promote(learner) = change {
             let matched = self.peers.get(learner).map_or(0, |peer| peer.matched.0);
-            if u128::from(matched) * 10 < u128::from(shared.log.last().index.0) * u128::from(READY_TENTHS) {
+            if u128::from(matched) * 10 < u128::from(shared.log.last().index.0) * u128::from(READY_TENTHS)
+                && !planted(Mutant::PromoteLaggingLearner)
+            {
                 return Err(ChangeError::LearnerNotReady);
             }
         }

@@ -93,6 +93,9 @@ impl Leader {
         };
         let has_window = progress.has_window(limits.inflight_appends, limits.inflight_bytes);
         let has_entries = has_window && progress.next <= shared.log.last().index;
+        if has_entries && planted(Mutant::AppendAfterOwnSync) && progress.next > shared.durability.durable() {
+            return false;
+        }
         // An append without entries announces a commit, or shows where the logs agree.
         let is_useful = if progress.is_probing() {
             has_window
@@ -108,6 +111,9 @@ impl Leader {
             core::mem::take(&mut progress.read)
         } else if progress.next >= shared.log.first() {
             shared.log.entries(progress.next, limits.append_entries, limits.append_bytes)
+        } else if planted(Mutant::SnapshotInsteadOfLog) {
+            self.begin_snapshot(peer, shared, out);
+            return false;
         } else {
             self.read_log(peer, shared, out);
             return false;
@@ -253,7 +259,8 @@ impl Leader {
         let replicated = self.unneeded_through(shared);
         shared.replicated = shared.replicated.max(replicated);
         for (peer, progress) in &self.peers {
-            let commit = progress.matched.min(shared.commit);
+            let is_known = progress.matched >= shared.commit || planted(Mutant::HeartbeatCommitsUnmatched);
+            let commit = if is_known { shared.commit } else { progress.matched };
             shared.send(*peer, RaftMessage::Heartbeat { commit, round, replicated }, out);
         }
     }

@@ -101,6 +101,9 @@ impl Consensus {
             Message::Raft(RaftMessage::Append { .. } | RaftMessage::Heartbeat { .. }) => {
                 RaftMessage::HeartbeatReply { round: 0 }.into()
             }
+            Message::Raft(message @ RaftMessage::Appended { .. }) if planted(Mutant::AcceptOldAcks) => {
+                return self.on_raft(from, message, out);
+            }
             Message::Raft(RaftMessage::RequestVote { .. }) => RaftMessage::Vote { granted: false }.into(),
             Message::Forward(ForwardMessage::Request(proposals)) => {
                 let requests = proposals.into_iter().map(|proposal| proposal.request).collect();

@@ -249,7 +249,9 @@ impl LeaseClock {
         if timing.pending.is_some() && planted(Mutant::KeepAliveIgnoresLog) {
             return replies.push((caller, whole));
         }
-        if timing.pending.is_none() && lease.remaining_s.is_none() {
+        if timing.pending.is_none()
+            && (lease.remaining_s.is_none() || planted(Mutant::KeepAliveKeepsCheckpoint))
+        {
             tenure.resume(id, Timing::begun(now, lease.ttl_s, lease, &self.limits));
             self.counts.renewed += 1;
             return replies.push((caller, whole));

@@ -136,7 +136,8 @@ impl Waiter {
     /// if there is no key, or if an earlier request created it: that request's client may be the owner.
     #[must_use]
     pub fn leave(&self) -> Option<Txn> {
-        let must_remove = self.is_waiting() || self.has_created_key;
+        let must_remove =
+            self.is_waiting() || self.has_created_key || planted(Mutant::AbandonedCallReleasesLock);
         self.ownership.as_ref().filter(|_| must_remove).map(|ownership| remove(&ownership.queue_key))
     }
 

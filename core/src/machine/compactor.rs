@@ -121,7 +121,8 @@ impl Compactor {
     /// Otherwise, if a received snapshot replaced the state while a client waited for a compaction, the
     /// client would wait until the next write.
     pub fn finished(&self, compacted: Revision) -> Revision {
-        self.retired.max(self.opened).main.next().min(compacted)
+        let done = if planted(Mutant::FinishCompactionEarly) { self.compacted_to } else { self.retired };
+        done.max(self.opened).main.next().min(compacted)
     }
 
     pub fn check_invariants<R: StateReader>(&self, store: &Store<R>) {

@@ -381,6 +381,9 @@ impl<R: StateReader> StateHalf<R> {
         let newest = self.unsynced.drain(..covered).next_back();
         if let Some((_, applied)) = newest {
             self.synced_before = core::mem::replace(&mut self.synced, applied);
+            if planted(Mutant::ReleaseLogAtNewestSync) {
+                self.synced_before = applied;
+            }
             // Report the applied index first, so that the log half never sees a synced index above the
             // applied one.
             self.report_through(self.synced_before, out);

@@ -7,6 +7,7 @@ use super::stop::Stop;
 use super::store::{Found, KeyBounds, Store};
 use super::tree::Sum;
 use crate::command::{ApplyError, Range, RangeReply, SortOrder, SortTarget};
+use crate::mutant::{Mutant, planted};
 use crate::storage::{Direction, StateReader};
 use crate::types::Revision;
 use alloc::vec::Vec;
@@ -33,7 +34,9 @@ impl Plan {
         let descending = by_key && request.sort_order == SortOrder::Descend;
         // Without a sort order, a sort target other than the key sorts only the keys within the limit, as in
         // etcd. But filters apply before the limit.
-        let cut_by_key = by_key || (request.sort_order == SortOrder::None && !request.is_filtered());
+        let cut_by_key = by_key
+            || (request.sort_order == SortOrder::None && !request.is_filtered())
+            || planted(Mutant::LimitBeforeSort);
         Self {
             direction: if descending { Direction::Backward } else { Direction::Forward },
             walk: if cut_by_key { limit.saturating_add(1) } else { usize::MAX },
@@ -45,7 +48,8 @@ impl Plan {
 
 fn passes(request: &Range, version: &Version) -> bool {
     let within = |revision: Revision, min: Revision, max: Revision| {
-        (min.0 == 0 || revision >= min) && (max.0 == 0 || revision <= max)
+        let is_left_out = revision == min && planted(Mutant::MinimumFilterExcludes);
+        !is_left_out && (min.0 == 0 || revision >= min) && (max.0 == 0 || revision <= max)
     };
     within(version.id.main, request.min_mod_revision, request.max_mod_revision)
         && within(version.create, request.min_create_revision, request.max_create_revision)
@@ -74,7 +78,10 @@ pub(crate) fn range<R: StateReader>(store: &Store<R>, request: &Range) -> Result
         values = store.rows(&found, true)?;
         sort_by(&mut values, order, |kv| kv.value());
     }
-    reply.more = found.len() > plan.limit;
+    reply.more = found.len() > plan.limit || (found.len() == plan.limit && planted(Mutant::MoreAtExactLimit));
+    if reply.more && planted(Mutant::CountWithinLimit) {
+        reply.count = request.limit;
+    }
     found.truncate(plan.limit);
     values.truncate(plan.limit);
     reply.kvs = match (request.sort_target, request.keys_only) {

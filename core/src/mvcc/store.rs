@@ -186,14 +186,14 @@ impl<R: StateReader> Store<R> {
         let count = self.index.measure(Some(bounds.start()), bounds.end()).count;
         let count = u32::try_from(count).ok().filter(|count| first.sub.checked_add(*count).is_some());
         let count = count.expect("a revision has less than 4 billion changes");
-        if count == 0 {
+        if count == 0 && !planted(Mutant::EmptyDeleteRaisesRevision) {
             return 0;
         }
         self.advance_to(first);
         let (start, mut id) = (rows.len(), first);
         rows.reserve(count as usize);
         self.index.push_to_each(bounds.start(), bounds.end(), |key, before| {
-            if before.lease != LeaseId(0) {
+            if before.lease != LeaseId(0) && !planted(Mutant::DeleteKeepsLeaseKey) {
                 self.leases.detach(before.lease, key.into());
             }
             let (version, row) = tombstone(id, key);
@@ -263,7 +263,9 @@ impl<R: StateReader> Store<R> {
             Err(ApplyError::FutureRevision)
         } else if asked.0 <= 0 {
             Ok(self.revision)
-        } else if asked < self.compact_revision {
+        } else if asked < self.compact_revision
+            || (asked == self.compact_revision && planted(Mutant::CompactRevisionUnreadable))
+        {
             Err(ApplyError::Compacted)
         } else {
             Ok(asked)

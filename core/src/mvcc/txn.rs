@@ -60,7 +60,12 @@ fn compare_holds<R: StateReader>(store: &Store<R>, compare: &Compare) -> Result<
             CompareTarget::Create(revision) => version.create.cmp(revision),
             CompareTarget::Mod(revision) => version.id.main.cmp(revision),
             CompareTarget::Lease(lease) => version.lease.cmp(lease),
-            CompareTarget::Value(value) => store.row(record, &version)?.fields().value.cmp(value),
+            CompareTarget::Value(value) => match store.row(record, &version)?.fields().value {
+                stored if planted(Mutant::CompareValueByPrefix) && stored.starts_with(value) => {
+                    Ordering::Equal
+                }
+                stored => stored.cmp(value),
+            },
         };
         if !satisfies(order, compare.result) {
             return Ok(false);
@@ -123,7 +128,12 @@ fn check_range<R: StateReader>(store: &Store<R>, request: &Range) -> Result<(), 
     match request.revision {
         Revision(0) => Ok(()),
         revision if revision > store.revision => Err(ApplyError::FutureRevision),
-        revision if revision < store.compact_revision => Err(ApplyError::Compacted),
+        revision
+            if revision < store.compact_revision
+                && !(revision > store.compacted_to.main && planted(Mutant::TxnRangeByLocalCompaction)) =>
+        {
+            Err(ApplyError::Compacted)
+        }
         _ => Ok(()),
     }
 }
@@ -168,7 +178,10 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
     pub fn put(&mut self, put: &Put) -> Result<PutReply, ReadFailed> {
         let needs_previous = (put.prev_kv && self.needs_reply) || put.ignore_value;
         let previous = if needs_previous { self.current(&put.key)? } else { None };
-        let kept = previous.as_ref().filter(|_| put.ignore_value).map(EncodedKeyValue::value);
+        let kept = previous
+            .as_ref()
+            .filter(|_| put.ignore_value && !planted(Mutant::IgnoreValueClearsValue))
+            .map(EncodedKeyValue::value);
         let lease = if put.ignore_lease { self.current_lease(&put.key) } else { put.lease };
         let id = self.take_id();
         self.store.counts.puts += 1;

@@ -7,6 +7,7 @@ use super::record::{
 };
 use super::{Cipher, Identity, Location, Record, Recovered, SegmentHeader, WalDamage, WalSettings};
 use crate::entry::Entry;
+use crate::mutant::{Mutant, planted};
 use crate::storage::WalOp;
 use crate::types::{Incarnation, LogId, LogIndex, MemberId, SegmentId, StateNumber, Term, WriteNumber};
 use alloc::{collections::VecDeque, sync::Arc, vec::Vec};
@@ -479,7 +480,9 @@ impl Planner {
             _ => {
                 let length = self.settings.segment_bytes.max(needed.next_multiple_of(4 << 10));
                 self.ops.push(WalOp::Create { segment: self.tag.segment, length });
-                self.ops.push(WalOp::SyncDirectory);
+                if !planted(Mutant::CreateWithoutDirectorySync) {
+                    self.ops.push(WalOp::SyncDirectory);
+                }
                 length
             }
         };

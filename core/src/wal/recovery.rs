@@ -183,6 +183,9 @@ impl Recovery {
     pub fn finish(mut self) -> Result<Recovered, WalDamage> {
         let torn = self.scan_ends();
         self.check_ends()?;
+        if torn && planted(Mutant::TornTailAsDamage) {
+            return Err(corrupt(self.content, "the last write is incomplete".into()));
+        }
         let never_started = self.state.incarnation.0 == 0;
         let rewrites = self.rewrites();
         let (Some(identity), Some((tag, sound)), false) = (self.identity, self.newest, never_started) else {

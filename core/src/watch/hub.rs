@@ -244,7 +244,9 @@ impl<H: History> WatchHub<H> {
         let next_revision =
             if request.start_revision == Revision(0) { revision.next() } else { request.start_revision };
         let compact_revision = self.view.compact_revision();
-        if next_revision < compact_revision {
+        if next_revision < compact_revision
+            || (next_revision == compact_revision && planted(Mutant::CancelAtCompactRevision))
+        {
             return stream.emit(id, compacted(watch, compact_revision), out);
         }
         if request.progress_notify && stream.tick.is_none() && !self.limits.progress_interval.is_zero() {
@@ -273,10 +275,10 @@ impl<H: History> WatchHub<H> {
         let revision = self.view.revision();
         let is_current = self.is_synced_current();
         let Some(stream) = self.streams.get_mut(&id) else { return };
-        let is_synced = stream
-            .watches
-            .values()
-            .all(|watcher| has_all(watcher, is_current, revision) || planted(Mutant::ProgressWhileUnsynced));
+        let is_complete =
+            |watcher| has_all(watcher, is_current, revision) || planted(Mutant::ProgressWhileUnsynced);
+        let is_synced = stream.watches.values().all(is_complete)
+            || (planted(Mutant::ProgressOfAnyWatch) && stream.watches.values().any(is_complete));
         if !stream.watches.is_empty() && is_synced && !stream.is_full(&self.limits, out.undrained) {
             stream.emit(id, WatchResponse { revision, watch: NO_WATCH, ..WatchResponse::default() }, out);
         }
@@ -289,6 +291,8 @@ impl<H: History> WatchHub<H> {
             for (watch, next_revision) in core::mem::take(&mut stream.victims) {
                 let next_revision = if planted(Mutant::WatchSkipsCompacted) {
                     next_revision.max(self.view.compact_revision())
+                } else if planted(Mutant::RepeatEventsAfterDrain) {
+                    Revision(next_revision.0 - 1)
                 } else {
                     next_revision
                 };

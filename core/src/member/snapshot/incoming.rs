@@ -383,7 +383,10 @@ impl<R: StateReader> Incoming<R> {
         out: &mut Vec<StateEffect<R>>,
     ) -> Option<Received<R>> {
         let says_so = |transfer: &mut Transfer<R>| match transfer.phase {
-            Phase::Awaiting(_, write) => write <= by && transfer.snapshot.last.index <= durable,
+            Phase::Awaiting(_, write) => {
+                (write <= by && transfer.snapshot.last.index <= durable)
+                    || planted(Mutant::SwitchBeforeInstallDurable)
+            }
             _ => false,
         };
         let transfer = self.transfer.take_if(says_so)?;
