@@ -123,12 +123,9 @@ impl Model {
     pub fn evaluate(&self, request: &Request, at: i64, floor: i64) -> Result<Evaluation, Refused> {
         let writes = matches!(request, Request::Txn(_)) && request.is_logged();
         self.validate(request, at, floor, writes)?;
-        let mut execution = Execution { model: self, at, current: BTreeMap::new(), order: Vec::new() };
+        let mut execution = Execution { model: self, at, current: BTreeMap::new(), changes: Vec::new() };
         let response = execution.run(request);
-        let Execution { mut current, order, .. } = execution;
-        let changes =
-            order.into_iter().map(|key| Change { kv: current.remove(&key).flatten(), key }).collect();
-        Ok(Evaluation { response, changes })
+        Ok(Evaluation { response, changes: execution.changes })
     }
 
     /// Makes `changes` the next revision.
@@ -232,11 +229,9 @@ impl Model {
     fn event(&self, place: usize, version: usize) -> Event {
         let (key, versions) = &self.keys[place];
         let now = &versions[version];
-        let prev_kv = version
-            .checked_sub(1)
-            .map(|before| &versions[before])
-            .filter(|v| v.value.is_some())
-            .map(|v| key_value(key, v));
+        // A txn may change a key twice. Both events refer to the state before the txn, unless they create it.
+        let before = self.live(place, now.mod_revision - 1).filter(|_| now.version != 1);
+        let prev_kv = before.map(|before| key_value(key, before));
         Event { deleted: now.value.is_none(), kv: key_value(key, now), prev_kv }
     }
 
@@ -360,12 +355,13 @@ struct Execution<'a> {
     model: &'a Model,
     at: i64,
     current: BTreeMap<Key, Option<KeyValue>>,
-    order: Vec<Key>,
+    /// As in etcd, a delete with an open end may cover a key that the same txn puts. Both changes count.
+    changes: Vec<Change>,
 }
 
 impl Execution<'_> {
     fn revision(&self) -> i64 {
-        self.at + i64::from(!self.order.is_empty())
+        self.at + i64::from(!self.changes.is_empty())
     }
 
     fn run(&mut self, request: &Request) -> Response {
@@ -407,7 +403,7 @@ impl Execution<'_> {
                 kvs.push(kv());
             }
         };
-        if range.revision > 0 || self.order.is_empty() {
+        if range.revision > 0 || self.changes.is_empty() {
             let at = if range.revision > 0 { range.revision } else { self.at };
             self.model.live_in(&range.keys, at).for_each(|(key, version)| take(&|| key_value(key, version)));
         } else {
@@ -461,9 +457,8 @@ impl Execution<'_> {
     }
 
     fn change(&mut self, key: Key, kv: Option<KeyValue>) {
-        if self.current.insert(key.clone(), kv).is_none() {
-            self.order.push(key);
-        }
+        self.current.insert(key.clone(), kv.clone());
+        self.changes.push(Change { key, kv });
     }
 
     fn newest_of(&self, key: &[u8]) -> Option<KeyValue> {
