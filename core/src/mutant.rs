@@ -207,6 +207,8 @@ mutants! {
     /// A new member gets the list of members only if a quorum confirms it, even if no quorum is possible
     /// without the new member.
     PlaceNeedsQuorum,
+    /// The list of members for a new voter lacks the outgoing voters, although only they may know of it.
+    PlaceOmitsOutgoingVoters,
     /// A member announces only the address in its log, not the one to which it has moved.
     AdvertiseOldAddress,
 

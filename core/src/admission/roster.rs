@@ -110,9 +110,15 @@ impl Roster {
     /// is for a joining process while no quorum is available: its addition may be committed without this
     /// member knowing, the leader may be gone, and the next quorum may need the new member. Removals count
     /// only once they are applied.
+    ///
+    /// The list has the outgoing voters of a joint configuration, too. They may be the only running members
+    /// that have this configuration, so the new voters must be able to ask them.
     #[must_use]
     pub fn as_logged(&self, configuration: &Configuration) -> Self {
-        let newest = configuration.without_outgoing();
+        let mut newest = configuration.clone();
+        if planted(Mutant::PlaceOmitsOutgoingVoters) {
+            newest = newest.without_outgoing();
+        }
         if newest.peer_urls.keys().all(|id| self.members.iter().any(|known| known.id == *id)) {
             return self.clone();
         }

@@ -282,5 +282,7 @@ fn logged_addition_lets_the_new_member_join() {
     let newest = applied.as_logged(&logged);
     let started: Vec<_> =
         newest.members.iter().map(|member| (member.id.0, newest.has_started(member.id))).collect();
-    assert_eq!((started, newest.has_newcomers()), (vec![(1, true), (3, false)], true));
+    assert_eq!((started, newest.has_newcomers()), (vec![(1, true), (2, true), (3, false)], true));
+    let joint = Roster { members: vec![member(1), member(3)], ..Roster::default() };
+    assert_eq!(joint.as_logged(&logged).members.len(), 3, "the joint configuration is applied");
 }

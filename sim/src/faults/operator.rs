@@ -227,13 +227,12 @@ impl World {
                     return Vec::new();
                 }
                 // The change cannot be committed before a new voter runs, so the operator starts the new
-                // voters at once, with the intended members in their flags.
-                let mut intended = self.operator.members.without_outgoing().peer_urls;
-                intended.retain(|member, _| !removed.contains(member));
-                intended.extend(added.clone());
+                // voters at once, with all old and new members in their flags.
+                let all = self.operator.members.peer_urls.clone().into_iter().chain(added.clone());
+                let flags = initial_cluster(all);
                 for member in added.keys() {
                     let member = self.name(*member);
-                    self.members[member].initial_cluster = Some(initial_cluster(intended.clone()));
+                    self.members[member].initial_cluster = Some(flags.clone());
                     self.start_soon(member);
                 }
                 vec![MembershipChange::Replace { removed, added }]

@@ -52,10 +52,10 @@ impl World {
         self.after(JOIN_TIMEOUT.as_nanos() as Nanos, Event::GiveUpJoining { member, incarnation });
     }
 
-    /// The flags that an operator writes from the output of `member list`, with the new member itself.
+    /// The flags that an operator writes for a new member: all current members and the new one.
     fn listed_with(&self, member: usize) -> InitialCluster {
         let host = &self.members[member];
-        let listed = self.operator.members.without_outgoing().peer_urls;
+        let listed = self.operator.members.peer_urls.clone();
         initial_cluster(listed.into_iter().chain([(host.id, peer_urls(host.id, host.moves))]))
     }
 
