@@ -82,8 +82,6 @@ mutants! {
     IgnoreAppendsWhenFull,
     /// A follower accepts entries after any entry with the right index, regardless of its term.
     SkipPreviousTerm,
-    /// A follower commits up to the end of its log, not only up to the end of the append.
-    CommitUnverifiedEntries,
     /// Heartbeats have the commit index of the leader, even for a follower that lacks these entries.
     HeartbeatCommitsUnmatched,
     /// A leader counts acknowledgements from its earlier terms.

@@ -48,7 +48,10 @@ impl Shared {
     /// Whether a log with this end is at least as new as this member's (Raft §5.4.1).
     fn is_up_to_date(&self, end: LogId) -> bool {
         let own = self.log.last();
-        end >= own || (end.index > own.index && planted(Mutant::CompareIndexBeforeTerm))
+        if planted(Mutant::CompareIndexBeforeTerm) {
+            return (end.index, end.term) >= (own.index, own.term);
+        }
+        end >= own
     }
 
     /// Grants the vote to the first candidate of the term whose log is at least as new as this member's.

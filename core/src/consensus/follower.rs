@@ -85,8 +85,7 @@ impl Shared {
         // An empty append that raises the commit index is only an announcement and needs no answer. Any other
         // empty append asks which entries this log has.
         let is_announcement = is_empty && commit.min(matched) > self.commit;
-        let verified = if planted(Mutant::CommitUnverifiedEntries) { self.log.last().index } else { matched };
-        self.commit_through(commit.min(verified));
+        self.commit_through(commit.min(matched));
         if !is_empty && planted(Mutant::AckOnlyWhenAsked) {
             self.send_after_hard_state(from, RaftMessage::HeartbeatReply { round }, out);
         } else if !is_announcement {

@@ -1,18 +1,15 @@
-//! Needless work: turns without progress, and elections and snapshots that a healed cluster does not need.
+//! Needless work: turns without progress, elections in a healed cluster, and snapshots instead of entries.
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{Nanos, SECOND};
 use crate::engine::world::{Phase, World};
 use crate::member::host::Half;
-use quorate_core::types::{LogIndex, MemberId, Monotonic, Term};
+use quorate_core::types::{LogId, LogIndex, MemberId, Monotonic, Term};
 
 /// The maximum number of turns of one half per second.
 const TURNS_MAX: u64 = 5_000;
 /// The maximum number of turns in a row after which a half still has the same deadline in the past.
 const OVERDUE_TURNS_MAX: u64 = 100;
-/// A member may have this many entries more than its leader knows, because it died before it acknowledged
-/// them.
-const UNACKNOWLEDGED_MAX: u64 = 16;
 
 /// Counts the turns of one half.
 #[derive(Clone, Copy, Debug, Default)]
@@ -57,15 +54,16 @@ impl World {
         }
     }
 
-    /// In a healed cluster, a member gets a snapshot only if it needs an entry before `first`, the oldest one
-    /// that its leader can send.
+    /// A member gets a snapshot only if it may need an entry before `first`, the oldest one that its leader
+    /// can send.
     pub(crate) fn check_snapshot_need(&mut self, member: usize, to: MemberId, first: LogIndex) {
-        let receiver = self.name(to);
-        let has = self.checks.durable_committed(receiver);
-        if self.phase > Phase::Steady && has.0 >= first.0 + UNACKNOWLEDGED_MAX {
+        let process = self.members[member].process.as_ref().expect("runs");
+        let LogId { term, index: has } = process.acknowledged.get(&to).copied().unwrap_or_default();
+        if term == process.log.status().term && has.next() >= first {
+            let receiver = self.name(to);
             self.checks.report(Checker::Effort, || {
                 format!(
-                    "leader {member} sends a snapshot to member {receiver}, which has the entries through \
+                    "leader {member} sends a snapshot to member {receiver}, which has acknowledged entry \
                      {has}, although it can send entries from {first} on"
                 )
             });

@@ -319,6 +319,14 @@ impl Checks {
         }
     }
 
+    /// Checks the configuration that the consensus of a member uses.
+    pub fn observe_configuration(&mut self, member: usize, used: &Configuration) {
+        if !self.strangers.contains(&member) {
+            let logged = membership::in_force(&self.facts, member, used);
+            self.note(logged);
+        }
+    }
+
     pub fn on_role(&mut self, member: usize, term: Term, role: Role) {
         if role == Role::Leader && !self.strangers.contains(&member) {
             let safety = election_safety::elected(&mut self.facts, member, term);

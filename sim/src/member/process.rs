@@ -10,13 +10,13 @@ use crate::member::store::StoreCrash;
 use quorate_core::admission::AdmissionError;
 use quorate_core::command::Header;
 use quorate_core::command::{Command, decode_with_header};
-use quorate_core::consensus::Role;
+use quorate_core::consensus::{Envelope, Message, RaftMessage, Role};
 use quorate_core::member::{
     LogEffect, LogInput, MemberEvent, StateEffect, StateInput, ToLogHalf, ToStateHalf, WalDone,
 };
 use quorate_core::mvcc::View;
 use quorate_core::storage::{BAD_CHECKSUM, MemoryStore, READ_ERROR};
-use quorate_core::types::{MemberId, Monotonic, Now, Term};
+use quorate_core::types::{LogId, MemberId, Monotonic, Now, Term};
 use quorate_core::watch::HubInput;
 use std::sync::Arc;
 
@@ -187,6 +187,15 @@ impl World {
                 LogInput::State(ToLogHalf::Applied { stored_bytes, .. }) => {
                     process.stored_bytes = *stored_bytes
                 }
+                LogInput::Peer(Envelope {
+                    from,
+                    term,
+                    message: Message::Raft(RaftMessage::Appended { matched, .. }),
+                    ..
+                }) => {
+                    let newest = process.acknowledged.entry(*from).or_default();
+                    *newest = LogId { term: *term, index: *matched }.max(*newest);
+                }
                 LogInput::Client(request) => {
                     process.check_growth(request, self.parameters.member.quota_bytes)
                 }
@@ -335,6 +344,10 @@ impl World {
         let founders = self.schedule.members;
         let process = self.members[member].process.as_ref().expect("only while it runs");
         self.checks.observe(member, process.log.consensus(), founders);
+        // Without its state, a member does not know the released configurations.
+        if !self.members[member].state_lost {
+            self.checks.observe_configuration(member, process.log.consensus().configuration());
+        }
         self.follow_log();
         self.follow_members();
     }

@@ -56,7 +56,12 @@ impl<R: StateReader> StateHalf<R> {
                 }
                 SnapshotMessage::Lost { .. } => unreachable!("the log half turns this message into `Want`"),
             },
-            ToStateHalf::Install { last, write } => self.incoming.on_install(last, write),
+            ToStateHalf::Install { last, write } => {
+                self.incoming.on_install(last, write);
+                if planted(Mutant::SwitchBeforeInstallDurable) {
+                    self.install_when_durable(now, out);
+                }
+            }
             ToStateHalf::NotInstalled => self.incoming.on_not_installed(out),
             ToStateHalf::Apply { .. }
             | ToStateHalf::Serve { .. }

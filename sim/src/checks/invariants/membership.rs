@@ -1,4 +1,5 @@
-//! The members in any state are those of the last configuration that was applied to it (Raft §6).
+//! The members in any state are those of the last configuration that was applied to it. A member counts
+//! votes and copies by the last configuration in its log, committed or not (Raft §6).
 
 use super::{CheckResult, Checker, Facts};
 use quorate_core::consensus::Configuration;
@@ -28,6 +29,20 @@ pub(super) fn is_quorum(configuration: &Configuration, has: impl Fn(MemberId) ->
     };
     majority(&configuration.voters)
         && (configuration.outgoing.is_empty() || majority(&configuration.outgoing))
+}
+
+pub(super) fn in_force(facts: &Facts, member: usize, used: &Configuration) -> CheckResult {
+    let log = &facts.members[member];
+    let mut newest_first = facts.configurations.iter().rev();
+    match newest_first.find(|((index, term), _)| log.at(*index).is_some_and(|(own, _)| own == *term)) {
+        Some(((index, _), (_, logged))) if logged != used => Err((
+            Checker::Membership,
+            format!(
+                "member {member} uses {used:?}, but the last change in its log, at {index}, has {logged:?}"
+            ),
+        )),
+        _ => Ok(()),
+    }
 }
 
 pub(super) fn published(facts: &Facts, member: usize, applied: LogId, shown: &Configuration) -> CheckResult {
