@@ -355,8 +355,8 @@ pub fn plant(mutant: Option<Mutant>) {
     MET.store(false, Ordering::SeqCst);
 }
 
-/// Whether the code has asked for the planted mutant since it was planted. A mutant that was never met shows a
-/// gap in the faults or the workload; one that was met and survived may also show a gap in the checks.
+/// Whether the code has asked for the planted mutant since it was planted. A mutant that was never met shows
+/// a gap in the faults or the workload; one that was met and survived may also show a gap in the checks.
 #[cfg(feature = "mutants")]
 #[must_use]
 pub fn was_met() -> bool {

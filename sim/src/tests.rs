@@ -5,13 +5,25 @@ use crate::checks::history::{CheckOptions, CheckOutcome, check_history};
 use crate::checks::invariants::Checker;
 use crate::engine::run::run;
 use crate::engine::trace::SharedTraceLog;
+use crate::engine::world::Outcomes;
 use crate::faults::nemesis;
 use crate::faults::schedule::{Change, Directory, Fault, FaultClass, Schedule, ScheduledFault};
 use quorate_checker::history::{Outcome, Record, Refused};
-use std::sync::Arc;
+use std::{path::Path, sync::Arc};
 
 fn quiet(seed: u64, faults: Vec<ScheduledFault>) -> Schedule {
     Schedule { seed, members: 3, chaos_end_ms: 20_000, faults, ..Schedule::default() }
+}
+
+/// A file in `sim/schedules`. Those in `seeds` are the faults of seeds that once failed. The same seeds draw
+/// other faults now, and the clients and delays may differ, too.
+fn load(name: &str) -> Schedule {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("schedules/{name}.jsonl"));
+    Schedule::load(&path).expect("a saved schedule")
+}
+
+fn run_saved(name: &str) -> Outcomes {
+    run(&load(name), CheckOptions::default(), None)
 }
 
 #[test]
@@ -341,49 +353,72 @@ fn members_without_a_state_get_one_although_there_is_no_leader() {
 /// A member without a state sends no message by itself.
 #[test]
 fn a_member_left_behind_without_its_state_stops() {
-    assert_eq!(run(&nemesis::schedule(1885), CheckOptions::default(), None).violation, None);
+    assert_eq!(run_saved("seeds/1885").violation, None);
 }
 
-/// In seed 4484, heartbeats of a dead leader are still on their way when a wiped member starts.
+/// In seed 4484, heartbeats of a dead leader were still on their way when a wiped member started.
 #[test]
 fn late_messages_do_not_reach_a_wiped_member() {
-    assert_eq!(run(&nemesis::schedule(4484), CheckOptions::default(), None).violation, None);
+    assert_eq!(run_saved("seeds/4484").violation, None);
 }
 
-/// In seed 5450, the first client in a lock queue takes more than a second for each response of its watch.
+/// In seed 5450, the first client in a lock queue took more than a second for each response of its watch.
 #[test]
 fn a_slow_reader_may_learn_late_that_it_owns_a_lock() {
-    assert_eq!(run(&nemesis::schedule(5450), CheckOptions::default(), None).violation, None);
+    assert_eq!(run_saved("seeds/5450").violation, None);
 }
 
-/// In seed 8417, the clock of the leader runs 30 % fast, so the check must allow for the rounding of cluster
+/// In seed 8417, the clock of the leader ran 30 % fast, so the check must allow for the rounding of cluster
 /// time to milliseconds.
 #[test]
 fn cluster_time_may_advance_as_fast_as_the_fastest_clock() {
-    assert_eq!(run(&nemesis::schedule(8417), CheckOptions::default(), None).violation, None);
+    assert_eq!(run_saved("seeds/8417").violation, None);
 }
 
-/// In seed 3408, all members that a removed member knows have left or moved.
+/// In seed 3408, all members that a removed member knew had left or moved.
 #[test]
 fn the_operator_stops_a_removed_member_that_nobody_can_tell() {
-    assert_eq!(run(&nemesis::schedule(3408), CheckOptions::default(), None).violation, None);
+    assert_eq!(run_saved("seeds/3408").violation, None);
 }
 
-/// Seed 1332 has a watch at a member that is left behind. In seed 1444, the recovery reuses the term of
+/// Seed 1332 had a watch at a member that was left behind. In seed 1444, the recovery reused the term of
 /// entries that the survivor had not synced. In seed 3188, the survivor's disk was full, and in seed 3498,
 /// its first write was not durable.
 #[test]
 fn checks_ignore_the_remains_of_a_lost_cluster() {
     for seed in [1332, 1444, 3188, 3498] {
-        assert_eq!(
-            run(&nemesis::schedule(seed), CheckOptions::default(), None).violation,
-            None,
-            "seed {seed}"
-        );
+        assert_eq!(run_saved(&format!("seeds/{seed}")).violation, None, "seed {seed}");
     }
 }
 
 #[test]
-fn a_restarted_member_ignores_old_lease_replies() {
-    assert_eq!(run(&nemesis::schedule(2776), CheckOptions::default(), None).violation, None);
+fn every_aim_creates_its_situation() {
+    use FaultClass::{DeposedRead, LateAcks, LateForwards, OldReplies, RivalChanges, Stutter, TwoVotes};
+    check_matter("aims", &[RivalChanges, TwoVotes, LateAcks, LateForwards, OldReplies, DeposedRead, Stutter]);
+}
+
+#[test]
+fn members_survive_lost_syncs_and_repair_flipped_bits() {
+    check_matter("disk", &[FaultClass::FsyncError, FaultClass::LoseSync, FaultClass::LogRot]);
+}
+
+#[test]
+fn writes_and_failovers_are_as_fast_as_promised() {
+    let outcomes = run_saved("latency");
+    assert_eq!(outcomes.violation, None);
+    assert!(outcomes.elections > 1, "the measurement kills a leader");
+}
+
+/// Each class must matter in the saved schedule or in one of its first neighbours.
+fn check_matter(name: &str, classes: &[FaultClass]) {
+    let (schedule, mut missing) = (load(name), classes.to_vec());
+    for number in 0..8 {
+        let outcomes = run(&neighbour(&schedule, number), CheckOptions::default(), None);
+        assert_eq!(outcomes.violation, None, "neighbour {number}");
+        missing.retain(|class| !outcomes.fault_counters.mattered.contains_key(class));
+        if missing.is_empty() {
+            return;
+        }
+    }
+    panic!("{missing:?} never mattered");
 }

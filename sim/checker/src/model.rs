@@ -418,12 +418,13 @@ impl Execution<'_> {
         let more = kvs.len() > limit;
         kvs.truncate(limit);
         if range.keys_only {
-            // Unless it sorts by value, etcd answers this from its index alone, which does not have the lease.
+            // Unless it sorts by value, etcd answers this from its index alone, which does not have the
+            // lease.
             let has_lease = target == SortTarget::Value;
             kvs.iter_mut()
                 .for_each(|kv| (kv.value, kv.lease) = (Value::new(), if has_lease { kv.lease } else { 0 }));
         }
-        Response::Range { revision, kvs, more, count: i64::try_from(count).expect("few keys") }
+        Response::Range { revision, kvs, more, count }
     }
 
     fn put(&mut self, put: &Put) -> Response {

@@ -319,8 +319,8 @@ impl World {
         }
     }
 
-    /// An ordinary user may revoke a lease only with the permission to write all its keys. `None` if the entry
-    /// is no revocation, or if the published state is not the one directly before the entry.
+    /// An ordinary user may revoke a lease only with the permission to write all its keys. `None` if the
+    /// entry is no revocation, or if the published state is not the one directly before the entry.
     fn revocation_verdict(&self, member: usize, index: LogIndex) -> Option<Verdict> {
         let host = &self.members[member];
         host.process.as_ref().filter(|process| process.view.applied().index.next() == index)?;

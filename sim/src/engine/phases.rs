@@ -163,7 +163,9 @@ impl World {
 
     /// The term must not have changed. Then a member catches up over a slow link, or clients stop.
     fn check_steady(&mut self) {
-        self.check_repairs();
+        for member in self.alive().collect::<Vec<_>>() {
+            self.check_could_start(member);
+        }
         let (before, after) = (self.recovery.term, self.max_term());
         if before != after && !self.has_diverged_recently() {
             self.checks.report(Checker::Liveness, || {

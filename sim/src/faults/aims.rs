@@ -1,6 +1,6 @@
 //! Aimed situations. Random faults rarely create them, because several things must happen in the right order
-//! within milliseconds. An aim waits for a leader and then follows a script that reacts to elections, messages
-//! and syncs. Only one aim is active at a time; all other faults continue.
+//! within milliseconds. An aim waits for a leader and then follows a script that reacts to elections,
+//! messages and syncs. Only one aim is active at a time; all other faults continue.
 
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::network::{Disturbance, links};
@@ -31,14 +31,16 @@ pub enum Aim {
     RivalChanges { removes_itself: bool },
     /// A member votes again while the sync of its first vote stalls, and dies before the second is durable.
     TwoVotes,
-    /// A leader loses its uncommitted entries, leads again, and gets the acknowledgements of its earlier term.
+    /// A leader loses its uncommitted entries, leads again, and gets the acknowledgements of its earlier
+    /// term.
     LateAcks,
     /// Copies of forwarded requests arrive seconds later.
     LateForwards,
-    /// A follower restarts twice, and gets the replies to its earlier process when it uses their numbers again.
+    /// A follower restarts twice, and gets the replies to its earlier process when it uses their numbers
+    /// again.
     OldReplies,
-    /// A leader begins a round of reads and is replaced without knowing it. It gets another read, and then the
-    /// responses to the round.
+    /// A leader begins a round of reads and is replaced without knowing it. It gets another read, and then
+    /// the responses to the round.
     DeposedRead,
 }
 

@@ -142,8 +142,8 @@ impl World {
     }
 
     /// Draws the members whose disks are spared: too few voters for a quorum, and any learners. If possible,
-    /// chooses two voters such that one has the longer log and the other has the newer last term. A voter that
-    /// has its own removal in its log is spared alone.
+    /// chooses two voters such that one has the longer log and the other has the newer last term. A voter
+    /// that has its own removal in its log is spared alone.
     fn draw_spared(&self, rng: &mut Rng) -> Vec<usize> {
         let most = self.voters().len() / 2;
         let end = |member: usize| self.checks.log_end(member);

@@ -38,8 +38,8 @@ const LAGGING_PERMILLE: u64 = 250;
 /// How many of a thousand runs without membership changes have members in which bits flip again and again.
 const ROTTING_PERMILLE: u64 = 300;
 
-/// How many of a thousand runs end with a measurement of latencies. The measurement kills a leader, which ends
-/// its watches before they are checked for missing events.
+/// How many of a thousand runs end with a measurement of latencies. The measurement kills a leader, which
+/// ends its watches before they are checked for missing events.
 const MEASURING_PERMILLE: u64 = 300;
 
 #[must_use]
@@ -146,8 +146,8 @@ fn reconfigure(rng: &mut Rng, faults: &mut Vec<ScheduledFault>) {
     faults.sort_by_key(|item| item.at_ms);
 }
 
-/// Adds damage that a running member can repair. The last bit flips so late that only this repair, and not the
-/// usual release of the log, removes it in time.
+/// Adds damage that a running member can repair. The last bit flips so late that only this repair, and not
+/// the usual release of the log, removes it in time.
 fn keep_rotting(rng: &mut Rng, condemned: &[usize], faults: &mut Vec<ScheduledFault>) {
     let in_memory = rng.permille(500);
     for _ in 0..rng.between(2, 6) {

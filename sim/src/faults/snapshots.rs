@@ -110,8 +110,8 @@ impl World {
         }
     }
 
-    /// Kills the receiver if a fault waits for its log to install the snapshot. The sync of the log stalls, so
-    /// that the receiver dies before it.
+    /// Kills the receiver if a fault waits for its log to install the snapshot. The sync of the log stalls,
+    /// so that the receiver dies before it.
     pub(crate) fn apply_installer_faults(&mut self, member: usize) {
         if self.snapshot_faults.receivers.iter().any(|(phase, _)| *phase == 3) {
             self.members[member].stall = KILL_DELAY_MAX;

@@ -222,9 +222,9 @@ impl SimDisk {
         file.read(offset.min(file.length), (offset + u64::from(length)).min(file.length))
     }
 
-    /// Flips one durable bit before `end`: at the front of a segment, in its records, or anywhere in the file.
-    /// Returns its position, or `None` if there is no such bit. The flipped bit must be before the newest sync
-    /// mark, because damage after that mark looks like a torn tail.
+    /// Flips one durable bit before `end`: at the front of a segment, in its records, or anywhere in the
+    /// file. Returns its position, or `None` if there is no such bit. The flipped bit must be before the
+    /// newest sync mark, because damage after that mark looks like a torn tail.
     pub fn rot(&mut self, rng: &mut impl RngCore, end: (SegmentId, u64)) -> Option<(SegmentId, u64)> {
         let segments: Vec<_> = self.durable_names.range(..=end.0).collect();
         let (&segment, file) = *pick(rng, &segments)?;

@@ -1,6 +1,7 @@
 //! A member's WAL thread: executes the disk operations of the log half, and reports failures to it.
 
 use crate::checks::invariants::Checker;
+use crate::checks::repair::Repair;
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::world::{Event, Phase, World};
 use crate::faults::schedule::FaultClass;
@@ -169,7 +170,7 @@ impl World {
     pub(crate) fn on_log_damaged(&mut self, member: usize, segment: SegmentId) {
         let host = &mut self.members[member];
         let process = host.process.as_mut().expect("runs");
-        process.damaged.entry(segment).or_insert(self.now);
+        process.repairs.entry(segment).or_insert(Repair::new(process.log.consensus().last().index));
         if host.disk.rotten().any(|rotten| rotten == segment) {
             self.fault_counters.mattered(FaultClass::LogRot);
         } else if process.failed_reads.contains(&segment) {

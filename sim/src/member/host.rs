@@ -2,6 +2,7 @@
 //! with their queues.
 
 use crate::checks::effort::Turns;
+use crate::checks::repair::Repair;
 use crate::clients::chunks::Chunked;
 use crate::clients::compactions::Compacting;
 use crate::clients::convert::Route;
@@ -330,8 +331,8 @@ pub struct Process {
     pub disk_busy: bool,
     /// Segments in which a read of this process has failed.
     pub failed_reads: BTreeSet<SegmentId>,
-    /// When the process has reported each damaged segment.
-    pub damaged: BTreeMap<SegmentId, Nanos>,
+    /// The segments that the process has reported as damaged.
+    pub repairs: BTreeMap<SegmentId, Repair>,
     /// The newest write that was reported to the log half as durable, now and at its last flush.
     pub reported: WriteNumber,
     pub reported_at_flush: WriteNumber,
@@ -395,7 +396,7 @@ impl Process {
             durable: Carries::default(),
             disk_busy: false,
             failed_reads: BTreeSet::new(),
-            damaged: BTreeMap::new(),
+            repairs: BTreeMap::new(),
             reported: WriteNumber::default(),
             reported_at_flush: WriteNumber::default(),
             ends: VecDeque::new(),

@@ -547,6 +547,7 @@ impl World {
         self.members[member].process.as_mut().expect("runs").view = Arc::clone(&view);
         self.step_hub(member, HubInput::<MemoryStore>::Published(view));
         self.wake_v2(member);
+        self.follow_repairs(member, applied.index);
         self.check_retention();
         if self.is_comparable(member) {
             self.check_waiting(member);
