@@ -21,7 +21,9 @@ from collections import defaultdict
 from types import SimpleNamespace
 
 RELATIONS = {"Equal": operator.eq, "NotEqual": operator.ne, "Greater": operator.gt, "Less": operator.lt}
-TARGETS = {"Version": "version", "Create": "create_revision", "Mod": "mod_revision", "Lease": "lease"}
+TARGETS = {name: name.lower() for name in ("Key", "Value", "Version", "Lease")}
+TARGETS.update(Create="create_revision", Mod="mod_revision")
+ORDERS = {"Key": ("Key", "None"), "CreatedFirst": ("Create", "Ascend"), "CreatedLast": ("Create", "Descend")}
 
 
 class Violation(Exception):
@@ -100,8 +102,8 @@ class Model:
 
     def append(self, changes=(), floor=None, raised=0):
         revision = self.revisions[-1] + bool(changes) + raised
-        for key in changes:
-            old, new = self.keys.get(key, revision), changes[key]
+        for key, new in changes:
+            old = self.keys.get(key, revision)
             self.lease_keys[old["lease"] if old else 0].discard(key)
             self.lease_keys[new["lease"] if new else 0].add(key)
             self.keys.set(key, revision, new)
@@ -116,14 +118,14 @@ class Execution:
     """One request at one place. Its changes are kept apart from the model."""
 
     def __init__(self, model, place):
-        self.model, self.place, self.changes, self.leases, self.floor = model, place, {}, {}, None
+        self.model, self.place, self.changes, self.leases, self.floor = model, place, [], {}, None
         self.at, self.compacted = model.revisions[place], model.floors[place]
 
     def outcome(self, request):
         try:
             return {"Ok": self.run(request)}
         except Refused as error:
-            self.changes, self.leases = {}, {}
+            self.changes, self.leases = [], {}
             return {"Refused": str(error)}
 
     def run(self, request):
@@ -137,27 +139,32 @@ class Execution:
 
     def live(self, keys, revision=0):
         found = self.model.scan(keys, revision or self.at)
-        found.update((key, kv) for key, kv in self.changes.items() if not revision and contains(keys, key))
+        found.update((key, kv) for key, kv in self.changes if not revision and contains(keys, key))
         return [found[key] for key in sorted(found) if found[key]]
 
     def Range(self, read):
         self.refuse(read["revision"] > self.at, "FutureRevision")
         self.refuse(0 < read["revision"] < self.compacted, "Compacted")
         kvs = self.live(read["keys"], max(read["revision"], 0))
-        count, newest = len(kvs), read["max_create_revision"] or float("inf")
-        kvs = [kv for kv in kvs if kv["create_revision"] <= newest and not read["count_only"]]
-        sign = {"Key": 0, "CreatedFirst": 1, "CreatedLast": -1}[read["order"]]
-        kvs.sort(key=lambda kv: sign * kv["create_revision"])
-        limit = read["limit"] if read["limit"] > 0 else len(kvs)
-        blank = {"value": "", "lease": 0} if read["keys_only"] else {}
+        count, limit = len(kvs), read["limit"] if read["limit"] > 0 else len(kvs)
+        target, order = read["sort"] or ORDERS[read["order"]]
+        bounds = [(of, read[f"min_{of}"], read[f"max_{of}"]) for of in ("create_revision", "mod_revision")]
+        if order == "None" and not any(low or high for _, low, high in bounds):
+            kvs = kvs[: limit + 1]  # etcd reads no more than these
+        for field, low, high in bounds:
+            kvs = [kv for kv in kvs if low <= kv[field] and (not high or kv[field] <= high)]
+        kvs = [] if read["count_only"] else kvs
+        kvs.sort(key=lambda kv: kv[TARGETS[target]], reverse=order == "Descend")
+        # Unless it sorts by value, etcd reads keys from its index, which does not have the lease.
+        blank = {"value": "", **({} if target == "Value" else {"lease": 0})} if read["keys_only"] else {}
         return {"kvs": [{**kv, **blank} for kv in kvs[:limit]], "more": len(kvs) > limit, "count": count}
 
     def Put(self, put):
         key, keeps = put["key"], put["ignore_value"] or put["ignore_lease"]
         self.refuse(put["lease"] and not self.model.leases.get(put["lease"], self.place), "LeaseNotFound")
         self.refuse(keeps and not self.model.keys.get(key, self.at), "KeyNotFound")
-        old = self.changes.get(key, self.model.keys.get(key, self.at))
-        self.changes[key] = {
+        old = dict(self.changes).get(key, self.model.keys.get(key, self.at))
+        new = {
             "key": key,
             "create_revision": old["create_revision"] if old else self.at + 1,
             "mod_revision": self.at + 1,
@@ -165,11 +172,12 @@ class Execution:
             "value": (old if old and put["ignore_value"] else put)["value"],
             "lease": (old if old and put["ignore_lease"] else put)["lease"],
         }
+        self.changes.append((key, new))
         return {"prev_kv": old if put["prev_kv"] else None}
 
     def DeleteRange(self, delete):
         gone = self.live(delete["keys"])
-        self.changes.update((kv["key"], None) for kv in gone)
+        self.changes.extend((kv["key"], None) for kv in gone)
         return {"deleted": len(gone), "prev_kvs": gone if delete["prev_kv"] else []}
 
     def Txn(self, txn):
@@ -199,7 +207,7 @@ class Execution:
     def LeaseRevoke(self, revoke):
         self.refuse(not self.model.leases.get(revoke["lease"], self.place), "LeaseNotFound")
         self.leases[revoke["lease"]] = False
-        self.changes.update((key, None) for key in sorted(self.model.lease_keys[revoke["lease"]]))
+        self.changes.extend((key, None) for key in sorted(self.model.lease_keys[revoke["lease"]]))
         return {}
 
 
@@ -323,8 +331,9 @@ def check_watch(op, model, calls):
         ]
         got = [(e["kv"]["mod_revision"], e["kv"]["key"], None if e["deleted"] else e["kv"]) for e in events]
         require(got == due, op, f"delivered {got} through revision {through}, but the changes are {due}")
-        for event, (revision, key, _) in zip(events, due):
-            previous = model.keys.get(key, revision - 1) if watch["prev_kv"] else None
+        for event, (revision, key, kv) in zip(events, due):
+            is_created = kv and kv["version"] == 1
+            previous = model.keys.get(key, revision - 1) if watch["prev_kv"] and not is_created else None
             is_compacted = event["prev_kv"] is None and model.floors[newest] >= revision
             require(event["prev_kv"] == previous or is_compacted, op, f"has a wrong prev_kv at {revision}")
         crosses = any(needed < bump <= through for bump in model.bumps)

@@ -15,6 +15,7 @@ use crate::campaign::shrink::shrink;
 use crate::checks::history::CheckOptions;
 #[cfg(feature = "mutants")]
 use crate::checks::invariants::Checker;
+use crate::clients::coverage::SEEDS_FOR_ALL_CELLS;
 use crate::engine::run::run;
 use crate::engine::world::Outcomes;
 use crate::faults::nemesis;
@@ -231,6 +232,11 @@ fn run_many(seeds: &Range<u64>, arguments: &Arguments) -> Result<u8, String> {
         tell(&schedule, &run(&schedule, options, None), arguments)?;
         return Ok(VIOLATION);
     }
+    let empty = summary.coverage.empty();
+    if summary.seeds >= SEEDS_FOR_ALL_CELLS && !empty.is_empty() {
+        println!("the workload never draws these cells of the API:\n  {}", empty.join("\n  "));
+        return Ok(VIOLATION);
+    }
     // A resumed shard may have failed before it stopped.
     let merged = Merged::of(&[progress])?;
     if arguments.results.is_some() {
@@ -383,7 +389,8 @@ fn mutants(jobs: u16, known: bool) -> Result<u8, String> {
         let failure = |seeds| first_failure(&seeds, nemesis::schedule, jobs);
         let again = seeds.get(&name).and_then(|seed| failure(*seed..seed + 1));
         let Some((seed, checker)) = again.or_else(|| failure(0..SEEDS_TO_KILL_MAX)) else {
-            println!("{name:<27} {:>13}  not found", format!("> {SEEDS_TO_KILL_MAX}"));
+            let fate = if quorate_core::mutant::was_met() { "survived" } else { "never met" };
+            println!("{name:<27} {:>13}  {fate}", format!("> {SEEDS_TO_KILL_MAX}"));
             code = VIOLATION;
             continue;
         };
@@ -398,7 +405,9 @@ fn mutants(jobs: u16, known: bool) -> Result<u8, String> {
         killers.push(seed);
     }
     killers.sort_unstable();
-    println!("median {}", killers.get(killers.len() / 2).map_or(0, |seed| seed + 1));
+    let median = killers.get(killers.len() / 2).map_or(0, |seed| seed + 1);
+    println!("found: {} of {} mutants, in a median of {median} seeds", killers.len(), Mutant::ALL.len());
+    killers.dedup();
     code = code.max(replay_regressions(jobs)?);
     quorate_core::mutant::plant(None);
     let falsely: Vec<u64> = killers

@@ -1,8 +1,8 @@
 //! Requests, responses and watch events in words, one line each.
 
 use crate::history::{
-    Compare, Delivery, Event, KeyValue, Keys, Order, Outcome, Put, Range, Refused, Relation, Request,
-    Response, Target, Txn, Watch,
+    Compare, Delivery, Event, KeyValue, Keys, Outcome, Put, Range, Refused, Relation, Request, Response,
+    SortOrder, SortTarget, Target, Txn, Watch,
 };
 use std::fmt::{self, Display, Formatter};
 
@@ -71,7 +71,10 @@ impl Display for Range {
                 (self.revision != 0, &format!("at revision {}", self.revision)),
                 (self.limit != 0, &format!("limit={}", self.limit)),
                 (self.max_create_revision != 0, &format!("max_create_revision={}", self.max_create_revision)),
-                (self.order != Order::Key, &format!("order={:?}", self.order)),
+                (self.min_create_revision != 0, &format!("min_create_revision={}", self.min_create_revision)),
+                (self.max_mod_revision != 0, &format!("max_mod_revision={}", self.max_mod_revision)),
+                (self.min_mod_revision != 0, &format!("min_mod_revision={}", self.min_mod_revision)),
+                (self.sorting() != (SortTarget::Key, SortOrder::None), &format!("sort={:?}", self.sorting())),
                 (self.serializable, "serializable"),
                 (self.keys_only, "keys_only"),
                 (self.count_only, "count_only"),

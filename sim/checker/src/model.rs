@@ -4,13 +4,10 @@
 //! state can be evaluated again.
 
 use crate::history::{
-    Compare, DeleteRange, Event, Key, KeyValue, Keys, Order, Put, Range, Refused, Relation, Request,
-    Response, Target, Txn, Value,
+    Compare, DeleteRange, Event, Key, KeyValue, Keys, Put, Range, Refused, Relation, Request, Response,
+    SortOrder, SortTarget, Target, Txn, Value,
 };
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The revision of an empty store.
 pub const FIRST_REVISION: i64 = 1;
@@ -126,12 +123,9 @@ impl Model {
     pub fn evaluate(&self, request: &Request, at: i64, floor: i64) -> Result<Evaluation, Refused> {
         let writes = matches!(request, Request::Txn(_)) && request.is_logged();
         self.validate(request, at, floor, writes)?;
-        let mut execution = Execution { model: self, at, current: BTreeMap::new(), order: Vec::new() };
+        let mut execution = Execution { model: self, at, current: BTreeMap::new(), changes: Vec::new() };
         let response = execution.run(request);
-        let Execution { mut current, order, .. } = execution;
-        let changes =
-            order.into_iter().map(|key| Change { kv: current.remove(&key).flatten(), key }).collect();
-        Ok(Evaluation { response, changes })
+        Ok(Evaluation { response, changes: execution.changes })
     }
 
     /// Makes `changes` the next revision.
@@ -235,11 +229,9 @@ impl Model {
     fn event(&self, place: usize, version: usize) -> Event {
         let (key, versions) = &self.keys[place];
         let now = &versions[version];
-        let prev_kv = version
-            .checked_sub(1)
-            .map(|before| &versions[before])
-            .filter(|v| v.value.is_some())
-            .map(|v| key_value(key, v));
+        // A txn may change a key twice. Both events refer to the state before the txn, unless they create it.
+        let before = self.live(place, now.mod_revision - 1).filter(|_| now.version != 1);
+        let prev_kv = before.map(|before| key_value(key, before));
         Event { deleted: now.value.is_none(), kv: key_value(key, now), prev_kv }
     }
 
@@ -333,6 +325,20 @@ fn satisfies(compare: &Compare, stored: Option<&Version>) -> bool {
     }
 }
 
+/// Keys with equal sort values stay in ascending order.
+fn sort(kvs: &mut [KeyValue], target: SortTarget, order: SortOrder) {
+    kvs.sort_by(|a, b| {
+        let ascending = match target {
+            SortTarget::Key => a.key.cmp(&b.key),
+            SortTarget::Version => a.version.cmp(&b.version),
+            SortTarget::Create => a.create_revision.cmp(&b.create_revision),
+            SortTarget::Mod => a.mod_revision.cmp(&b.mod_revision),
+            SortTarget::Value => a.value.cmp(&b.value),
+        };
+        if order == SortOrder::Descend { ascending.reverse() } else { ascending }
+    });
+}
+
 fn key_value(key: &[u8], version: &Version) -> KeyValue {
     KeyValue {
         key: key.to_vec(),
@@ -349,12 +355,13 @@ struct Execution<'a> {
     model: &'a Model,
     at: i64,
     current: BTreeMap<Key, Option<KeyValue>>,
-    order: Vec<Key>,
+    /// As in etcd, a delete with an open end may cover a key that the same txn puts. Both changes count.
+    changes: Vec<Change>,
 }
 
 impl Execution<'_> {
     fn revision(&self) -> i64 {
-        self.at + i64::from(!self.order.is_empty())
+        self.at + i64::from(!self.changes.is_empty())
     }
 
     fn run(&mut self, request: &Request) -> Response {
@@ -384,9 +391,10 @@ impl Execution<'_> {
     fn range(&self, range: &Range) -> Response {
         let revision = self.revision();
         let limit = usize::try_from(range.limit).ok().filter(|&limit| limit > 0).unwrap_or(usize::MAX);
-        // With another order or a filter, the limit applies only after all keys are read.
-        let is_plain = range.order == Order::Key && range.max_create_revision == 0;
-        let taken = if is_plain { limit } else { usize::MAX };
+        let (target, order) = range.sorting();
+        // With a sort order or a filter, the limit applies only after all keys are read.
+        let is_plain = order == SortOrder::None && !range.is_filtered();
+        let taken = if is_plain { limit.saturating_add(1) } else { usize::MAX };
         let mut kvs = Vec::new();
         let mut count = 0;
         let mut take = |kv: &dyn Fn() -> KeyValue| {
@@ -395,30 +403,28 @@ impl Execution<'_> {
                 kvs.push(kv());
             }
         };
-        if range.revision > 0 || self.order.is_empty() {
+        if range.revision > 0 || self.changes.is_empty() {
             let at = if range.revision > 0 { range.revision } else { self.at };
             self.model.live_in(&range.keys, at).for_each(|(key, version)| take(&|| key_value(key, version)));
         } else {
             self.newest(&range.keys).values().for_each(|kv| take(&|| kv.clone()));
         }
-        let mut more = !range.count_only && count > kvs.len();
-        if !is_plain {
-            kvs.retain(|kv| {
-                range.max_create_revision == 0 || kv.create_revision <= range.max_create_revision
-            });
-            match range.order {
-                Order::Key => {}
-                Order::CreatedFirst => kvs.sort_by_key(|kv| kv.create_revision),
-                Order::CreatedLast => kvs.sort_by_key(|kv| Reverse(kv.create_revision)),
-            }
-            more = kvs.len() > limit;
-            kvs.truncate(limit);
-        }
+        let within = |revision, min, max| (min == 0 || revision >= min) && (max == 0 || revision <= max);
+        kvs.retain(|kv| {
+            within(kv.create_revision, range.min_create_revision, range.max_create_revision)
+                && within(kv.mod_revision, range.min_mod_revision, range.max_mod_revision)
+        });
+        sort(&mut kvs, target, order);
+        let more = kvs.len() > limit;
+        kvs.truncate(limit);
         if range.keys_only {
-            // etcd answers this from its index alone, which does not have the lease.
-            kvs.iter_mut().for_each(|kv| (kv.value, kv.lease) = (Value::new(), 0));
+            // Unless it sorts by value, etcd answers this from its index alone, which does not have the
+            // lease.
+            let has_lease = target == SortTarget::Value;
+            kvs.iter_mut()
+                .for_each(|kv| (kv.value, kv.lease) = (Value::new(), if has_lease { kv.lease } else { 0 }));
         }
-        Response::Range { revision, kvs, more, count: i64::try_from(count).expect("few keys") }
+        Response::Range { revision, kvs, more, count }
     }
 
     fn put(&mut self, put: &Put) -> Response {
@@ -452,9 +458,8 @@ impl Execution<'_> {
     }
 
     fn change(&mut self, key: Key, kv: Option<KeyValue>) {
-        if self.current.insert(key.clone(), kv).is_none() {
-            self.order.push(key);
-        }
+        self.current.insert(key.clone(), kv.clone());
+        self.changes.push(Change { key, kv });
     }
 
     fn newest_of(&self, key: &[u8]) -> Option<KeyValue> {

@@ -12,6 +12,7 @@ use crate::engine::randomness::Rng;
 use crate::engine::world::{Event, Phase, World};
 use crate::faults::schedule::{Change, Fault, FaultClass};
 use crate::member::host::Member;
+use crate::member::joining::initial_cluster;
 use quorate_checker::history::OpId;
 use quorate_core::auth::Caller;
 use quorate_core::command::{Command, Member as Listed, MemberAttributes, Reply, RequestError, prepare};
@@ -29,6 +30,9 @@ const PAUSE: Nanos = 300 * MILLISECOND;
 const UNCERTAIN_PAUSE: Nanos = 12 * SECOND;
 /// How often a removed member tries to reach others that know of its removal.
 const REMOVAL_CHECK_PAUSE: Nanos = 200 * MILLISECOND;
+
+/// Tenths of the log that a learner must have for its promotion, as in etcd.
+const PROMOTION_TENTHS: u64 = 9;
 
 /// Pause before a member publishes its name again.
 const NAME_PAUSE: Nanos = SECOND;
@@ -155,6 +159,17 @@ impl World {
         Some(leader)
     }
 
+    /// Whether a second operator may remove a voter without endangering the quorum.
+    pub(crate) fn may_remove_voter(&self) -> bool {
+        self.schedule.reconfigures() && self.operator.steps.is_empty() && self.is_settled()
+    }
+
+    /// A second operator asks a running member to remove another, and does not read the response.
+    pub(crate) fn request_removal(&mut self, member: usize, removed: usize) {
+        self.operator.certain_from = self.now + UNCERTAIN_PAUSE;
+        self.request_change(member, MembershipChange::Remove(self.members[removed].id));
+    }
+
     fn request_change(&mut self, member: usize, change: MembershipChange) -> OpId {
         self.operator.ops += 1;
         let op = OPERATOR_CLIENT * 1_000_000 + self.operator.ops;
@@ -211,12 +226,13 @@ impl World {
                 if added.is_empty() {
                     return Vec::new();
                 }
-                // No API of production offers this change. The joint configuration ends only after most of
-                // the new voters run, but the members that ran before may not list them yet. So the new
-                // voters cannot ask those members, and get the list of members from the operator.
+                // The change cannot be committed before a new voter runs, so the operator starts the new
+                // voters at once, with all old and new members in their flags.
+                let all = self.operator.members.peer_urls.clone().into_iter().chain(added.clone());
+                let flags = initial_cluster(all);
                 for member in added.keys() {
                     let member = self.name(*member);
-                    self.members[member].place_from_operator = true;
+                    self.members[member].initial_cluster = Some(flags.clone());
                     self.start_soon(member);
                 }
                 vec![MembershipChange::Replace { removed, added }]
@@ -320,6 +336,7 @@ impl World {
             };
             let before = std::mem::replace(&mut self.operator.members, configuration);
             self.note_change(&before);
+            self.check_promotions(&before);
             for member in 0..self.members.len() {
                 let host = &mut self.members[member];
                 let incarnation = host.incarnation;
@@ -338,6 +355,22 @@ impl World {
                     }
                     _ => {}
                 }
+            }
+        }
+    }
+
+    /// A learner may become a voter only once it has most of the log, so that commits need not wait for it.
+    fn check_promotions(&mut self, before: &Configuration) {
+        let entry = self.operator.known;
+        for learner in before.learners.intersection(&self.operator.members.voters) {
+            let member = self.name(*learner);
+            let has = self.checks.durable_committed(member);
+            if has.0 * 10 < entry.previous().0 * PROMOTION_TENTHS {
+                self.checks.report(Checker::Promotion, || {
+                    format!(
+                        "entry {entry} promotes member {member}, which has only the entries through {has}"
+                    )
+                });
             }
         }
     }

@@ -1,7 +1,10 @@
 //! A member and its host: disk, state store and clocks and, while the process runs, the production actors
 //! with their queues.
 
+use crate::checks::effort::Turns;
+use crate::checks::repair::Repair;
 use crate::clients::chunks::Chunked;
+use crate::clients::compactions::Compacting;
 use crate::clients::convert::Route;
 use crate::engine::clock::{MemberClock, Nanos};
 use crate::engine::randomness::{Purpose, Rng};
@@ -9,24 +12,27 @@ use crate::faults::old_copy::OldCopy;
 use crate::faults::schedule::FaultClass;
 use crate::member::connections::Connections;
 use crate::member::disk::SimDisk;
+use crate::member::joining::InitialCluster;
 use crate::member::start::Mislaid;
 use crate::member::store::SimStore;
 use quorate_checker::history::OpId;
-use quorate_core::consensus::{Configuration, Entry, Role};
+use quorate_core::command::{Range, RangeReply};
+use quorate_core::consensus::{Entry, Role};
 use quorate_core::joining::Joining;
 use quorate_core::lease::LeaseCall;
 use quorate_core::member::{
-    Body, LocalRequestId, LogHalf, LogInput, PendingReply, Request, StateEffect, StateHalf, StateInput,
+    Body, LocalRequestId, LogEffect, LogHalf, LogInput, PendingReply, Request, StateEffect, StateHalf,
+    StateInput,
 };
 use quorate_core::mvcc::View;
 use quorate_core::storage::{MemoryStore, Table, WalOp, WriteBatch};
 use quorate_core::types::{
-    BatchNumber, Incarnation, LogId, LogIndex, MemberId, Monotonic, RequestId, RevisionId, SegmentId,
-    StateNumber, StreamId, Term, WriteNumber,
+    BatchNumber, Incarnation, LogId, LogIndex, MemberId, Monotonic, RequestId, Revision, RevisionId,
+    SegmentId, StateNumber, StreamId, Term, WatchId, WriteNumber,
 };
 use quorate_core::watch::Hub;
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
 };
 
@@ -48,8 +54,8 @@ pub struct Member {
     pub has_run: bool,
     /// How often the member has moved to another address.
     pub moves: u64,
-    /// Bits of the log have flipped.
-    pub rotten: bool,
+    /// A power failure has destroyed the state store at some time.
+    pub has_lost_store: bool,
     /// The state was lost, and the log does not reach back far enough: the member needs a snapshot.
     pub state_lost: bool,
     /// The number of active faults that keep the process from opening its files.
@@ -74,20 +80,18 @@ pub struct Member {
     pub full: u32,
     /// Active faults that slow the CPU: index of the fault, and the delay of every turn.
     pub turn_delays: Vec<(usize, Nanos)>,
+    /// The maximum time between two effects of the log half.
+    pub stutter: Option<Nanos>,
+    /// Extra time for the next sync.
+    pub stall: Nanos,
     /// The disk was replaced by an empty one. Members that know that this member ran reject it.
     pub wiped: bool,
     /// Another member has continued the cluster alone, and this one has data of the lost cluster.
     pub left_behind: bool,
-    /// Whether a read of the log has ever failed.
-    pub has_failed_log_read: bool,
     /// The process is asking the other members for its id and the list of members.
     pub joining: Option<Joining>,
-    /// The operator has given the process its id and the list of members.
-    pub place_from_operator: bool,
-    /// The members with their addresses, as the process printed them when it could not join.
-    pub printed_members: Option<BTreeMap<String, Vec<String>>>,
-    /// The incarnation in which the process received its id from other members, and the members at that time.
-    pub place_from_members: Option<(u64, Configuration)>,
+    /// The members in the flags of a joining member. They stay the same until the operator changes them.
+    pub initial_cluster: Option<InitialCluster>,
     pub fail_next_sync: Option<Nanos>,
     /// The next apply that reads the state store fails.
     pub fail_next_apply: bool,
@@ -95,6 +99,8 @@ pub struct Member {
     pub wall_fault: Option<FaultClass>,
     /// The process will die during the next write and be down for this long.
     pub kill_at_write: Option<Nanos>,
+    /// The store will lose its newest sync after the next removal of a segment, with this downtime.
+    pub lose_sync_at_release: Option<Nanos>,
     pub rng: Rng,
     pub disk_rng: Rng,
     pub store_rng: Rng,
@@ -120,7 +126,7 @@ impl Member {
             lost: false,
             has_run: false,
             moves: 0,
-            rotten: false,
+            has_lost_store: false,
             state_lost: false,
             short: 0,
             mislaid: Mislaid::default(),
@@ -134,17 +140,17 @@ impl Member {
             slow: Vec::new(),
             full: 0,
             turn_delays: Vec::new(),
+            stutter: None,
+            stall: 0,
             wiped: false,
             left_behind: false,
-            has_failed_log_read: false,
             joining: None,
-            place_from_operator: false,
-            printed_members: None,
-            place_from_members: None,
+            initial_cluster: None,
             fail_next_sync: None,
             fail_next_apply: false,
             wall_fault: None,
             kill_at_write: None,
+            lose_sync_at_release: None,
             rng: Rng::new(seed, Purpose::Host, part),
             disk_rng: Rng::new(seed, Purpose::Disk, part),
             store_rng: Rng::new(seed, Purpose::Store, part),
@@ -179,7 +185,7 @@ impl Member {
     pub fn is_intact(&self) -> bool {
         let is_damaged = self.lost
             || self.wiped
-            || self.rotten
+            || self.disk.has_rot()
             || self.diverged
             || self.unreadable
             || self.mislaid.is_any()
@@ -205,6 +211,16 @@ impl Member {
         }
     }
 
+    /// Reads from the published view for a check. This read does not use up a planned read error.
+    #[must_use]
+    pub fn peek(&self, range: &Range) -> Option<RangeReply> {
+        let view = &self.process.as_ref()?.view;
+        let planned = self.store.fail_read(0);
+        let reply = view.range(range).ok();
+        self.store.fail_read(planned);
+        reply
+    }
+
     #[must_use]
     pub fn leads(&self) -> bool {
         self.process.as_ref().is_some_and(|process| process.role == Role::Leader)
@@ -218,6 +234,8 @@ pub struct Carries {
     pub hard_state: bool,
     /// New entries, or a truncation.
     pub entries: bool,
+    /// The removal of a segment.
+    pub release: bool,
 }
 
 /// The halves of a member. Each runs in its own thread.
@@ -266,6 +284,8 @@ pub struct PendingRequest {
     pub committed: LogIndex,
     /// The request exceeded the quota when the member received it.
     pub exceeds_quota: bool,
+    /// The revision of a physical compaction.
+    pub compacts: Option<Revision>,
     /// The log index of its entry.
     pub rank: Option<LogIndex>,
     /// The client no longer waits for a response.
@@ -281,6 +301,8 @@ pub struct Process {
     pub hub: Hub<MemoryStore>,
     pub view: Arc<View<MemoryStore>>,
     pub role: Role,
+    /// The term and index of the newest acknowledgement from each member.
+    pub acknowledged: BTreeMap<MemberId, LogId>,
     pub connections: Connections,
     /// During a storm, the number of appends with entries that the process can still send.
     pub appends_left: Option<u64>,
@@ -288,15 +310,16 @@ pub struct Process {
     pub down: Option<Nanos>,
     pub inbox: VecDeque<LogInput>,
     pub state_inbox: VecDeque<StateInput<MemoryStore>>,
-    /// Effects of the state half's last turn that have not been executed yet.
+    /// Effects of each half's last turn that have not been executed yet.
+    pub log_effects: VecDeque<LogEffect>,
     pub state_effects: VecDeque<StateEffect<MemoryStore>>,
     pub run_planned: bool,
     pub state_busy: bool,
     /// When the invariants of the whole state are checked next.
     pub check_due: Nanos,
-    /// When the last turn of either half ended; and for each half the current second and the turns in it.
+    /// When the last turn of either half ended.
     pub turned_at: Nanos,
-    pub turns: [(u64, u64); 2],
+    pub turns: [Turns; 2],
     /// The planned wake-up of each half.
     pub wake_planned: [Option<Nanos>; 2],
     pub hub_wake_planned: Option<Nanos>,
@@ -306,6 +329,10 @@ pub struct Process {
     /// The changes in the newest durable write.
     pub durable: Carries,
     pub disk_busy: bool,
+    /// Segments in which a read of this process has failed.
+    pub failed_reads: BTreeSet<SegmentId>,
+    /// The segments that the process has reported as damaged.
+    pub repairs: BTreeMap<SegmentId, Repair>,
     /// The newest write that was reported to the log half as durable, now and at its last flush.
     pub reported: WriteNumber,
     pub reported_at_flush: WriteNumber,
@@ -320,7 +347,10 @@ pub struct Process {
     /// The newest request for which the operation is recorded.
     pub proposed: u64,
     pub pending: BTreeMap<LocalRequestId, PendingRequest>,
-    pub streams: BTreeMap<StreamId, OpId>,
+    pub watches: BTreeMap<(StreamId, WatchId), OpId>,
+    /// Physical compactions that are not finished, and whether the process has installed a snapshot.
+    pub compacting: Vec<Compacting>,
+    pub has_installed: bool,
     pub v2_waiting: Vec<crate::clients::v2::Waiting>,
     /// Ranges that are being sent in chunks.
     pub chunked: BTreeMap<OpId, Chunked>,
@@ -346,23 +376,27 @@ impl Process {
             hub,
             view,
             role: Role::Follower,
+            acknowledged: BTreeMap::new(),
             connections,
             appends_left: None,
             down: None,
             inbox: VecDeque::new(),
             state_inbox: VecDeque::new(),
+            log_effects: VecDeque::new(),
             state_effects: VecDeque::new(),
             run_planned: false,
             state_busy: false,
             check_due: 0,
             turned_at,
-            turns: [(0, 0); 2],
+            turns: [Turns::default(); 2],
             wake_planned: [None; 2],
             hub_wake_planned: None,
             writes: VecDeque::new(),
             written,
             durable: Carries::default(),
             disk_busy: false,
+            failed_reads: BTreeSet::new(),
+            repairs: BTreeMap::new(),
             reported: WriteNumber::default(),
             reported_at_flush: WriteNumber::default(),
             ends: VecDeque::new(),
@@ -373,7 +407,9 @@ impl Process {
             next_ticket: 0,
             proposed: 0,
             pending: BTreeMap::new(),
-            streams: BTreeMap::new(),
+            watches: BTreeMap::new(),
+            compacting: Vec::new(),
+            has_installed: false,
             v2_waiting: Vec::new(),
             chunked: BTreeMap::new(),
         }
@@ -405,6 +441,7 @@ impl Process {
                 call: None,
                 committed,
                 exceeds_quota: false,
+                compacts: None,
                 rank: None,
                 cancelled: false,
             },

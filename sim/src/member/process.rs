@@ -10,13 +10,13 @@ use crate::member::store::StoreCrash;
 use quorate_core::admission::AdmissionError;
 use quorate_core::command::Header;
 use quorate_core::command::{Command, decode_with_header};
-use quorate_core::consensus::Role;
+use quorate_core::consensus::{Envelope, Message, RaftMessage, Role};
 use quorate_core::member::{
     LogEffect, LogInput, MemberEvent, StateEffect, StateInput, ToLogHalf, ToStateHalf, WalDone,
 };
 use quorate_core::mvcc::View;
 use quorate_core::storage::{BAD_CHECKSUM, MemoryStore, READ_ERROR};
-use quorate_core::types::{MemberId, Monotonic, Now, Term};
+use quorate_core::types::{LogId, MemberId, Monotonic, Now, Term};
 use quorate_core::watch::HubInput;
 use std::sync::Arc;
 
@@ -28,8 +28,8 @@ const POWER_LOSS_AFTER_FAILURE_PERMILLE: u64 = 200;
 const STATE_CHECK_INTERVAL: Nanos = 5 * SECOND;
 /// The maximum duration of a turn, without the time to apply entries.
 const TURN_MAX: Nanos = MILLISECOND;
-/// The maximum number of turns of one half per second. More mean an endless loop.
-const TURNS_MAX: u64 = 5_000;
+/// In how many of a thousand gaps between two effects a stuttering process dies.
+const STUTTER_DEATH_PERMILLE: u64 = 10;
 
 impl World {
     /// The fault that explains a failed read with this reason, if any.
@@ -49,7 +49,6 @@ impl World {
     /// Ends the process. Its disk and store keep what a crash leaves. `down`: when it restarts; `None`:
     /// never. Returns false if it was not running.
     pub(crate) fn kill(&mut self, member: usize, down: Option<Nanos>) -> bool {
-        let members = self.members.len();
         let may_break = self.may_lose(member);
         let host = &mut self.members[member];
         let Some(process) = host.process.take() else { return false };
@@ -83,25 +82,30 @@ impl World {
             }
         }
         if let StoreCrash::WillNotOpen = store {
-            self.members[member].rotten = true;
+            self.members[member].has_lost_store = true;
         }
         self.trace.record(|recording| recording.add_death(self.now, member, power_lost));
         self.checks.on_crash(member);
         self.break_connections(&process);
         self.network.close_connections(member);
-        for other in (0..members).filter(|other| *other != member) {
-            if self.network.cut(member, other).is_none() {
-                let delay = self.rng.long_tail(150_000, 5 * MILLISECOND);
-                let (incarnation, peer) = (self.members[other].incarnation, self.members[member].id);
-                self.after(delay, Event::PeerClosed { member: other, incarnation, peer });
-            }
-        }
+        self.close_connections(member);
         self.parked[member].retain(|event| matches!(event, Event::Request { .. } | Event::WatchOpen { .. }));
         self.unpark(member);
         if let Some(down) = down {
             self.after(down, Event::Restart { member, incarnation });
         }
         true
+    }
+
+    /// The members that are not cut off from this one notice that its connections are closed.
+    pub(crate) fn close_connections(&mut self, member: usize) {
+        for other in (0..self.members.len()).filter(|other| *other != member) {
+            if self.network.cut(member, other).is_none() {
+                let delay = self.rng.long_tail(150_000, 5 * MILLISECOND);
+                let (incarnation, peer) = (self.members[other].incarnation, self.members[member].id);
+                self.after(delay, Event::PeerClosed { member: other, incarnation, peer });
+            }
+        }
     }
 
     /// Whether a majority of the members stays intact if this member is damaged beyond repair, too. Always
@@ -118,7 +122,7 @@ impl World {
     /// Whether the disk is beyond repair, or a scheduled fault may put it there.
     fn condemned(&self, member: usize) -> bool {
         self.members[member].lost
-            || self.members[member].rotten
+            || self.members[member].has_lost_store
             || self.schedule.faults.iter().any(|item| item.fault.condemns() == Some(member))
     }
 
@@ -162,35 +166,35 @@ impl World {
 
     /// Begins a turn of one half. Returns the time at which it processes its inputs and the time at which it
     /// flushes.
-    fn begin_turn(&mut self, member: usize, half: Half) -> [Now; 2] {
+    fn begin_turn(&mut self, member: usize) -> [Now; 2] {
         let host = &mut self.members[member];
         let took = host.rng.long_tail(0, TURN_MAX);
         let process = host.process.as_mut().expect("only while it runs");
         let begun = self.now.saturating_sub(took).max(std::mem::replace(&mut process.turned_at, self.now));
-        let (second, turns) = &mut process.turns[half as usize];
-        *turns = if *second == self.now / SECOND { *turns + 1 } else { 1 };
-        *second = self.now / SECOND;
-        if *turns > TURNS_MAX {
-            self.checks.report(Checker::Health, || {
-                format!("the {half:?} half of member {member} is in an endless loop")
-            });
-        }
         [begun, self.now].map(|at| host.clock.now(at))
     }
 
     /// One turn of the log half's thread.
     pub(crate) fn take_log_turn(&mut self, member: usize) {
         let mut out = std::mem::take(&mut self.log_effects);
-        let [begun, now] = self.begin_turn(member, Half::Log);
+        let [begun, now] = self.begin_turn(member);
         let host = &mut self.members[member];
         let process = host.process.as_mut().expect("only while it runs");
-        process.run_planned = false;
         for _ in 0..self.parameters.inputs_per_flush {
             let Some(input) = process.inbox.pop_front() else { break };
             match &input {
                 LogInput::Wal(WalDone::Durable(number)) => process.reported = process.reported.max(*number),
                 LogInput::State(ToLogHalf::Applied { stored_bytes, .. }) => {
                     process.stored_bytes = *stored_bytes
+                }
+                LogInput::Peer(Envelope {
+                    from,
+                    term,
+                    message: Message::Raft(RaftMessage::Appended { matched, .. }),
+                    ..
+                }) => {
+                    let newest = process.acknowledged.entry(*from).or_default();
+                    *newest = LogId { term: *term, index: *matched }.max(*newest);
                 }
                 LogInput::Client(request) => {
                     process.check_growth(request, self.parameters.member.quota_bytes)
@@ -224,26 +228,54 @@ impl World {
         }
         self.record_members();
         self.observe(member);
-        let incarnation = self.members[member].incarnation;
-        for effect in out.drain(..) {
-            // An earlier effect may have ended the process.
-            if self.members[member].incarnation == incarnation {
-                self.execute(member, effect);
+        self.check_turn(member, Half::Log, now.monotonic);
+        self.members[member].process.as_mut().expect("runs").log_effects.extend(out.drain(..));
+        self.log_effects = out;
+        self.on_log_effects(member);
+    }
+
+    /// Executes the effects of the log half in order. Its next turn begins only after the last one.
+    pub(crate) fn on_log_effects(&mut self, member: usize) {
+        // An effect may end the process.
+        while let Some(process) = self.members[member].process.as_mut() {
+            let Some(effect) = process.log_effects.pop_front() else {
+                process.run_planned = false;
+                process.reported_at_flush = process.reported;
+                if !process.inbox.is_empty() {
+                    self.plan_log_turn(member, 0);
+                }
+                return self.plan_wake(member, Half::Log);
+            };
+            self.execute(member, effect);
+            if self.stutters(member) {
+                return;
             }
         }
-        self.log_effects = out;
-        let Some(process) = self.members[member].process.as_mut() else { return };
-        process.reported_at_flush = process.reported;
-        if more {
-            self.plan_log_turn(member, 0);
+    }
+
+    /// Interrupts the effects of the log half, see [`crate::faults::schedule::Fault::Stutter`].
+    fn stutters(&mut self, member: usize) -> bool {
+        let host = &mut self.members[member];
+        let (Some(most), Some(process)) = (host.stutter, &host.process) else { return false };
+        // The checks take the time of an election from its event, so events are never delayed.
+        let effects = &process.log_effects;
+        if effects.is_empty() || effects.iter().any(|effect| matches!(effect, LogEffect::Event(_))) {
+            return false;
         }
-        self.plan_wake(member, Half::Log);
+        let (incarnation, gap) = (host.incarnation, host.rng.long_tail(0, most));
+        if host.rng.permille(STUTTER_DEATH_PERMILLE) {
+            self.fault_counters.mattered(FaultClass::Stutter);
+            self.kill(member, Some(SECOND / 4));
+        } else {
+            self.after(gap, Event::LogEffects { member, incarnation });
+        }
+        true
     }
 
     /// One turn of the state half's thread. Its effects are visible only after the time that the turn takes.
     pub(crate) fn take_state_turn(&mut self, member: usize) {
         let is_sound = self.is_comparable(member);
-        let [begun, now] = self.begin_turn(member, Half::State);
+        let [begun, now] = self.begin_turn(member);
         let host = &mut self.members[member];
         let process = host.process.as_mut().expect("only while it runs");
         let mut out = Vec::new();
@@ -280,6 +312,7 @@ impl World {
         }
         self.after(cost, Event::StateEffects { member, incarnation });
         self.check_applied(member);
+        self.check_turn(member, Half::State, now.monotonic);
     }
 
     /// Executes the effects of the state half in order, with pauses after published views, so that others run
@@ -304,6 +337,7 @@ impl World {
             self.plan_state_turn(member);
         }
         self.plan_wake(member, Half::State);
+        self.answer_compactions(member);
     }
 
     /// Checks the invariants of the member's log before any effect of the turn is executed.
@@ -311,18 +345,26 @@ impl World {
         let founders = self.schedule.members;
         let process = self.members[member].process.as_ref().expect("only while it runs");
         self.checks.observe(member, process.log.consensus(), founders);
+        // Without its state, a member does not know the released configurations.
+        if !self.members[member].state_lost {
+            self.checks.observe_configuration(member, process.log.consensus().configuration());
+        }
         self.follow_log();
         self.follow_members();
     }
 
     /// Processes newly committed entries.
-    fn follow_log(&mut self) {
+    pub(crate) fn follow_log(&mut self) {
         while self.followed < self.checks.committed() {
             self.followed = self.followed.next();
             let Some((term, request, command)) = self.checks.committed_command(self.followed) else {
                 continue;
             };
             let Ok((command, Header { time, caller })) = decode_with_header(command) else { continue };
+            if self.auth.is_undecided(self.followed, caller, &command) {
+                self.followed = self.followed.previous();
+                return;
+            }
             if let Some(time) = time {
                 self.check_cluster_time(term, time);
             }
@@ -379,6 +421,7 @@ impl World {
                         let host = &mut self.members[member];
                         host.process.as_mut().expect("runs").rank(host.id, entries, replies);
                     }
+                    ToStateHalf::SendSnapshot { to, first } => self.check_snapshot_need(member, *to, *first),
                     ToStateHalf::Install { .. } => self.apply_installer_faults(member),
                     _ => {}
                 }
@@ -414,6 +457,9 @@ impl World {
     fn on_member_event(&mut self, member: usize, event: MemberEvent) {
         match event {
             MemberEvent::RoleChanged { term, role, .. } => {
+                if self.members[member].leads() {
+                    self.check_step_down(member, term);
+                }
                 self.members[member].process.as_mut().expect("runs").role = role;
                 self.checks.on_role(member, term, role);
                 self.on_role_changed(member, term, role);
@@ -425,17 +471,7 @@ impl World {
                     format!("member {member} rejects a message of n{peer}, which is correct: {reason}")
                 });
             }
-            MemberEvent::LogDamaged(_) if self.members[member].rotten => {
-                self.fault_counters.mattered(FaultClass::LogRot)
-            }
-            MemberEvent::LogDamaged(_) if self.members[member].has_failed_log_read => {
-                self.fault_counters.mattered(FaultClass::ReadError)
-            }
-            MemberEvent::LogDamaged(segment) => {
-                self.checks.report(Checker::Health, || {
-                    format!("member {member} finds segment {segment} damaged, although no bit was flipped")
-                });
-            }
+            MemberEvent::LogDamaged(segment) => self.on_log_damaged(member, segment),
             MemberEvent::QuotaExceeded { .. } => self.on_quota_exceeded(),
             MemberEvent::Removed => self.on_removed(member),
             MemberEvent::Opened => self.on_publish_name(member),
@@ -470,6 +506,8 @@ impl World {
     fn on_role_changed(&mut self, member: usize, term: Term, role: Role) {
         if role == Role::Leader {
             self.leases.on_promoted(term, self.now);
+            self.on_measured_election();
+            self.aim_at_new_leader(member);
             self.kill_new_leader(member);
             if let Some(class) = self.members[member].wall_fault {
                 self.fault_counters.mattered(class);
@@ -511,6 +549,7 @@ impl World {
         self.members[member].process.as_mut().expect("runs").view = Arc::clone(&view);
         self.step_hub(member, HubInput::<MemoryStore>::Published(view));
         self.wake_v2(member);
+        self.follow_repairs(member, applied.index);
         self.check_retention();
         if self.is_comparable(member) {
             self.check_waiting(member);

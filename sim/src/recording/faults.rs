@@ -77,6 +77,10 @@ fn describe(fault: &Fault, name: Lane) -> String {
         Fault::Transfer { deaf_ms, .. } => {
             format!("leadership is transferred, and the old leader receives nothing for {deaf_ms} ms")
         }
+        Fault::LoseSync { .. } => {
+            format!("{name} will be killed, and its state store will lose its newest sync")
+        }
+        Fault::Stutter { gap_us, .. } => format!("up to {gap_us} µs pass between two effects of {name}"),
         Fault::Tiny => "windows, batches and segments are tiny in this run".into(),
         Fault::Wipe { .. } => format!("{name} is killed and restarts with an empty disk"),
         Fault::Shortage { .. } => format!("{name} is killed, and then cannot open some files"),

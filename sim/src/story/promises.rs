@@ -198,4 +198,28 @@ const PROMISES: &[(Checker, Focus, &str, &str)] = &[
         "A permission was not enforced correctly",
         "Each command, response and watch event obeys the users and roles at its place in the log.",
     ),
+    (
+        Checker::Promotion,
+        Focus::Log,
+        "A learner was promoted too early",
+        "A learner becomes a voter only after it has caught up with the log.",
+    ),
+    (
+        Checker::Repair,
+        Focus::Storage,
+        "A member cannot start after it has found damage",
+        "A member that finds damage while it runs repairs it, so that it can start again.",
+    ),
+    (
+        Checker::Effort,
+        Focus::Cluster,
+        "A member did needless work",
+        "Each election, snapshot and turn of a member has a reason.",
+    ),
+    (
+        Checker::Latency,
+        Focus::Request,
+        "The cluster was slower than necessary",
+        "A write costs one round trip and one sync, and a killed leader is replaced within a bound.",
+    ),
 ];
