@@ -23,11 +23,17 @@ const ROWS_MAX = 4;
 const ARROWS_MAX = 600;
 const VIEW_MS_MIN = 0.05;
 /** Sizes in pixels. */
-const ROW = 20, AXIS = 24, LETTER = 6.4, CELL = 6, REACH = 12, TICK = 110;
+const ROW = 20,
+  AXIS = 24,
+  LETTER = 6.4,
+  CELL = 6,
+  REACH = 12,
+  TICK = 110;
 /** Distances between ticks from one second on. Shorter ones are 1, 2 or 5 times a power of ten. */
 const STEPS_S = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 21600, 43200, 86400];
-const HINT = 'Select an item for details. Drag or ← → to move; Ctrl+wheel, pinch or + − to zoom; '
-  + '0 to fit; N and P for the next and the previous item.';
+const HINT =
+  'Select an item for details. Drag or ← → to move; Ctrl+wheel, pinch or + − to zoom; ' +
+  '0 to fit; N and P for the next and the previous item.';
 
 const sheet = new CSSStyleSheet();
 sheet.replaceSync(`
@@ -71,9 +77,14 @@ export class Timeline extends HTMLElement {
   #frame = 0;
   #width = 0;
   #height = AXIS;
-  #plot = /** @type {SVGSVGElement} */ (shape('svg', {
-    tabindex: 0, role: 'application', 'aria-label': 'Timeline', 'aria-describedby': 'details',
-  }));
+  #plot = /** @type {SVGSVGElement} */ (
+    shape('svg', {
+      tabindex: 0,
+      role: 'application',
+      'aria-label': 'Timeline',
+      'aria-describedby': 'details',
+    })
+  );
   #range = element('span', { className: 'range' });
   #details = element('p', { id: 'details', className: 'muted', role: 'status', textContent: HINT });
   #resizes = new ResizeObserver(([entry]) => {
@@ -113,23 +124,35 @@ export class Timeline extends HTMLElement {
     this.#listenToPointers();
   }
 
-  connectedCallback() { this.#resizes.observe(this); }
+  connectedCallback() {
+    this.#resizes.observe(this);
+  }
 
-  disconnectedCallback() { this.#resizes.disconnect(); }
+  disconnectedCallback() {
+    this.#resizes.disconnect();
+  }
 
-  get data() { return this.#data; }
+  get data() {
+    return this.#data;
+  }
 
   set data(data) {
     this.#data = data;
     this.#layOut();
     const old = this.#selected;
-    this.#selected = old && this.#items.find(({ from, source }) =>
-      from === old.from && source.lane === old.source.lane && source.label === old.source.label);
+    this.#selected =
+      old &&
+      this.#items.find(
+        ({ from, source }) =>
+          from === old.from && source.lane === old.source.lane && source.label === old.source.label,
+      );
     this.#redraw();
   }
 
   /** The time of the dashed line. Setting it sends no event. */
-  get cursor() { return this.#cursor; }
+  get cursor() {
+    return this.#cursor;
+  }
 
   set cursor(at) {
     this.#cursor = at;
@@ -138,21 +161,30 @@ export class Timeline extends HTMLElement {
 
   /** Zooms to a range, within the data. @param {number} from @param {number} to */
   show(from, to) {
-    const all = this.#data, length = Math.max(to - from, VIEW_MS_MIN);
+    const all = this.#data,
+      length = Math.max(to - from, VIEW_MS_MIN);
     const start = Math.max(all.from, Math.min(from, all.to - length));
     this.#zoom = length < all.to - all.from ? [start, start + length] : undefined;
     this.#redraw();
   }
 
-  get #view() { return this.#zoom ?? [this.#data.from, Math.max(this.#data.to, this.#data.from + 1)]; }
+  get #view() {
+    return this.#zoom ?? [this.#data.from, Math.max(this.#data.to, this.#data.from + 1)];
+  }
 
   /** The width of the lanes' labels. */
-  get #gutter() { return Math.round(Math.min(130, this.#width / 4.5)); }
+  get #gutter() {
+    return Math.round(Math.min(130, this.#width / 4.5));
+  }
 
-  get #msPerPixel() { return (this.#view[1] - this.#view[0]) / (this.#width - this.#gutter - REACH); }
+  get #msPerPixel() {
+    return (this.#view[1] - this.#view[0]) / (this.#width - this.#gutter - REACH);
+  }
 
   /** @param {number} x */
-  #timeAt(x) { return this.#view[0] + (x - this.#gutter) * this.#msPerPixel; }
+  #timeAt(x) {
+    return this.#view[0] + (x - this.#gutter) * this.#msPerPixel;
+  }
 
   /** Gives each lane its height and each item its row. */
   #layOut() {
@@ -185,7 +217,8 @@ export class Timeline extends HTMLElement {
       this.#pointers.set(event.pointerId, xOf(event));
     };
     plot.onpointermove = (event) => {
-      const before = this.#pointers.get(event.pointerId), x = xOf(event);
+      const before = this.#pointers.get(event.pointerId),
+        x = xOf(event);
       if (before === undefined) return;
       const other = [...this.#pointers].find(([id]) => id !== event.pointerId)?.[1];
       this.#pointers.set(event.pointerId, x);
@@ -198,24 +231,30 @@ export class Timeline extends HTMLElement {
       if (!this.#pointers.delete(event.pointerId) || this.#dragged >= CELL) return;
       this.#pick(Math.max(xOf(event), this.#gutter), event.clientY - plot.getBoundingClientRect().top);
     };
-    plot.addEventListener('wheel', (event) => {
-      const zooms = event.ctrlKey || event.metaKey;
-      if (!zooms && Math.abs(event.deltaX) <= Math.abs(event.deltaY)) return;
-      event.preventDefault();
-      if (zooms) this.#scale(2 ** Math.max(-0.5, Math.min(0.5, event.deltaY / 60)), xOf(event));
-      else this.#pan(-event.deltaX);
-    }, { passive: false });
+    plot.addEventListener(
+      'wheel',
+      (event) => {
+        const zooms = event.ctrlKey || event.metaKey;
+        if (!zooms && Math.abs(event.deltaX) <= Math.abs(event.deltaY)) return;
+        event.preventDefault();
+        if (zooms) this.#scale(2 ** Math.max(-0.5, Math.min(0.5, event.deltaY / 60)), xOf(event));
+        else this.#pan(-event.deltaX);
+      },
+      { passive: false },
+    );
   }
 
   /** @param {number} pixels */
   #pan(pixels) {
-    const [from, to] = this.#view, shift = pixels * this.#msPerPixel;
+    const [from, to] = this.#view,
+      shift = pixels * this.#msPerPixel;
     if (this.#zoom) this.show(from - shift, to - shift);
   }
 
   /** Zooms around a pixel, a visible cursor, or the middle. @param {number} factor @param {number} [x] */
   #scale(factor, x) {
-    const [from, to] = this.#view, cursor = this.#cursor ?? NaN;
+    const [from, to] = this.#view,
+      cursor = this.#cursor ?? NaN;
     const middle = from <= cursor && cursor <= to ? cursor : (from + to) / 2;
     const fixed = x === undefined ? middle : this.#timeAt(x);
     const bounded = Math.max(factor, VIEW_MS_MIN / (to - from));
@@ -224,7 +263,8 @@ export class Timeline extends HTMLElement {
 
   /** @param {number} x @param {number} y */
   #pick(x, y) {
-    const at = this.#timeAt(x), msPerPixel = this.#msPerPixel;
+    const at = this.#timeAt(x),
+      msPerPixel = this.#msPerPixel;
     /** @param {Item} item */
     const distance = (item) => Math.max(item.from - at, at - item.to, 0) / msPerPixel;
     const near = this.#drawn.filter((item) => Math.abs(item.y - y) <= ROW / 2 && distance(item) <= REACH);
@@ -234,7 +274,8 @@ export class Timeline extends HTMLElement {
 
   /** Selects the neighbour of the selected item, or the item next to the cursor. @param {1 | -1} by */
   #step(by) {
-    const [from, to] = this.#view, at = this.#cursor ?? from;
+    const [from, to] = this.#view,
+      at = this.#cursor ?? from;
     const earlier = this.#items.filter((item) => item.from < at).length;
     const index = this.#selected ? this.#items.indexOf(this.#selected) + by : earlier + Math.min(by, 0);
     const item = this.#items[index];
@@ -269,7 +310,10 @@ export class Timeline extends HTMLElement {
   }
 
   #draw() {
-    const [from, to] = this.#view, msPerPixel = this.#msPerPixel, left = this.#gutter, right = this.#width;
+    const [from, to] = this.#view,
+      msPerPixel = this.#msPerPixel,
+      left = this.#gutter,
+      right = this.#width;
     /** @param {number} ms */
     const x = (ms) => left + (ms - from) / msPerPixel;
     const picture = new Picture(left, right);
@@ -279,14 +323,16 @@ export class Timeline extends HTMLElement {
     }
     const step = tickStep(Math.min(TICK, right / 5) * msPerPixel);
     for (let tick = Math.ceil(from / step); tick * step <= to; tick++) {
-      const at = x(tick * step), text = this.formatTime(tick * step, step);
+      const at = x(tick * step),
+        text = this.formatTime(tick * step, step);
       picture.add('grid', `M${at} 4V${this.#height}`);
       if (at + 4 + text.length * LETTER < right) picture.text('tick', text, at + 4, AXIS / 2, Infinity);
     }
     picture.arrows(this.#data.arrows ?? [], this.#bands, x);
     this.#drawn = thinOut(this.#items, from, to, CELL * msPerPixel);
     picture.items(this.#drawn, x);
-    const selected = this.#selected, cursor = x(this.#cursor ?? -Infinity);
+    const selected = this.#selected,
+      cursor = x(this.#cursor ?? -Infinity);
     if (selected && selected.from <= to && selected.to >= from) picture.ring('', selected, x);
     if (cursor >= left && cursor <= right) picture.add('cursor', `M${cursor} 0V${this.#height}`);
     this.#plot.setAttribute('height', String(this.#height));
@@ -307,7 +353,9 @@ class Picture {
   }
 
   /** @param {string} name @param {string} path */
-  add(name, path) { this.#paths.set(name, (this.#paths.get(name) ?? '') + path); }
+  add(name, path) {
+    this.#paths.set(name, (this.#paths.get(name) ?? '') + path);
+  }
 
   /** @param {string} name @param {string} text @param {number} x @param {number} y @param {number} room */
   text(name, text, x, y, room) {
@@ -323,7 +371,9 @@ class Picture {
     /** @type {Map<number, number>} For each row, the x of the next item to the right. */
     const next = new Map();
     for (const item of items.sort((a, b) => b.from - a.from)) {
-      const { source, y } = item, [from, to] = this.#clip(item, x), end = next.get(y) ?? this.right;
+      const { source, y } = item,
+        [from, to] = this.#clip(item, x),
+        end = next.get(y) ?? this.right;
       if ('at' in source) {
         this.add(`mark ${source.tone}`, `M${from - 5} ${y}l5 -6l5 6l-5 6z`);
         this.text('note', source.label, from + 10, y, end - from - 18);
@@ -338,7 +388,8 @@ class Picture {
 
   /** @param {string} tone @param {Item} item @param {(ms: number) => number} x */
   ring(tone, item, x) {
-    const [from, to] = this.#clip(item, x), pad = 'at' in item.source ? 6 : 1;
+    const [from, to] = this.#clip(item, x),
+      pad = 'at' in item.source ? 6 : 1;
     this.add(`ring ${tone}`, `M${from - pad} ${item.y - 9}H${to + pad}v18H${from - pad}z`);
   }
 
@@ -348,7 +399,9 @@ class Picture {
     const stride = Math.ceil(visible.length / ARROWS_MAX);
     let labelled = -Infinity;
     for (let index = 0; index < visible.length; index += stride) {
-      const arrow = visible[index], source = bands.get(arrow.fromLane), target = bands.get(arrow.toLane);
+      const arrow = visible[index],
+        source = bands.get(arrow.fromLane),
+        target = bands.get(arrow.toLane);
       if (!source || !target) continue;
       const [x0, x1] = [x(arrow.from), x(arrow.to)];
       const [y0, y1] = [source, target].map((band) => band.top + band.height - 3 - ROW / 2);

@@ -5,6 +5,7 @@
 
 use crate::checks::history::Recorded;
 use crate::checks::invariants::{Checker, Checks, Violation};
+use crate::clients::coverage::Cells;
 use crate::clients::script::replay;
 use crate::clients::v2::{self, V2_CLIENTS, operate_v2};
 use crate::clients::workload::{CLIENTS, Port, WATCHERS, observe, operate};
@@ -13,6 +14,7 @@ use crate::engine::network::Network;
 use crate::engine::parameters::Parameters;
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::trace::{Hash128, SharedTraceLog, Trace};
+use crate::faults::aims::{AimStep, Aiming};
 use crate::faults::left_behind::Continued;
 use crate::faults::lost_quorum::Remains;
 use crate::faults::schedule::{FaultClass, Schedule};
@@ -22,9 +24,9 @@ use quorate_checker::history::{OpId, Outcome};
 use quorate_core::consensus::Envelope;
 use quorate_core::member::{LogEffect, ReadChunk, StateInput};
 use quorate_core::storage::MemoryStore;
-use quorate_core::types::{ClusterId, LogIndex, MemberId, SegmentId};
+use quorate_core::types::{ClusterId, LogIndex, MemberId, SegmentId, StreamId};
 use quorate_core::wal::bootstrap_entries;
-use quorate_core::watch::WatchResponse;
+use quorate_core::watch::{HubInput, WatchResponse};
 use std::{
     cell::Cell,
     cmp::Reverse,
@@ -52,6 +54,7 @@ pub(crate) enum Event {
     RequestPlace { member: usize, incarnation: u64, of: usize },
     GiveUpJoining { member: usize, incarnation: u64 },
     RunLog { member: usize, incarnation: u64 },
+    LogEffects { member: usize, incarnation: u64 },
     RunState { member: usize, incarnation: u64 },
     StateEffects { member: usize, incarnation: u64 },
     Wake { member: usize, incarnation: u64, half: Half },
@@ -82,28 +85,31 @@ pub(crate) enum Event {
     Timer { client: usize, number: u64 },
     WatchOpen { op: OpId },
     WatchResponse { op: OpId, response: Box<WatchResponse> },
-    WatchDrained { op: OpId, bytes: usize },
+    WatchDrained { member: usize, incarnation: u64, stream: StreamId, bytes: usize },
     WatchSignal { op: OpId, close: bool },
     WatchBroken { op: OpId },
     Rot { item: usize, tries: u64 },
     Fault { item: usize },
     FaultEnd { item: usize },
+    Aim { item: usize, step: AimStep },
     Phase(Phase),
 }
 
 impl Event {
     /// The member whose process must run for this event, and its incarnation (`None`: any).
-    fn runs_in(&self, world: &World) -> Option<(usize, Option<u64>)> {
+    pub(crate) fn runs_in(&self, world: &World) -> Option<(usize, Option<u64>)> {
         match self {
             Self::Arrive { to, .. } => Some((*to, None)),
             Self::PeerClosed { member, incarnation, .. }
             | Self::RequestPlace { member, incarnation, .. }
             | Self::GiveUpJoining { member, incarnation }
             | Self::RunLog { member, incarnation }
+            | Self::LogEffects { member, incarnation }
             | Self::RunState { member, incarnation }
             | Self::StateEffects { member, incarnation }
             | Self::Wake { member, incarnation, .. }
             | Self::HubWake { member, incarnation }
+            | Self::WatchDrained { member, incarnation, .. }
             | Self::CheckRemoval { member, incarnation }
             | Self::Publish { member, incarnation }
             | Self::DiskDone { member, incarnation }
@@ -113,7 +119,7 @@ impl Event {
             | Self::LogRead { member, incarnation, .. } => Some((*member, Some(*incarnation))),
             Self::Request { op } => world.sessions.ops.get(op).map(|op| (op.member, None)),
             Self::V2Request { op } => world.v2_member(*op).map(|member| (member, None)),
-            Self::WatchOpen { op } | Self::WatchDrained { op, .. } | Self::WatchSignal { op, .. } => {
+            Self::WatchOpen { op } | Self::WatchSignal { op, .. } => {
                 world.sessions.watches.get(op).map(|watch| (watch.member, None))
             }
             _ => None,
@@ -142,13 +148,15 @@ impl Event {
             Self::Timer { client, .. } => 16 ^ (*client as u64) << 8,
             Self::WatchOpen { op } => 17 ^ op << 8,
             Self::WatchResponse { op, response } => 18 ^ op << 8 ^ response.revision.0.cast_unsigned() << 40,
-            Self::WatchDrained { op, .. } => 19 ^ op << 8,
+            Self::WatchDrained { stream, .. } => 19 ^ stream.0 << 8,
             Self::WatchSignal { op, .. } => 20 ^ op << 8,
             Self::WatchBroken { op } => 21 ^ op << 8,
             Self::Fault { item } => 22 ^ (*item as u64) << 8,
             Self::FaultEnd { item } => 23 ^ (*item as u64) << 8,
             Self::Phase(phase) => 24 ^ (*phase as u64) << 8,
             Self::StateEffects { .. } => 25,
+            Self::LogEffects { .. } => 46,
+            Self::Aim { item, .. } => 47 ^ (*item as u64) << 8,
             Self::Relief => 27,
             Self::Disarm => 28,
             Self::V2Request { op } => 30 ^ op << 8,
@@ -200,6 +208,8 @@ pub(crate) enum Phase {
     Stopping,
     /// Repeated until all members agree.
     Converging,
+    /// In some runs, latencies are measured after the members agree. Then the members must agree again.
+    Measuring,
     /// All watch events have had time to arrive, and the final states are compared.
     Judged,
 }
@@ -230,6 +240,7 @@ pub struct World {
     pub(crate) followed: LogIndex,
     pub(crate) leases: crate::checks::leases::LeaseChecks,
     pub(crate) retention: crate::checks::retention::RetentionChecks,
+    pub(crate) measurement: crate::checks::latency::Measurement,
     pub(crate) lock_checks: crate::clients::locks::LockChecks,
     pub(crate) auth: crate::checks::auth::AuthChecks,
     pub(crate) operator: crate::faults::operator::Operator,
@@ -247,6 +258,7 @@ pub struct World {
     /// How many more new leaders will be killed, and the maximum delay after each election.
     pub(crate) storm: (u64, Nanos),
     pub(crate) storm_victims: u64,
+    pub(crate) aiming: Option<Aiming>,
     /// Faults that wait for the next snapshot transfer.
     pub(crate) snapshot_faults: crate::faults::snapshots::SnapshotFaults,
     /// The id of the cluster whose members [`Self::alive`] lists.
@@ -273,6 +285,7 @@ pub struct Outcomes {
     pub events: u64,
     pub simulated: Nanos,
     pub fault_counters: FaultCounters,
+    pub cells: Cells,
     /// The records that are checked at the end of the run, and the reason if that check was undecided.
     pub recorded: Recorded,
     pub undecided: Option<String>,
@@ -293,6 +306,7 @@ impl Outcomes {
         self.events += second.events;
         self.simulated += second.simulated - loss;
         self.fault_counters.add(&second.fault_counters);
+        self.cells.merge(second.cells);
         self.recorded_after = Some(second.recorded);
     }
 
@@ -334,6 +348,7 @@ impl World {
             followed: LogIndex(0),
             leases,
             retention: crate::checks::retention::RetentionChecks::new(&schedule),
+            measurement: crate::checks::latency::Measurement::default(),
             lock_checks: crate::clients::locks::LockChecks::default(),
             auth: crate::checks::auth::AuthChecks::new(seed),
             operator: crate::faults::operator::Operator::default(),
@@ -348,6 +363,7 @@ impl World {
             transfer_to: None,
             storm: (0, 0),
             storm_victims: 0,
+            aiming: None,
             snapshot_faults: crate::faults::snapshots::SnapshotFaults::default(),
             cluster: CLUSTER,
             continued: None,
@@ -359,6 +375,7 @@ impl World {
             events: 0,
             schedule,
         };
+        let seen = Rc::default();
         for client in 0..CLIENTS + WATCHERS + V2_CLIENTS {
             let port = Port::new(client, Rc::clone(&world.slots_for_clients));
             let rng = Rng::new(seed, Purpose::Client, u64::from(client));
@@ -367,9 +384,9 @@ impl World {
                 Box::pin(replay(port.clone(), steps.cloned().collect()))
             } else if client < CLIENTS {
                 let lock_rng = Rng::new(seed, Purpose::Turns, u64::from(client));
-                Box::pin(operate(port.clone(), rng, lock_rng, world.parameters.workload))
+                Box::pin(operate(port.clone(), Rc::clone(&seen), rng, lock_rng, world.parameters.workload))
             } else if client < CLIENTS + WATCHERS {
-                Box::pin(observe(port.clone(), rng))
+                Box::pin(observe(port.clone(), Rc::clone(&seen), rng))
             } else {
                 Box::pin(operate_v2(port.clone(), rng))
             };
@@ -429,6 +446,7 @@ impl World {
             events: self.events,
             simulated: self.now,
             fault_counters: self.fault_counters,
+            cells: self.sessions.cells,
             recorded: Recorded {
                 witness: crate::checks::history::witness(
                     &self.checks,
@@ -472,9 +490,10 @@ impl World {
                 self.loss = Nanos::MAX;
             }
             self.now = at;
-            self.rng.seek(at);
-            self.network.seek(at);
-            self.members.iter_mut().for_each(|host| host.seek(at));
+            let place = self.schedule.redraw.map_or(at, |redraw| redraw.shift(at));
+            self.rng.seek(place);
+            self.network.seek(place);
+            self.members.iter_mut().for_each(|host| host.seek(place));
             self.events += 1;
             self.trace.hash.mix(at);
             self.trace.hash.mix(event.kind());
@@ -489,11 +508,13 @@ impl World {
                     continue;
                 }
             }
+            self.record_event(&event);
             self.dispatch(event);
+            self.record_members();
             if let Some(found) = self.checks.found() {
                 return Some(found);
             }
-            if self.done {
+            if self.done || self.schedule.horizon.is_some_and(|horizon| self.now > horizon) {
                 return None;
             }
             if self.now > WORLD_END {
@@ -532,6 +553,7 @@ impl World {
             Event::RequestPlace { member, of, .. } => self.on_place_request(member, of),
             Event::GiveUpJoining { member, .. } => self.on_give_up_joining(member),
             Event::RunLog { member, .. } => self.take_log_turn(member),
+            Event::LogEffects { member, .. } => self.on_log_effects(member),
             Event::RunState { member, .. } => self.take_state_turn(member),
             Event::StateEffects { member, .. } => self.on_state_effects(member),
             Event::Wake { member, half, .. } => self.on_wake(member, half),
@@ -574,12 +596,15 @@ impl World {
             Event::Timer { client, number } => self.on_timer(client, number),
             Event::WatchOpen { op } => self.on_watch_open(op),
             Event::WatchResponse { op, response } => self.on_watch_response(op, &response),
-            Event::WatchDrained { op, bytes } => self.on_watch_drained(op, bytes),
+            Event::WatchDrained { member, stream, bytes, .. } => {
+                self.step_hub(member, HubInput::Drained(stream, bytes))
+            }
             Event::WatchSignal { op, close } => self.on_watch_signal(op, close),
             Event::WatchBroken { op } => self.on_watch_broken(op),
             Event::Rot { item, tries } => self.on_rot(item, tries),
             Event::Fault { item } => self.on_fault(item),
             Event::FaultEnd { item } => self.on_fault_end(item),
+            Event::Aim { item, step } => self.on_aim_step(item, step),
             Event::Phase(phase) => self.on_phase(phase),
         }
     }
@@ -592,6 +617,12 @@ impl World {
     pub(crate) fn alive(&self) -> impl Iterator<Item = usize> + '_ {
         (0..self.members.len())
             .filter(|member| self.members[*member].process.is_some() && self.is_member(*member))
+    }
+
+    /// The running member that leads in the newest term.
+    pub(crate) fn leader(&self) -> Option<usize> {
+        let term = |member: &usize| self.members[*member].process.as_ref().map(|run| run.log.status().term);
+        self.alive().filter(|member| self.members[*member].leads()).max_by_key(term)
     }
 
     pub(crate) fn run_min_end(&self) -> Nanos {

@@ -1,8 +1,9 @@
 //! Injects the faults of a schedule, and ends them.
 
-use crate::engine::clock::{MILLISECOND, SECOND};
+use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::network::{Disturbance, Links, MEMBERS_MAX, link, links};
 use crate::engine::world::{Event, World};
+use crate::faults::aims::AimStep;
 use crate::faults::schedule::{Fault, FaultClass};
 use crate::member::host::Half;
 use crate::member::store::JournalRot;
@@ -45,7 +46,7 @@ impl World {
     pub(crate) fn on_fault(&mut self, item: usize) {
         let fault = self.schedule.faults[item].fault.clone();
         let class = fault.class();
-        self.trace.log(self.now, || format!("fault: {fault:?}"));
+        self.trace.record(|recording| recording.add_fault(self.now, &fault, &self.schedule));
         self.sessions.history.push(Record::Fault { at: self.now, what: format!("{fault:?}") });
         self.fault_counters.fired(class);
         match fault {
@@ -54,6 +55,7 @@ impl World {
             | Fault::Storm { .. }
             | Fault::Pause { .. }
             | Fault::SlowCpu { .. }
+            | Fault::Stutter { .. }
             | Fault::KillTogether { .. } => self.inject_process_fault(item, &fault),
             Fault::SlowDisk { .. }
             | Fault::FsyncError { .. }
@@ -64,6 +66,7 @@ impl World {
             | Fault::ApplyReadError { .. }
             | Fault::RowRot { .. }
             | Fault::JournalRot { .. }
+            | Fault::LoseSync { .. }
             | Fault::Wipe { .. }
             | Fault::Shortage { .. }
             | Fault::Mislay { .. }
@@ -105,6 +108,7 @@ impl World {
             Fault::SenderKill { down_ms } => self.arm_snapshot_fault(item, class, 0, down_ms),
             Fault::ReceiverKill { phase, down_ms } => self.arm_snapshot_fault(item, class, phase, down_ms),
             Fault::Tiny => {}
+            Fault::Aim(_) => self.on_aim_step(item, AimStep::Begin),
             Fault::Reconfigure(change) => self.order(change),
             Fault::OneWay { ms, .. }
             | Fault::Symmetric { ms, .. }
@@ -164,6 +168,10 @@ impl World {
                 self.members[member].turn_delays.push((item, turn_us * 1_000));
                 self.after(ms * MILLISECOND, Event::FaultEnd { item });
             }
+            Fault::Stutter { member, gap_us, ms } => {
+                self.members[member].stutter = Some(gap_us * 1_000);
+                self.after(ms * MILLISECOND, Event::FaultEnd { item });
+            }
             Fault::KillTogether { side, within_ms, down_ms } => {
                 let struck: Vec<usize> =
                     (0..self.members.len()).filter(|member| (side >> member) & 1 == 1).collect();
@@ -218,6 +226,12 @@ impl World {
                     self.fault_counters.mattered(class);
                 }
                 self.kill(member, Some(down_ms * MILLISECOND));
+            }
+            Fault::LoseSync { member, down_ms, at_release: true } => {
+                self.members[member].lose_sync_at_release = Some(down_ms * MILLISECOND)
+            }
+            Fault::LoseSync { member, down_ms, at_release: false } => {
+                self.lose_newest_sync(member, down_ms * MILLISECOND)
             }
             Fault::Wipe { member, down_ms } => {
                 self.kill(member, Some(down_ms * MILLISECOND));
@@ -311,7 +325,6 @@ impl World {
             return;
         }
         let fault = self.schedule.faults[item].fault.clone();
-        self.trace.log(self.now, || format!("over: {fault:?}"));
         match fault {
             Fault::Pause { member, .. } => self.resume(member),
             Fault::SlowDisk { member, .. } => self.members[member].slow.retain(|slow| slow.0 != item),
@@ -327,6 +340,7 @@ impl World {
                     self.replan_wake(member);
                 }
             }
+            Fault::Stutter { member, .. } => self.members[member].stutter = None,
             Fault::ClockStrobe { member, .. } => self.end_strobe(member),
             Fault::SlowCpu { member, .. } => {
                 self.members[member].turn_delays.retain(|turn_delay| turn_delay.0 != item)
@@ -393,9 +407,10 @@ impl World {
 
     /// Ends all faults and restarts every member that can run.
     pub(crate) fn heal(&mut self) {
-        self.trace.log(self.now, || "all is healed".into());
+        self.trace.log(self.now, || "all faults are healed".into());
         self.network.remove_disturbances();
         self.storm = (0, 0);
+        self.aiming = None;
         self.snapshot_faults.disarm();
         for member in 0..self.members.len() {
             let now = self.now;
@@ -405,11 +420,13 @@ impl World {
             }
             host.slow.clear();
             host.turn_delays.clear();
+            host.stutter = None;
             host.full = 0;
             host.short = 0;
             host.fail_next_sync = None;
             host.fail_next_apply = false;
             host.kill_at_write = None;
+            host.lose_sync_at_release = None;
             host.store.fail_read(0);
             host.clock.set_drift(now, 0);
             self.end_strobe(member);
@@ -430,10 +447,20 @@ impl World {
         }
     }
 
+    /// See [`Fault::LoseSync`].
+    pub(crate) fn lose_newest_sync(&mut self, member: usize, down: Nanos) {
+        let has_run = self.kill(member, Some(down));
+        let host = &mut self.members[member];
+        // The earlier state could lack the mark of a diverged or lost state.
+        let is_marked = self.memory_rot.any || host.state_lost || host.unreadable;
+        if has_run && !is_marked && host.store.lose_newest_sync() {
+            self.fault_counters.mattered(FaultClass::LoseSync);
+        }
+    }
+
     fn rot_log(&mut self, member: usize) {
         let host = &mut self.members[member];
         let flipped = host.disk.rot(host.disk_rng.stream(), host.proven);
-        host.rotten |= flipped.is_some();
         self.trace.log(self.now, || format!("a bit of member {member} flipped at {flipped:?}"));
     }
 }

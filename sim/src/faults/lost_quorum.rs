@@ -3,8 +3,8 @@
 //!
 //! The loss is simulated separately, and the original run continues with all its disks. At the moment chosen
 //! for the loss, [`Remains`] only copies the data of the members that are to survive. After the run, a second
-//! world begins with the copies. So a schedule gives the same run with and without the loss, and both worlds
-//! have all checks.
+//! world begins with the copies. So the loss does not disturb the first world, and both worlds have all
+//! checks.
 //!
 //! The second world checks these promises, too:
 //!
@@ -25,11 +25,13 @@ use crate::engine::parameters::Parameters;
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::trace::SharedTraceLog;
 use crate::engine::world::{Event, World};
+use crate::faults::aims::Aim;
 use crate::faults::left_behind::Continued;
 use crate::faults::operator;
 use crate::faults::schedule::{Change, Fault, FaultClass, Schedule, ScheduledFault};
 use crate::member::connections::Connections;
 use crate::member::host::Member;
+use crate::recording::words::names;
 use quorate_checker::history::{OpId, Record};
 use quorate_core::command::{Command, decode_command};
 use quorate_core::feature_level::FeatureLevel;
@@ -74,8 +76,11 @@ pub(crate) fn draw(seed: u64, faults: &[ScheduledFault]) -> Option<u64> {
     }
     let cuts: Vec<u64> =
         faults.iter().filter(|item| item.fault.class().is_cut()).map(|item| item.at_ms).collect();
+    let own_removal = Fault::Aim(Aim::RivalChanges { removes_itself: true });
     Some(if rng.permille(FOUNDERS_PERMILLE) {
         rng.below(300)
+    } else if let Some(item) = faults.iter().find(|item| item.fault == own_removal) {
+        item.at_ms + rng.between(500, 2_500)
     } else if !cuts.is_empty() && rng.permille(AFTER_CUT_PERMILLE) {
         (*rng.pick(&cuts) + rng.between(100, 3_000)).min(LOSS_MS.1)
     } else {
@@ -138,7 +143,8 @@ impl World {
     }
 
     /// Draws the members whose disks are spared: too few voters for a quorum, and any learners. If possible,
-    /// chooses two voters such that one has the longer log and the other has the newer last term.
+    /// chooses two voters such that one has the longer log and the other has the newer last term. A voter
+    /// that has its own removal in its log is spared alone.
     fn draw_spared(&self, rng: &mut Rng) -> Vec<usize> {
         let most = self.voters().len() / 2;
         let end = |member: usize| self.checks.log_end(member);
@@ -150,6 +156,13 @@ impl World {
         for at in 0..voters.len() {
             let other = at + rng.below((voters.len() - at) as u64) as usize;
             voters.swap(at, other);
+        }
+        let is_leaving = |voter: &&usize| {
+            let host = &self.members[**voter];
+            host.process.as_ref().is_some_and(|run| !run.log.consensus().configuration().contains(host.id))
+        };
+        if let Some(leaving) = voters.iter().find(is_leaving) {
+            return vec![*leaving];
         }
         let pairs = voters.iter().flat_map(|a| voters.iter().map(move |b| (*a, *b)));
         let differ = |(a, b): &(usize, usize)| end(*a).term > end(*b).term && end(*a).index < end(*b).index;
@@ -269,7 +282,9 @@ impl Remains {
             world.members[member] = host;
             world.stop_copy(member);
         }
-        world.trace.log(self.at, || format!("only the disks of members {spared:?} are left"));
+        world.trace.log(self.at, || {
+            format!("the quorum is lost: only the disks of {} are left", names(spared.clone()))
+        });
         let release = release(&self.facts, self.schedule.members, world.parameters.upgrades, &mut rng);
         world.continued = Some(Continued::new(release, self.newest));
 
@@ -302,7 +317,12 @@ impl Remains {
             return Some(world);
         };
         let members = newest_members(&log, state.configuration()).cloned().unwrap_or_default();
-        world.trace.log(self.at, || format!("member {survivor} continues as {:?}", log.identity));
+        world.trace.log(self.at, || {
+            format!(
+                "member {survivor} of cluster {} continues as cluster {}",
+                world.cluster, log.identity.cluster
+            )
+        });
         world.cluster = log.identity.cluster;
         world.checks.continue_from(self.facts, survivor, end.index);
         world.continue_operator(members, end.index, OPS_START);
@@ -327,6 +347,8 @@ impl Remains {
             short_log: first.short_log,
             without_leases: first.without_leases,
             authenticates: first.authenticates,
+            redraw: first.redraw,
+            horizon: first.horizon,
             faults: first.faults.iter().filter(|item| item.fault == Fault::Tiny).cloned().collect(),
             ..Schedule::default()
         }

@@ -13,6 +13,8 @@
 use crate::clients::script::ScriptStep;
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::network::MEMBERS_MAX;
+use crate::engine::randomness::Redraw;
+use crate::faults::aims::Aim;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::{fmt, path::Path};
@@ -136,6 +138,13 @@ pub enum Fault {
         member: usize,
         down_ms: u64,
     },
+    /// The process dies, and its state store falls back to the sync before the newest one. `at_release`: not
+    /// at once, but directly after the next removal of a segment from its log.
+    LoseSync {
+        member: usize,
+        down_ms: u64,
+        at_release: bool,
+    },
     ClockDrift {
         member: usize,
         ppm: i64,
@@ -197,6 +206,15 @@ pub enum Fault {
         turn_us: u64,
         ms: u64,
     },
+    /// Up to `gap_us` pass between the effects of each flush of the log half. Sometimes the process dies in
+    /// such a gap.
+    Stutter {
+        member: usize,
+        gap_us: u64,
+        ms: u64,
+    },
+    /// A scripted situation, from the next moment at which there is a leader.
+    Aim(Aim),
     /// The members in `side` (one bit each) die one after another within `within_ms`.
     KillTogether {
         side: u64,
@@ -303,6 +321,7 @@ pub enum FaultClass {
     RowRot,
     MemoryRot,
     JournalRot,
+    LoseSync,
     ClockDrift,
     ClockOffset,
     ClockStep,
@@ -320,6 +339,13 @@ pub enum FaultClass {
     LeaseDrift,
     ClockStrobe,
     SlowCpu,
+    Stutter,
+    RivalChanges,
+    TwoVotes,
+    LateAcks,
+    LateForwards,
+    OldReplies,
+    DeposedRead,
     KillTogether,
     Wipe,
     Shortage,
@@ -366,6 +392,7 @@ impl FaultClass {
         Self::RowRot,
         Self::MemoryRot,
         Self::JournalRot,
+        Self::LoseSync,
         Self::ClockDrift,
         Self::ClockOffset,
         Self::ClockStep,
@@ -381,6 +408,13 @@ impl FaultClass {
         Self::LeaseDrift,
         Self::ClockStrobe,
         Self::SlowCpu,
+        Self::Stutter,
+        Self::RivalChanges,
+        Self::TwoVotes,
+        Self::LateAcks,
+        Self::LateForwards,
+        Self::OldReplies,
+        Self::DeposedRead,
         Self::KillTogether,
         Self::Wipe,
         Self::Shortage,
@@ -438,6 +472,7 @@ impl FaultClass {
             Self::RowRot => "a member stopped, or rejected its state, because of it",
             Self::MemoryRot => "the member noticed that its state has diverged",
             Self::JournalRot => "the state store did not open, or lost batches that were not synced",
+            Self::LoseSync => "the state store fell back to its sync before the newest",
             Self::ClockDrift => "the role or the leader changed at the drifting member",
             Self::ClockOffset | Self::ClockStep | Self::ClockStrobe => {
                 "a member with this wall clock became leader and set the cluster time"
@@ -452,6 +487,13 @@ impl FaultClass {
             Self::ReceiverKill => "the receiver reached that phase",
             Self::LeaseDrift => "a lease expired by a drifting clock",
             Self::SlowCpu => "the log half had more inputs than it processes in one turn",
+            Self::Stutter => "the process died between two effects of one flush",
+            Self::RivalChanges => "the second leader was cut off with its change",
+            Self::TwoVotes => "the second vote waited for the sync of the first",
+            Self::LateAcks => "the old leader was elected again and got them",
+            Self::LateForwards => "a forwarded request was kept",
+            Self::OldReplies => "a reply met a new request with its number",
+            Self::DeposedRead => "the old leader got the read after the new one was elected",
             Self::KillTogether => "two of the members had writes that were not durable",
             Self::Wipe => "the other members rejected it",
             Self::Shortage => "a member refused to start and kept its data",
@@ -503,6 +545,7 @@ impl Fault {
             Self::RowRot { .. } => FaultClass::RowRot,
             Self::MemoryRot { .. } => FaultClass::MemoryRot,
             Self::JournalRot { .. } => FaultClass::JournalRot,
+            Self::LoseSync { .. } => FaultClass::LoseSync,
             Self::ClockDrift { .. } => FaultClass::ClockDrift,
             Self::ClockOffset { .. } => FaultClass::ClockOffset,
             Self::ClockStep { .. } => FaultClass::ClockStep,
@@ -522,6 +565,8 @@ impl Fault {
             Self::LeaseDrift { .. } => FaultClass::LeaseDrift,
             Self::ClockStrobe { .. } => FaultClass::ClockStrobe,
             Self::SlowCpu { .. } => FaultClass::SlowCpu,
+            Self::Stutter { .. } => FaultClass::Stutter,
+            Self::Aim(aim) => aim.class(),
             Self::KillTogether { .. } => FaultClass::KillTogether,
             Self::Wipe { .. } => FaultClass::Wipe,
             Self::Shortage { .. } => FaultClass::Shortage,
@@ -550,12 +595,14 @@ impl Fault {
             | Self::ApplyReadError { member }
             | Self::RowRot { member }
             | Self::JournalRot { member, .. }
+            | Self::LoseSync { member, .. }
             | Self::ClockDrift { member, .. }
             | Self::ClockOffset { member, .. }
             | Self::ClockStep { member, .. }
             | Self::ClockStrobe { member, .. }
             | Self::Transfer { target: member, .. }
             | Self::SlowCpu { member, .. }
+            | Self::Stutter { member, .. }
             | Self::Wipe { member, .. }
             | Self::Shortage { member, .. }
             | Self::Mislay { member, .. }
@@ -652,9 +699,18 @@ pub struct Schedule {
     /// An operator changes users and roles, and enables and disables authentication, while clients continue.
     #[serde(default, skip_serializing_if = "is_false")]
     pub authenticates: bool,
+    /// The run ends with a measurement of latencies. See [`crate::checks::latency`].
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub measures_latency: bool,
     /// The mutant that this schedule finds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mutant: Option<String>,
+    /// Set only while [`crate::story::odds`] repeats a run.
+    #[serde(skip)]
+    pub redraw: Option<Redraw>,
+    /// The run ends at this time. Set only while a failing run is repeated many times.
+    #[serde(skip)]
+    pub horizon: Option<Nanos>,
     /// Clients execute `steps` and nothing else.
     #[serde(default, skip_serializing_if = "is_false")]
     pub scripted: bool,

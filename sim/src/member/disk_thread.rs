@@ -1,6 +1,7 @@
 //! A member's WAL thread: executes the disk operations of the log half, and reports failures to it.
 
 use crate::checks::invariants::Checker;
+use crate::checks::repair::Repair;
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::world::{Event, Phase, World};
 use crate::faults::schedule::FaultClass;
@@ -36,7 +37,8 @@ impl World {
         let proves = process.reported_at_flush;
         let holds = (process.log.status().term, process.log.consensus().last());
         let written = std::mem::replace(&mut process.written, holds);
-        let carries = Carries { hard_state: holds.0 != written.0, entries: holds.1 != written.1 };
+        let release = ops.iter().any(|op| matches!(op, WalOp::Remove { .. } | WalOp::Recycle { .. }));
+        let carries = Carries { hard_state: holds.0 != written.0, entries: holds.1 != written.1, release };
         process.writes.push_back(DiskWrite {
             number,
             carries,
@@ -81,11 +83,12 @@ impl World {
             self.fault_counters.mattered(FaultClass::DiskFull);
             return self.fail_disk(member, 500 * MILLISECOND);
         }
-        let mut time = host.disk_rng.long_tail(200_000, 6 * MILLISECOND);
+        let mut time = host.disk_rng.long_tail(200_000, 6 * MILLISECOND) + self.measurement.sync_delay();
         for (_, most) in &host.slow {
             time += host.disk_rng.long_tail(*most / 4, *most);
             write.slowed = true;
         }
+        time += std::mem::take(&mut host.stall);
         process.disk_busy = true;
         let incarnation = host.incarnation;
         let death = host.kill_at_write.take().map(|down| (host.disk_rng.below(time), down));
@@ -93,6 +96,7 @@ impl World {
             self.fault_counters.mattered(FaultClass::Kill);
             self.after(at, Event::Die { member, incarnation, down });
         }
+        time += self.aim_at_sync(member);
         self.after(time, Event::DiskDone { member, incarnation });
     }
 
@@ -135,6 +139,9 @@ impl World {
             process.ends.extend(write.end.map(|end| (write.number, end)));
             self.checks.on_durable(member, write.number);
             self.send_to_log_half(member, LogInput::Wal(WalDone::Durable(write.number)));
+            if let Some(down) = self.members[member].lose_sync_at_release.take_if(|_| write.carries.release) {
+                self.lose_newest_sync(member, down);
+            }
         }
         self.pump_disk(member);
     }
@@ -153,9 +160,25 @@ impl World {
         let mut bytes = host.disk.read(segment, offset, length);
         if self.parameters.fails_log_reads && self.phase == Phase::Chaos && host.rng.permille(FAILED_READS) {
             bytes.truncate(host.rng.below(bytes.len() as u64) as usize);
-            host.has_failed_log_read = true;
+            host.process.as_mut().expect("runs").failed_reads.insert(segment);
             self.fault_counters.fired(FaultClass::ReadError);
         }
         self.send_to_log_half(member, LogInput::Wal(WalDone::Read { segment, offset, bytes }));
+    }
+
+    /// A member reports a damaged segment. Only a fault in this very segment explains that.
+    pub(crate) fn on_log_damaged(&mut self, member: usize, segment: SegmentId) {
+        let host = &mut self.members[member];
+        let process = host.process.as_mut().expect("runs");
+        process.repairs.entry(segment).or_insert(Repair::new(process.log.consensus().last().index));
+        if host.disk.rotten().any(|rotten| rotten == segment) {
+            self.fault_counters.mattered(FaultClass::LogRot);
+        } else if process.failed_reads.contains(&segment) {
+            self.fault_counters.mattered(FaultClass::ReadError);
+        } else {
+            self.checks.report(Checker::Health, || {
+                format!("member {member} finds segment {segment} damaged, although it has no flipped bit")
+            });
+        }
     }
 }
