@@ -93,7 +93,8 @@ impl Summary {
             let percent = 100.0 * mattered as f64 / self.seeds.max(1) as f64;
             let _ = writeln!(
                 text,
-                "{class:<12} {fired:>8} {seeds:>12} {mattered:>8} {percent:>5.1} %   {}",
+                "{:<12} {fired:>8} {seeds:>12} {mattered:>8} {percent:>5.1} %   {}",
+                class.to_string(),
                 class.mattered_means()
             );
         }
