@@ -1,7 +1,7 @@
 //! Reads for people who explore the store: folders with their sizes, a search, the history of a key, leases
 //! and lock queues. The web console shows them.
 //!
-//! Each read returns one page with a named bound, and the place at which the next page begins. It sees only
+//! Each read returns one bounded page and, except for lock queues, the start of the next page. It sees only
 //! keys that its caller may read with the API: other keys are neither returned nor counted.
 
 mod folder;

@@ -6,7 +6,7 @@ const TOKEN = 'quorate-token';
 const TIMEOUT_MS = 30_000;
 
 export class ApiError extends Error {
-  /** @param {number} status Of HTTP; 0 if the member did not answer. @param {string} message */
+  /** @param {number} status HTTP status; 0 without a response. @param {string} message */
   constructor(status, message) {
     super(message);
     this.status = status;
@@ -131,7 +131,7 @@ export function explain(error) {
   if (message.startsWith('CommonName')) {
     return {
       title: 'The certificate of this browser names a user',
-      next: 'As in etcd, only gRPC accepts that. Use a certificate without a common name, and a password.',
+      next: 'Only gRPC accepts a common name. Use a certificate without one, and log in with a password.',
     };
   }
   return { title: 'The member rejected the request', next: message };

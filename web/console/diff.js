@@ -7,7 +7,7 @@ import { empty } from './widgets.js';
 
 /** Unchanged lines that are shown around a change. */
 const CONTEXT_LINES = 3;
-/** Size of the table of common subsequences. Above it, the changed part is shown as replaced as a whole. */
+/** Size of the table of common subsequences. Above it, the diff replaces the whole changed part. */
 const CELLS_MAX = 4_000_000;
 const LINES_SHOWN_MAX = 4000;
 

@@ -2,6 +2,8 @@
 
 const STRICT = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 const NUMBERS = new Intl.NumberFormat('en');
+/** The member of an alarm that concerns the whole cluster. */
+export const NO_MEMBER = '0';
 /** Bytes that become a string with one call; a call with millions of arguments would fail. */
 const PIECE_BYTES = 8192;
 const PREVIEW_BYTES = 120;

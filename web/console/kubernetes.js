@@ -113,13 +113,13 @@ const MESSAGES = {
   RoleRef: '1 apiGroup,2 kind,3 name',
 };
 
-/** Fields that are read of one value. A value with more is shown as bytes. */
+/** Maximum number of fields in one value. A value with more is shown as bytes. */
 const FIELDS_MAX = 30_000;
 let fieldsLeft = 0;
 
 /** @typedef {bigint | Bytes} Wire */
 
-/** The fields of a message with their numbers. Throws if the bytes are no protobuf. @param {Wire} bytes */
+/** The fields of a message with their numbers. Throws if the bytes are not protobuf. @param {Wire} bytes */
 function fields(bytes) {
   if (typeof bytes !== 'string') throw new Error('a number instead of a message');
   let at = 0;
@@ -166,7 +166,7 @@ function untyped(wire, depth) {
   try {
     if ((text === null || wire.startsWith('\n')) && depth < DEPTH_MAX) return message(wire, '', depth);
   } catch {
-    // The bytes are no message.
+    // The bytes are not a message.
   }
   return text ?? `base64:${btoa(wire)}`;
 }
@@ -202,7 +202,7 @@ function message(bytes, described, depth) {
 }
 
 /**
- * Returns the fields of the object, or `null` if the bytes are no object of Kubernetes.
+ * Returns the fields of the object, or `null` if the bytes are not a Kubernetes object.
  * @param {Bytes} bytes
  */
 export function decodeKubernetes(bytes) {

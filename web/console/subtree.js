@@ -161,7 +161,7 @@ export async function importKeys(prefix, file, session) {
       }));
       const stop = (/** @type {string} */ reason) => {
         const done = `At least ${number(progress.value)} of ${count(changed.length, 'key')} were imported`;
-        throw new Error(`${reason}. ${done}. Import the file again for the others.`);
+        throw new Error(`${reason}. ${done}. Import the file again to add the remaining keys.`);
       };
       const { succeeded } = await post('v3/kv/txn', { compare, success }).catch((error) =>
         stop(error.message),

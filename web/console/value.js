@@ -1,11 +1,11 @@
-// A value as text, JSON, YAML, hexadecimal or an object of Kubernetes.
+// A value as text, JSON, YAML, hexadecimal or a Kubernetes object.
 
 import { fill, h } from './dom.js';
 import { hexByte, size, toText } from './format.js';
 import { decodeKubernetes } from './kubernetes.js';
 import { button, muted } from './widgets.js';
 
-/** Longer texts are shown without colours, and longer values in hexadecimal only up to this size. */
+/** Above this size, text is not coloured and the hexadecimal view is truncated. */
 const COLOURED_BYTES_MAX = 128 << 10;
 const STRING = /"(?:[^"\\]|\\.)*"/.source;
 

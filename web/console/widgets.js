@@ -67,7 +67,7 @@ export function logOut() {
   location.reload();
 }
 
-/** An error with the way on. @param {unknown} error @param {() => unknown} [retry] */
+/** An error with its next step. @param {unknown} error @param {() => unknown} [retry] */
 export function problem(error, retry) {
   const { title, next, isDenied } = explain(error);
   const wayOn = isDenied ? button('Log in as another user', logOut) : retry && button('Try again', retry);
@@ -121,7 +121,7 @@ export function bar(...parts) {
   return h('svg', { class: 'bar', 'aria-hidden': 'true' }, rects);
 }
 
-/** Links between the forms of a page. @param {string} label @param {[string, string, boolean][]} links */
+/** Links between the views of a page. @param {string} label @param {[string, string, boolean][]} links */
 export const tabs = (label, links) =>
   h(
     'nav',

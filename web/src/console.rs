@@ -40,7 +40,7 @@ impl Console {
 
 pub(crate) fn configure<B: Backend>(config: &mut ServiceConfig, service: &Service<B>) {
     let options = service.server.options();
-    // Without the gateway, the operator wants no keys to be read over HTTP/1.1.
+    // An operator who disables the gateway does not want keys served over HTTP/1.1.
     if !(options.console && options.gateway) {
         return;
     }

@@ -34,7 +34,7 @@ pub enum Child {
 /// One page of the children of a prefix.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Folder {
-    /// Of the whole scope.
+    /// The size of the whole scope, not only of this page.
     pub size: Size,
     /// In ascending order.
     pub children: Vec<Child>,

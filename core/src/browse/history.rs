@@ -15,7 +15,7 @@ pub struct Change {
     pub revision: Revision,
     /// 0 if the key was deleted.
     pub version: i64,
-    /// Of the encoded key with its value.
+    /// The encoded size of the key and its value.
     pub bytes: u64,
     pub lease: LeaseId,
 }

@@ -90,7 +90,7 @@ impl<R: StateReader> View<R> {
             if let Some(name) = queue_name(key, lease) {
                 by_name.entry(name).or_default().push(key);
             }
-            // One more name than fits tells that the page is cut.
+            // Keep one extra name to detect that the page is truncated.
             if by_name.len() > PAGE_ENTRIES_MAX + 1 {
                 by_name.pop_last();
             }

@@ -31,7 +31,7 @@ const VALUES_AT_ONCE: usize = 64;
 /// Bytes of a value that are returned, of which a quarter lies before the match.
 const EXCERPT_BYTES: usize = 160;
 
-/// The place at which a search continues. Every value is safe to use, so clients may keep it.
+/// The place at which a search continues. A forged cursor is harmless, so clients may hold it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SearchCursor {
     revision: Revision,
@@ -99,7 +99,7 @@ struct Search<'a, R: StateReader> {
     in_values: bool,
     find: &'a mut dyn FnMut(&[u8]) -> Option<usize>,
     matches: Vec<Match>,
-    /// Of the keys in `matches`.
+    /// The total size of the keys in `matches`.
     key_bytes: usize,
     work: usize,
 }

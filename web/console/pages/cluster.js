@@ -2,7 +2,7 @@
 
 import { post } from '../api.js';
 import { h } from '../dom.js';
-import { count, duration, memberName, number, size } from '../format.js';
+import { count, duration, memberName, NO_MEMBER, number, size } from '../format.js';
 import { ask, badge, bar, button, callout, code, facts, heading, muted, notify } from '../widgets.js';
 
 /** Shares of the quota from which the size is shown as a warning and as a danger. */
@@ -23,7 +23,9 @@ export function cluster(page) {
         cluster.alarms.map(({ alarm, member, reason, next_step }) =>
           callout(
             'bad',
-            `Alarm ${alarm}, raised for ${memberName(session, member)}`,
+            member === NO_MEMBER
+              ? `Alarm ${alarm}`
+              : `Alarm ${alarm}, raised for ${memberName(session, member)}`,
             h('p', {}, reason),
             h(
               'p',
@@ -179,7 +181,7 @@ function details({ id, lag }, status, { members }, session) {
       [
         'Digest',
         status.is_diverged
-          ? h('span', { class: 'bad' }, 'differs; being repaired')
+          ? h('span', { class: 'bad' }, 'diverged; being repaired')
           : agreed_index
             ? ['agrees', muted(` · at index ${number(agreed_index)}`)]
             : muted('not compared yet'),
@@ -197,10 +199,6 @@ function moveLeader({ id, name }) {
     await post('console/api/move-leader', { target: id });
     notify(`${name} is the leader now.`);
   };
-  const body = h(
-    'p',
-    {},
-    'The leader hands over once this member has all entries. Writes wait for a moment.',
-  );
+  const body = h('p', {}, `The leader hands over once ${name} has all entries. Writes wait for a moment.`);
   return ask({ title: `Make ${name} the leader?`, body, confirm: 'Move the leader', act });
 }

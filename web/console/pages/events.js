@@ -3,7 +3,7 @@
 
 import { post } from '../api.js';
 import { h } from '../dom.js';
-import { clock, count, duration, memberName } from '../format.js';
+import { clock, count, duration, memberName, NO_MEMBER } from '../format.js';
 import { Timeline } from '../timeline.js';
 import { badge, heading, section, table } from '../widgets.js';
 
@@ -89,7 +89,7 @@ function terms(seen, now) {
 }
 
 /**
- * The times in which any member could not reach another.
+ * The periods in which a member was unreachable from at least one peer.
  * @param {Seen[]} seen
  * @param {number} now
  * @param {Name} name
@@ -137,6 +137,7 @@ function distinct(seen) {
 /** @param {Seen} event @param {Name} name @returns {Mark | undefined} */
 function mark(event, name) {
   const { at_ms: at, seenBy, member, alarm, took_ms } = event;
+  const alarmed = member === NO_MEMBER ? seenBy : member;
   /** @type {(lane: string, tone: Mark['tone'], label: string, detail: string) => Mark} */
   const of = (lane, tone, label, detail) => ({ lane, at, tone, label, detail });
   switch (event.kind) {
@@ -151,9 +152,9 @@ function mark(event, name) {
     case 'member_removed':
       return of(member, 'warn', 'removed', 'Removed from the cluster.');
     case 'alarm_raised':
-      return of(member, 'bad', `alarm ${alarm}`, 'The alarm was raised.');
+      return of(alarmed, 'bad', `alarm ${alarm}`, 'The alarm was raised.');
     case 'alarm_cleared':
-      return of(member, 'good', `${alarm} disarmed`, 'The alarm was disarmed.');
+      return of(alarmed, 'good', `${alarm} disarmed`, 'The alarm was disarmed.');
     case 'state_damaged':
       return of(seenBy, 'bad', 'state damaged', 'Asked another member for a correct state.');
     case 'snapshot_installed':
@@ -165,7 +166,7 @@ function mark(event, name) {
             seenBy,
             'warn',
             'snapshot aborted',
-            `${name(member)} stopped receiving after ${duration(took_ms)}.`,
+            `The transfer to ${name(member)} was aborted after ${duration(took_ms)}.`,
           );
     case 'slow_requests':
       return of(

@@ -27,7 +27,7 @@ const LOCKS = {
   none: 'No lock is held',
   lead: 'The first client holds the lock. The others wait in the order of their arrival.',
   command: 'quorate lock NAME -- COMMAND',
-  consequence: 'The client loses its place, but may keep running.',
+  consequence: 'The client is removed from the queue, but may keep running.',
 };
 const ELECTIONS = {
   name: 'elections',
@@ -35,7 +35,7 @@ const ELECTIONS = {
   hasValues: true,
   first: 'leader',
   none: 'No election has a candidate',
-  lead: 'The first candidate leads. The others follow it in the order of their arrival.',
+  lead: 'The first candidate leads. The others wait in the order of their arrival.',
   command: 'quorate elect NAME VALUE -- COMMAND',
   consequence: LOCKS.consequence,
 };
@@ -57,13 +57,13 @@ function queuesOf(page, kind) {
     const queues = locks.filter(({ keys }) => Boolean(keys[0]?.has_value) === kind.hasValues);
     const values = await valuesOf(kind.hasValues ? queues : [], page);
     return [
-      is_cut && callout('warn', 'Not all of them are shown', 'Enter the start of a name to see the others.'),
+      is_cut && callout('warn', 'The list is incomplete', 'Enter the start of a name to narrow the list.'),
       queues.length === 0 &&
         empty(
           kind.none,
-          'They appear here while ',
+          `${kind.title} appear here while `,
           code(kind.command),
-          ' runs, or a client that uses etcd’s locks and elections.',
+          ' runs, or while a client uses etcd’s lock or election API.',
         ),
       queues.map((queue) =>
         section(h('span', { class: 'mono' }, printable(atob(queue.name))), [

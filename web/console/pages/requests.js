@@ -36,7 +36,7 @@ function phases({ phases, took_ms, kind }) {
 export function requests(page) {
   const lead =
     `Requests to ${memberName(page.session, page.session.member)} since its start. ` +
-    'Each member has its own.';
+    'Other members list their own requests.';
   return [
     heading('Requests', lead),
     page.live(async () => {

@@ -18,7 +18,7 @@ const address = (path) => link('v2', { path: path.replace(/^\//, '') });
 
 /** @param {string} path @param {AbortSignal} signal @returns {Promise<V2Node>} */
 async function get(path, signal) {
-  // The browser would resolve these parts, and so leave the v2 API.
+  // Drop "." and "..": the browser would resolve them to a path outside the v2 API.
   const parts = path
     .split('/')
     .filter((part) => !/^\.{0,2}$/.test(part))

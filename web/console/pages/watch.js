@@ -81,7 +81,7 @@ export function watch(page) {
         : seen.length > 0
           ? empty(
               'No change matches the filter',
-              `It sees the last ${number(seen.length)} changes, and the first KiB of each value.`,
+              `It searches the last ${number(seen.length)} changes, and the first KiB of each value.`,
             )
           : empty(
               'No changes yet',
@@ -136,7 +136,7 @@ export function watch(page) {
           callout(
             'warn',
             `The changes before revision ${number(compact_revision)} are compacted`,
-            'This page may have missed some. Resume continues with the oldest change that is kept.',
+            'This page may have missed changes. Press Resume to continue from the oldest one left.',
           ),
         );
         next = Number(compact_revision);

@@ -22,8 +22,8 @@ use std::{
     time::Duration,
 };
 
-/// Events that are kept. As many periods with slow requests are kept apart from them, so that clients cannot
-/// displace an election.
+/// Maximum number of events. Periods with slow requests have a separate queue of this size, so they cannot
+/// evict an election.
 const EVENTS_MAX: usize = 1_024;
 /// Slow requests within this time form one event.
 const SLOW_PERIOD_MS: u64 = 10_000;
@@ -151,7 +151,7 @@ impl Observations {
         push(&mut recent.events, TimedEvent { at_ms: now_ms(), event }, EVENTS_MAX);
     }
 
-    /// From now on, changes of the state are events. Before, they may be old ones that are applied again.
+    /// Starts recording state changes as events. Earlier changes may be replayed from the log.
     pub fn mark_current(&self) {
         self.0.is_current.store(true, Relaxed);
     }

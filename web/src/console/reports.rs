@@ -28,7 +28,7 @@ use tokio::{sync::Mutex, time::timeout};
 const REPORT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Time for the answer of the leader, which waits until its successor is elected.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Reports are reused for this time, so the traffic between members does not grow with the browsers.
+/// Reports are reused for this time, so the traffic between members does not grow with the open pages.
 const REPORTS_FRESH: Duration = Duration::from_millis(500);
 
 /// Sends a question to the member at these peer URLs. Returns its answer, or the reason why there is none.
@@ -111,7 +111,7 @@ pub(super) async fn gather<B: Backend>(service: &Service<B>, with_events: bool) 
     gathered
 }
 
-/// Moves events by the least difference between the clocks that explains the time of the report.
+/// Shifts events by the smallest clock offset that puts the report between request and response.
 fn on_own_clock(mut report: Report, asked_ms: u64, answered_ms: u64) -> Report {
     let own_ms = report.now_ms.clamp(asked_ms, answered_ms.max(asked_ms));
     for event in &mut report.events {

@@ -33,7 +33,7 @@ const SEARCH_NICENESS: i32 = 10;
 /// The format of cursors.
 const CURSOR_VERSION: u8 = 1;
 
-/// Slices take turns: one runs at a time, after the pause that the one before has earned.
+/// One slice runs at a time, after a pause in proportion to the processor time of the previous slice.
 #[derive(Debug, Default)]
 pub(super) struct SearchTurns(Mutex<Turn>);
 
@@ -91,12 +91,12 @@ pub(super) async fn slice<B: Backend>(service: Service<B>, request: SearchReques
     Ok(WithPermit { response, permit })
 }
 
-/// The time from the begin of a slice that used `cpu` to the begin of the next one.
+/// The time from the start of a slice that used `cpu` to the start of the next one.
 fn period(cpu: Duration, processors: usize) -> Duration {
     cpu * 100 / SEARCH_CPU_PERCENT.saturating_mul(u32::try_from(processors).unwrap_or(u32::MAX))
 }
 
-/// Runs `work` on a thread that gives way to the member's other threads. Returns the processor time of that
+/// Runs `work` on a thread with a lower priority than the other threads. Returns the processor time of that
 /// thread, too: the elapsed time would include the time of the others.
 fn in_background<T: Send>(work: impl FnOnce() -> T + Send) -> Result<(T, Duration), RequestError> {
     let run = || {

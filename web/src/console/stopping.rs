@@ -4,7 +4,7 @@ use super::{json::HexId, reports::Gathered};
 use quorate_core::{entry::Configuration, types::MemberId};
 use serde::Serialize;
 
-/// A member that has applied this many entries less than the leader has committed is not counted on. Reports
+/// A member that lags more than this many entries behind the leader's commit index is not ready. Reports
 /// are taken at slightly different times, so a member of a busy cluster always seems a little behind.
 const LAG_ENTRIES_MAX: u64 = 5_000;
 
@@ -18,13 +18,13 @@ pub(super) struct Verdict {
 pub(super) struct Health<'a> {
     pub configuration: &'a Configuration,
     pub reports: &'a Gathered,
-    /// The member that has this configuration.
+    /// The member that serves the request.
     pub asked: MemberId,
     pub name: &'a dyn Fn(MemberId) -> String,
 }
 
 impl Health<'_> {
-    /// The member that says that it leads, in the highest term, with its commit index.
+    /// The member that reports itself as leader in the highest term, with its commit index.
     pub fn leader(&self) -> Option<(MemberId, u64)> {
         let answered = self.reports.iter().filter_map(|(id, report)| Some((*id, report.as_ref().ok()?)));
         let leaders = answered.filter(|(id, report)| report.leader == Some(HexId(*id)));
@@ -38,7 +38,7 @@ impl Health<'_> {
             return verdict(false, "The voters are changing. Wait until the change has ended.");
         }
         let Some((leader, commit_index)) = self.leader() else {
-            return verdict(false, "No leader answers. The cluster needs every member to elect one.");
+            return verdict(false, "No leader answers. Stop no member until a leader is elected.");
         };
         if let Some(problem) = self.problem(self.asked, leader, commit_index) {
             return verdict(false, &format!("{} {problem}. Ask another member.", (self.name)(self.asked)));
@@ -79,7 +79,7 @@ impl Health<'_> {
     fn problem(&self, member: MemberId, leader: MemberId, commit_index: u64) -> Option<&'static str> {
         match self.reports.get(&member) {
             None | Some(Err(_)) => Some("does not answer"),
-            Some(Ok(report)) if report.is_diverged => Some("waits for a correct state"),
+            Some(Ok(report)) if report.is_diverged => Some("is being repaired"),
             Some(Ok(report)) if report.leader != Some(HexId(leader)) => Some("does not follow the leader"),
             Some(Ok(report)) => (commit_index.saturating_sub(report.applied_index) > LAG_ENTRIES_MAX)
                 .then_some("is far behind"),
@@ -153,7 +153,7 @@ mod tests {
         );
         assert_eq!(
             verdict(2, |report| Ok(Report { is_diverged: true, ..report })),
-            refused("waits for a correct state")
+            refused("is being repaired")
         );
     }
 }

@@ -98,7 +98,7 @@ pub(super) struct AccessRequest {
 }
 request!(AccessRequest, "access", changes: false, |request, subject| subject.about("user", &request.user));
 
-/// Says whether a user may read and write a key while authentication is enabled, and by which rule.
+/// Returns whether a user may read and write a key while authentication is enabled, and by which rule.
 pub(super) async fn explain<B: Backend>(service: Service<B>, request: AccessRequest, call: Call) -> Served {
     let (view, permit) = page_view(&service, &call).await?;
     let auth = view.auth();
