@@ -8,7 +8,7 @@ import { coordinate, fill } from './data.js';
 import { base64, call, get, put, settings, stopCommands, until } from './members.js';
 
 const LOAD_BYTES_MAX = 200_000;
-const IDLE_MS = 4000;
+const IDLE_MS = 6000;
 
 /** Processor time of the threads of all members. */
 function membersMs() {
@@ -72,7 +72,7 @@ export const claims = {
     assert.ok(bytes > 0 && bytes < LOAD_BYTES_MAX);
   },
 
-  async 'an idle page sends two requests in two seconds'() {
+  async 'an idle page sends two requests in three seconds'() {
     const [alone] = await idlePercent(membersMs);
     const page = await open('cluster');
     await sees(page, 'Healthy');
@@ -88,7 +88,7 @@ export const claims = {
     console.log(
       `percent of a processor: page ${ofPage}, three members ${ofMembers}, without the page ${alone}`,
     );
-    assert.ok(requests <= (Date.now() - begun) / 1000 + 2, `${requests} requests`);
+    assert.ok(requests <= (Date.now() - begun) / 1500 + 2, `${requests} requests`);
   },
 
   async 'a follower moves the leader'() {

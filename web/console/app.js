@@ -16,7 +16,7 @@ import { v2 } from './pages/v2.js';
 import { watch } from './pages/watch.js';
 import { ask, button, callout, field, input, logOut, muted, problem } from './widgets.js';
 
-const REFRESH_MS = 2000;
+const REFRESH_MS = 3000;
 
 /** @type {Record<string, {title: string, show: (page: Page) => Content, group?: string, under?: string}>} */
 const PAGES = {
