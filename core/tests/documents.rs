@@ -100,11 +100,11 @@ fn links_between_documents_lead_somewhere() {
             let (file, heading) = link.split_once('#').unwrap_or((link, ""));
             let target = root().join(&path).parent().expect("a folder").join(file);
             let target = if file.is_empty() { root().join(&path) } else { target };
-            let Ok(found) = (if target.is_dir() { Ok(String::new()) } else { fs::read_to_string(&target) })
-            else {
+            let Ok(found) = (if target.is_dir() { Ok(Vec::new()) } else { fs::read(&target) }) else {
                 wrong.push(format!("{path}: {link}"));
                 continue;
             };
+            let found = String::from_utf8_lossy(&found);
             let mut headings = prose(&found)
                 .filter(|line| line.starts_with('#'))
                 .map(|line| anchor(line.trim_start_matches('#')));
