@@ -122,7 +122,8 @@ impl Compactor {
     /// client would wait until the next write.
     pub fn finished(&self, compacted: Revision) -> Revision {
         let done = if planted(Mutant::FinishCompactionEarly) { self.compacted_to } else { self.retired };
-        done.max(self.opened).main.next().min(compacted)
+        // A slice may end inside a revision, which then still has old rows.
+        after(done.max(self.opened)).main.min(compacted)
     }
 
     pub fn check_invariants<R: StateReader>(&self, store: &Store<R>) {
@@ -152,4 +153,21 @@ fn end(compacted: Revision) -> RevisionId {
 
 const fn last_change_of(revision: Revision) -> RevisionId {
     RevisionId { main: revision, sub: u32::MAX }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_compaction_is_not_finished_while_a_part_of_its_last_revision_remains() {
+        let finished = |sub| {
+            let mut compactor = Compactor::new(UNCOMPACTED);
+            compactor.compacted_to = RevisionId { main: Revision(7), sub };
+            compactor.on_batch(BatchNumber(1));
+            compactor.on_synced(BatchNumber(1));
+            compactor.finished(Revision(8))
+        };
+        assert_eq!([finished(10), finished(u32::MAX)], [Revision(7), Revision(8)]);
+    }
 }
