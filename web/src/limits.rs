@@ -1,17 +1,17 @@
 //! Bounds on memory and open RPCs: of the process, of each client and of each connection.
 
 pub(crate) mod budget;
+pub(crate) mod bulk;
 pub(crate) mod client;
 pub(crate) mod connection;
-mod large_writes;
 pub(crate) mod permit;
 pub(crate) mod refusals;
 pub(crate) mod timeout;
 
 use crate::options::{Options, SNAPSHOTS_MAX};
 use budget::ByteBudget;
+use bulk::Bulk;
 use client::{Client, ClientId, Clients, ConnectedClient};
-use large_writes::LargeWrites;
 use refusals::Refusals;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
@@ -19,7 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 /// A partly received request must end within [`Options::receive_timeout`], or receive at least this many
 /// bytes in that time.
 pub(crate) const PROGRESS_BYTES: usize = 16 << 10;
-/// Long reads that run at once. The other processors stay free for small requests.
+/// Reads that search many keys and run at once. The other processors stay free for small requests.
 const LONG_READS_AT_ONCE: usize = 1;
 
 /// Bounds of the process, which all its connections share.
@@ -32,7 +32,7 @@ pub(crate) struct Limits {
     pub received: ByteBudget,
     /// One permit for each RPC that may still be opened.
     pub streams: Arc<Semaphore>,
-    pub large_writes: LargeWrites,
+    pub bulk: Bulk,
     pub refusals: Refusals,
     clients: Clients,
     snapshots: Arc<Semaphore>,
@@ -61,7 +61,7 @@ impl Limits {
             responses: ByteBudget::new(options.response_bytes),
             received: ByteBudget::new(options.received_bytes),
             streams: Arc::new(Semaphore::new(options.streams)),
-            large_writes: LargeWrites::new(),
+            bulk: Bulk::new(),
             refusals: Refusals::default(),
             clients: Clients::default(),
             snapshots: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),

@@ -10,6 +10,7 @@ use crate::{
     backend::{Backend, Consistency, Context, Source, Status},
     events::WRONG_TOKEN,
     limits::{
+        bulk::Turn,
         client::Client,
         connection::Connection,
         permit::{Progress, ResponsePermit},
@@ -34,7 +35,6 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tokio::sync::OwnedSemaphorePermit;
 
 /// A backend with the shared state of the client API.
 #[derive(Clone, Debug)]
@@ -251,7 +251,7 @@ impl<B: Backend> Service<B> {
         };
         let _share = client.map(share).transpose()?;
         let mut timing = self.time(RequestKind::of(&command), KeyPrefix::of_command(&command), call);
-        let _turn = match self.server.limits().large_writes.must_wait(bytes) {
+        let _turn = match self.server.limits().bulk.must_wait(bytes) {
             true => Some(Box::pin(self.large_write_turn(bytes, call)).await?),
             false => None,
         };
@@ -266,12 +266,8 @@ impl<B: Backend> Service<B> {
     }
 
     /// A write that does not get its turn in time is never proposed.
-    async fn large_write_turn(
-        &self,
-        bytes: usize,
-        call: &Call,
-    ) -> Result<OwnedSemaphorePermit, RequestError> {
-        let (limit, turn) = (call.wait_limit(), self.server.limits().large_writes.turn(bytes));
+    async fn large_write_turn(&self, bytes: usize, call: &Call) -> Result<Turn<'_>, RequestError> {
+        let (limit, turn) = (call.wait_limit(), self.server.limits().bulk.write_turn(bytes));
         let error = if limit < BUDGET_WAIT {
             RequestError::TimedOut
         } else {

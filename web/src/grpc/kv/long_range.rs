@@ -78,7 +78,7 @@ impl<B: Backend> LongRange<B> {
             let reply = view.read_chunk(&mut chunks, SLICE_BYTES)?.unwrap_or_default();
             Ok((chunks, convert::range_response(None, reply).encode_to_vec()))
         };
-        let turn = self.service.server.limits().long_read().await;
+        let turn = self.service.server.limits().bulk.slice_turn().await;
         let (chunks, slice) = self.service.read(Arc::clone(&self.view), u64::MAX, read).await?;
         drop(turn);
         self.chunks = chunks;
