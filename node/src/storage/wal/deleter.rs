@@ -1,10 +1,14 @@
-//! Deletes released segments on a thread of its own. Freeing the blocks of one segment can take a tenth of a
-//! second, for example on a file system that is mounted with `discard`, and no write must wait for that.
+//! Deletes released segments on a thread of its own. Freeing the blocks of one segment can occupy the disk
+//! for a tenth of a second, for example on a file system that is mounted with `discard`. So the thread frees
+//! them in small steps, and the log is synced between two steps.
 
 use super::{WalError, failed};
+use crate::storage::durable::sync_directory;
 use std::{
     collections::VecDeque,
-    fs, io,
+    fs::{self, OpenOptions},
+    io,
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     sync::mpsc,
     thread::{self, JoinHandle},
@@ -13,6 +17,8 @@ use std::{
 
 /// With so many files to delete, the thread no longer pauses, so that it keeps up with the fastest writer.
 const PACED_FILES: usize = 32;
+/// Bytes that one step frees.
+const STEP_BYTES: u64 = 1 << 20;
 
 /// Queues files for the thread, which ends once this is dropped. The queue is bounded by the number of
 /// segments on the disk.
@@ -40,14 +46,58 @@ impl Deleter {
 fn run(queue: &mpsc::Receiver<PathBuf>) {
     let mut waiting = VecDeque::new();
     while let Some(path) = waiting.pop_front().or_else(|| queue.recv().ok()) {
-        let begun = Instant::now();
-        if let Err(error) = fs::remove_file(&path) {
-            tracing::warn!(target: "quorate", %error, path = %path.display(), "could not delete a released WAL segment");
-        }
         waiting.extend(queue.try_iter());
         if waiting.len() < PACED_FILES {
-            // The log gets the disk for half of the time.
-            thread::sleep(begun.elapsed());
+            // If this fails, the file is deleted in one step.
+            let _ = shrink(&path);
         }
+        if let Err(error) = fs::remove_file(&path) {
+            tracing::warn!(
+                target: "quorate", %error, path = %path.display(),
+                "could not delete a released WAL segment"
+            );
+        }
+    }
+}
+
+/// Empties a released segment step by step.
+fn shrink(path: &Path) -> io::Result<()> {
+    let file = OpenOptions::new().write(true).open(path)?;
+    let found = file.metadata()?;
+    // A second name may belong to a copy of the data directory.
+    if found.nlink() > 1 {
+        return Ok(());
+    }
+    // Otherwise a power failure could undo the rename, and leave a shortened segment in the log.
+    sync_directory(path.parent().unwrap_or(path))?;
+    for step in (0..found.len().div_ceil(STEP_BYTES)).rev() {
+        let begun = Instant::now();
+        file.set_len(step * STEP_BYTES)?;
+        // The log gets the disk for half of the time.
+        thread::sleep(begun.elapsed());
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_segment_is_emptied_unless_it_has_a_second_name() {
+        let directory = tempfile::tempdir().unwrap();
+        let [single, linked, copy] = ["a.wal", "b.wal", "copy"].map(|name| directory.path().join(name));
+        let length = 2 * STEP_BYTES + 1;
+        let [single_file, _] = [&single, &linked].map(|path| {
+            let file = fs::File::create(path).unwrap();
+            file.set_len(length).map(|()| file).unwrap()
+        });
+        fs::hard_link(&linked, &copy).unwrap();
+        let (deleter, thread) = Deleter::start().unwrap();
+        [single, linked].iter().for_each(|segment| deleter.delete(segment).unwrap());
+        drop(deleter);
+        thread.join().unwrap();
+        assert_eq!(fs::read_dir(&directory).unwrap().count(), 1);
+        assert_eq!([single_file.metadata(), copy.metadata()].map(|found| found.unwrap().len()), [0, length]);
     }
 }
