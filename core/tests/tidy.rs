@@ -14,8 +14,8 @@ const LINES_MAX: usize = 900;
 const LONG_FILES: [(&str, usize); 0] = [];
 
 /// Dependencies allowed in `core`: data structures and arithmetic, no I/O.
-const CORE_DEPENDENCIES: [&str; 7] =
-    ["bytes", "crc32c", "postcard", "rand_chacha", "rand_core", "serde", "serde_bytes"];
+const CORE_DEPENDENCIES: [&str; 8] =
+    ["arrayvec", "bytes", "crc32c", "postcard", "rand_chacha", "rand_core", "serde", "serde_bytes"];
 
 /// Each package with the packages that it must not depend on, directly or indirectly. The checker of
 /// histories stays independent of the product, and the product is built without the simulator.

@@ -1,5 +1,6 @@
 //! The versions of each key without their values. This is enough to count, compare and find keys.
 
+mod bound;
 mod history;
 mod leaf;
 #[cfg(test)]

@@ -16,14 +16,16 @@ pub use range::Range;
 use crate::mutant::{Mutant, planted};
 use crate::storage::Direction;
 use alloc::{sync::Arc, vec::Vec};
+use arrayvec::ArrayVec;
 use core::{
     borrow::Borrow,
     fmt,
     ops::{self, AddAssign},
 };
 
-/// Maximum children per inner node. Small, because a write after a clone copies a whole path.
-const INNER_MAX: usize = 16;
+/// Maximum children per inner node. Small, because a write after a clone copies a whole path, and changes the
+/// reference count of each child on it.
+const INNER_MAX: usize = 8;
 
 /// Totals over the entries of an interval.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -109,7 +111,8 @@ struct Inner<L: Leaf> {
     /// One between each two children: greater than every key on its left, and at most the smallest key on its
     /// right. Copies of the node share the bounds, because they rarely change.
     bounds: Arc<[L::Key]>,
-    children: Vec<Child<L>>,
+    /// Has room for one more child, which it holds until the node is split.
+    children: ArrayVec<Child<L>, { INNER_MAX + 1 }>,
 }
 
 impl<L: Leaf> Clone for Inner<L> {
@@ -120,7 +123,9 @@ impl<L: Leaf> Clone for Inner<L> {
             Node::Leaf(leaf) => Arc::strong_count(leaf),
             Node::Inner(inner) => Arc::strong_count(inner),
         };
-        core::hint::black_box(self.children.iter().map(count).sum::<usize>());
+        core::hint::black_box(
+            self.children.iter().map(count).sum::<usize>() + Arc::strong_count(&self.bounds),
+        );
         Self { bounds: Arc::clone(&self.bounds), children: self.children.clone() }
     }
 }
@@ -403,7 +408,6 @@ impl<L: Leaf> Node<L> {
             return (result, None);
         };
         inner.bounds = [&inner.bounds[..at], &[bound], &inner.bounds[at..]].concat().into();
-        inner.children.reserve_exact(1);
         inner.children.insert(at + 1, Child { sum: node.sum(), node });
         let length = inner.children.len();
         (result, (length > INNER_MAX).then(|| inner.split_off(split_point(length, below.is_last))))
@@ -515,7 +519,7 @@ impl<L: Leaf> Inner<L> {
     }
 
     fn split_off(&mut self, at: usize) -> Split<L> {
-        let right = Self { bounds: self.bounds[at..].into(), children: self.children.split_off(at) };
+        let right = Self { bounds: self.bounds[at..].into(), children: self.children.drain(at..).collect() };
         let bound = self.bounds[at - 1].clone();
         self.bounds = self.bounds[..at - 1].into();
         (bound, Node::Inner(Arc::new(right)))
@@ -545,7 +549,7 @@ impl<L: Leaf> Inner<L> {
             (Node::Inner(into), Node::Inner(from)) => {
                 let into = Arc::make_mut(into);
                 into.bounds = [&into.bounds[..], &self.bounds[left..=left], &from.bounds].concat().into();
-                into.children.extend_from_slice(&from.children);
+                into.children.extend(from.children.iter().cloned());
             }
             _ => unreachable!("neighbours have the same height"),
         }

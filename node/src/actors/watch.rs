@@ -10,16 +10,10 @@ use quorate_core::{
 };
 use quorate_web::backend::watch_stream::{HubRequest, ResponseSender};
 use std::{collections::HashMap, fmt, sync::Arc, time::Duration};
-use tokio::{
-    sync::{mpsc, watch},
-    time::timeout,
-};
+use tokio::sync::{mpsc, watch};
 
 /// Maximum number of queued requests of all streams of a worker.
 const HUB_REQUESTS: usize = 4_096;
-/// Interval at which a hub without streams receives the current state.
-const UNWATCHED_PAUSE: Duration = Duration::from_millis(100);
-
 /// Maximum pause after a turn. A longer turn means that the process was suspended.
 const REST_MAX: Duration = Duration::from_millis(20);
 
@@ -35,7 +29,10 @@ struct Client {
 
 /// The actor of a watch hub.
 pub struct HubActor {
-    hub: Hub<FjallReader>,
+    /// `None` while there are no streams. A hub keeps a state in memory, and freeing an old state here costs
+    /// several times as much as in the state half, whose processor still has it in its cache.
+    hub: Option<Hub<FjallReader>>,
+    limits: HubLimits,
     shared: Arc<Shared>,
     queue: Option<mpsc::Receiver<HubRequest>>,
     streams: HashMap<StreamId, Client>,
@@ -78,9 +75,9 @@ impl HubActor {
     #[must_use]
     pub fn start_here(shared: Arc<Shared>, limits: HubLimits) -> HubHandle {
         let (sender, queue) = mpsc::channel(HUB_REQUESTS);
-        let hub = Hub::new(limits, shared.view.borrow().clone(), shared.clock.now());
         Self {
-            hub,
+            hub: None,
+            limits,
             shared,
             queue: Some(queue),
             streams: HashMap::new(),
@@ -96,13 +93,17 @@ impl HubActor {
     }
 
     fn step(&mut self, input: HubInput<FjallReader>) {
-        self.hub.step(self.shared.clock.now(), input, &mut self.effects);
+        if let Some(hub) = &mut self.hub {
+            hub.step(self.shared.clock.now(), input, &mut self.effects);
+        }
     }
 
     fn take(&mut self, request: HubRequest) {
         match request {
             HubRequest::Open { stream, responses, full } => {
                 self.streams.insert(stream, Client { responses, full });
+                let Shared { view, clock, .. } = &*self.shared;
+                self.hub.get_or_insert_with(|| Hub::new(self.limits, view.borrow().clone(), clock.now()));
                 self.step(HubInput::Open(stream));
             }
             HubRequest::Stream(stream, request) => {
@@ -129,10 +130,12 @@ impl HubActor {
 
     /// Ends a batch of inputs: reads history, except during a pause, and sends the responses to the streams.
     fn flush(&mut self, ctx: &mut Context<Self>) {
-        self.is_watched.send_replace(!self.streams.is_empty());
+        let is_watched = !self.streams.is_empty();
+        self.is_watched.send_replace(is_watched);
+        let Some(hub) = self.hub.as_mut().filter(|_| is_watched) else { return self.drop_hub() };
         let now = self.shared.clock.now();
         if !self.pace.rests(now.monotonic) {
-            self.hub.flush(now, &mut self.effects);
+            hub.flush(now, &mut self.effects);
             self.pace.worked(now.monotonic, self.shared.clock.now().monotonic);
         }
         for HubEffect { stream, response } in self.effects.drain(..) {
@@ -144,17 +147,24 @@ impl HubActor {
         }
         for stream in self.touched.drain(..) {
             if let Some(client) = self.streams.get(&stream) {
-                let is_full = self.hub.is_over_budget(stream);
+                let is_full = hub.is_over_budget(stream);
                 client.full.send_if_modified(|full| std::mem::replace(full, is_full) != is_full);
             }
         }
-        self.shared.watches.are_behind(self.hub.behind(), &mut self.behind);
-        let (clock, deadline) = (self.shared.clock, self.hub.deadline().max(self.pace.rests_until));
+        self.shared.watches.are_behind(hub.behind(), &mut self.behind);
+        let (clock, deadline) = (self.shared.clock, hub.deadline().max(self.pace.rests_until));
         self.timer.arm(ctx, clock, deadline, |actor, ctx| {
             actor.timer.fired();
             actor.step(HubInput::Wake);
             actor.flush(ctx);
         });
+    }
+
+    fn drop_hub(&mut self) {
+        self.hub = None;
+        self.effects.clear();
+        self.touched.clear();
+        self.shared.watches.are_behind(0, &mut self.behind);
     }
 }
 
@@ -167,15 +177,14 @@ impl Actor for HubActor {
     }
 }
 
-/// The published states for a hub. A hub without streams receives them only occasionally: often enough to
-/// release old states, and without waking an idle worker for each write.
+/// The published states for a hub. A worker without streams is not woken for them.
 fn views(
     published: watch::Receiver<Arc<View<FjallReader>>>,
     is_watched: watch::Receiver<bool>,
 ) -> impl futures::Stream<Item = Arc<View<FjallReader>>> {
     futures::stream::unfold((published, is_watched), |(mut published, mut is_watched)| async move {
         // Returns at once if there are streams, or when the first one is opened.
-        let _ = timeout(UNWATCHED_PAUSE, is_watched.wait_for(|watched| *watched)).await;
+        is_watched.wait_for(|watched| *watched).await.ok()?;
         published.changed().await.ok()?;
         let view = published.borrow_and_update().clone();
         Some((view, (published, is_watched)))
@@ -229,6 +238,26 @@ mod tests {
             (0..).take_while(|number| hub.try_send(HubRequest::Close(StreamId(*number))).is_ok()).count();
         assert_eq!(accepted, HUB_REQUESTS);
         hub.send(HubRequest::Close(StreamId(0))).await.unwrap();
+    }
+
+    #[actix_rt::test]
+    async fn a_worker_keeps_a_state_only_while_it_has_streams() {
+        let directory = tempfile::tempdir().unwrap();
+        let shared = Shared::of_a_new_member(directory.path());
+        let holders = || Arc::strong_count(&shared.view.borrow());
+        let unwatched = holders();
+        let HubHandle(hub) = HubActor::start_here(Arc::clone(&shared), HubLimits::default());
+        for stream in [StreamId(1), StreamId(2)] {
+            assert_eq!(holders(), unwatched);
+            let (responses, mut receiver) = responses(&WatchMetrics::default());
+            hub.send(HubRequest::Open { stream, responses, full: watch::Sender::new(false) }).await.unwrap();
+            let create = WatchStreamRequest::Create(WatchRequest::default());
+            hub.send(HubRequest::Stream(stream, create)).await.unwrap();
+            assert!(receiver.recv().await.unwrap().created);
+            assert_eq!(holders(), unwatched + 1);
+            hub.send(HubRequest::Close(stream)).await.unwrap();
+            assert!(receiver.recv().await.is_none());
+        }
     }
 
     #[actix_rt::test]

@@ -11,6 +11,7 @@
 //! so they are stored outside it, in a shared [`Side`].
 
 use super::Key;
+use super::bound::Bound;
 use super::history::History;
 use super::version::{PACKED_BYTES_MAX, Run, Version};
 use crate::mutant::{Mutant, planted};
@@ -374,7 +375,7 @@ impl Clone for PackedLeaf {
 }
 
 impl Leaf for PackedLeaf {
-    type Key = Key;
+    type Key = Bound;
     type Entry<'a> = KeyRecord<'a>;
 
     const MAX: usize = KEYS_MAX;
@@ -391,8 +392,8 @@ impl Leaf for PackedLeaf {
         KeyRecord { leaf: self, at }
     }
 
-    fn key(&self, at: usize) -> Key {
-        self.entry(at).key()
+    fn key(&self, at: usize) -> Bound {
+        self.entry(at).key().into()
     }
 
     fn sum(&self, end: usize) -> Sum {
