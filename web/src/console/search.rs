@@ -18,6 +18,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::{
     num::NonZero,
+    sync::LazyLock,
     thread::{self, available_parallelism},
     time::Duration,
 };
@@ -30,6 +31,8 @@ use tokio::{
 const SEARCH_CPU_PERCENT: u32 = 5;
 /// A thread with this niceness gets a tenth of the time of a competing thread.
 const SEARCH_NICENESS: i32 = 10;
+/// Finding this number reads files of the control group.
+static PROCESSORS: LazyLock<usize> = LazyLock::new(|| available_parallelism().map_or(1, NonZero::get));
 /// The format of cursors.
 const CURSOR_VERSION: u8 = 1;
 
@@ -76,7 +79,7 @@ pub(super) async fn slice<B: Backend>(service: Service<B>, request: SearchReques
     let (slice, cpu) = service.read(view, u64::MAX, search).await?;
     let applied = service.backend.current().applied().index;
     if std::mem::replace(&mut turn.applied, applied) != applied {
-        turn.paused_until = Some(begun + period(cpu, available_parallelism().map_or(1, NonZero::get)));
+        turn.paused_until = Some(begun + period(cpu, *PROCESSORS));
     }
     let matches = slice
         .matches

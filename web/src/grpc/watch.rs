@@ -74,7 +74,7 @@ pub(crate) fn watch_responses<B: Backend>(
         stopping: service.server.stopping(),
         open: OpenWatches::begin(service.server.clone()),
     };
-    Ok(stream::unfold(Some(stream), WatchStream::next).boxed())
+    Ok(stream::unfold(Some(Box::new(stream)), WatchStream::next).boxed())
 }
 
 /// Responses of a stream on their way to the transport.
@@ -150,7 +150,10 @@ impl Drop for AbortOnDrop {
 }
 
 impl<B: Backend> WatchStream<B> {
-    async fn next(this: Option<Self>) -> Option<(Result<encoded::WatchResponse, Status>, Option<Self>)> {
+    /// The stream is boxed, because it moves in and out for each response.
+    async fn next(
+        this: Option<Box<Self>>,
+    ) -> Option<(Result<encoded::WatchResponse, Status>, Option<Box<Self>>)> {
         let mut this = this?;
         if this.taken_bytes > 0 {
             this.receiver.drained.add(std::mem::take(&mut this.taken_bytes));
@@ -162,14 +165,23 @@ impl<B: Backend> WatchStream<B> {
                 this.service.server.limits().refusals.add_status(&invalid_request.status, this.client);
                 return Some((Err(invalid_request.status), None));
             }
+            let is_stopping = *this.stopping.borrow();
             tokio::select! {
-                response = this.receiver.responses.recv() => {
+                // While responses wait, the later branches are not polled, which would cost more than a
+                // response.
+                biased;
+                failed = invalid_request(&mut this.invalid_request) => {
+                    (this.invalid_request, this.failed) = (None, failed);
+                }
+                response = this.receiver.responses.recv(), if !is_stopping => {
                     let Some(response) = response else {
                         return Some((Err(ApiError::from(RequestError::Stopped).into()), None));
                     };
                     this.taken_bytes = response.bytes();
                     this.created += u64::from(response.created);
-                    this.open.add(i64::from(response.created) - i64::from(response.canceled.is_some()));
+                    if response.created != response.canceled.is_some() {
+                        this.open.add(if response.created { 1 } else { -1 });
+                    }
                     if let Some(Canceled::TooManyWatches(limit)) = response.canceled {
                         this.service.server.limits().refusals.add(limit.limit(), this.client);
                     }
@@ -185,9 +197,6 @@ impl<B: Backend> WatchStream<B> {
                         }
                     }
                     return Some((Ok(message), Some(this)));
-                }
-                failed = invalid_request(&mut this.invalid_request) => {
-                    (this.invalid_request, this.failed) = (None, failed);
                 }
                 () = stopped(&mut this.stopping) => {
                     return Some((Err(ApiError::from(RequestError::Stopped).into()), None));
