@@ -104,10 +104,12 @@ use self::{
 use crate::command::{LeaderCounts, RaftStatus};
 use crate::lease::LeaseClockCounts;
 use crate::types::{
-    LocalRequestId, LogId, LogIndex, MemberId, Monotonic, Now, RequestId, Term, WallMs, WriteNumber,
+    LocalRequestId, LogId, LogIndex, MemberId, Monotonic, Now, RequestId, SegmentId, Term, WallMs,
+    WriteNumber,
 };
 use crate::wal::Recovered;
 use alloc::{boxed::Box, collections::BTreeMap, vec::Vec};
+use bytes::Bytes;
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 
@@ -275,36 +277,54 @@ impl Consensus {
             ConsensusInput::Read(read) => self.on_read(read, out),
             ConsensusInput::Durable(number) => self.on_durable(number, out),
             ConsensusInput::LogRead { segment, offset, bytes } => {
-                if let Some((leader, shared)) = self.leading() {
-                    leader.on_log_read(segment, offset, &bytes, shared, out);
-                }
-                self.shared.on_log_checked(segment, offset, &bytes, out);
+                self.on_log_read(segment, offset, &bytes, out)
             }
             ConsensusInput::Applied(index) => self.shared.on_applied(index),
             ConsensusInput::StateSynced(index) => self.shared.on_state_synced(index),
-            ConsensusInput::SnapshotEnded(peer) => {
-                if let Some((leader, shared)) = self.leading() {
-                    leader.on_snapshot_ended(peer, shared);
-                }
-            }
-            ConsensusInput::Install(installable) => match self.state {
-                // A leader has every committed entry, or will learn that it is deposed.
-                State::Leader(_) => out.push(ConsensusEffect::State(ToStateHalf::NotInstalled)),
-                _ => self.shared.install(installable, out),
-            },
+            ConsensusInput::SnapshotEnded(peer) => self.on_snapshot_ended(peer),
+            ConsensusInput::Install(installable) => self.on_install(installable, out),
             ConsensusInput::AskForState { first } => self.ask_for_state(first, out),
             ConsensusInput::DiskFailed => self.on_disk_failed(),
-            ConsensusInput::Transfer(target) => {
-                if let Some((leader, shared)) = self.leading() {
-                    leader.transfer_to(target, shared);
-                }
-            }
+            ConsensusInput::Transfer(target) => self.on_transfer(target),
             ConsensusInput::Lease { to, message } => self.shared.send(to, message, out),
         }
         self.shared.expire_proposals(out);
         self.shared.expire_reads(out);
         self.shared.announce(self.role(), out);
         self.check_invariants();
+    }
+
+    fn on_log_read(
+        &mut self,
+        segment: SegmentId,
+        offset: u64,
+        bytes: &Bytes,
+        out: &mut Vec<ConsensusEffect>,
+    ) {
+        if let Some((leader, shared)) = self.leading() {
+            leader.on_log_read(segment, offset, bytes, shared, out);
+        }
+        self.shared.on_log_checked(segment, offset, bytes, out);
+    }
+
+    fn on_snapshot_ended(&mut self, peer: MemberId) {
+        if let Some((leader, shared)) = self.leading() {
+            leader.on_snapshot_ended(peer, shared);
+        }
+    }
+
+    fn on_install(&mut self, installable: Installable, out: &mut Vec<ConsensusEffect>) {
+        match self.state {
+            // A leader has every committed entry, or will learn that it is deposed.
+            State::Leader(_) => out.push(ConsensusEffect::State(ToStateHalf::NotInstalled)),
+            _ => self.shared.install(installable, out),
+        }
+    }
+
+    fn on_transfer(&mut self, target: MemberId) {
+        if let Some((leader, shared)) = self.leading() {
+            leader.transfer_to(target, shared);
+        }
     }
 
     /// Emits at most one WAL write, and as many appends to each peer as its window allows.

@@ -24,7 +24,7 @@ pub use verify::{StoreSummary, verify};
 pub use view::View;
 
 use crate::command::{ApplyError, Command};
-use crate::entry::{Configuration, MemberHistory};
+use crate::entry::{Configuration, Entry, MemberHistory};
 use crate::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::lease::Lease;
 use crate::lease::table::LeaseTable;
@@ -256,23 +256,7 @@ impl<R: StateReader> Machine<R> {
             return;
         }
         match input {
-            MachineInput::Apply(entries) => {
-                if let Some(observer) = &mut self.applier.observer {
-                    observer.begin();
-                }
-                for entry in entries.iter() {
-                    match self.applier.apply(entry) {
-                        Ok(reply) => {
-                            if let Some(walk) = self.applier.compaction.take() {
-                                self.hashes.add(walk);
-                            }
-                            self.replies.extend(reply);
-                        }
-                        Err(Fatal(reason)) => return self.fail(reason, out),
-                    }
-                }
-                self.dirty |= self.applier.applied != self.flushed;
-            }
+            MachineInput::Apply(entries) => self.apply(&entries, out),
             MachineInput::Persisted(number, reader) => self.on_persisted(number, reader, out),
             MachineInput::Synced(number) => self.on_synced(number, out),
             MachineInput::Retired(reader) => {
@@ -280,9 +264,26 @@ impl<R: StateReader> Machine<R> {
                 // The published view must be replaced, because its reader keeps the dropped rows on disk.
                 self.dirty = true;
             }
-            MachineInput::BackgroundWork => self.background_work(out),
+            MachineInput::BackgroundWork if self.has_background_work() => self.background_work(out),
+            MachineInput::BackgroundWork => {}
         }
         self.check_invariants();
+    }
+
+    fn apply(&mut self, entries: &[Entry], out: &mut Vec<MachineEffect<R>>) {
+        if let Some(observer) = &mut self.applier.observer {
+            observer.begin();
+        }
+        for entry in entries {
+            match self.applier.apply(entry) {
+                Ok(reply) => self.replies.extend(reply),
+                Err(Fatal(reason)) => return self.fail(reason, out),
+            }
+            if let Some(walk) = self.applier.compaction.take() {
+                self.hashes.add(walk);
+            }
+        }
+        self.dirty |= self.applier.applied != self.flushed;
     }
 
     /// Publishes the state, sends replies, and emits a batch for the state store, for all steps since the

@@ -11,6 +11,7 @@ use crate::auth::{AuthError, Caller};
 use crate::codec::varint_bytes;
 use crate::lease::LEASE_BYTES;
 use crate::mvcc::View;
+use crate::mvcc::cost::{self, Older};
 use crate::storage::StateReader;
 use crate::types::MemberId;
 use crate::v2;
@@ -40,19 +41,7 @@ pub fn validate(command: &Command, txn_ops_max: usize) -> Result<(), RequestErro
             walk(txn, &mut Duplicates::default())
         }
         Command::LeaseGrant(grant) if grant.ttl_s > LEASE_TTL_MAX_S => Err(RequestError::LeaseTtlTooLarge),
-        Command::LeaseGrant(_)
-        | Command::LeaseRevoke(_)
-        | Command::LeaseExpire(_)
-        | Command::LeaseCheckpoint(_) => Ok(()),
-        Command::Compact(_)
-        | Command::Alarm(_)
-        | Command::Publish(_)
-        | Command::ConfirmLog(_)
-        | Command::AnnounceLevel(_)
-        | Command::V2(_)
-        | Command::V2Guarded(_)
-        | Command::Auth(_)
-        | Command::BumpRevision(_) => Ok(()),
+        _ => Ok(()),
     }
 }
 
@@ -101,6 +90,22 @@ pub fn check_and_prepare<R: StateReader>(
     view.check_cost(command)?;
     let prepared = prepare(caller, command);
     if prepared.command.len() > COMMAND_BYTES { Err(RequestError::RequestTooLarge) } else { Ok(prepared) }
+}
+
+impl<R: StateReader> View<R> {
+    /// Returns an error if the caller lacks permission for a command. Call it before proposing. The command
+    /// is checked again when it is applied, on the state that all members share.
+    pub fn check_may(&self, caller: Caller, command: &Command) -> Result<(), RequestError> {
+        Ok(self.auth().check_command(caller, command, &self.store.leases)?)
+    }
+
+    /// Returns an error for a command that would visit more keys than allowed (see
+    /// [`crate::command::COMMAND_KEYS_MAX`]). Call it before proposing. The command is checked again when it
+    /// is applied, on the state that all members share.
+    pub fn check_cost(&self, command: &Command) -> Result<(), RequestError> {
+        self.check_not_diverged()?;
+        cost::check(&self.store, command, Older::AllIndexed).map_err(RequestError::from)
+    }
 }
 
 /// Measures and encodes a command.

@@ -54,34 +54,14 @@ impl Shared {
                 return self.acknowledge(from, self.commit, round);
             }
         }
-        let known = self.term_of(previous.index);
-        let known = if planted(Mutant::UnknownTermMatches) { Some(known.unwrap_or_default()) } else { known };
-        if known.is_none_or(|term| term != previous.term && !planted(Mutant::SkipPreviousTerm)) {
-            if previous.index <= self.commit {
-                return self.report_invalid(from, "replaced a committed entry", out);
-            }
-            let hint = self.hint(previous);
-            return self.send_after_hard_state(
-                from,
-                RaftMessage::AppendRejected { previous, hint, round },
-                out,
-            );
+        if !self.has_entry(previous) {
+            return self.reject_append(from, previous, round, out);
         }
         let matched = LogIndex(previous.index.0 + entries.len() as u64);
         let is_empty = entries.is_empty();
-        let known = self.known_entries(&entries);
-        let first_new = LogIndex(previous.index.0 + known as u64).next();
-        let conflicts = first_new <= self.log.last().index
-            && (known < entries.len() || planted(Mutant::TruncateMatchingEntries));
-        if conflicts {
-            if first_new <= self.commit {
-                return self.report_invalid(from, "replaced a committed entry", out);
-            }
-            self.truncate(first_new);
-        } else if known < entries.len() && self.drops_entries() {
+        if !self.merge_entries(from, previous, entries, out) {
             return;
         }
-        entries.into_iter().skip(known).for_each(|entry| self.append_entry(entry));
         // An empty append that raises the commit index is only an announcement and needs no answer. Any other
         // empty append asks which entries this log has.
         let is_announcement = is_empty && commit.min(matched) > self.commit;
@@ -91,6 +71,47 @@ impl Shared {
         } else if !is_announcement {
             self.acknowledge(from, matched, round);
         }
+    }
+
+    fn has_entry(&self, id: LogId) -> bool {
+        let known = self.term_of(id.index);
+        let known = if planted(Mutant::UnknownTermMatches) { Some(known.unwrap_or_default()) } else { known };
+        known.is_some_and(|term| term == id.term || planted(Mutant::SkipPreviousTerm))
+    }
+
+    /// Tells the leader that this log lacks `previous`, and where the two logs may agree.
+    fn reject_append(&mut self, from: MemberId, previous: LogId, round: u64, out: &mut Vec<ConsensusEffect>) {
+        if previous.index <= self.commit {
+            return self.report_invalid(from, "replaced a committed entry", out);
+        }
+        let hint = self.hint(previous);
+        self.send_after_hard_state(from, RaftMessage::AppendRejected { previous, hint, round }, out);
+    }
+
+    /// Appends the entries that this log lacks, in place of any that conflict with them. Returns `false` if
+    /// the append is dropped.
+    fn merge_entries(
+        &mut self,
+        from: MemberId,
+        previous: LogId,
+        entries: Vec<Entry>,
+        out: &mut Vec<ConsensusEffect>,
+    ) -> bool {
+        let known = self.known_entries(&entries);
+        let first_new = LogIndex(previous.index.0 + known as u64).next();
+        let conflicts = first_new <= self.log.last().index
+            && (known < entries.len() || planted(Mutant::TruncateMatchingEntries));
+        if conflicts {
+            if first_new <= self.commit {
+                self.report_invalid(from, "replaced a committed entry", out);
+                return false;
+            }
+            self.truncate(first_new);
+        } else if known < entries.len() && self.drops_entries() {
+            return false;
+        }
+        entries.into_iter().skip(known).for_each(|entry| self.append_entry(entry));
+        true
     }
 
     /// Whether to drop new entries because too many committed ones wait to be applied. The leader gets no

@@ -10,7 +10,7 @@ use super::{ApplyObserver, MachineLimits, tables};
 use crate::auth::{self, Auth, AuthChange};
 use crate::command::{
     Alarm, AlarmChange, AlarmKind, ApplyError, BumpRevision, Command, Compact, ConfirmedLog, Header,
-    MemberAttributes, Reply, RequestError, decode_with_header,
+    MemberAttributes, Reply, RequestError, Txn, decode_with_header,
 };
 use crate::entry::{Configuration, Entry, MemberHistory, Payload};
 use crate::feature_level::{FeatureLevel, FeatureLevels, LevelAnnouncement};
@@ -256,16 +256,7 @@ impl<R: StateReader> Applier<R> {
                 let reply = self.write(needs_reply, |writer| Ok(writer.delete_range(request)?))?;
                 Ok(Reply::DeleteRange(reply))
             }
-            Command::Txn(request) => {
-                cost::check(&self.store, command, Older::AsNow)?;
-                let before = &self.store;
-                #[cfg(feature = "mutants")]
-                let before = self.stale.as_ref().unwrap_or(before);
-                let path = txn::path(before, request)?;
-                txn::check(&self.store, request, &path)?;
-                let reply = self.write(needs_reply, |writer| writer.txn(request, &path))?;
-                Ok(Reply::Txn(reply))
-            }
+            Command::Txn(request) => self.apply_txn(command, request, needs_reply),
             Command::Compact(request) => Ok(self.compact(*request)?),
             Command::Alarm(change) => Ok(self.change_alarm(*change)),
             Command::Publish(attributes) => Ok(self.publish(attributes)?),
@@ -274,16 +265,7 @@ impl<R: StateReader> Applier<R> {
             Command::V2(request) => Ok(self.change_v2(header.time, |tree, at, fresh, batch| {
                 Reply::V2(tree.apply(at, fresh, request, batch))
             })),
-            Command::V2Guarded(v2::Guarded { caller, change }) => {
-                Ok(self.change_v2(header.time, |tree, at, fresh, batch| match change {
-                    GuardedChange::Key { request, access } => {
-                        Reply::V2(tree.apply_for(caller, *access, at, fresh, request, batch))
-                    }
-                    GuardedChange::Auth(change) => {
-                        Reply::V2Auth(tree.change_auth(caller, at, fresh, change, batch))
-                    }
-                }))
-            }
+            Command::V2Guarded(guarded) => Ok(self.change_v2_guarded(header.time, guarded)),
             Command::LeaseGrant(grant) => Ok(self.grant_lease(*grant, id)?),
             Command::LeaseRevoke(revoke) => self.revoke_lease(*revoke),
             Command::LeaseExpire(expire) => self.expire_lease(*expire, id),
@@ -291,6 +273,31 @@ impl<R: StateReader> Applier<R> {
             Command::Auth(change) => Ok(self.change_auth(change)?),
             Command::BumpRevision(bump) => Ok(self.bump_revision(*bump)?),
         }
+    }
+
+    /// `request` is the content of `command`.
+    fn apply_txn(&mut self, command: &Command, request: &Txn, needs_reply: bool) -> Result<Reply, Stop> {
+        cost::check(&self.store, command, Older::AsNow)?;
+        let before = &self.store;
+        #[cfg(feature = "mutants")]
+        let before = self.stale.as_ref().unwrap_or(before);
+        let path = txn::path(before, request)?;
+        txn::check(&self.store, request, &path)?;
+        let reply = self.write(needs_reply, |writer| writer.txn(request, &path))?;
+        Ok(Reply::Txn(reply))
+    }
+
+    fn change_v2_guarded(
+        &mut self,
+        time: Option<WallMs>,
+        v2::Guarded { caller, change }: &v2::Guarded,
+    ) -> Reply {
+        self.change_v2(time, |tree, at, fresh, batch| match change {
+            GuardedChange::Key { request, access } => {
+                Reply::V2(tree.apply_for(caller, *access, at, fresh, request, batch))
+            }
+            GuardedChange::Auth(change) => Reply::V2Auth(tree.change_auth(caller, at, fresh, change, batch)),
+        })
     }
 
     pub(super) fn write<T>(

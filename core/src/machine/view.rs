@@ -160,12 +160,6 @@ impl<R: StateReader> View<R> {
         &self.auth
     }
 
-    /// Returns an error if the caller lacks permission for a command. Call it before proposing. The command
-    /// is checked again when it is applied, on the state that all members share.
-    pub fn check_may(&self, caller: Caller, command: &Command) -> Result<(), RequestError> {
-        Ok(self.auth.check_command(caller, command, &self.store.leases)?)
-    }
-
     /// Returns an error if the caller may not renew a lease.
     pub fn check_may_keep(&self, caller: Caller, lease: LeaseId) -> Result<(), RequestError> {
         Ok(self.auth.check_lease(caller, lease, &self.store.leases)?)
@@ -304,14 +298,6 @@ impl<R: StateReader> View<R> {
     #[must_use]
     pub fn cost(&self, command: &Command) -> u64 {
         cost::cost(&self.store, command, Older::AllIndexed)
-    }
-
-    /// Returns an error for a command that would visit more keys than allowed (see
-    /// [`crate::command::COMMAND_KEYS_MAX`]). Call it before proposing. The command is checked again when it
-    /// is applied, on the state that all members share.
-    pub fn check_cost(&self, command: &Command) -> Result<(), RequestError> {
-        self.check_not_diverged()?;
-        cost::check(&self.store, command, Older::AllIndexed).map_err(RequestError::from)
     }
 
     /// Reads keys (etcd API, Range). Returns an error for a compacted or future revision and for an unknown

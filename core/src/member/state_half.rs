@@ -215,8 +215,10 @@ impl<R: StateReader> StateHalf<R> {
             StateInput::ChunkRead(read) => self.outgoing.on_read(now.monotonic, read, out),
             StateInput::Store(done) => self.on_store(now, done, out),
             // Background work runs only on `Wake`, separately from requests, so that no reply waits for it.
-            StateInput::Wake if self.machine.has_background_work() && self.pace.begin(now.monotonic) => {
-                self.machine.step(MachineInput::BackgroundWork, &mut self.effects);
+            StateInput::Wake if self.machine.has_background_work() => {
+                for _ in 0..self.pace.begin(now.monotonic) {
+                    self.machine.step(MachineInput::BackgroundWork, &mut self.effects);
+                }
                 self.route(out);
             }
             StateInput::Wake => {}
@@ -348,19 +350,10 @@ impl<R: StateReader> StateHalf<R> {
                     self.due.note(reply.deadline);
                 }
                 self.committed.push_back(entries);
-            }
-            ToStateHalf::Serve { local_id, timeline, .. } if self.machine.is_diverged() => {
-                out.push(StateEffect::Answer(local_id, Err(RequestError::Diverged), timeline))
-            }
-            ToStateHalf::Serve { local_id, index, timeline, .. } if index <= self.published() => {
-                out.push(StateEffect::Answer(local_id, Ok(Answer::Ready), timeline));
-                // The log half answers a read itself if it knows that the index is applied. This report lets
-                // it answer the next ones.
-                self.report_through(index, out);
+                self.pace.on_entries(now.monotonic);
             }
             ToStateHalf::Serve { local_id, deadline, index, timeline } => {
-                self.reads.insert((index, local_id), (deadline, timeline));
-                self.due.note(deadline);
+                self.serve((index, local_id), (deadline, timeline), out)
             }
             ToStateHalf::ReportApplied { index } if index <= self.published() => {
                 self.report_through(index, out)
@@ -373,6 +366,26 @@ impl<R: StateReader> StateHalf<R> {
             ToStateHalf::SyncThrough(index) => self.sync.wanted = self.sync.wanted.max(index),
             ToStateHalf::Digest { from, message } => self.on_digest(now.monotonic, from, message, out),
             message => self.on_snapshot_message(now, message, out),
+        }
+    }
+
+    /// Answers a read once its index is published.
+    fn serve(
+        &mut self,
+        (index, local_id): (LogIndex, LocalRequestId),
+        (deadline, timeline): (Monotonic, Timeline),
+        out: &mut Vec<StateEffect<R>>,
+    ) {
+        if self.machine.is_diverged() {
+            out.push(StateEffect::Answer(local_id, Err(RequestError::Diverged), timeline));
+        } else if index <= self.published() {
+            out.push(StateEffect::Answer(local_id, Ok(Answer::Ready), timeline));
+            // The log half answers a read itself if it knows that the index is applied. This report lets it
+            // answer the next ones.
+            self.report_through(index, out);
+        } else {
+            self.reads.insert((index, local_id), (deadline, timeline));
+            self.due.note(deadline);
         }
     }
 

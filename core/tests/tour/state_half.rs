@@ -59,7 +59,8 @@ impl State {
         );
         let consensus = consensus_settings(MemberId(1), recovered.incarnation);
         let batch = BatchLimits { persist_delay: Duration::ZERO, ..BatchLimits::default() };
-        let pace = PaceLimits { pause: Duration::ZERO, pause_turns: 0 };
+        let pace =
+            PaceLimits { pause: Duration::ZERO, pause_turns: 0, idle_after: Duration::from_secs(3_600) };
         let member_settings = MemberSettings { batch, pace, ..MemberSettings::default() };
         let (_, half) = member::open(
             consensus,

@@ -149,14 +149,7 @@ impl Backend for MemberHandle {
             .try_take(prepared.growth_bytes.max(prepared.command.len() as u64))
             .ok_or(RequestError::TooManyRequests(Limit::ProposalBytes))?;
         let answer = self.timed_request(Body::Propose(prepared), context, timeline).await;
-        if let Err(
-            RequestError::NoLeader
-            | RequestError::LeaderChanged
-            | RequestError::TimedOut
-            | RequestError::OutcomeUnknown
-            | RequestError::Stopped,
-        ) = answer
-        {
+        if answer.as_ref().is_err_and(is_failed_proposal) {
             self.shared.proposals_failed.inc();
         }
         answer.map(Answer::into_reply)
@@ -257,6 +250,12 @@ impl Backend for MemberHandle {
         };
         finished.map(drop).map_err(|_| RequestError::Stopped)
     }
+}
+
+/// Whether the cluster failed to decide a proposal, as opposed to rejecting it.
+const fn is_failed_proposal(error: &RequestError) -> bool {
+    use RequestError::{LeaderChanged, NoLeader, OutcomeUnknown, Stopped, TimedOut};
+    matches!(error, NoLeader | LeaderChanged | TimedOut | OutcomeUnknown | Stopped)
 }
 
 fn start_requests(shared: Arc<Shared>, inbox: mpsc::Sender<Inbound>) -> RequestQueue {

@@ -2,7 +2,7 @@
 //! executes the effects.
 
 use super::{
-    queues::{Inbound, LogQueue, StateQueue, log_batches},
+    queues::{Inbound, LogQueue, StateQueue},
     shared::{Leadership, Shared},
     timer::Timer,
 };
@@ -15,8 +15,8 @@ use crate::{
 };
 use actix::{Actor, AsyncContext, Context, StreamHandler};
 use quorate_core::{
-    consensus::Role,
-    member::{LogEffect, LogHalf, LogInput, MemberEvent, StateInput, WalDone, WalWork},
+    consensus::{Configuration, Role},
+    member::{INPUTS_PER_FLUSH, LogEffect, LogHalf, LogInput, MemberEvent, StateInput, WalDone, WalWork},
     types::{MemberId, SegmentId, WriteNumber},
     wal::segment_file_name,
 };
@@ -89,6 +89,10 @@ impl LogActor {
         }
         self.effects = effects;
         self.parts.shared.set_status(self.parts.half.status());
+        self.wake_at_deadline(ctx);
+    }
+
+    fn wake_at_deadline(&mut self, ctx: &mut Context<Self>) {
         let (clock, deadline) = (self.parts.shared.clock, self.parts.half.deadline());
         self.timer.arm(ctx, clock, deadline, |actor, ctx| {
             actor.timer.fired();
@@ -113,16 +117,15 @@ impl LogActor {
             LogEffect::Answer(local_id, answer, timeline) => {
                 self.parts.shared.pending_replies.reply(local_id, (answer, timeline))
             }
-            LogEffect::Connect(configuration) => {
-                self.parts.transport.configure(&configuration);
-                self.parts
-                    .shared
-                    .configuration
-                    .send_replace(self.parts.half.consensus().configuration().clone());
-            }
+            LogEffect::Connect(configuration) => self.connect(&configuration),
             LogEffect::Event(event) => self.on_event(event),
             LogEffect::Fatal(reason) => fatal(&reason),
         }
+    }
+
+    fn connect(&mut self, reachable: &Configuration) {
+        self.parts.transport.configure(reachable);
+        self.parts.shared.configuration.send_replace(self.parts.half.consensus().configuration().clone());
     }
 
     fn read_log(&self, segment: SegmentId, offset: u64, length: u32) {
@@ -229,6 +232,29 @@ impl Actor for LogActor {
     }
 }
 
+/// The inputs of the log half, in batches of at most [`INPUTS_PER_FLUSH`]. Inputs of the member's own threads
+/// come first. They report, for example, that a request was applied and its room is free. The log half must
+/// know this before the client, which now has its response, sends the next request.
+fn log_batches(
+    own: mpsc::UnboundedReceiver<LogInput>,
+    inbox: mpsc::Receiver<Inbound>,
+) -> impl futures::Stream<Item = Vec<Inbound>> {
+    futures::stream::unfold((own, inbox), |(mut own, mut inbox)| async move {
+        let first = tokio::select! {
+            biased;
+            input = own.recv() => input.map(Inbound::from),
+            inbound = inbox.recv() => inbound,
+        };
+        let mut batch = vec![first?];
+        while batch.len() < INPUTS_PER_FLUSH {
+            let next = own.try_recv().map(Inbound::from).or_else(|_| inbox.try_recv());
+            let Ok(next) = next else { break };
+            batch.push(next);
+        }
+        Some((batch, (own, inbox)))
+    })
+}
+
 impl StreamHandler<Vec<Inbound>> for LogActor {
     fn handle(&mut self, batch: Vec<Inbound>, ctx: &mut Self::Context) {
         for inbound in batch {
@@ -264,5 +290,26 @@ impl WalListener for WalReporter {
     fn failed(&mut self, error: WalError) {
         let _ =
             self.log.send(LogInput::Wal(WalDone::Failed(format!("cannot write the log any more: {error}"))));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::StreamExt;
+    use std::pin::pin;
+
+    #[tokio::test]
+    async fn inputs_of_own_threads_come_before_waiting_requests() {
+        let (clients, inbox) = Inbound::queue();
+        let (own, inputs) = mpsc::unbounded_channel();
+        let mut batches = pin!(log_batches(inputs, inbox));
+        for _ in 0..2 {
+            clients.send(LogInput::Stop.into()).await.unwrap();
+            own.send(LogInput::Wake).unwrap();
+        }
+        let batch = batches.next().await.unwrap();
+        let inputs: Vec<_> = batch.iter().map(|inbound| matches!(inbound.input, LogInput::Wake)).collect();
+        assert_eq!(inputs, [true, true, false, false]);
     }
 }

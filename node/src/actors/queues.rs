@@ -69,29 +69,6 @@ pub type LogQueue = mpsc::UnboundedSender<LogInput>;
 /// the entries in it, and each other input completes one effect.
 pub type StateQueue = mpsc::UnboundedSender<StateInput<FjallReader>>;
 
-/// The inputs of the log half, in batches of at most [`INPUTS_PER_FLUSH`]. Inputs of the member's own threads
-/// come first. They report, for example, that a request was applied and its room is free. The log half must
-/// know this before the client, which now has its response, sends the next request.
-pub(super) fn log_batches(
-    own: mpsc::UnboundedReceiver<LogInput>,
-    inbox: mpsc::Receiver<Inbound>,
-) -> impl futures::Stream<Item = Vec<Inbound>> {
-    futures::stream::unfold((own, inbox), |(mut own, mut inbox)| async move {
-        let first = tokio::select! {
-            biased;
-            input = own.recv() => input.map(Inbound::from),
-            inbound = inbox.recv() => inbound,
-        };
-        let mut batch = vec![first?];
-        while batch.len() < INPUTS_PER_FLUSH {
-            let next = own.try_recv().map(Inbound::from).or_else(|_| inbox.try_recv());
-            let Ok(next) = next else { break };
-            batch.push(next);
-        }
-        Some((batch, (own, inbox)))
-    })
-}
-
 /// The inputs of a queue, in batches of at most [`INPUTS_PER_FLUSH`].
 pub(super) fn batches<T>(queue: mpsc::Receiver<T>) -> impl futures::Stream<Item = Vec<T>> {
     futures::stream::unfold(queue, |mut queue| async move {
@@ -111,13 +88,11 @@ pub(super) fn unbounded_batches<T>(queue: mpsc::UnboundedReceiver<T>) -> impl fu
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use futures::StreamExt;
     use quorate_core::{
         consensus::Proposal,
         consensus::{Envelope, ForwardMessage, Message},
         types::{Incarnation, MemberId, RequestId, Term},
     };
-    use std::pin::pin;
 
     #[tokio::test]
     async fn a_full_inbox_stops_reading_from_peers() {
@@ -144,20 +119,6 @@ mod tests {
         drop(receiver.recv().await);
         fourth.await;
         assert_eq!(receiver.len(), 3);
-    }
-
-    #[tokio::test]
-    async fn inputs_of_own_threads_come_before_waiting_requests() {
-        let (clients, inbox) = Inbound::queue();
-        let (own, inputs) = mpsc::unbounded_channel();
-        let mut batches = pin!(log_batches(inputs, inbox));
-        for _ in 0..2 {
-            clients.send(LogInput::Stop.into()).await.unwrap();
-            own.send(LogInput::Wake).unwrap();
-        }
-        let batch = batches.next().await.unwrap();
-        let inputs: Vec<_> = batch.iter().map(|inbound| matches!(inbound.input, LogInput::Wake)).collect();
-        assert_eq!(inputs, [true, true, false, false]);
     }
 
     #[tokio::test]

@@ -96,13 +96,20 @@ impl StateActor {
             self.carry_out(effect);
         }
         self.effects = effects;
-        self.parts.observations.set_agreed(self.parts.half.agreed());
-        let finished = self.parts.half.compaction_finished();
-        self.parts.compactions.on_progress(self.parts.half.view().compact_revision(), finished);
-        self.parts
-            .shared
-            .compaction_finished
-            .send_if_modified(|before| std::mem::replace(before, finished) != finished);
+        self.report_progress();
+        self.wake_at_deadline(ctx);
+    }
+
+    /// Reports how far the comparison of states and the compaction have come.
+    fn report_progress(&mut self) {
+        let StateParts { half, observations, compactions, shared, .. } = &mut self.parts;
+        observations.set_agreed(half.agreed());
+        let finished = half.compaction_finished();
+        compactions.on_progress(half.view().compact_revision(), finished);
+        shared.compaction_finished.send_if_modified(|before| std::mem::replace(before, finished) != finished);
+    }
+
+    fn wake_at_deadline(&mut self, ctx: &mut Context<Self>) {
         let (clock, deadline) = (self.parts.shared.clock, self.parts.half.deadline());
         self.timer.arm(ctx, clock, deadline, |actor, ctx| {
             actor.timer.fired();

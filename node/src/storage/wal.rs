@@ -420,14 +420,7 @@ impl<L: WalListener> WalWriter<L> {
     fn carry_out(&mut self, ops: &[WalOp]) -> Result<(), WalError> {
         ops.iter().try_for_each(|op| match op {
             WalOp::Create { segment, length } => self.create(*segment, *length),
-            WalOp::Recycle { from, to } => {
-                let (old, new) = (self.path(*from), self.path(*to));
-                std::fs::rename(&old, &new).map_err(failed("rename", &old))?;
-                if let Some(file) = self.files.remove(from) {
-                    self.files.insert(*to, file);
-                }
-                Ok(())
-            }
+            WalOp::Recycle { from, to } => self.recycle(*from, *to),
             WalOp::WriteAt { segment, offset, bytes } => {
                 let begun = Instant::now();
                 let written = self.file(*segment)?.write_all_at(bytes, *offset);
@@ -441,15 +434,26 @@ impl<L: WalListener> WalWriter<L> {
             WalOp::SyncDirectory => {
                 self.directory_file.sync_all().map_err(failed("sync directory", &self.directory))
             }
-            WalOp::Remove { segment } => {
-                let path = self.path(*segment);
-                self.files.remove(segment);
-                let length = std::fs::metadata(&path).map_err(failed("read the size of", &path))?.len();
-                self.deleter.delete(&path)?;
-                self.metrics.kept_bytes.dec_by(length);
-                Ok(())
-            }
+            WalOp::Remove { segment } => self.remove(*segment),
         })
+    }
+
+    fn recycle(&mut self, from: SegmentId, to: SegmentId) -> Result<(), WalError> {
+        let (old, new) = (self.path(from), self.path(to));
+        std::fs::rename(&old, &new).map_err(failed("rename", &old))?;
+        if let Some(file) = self.files.remove(&from) {
+            self.files.insert(to, file);
+        }
+        Ok(())
+    }
+
+    fn remove(&mut self, segment: SegmentId) -> Result<(), WalError> {
+        let path = self.path(segment);
+        self.files.remove(&segment);
+        let length = std::fs::metadata(&path).map_err(failed("read the size of", &path))?.len();
+        self.deleter.delete(&path)?;
+        self.metrics.kept_bytes.dec_by(length);
+        Ok(())
     }
 
     fn sync(&mut self, segment: SegmentId) -> Result<(), WalError> {

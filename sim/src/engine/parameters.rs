@@ -92,6 +92,11 @@ impl Parameters {
             pace: PaceLimits {
                 pause: Duration::from_nanos(apart(8).long_tail(500_000, 20 * MILLISECOND)),
                 pause_turns: PaceLimits::default().pause_turns,
+                idle_after: match apart(20).below(6) {
+                    0 => Duration::from_millis(apart(21).long_tail(5, 200)),
+                    // An idle member compacts at once, which would leave few compactions for faults to hit.
+                    _ => Duration::from_secs(3_600),
+                },
             },
             leases: LeaseLimits {
                 checkpoint_above: Duration::from_secs(3),
