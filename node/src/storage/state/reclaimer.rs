@@ -24,6 +24,10 @@ use std::{
 
 /// Less garbage than this is not worth any work.
 const TOLERATED_BYTES: u64 = 16 << 20;
+/// Free space that a merge leaves for the log and for fjall's journal.
+const RESERVED_BYTES: u64 = 128 << 20;
+/// fjall slows writes down from this number of runs in the first level on.
+const STALLING_RUNS: usize = 20;
 /// A merge begins if the files take more than this percentage of the space that their rows need.
 const TOLERATED_PERCENT: u64 = 130;
 /// A running compaction writes to the table more often than this.
@@ -49,7 +53,8 @@ pub(super) struct Reclaimer {
     /// `None`: there is nothing to do until the next compaction.
     step: Option<Step>,
     not_before: Instant,
-    pub merge: Option<JoinHandle<()>>,
+    /// The thread returns whether it has succeeded.
+    pub merge: Option<JoinHandle<bool>>,
     /// Size of the files after the last complete merge, as a percentage of the size of their rows. Small
     /// encrypted rows need much more than 100.
     needed_percent: u64,
@@ -83,12 +88,15 @@ impl Reclaimer {
         };
         let table = store.keyspaces.current_versions.clone();
         let rows = store.usage.current_versions.load(Ordering::Relaxed);
+        let succeeded = self.merge.take().map(|merge| merge.join().unwrap_or(false));
         // The attempts start again at 0 if a compaction has changed the rows during the merge.
-        if self.merge.take().is_some() && matches!(step, Step::Merge { attempts: 1.. }) && is_merged(&table) {
+        if succeeded == Some(true) && matches!(step, Step::Merge { attempts: 1.. }) && is_merged(&table) {
             self.needed_percent = (table.disk_space() * 100 / rows.max(TOLERATED_BYTES)).max(100);
         }
         let needed = rows * self.needed_percent / 100;
         self.step = match step {
+            // Each failed attempt may leave files behind until the next start.
+            Step::Merge { .. } if succeeded == Some(false) => Some(Step::RenewReaders),
             // The size of the files is about to change.
             Step::Merge { .. } if is_fjall_busy(store) => Some(step),
             Step::Merge { attempts } if attempts == ATTEMPTS_MAX || !is_worth_merging(store, needed) => {
@@ -132,8 +140,13 @@ fn seal(store: &mut StateStore, keyspaces: Vec<Keyspace>) -> Result<(), StateErr
 
 /// Whether a merge would free much space, and the disk has room for the new files beside the old ones.
 fn is_worth_merging(store: &StateStore, needed_bytes: u64) -> bool {
-    store.keyspaces.current_versions.disk_space() > needed_bytes * TOLERATED_PERCENT / 100 + TOLERATED_BYTES
-        && free_bytes(&store.path).is_ok_and(|free| free > 2 * needed_bytes + TOLERATED_BYTES)
+    let table = &store.keyspaces.current_versions;
+    // A row is written once for each level that it passes, and all these files stay until the merge ends.
+    let levels = table.tree.current_version();
+    let passing = |level: u8| levels.level(level.into()).map_or(0, |files| files.size()).min(needed_bytes);
+    let copies: u64 = (0..LAST_LEVEL).map(|level| passing(level) * u64::from(LAST_LEVEL - 1 - level)).sum();
+    table.disk_space() > needed_bytes * TOLERATED_PERCENT / 100 + TOLERATED_BYTES
+        && free_bytes(&store.path).is_ok_and(|free| free > 2 * needed_bytes + copies + RESERVED_BYTES)
 }
 
 fn is_fjall_busy(store: &StateStore) -> bool {
@@ -155,7 +168,7 @@ fn is_merged(table: &Keyspace) -> bool {
 /// fjall's own `major_compact` cannot be used: it would block fjall's only worker, which must keep flushing.
 /// No level is skipped, because the worker may fill an empty level at any moment, and newer rows must never
 /// get below older ones.
-fn start_merge(store: &StateStore) -> Option<JoinHandle<()>> {
+fn start_merge(store: &StateStore) -> Option<JoinHandle<bool>> {
     let warn = |error: &dyn std::fmt::Display| {
         tracing::warn!(target: "quorate", %error, "could not free the disk space of deleted keys");
     };
@@ -168,11 +181,15 @@ fn start_merge(store: &StateStore) -> Option<JoinHandle<()>> {
             .filter(|level| has_files(&table, *level) || level + 1 == LAST_LEVEL)
             .try_for_each(|level| table.tree.compact(Arc::new(PullDown(level, level + 1)), unread_below));
         // The worker has skipped its own merges of these files, and writes wait if too many are due.
-        let caught_up = table.tree.compact(leveled(), unread_below);
-        if let Err(error) = merged.and(caught_up) {
-            warn(&error);
+        let mut caught_up = table.tree.compact(leveled(), unread_below);
+        for _ in 0..ATTEMPTS_MAX {
+            if table.tree.l0_run_count() >= STALLING_RUNS {
+                caught_up = table.tree.compact(leveled(), unread_below);
+            }
         }
+        // The table is held until here: a merge whose tree is dropped would store an incomplete result.
         drop((table, reader));
+        merged.and(caught_up).inspect_err(|error| warn(error)).is_ok()
     };
     thread::Builder::new().name("reclaimer".into()).spawn(merge).inspect_err(|error| warn(error)).ok()
 }

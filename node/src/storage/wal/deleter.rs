@@ -2,7 +2,7 @@
 //! for a tenth of a second, for example on a file system that is mounted with `discard`. So the thread frees
 //! them in small steps, and the log is synced between two steps.
 
-use super::{WalError, failed};
+use super::{WalError, failed, free_bytes};
 use crate::storage::durable::sync_directory;
 use std::{
     collections::VecDeque,
@@ -17,6 +17,8 @@ use std::{
 
 /// With so many files to delete, the thread no longer pauses, so that it keeps up with the fastest writer.
 const PACED_FILES: usize = 32;
+/// With less free space than for so many segments, the thread does not pause either.
+const FREE_SEGMENTS_MIN: u64 = 8;
 /// Bytes that one step frees.
 const STEP_BYTES: u64 = 1 << 20;
 
@@ -64,8 +66,8 @@ fn run(queue: &mpsc::Receiver<PathBuf>) {
 fn shrink(path: &Path) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(path)?;
     let found = file.metadata()?;
-    // A second name may belong to a copy of the data directory.
-    if found.nlink() > 1 {
+    // A second name may belong to a copy of the data directory. A nearly full disk needs the space at once.
+    if found.nlink() > 1 || free_bytes(path)? < found.len() * FREE_SEGMENTS_MIN {
         return Ok(());
     }
     // Otherwise a power failure could undo the rename, and leave a shortened segment in the log.
