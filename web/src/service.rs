@@ -267,7 +267,8 @@ impl<B: Backend> Service<B> {
 
     /// A write that does not get its turn in time is never proposed.
     async fn large_write_turn(&self, bytes: usize, call: &Call) -> Result<Turn<'_>, RequestError> {
-        let (limit, turn) = (call.wait_limit(), self.server.limits().bulk.write_turn(bytes));
+        let limit = call.wait_limit();
+        let turn = self.server.limits().bulk.write_turn(bytes, limit);
         let error = if limit < BUDGET_WAIT {
             RequestError::TimedOut
         } else {

@@ -41,7 +41,19 @@ pub fn validate(command: &Command, txn_ops_max: usize) -> Result<(), RequestErro
             walk(txn, &mut Duplicates::default())
         }
         Command::LeaseGrant(grant) if grant.ttl_s > LEASE_TTL_MAX_S => Err(RequestError::LeaseTtlTooLarge),
-        _ => Ok(()),
+        Command::LeaseGrant(_)
+        | Command::LeaseRevoke(_)
+        | Command::LeaseExpire(_)
+        | Command::LeaseCheckpoint(_) => Ok(()),
+        Command::Compact(_)
+        | Command::Alarm(_)
+        | Command::Publish(_)
+        | Command::ConfirmLog(_)
+        | Command::AnnounceLevel(_)
+        | Command::V2(_)
+        | Command::V2Guarded(_)
+        | Command::Auth(_)
+        | Command::BumpRevision(_) => Ok(()),
     }
 }
 

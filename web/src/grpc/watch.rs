@@ -167,11 +167,13 @@ impl<B: Backend> WatchStream<B> {
             }
             let is_stopping = *this.stopping.borrow();
             tokio::select! {
-                // While responses wait, the later branches are not polled, which would cost more than a
-                // response.
+                // While responses wait, `stopped` is not polled, because that takes a lock.
                 biased;
                 failed = invalid_request(&mut this.invalid_request) => {
                     (this.invalid_request, this.failed) = (None, failed);
+                }
+                () = this.leaderless.wait_too_long() => {
+                    return Some((Err(ApiError::from(RequestError::NoLeader).into()), None));
                 }
                 response = this.receiver.responses.recv(), if !is_stopping => {
                     let Some(response) = response else {
@@ -200,9 +202,6 @@ impl<B: Backend> WatchStream<B> {
                 }
                 () = stopped(&mut this.stopping) => {
                     return Some((Err(ApiError::from(RequestError::Stopped).into()), None));
-                }
-                () = this.leaderless.wait_too_long() => {
-                    return Some((Err(ApiError::from(RequestError::NoLeader).into()), None));
                 }
             }
         }

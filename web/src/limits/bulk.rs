@@ -3,7 +3,8 @@
 //! All writes pass through one log, in order, so a small write waits until the disks have all large writes
 //! before it. A long range competes with it for the disk and the processors. While clients send small writes,
 //! bulk work therefore takes turns. If more bulk work waits at the end of a turn, a pause follows. So a
-//! single client is never slowed down, and a flood gets only a share of the time.
+//! single request is never slowed down, and a flood gets only a share of the time. A request pauses only in
+//! the first half of its time limit, so that a burst is slower but does not fail.
 
 use super::budget::ByteBudget;
 use std::{
@@ -85,20 +86,20 @@ impl Bulk {
     }
 
     /// Waits until a large write may be proposed. The turn is held until the reply.
-    pub async fn write_turn(&self, bytes: usize) -> Turn<'_> {
-        self.turn(&self.writes, bytes).await
+    pub async fn write_turn(&self, bytes: usize, limit: Duration) -> Turn<'_> {
+        self.turn(&self.writes, bytes, Some(Instant::now() + limit / 2)).await
     }
 
-    /// Waits until the next slice of a long range may be read.
-    pub async fn slice_turn(&self) -> Turn<'_> {
-        self.turn(&self.slices, 1).await
+    /// Waits until the next slice of a long range may be read. The range has begun at `begun`.
+    pub async fn slice_turn(&self, begun: Instant, deadline: Option<Instant>) -> Turn<'_> {
+        self.turn(&self.slices, 1, deadline.map(|deadline| begun + (deadline - begun) / 2)).await
     }
 
-    async fn turn<'a>(&'a self, lane: &'a Lane, bytes: usize) -> Turn<'a> {
+    async fn turn<'a>(&'a self, lane: &'a Lane, bytes: usize, hurries_from: Option<Instant>) -> Turn<'a> {
         let _waiting = Arc::clone(&lane.waiting);
         let share = lane.running.take(bytes as u64).await;
-        let paused_until = lock(&lane.paused_until).filter(|until| *until > Instant::now());
-        if let Some(until) = paused_until {
+        let paused_until = lock(&lane.paused_until).map(|until| until.min(hurries_from.unwrap_or(until)));
+        if let Some(until) = paused_until.filter(|until| *until > Instant::now()) {
             sleep_until(until).await;
         }
         Turn { bulk: self, lane, begun: Instant::now(), _share: share }
@@ -133,16 +134,18 @@ mod tests {
     use super::*;
     use futures::{FutureExt as _, future::join_all};
 
+    const LIMIT: Duration = Duration::from_secs(7);
+
     #[tokio::test(start_paused = true)]
     async fn large_writes_take_turns_only_beside_small_ones() {
         let (bulk, large) = (Bulk::new(), LARGE_WRITES_BYTES / 2 + 1);
         assert!(!bulk.must_wait(large));
         assert!(!bulk.must_wait(LARGE_WRITE_BYTES));
         assert!(bulk.must_wait(large) && bulk.must_wait(large));
-        let first = bulk.write_turn(large).await;
-        assert!(bulk.write_turn(large).now_or_never().is_none());
+        let first = bulk.write_turn(large, LIMIT).await;
+        assert!(bulk.write_turn(large, LIMIT).now_or_never().is_none());
         drop(first);
-        assert!(bulk.write_turn(large).now_or_never().is_some());
+        assert!(bulk.write_turn(large, LIMIT).now_or_never().is_some());
         tokio::time::advance(SMALL_WRITE_MATTERS).await;
         assert!(!bulk.must_wait(large));
     }
@@ -155,7 +158,7 @@ mod tests {
         }
         let read = async |_| {
             for _ in 0..2 {
-                let _turn = bulk.slice_turn().await;
+                let _turn = bulk.slice_turn(Instant::now(), None).await;
                 lock(&begins).push(Instant::now());
                 tokio::time::sleep(slice).await;
             }
@@ -172,5 +175,17 @@ mod tests {
         assert_eq!(first_pause_ms(3, 10, true).await, 20);
         assert_eq!(first_pause_ms(50, 10, true).await, 10 * u128::from(PAUSE_TURNS_MAX));
         assert_eq!(first_pause_ms(3, 900, true).await, PAUSE_MAX.as_millis());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_burst_pauses_for_at_most_half_of_its_time_limit() {
+        let (bulk, begun, work) = (Bulk::new(), Instant::now(), Duration::from_millis(40));
+        let write = async |_| {
+            let _turn = bulk.write_turn(LARGE_WRITES_BYTES, LIMIT).await;
+            bulk.must_wait(1);
+            tokio::time::sleep(work).await;
+        };
+        join_all((0..80).map(write)).await;
+        assert!((work * 80 + LIMIT / 4..LIMIT).contains(&begun.elapsed()), "{:?}", begun.elapsed());
     }
 }

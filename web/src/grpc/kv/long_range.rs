@@ -35,6 +35,7 @@ struct LongRange<B: Backend> {
     service: Service<B>,
     view: Arc<View<B::Reader>>,
     since: Instant,
+    deadline: Option<Instant>,
     chunks: RangeChunks,
     /// Bytes of the message that are not yet sent.
     left_bytes: u64,
@@ -58,7 +59,8 @@ impl<B: Backend> Service<B> {
         let tail = RangeResponse { more: size.more, count: size.count, ..RangeResponse::default() };
         let bytes = (head.encoded_len() + tail.encoded_len()) as u64 + size.field_bytes;
         let left_bytes = bytes - head.encoded_len() as u64;
-        let rest = LongRange { service: self.clone(), view, since: Instant::now(), chunks, left_bytes };
+        let (since, deadline) = (Instant::now(), call.context.deadline);
+        let rest = LongRange { service: self.clone(), view, since, deadline, chunks, left_bytes };
         Responses::in_pieces(bytes, &head, stream::try_unfold(rest, LongRange::next).boxed(), permit)
     }
 }
@@ -78,7 +80,8 @@ impl<B: Backend> LongRange<B> {
             let reply = view.read_chunk(&mut chunks, SLICE_BYTES)?.unwrap_or_default();
             Ok((chunks, convert::range_response(None, reply).encode_to_vec()))
         };
-        let turn = self.service.server.limits().bulk.slice_turn().await;
+        let bulk = &self.service.server.limits().bulk;
+        let turn = bulk.slice_turn(self.since.into(), self.deadline.map(Into::into)).await;
         let (chunks, slice) = self.service.read(Arc::clone(&self.view), u64::MAX, read).await?;
         drop(turn);
         self.chunks = chunks;
