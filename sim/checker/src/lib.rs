@@ -17,6 +17,7 @@ mod budget;
 mod dead_end;
 mod display;
 mod evidence;
+mod export;
 pub mod history;
 pub mod lease;
 mod linearizability;
@@ -37,6 +38,7 @@ mod tests;
 mod wgl;
 
 pub use budget::Budget;
+pub use export::export;
 pub use stats::Stats;
 pub use verdict::{Undecided, Verdict};
 pub use violation::{Property, Violation};

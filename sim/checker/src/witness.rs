@@ -4,6 +4,7 @@
 //! history, one of the two is wrong.
 
 use crate::history::OpId;
+use serde::Serialize;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Witness {
@@ -13,14 +14,14 @@ pub struct Witness {
     pub is_whole: bool,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 pub struct Entry {
     /// The index in the log. Indexes ascend.
     pub index: u64,
     pub step: Step,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 pub enum Step {
     /// An operation of a client, with any outcome.
     Operation(OpId),
