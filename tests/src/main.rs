@@ -11,7 +11,7 @@ mod usage;
 
 use clap::{Parser, Subcommand};
 use compatibility::{backup, compare, contract, differential, migrate, v2};
-use faults::{chaos, hostile, leases, members, power, recovery, snapshots, upgrade, watch};
+use faults::{chaos, damage, hostile, leases, members, power, recovery, snapshots, upgrade, watch};
 use harness::programs;
 use performance::{benchmark, maintenance};
 use security::{encryption, secure};
@@ -53,6 +53,9 @@ enum Suite {
     /// Kill, stop and partition members under load; check that the history is linearizable, with no lost
     /// write or missed event.
     Chaos(chaos::Options),
+    /// Flip, truncate, swap and roll back the files of a minority under load, then force these members to
+    /// lead; the history must stay linearizable.
+    Damage(damage::Options),
     /// Cut the power of all members under load, dropping random parts of unsynced data; no acknowledged write
     /// may be lost.
     Power(power::Options),
@@ -130,6 +133,7 @@ fn main() -> ExitCode {
         Suite::Differential(options) => differential::run(&options),
         Suite::V2(options) => v2::run(&options),
         Suite::Chaos(options) => chaos::run(&options),
+        Suite::Damage(options) => damage::run(&options),
         Suite::Power(options) => power::run(&options),
         Suite::Hostile(options) => hostile::run(&options),
         Suite::Snapshots(options) => snapshots::run(&options),

@@ -62,9 +62,10 @@ pub struct Options {
     /// Run the suite against etcd: any failure is an error of the suite.
     #[arg(long)]
     self_check: bool,
-    /// Write the recorded history to this file, one JSON record per line.
-    #[arg(long, value_name = "FILE")]
-    history: Option<PathBuf>,
+    /// Write the history of kills and pauses to FILE and that of partitions to FILE.partitions, and check
+    /// both with sim/verify.py.
+    #[arg(long, value_name = "FILE", conflicts_with = "self_check")]
+    export: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -140,7 +141,7 @@ fn inject_faults(server: Server, options: &Options) -> Result<bool, Box<dyn Erro
         changed &= flag_change::change(&mut run, change)?;
     }
     run.recorder.wait_writes(WRITES_BETWEEN, RECOVERY_LIMIT);
-    let clean = run.finish(options.history.as_deref())?;
+    let clean = run.finish(options.export.as_deref())?;
     for fault in Fault::ALL {
         print_outages(fault, &outages);
     }

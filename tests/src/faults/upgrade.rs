@@ -1,6 +1,6 @@
 //! Upgrades three members to another release under load, one after the other, and returns some of them to the
-//! earlier release. Clients that retry must not see any failure, and the history is checked. Also opens the
-//! data of all earlier releases.
+//! earlier release. Each restarted member must lead and return all keys. Clients that retry must not see any
+//! failure, and the history is checked. Also opens the data of all earlier releases.
 
 mod earlier_data;
 
@@ -19,6 +19,7 @@ use std::{
 
 /// Makes a member claim the feature level of a later release.
 const CLAIM: &str = "QUORATE_TEST_FEATURE_LEVEL";
+const LEVEL: &str = "quorate_feature_level";
 /// The error of a release that is too old for the cluster.
 const TOO_OLD: &str = "all members were upgraded to a newer release";
 
@@ -34,6 +35,9 @@ pub struct Options {
     /// Number of acknowledged writes between two restarts.
     #[arg(long, default_value_t = 20_000)]
     writes: u64,
+    /// Write the history to this file, and check it with sim/verify.py.
+    #[arg(long, value_name = "FILE")]
+    export: Option<PathBuf>,
     /// Short run: 500 writes between two restarts.
     #[arg(long)]
     smoke: bool,
@@ -70,6 +74,7 @@ pub fn run(options: &Options) -> Result<bool, Box<dyn Error>> {
         member.start()?;
     }
     cluster.members.iter().try_for_each(Member::wait_ready)?;
+    let earlier_level = metric(&cluster.members[0], LEVEL)?;
     let endpoints: Vec<String> = cluster.members.iter().map(|member| member.client.clone()).collect();
     let load = LoadOptions { writers: 8, readers: 4, watchers: 2, pause: Duration::ZERO, value_bytes: 0 };
     let run = Run::start(cluster, load)?;
@@ -92,10 +97,15 @@ pub fn run(options: &Options) -> Result<bool, Box<dyn Error>> {
     if upgrade.claims {
         upgrade.wait_for_later_level()?;
         upgrade.refuse_earlier_release()?;
+    } else if earlier_level == u64::from(FeatureLevel::NEWEST.0) {
+        // Both releases have the same feature level, so even a complete upgrade can be rolled back.
+        for release in [Release::Earlier, Release::Later] {
+            (0..3).try_for_each(|member| upgrade.restart(member, release))?;
+        }
     }
     upgrade.run.recorder.stop();
     let is_right = persistent.finish(&upgrade.run.runtime)?;
-    Ok(upgrade.run.finish(None)? && is_right && opened)
+    Ok(upgrade.run.finish(options.export.as_deref())? && is_right && opened)
 }
 
 impl Upgrade {
@@ -103,6 +113,13 @@ impl Upgrade {
         self.stop(member)?;
         self.start(member, release)?;
         self.run.cluster.members[member].wait_ready()?;
+        let start = Instant::now();
+        while !self.run.read_as_leader(member)? {
+            if start.elapsed() > RECOVERY_LIMIT {
+                return Err(format!("member {} did not lead within {RECOVERY_LIMIT:?}", member + 1).into());
+            }
+            std::thread::park_timeout(Duration::from_millis(20));
+        }
         if !self.run.recorder.wait_writes(self.writes, RECOVERY_LIMIT) {
             return Err(format!("no {} writes in {RECOVERY_LIMIT:?}", self.writes).into());
         }
@@ -140,7 +157,7 @@ impl Upgrade {
     fn wait_for_later_level(&self) -> Result<(), Box<dyn Error>> {
         let deadline = Instant::now() + RECOVERY_LIMIT;
         for member in &self.run.cluster.members {
-            while metric(member, "quorate_feature_level")? <= FeatureLevel::NEWEST.0.into() {
+            while metric(member, LEVEL)? <= FeatureLevel::NEWEST.0.into() {
                 if Instant::now() >= deadline {
                     let name = &member.name;
                     return Err(

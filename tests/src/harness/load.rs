@@ -111,8 +111,20 @@ impl Clients {
 
 /// Reads all keys linearizably, so that the history contains the final state.
 pub async fn read_everything(recorder: &Recorder, endpoint: &str) -> bool {
+    send_once(recorder, endpoint, Request::Range(Range::default())).await
+}
+
+/// Tries to compact all revisions that clients have seen.
+pub async fn compact_everything(recorder: &Recorder, endpoint: &str) {
+    if let Some(revision) = recorder.next_compaction(0) {
+        send_once(recorder, endpoint, Request::Compact { revision }).await;
+    }
+}
+
+/// Sends and records one request; returns whether it succeeded.
+async fn send_once(recorder: &Recorder, endpoint: &str, request: Request) -> bool {
     let Ok(endpoint) = Channel::from_shared(format!("http://{endpoint}")) else { return false };
-    let (op, request) = recorder.invoke(0, |_| Request::Range(Range::default()));
+    let (op, request) = recorder.invoke(0, |_| request);
     let outcome = timeout(OPERATION_LIMIT, wire::send(&mut KvClient::new(endpoint.connect_lazy()), &request))
         .await
         .unwrap_or(Outcome::Unknown);
@@ -353,7 +365,12 @@ impl Client {
                 attached = Some(here);
             }
             let kind = self.below(10);
-            let keys = if kind == 0 { Keys::default() } else { Keys::one(self.key()) };
+            // Keys before this one are written by `first_write`, and may be large.
+            let keys = if kind == 0 {
+                Keys { key: b"key".to_vec(), ..Keys::default() }
+            } else {
+                Keys::one(self.key())
+            };
             let limit = i64::try_from(self.below(3) * 10).expect("small");
             let range = Range { keys, limit, serializable: kind % 2 == 1, ..Range::default() };
             let (op, request) = self.recorder.invoke(self.number, |_| Request::Range(range));
@@ -375,14 +392,10 @@ impl Client {
         }
     }
 
-    /// Each compaction uses a new revision, which identifies its operation in the Raft log.
     async fn compact(mut self) {
-        let mut last = 0;
         while !self.recorder.stopped() {
             sleep(COMPACTION_PERIOD).await;
-            let revision = self.recorder.newest_revision() - COMPACTION_KEEPS;
-            if revision > last {
-                last = revision;
+            if let Some(revision) = self.recorder.next_compaction(COMPACTION_KEEPS) {
                 self.operate(|_| Request::Compact { revision }).await;
             }
         }

@@ -436,6 +436,14 @@ impl Member {
         Ok(kill(pid, signal)?)
     }
 
+    /// Sends SIGSTOP and waits until all threads have stopped.
+    pub fn pause(&self) -> Result<(), Box<dyn Error>> {
+        self.signal(Signal::SIGSTOP)?;
+        let look = WaitPidFlag::WSTOPPED | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
+        waitid(Id::Pid(self.pid().expect("the process got a signal")), look)?;
+        Ok(())
+    }
+
     /// Sends SIGKILL and waits until the process has ended.
     pub fn kill(&mut self) -> Result<(), Box<dyn Error>> {
         self.signal(Signal::SIGKILL)?;

@@ -27,6 +27,8 @@ struct State {
     next_op: OpId,
     acknowledged_writes: u64,
     newest_revision: i64,
+    /// The highest revision that a client has tried to compact.
+    compacted: i64,
     /// Newest revision that each watcher has received.
     watched: Vec<i64>,
     outage: Option<Outage>,
@@ -159,8 +161,13 @@ impl Recorder {
         .is_some()
     }
 
-    pub fn newest_revision(&self) -> i64 {
-        self.lock().newest_revision
+    /// The revision for a compaction that keeps this many revisions. No revision is returned twice, so the
+    /// revision identifies its operation in the Raft log.
+    pub fn next_compaction(&self, keeps: i64) -> Option<i64> {
+        let mut state = self.lock();
+        let revision = Some(state.newest_revision - keeps).filter(|revision| *revision > state.compacted)?;
+        state.compacted = revision;
+        Some(revision)
     }
 
     pub fn acknowledged_writes(&self) -> u64 {

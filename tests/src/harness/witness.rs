@@ -10,7 +10,7 @@ use quorate_checker::{
 use quorate_core::{
     command::{AlarmKind, Command, Op, decode_command},
     consensus::{Entry as LogEntry, Payload},
-    types::{LogIndex, SegmentId, Term},
+    types::{LogId, LogIndex, SegmentId, Term},
     wal::{Recovered, Recovery, WalSettings},
 };
 use std::{
@@ -23,16 +23,39 @@ use std::{
 /// Folders of the WAL below a data directory, in any release.
 const WAL_FOLDERS: [&str; 2] = ["member/wal", "wal"];
 
-/// Returns the committed log of a cluster. The log is incomplete (`is_whole` is false) if every member has
-/// discarded its beginning.
-///
-/// # Errors
-/// A log cannot be read, no quorum agrees on its end, or a command matches no recorded operation.
-pub fn read(data_dirs: &[PathBuf], records: &[Record]) -> Result<Witness, Box<dyn Error>> {
-    let logs = data_dirs.iter().map(|folder| read_log(folder)).collect::<Result<Vec<_>, _>>()?;
-    let (log, committed) = committed(&logs).ok_or("no quorum of the Raft logs agrees on their end")?;
-    let entries = log.entries.iter().take_while(|entry| entry.id.index <= committed);
-    Ok(Witness { entries: translate(entries, records)?, is_whole: log.base.index == LogIndex(0) })
+/// The entries of all logs that were read so far, each with the id of the entry before it. An id determines
+/// all earlier entries (Raft §5.3), so the committed log can be joined from logs that each lack a part.
+#[derive(Debug, Default)]
+pub struct Entries(BTreeMap<LogId, (LogId, LogEntry)>);
+
+impl Entries {
+    /// `previous`: the id of the entry before the first one.
+    pub fn keep(&mut self, mut previous: LogId, entries: &[LogEntry]) {
+        for entry in entries {
+            self.0.entry(entry.id).or_insert_with(|| (previous, entry.clone()));
+            previous = entry.id;
+        }
+    }
+
+    /// Returns the committed log of a stopped cluster. The log is incomplete (`is_whole` is false) if no log
+    /// had its beginning.
+    ///
+    /// # Errors
+    /// A log cannot be read, no quorum agrees on its end, or a command matches no recorded operation.
+    pub fn witness(mut self, data_dirs: &[PathBuf], records: &[Record]) -> Result<Witness, Box<dyn Error>> {
+        let logs = data_dirs.iter().map(|folder| read_log(folder)).collect::<Result<Vec<_>, _>>()?;
+        logs.iter().for_each(|log| self.keep(log.before, &log.entries));
+        Ok(self.through(committed(&logs).ok_or("no quorum of the Raft logs agrees on their end")?, records)?)
+    }
+
+    fn through(mut self, mut id: LogId, records: &[Record]) -> Result<Witness, String> {
+        let mut entries = Vec::new();
+        while let Some((previous, entry)) = self.0.remove(&id) {
+            entries.push(entry);
+            id = previous;
+        }
+        Ok(Witness { entries: translate(entries.iter().rev(), records)?, is_whole: id.index == LogIndex(0) })
+    }
 }
 
 /// Reads the log of a stopped member with all its entries.
@@ -56,9 +79,8 @@ pub fn read_log(data_dir: &Path) -> Result<Recovered, Box<dyn Error>> {
     Ok(recovery.finish().map_err(|damage| format!("{}: {damage}", folder.display()))?)
 }
 
-/// The longest log and its commit index: the last entry of the newest term that is stored on a quorum (Raft
-/// §5.4.2).
-fn committed(logs: &[Recovered]) -> Option<(&Recovered, LogIndex)> {
+/// The last entry of the newest term that is stored on a quorum (Raft §5.4.2).
+fn committed(logs: &[Recovered]) -> Option<LogId> {
     let term_at = |log: &Recovered, index: LogIndex| -> Option<Term> {
         let place = index.0.checked_sub(log.entries.first()?.id.index.0)?;
         log.entries.get(usize::try_from(place).ok()?).map(|entry| entry.id.term)
@@ -72,8 +94,7 @@ fn committed(logs: &[Recovered]) -> Option<(&Recovered, LogIndex)> {
         .map(|entry| entry.id.index);
     let quorum = logs.len() / 2 + 1;
     let committed = ends.filter(|end| logs.iter().filter(|log| has(log, *end)).count() >= quorum).max()?;
-    let log = logs.iter().filter(|log| has(log, committed)).min_by_key(|log| log.base.index)?;
-    Some((log, committed))
+    Some(LogId { term: newest, index: committed })
 }
 
 fn translate<'a>(
@@ -151,7 +172,7 @@ mod tests {
     use quorate_core::{
         command::{DeleteRange, KeyRange, Put, Txn, encode_command},
         consensus::Configuration,
-        types::{Incarnation, LogId, MemberId, RequestId},
+        types::{Incarnation, MemberId, RequestId},
     };
 
     fn entry(index: u64, command: &Command) -> LogEntry {
@@ -181,6 +202,22 @@ mod tests {
         ];
         let step = |index, op| Entry { index, step: Step::Operation(op) };
         assert_eq!(translate(entries.iter(), &[]), Ok(vec![step(2, 11), step(4, 12), step(5, 13)]));
+    }
+
+    #[test]
+    fn logs_are_joined_without_entries_that_were_replaced() {
+        let [first, second, mut lost] = [1, 2, 2].map(|index| entry(index, &Command::Put(put(index))));
+        let third = entry(3, &Command::Put(put(3)));
+        lost.id.term = Term(3);
+        let join = |beginning: &[LogEntry]| {
+            let mut entries = Entries::default();
+            entries.keep(LogId::default(), &[first.clone(), lost.clone()]);
+            entries.keep(LogId::default(), beginning);
+            entries.keep(second.id, std::slice::from_ref(&third));
+            entries.through(third.id, &[]).map(|witness| (witness.entries.len(), witness.is_whole))
+        };
+        assert_eq!(join(&[first.clone(), second.clone()]), Ok((3, true)));
+        assert_eq!(join(&[]), Ok((1, false)));
     }
 
     #[test]

@@ -102,12 +102,12 @@ pub(super) fn run(server: Server, options: &Options) -> Result<bool, Box<dyn Err
         eprintln!("{:>3}/{}  {}", number + 1, plan.len(), describe(&effects));
         all_effects.push(effects);
     }
-    let history = options.history.as_ref().map(|file| {
+    let export = options.export.as_ref().map(|file| {
         let mut name = file.clone().into_os_string();
         name.push(".partitions");
         PathBuf::from(name)
     });
-    let clean = run.finish(history.as_deref())?;
+    let clean = run.finish(export.as_deref())?;
     for effects in &all_effects {
         let verdict = if effects.is_in_time() { "" } else { "FAILED: " };
         println!("{verdict}{}", describe(effects));

@@ -4,7 +4,10 @@ use super::{
     Claim, Fixture, Outcome, ended, rejected, require, require_parts, start::files, wait_logged,
     wait_logged_for,
 };
-use crate::harness::small_disk::SmallDisk;
+use crate::harness::{
+    files::{self, copy},
+    small_disk::SmallDisk,
+};
 use std::{
     collections::BTreeMap,
     error::Error,
@@ -47,10 +50,7 @@ fn open(path: &Path) -> std::io::Result<fs::File> {
 }
 
 pub(super) fn flip(path: &Path, offset: u64) -> std::io::Result<()> {
-    let file = open(path)?;
-    let mut byte = [0];
-    file.read_exact_at(&mut byte, offset)?;
-    file.write_all_at(&[byte[0] ^ 0x10], offset)
+    files::flip(path, offset, 4)
 }
 
 /// WAL segments of a member, oldest first.
@@ -123,15 +123,6 @@ fn damaged_record() -> Outcome {
     require(fs::read(&first)?.len() == bytes.len(), || "the damaged segment was truncated".into())?;
     flip(&first, at)?;
     fixture.start_unharmed(0)
-}
-
-/// Copies a data directory, replacing an existing copy.
-fn copy(from: &Path, to: &Path) -> Outcome {
-    if to.exists() {
-        fs::remove_dir_all(to)?;
-    }
-    let status = Command::new("cp").args(["-a", "--sparse=always"]).arg(from).arg(to).status()?;
-    require(status.success(), || format!("cp ended with {status}"))
 }
 
 /// The path of a file with its digits replaced, as a name for its kind.

@@ -2,12 +2,14 @@
 //! data.
 
 use super::{Claim, Fixture, Outcome, rejected, require, wait_logged};
-use crate::harness::process::{Member, free_port};
+use crate::harness::{
+    files::copy,
+    process::{Member, free_port},
+};
 use std::{
     error::Error,
     fs,
     path::{Path, PathBuf},
-    process::Command,
 };
 
 pub const CLAIMS: &[Claim] = &[
@@ -22,12 +24,6 @@ pub const CLAIMS: &[Claim] = &[
     ("a member without its data is rejected under its old ID", wiped_member),
     ("a member without its data does not vote", wiped_member_does_not_vote),
 ];
-
-/// Copies the data directory of a stopped member.
-fn copy(from: &Path, to: &Path) -> Outcome {
-    let status = Command::new("cp").args(["-a", "--sparse=always"]).arg(from).arg(to).status()?;
-    require(status.success(), || format!("cp ended with {status}"))
-}
 
 /// A new leader has a new data directory. A restarted follower must not mistake that leader for a wiped
 /// member.

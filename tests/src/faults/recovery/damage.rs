@@ -3,6 +3,7 @@
 use super::{Options, Outcome, key_option, run_line, shell};
 use crate::harness::{
     client::Client,
+    files::{self, list, used_byte},
     process::{Cluster, Member, Server},
     random::Random,
 };
@@ -20,8 +21,8 @@ const LIMIT: Duration = Duration::from_secs(20);
 const SMALL_MEMORY: [&str; 1] = ["--memory-budget-bytes=67108864"];
 const WRITES: usize = 3_000;
 const VALUE_BYTES: usize = 1_000;
-/// Size of a read while a used byte is searched.
-const BLOCK_BYTES: usize = 4_096;
+/// Size of a page in the database of etcd.
+const PAGE_BYTES: u64 = 4_096;
 
 /// Writes through one member, and stops it.
 fn written_and_stopped(server: Server, extra: &[&str]) -> Result<Cluster, Box<dyn Error>> {
@@ -51,8 +52,7 @@ pub fn flip(options: &Options) -> Outcome {
     let member = &cluster.members[0];
     let intact = run_line(&line(member), 0)?;
     let before = content(&member.data_dir)?;
-    let mut files = Vec::new();
-    list(&member.data_dir.join("member"), &mut files)?;
+    let files = list(&member.data_dir.join("member"))?;
     let mut random = Random::new(1, 0);
     let (mut missed, mut unused) = (Vec::new(), 0);
     for _ in 0..options.flips {
@@ -62,16 +62,14 @@ pub fn flip(options: &Options) -> Outcome {
                 break (path, offset);
             }
         };
-        let file = fs::OpenOptions::new().read(true).write(true).open(path)?;
-        let mut byte = [0];
-        file.read_exact_at(&mut byte, offset)?;
-        file.write_all_at(&[byte[0] ^ 1 << random.below(8)], offset)?;
+        let bit = random.below(8);
+        files::flip(path, offset, bit)?;
         let output = shell(&line(member))?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         // Damage in the unsynced end of a file cannot be distinguished from an interrupted write. The check
         // must mention it in either case.
         let is_missed = output.status.code() == Some(0) && text.lines().count() == intact.lines().count();
-        file.write_all_at(&byte, offset)?;
+        files::flip(path, offset, bit)?;
         if is_missed && is_needed(path, &cluster.folder().join("aside"), &line(member))? {
             missed.push(format!("{} at {offset}", path.display()));
         }
@@ -96,36 +94,9 @@ fn is_needed(path: &Path, aside: &Path, check: &str) -> Result<bool, Box<dyn Err
     Ok(!output?.status.success())
 }
 
-/// The files with log and state. The locks have no content.
-fn list(folder: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
-    for entry in fs::read_dir(folder)? {
-        let path = entry?.path();
-        if path.is_dir() {
-            list(&path, files)?;
-        } else if path.metadata()?.len() > 0 {
-            files.push(path);
-        }
-    }
-    Ok(())
-}
-
-/// A random offset in a random block that is not empty; `None` if the chosen block is.
-fn used_byte(path: &Path, random: &mut Random) -> Result<Option<u64>, Box<dyn Error>> {
-    let file = fs::File::open(path)?;
-    let length = file.metadata()?.len();
-    let start = random.below(length.div_ceil(BLOCK_BYTES as u64)) * BLOCK_BYTES as u64;
-    let mut block = vec![0; usize::try_from(length - start)?.min(BLOCK_BYTES)];
-    file.read_exact_at(&mut block, start)?;
-    let used: Vec<u64> = (start..).zip(&block).filter(|(_, byte)| **byte != 0).map(|(at, _)| at).collect();
-    Ok((!used.is_empty()).then(|| random.of(&used)))
-}
-
 /// Path, size and time of the last change of every file.
 fn content(root: &Path) -> Result<Vec<(PathBuf, u64)>, Box<dyn Error>> {
-    let mut files = Vec::new();
-    list(root, &mut files)?;
-    files.sort();
-    files.into_iter().map(|path| Ok((path.clone(), fs::metadata(&path)?.len()))).collect()
+    list(root)?.into_iter().map(|path| Ok((path.clone(), fs::metadata(&path)?.len()))).collect()
 }
 
 /// A running member is refused, and a directory of etcd is read.
@@ -146,8 +117,8 @@ pub fn judge_directories() -> Outcome {
     let file = fs::OpenOptions::new().write(true).open(&database)?;
     // Damages every page except the first two, which only refer to other pages. A single damaged page might
     // be an unused one.
-    for page in 2..fs::metadata(&database)?.len() / BLOCK_BYTES as u64 {
-        file.write_all_at(&[0xff; 64], page * BLOCK_BYTES as u64)?;
+    for page in 2..fs::metadata(&database)?.len() / PAGE_BYTES {
+        file.write_all_at(&[0xff; 64], page * PAGE_BYTES)?;
     }
     run_line(&line(member), 1)?;
     Ok(String::new())
