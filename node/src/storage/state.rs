@@ -321,10 +321,10 @@ impl StateStore {
         }
         if found.as_deref() == Some(FORMAT) {
             create_lock_file(path)?;
-            if let Some(list) =
-                tables::changed_lists(path).map_err(failed("read the keyspaces of", path))?.pop()
+            if let Some(file) =
+                tables::changed_files(path).map_err(failed("read the keyspaces of", path))?.pop()
             {
-                return Err(StateError::Lost(list));
+                return Err(StateError::Lost(file));
             }
             match journal::inspect(path, &marks.mark()).map_err(failed("read the journals of", path))? {
                 JournalCheck::Intact => {}
@@ -354,7 +354,13 @@ impl StateStore {
             Err(error) if is_damage(&error) => {
                 return Err(StateError::Lost(format!("cannot open {}: {error}", path.display())));
             }
-            Err(error) => return Err(find_cause(path, &error)),
+            Err(error) => {
+                return Err(StateError::Failed(format!(
+                    "cannot open {}: {}",
+                    path.display(),
+                    describe(&error)
+                )));
+            }
         };
         if let Some(cut) = marks.mark().truncated_after {
             check_tables(&database, memory, cut)?;
@@ -545,18 +551,6 @@ fn require_created(path: &Path, version: Option<&[u8]>) -> Result<(), StateError
 fn create_lock_file(path: &Path) -> Result<(), StateError> {
     let lock = path.join("lock");
     fs::OpenOptions::new().append(true).create(true).open(&lock).map(drop).map_err(failed("create", &lock))
-}
-
-/// The reason why fjall cannot open a store, if the error alone proves no damage. fjall seeks to the trailer
-/// of each table, which is an invalid argument in a file that was cut to less than that.
-fn find_cause(path: &Path, error: &fjall::Error) -> StateError {
-    if let fjall::Error::Storage(fjall::LsmError::Io(error)) = error
-        && error.kind() == io::ErrorKind::InvalidInput
-        && let Some(damaged) = tables::check(path, &|_| {}).unwrap_or_default().pop()
-    {
-        return StateError::Lost(damaged);
-    }
-    StateError::Failed(format!("cannot open {}: {}", path.display(), describe(error)))
 }
 
 /// Checks the tables after a journal was truncated. A table that contains a truncated batch proves that the

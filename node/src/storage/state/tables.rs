@@ -34,16 +34,22 @@ pub fn check(store: &Path, progress: &dyn Fn(usize)) -> io::Result<Vec<String>> 
     Ok(damaged)
 }
 
-/// Returns the lists of tables that are damaged. fjall reads these lists without a check, and then panics or
-/// hides rows. Missing lists are not reported: fjall notices them itself, and they are harmless in a keyspace
-/// that was being deleted.
-pub(super) fn changed_lists(store: &Path) -> io::Result<Vec<String>> {
+/// Returns the lists and tables that were changed. fjall reads lists without a check, and then panics or
+/// hides rows. It also accepts any well-formed table under the right name, such as that of another member.
+/// Missing files are not reported: fjall notices them itself, and they are harmless in a keyspace that was
+/// being deleted.
+pub(super) fn changed_files(store: &Path) -> io::Result<Vec<String>> {
     let mut damaged = Vec::new();
+    let mut check = |path: &Path, checksum| -> io::Result<bool> {
+        Ok(path.try_exists()? && is_intact(path, checksum, &|_| {}, &mut damaged)?)
+    };
     for (keyspace, current) in keyspaces(store)? {
         if let Some((list, checksum)) = current_list(&keyspace, &current)
-            && list.try_exists()?
+            && check(&list, checksum)?
         {
-            is_intact(&list, checksum, &|_| {}, &mut damaged)?;
+            for (table, checksum) in read_list(&list).unwrap_or_default() {
+                check(&keyspace.join("tables").join(table.to_string()), checksum)?;
+            }
         }
     }
     Ok(damaged)
@@ -211,6 +217,20 @@ mod tests {
             fs::write(table.unwrap().path(), []).unwrap();
         }
         assert_lost(root.path(), &tables);
+    }
+
+    #[test]
+    fn a_valid_table_of_another_store_loses_the_state() {
+        let [(root, own), (_other_root, other)] = [b"a", b"b"].map(|key| {
+            let root = tempfile::tempdir().unwrap();
+            let store = StateStore::open(root.path(), MemoryBudget::default(), None).unwrap();
+            let keyspace = &store.keyspaces.current_versions;
+            keyspace.insert(&key[..], &key[..]).unwrap();
+            keyspace.rotate_memtable_and_wait().unwrap();
+            (root, keyspace.path().join("tables/0"))
+        });
+        fs::copy(other, &own).unwrap();
+        assert_lost(root.path(), &own);
     }
 
     #[test]
