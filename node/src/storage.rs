@@ -5,6 +5,7 @@ pub mod data_dir;
 pub mod durable;
 pub mod encryption;
 pub mod import;
+pub mod owner;
 pub mod state;
 pub mod wal;
 

@@ -9,7 +9,7 @@ use crate::{
     limits::memory::MemoryBudget,
     storage::{
         data_dir::{DataDir, KEY},
-        disk_bytes, encryption, import,
+        disk_bytes, encryption, import, owner,
         state::{check_files, has_damaged_mark},
         wal,
     },
@@ -224,6 +224,12 @@ fn read(
             ". A start may not notice this damage: move {} out of the data directory first",
             original.display()
         );
+    }
+    if let Some(own) = own
+        && let Some(conflict) = owner::conflict(source.root, own)?
+    {
+        report.find(Severity::Fatal, conflict);
+        (report.is_usable, report.needs_state) = (false, false);
     }
     if let Some(summary) = &summary {
         describe_state(summary, report);

@@ -6,7 +6,7 @@ use crate::{
     limits::memory::{MemoryBudget, RECENT_ROWS, UNPERSISTED},
     storage::{
         data_dir::DataDir,
-        durable,
+        durable, owner,
         state::{FjallReader, StateStore},
         wal,
     },
@@ -99,6 +99,9 @@ pub fn recover(
     found.load_index(memory);
     phases.index_ms = phases.lap();
     let decision = found.decide(directory, flags)?;
+    if let Ok(log) = &found.log {
+        owner::conflict(directory.root(), log.identity.member)?.map_or(Ok(()), Err)?;
+    }
     if matches!(decision, Start::Replay | Start::AwaitState) && found.state_found() != StateFound::Empty {
         found.replace_lost_state(directory, memory)?;
         return recover(directory, flags, memory);
@@ -112,6 +115,7 @@ pub fn recover(
     let founded = decision == Start::BeginAsNew;
     let (identity, entries, bootstrap) = begin(directory, log.as_ref().ok(), flags)?;
     tidy_log(directory, &files, founded)?;
+    owner::record(directory.root(), identity.member)?;
     let log = log.unwrap_or_else(|_| {
         Planner::bootstrap_encrypted(identity, entries, WalSettings::default(), seed(), cipher(directory))
     });

@@ -23,7 +23,7 @@ use trial::Trial;
 
 const SMOKE: [Case; 3] = [
     Case { class: Class::KeptTable, kind: Kind::Foreign, moment: Moment::AtRest },
-    Case { class: Class::NewestSegment, kind: Kind::RollBack, moment: Moment::AtRest },
+    Case { class: Class::NewestSegment, kind: Kind::Foreign, moment: Moment::AtRest },
     Case { class: Class::NewestSegment, kind: Kind::Flip, moment: Moment::Running },
 ];
 

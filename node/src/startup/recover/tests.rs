@@ -188,6 +188,19 @@ fn a_rejected_founder_joins_under_its_new_id() {
 }
 
 #[test]
+fn the_log_of_another_member_is_rejected() {
+    let home = tempfile::tempdir().unwrap();
+    found(home.path(), &[]);
+    owner::record(home.path(), MemberId(9)).unwrap();
+    let start = || recover(&open(home.path()), &flags("one"), MemoryBudget::default()).map(drop);
+    let error = start().unwrap_err();
+    assert!(error.contains("names member 9") && error.contains("etcdctl member remove"), "{error}");
+    fs::write(home.path().join("member/owner"), "damaged").unwrap();
+    start().unwrap();
+    assert!(owner::conflict(home.path(), MemberId(9)).unwrap().is_some(), "the file was not written again");
+}
+
+#[test]
 fn a_failed_join_leaves_the_data_directory_empty() {
     let home = tempfile::tempdir().unwrap();
     let join = |_| Err("no member answers".to_owned());

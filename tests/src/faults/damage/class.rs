@@ -35,8 +35,10 @@ pub enum Class {
     Version,
     /// The data key of an encrypted member.
     Key,
-    /// All other files: the lock, spare segments, and old lists of tables.
+    /// Files of no other class: the lock, spare segments, and old lists of tables.
     Other,
+    /// The file that names the member to which the data directory belongs.
+    Owner,
 }
 
 impl Class {
@@ -63,6 +65,7 @@ impl Class {
             "synced" => Self::SyncMark,
             "version" => Self::Version,
             "key" => Self::Key,
+            "owner" => Self::Owner,
             _ => Self::Other,
         }
     }

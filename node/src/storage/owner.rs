@@ -1,0 +1,50 @@
+//! The file that names the member to which a data directory belongs.
+//!
+//! A member takes its id from its log. With the log of another member in its place, the process would vote
+//! under that member's id, and lock that member out. Only a second record of the id reveals this.
+
+use crate::storage::durable;
+use quorate_core::{codec, types::MemberId};
+use std::{fs, io, path::Path};
+
+const NAME: &str = "member/owner";
+const VERSION: u8 = 1;
+
+/// The error for the operator, if the log of `member` is in the data directory of another member.
+///
+/// # Errors
+/// The file cannot be read.
+pub fn conflict(root: &Path, member: MemberId) -> Result<Option<String>, String> {
+    Ok(read(root)?.filter(|owner| *owner != member).map(|owner| {
+        format!(
+            "the write-ahead log belongs to member {member}, but {} names member {owner}. Nothing was \
+             changed. Restore the log of member {owner} (check --wal-dir), or replace this member: run \
+             `etcdctl member remove` and `etcdctl member add`, and start it with an empty data directory \
+             (and an empty --wal-dir)",
+            root.join(NAME).display()
+        )
+    }))
+}
+
+/// Makes `member` the owner.
+///
+/// # Errors
+/// The file cannot be read or written.
+pub fn record(root: &Path, member: MemberId) -> Result<(), String> {
+    if read(root)? == Some(member) {
+        return Ok(());
+    }
+    let path = root.join(NAME);
+    durable::replace(&path, &codec::encoded(VERSION, &member))
+        .map_err(|error| format!("cannot write {}: {error}", path.display()))
+}
+
+/// `None`: the file is missing, as after an import, or it is damaged. Then the log decides.
+fn read(root: &Path) -> Result<Option<MemberId>, String> {
+    let path = root.join(NAME);
+    match fs::read(&path) {
+        Ok(bytes) => Ok(codec::decode(VERSION, &bytes, bytes.len()).ok().map(|(owner, _)| owner)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(format!("cannot read {}: {error}", path.display())),
+    }
+}
