@@ -54,6 +54,8 @@ pub struct Planner {
     significant: LogPosition,
     recorded: LogPosition,
     released: LogIndex,
+    /// Files through this segment are not reused: a damaged one may be too short or have a foreign preamble.
+    damaged: Option<SegmentId>,
 }
 
 /// The state that each segment header repeats, as of the last record.
@@ -224,6 +226,7 @@ impl Planner {
             significant: end,
             recorded: LogPosition::default(),
             released: LogIndex(0),
+            damaged: None,
         }
     }
 
@@ -268,6 +271,7 @@ impl Planner {
         if !self.log.holds(segment) {
             return None;
         }
+        self.damaged = self.damaged.max(Some(segment));
         if self.tag.segment == segment {
             self.begin_segment(0);
         }
@@ -505,7 +509,8 @@ impl Planner {
     fn retire(&mut self) {
         for _ in 0..self.log.releasable(self.released).min(RETIRED_PER_WRITE) {
             let Some(old) = self.log.pop() else { break };
-            if self.spares.len() < self.settings.spare_segments && old.length == self.settings.segment_bytes {
+            let is_reusable = old.length == self.settings.segment_bytes && Some(old.id) > self.damaged;
+            if is_reusable && self.spares.len() < self.settings.spare_segments {
                 self.spares.push_back(old.length);
                 let to = SegmentId(self.tag.segment.0 + self.spares.len() as u64);
                 self.ops.push(WalOp::Recycle { from: old.id, to });
