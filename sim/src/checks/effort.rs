@@ -54,6 +54,24 @@ impl World {
         }
     }
 
+    /// The target of a leadership transfer may campaign only once it has the committed entries durably.
+    /// Otherwise it deposes the leader and loses the election.
+    pub(crate) fn check_successor(&mut self, member: usize, to: MemberId) {
+        let process = self.members[member].process.as_ref().expect("runs");
+        let has = process.acknowledged.get(&to).map_or(LogIndex(0), |newest| newest.index);
+        let status = process.log.status();
+        if status.leader == Some(status.member) && has < status.committed {
+            let successor = self.name(to);
+            self.checks.report(Checker::Effort, || {
+                format!(
+                    "leader {member} has committed entry {}, but tells member {successor} to campaign, which \
+                     has only acknowledged entry {has}",
+                    status.committed
+                )
+            });
+        }
+    }
+
     /// A member gets a snapshot only if it may need an entry before `first`, the oldest one that its leader
     /// can send.
     pub(crate) fn check_snapshot_need(&mut self, member: usize, to: MemberId, first: LogIndex) {

@@ -346,6 +346,12 @@ impl Checks {
                 self.note(once);
             }
             Message::Raft(RaftMessage::Appended { .. }) => self.votes.promised(member, envelope.term),
+            Message::Raft(RaftMessage::PreVote { .. } | RaftMessage::RequestVote { .. })
+                if !self.strangers.contains(&member) =>
+            {
+                let votes = membership::campaigns(&self.facts, member, envelope.from);
+                self.note(votes);
+            }
             _ => {}
         }
     }

@@ -143,6 +143,11 @@ impl World {
             HubInput::Close(stream)
         };
         self.step_hub(member, input);
+        if close && self.watches_on(member, stream).any(|(open, _)| open == id) {
+            self.checks.report(Checker::Watch, || {
+                format!("member {member} does not confirm that watch {op} is cancelled")
+            });
+        }
     }
 
     pub(crate) fn on_signal(&mut self, signal: Signal) {
@@ -163,6 +168,11 @@ impl World {
         let hub = &mut host.process.as_mut().expect("runs").hub;
         hub.step(now, input, &mut out);
         hub.flush(now, &mut out);
+        if hub.deadline() < now.monotonic {
+            self.checks.report(Checker::Effort, || {
+                format!("the watch hub of member {member} keeps an expired deadline")
+            });
+        }
         self.after_hub(member, out);
     }
 
@@ -210,6 +220,9 @@ impl World {
                 format!("member {member} responds for watch {}, which is not on the stream", response.watch)
             });
         };
+        if let Some(Canceled::TooManyWatches(_)) = response.canceled {
+            self.check_watch_limits(member, stream);
+        }
         let latency = self.client_latency();
         let is_quick = self.phase >= Phase::Stopping;
         let delay = if is_quick { MILLISECOND } else { self.sessions.watches[first].drain_delay };
@@ -225,6 +238,20 @@ impl World {
             watch.in_order = (watch.in_order + 1).max(self.now + latency);
             let at = watch.in_order;
             self.at(at, Event::WatchResponse { op, response: Box::new(response.clone()) });
+        }
+    }
+
+    /// A watch is rejected as one too many only if it exceeds the limit of its stream or of the hub.
+    fn check_watch_limits(&mut self, member: usize, stream: StreamId) {
+        let on_hub = self.members[member].process.as_ref().expect("runs").watches.len();
+        let (on_stream, limits) = (self.watches_on(member, stream).count(), &self.parameters.hub);
+        if on_stream <= limits.stream_watches && on_hub <= limits.hub_watches {
+            self.checks.report(Checker::Watch, || {
+                format!(
+                    "member {member} rejects a watch as one too many, although its stream has only \
+                     {on_stream} and its hub {on_hub}"
+                )
+            });
         }
     }
 

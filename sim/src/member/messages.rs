@@ -44,6 +44,9 @@ impl World {
     pub(crate) fn send(&mut self, member: usize, mut envelope: Envelope) {
         let reported = self.members[member].process.as_ref().expect("runs").reported;
         self.checks.on_sent(member, reported, &envelope);
+        if envelope.message == Message::Raft(RaftMessage::TimeoutNow) {
+            self.check_successor(member, envelope.to);
+        }
         let to = self.name(envelope.to);
         if to >= self.members.len() {
             return;

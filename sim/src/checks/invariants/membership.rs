@@ -45,6 +45,15 @@ pub(super) fn in_force(facts: &Facts, member: usize, used: &Configuration) -> Ch
     }
 }
 
+/// A learner campaigns only after its promotion, so some log must have had this promotion.
+pub(super) fn campaigns(facts: &Facts, member: usize, id: MemberId) -> CheckResult {
+    let all = || facts.configurations.values().map(|(_, configuration)| configuration);
+    if all().any(|logged| logged.is_voter(id)) || !all().any(|logged| logged.learners.contains(&id)) {
+        return Ok(());
+    }
+    Err((Checker::Membership, format!("member {member} asks for votes, although it is a learner")))
+}
+
 pub(super) fn published(facts: &Facts, member: usize, applied: LogId, shown: &Configuration) -> CheckResult {
     match facts.configurations_below(applied.index.0 + 1).next() {
         Some((index, (_, logged))) if logged != shown => Err((
