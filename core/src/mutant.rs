@@ -45,6 +45,12 @@ mutants! {
     IgnoreClosedLeader,
     /// A leader steps down when the connection of any follower closes.
     StepDownOnClosedPeer,
+    /// A member that has lost its leader still rejects pre-votes, as if this leader were live.
+    RememberLostLeader,
+    /// A learner campaigns like a voter.
+    LearnerCampaigns,
+    /// A leader tells the target of a transfer to campaign before the target has the whole log.
+    TransferToLaggingMember,
 
     // Membership.
     /// A membership change waits neither for the previous one to be applied nor for a commit in the leader's
@@ -92,6 +98,12 @@ mutants! {
     AckOnlyWhenAsked,
     /// A leader sends a snapshot instead of reading entries from its WAL.
     SnapshotInsteadOfLog,
+    /// The value that a quorum has reached is taken from the middle of the voters' values without sorting.
+    UnsortedQuorum,
+    /// The only voter of a cluster commits an entry before it is durable.
+    SoleVoterSkipsSync,
+    /// A follower applies entries as soon as it has appended them.
+    ApplyBeforeCommit,
 
     // Reads.
     /// A leader serves reads before it has committed an entry of its own term.
@@ -123,6 +135,14 @@ mutants! {
     SwitchBeforeInstallDurable,
     /// A damaged segment is reported, but stays until the log is released as usual.
     KeepDamagedSegment,
+    /// The checksum of the body of a WAL record is not checked.
+    SkipBodyChecksum,
+    /// A write to the WAL counts as durable although it, or its sync, has failed.
+    FailedWriteAsDurable,
+    /// A second snapshot replaces the first while that is being installed.
+    ReplaceSnapshotInInstall,
+    /// A member keeps its old configuration when it installs a snapshot.
+    InstallKeepsOldMembers,
 
     // Key-value store.
     /// After a restart the store's revision is that of the newest live key, even if keys were deleted after
@@ -164,6 +184,10 @@ mutants! {
     CompareValueByPrefix,
     /// A delete that finds no key makes a new revision.
     EmptyDeleteRaisesRevision,
+    /// A key that is created again continues the version and the create revision of the deleted one.
+    KeepVersionAfterDelete,
+    /// The history lacks deletions at the compact revision, where a watch may still start.
+    LoseDeleteAtCompaction,
 
     // Ranges that are read in chunks.
     /// Later chunks of a range show the newest state instead of the first chunk's.
@@ -190,6 +214,16 @@ mutants! {
     RepeatEventsAfterDrain,
     /// A watch from the compact revision is cancelled as compacted.
     CancelAtCompactRevision,
+    /// After a snapshot, synced watchers get the events of their last revision again.
+    WatchRewindsAtSnapshot,
+    /// A watch from a future revision gets progress reports for earlier revisions.
+    ProgressBeforeWatchStart,
+    /// A slow watcher continues one revision too late.
+    SkipEventsAfterDrain,
+    /// A full response ends in the middle of a revision, without being marked as a fragment.
+    SplitRevision,
+    /// A watch that falls behind a compaction is cancelled twice.
+    CancelCompactedTwice,
 
     // Hosting of a member.
     /// A member handles messages and campaigns before its incarnation is durable.

@@ -92,7 +92,8 @@ impl Shared {
     }
 
     fn may_lead(&self) -> bool {
-        self.membership.may_lead(self.member(), self.commit)
+        (self.membership.may_lead(self.member(), self.commit)
+            || (planted(Mutant::LearnerCampaigns) && self.configuration().learners.contains(&self.member())))
             && !self.durability.has_failed()
             && !self.has_no_state
     }

@@ -86,6 +86,9 @@ impl Shared {
         // empty append asks which entries this log has.
         let is_announcement = is_empty && commit.min(matched) > self.commit;
         self.commit_through(commit.min(matched));
+        if planted(Mutant::ApplyBeforeCommit) {
+            self.commit_through(matched);
+        }
         if !is_empty && planted(Mutant::AckOnlyWhenAsked) {
             self.send_after_hard_state(from, RaftMessage::HeartbeatReply { round }, out);
         } else if !is_announcement {

@@ -153,7 +153,8 @@ impl Leader {
         let Some(transfer) = &mut self.transfer else { return };
         let target = transfer.target;
         if !transfer.asked
-            && self.peers.get(&target).is_some_and(|peer| peer.matched == shared.log.last().index)
+            && (self.peers.get(&target).is_some_and(|peer| peer.matched == shared.log.last().index)
+                || planted(Mutant::TransferToLaggingMember))
         {
             transfer.asked = true;
             shared.send(target, RaftMessage::TimeoutNow, out);

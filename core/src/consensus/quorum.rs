@@ -46,6 +46,9 @@ pub(crate) fn reached<T: Ord + Default>(configuration: &Configuration, value: im
 /// Quadratic in the number of voters, which is small, and without allocation.
 fn majority_reached<T: Ord + Default>(voters: &BTreeSet<MemberId>, value: &impl Fn(MemberId) -> T) -> T {
     let majority = majority(voters.len());
+    if planted(Mutant::UnsortedQuorum) {
+        return voters.iter().nth(majority - 1).map(|&voter| value(voter)).unwrap_or_default();
+    }
     let has_majority = |least: &T| voters.iter().filter(|&&voter| value(voter) >= *least).count() >= majority;
     voters.iter().map(|&voter| value(voter)).filter(has_majority).max().unwrap_or_default()
 }

@@ -202,7 +202,9 @@ impl Leader {
     /// The greatest index that a quorum of this configuration has durably.
     pub(super) fn matched_by(&self, configuration: &Configuration, shared: &Shared) -> LogIndex {
         let member = shared.member();
-        let own = if planted(Mutant::CountOwnBeforeDurable) {
+        let own = if planted(Mutant::CountOwnBeforeDurable)
+            || (planted(Mutant::SoleVoterSkipsSync) && self.peers.is_empty())
+        {
             shared.log.last().index
         } else {
             shared.durability.durable()

@@ -114,7 +114,7 @@ impl Shared {
         match self.leader {
             Some(leader) if leader == self.member() => true,
             Some(_) => self.now.since(self.leader_heard) < self.settings.election_timeout,
-            None => false,
+            None => planted(Mutant::RememberLostLeader) && self.leader_changes > 0,
         }
     }
 

@@ -231,6 +231,11 @@ impl Shared {
         // The log has no entry `last`. Everything from there on was overruled and promises nothing any more.
         let write = self.durability.install(last, state, self.commit);
         self.log = Log::new(last, Vec::new());
+        let configuration = if planted(Mutant::InstallKeepsOldMembers) {
+            self.configuration().clone()
+        } else {
+            configuration
+        };
         self.membership = Membership::new(last.index, configuration);
         self.cluster_clock.on_logged(time);
         let index = last.index;

@@ -445,6 +445,9 @@ impl LogHalf {
                 self.step_consensus(now, ConsensusInput::LogRead { segment, offset, bytes }, out);
             }
             WalDone::Failed(reason) => {
+                if planted(Mutant::FailedWriteAsDurable) {
+                    self.on_wal(now, WalDone::Durable(self.durable.next()), out);
+                }
                 // The held messages promise data that will never be durable, so they are dropped. All that
                 // this member can still do is transfer its leadership.
                 self.held.clear();

@@ -161,9 +161,15 @@ impl<R: StateReader> Store<R> {
     /// Adds a version of `key`, attaches the key to `lease`, and detaches it from any previous lease. Returns
     /// the row for the state store.
     pub fn put(&mut self, id: RevisionId, key: &[u8], value: &[u8], lease: LeaseId) -> Row {
+        let deleted = if planted(Mutant::KeepVersionAfterDelete) {
+            let record = self.index.get(key);
+            record.and_then(|record| record.live_at(Revision(record.newest().id.main.0 - 1)))
+        } else {
+            None
+        };
         self.add(id, key, |previous| {
             let (create, version) =
-                previous.map_or((id.main, 1), |before| (before.create, before.number + 1));
+                previous.or(deleted).map_or((id.main, 1), |before| (before.create, before.number + 1));
             let fields = KeyValueRef { key, create, modified: id.main, version, value, lease };
             let row = Row::put(&fields);
             (version_of(&row, &fields, id.sub), row)
@@ -455,6 +461,10 @@ impl<R: StateReader> Store<R> {
                 && events.last().is_some_and(|last| last.id.main != id.main)
             {
                 return ControlFlow::Break(());
+            }
+            if planted(Mutant::LoseDeleteAtCompaction) && row.is_delete() && id.main == self.compact_revision
+            {
+                return ControlFlow::Continue(());
             }
             let kind = if row.is_delete() { EventKind::Delete } else { EventKind::Put };
             let kv = row.into_kv();

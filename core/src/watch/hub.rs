@@ -24,7 +24,7 @@ const FRESH: Revision = Revision(1);
 /// Delay after a failed read, unless a new view arrives before.
 const STALL_RETRY: Duration = Duration::from_millis(100);
 
-/// [`Mutant::WatchSkipsSnapshot`] assumes that a view this many revisions ahead comes from a snapshot.
+/// Mutants assume that a view this many revisions ahead comes from a snapshot.
 const LEAP_REVISIONS: i64 = 30;
 
 /// The watch id of responses that concern the whole stream or no watch.
@@ -170,6 +170,12 @@ impl<H: History> WatchHub<H> {
         {
             self.synced.cursor = view.revision();
         }
+        if planted(Mutant::WatchRewindsAtSnapshot)
+            && view.revision().0 > self.view.revision().0 + LEAP_REVISIONS
+            && self.unsynced.is_empty()
+        {
+            self.synced.cursor.0 -= 1;
+        }
         let has_new_rules = view.auth().differs(self.view.auth());
         self.view = view;
         self.stalled_until = self.now;
@@ -293,6 +299,8 @@ impl<H: History> WatchHub<H> {
                     next_revision.max(self.view.compact_revision())
                 } else if planted(Mutant::RepeatEventsAfterDrain) {
                     Revision(next_revision.0 - 1)
+                } else if planted(Mutant::SkipEventsAfterDrain) {
+                    next_revision.next()
                 } else {
                     next_revision
                 };
@@ -554,6 +562,9 @@ impl<H: History> WatchHub<H> {
                 stream.watches.remove(&member.1);
                 self.watches -= 1;
                 stream.emit(member.0, compacted(member.1, compact_revision), out);
+                if planted(Mutant::CancelCompactedTwice) {
+                    stream.emit(member.0, compacted(member.1, compact_revision), out);
+                }
             }
         }
         // The remaining watches need no revision before the compact revision.
@@ -738,7 +749,9 @@ impl<H: History> WatchHub<H> {
 
 /// Whether a watch has received everything up to the newest revision and has reached its start revision.
 fn has_all(watcher: &Watcher, is_synced_current: bool, revision: Revision) -> bool {
-    watcher.sync_state == SyncState::Synced && is_synced_current && watcher.start_revision <= revision
+    watcher.sync_state == SyncState::Synced
+        && is_synced_current
+        && (watcher.start_revision <= revision || planted(Mutant::ProgressBeforeWatchStart))
 }
 
 fn compacted(watch: WatchId, compact_revision: Revision) -> WatchResponse {

@@ -4,6 +4,7 @@
 use super::interval::{End, Interval, IntervalMap};
 use super::{WatchEvent, WatchRequest};
 use crate::command::KeyRange;
+use crate::mutant::{Mutant, planted};
 use crate::mvcc::{Event, EventKind};
 use crate::types::{Revision, StreamId, WatchId};
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
@@ -316,7 +317,10 @@ pub(super) fn chunks(events: Vec<(Revision, WatchEvent)>, limits: ChunkLimits) -
         chunks.push(EventChunk { first, last, events: core::mem::take(open).into(), fragments: Vec::new() });
     };
     for (revision, event) in events {
-        if !open.is_empty() && revision != last && (revisions >= limits.revisions || bytes >= limits.bytes) {
+        if !open.is_empty()
+            && (revision != last || planted(Mutant::SplitRevision))
+            && (revisions >= limits.revisions || bytes >= limits.bytes)
+        {
             close(first, last, &mut open);
         }
         if open.is_empty() {

@@ -154,7 +154,10 @@ impl<R: StateReader> Incoming<R> {
             }
             let is_silent = now.since(transfer.heard) >= self.limits.retry * PATIENCE;
             let is_stuck = now.since(transfer.progressed) >= self.limits.idle;
-            if !matches!(transfer.phase, Phase::Pulling) || !(is_silent || is_stuck) {
+            if (!matches!(transfer.phase, Phase::Pulling) || !(is_silent || is_stuck))
+                && !(planted(Mutant::ReplaceSnapshotInInstall)
+                    && matches!(transfer.phase, Phase::Syncing | Phase::Deciding(_) | Phase::Awaiting(..)))
+            {
                 return;
             }
         }
