@@ -1,7 +1,7 @@
 //! Checks documents: their links must work, and the files, limits, metrics and tests that they name must
 //! exist.
 
-use quorate_core::limit::Limit;
+use quorate_core::{limit::Limit, mutant::Mutant};
 use std::{
     collections::BTreeSet,
     fs,
@@ -196,6 +196,36 @@ fn limits_name_code_and_tests_that_exist() {
         &missing.map(str::to_owned).collect::<Vec<_>>(),
         "docs/reference/limits.md names what no longer exists",
     );
+}
+
+/// The tables of real bugs name a mutant as `NAME` (SEEDS), and a test as `FILE FUNCTION`.
+#[test]
+fn mutants_page_names_existing_mutants_and_tests() {
+    let (path, known) = ("docs/testing/mutants.md", document("sim/mutants.txt"));
+    let (page, mut wrong) = (document(path), Vec::new());
+    let mut parts: Vec<String> = page.split('`').map(str::to_owned).collect();
+    for at in 1..parts.len() {
+        let name = parts[at - 1].clone();
+        if let Some((file, test)) = name.split_once(".rs ").filter(|(file, _)| !file.contains(' ')) {
+            let exists = document(&format!("{file}.rs")).contains(&format!("fn {test}("));
+            wrong.extend((!exists).then_some(name));
+        } else if name.starts_with(char::is_uppercase)
+            && let Some((_, rest)) = parts[at].strip_prefix(" (").and_then(|rest| rest.split_once(')'))
+        {
+            let exists = Mutant::ALL.iter().any(|mutant| format!("{mutant:?}") == name);
+            let row = known.lines().find_map(|row| row.strip_prefix(&format!("{name} ")));
+            match row.and_then(|row| row.split_whitespace().next()).filter(|_| exists) {
+                Some(seeds) => parts[at] = format!(" ({seeds}){rest}"),
+                None => wrong.push(name),
+            }
+        }
+    }
+    assert_none(&wrong, "docs/testing/mutants.md names mutants or tests that no longer exist");
+    let current = parts.join("`");
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        return fs::write(root().join(path), current).expect("the page can be written");
+    }
+    assert!(page == current, "{path} has other seeds than sim/mutants.txt: run this test with UPDATE_DOCS=1");
 }
 
 /// An alert links to the section with its name.

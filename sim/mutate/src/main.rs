@@ -1,0 +1,152 @@
+//! Measures the simulator with generated mutations of the core: see docs/testing/mutants.md.
+//!
+//! - `finder`, `mutation`: the mutations of a file, and the edits that put each behind a switch
+//! - `workspace`: the mutated copy of the sources, and its one build
+//! - `batch`, `runner`: the choice of runs, and their processes
+//! - `report`, `explanations`: the results, and the reasons for survivors
+
+mod batch;
+mod explanations;
+mod finder;
+mod mutation;
+mod report;
+mod runner;
+mod workspace;
+
+use crate::batch::Fates;
+use crate::mutation::Mutation;
+use crate::report::Row;
+use crate::runner::Runner;
+use crate::workspace::Workspace;
+use anstream::{eprintln, print, println};
+use clap::Parser;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    num::NonZeroUsize,
+    path::Path,
+    process::ExitCode,
+    sync::Mutex,
+    thread,
+};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Only mutations of one batch share runs. So a larger sample and other shards leave these runs the same.
+const BATCH: usize = 250;
+
+/// Generate mutations of the core and report which of them the simulator finds
+///
+/// An interrupted campaign resumes with the same command.
+///
+/// Exit code: 0 every survivor has a reason in sim/mutate/survivors.txt, 1 a survivor has none, 2 error.
+#[derive(Debug, Parser)]
+#[command(name = "mutate")]
+struct Arguments {
+    /// Try only N mutations, the first in a fixed random order
+    #[arg(long, value_name = "N")]
+    sample: Option<usize>,
+    /// Try only mutations with one of these texts in their key, such as a file or a function
+    #[arg(long, value_name = "TEXT", num_args = 1..)]
+    only: Vec<String>,
+    /// Use the seeds from 0 to N, N not included
+    #[arg(long, value_name = "N", default_value_t = 150)]
+    seeds: u64,
+    /// Count a mutation as a survivor after N seeds that have met it
+    #[arg(long, value_name = "N", default_value_t = 40)]
+    tries: usize,
+    /// Try only part I of N parts, counted from 0; parts consist of batches of 250 mutations
+    #[arg(long, value_name = "I/N", value_parser = shard, default_value = "0/1")]
+    shard: (usize, usize),
+    /// Number of simulators to run in parallel
+    #[arg(long, default_value = "1")]
+    jobs: NonZeroUsize,
+}
+
+fn shard(text: &str) -> Result<(usize, usize), &'static str> {
+    let numbers = text.split_once('/').and_then(|(part, parts)| part.parse().ok().zip(parts.parse().ok()));
+    numbers.filter(|(part, parts)| part < parts).ok_or("expected I/N with I below N, such as 0/4")
+}
+
+fn main() -> ExitCode {
+    campaign(&Arguments::parse()).unwrap_or_else(|error| {
+        eprintln!("error: {error}");
+        ExitCode::from(2)
+    })
+}
+
+fn campaign(arguments: &Arguments) -> Result<ExitCode, String> {
+    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let survivors = workspace::read(&package.join("survivors.txt"))?;
+    let classes = explanations::parse(&survivors)?;
+    let mut workspace = Workspace::read(package.ancestors().nth(2).expect("the package is in sim/mutate"))?;
+    let runner = Runner::new(workspace.build()?, &workspace.results.join("journal.txt"))?;
+    let fates = decide(&workspace.mutations, &runner, arguments)?;
+    let rows = workspace.mutations.iter().filter_map(|mutation| {
+        let class = classes.get(mutation.key.as_str()).copied();
+        Some(Row { mutation, fate: fates.get(&mutation.id)?.clone(), class })
+    });
+    let rows: Vec<Row> = rows.collect();
+    let file = workspace.results.join("report.tsv");
+    workspace::write(&file, &rows.iter().map(Row::line).collect::<String>())?;
+    rows.iter().filter(|row| row.is_unexplained()).for_each(|row| print!("{}", row.line()));
+    print_obsolete(&classes, &workspace.mutations, &fates);
+    println!("{}all results: {}", report::summary(&rows, &workspace.mutations), file.display());
+    Ok(ExitCode::from(u8::from(rows.iter().any(Row::is_unexplained))))
+}
+
+fn decide(mutations: &[Mutation], runner: &Runner, arguments: &Arguments) -> Result<Fates, String> {
+    eprintln!("recording the mutations that {} seeds meet", arguments.seeds);
+    let met: Vec<BTreeSet<usize>> = in_parallel(0..arguments.seeds, arguments.jobs, |seed| {
+        let outcome = runner.run(seed, &[])?;
+        let error = |check| Err(format!("seed {seed} fails without a mutation: {check}"));
+        outcome.failure.map_or(Ok(outcome.met), error)
+    })?;
+    let (sample, (part, parts)) = (sample(mutations, arguments), arguments.shard);
+    let batches = sample.chunks(BATCH).enumerate().skip(part).step_by(parts);
+    let fates = in_parallel(batches, arguments.jobs, |(number, batch)| {
+        eprintln!("trying batch {} of {}", number + 1, sample.len().div_ceil(BATCH));
+        batch::decide(batch, &met, arguments.tries, &|seed, planted| runner.run(seed, planted))
+    })?;
+    Ok(fates.into_iter().flatten().collect())
+}
+
+/// The order depends only on the keys, so most of a sample stays the same when the code changes.
+fn sample(mutations: &[Mutation], arguments: &Arguments) -> Vec<usize> {
+    let is_chosen =
+        |key: &str| arguments.only.is_empty() || arguments.only.iter().any(|text| key.contains(text));
+    let mut chosen: Vec<&Mutation> = mutations.iter().filter(|mutation| is_chosen(&mutation.key)).collect();
+    chosen.sort_by_cached_key(|mutation| xxh3_64(mutation.key.as_bytes()));
+    chosen.iter().take(arguments.sample.unwrap_or(usize::MAX)).map(|mutation| mutation.id).collect()
+}
+
+fn print_obsolete(classes: &BTreeMap<&str, &str>, mutations: &[Mutation], fates: &Fates) {
+    for (key, class) in classes {
+        match mutations.iter().find(|mutation| mutation.key == *key) {
+            None => println!("survivors.txt has a mutation that no longer exists: {key}"),
+            Some(mutation) if fates.get(&mutation.id).is_some_and(|fate| fate.killed.is_some()) => {
+                println!("survivors.txt has a mutation as \"{class}\" that was killed: {key}");
+            }
+            Some(_) => {}
+        }
+    }
+}
+
+/// The results are in the order of the tasks.
+fn in_parallel<T, R: Send>(
+    tasks: impl Iterator<Item = T> + Send,
+    jobs: NonZeroUsize,
+    work: impl Fn(T) -> Result<R, String> + Sync,
+) -> Result<Vec<R>, String> {
+    let (tasks, results) = (Mutex::new(tasks.enumerate()), Mutex::new(BTreeMap::new()));
+    let next = || tasks.lock().expect("no job panics").next();
+    thread::scope(|scope| {
+        for _ in 0..jobs.get() {
+            scope.spawn(|| {
+                while let Some((position, task)) = next() {
+                    let result = work(task);
+                    results.lock().expect("no job panics").insert(position, result);
+                }
+            });
+        }
+    });
+    results.into_inner().expect("no job panics").into_values().collect()
+}

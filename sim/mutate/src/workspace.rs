@@ -1,0 +1,151 @@
+//! The mutated copy of the core and the simulator. One build of it has the switches of all mutations.
+
+use crate::finder;
+use crate::mutation::{Kind, Mutation, rewrite};
+use anstream::eprintln;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    path::{Path, PathBuf},
+    process::Command,
+};
+use xxhash_rust::xxh3::Xxh3;
+
+pub const MODULES: [&str; 6] = ["consensus", "wal", "lease", "watch", "mvcc", "member"];
+/// Files of these modules that serve only tests, traces and the simulator.
+const SKIPPED: [&str; 4] = ["tests.rs", "/tests/", "/display.rs", "mvcc/rot.rs"];
+/// Everything that a build of the simulator reads, besides the manifest and the lock file of the workspace.
+const COPIED: [&str; 7] = [
+    "core/Cargo.toml",
+    "core/src",
+    "sim/Cargo.toml",
+    "sim/src",
+    "sim/checker/Cargo.toml",
+    "sim/checker/src",
+    "web/console/timeline.js",
+];
+/// Each failed build removes the mutations that the compiler rejects.
+const BUILDS_MAX: usize = 8;
+
+#[derive(Debug)]
+pub struct Workspace {
+    root: PathBuf,
+    /// The text of each file before the mutations, by its path from the root.
+    files: BTreeMap<String, String>,
+    pub mutations: Vec<Mutation>,
+    /// Has the results for exactly these sources and mutations.
+    pub results: PathBuf,
+}
+
+impl Workspace {
+    pub fn read(root: &Path) -> Result<Self, String> {
+        let files = sources(root).map_err(|error| format!("cannot read {}: {error}", root.display()))?;
+        let (mut mutations, mut hash) = (Vec::new(), Xxh3::new());
+        for (path, text) in &files {
+            hash.update(text.as_bytes());
+            let Some(file) = path.strip_prefix("core/src/") else { continue };
+            let is_mutated = MODULES.iter().any(|module| file.split(['/', '.']).next() == Some(module));
+            if is_mutated && !SKIPPED.iter().any(|part| file.contains(part)) {
+                finder::find(file, text, &mut mutations)?;
+            }
+        }
+        mutations.iter().for_each(|mutation| hash.update(mutation.key.as_bytes()));
+        let results = root.join(format!("target/mutate/{:016x}", hash.digest()));
+        Ok(Self { root: root.to_owned(), files, mutations, results })
+    }
+
+    /// Builds the simulator and returns its path. Removes the mutations that do not compile.
+    pub fn build(&mut self) -> Result<PathBuf, String> {
+        let (copy, record) = (self.root.join("target/mutate/copy"), self.results.join("rejected.txt"));
+        let known = fs::read_to_string(&record).unwrap_or_default();
+        let mut rejected: BTreeSet<String> = known.lines().map(str::to_owned).collect();
+        // The same versions of the dependencies. Cargo removes the unused ones from the copy.
+        write(&copy.join("Cargo.lock"), &read(&self.root.join("Cargo.lock"))?)?;
+        for _ in 0..BUILDS_MAX {
+            self.mutations.retain(|mutation| !rejected.contains(&mutation.key));
+            write(&record, &rejected.iter().map(|key| format!("{key}\n")).collect::<String>())?;
+            self.write_copy(&copy)?;
+            eprintln!("building the simulator with {} mutations", self.mutations.len());
+            let Some(errors) = compile(&copy)? else { return Ok(copy.join("target/debug/sim")) };
+            let blamed: Vec<_> = errors.lines().flat_map(|error| blame(&self.mutations, error)).collect();
+            if blamed.is_empty() {
+                return Err(format!("cannot build the simulator in {}:\n{errors}", copy.display()));
+            }
+            rejected.extend(blamed.into_iter().map(|mutation| mutation.key.clone()));
+        }
+        Err(format!("{} still has errors after {BUILDS_MAX} builds", copy.display()))
+    }
+
+    fn write_copy(&self, copy: &Path) -> Result<(), String> {
+        self.files.iter().try_for_each(|(path, text)| {
+            let file = path.strip_prefix("core/src/");
+            let own = self.mutations.iter().filter(|mutation| Some(mutation.file.as_str()) == file);
+            write(&copy.join(path), &rewrite(text, own))
+        })
+    }
+}
+
+/// The files of the copy: the originals, the module with the switches, and an entry point that sets them.
+fn sources(root: &Path) -> io::Result<BTreeMap<String, String>> {
+    let (mut files, mut paths) = (BTreeMap::new(), COPIED.map(str::to_owned).to_vec());
+    while let Some(path) = paths.pop() {
+        if root.join(&path).is_dir() {
+            for entry in fs::read_dir(root.join(&path))? {
+                paths.push(format!("{path}/{}", entry?.file_name().to_string_lossy()));
+            }
+        } else {
+            files.insert(path.clone(), fs::read_to_string(root.join(path))?);
+        }
+    }
+    let manifest = fs::read_to_string(root.join("Cargo.toml"))?;
+    let only_sim = |line| if str::starts_with(line, "members =") { "members = [\"sim\"]" } else { line };
+    files.insert("Cargo.toml".into(), manifest.lines().map(only_sim).collect::<Vec<_>>().join("\n"));
+    files.insert("core/src/switches.rs".into(), include_str!("../templates/switches.rs").into());
+    files.insert("sim/src/entry.rs".into(), include_str!("../templates/entry.rs").into());
+    files.entry("core/src/lib.rs".into()).and_modify(|text| text.push_str("pub mod switches;\n"));
+    files.entry("sim/src/main.rs".into()).and_modify(|text| {
+        *text = text.replace("campaign::main()", "entry::main()") + "mod entry;\n";
+    });
+    Ok(files)
+}
+
+/// Returns the compiler's messages if the build fails.
+fn compile(copy: &Path) -> Result<Option<String>, String> {
+    let output = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
+        .args(["build", "--quiet", "-p", "sim", "--message-format", "short", "--target-dir", "target"])
+        .current_dir(copy)
+        .output()
+        .map_err(|error| format!("cannot start cargo: {error}"))?;
+    Ok((!output.status.success()).then(|| String::from_utf8_lossy(&output.stderr).into_owned()))
+}
+
+/// The mutations that may have caused an error. A wrong type comes from a switch on the same line. Other
+/// errors come from a move or a borrow that has become conditional, anywhere in the function. Only the last
+/// kind is blamed at once, because later kinds fail more often.
+fn blame<'a>(mutations: &'a [Mutation], error: &str) -> Vec<&'a Mutation> {
+    let mut parts = error.trim_start_matches("core/src/").split(':');
+    let (file, line) = (parts.next(), parts.next().and_then(|line| line.parse().ok()).unwrap_or(0));
+    let has_wrong_type = error.contains("error[E0277]") || error.contains("error[E0308]");
+    let is_suspect = |mutation: &&Mutation| match mutation.kind {
+        _ if Some(mutation.file.as_str()) != file || !error.contains(": error") => false,
+        Kind::Boundary | Kind::Swap | Kind::Same => has_wrong_type && mutation.lines.contains(&line),
+        Kind::Drop | Kind::Unmatched => !has_wrong_type && mutation.function_lines.contains(&line),
+        Kind::Forced(_) | Kind::Zero => false,
+    };
+    let suspects = || mutations.iter().filter(is_suspect);
+    let kind = suspects().map(|mutation| mutation.kind).max();
+    suspects().filter(|mutation| Some(mutation.kind) == kind).collect()
+}
+
+pub fn read(file: &Path) -> Result<String, String> {
+    fs::read_to_string(file).map_err(|error| format!("cannot read {}: {error}", file.display()))
+}
+
+/// Leaves an unchanged file alone, so that cargo does not compile it again.
+pub fn write(file: &Path, text: &str) -> Result<(), String> {
+    if fs::read_to_string(file).is_ok_and(|old| old == text) {
+        return Ok(());
+    }
+    let written = file.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(file, text));
+    written.map_err(|error| format!("cannot write {}: {error}", file.display()))
+}
