@@ -62,6 +62,8 @@ mutants! {
     KeepTruncatedConfiguration,
     /// A learner is promoted however far it is behind.
     PromoteLaggingLearner,
+    /// Answers and campaigns of a member that the receiver does not know count as invalid.
+    UnknownSenderIsInvalid,
 
     // Replication.
     /// Entries of an older term are committed by counting replicas (Raft §5.4.2, figure 8).
@@ -150,6 +152,8 @@ mutants! {
     CompactRevisionUnreadable,
     /// A physical compaction is answered before its rows are deleted.
     FinishCompactionEarly,
+    /// A physical compaction is answered although a part of its last revision is still stored.
+    FinishInsideRevision,
     /// The count of a range includes only the keys within its limit.
     CountWithinLimit,
     /// A range reports more keys although its limit equals their number.

@@ -18,6 +18,7 @@ use crate::checks::invariants::Checker;
 use crate::clients::coverage::SEEDS_FOR_ALL_CELLS;
 use crate::engine::run::run;
 use crate::engine::world::Outcomes;
+use crate::explore;
 use crate::faults::nemesis;
 use crate::faults::schedule::Schedule;
 use crate::recording::words;
@@ -40,11 +41,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-const CLEAN: u8 = 0;
-const VIOLATION: u8 = 1;
+pub const CLEAN: u8 = 0;
+pub const VIOLATION: u8 = 1;
 const USAGE: u8 = 2;
 /// No violation was found, but a history could not be decided, or a shard is missing.
-const UNDECIDED: u8 = 3;
+pub const UNDECIDED: u8 = 3;
 /// A campaign that is killed loses the results of at most this much time.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -64,6 +65,9 @@ fn execute(arguments: &Arguments) -> Result<u8, String> {
     if arguments.mutants {
         return mutants(arguments.jobs, arguments.known);
     }
+    if let Some(scope) = &arguments.explore {
+        return explore::explore(scope);
+    }
     if let Some(seeds) = &arguments.seeds {
         return run_many(seeds, arguments);
     }
@@ -73,11 +77,12 @@ fn execute(arguments: &Arguments) -> Result<u8, String> {
         print!("{}{merged}", merged.table_of_faults());
         return Ok(merged.exit_code());
     }
-    let mut schedule = match &arguments.replay {
-        Some(file) => Schedule::load(file)?,
-        None => nemesis::schedule(arguments.seed.unwrap_or(0)),
+    let mut schedule = match (&arguments.replay, &arguments.regression) {
+        (Some(file), _) => Schedule::load(file)?,
+        (None, Some(name)) => failing_regression(name, arguments.jobs)?,
+        (None, None) => nemesis::schedule(arguments.seed.unwrap_or(0)),
     };
-    if let (Some(name), None) = (&schedule.mutant, &mutant) {
+    if let (Some(name), None, None) = (&schedule.mutant, &mutant, &arguments.regression) {
         println!(
             "This schedule finds the mutant {name}. To plant it, add `--features mutants -- --mutant {name}`."
         );
@@ -106,9 +111,11 @@ fn write(file: &Path, text: &str) -> Result<(), String> {
 }
 
 fn command(arguments: &Arguments, schedule: &Schedule) -> String {
-    match arguments.save.as_ref().or(arguments.replay.as_ref()) {
-        Some(file) => format!("{} --replay {}", command_without_seed(arguments), file.display()),
-        None => format!("{} --seed {}", command_without_seed(arguments), schedule.seed),
+    let start = command_without_seed(arguments);
+    match (&arguments.regression, arguments.save.as_ref().or(arguments.replay.as_ref())) {
+        (Some(name), _) => format!("{start} --regression {name}"),
+        (None, Some(file)) => format!("{start} --replay {}", file.display()),
+        (None, None) => format!("{start} --seed {}", schedule.seed),
     }
 }
 
@@ -330,6 +337,11 @@ fn mutants(_jobs: u16, _known: bool) -> Result<u8, String> {
     Err("mutants can only be planted in a build with `--features mutants`".into())
 }
 
+#[cfg(not(feature = "mutants"))]
+fn failing_regression(name: &str, _jobs: u16) -> Result<Schedule, String> {
+    Err(format!("regression {name} plants a mutant, so it needs a build with `--features mutants`"))
+}
+
 /// Plants a mutant for all further runs in this process. Returns its exact name.
 #[cfg(feature = "mutants")]
 fn plant(name: &str) -> Result<String, String> {
@@ -386,6 +398,10 @@ fn mutants(jobs: u16, known: bool) -> Result<u8, String> {
     let seeds = if known { known_seeds() } else { BTreeMap::new() };
     for mutant in Mutant::ALL {
         let name = plant(&format!("{mutant:?}"))?;
+        if regressions::RARE.contains(mutant) {
+            println!("{name:<27} {:>13}  its regression", "rare");
+            continue;
+        }
         let failure = |seeds| first_failure(&seeds, nemesis::schedule, jobs);
         let again = seeds.get(&name).and_then(|seed| failure(*seed..seed + 1));
         let Some((seed, checker)) = again.or_else(|| failure(0..SEEDS_TO_KILL_MAX)) else {
@@ -408,7 +424,7 @@ fn mutants(jobs: u16, known: bool) -> Result<u8, String> {
     let median = killers.get(killers.len() / 2).map_or(0, |seed| seed + 1);
     println!("found: {} of {} mutants, in a median of {median} seeds", killers.len(), Mutant::ALL.len());
     killers.dedup();
-    code = code.max(replay_regressions(jobs)?);
+    code = code.max(replay_regressions(jobs)?).max(explore::find_mutants()?);
     quorate_core::mutant::plant(None);
     let falsely: Vec<u64> = killers
         .into_iter()
@@ -450,4 +466,15 @@ fn replay_regressions(jobs: u16) -> Result<u8, String> {
         }
     }
     Ok(code)
+}
+
+/// Plants the mutant of a saved schedule. Returns the schedule, or its first neighbour that fails.
+#[cfg(feature = "mutants")]
+fn failing_regression(name: &str, jobs: u16) -> Result<Schedule, String> {
+    use crate::campaign::regressions::{neighbour, saved};
+    let found = saved()?.into_iter().find(|(file, _)| file.strip_suffix(".jsonl") == Some(name));
+    let (_, schedule) = found.ok_or_else(|| format!("sim/regressions has no file {name}.jsonl"))?;
+    schedule.mutant.as_deref().map(plant).transpose()?;
+    let failure = first_failure(&(0..NEIGHBOURS), |number| neighbour(&schedule, number), jobs);
+    Ok(neighbour(&schedule, failure.map_or(0, |(number, _)| number)))
 }

@@ -8,4 +8,5 @@ pub mod latency;
 pub mod leases;
 pub mod repair;
 pub mod retention;
+pub mod situations;
 pub mod v2;

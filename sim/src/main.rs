@@ -7,6 +7,7 @@
 //! - `faults`: the schedule of a seed, and the injection of its faults
 //! - `checks`: invariants after every step, and the history of a run against the committed log
 //! - `campaign`: the command line, many seeds in parallel, mutants, shrinking, and exports
+//! - `explore`: every state of three consensus actors within a small scope
 //! - `recording`: the events of a run in words, on request
 //! - `story`: the explanation of a run from its recording, as text and as a page
 
@@ -18,6 +19,8 @@ mod checks;
 mod clients;
 #[cfg(madsim)]
 mod engine;
+#[cfg(madsim)]
+mod explore;
 #[cfg(madsim)]
 mod faults;
 #[cfg(madsim)]

@@ -3,27 +3,25 @@
 use crate::campaign::regressions::{neighbour, saved};
 use crate::checks::history::{CheckOptions, CheckOutcome, check_history};
 use crate::checks::invariants::Checker;
+use crate::checks::situations::Situation;
 use crate::engine::run::run;
 use crate::engine::trace::SharedTraceLog;
-use crate::engine::world::Outcomes;
 use crate::faults::nemesis;
 use crate::faults::schedule::{Change, Directory, Fault, FaultClass, Schedule, ScheduledFault};
 use quorate_checker::history::{Outcome, Record, Refused};
 use std::{path::Path, sync::Arc};
 
+/// The schedule of a rare situation must reach it with one of this many sets of random delays.
+const SITUATION_NEIGHBOURS: u64 = 100;
+
 fn quiet(seed: u64, faults: Vec<ScheduledFault>) -> Schedule {
     Schedule { seed, members: 3, chaos_end_ms: 20_000, faults, ..Schedule::default() }
 }
 
-/// A file in `sim/schedules`. Those in `seeds` are the faults of seeds that once failed. The same seeds draw
-/// other faults now, and the clients and delays may differ, too.
+/// A file in `sim/schedules`.
 fn load(name: &str) -> Schedule {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("schedules/{name}.jsonl"));
     Schedule::load(&path).expect("a saved schedule")
-}
-
-fn run_saved(name: &str) -> Outcomes {
-    run(&load(name), CheckOptions::default(), None)
 }
 
 #[test]
@@ -350,44 +348,24 @@ fn members_without_a_state_get_one_although_there_is_no_leader() {
     assert!(runs.filter(|mattered| *mattered).count() > 0);
 }
 
-/// A member without a state sends no message by itself.
+/// If a schedule misses its situation, replace it: `--seeds` prints a seed for each situation that it
+/// reaches.
 #[test]
-fn a_member_left_behind_without_its_state_stops() {
-    assert_eq!(run_saved("seeds/1885").violation, None);
-}
-
-/// In seed 4484, heartbeats of a dead leader were still on their way when a wiped member started.
-#[test]
-fn late_messages_do_not_reach_a_wiped_member() {
-    assert_eq!(run_saved("seeds/4484").violation, None);
-}
-
-/// In seed 5450, the first client in a lock queue took more than a second for each response of its watch.
-#[test]
-fn a_slow_reader_may_learn_late_that_it_owns_a_lock() {
-    assert_eq!(run_saved("seeds/5450").violation, None);
-}
-
-/// In seed 8417, the clock of the leader ran 30 % fast, so the check must allow for the rounding of cluster
-/// time to milliseconds.
-#[test]
-fn cluster_time_may_advance_as_fast_as_the_fastest_clock() {
-    assert_eq!(run_saved("seeds/8417").violation, None);
-}
-
-/// In seed 3408, all members that a removed member knew had left or moved.
-#[test]
-fn the_operator_stops_a_removed_member_that_nobody_can_tell() {
-    assert_eq!(run_saved("seeds/3408").violation, None);
-}
-
-/// Seed 1332 had a watch at a member that was left behind. In seed 1444, the recovery reused the term of
-/// entries that the survivor had not synced. In seed 3188, the survivor's disk was full, and in seed 3498,
-/// its first write was not durable.
-#[test]
-fn checks_ignore_the_remains_of_a_lost_cluster() {
-    for seed in [1332, 1444, 3188, 3498] {
-        assert_eq!(run_saved(&format!("seeds/{seed}")).violation, None, "seed {seed}");
+fn rare_situations_are_reached_and_raise_no_false_alarm() {
+    for situation in [
+        Situation::LateMessageAtWipedMember,
+        Situation::LossBeforeFirstWrite,
+        Situation::RemovedMemberKnowsNobody,
+        Situation::SurvivorLostEntries,
+        Situation::SurvivorWithFullDisk,
+    ] {
+        let schedule = load(&format!("situations/{situation:?}"));
+        let is_reached = (0..SITUATION_NEIGHBOURS).any(|number| {
+            let outcomes = run(&neighbour(&schedule, number), CheckOptions::default(), None);
+            assert_eq!(outcomes.violation, None, "{situation:?}, neighbour {number}");
+            outcomes.fault_counters.situations.contains(&situation)
+        });
+        assert!(is_reached, "the schedule of {situation:?} no longer reaches this situation");
     }
 }
 
@@ -404,7 +382,7 @@ fn members_survive_lost_syncs_and_repair_flipped_bits() {
 
 #[test]
 fn writes_and_failovers_are_as_fast_as_promised() {
-    let outcomes = run_saved("latency");
+    let outcomes = run(&load("latency"), CheckOptions::default(), None);
     assert_eq!(outcomes.violation, None);
     assert!(outcomes.elections > 1, "the measurement kills a leader");
 }

@@ -21,7 +21,8 @@ impl Consensus {
     pub(super) fn accepts(&self, envelope: &Envelope, out: &mut Vec<ConsensusEffect>) -> bool {
         let Envelope { from, to, term, ref message } = *envelope;
         // A member that has lost its state may know no other member.
-        let may_be_unknown = message.may_come_from_unknown() || self.configuration().voters.is_empty();
+        let may_be_unknown = (message.may_come_from_unknown() && !planted(Mutant::UnknownSenderIsInvalid))
+            || self.configuration().voters.is_empty();
         if self.has_left(from, message) || (may_be_unknown && !self.knows(from) && !self.is_behind(message)) {
             return false;
         }

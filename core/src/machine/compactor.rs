@@ -122,6 +122,9 @@ impl Compactor {
     /// client would wait until the next write.
     pub fn finished(&self, compacted: Revision) -> Revision {
         let done = if planted(Mutant::FinishCompactionEarly) { self.compacted_to } else { self.retired };
+        if planted(Mutant::FinishInsideRevision) {
+            return done.max(self.opened).main.next().min(compacted);
+        }
         // A slice may end inside a revision, which then still has old rows.
         after(done.max(self.opened)).main.min(compacted)
     }

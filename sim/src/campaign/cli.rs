@@ -11,7 +11,8 @@ use std::{ops::Range, path::PathBuf, time::Duration};
 /// promise, the facts that contradict it, and the command that reproduces it.
 ///
 /// Exit code: 0 no violation, 1 violation, 2 wrong usage, 3 no violation, but a history could not be decided
-/// (only with --search), or a shard is missing (only with --merge).
+/// (only with --search), a shard is missing (only with --merge), or a scope is too large (only with
+/// --explore).
 #[derive(Debug, Parser)]
 #[command(name = "sim", version)]
 pub struct Arguments {
@@ -24,8 +25,17 @@ pub struct Arguments {
     /// Run a schedule that was saved with --save or written by hand
     #[arg(long, group = "what", value_name = "FILE")]
     pub replay: Option<PathBuf>,
-    /// Plant each mutant in turn and report how many seeds find it, then check that sim/regressions still
-    /// finds the mutants it names (only in a build with the feature `mutants`)
+    /// Bring a fixed bug back: run sim/regressions/NAME.jsonl with its mutant (only in a build with the
+    /// feature `mutants`)
+    #[arg(long, group = "what", value_name = "NAME", conflicts_with = "mutant")]
+    pub regression: Option<String>,
+    /// Visit every state of three consensus actors within a scope: a name, or bounds such as
+    /// elected,n2=1,writes=2. The scope `mutants` checks that the exploration finds planted bugs
+    #[arg(long, group = "what", value_name = "SCOPE", num_args = 0..=1, default_missing_value = "small")]
+    #[arg(conflicts_with_all = ["shrink", "save", "explain", "report", "inevitable", "export"])]
+    pub explore: Option<String>,
+    /// Plant each mutant in turn and report how many seeds find it, then check that sim/regressions and
+    /// --explore still find their mutants (only in a build with the feature `mutants`)
     #[arg(long, group = "what")]
     pub mutants: bool,
     /// With --mutants: start with the seed that `sim/mutants.txt` lists for each mutant instead of seed 0
@@ -85,7 +95,7 @@ pub struct Arguments {
 }
 
 /// The arguments that exclude `--seeds`.
-const SINGLE: [&str; 4] = ["seed", "replay", "mutants", "merge"];
+const SINGLE: [&str; 6] = ["seed", "replay", "regression", "explore", "mutants", "merge"];
 
 fn minutes(text: &str) -> Result<Duration, String> {
     let minutes =

@@ -4,7 +4,13 @@
 
 pub use crate::campaign::shrink::neighbour;
 use crate::faults::schedule::Schedule;
+#[cfg(feature = "mutants")]
+use quorate_core::mutant::Mutant;
 use std::path::Path;
+
+/// Mutants that too few seeds find. The campaign runs only their saved schedules.
+#[cfg(feature = "mutants")]
+pub const RARE: [Mutant; 1] = [Mutant::FinishInsideRevision];
 
 /// All saved schedules with their file names, in order of names.
 ///
@@ -21,4 +27,40 @@ pub fn saved() -> Result<Vec<(String, Schedule)>, String> {
     }
     saved.sort_by(|a, b| a.0.cmp(&b.0));
     Ok(saved)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_core::mutant::Mutant;
+
+    /// The texts between backticks in the item of the list that begins with this label.
+    fn values<'a>(section: &'a str, label: &str) -> Vec<&'a str> {
+        let item = section.split("\n- ").find(|item| item.starts_with(label)).unwrap_or_default();
+        item.split('`').skip(1).step_by(2).collect()
+    }
+
+    #[test]
+    fn page_of_bugs_names_schedules_mutants_and_fixes_that_exist() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let read = |path: &str| std::fs::read_to_string(root.join(path)).expect(path);
+        let page = read("docs/testing/bugs.md");
+        let sections: Vec<&str> = page.split("\n### ").skip(1).collect();
+        assert!(sections.len() >= 10, "{} bugs", sections.len());
+        for section in sections {
+            let title = section.lines().next().unwrap_or_default();
+            let items = ["Mutant:", "Schedule:", "Fix:"].map(|label| values(section, label));
+            let [[mutant, ..], [file, ..], [.., function, code]] = items.each_ref().map(Vec::as_slice) else {
+                panic!("a bug needs a mutant, a schedule, and the function and file of its fix: {section}");
+            };
+            assert!(Mutant::ALL.iter().any(|known| format!("{known:?}") == *mutant), "{title}: {mutant}");
+            assert_eq!(*file, format!("sim/regressions/{mutant}.jsonl"), "{title}");
+            let schedule = Schedule::load(&root.join(file)).expect(title);
+            assert_eq!(schedule.mutant.as_deref(), Some(*mutant), "{title}");
+            assert!(section.contains(&format!("-- --regression {mutant}\n")), "{title}: wrong command");
+            let code = read(code);
+            assert!(code.contains(&format!("fn {function}(")), "{title}: {function} has moved");
+            assert!(code.contains(&format!("Mutant::{mutant}")), "{title}: {mutant} has moved");
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! The summary of many seeds.
 
+use crate::checks::situations::Situation;
 use crate::clients::coverage::Coverage;
 use crate::engine::world::Outcomes;
 use crate::faults::schedule::FaultClass;
@@ -22,6 +23,8 @@ pub struct Summary {
     fired: BTreeMap<FaultClass, u64>,
     fired_seeds: BTreeMap<FaultClass, u64>,
     mattered_seeds: BTreeMap<FaultClass, u64>,
+    /// The lowest seed that has reached each situation.
+    situations: BTreeMap<Situation, u64>,
 }
 
 impl Summary {
@@ -35,6 +38,10 @@ impl Summary {
         self.undecided += u64::from(outcomes.undecided.is_some());
         self.coverage.add(&outcomes.cells);
         self.completed.push(outcomes.completed);
+        for situation in &outcomes.fault_counters.situations {
+            let lowest = self.situations.entry(*situation).or_insert(seed);
+            *lowest = seed.min(*lowest);
+        }
         for (class, times) in &outcomes.fault_counters.fired {
             *self.fired.entry(*class).or_default() += times;
             *self.fired_seeds.entry(*class).or_default() += 1;
@@ -97,6 +104,9 @@ impl Summary {
                 class.to_string(),
                 class.mattered_means()
             );
+        }
+        for (situation, seed) in &self.situations {
+            let _ = writeln!(text, "seed {seed} reaches the rare situation {situation:?}");
         }
         let _ = writeln!(text, "{}", self.coverage.text());
         text

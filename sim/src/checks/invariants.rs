@@ -15,6 +15,8 @@ mod state_behind_log;
 mod state_machine_safety;
 mod vote_once;
 
+pub use membership::is_quorum;
+
 use crate::engine::clock::Nanos;
 use crate::engine::trace::Hash128;
 use bytes::Bytes;
@@ -164,6 +166,11 @@ impl Facts {
     /// Every command that any member ever had in its log.
     pub fn commands(&self) -> impl Iterator<Item = &Bytes> {
         self.commands.values().map(|(_, command)| command)
+    }
+
+    /// The number of entries in a member's log, durable or not.
+    pub fn log_length(&self, member: usize) -> u64 {
+        self.members[member].log.len() as u64
     }
 
     pub fn committed_entries(&self) -> impl Iterator<Item = LogId> {

@@ -7,6 +7,7 @@
 //! lock. After all faults are healed, the first client in the queue is notified.
 
 use crate::checks::invariants::Checker;
+use crate::checks::situations::Situation;
 use crate::clients::convert;
 use crate::clients::workload::{Action, ActionResult, Port, Signal};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
@@ -447,7 +448,10 @@ impl World {
         };
         let Some((waits_at, watch)) = self.lock_checks.waiting.get(key).copied() else { return };
         let is_slow = self.sessions.watches.get(&watch).is_some_and(|watch| watch.drain_delay > SLOW_READER);
-        if is_slow || !self.is_member(waits_at) {
+        if is_slow {
+            return self.fault_counters.reached(Situation::SlowReaderIsFirst);
+        }
+        if !self.is_member(waits_at) {
             return;
         }
         let delay = self.now.saturating_sub((*since).max(healed));

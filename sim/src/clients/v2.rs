@@ -169,6 +169,11 @@ pub async fn operate_v2(port: Port, mut rng: Rng) {
     }
 }
 
+/// How far a clock that counts whole milliseconds can advance within `elapsed`.
+fn advance_ms_max(elapsed: Nanos, drift_ppm: u64) -> u64 {
+    elapsed.div_ceil(MILLISECOND) * (MILLION + drift_ppm) / MILLION + 1
+}
+
 impl World {
     /// Checks the cluster time of a committed entry. Within a term it advances no faster than a drifting
     /// clock, even if wall clocks jump.
@@ -181,8 +186,7 @@ impl World {
             self.v2.time = (term, time);
         }
         let (_, first) = self.v2.time;
-        let elapsed_ms = (self.now - since).div_ceil(MILLISECOND);
-        let passed = elapsed_ms * (MILLION + self.schedule.drift_ppm()) / MILLION + 1;
+        let passed = advance_ms_max(self.now - since, self.schedule.drift_ppm());
         if time.0 > first.0 + passed {
             let text = || {
                 format!(
@@ -361,5 +365,20 @@ impl World {
             self.check_silence(op, member, invoked);
         }
         self.on_v2_reply(op, Outcome::Unknown);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cluster_time_may_advance_as_fast_as_the_fastest_clock() {
+        let drift_ppm = 300_000;
+        for elapsed in (0..20 * MILLISECOND).step_by(10_000) {
+            // At worst, the first reading was rounded down by almost a millisecond.
+            let advance_ms = (elapsed * (MILLION + drift_ppm) / MILLION).div_ceil(MILLISECOND);
+            assert!(advance_ms <= advance_ms_max(elapsed, drift_ppm), "after {elapsed} ns");
+        }
     }
 }

@@ -150,7 +150,7 @@ impl World {
         let led = self.alive().filter(|member| self.members[*member].leads()).count();
         if led == 0 {
             self.checks.report(Checker::Liveness, || {
-                format!("no leader {TIMEOUTS_MAX} election timeouts after all faults were healed")
+                format!("no leader within {TIMEOUTS_MAX} election timeouts after all faults were healed")
             });
         }
         self.recovery.alive_since = Some(self.now);

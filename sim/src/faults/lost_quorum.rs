@@ -18,6 +18,7 @@
 //!   ([`crate::faults::left_behind`]).
 
 use crate::checks::invariants::{Checker, Facts};
+use crate::checks::situations::Situation;
 use crate::clients::v2;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::network::MEMBERS_MAX;
@@ -114,7 +115,12 @@ struct Found {
 
 impl World {
     /// Copies the data that the loss leaves. `None` if an operator could not recover the cluster.
-    pub(crate) fn copy_remains(&self, at: Nanos) -> Option<Box<Remains>> {
+    pub(crate) fn copy_remains(&mut self, at: Nanos) -> Option<Box<Remains>> {
+        let is_unsynced =
+            |member| self.checks.log_end(member).index > LogIndex(0) && !self.checks.has_durable_log(member);
+        if self.current().into_iter().any(is_unsynced) {
+            self.fault_counters.reached(Situation::LossBeforeFirstWrite);
+        }
         let seed = self.schedule.seed;
         let spared = self.draw_spared(&mut Rng::new(seed, Purpose::LostQuorum, 1));
         if spared.is_empty() || self.memory_rot.any || self.members.len() + NEWCOMERS > MEMBERS_MAX {
@@ -181,6 +187,9 @@ impl World {
         let host = &mut self.members[member];
         host.incarnation += 1;
         host.store.fail_read(0);
+        if host.disk.full {
+            self.fault_counters.reached(Situation::SurvivorWithFullDisk);
+        }
         (host.disk.full, host.disk.failing_sync) = (false, false);
         if !host.disk_rng.permille(POWER_LOSS_PERMILLE) {
             return host.disk.kill(host.disk_rng.stream());
@@ -324,6 +333,9 @@ impl Remains {
             )
         });
         world.cluster = log.identity.cluster;
+        if self.facts.log_length(survivor) > end.index.0 {
+            world.fault_counters.reached(Situation::SurvivorLostEntries);
+        }
         world.checks.continue_from(self.facts, survivor, end.index);
         world.continue_operator(members, end.index, OPS_START);
         world.sessions.continue_from(self.proposed, self.calls, OPS_START);

@@ -6,6 +6,7 @@
 //! until it certainly cannot be made.
 
 use crate::checks::invariants::Checker;
+use crate::checks::situations::Situation;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::network::{Disturbance, MEMBERS_MAX, links};
 use crate::engine::randomness::Rng;
@@ -411,10 +412,14 @@ impl World {
             return;
         }
         if let Some(rejection) = self.dismissal(member) {
+            if self.members[member].left_behind && self.members[member].state_lost {
+                self.fault_counters.reached(Situation::LeftBehindWithoutState);
+            }
             return self.reject(member, &rejection);
         }
         // All members that the process knows have moved or left, so the operator must stop it.
         if self.phase != Phase::Chaos && !self.alive().any(|other| self.knows_address(member, other)) {
+            self.fault_counters.reached(Situation::RemovedMemberKnowsNobody);
             return self.on_removed(member);
         }
         let incarnation = self.members[member].incarnation;

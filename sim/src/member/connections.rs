@@ -2,6 +2,7 @@
 //! other with the admission code of production.
 
 use crate::checks::invariants::Checker;
+use crate::checks::situations::Situation;
 use crate::engine::clock::Nanos;
 use crate::engine::world::{Phase, World};
 use crate::faults::operator::peer_urls;
@@ -125,7 +126,11 @@ impl World {
             (_, None) => false,
             // Messages that a process sent before it ended still arrive, even at a later process of the
             // receiver. But they must not get around the admission that keeps a wiped member out.
-            (None, _) => !self.members[to].wiped,
+            (None, _) if self.members[to].wiped => {
+                self.fault_counters.reached(Situation::LateMessageAtWipedMember);
+                false
+            }
+            (None, _) => true,
             (Some(sender), Some(receiver)) => {
                 let connected = sender.open.get(&receiver.identity.member);
                 connected.is_some_and(|peer| peer.process == receiver.identity.process)

@@ -3,6 +3,7 @@
 
 use crate::checks::effort::Turns;
 use crate::checks::repair::Repair;
+use crate::checks::situations::Situation;
 use crate::clients::chunks::Chunked;
 use crate::clients::compactions::Compacting;
 use crate::clients::convert::Route;
@@ -479,6 +480,8 @@ impl Process {
 pub struct FaultCounters {
     pub fired: BTreeMap<FaultClass, u64>,
     pub mattered: BTreeMap<FaultClass, u64>,
+    /// The rare situations that the faults have led to.
+    pub situations: BTreeSet<Situation>,
 }
 
 impl FaultCounters {
@@ -490,7 +493,12 @@ impl FaultCounters {
         *self.mattered.entry(class).or_default() += 1;
     }
 
+    pub fn reached(&mut self, situation: Situation) {
+        self.situations.insert(situation);
+    }
+
     pub fn add(&mut self, other: &Self) {
+        self.situations.extend(&other.situations);
         for (sum, added) in [(&mut self.fired, &other.fired), (&mut self.mattered, &other.mattered)] {
             for (class, count) in added {
                 *sum.entry(*class).or_default() += count;

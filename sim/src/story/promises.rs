@@ -176,8 +176,9 @@ const PROMISES: &[(Checker, Focus, &str, &str)] = &[
     (
         Checker::Retention,
         Focus::Revisions,
-        "Auto-compaction ignored the retention",
-        "Auto-compaction keeps all history within the retention, and eventually removes older history.",
+        "History was removed too early or too late",
+        "Auto-compaction keeps all history within the retention, and eventually removes older history. A \
+         physical compaction is answered only after its rows are deleted.",
     ),
     (
         Checker::Locks,

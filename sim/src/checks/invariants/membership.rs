@@ -23,7 +23,7 @@ impl Facts {
 
 /// Whether the members for which `has` is true are a quorum: a majority of the voters, and in a joint
 /// configuration also of the outgoing voters.
-pub(super) fn is_quorum(configuration: &Configuration, has: impl Fn(MemberId) -> bool) -> bool {
+pub fn is_quorum(configuration: &Configuration, has: impl Fn(MemberId) -> bool) -> bool {
     let majority = |voters: &std::collections::BTreeSet<MemberId>| {
         voters.iter().filter(|voter| has(**voter)).count() * 2 > voters.len()
     };

@@ -1,0 +1,21 @@
+//! Rare situations in which the simulator once raised a false alarm. A run records that it has reached one,
+//! so that a test fails if a schedule in `sim/schedules/situations` misses the situation that it is named
+//! for.
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Situation {
+    /// A message of a dead process arrives at a member with a wiped disk.
+    LateMessageAtWipedMember,
+    /// After the faults, the first client in a lock queue still waits, and reads its watch slowly.
+    SlowReaderIsFirst,
+    /// All members that a removed member knows have left or moved.
+    RemovedMemberKnowsNobody,
+    /// A member that was left behind has no state, so it sends no message by itself.
+    LeftBehindWithoutState,
+    /// The survivor of a lost quorum has lost entries that it had not synced.
+    SurvivorLostEntries,
+    /// The disk of a survivor is full when the quorum is lost.
+    SurvivorWithFullDisk,
+    /// The quorum is lost before the first write of a member is durable.
+    LossBeforeFirstWrite,
+}
