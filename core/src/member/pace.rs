@@ -4,7 +4,7 @@
 use crate::types::Monotonic;
 use core::time::Duration;
 
-/// The slices of one turn of an idle state half. The next write waits for all of them.
+/// The number of slices that an idle state half runs in one turn. A write that arrives waits for all of them.
 const IDLE_SLICES: usize = 8;
 
 /// The share of the state half's time for background work.
@@ -12,14 +12,14 @@ const IDLE_SLICES: usize = 8;
 pub struct PaceLimits {
     /// Minimum pause after a turn of the state half that included a slice of background work.
     pub pause: Duration,
-    /// The pause also lasts at least this many times as long as that turn.
+    /// Unless the state half is idle, the pause is at least this factor times the duration of the last turn.
     pub pause_turns: u32,
     /// The state half is idle once it has applied no entry for this long.
     pub idle_after: Duration,
 }
 
 impl Default for PaceLimits {
-    /// Beside writes, background work gets at most a quarter of the time.
+    /// While clients write, background work gets at most a quarter of the time.
     fn default() -> Self {
         Self { pause: Duration::from_millis(1), pause_turns: 3, idle_after: Duration::from_millis(200) }
     }

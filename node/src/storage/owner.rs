@@ -1,7 +1,8 @@
 //! The file that names the member to which a data directory belongs.
 //!
-//! A member takes its id from its log. With the log of another member in its place, the process would vote
-//! under that member's id, and lock that member out. Only a second record of the id reveals this.
+//! A member takes its id from its log. If it started with the log of another member, it would vote under that
+//! member's id, and the cluster would reject the real member. This file stores the id a second time, so that
+//! a start detects the wrong log.
 
 use crate::storage::durable;
 use quorate_core::{codec, types::MemberId};
@@ -39,7 +40,7 @@ pub fn record(root: &Path, member: MemberId) -> Result<(), String> {
         .map_err(|error| format!("cannot write {}: {error}", path.display()))
 }
 
-/// `None`: the file is missing, as after an import, or it is damaged. Then the log decides.
+/// Returns `None` if the file is damaged or missing, as after an import. The id in the log is then trusted.
 fn read(root: &Path) -> Result<Option<MemberId>, String> {
     let path = root.join(NAME);
     match fs::read(&path) {

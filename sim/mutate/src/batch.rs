@@ -20,7 +20,7 @@ pub struct Fate {
 pub type Fates = BTreeMap<usize, Fate>;
 type Run<'a> = &'a dyn Fn(u64, &[usize]) -> Result<Outcome, String>;
 
-/// `met`: for each seed, the mutations that it meets while none is planted.
+/// `met` has, for each seed, the mutations that the seed meets in a run without planted mutations.
 pub fn decide(batch: &[usize], met: &[BTreeSet<usize>], tries_max: usize, run: Run) -> Result<Fates, String> {
     let mut fates: Fates = batch.iter().map(|id| (*id, Fate::default())).collect();
     for (seed, met) in (0..).zip(met) {
@@ -41,7 +41,7 @@ pub fn decide(batch: &[usize], met: &[BTreeSet<usize>], tries_max: usize, run: R
 
 fn try_group(seed: u64, group: &[usize], fates: &mut Fates, run: Run) -> Result<(), String> {
     let Outcome { failure, met } = run(seed, group)?;
-    // One mutation can change the run so that it misses another. A missed one has no part in the outcome.
+    // One mutation can change the run so that the run never meets another. Ignore those that were not met.
     let met: Vec<usize> = group.iter().copied().filter(|id| met.contains(id)).collect();
     if failure.is_some() && met.len() > 1 {
         return met.chunks(met.len().div_ceil(2)).try_for_each(|half| try_group(seed, half, fates, run));

@@ -92,7 +92,7 @@ impl<'ast> Visit<'ast> for Finder<'_> {
 impl<'a> Finder<'a> {
     fn function(&mut self, attributes: &[Attribute], signature: &Signature, body: &Block) {
         let name = signature.ident.to_string();
-        // Without a result and a mutable argument, a function can only assert.
+        // A function that returns nothing and has no mutable argument can only assert.
         let only_asserts = name.starts_with("check")
             && matches!(signature.output, ReturnType::Default)
             && !self.code(signature).contains("&mut");
@@ -121,8 +121,8 @@ impl<'a> Finder<'a> {
             _ if fixed_value(expr).is_some() => {}
             Expr::Paren(inner) => self.condition(&inner.expr, values),
             Expr::Binary(ExprBinary { left, op: op @ (BinOp::And(_) | BinOp::Or(_)), right, .. }) => {
-                // Forcing an operand to the neutral value removes it. Forcing the last operand to the other
-                // value forces the whole condition.
+                // The neutral value is `true` for `&&` and `false` for `||`: forcing an operand to it removes
+                // the operand. Forcing the last operand to the opposite value forces the whole condition.
                 let neutral = [matches!(op, BinOp::And(_))];
                 let has_two = fixed_value(left).is_none() && fixed_value(right).is_none();
                 let last = if values.contains(&!neutral[0]) { BOTH } else { &neutral };

@@ -30,7 +30,8 @@ use std::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Only mutations of one batch share runs. So a larger sample and other shards leave these runs the same.
+/// Mutations share a run only within a batch of this size. So the runs of a full batch do not depend on the
+/// size of the sample or on the sharding, and their results in the journal can be reused.
 const BATCH: usize = 250;
 
 /// Generate mutations of the core and report which of them the simulator finds

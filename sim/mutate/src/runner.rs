@@ -22,7 +22,7 @@ const SIGXCPU: i32 = 24;
 pub struct Outcome {
     /// The check that failed, or `Hang` or `Crash`.
     pub failure: Option<String>,
-    /// The planted mutations that were met. A run without any watches all mutations.
+    /// The planted mutations that were met. If none was planted, all mutations that the run met.
     pub met: BTreeSet<usize>,
 }
 
@@ -45,7 +45,7 @@ pub struct Runner {
 impl Runner {
     pub fn new(simulator: PathBuf, journal: &Path) -> Result<Self, String> {
         let text = fs::read_to_string(journal).unwrap_or_default();
-        // A line that a killed process has left unfinished does not match.
+        // Skip a line that a killed process has left unfinished: it lacks the final dot.
         let known = text.lines().filter_map(|line| match line.split('|').collect::<Vec<_>>()[..] {
             ["", run, outcome, "."] => Some((run.to_owned(), outcome.to_owned())),
             _ => None,

@@ -33,7 +33,7 @@ pub struct Workspace {
     /// The text of each file before the mutations, by its path from the root.
     files: BTreeMap<String, String>,
     pub mutations: Vec<Mutation>,
-    /// Has the results for exactly these sources and mutations.
+    /// The directory for results. Its name is a hash of the sources and mutations.
     pub results: PathBuf,
 }
 
@@ -120,8 +120,9 @@ fn compile(copy: &Path) -> Result<Option<String>, String> {
 }
 
 /// The mutations that may have caused an error. A wrong type comes from a switch on the same line. Other
-/// errors come from a move or a borrow that has become conditional, anywhere in the function. Only the last
-/// kind is blamed at once, because later kinds fail more often.
+/// errors come from a move or a borrow that has become conditional, anywhere in the function. If the suspects
+/// are of several kinds, only those of the last kind in the order of [`Kind`] are returned, because later
+/// kinds fail to compile more often.
 fn blame<'a>(mutations: &'a [Mutation], error: &str) -> Vec<&'a Mutation> {
     let mut parts = error.trim_start_matches("core/src/").split(':');
     let (file, line) = (parts.next(), parts.next().and_then(|line| line.parse().ok()).unwrap_or(0));

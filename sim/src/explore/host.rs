@@ -19,7 +19,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::{fmt::Display, time::Duration};
 
 pub const MEMBERS: usize = 3;
-/// A member comes to rest within this many flushes after one input.
+/// After one input, a member must have no work left after this many flushes.
 const FLUSHES_MAX: usize = 100;
 
 /// Something that happens to a member. `M` is a message, or its number.
@@ -180,7 +180,8 @@ impl Host {
         self.input(ConsensusInput::Durable(number), output);
     }
 
-    /// Stands in for the state half. Members are never added, so all that are missing were removed.
+    /// Stands in for the state half. No member is ever added, so any that the configuration lacks was
+    /// removed.
     fn apply(&mut self, through: LogIndex, output: &mut Output) {
         let applied = self.configuration_at(through);
         let removed: Vec<_> = ids().filter(|member| !applied.contains(*member)).collect();

@@ -31,7 +31,8 @@ pub struct Commit {
     pub entry: Entry,
     /// The member's term at that time. The entry was committed in this term or an earlier one.
     pub term: Term,
-    /// If the member counted the copies as leader: its configuration, and the last one before the entry.
+    /// Set if the member committed this entry as leader, by counting its copies: the leader's configuration,
+    /// and the last configuration before the entry. A quorum of either must have the entry.
     pub quorums: Option<[Configuration; 2]>,
 }
 

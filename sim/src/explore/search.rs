@@ -1,7 +1,7 @@
 //! Breadth-first search over the states of the cluster.
 //!
-//! No message has to arrive, so a larger network allows everything that a smaller one allows. The search uses
-//! this twice, and still reaches every state of the members:
+//! Any message may be lost, so a network with additional messages allows every behaviour of a network without
+//! them. This permits two shortcuts, with which the search still reaches every state of the members:
 //!
 //! - It skips a state that it has already seen with the same messages or more.
 //! - It delivers *echoes* at once: messages that the receiver only answers, without changing its state.
@@ -48,7 +48,7 @@ pub struct Search {
     pub states: MemberStates,
     /// In the order of their distance from the start.
     nodes: Vec<Node>,
-    /// The nodes of each cluster, without those that have fewer messages than another.
+    /// The nodes for each state of the cluster, except those whose messages are a subset of another node's.
     twins: HashMap<Cluster, Vec<u32>>,
     /// The node and the move that the search has tried last.
     last: Option<(u32, Move)>,
@@ -143,8 +143,8 @@ impl Search {
             let step = Step { event, pace };
             self.last = Some((from, Move { member, step }));
             let (after, sent) = self.states.next(before, step)?;
-            // A step would only waste the budget if it has no effect, or if there was nothing to flush or
-            // sync.
+            // Skip a step that has no effect, or that ends in the same state as the synced step. Such a step
+            // would use up budget and reach nothing new.
             let is_idle = after == before && sent == Network::default();
             if !is_idle && synced != Some(after) {
                 members[member] = after;
@@ -187,7 +187,7 @@ impl Search {
         Ok(())
     }
 
-    /// The echoes that send new messages, each with these messages.
+    /// Returns each echo whose answers are not yet in the network, together with these answers.
     fn echoes(&mut self, cluster: Cluster, mut network: Network) -> Vec<(Move, Network)> {
         let (mut echoes, mut tried) = (Vec::new(), Network::default());
         while tried != network {

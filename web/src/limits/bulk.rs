@@ -2,9 +2,9 @@
 //!
 //! All writes pass through one log, in order, so a small write waits until the disks have all large writes
 //! before it. A long range competes with it for the disk and the processors. While clients send small writes,
-//! bulk work therefore takes turns. If more bulk work waits at the end of a turn, a pause follows. So a
-//! single request is never slowed down, and a flood gets only a share of the time. A request pauses only in
-//! the first half of its time limit, so that a burst is slower but does not fail.
+//! bulk work therefore takes turns. If more bulk work waits at the end of a turn, a pause follows. So a bulk
+//! request never pauses if it is the only one, but many of them get only a share of the time. After half of
+//! its time limit, a request no longer pauses, so that a burst of bulk requests is slower but does not fail.
 
 use super::budget::ByteBudget;
 use std::{
@@ -23,9 +23,9 @@ use tokio::{
 const LARGE_WRITE_BYTES: usize = 128 << 10;
 /// Total size of the large writes that are proposed at once. A write that is even larger is proposed alone.
 const LARGE_WRITES_BYTES: usize = 1 << 20;
-/// Bulk work gives way for this long after a small write was noticed.
+/// Bulk work is throttled for this long after a small write was noticed.
 const SMALL_WRITE_MATTERS: Duration = Duration::from_secs(1);
-/// A pause lasts as long as the turn before it, once for each waiting request, but at most this many times.
+/// A pause is the duration of the last turn times the number of waiting requests. This caps that factor.
 const PAUSE_TURNS_MAX: u32 = 7;
 /// The longest pause. A turn can take long for other reasons than its work, such as an election.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
@@ -33,7 +33,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub(crate) struct Bulk {
     writes: Lane,
-    /// Has room for one slice. The other processors stay free for small requests.
+    /// Only one slice of a range is read at a time, so the other processors stay free for small requests.
     slices: Lane,
     /// Whether a small write has arrived since the last bulk work.
     has_small: AtomicBool,
@@ -78,7 +78,7 @@ impl Bulk {
         if bytes > LARGE_WRITE_BYTES {
             return self.gives_way();
         }
-        // Reading first keeps the flag in the caches of all workers.
+        // Store only if the flag changes: each store invalidates the cache line for all other workers.
         if !self.has_small.load(Ordering::Relaxed) {
             self.has_small.store(true, Ordering::Relaxed);
         }

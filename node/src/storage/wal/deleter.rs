@@ -15,9 +15,9 @@ use std::{
     time::Instant,
 };
 
-/// With so many files to delete, the thread no longer pauses, so that it keeps up with the fastest writer.
+/// If this many files or more are queued, the thread deletes without pauses, to keep up with the writer.
 const PACED_FILES: usize = 32;
-/// With less free space than for so many segments, the thread does not pause either.
+/// If the disk has free space for fewer than this many segments, the thread deletes without pauses.
 const FREE_SEGMENTS_MIN: u64 = 8;
 /// Bytes that one step frees.
 const STEP_BYTES: u64 = 1 << 20;
@@ -66,11 +66,12 @@ fn run(queue: &mpsc::Receiver<PathBuf>) {
 fn shrink(path: &Path) -> io::Result<()> {
     let file = OpenOptions::new().write(true).open(path)?;
     let found = file.metadata()?;
-    // A second name may belong to a copy of the data directory. A nearly full disk needs the space at once.
+    // Do not shrink a file with a second hard link: the link may belong to a copy of the data directory.
+    // On a nearly full disk, skip the slow steps, because the space is needed at once.
     if found.nlink() > 1 || free_bytes(path)? < found.len() * FREE_SEGMENTS_MIN {
         return Ok(());
     }
-    // Otherwise a power failure could undo the rename, and leave a shortened segment in the log.
+    // Make the rename durable first. Otherwise a power failure could leave a shortened segment in the log.
     sync_directory(path.parent().unwrap_or(path))?;
     for step in (0..found.len().div_ceil(STEP_BYTES)).rev() {
         let begun = Instant::now();
