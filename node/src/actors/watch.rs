@@ -30,7 +30,7 @@ struct Client {
 /// The actor of a watch hub.
 pub struct HubActor {
     /// `None` while there are no streams. A hub keeps a state in memory, and freeing an old state here costs
-    /// several times as much as in the state half, whose processor still has it in its cache.
+    /// several times as much as in the state half, which still has it in the cache of its processor.
     hub: Option<Hub<FjallReader>>,
     limits: HubLimits,
     shared: Arc<Shared>,
