@@ -148,6 +148,20 @@ fn old_records_of_reused_segments_are_ignored() {
 }
 
 #[test]
+fn a_damaged_segment_is_removed_and_never_reused() {
+    let (mut planner, mut disk) = started();
+    let damaged = *disk.files.keys().next().unwrap();
+    let through = planner.leave(damaged).unwrap();
+    planner.release(through);
+    let mut ops = Vec::new();
+    for index in 3..6 {
+        planner.append(&Record::Entry(entry(1, index, 10)));
+        ops.extend(write(&mut planner, &mut disk));
+    }
+    assert!(ops.contains(&WalOp::Remove { segment: damaged }), "{ops:?}");
+}
+
+#[test]
 fn surplus_spare_segments_are_removed() {
     let (mut planner, mut disk) = started();
     for index in 3..40 {
