@@ -70,6 +70,12 @@ mutants! {
     PromoteLaggingLearner,
     /// Answers and campaigns of a member that the receiver does not know count as invalid.
     UnknownSenderIsInvalid,
+    /// A leader does not tell a follower that it has rejected its membership change.
+    DropRejectedChange,
+    /// The strict check of a membership change counts voters that no longer answer.
+    CountSilentVoters,
+    /// A leader sends a snapshot to a member that it has removed.
+    SnapshotToRemovedMember,
 
     // Replication.
     /// Entries of an older term are committed by counting replicas (Raft §5.4.2, figure 8).
@@ -137,6 +143,10 @@ mutants! {
     SwitchBeforeInstallDurable,
     /// A damaged segment is reported, but stays until the log is released as usual.
     KeepDamagedSegment,
+    /// The segments from before a snapshot stay until later entries are released, even if they are damaged.
+    KeepVoidSegments,
+    /// The repair of a damaged segment ends when a diverged state is replaced.
+    ForgetRepairAtReplacement,
     /// The checksum of the body of a WAL record is not checked.
     SkipBodyChecksum,
     /// A write to the WAL counts as durable although it, or its sync, has failed.
@@ -372,6 +382,8 @@ mutants! {
     ForgetLeftBehind,
     /// The survivor counts as removed, because the end of its log contains its own removal.
     RemovedSurvivor,
+    /// A survivor continues without peer URLs if its log has none, so no member can join it.
+    ContinueWithoutAddress,
     /// The survivor does not raise the revision, so clients see revisions twice with different content.
     ReuseRevisions,
     /// The revision is raised, but earlier revisions can still be read.

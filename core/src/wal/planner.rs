@@ -251,12 +251,15 @@ impl Planner {
         self.note(record, offset, offset + taken);
     }
 
-    /// Voids the whole log, which continues after `last` in a new segment. So all earlier segments can be
-    /// removed at once.
+    /// Voids the whole log, which continues after `last` in a new segment. All earlier segments are released
+    /// at once, because one of them may be damaged.
     pub fn install(&mut self, last: LogId, state: StateNumber) {
         assert!(state > self.state.state, "state {state} after state {}", self.state.state);
         self.append(&Record::Install { last, state });
         self.begin_segment(0);
+        if !planted(Mutant::KeepVoidSegments) {
+            self.release(last.index);
+        }
     }
 
     /// Assigns the unchanged log to another state from here on.

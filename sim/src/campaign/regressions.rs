@@ -10,7 +10,12 @@ use std::path::Path;
 
 /// Mutants that too few seeds find. The campaign runs only their saved schedules.
 #[cfg(feature = "mutants")]
-pub const RARE: [Mutant; 1] = [Mutant::FinishInsideRevision];
+pub const RARE: [Mutant; 4] = [
+    Mutant::KeepVoidSegments,
+    Mutant::ForgetRepairAtReplacement,
+    Mutant::FinishInsideRevision,
+    Mutant::ContinueWithoutAddress,
+];
 
 /// All saved schedules with their file names, in order of names.
 ///

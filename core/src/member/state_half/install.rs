@@ -112,6 +112,7 @@ impl<R: StateReader> StateHalf<R> {
             )));
         }
         let leases = leases_changed(&before, &self.machine);
+        let had_diverged = before.is_diverged();
         self.machine.inherit(before);
         self.committed.retain(|entries| entries.last().is_some_and(|entry| entry.id.index > last));
         self.agreement.restart(now);
@@ -119,7 +120,9 @@ impl<R: StateReader> StateHalf<R> {
         self.end_unknown_requests(out);
         self.held = Held::default();
         self.unsynced.clear();
-        self.sync = SyncProgress { begun_at: last, ..SyncProgress::default() };
+        let resumes_repair = !planted(Mutant::ForgetRepairAtReplacement);
+        let wanted = if resumes_repair { self.sync.wanted } else { LogIndex(0) };
+        self.sync = SyncProgress { begun_at: last, wanted, ..SyncProgress::default() };
         (self.synced, self.synced_before) = (last, last);
         self.stored_bytes = stored_bytes;
         self.unreported_bytes = 0;
@@ -132,6 +135,10 @@ impl<R: StateReader> StateHalf<R> {
         }
         out.push(StateEffect::Log(ToLogHalf::Members(self.machine.history())));
         self.report(out);
+        // The log of a diverged state continues unchanged. Its damaged segments wait for this message.
+        if had_diverged && resumes_repair {
+            out.push(StateEffect::Log(ToLogHalf::Synced(last)));
+        }
         self.check_invariants();
     }
 
