@@ -16,7 +16,7 @@ use alloc::{
     string::String,
     vec::Vec,
 };
-pub use alone::{StateLost, continue_alone};
+pub use alone::{AloneError, continue_alone};
 use core::{cmp::Reverse, fmt};
 
 /// The data of a stopped member.

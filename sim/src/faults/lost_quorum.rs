@@ -37,10 +37,10 @@ use quorate_checker::history::{OpId, Record};
 use quorate_core::command::{Command, decode_command};
 use quorate_core::feature_level::FeatureLevel;
 use quorate_core::machine::{Machine, stored_applied};
-use quorate_core::start::{LogFound, StateFound, newest_members};
+use quorate_core::start::{LogFound, StateFound, newest_members, newest_urls};
 use quorate_core::storage::MemoryStore;
 use quorate_core::survivors::{
-    ChoiceError, Objection, Survivor, choose, continue_alone, is_usable, needs_state,
+    AloneError, ChoiceError, Objection, Survivor, choose, continue_alone, is_usable, needs_state,
 };
 use quorate_core::types::{LogId, LogIndex, RequestId, Revision};
 use quorate_core::wal::Recovered;
@@ -241,11 +241,19 @@ impl World {
 
     /// `quorate recover --yes` on the data of the survivor. If it is interrupted, the operator repeats it.
     fn leave_others(&mut self, member: usize, mut found: Found, rng: &mut Rng) -> Option<Found> {
+        // The operator gives the address if the member has moved, or if an error asks for it.
+        let address = operator::peer_urls(self.members[member].id, self.members[member].moves);
+        let logged = newest_urls(&found.log, found.state.configuration());
+        let mut gives_address = logged.is_some_and(|logged| *logged != address);
         loop {
             let Found { log, state, .. } = &mut found;
-            match continue_alone(log, state, None, BUMP) {
+            match continue_alone(log, state, gives_address.then(|| address.clone()), BUMP) {
                 Ok(true) => {}
                 Ok(false) => return Some(found),
+                Err(AloneError::NoPeerUrls) if !gives_address => {
+                    gives_address = true;
+                    continue;
+                }
                 Err(error) => {
                     self.checks.report(Checker::Health, || format!("member {member}: {error}"));
                     return None;
