@@ -125,9 +125,12 @@ pub struct Installable {
 
 impl Leader {
     /// Starts a snapshot for a member whose next entry was released. A silent member gets none: by the time
-    /// it answers, the log after today's state may be released as well.
+    /// it answers, the log after today's state may be released as well. A removed member needs none.
     pub(super) fn begin_snapshot(&mut self, peer: MemberId, shared: &Shared, out: &mut Vec<ConsensusEffect>) {
         if planted(Mutant::NoSnapshotWhenIdle) && shared.commit >= shared.log.last().index {
+            return;
+        }
+        if !shared.configuration().contains(peer) && !planted(Mutant::SnapshotToRemovedMember) {
             return;
         }
         let answers =
