@@ -120,9 +120,20 @@ impl<R: StateReader> Incoming<R> {
         self.limits.retry
     }
 
-    /// Whether a transfer is in progress, so that no other must be requested.
-    pub fn is_busy(&self) -> bool {
-        self.transfer.is_some()
+    /// Whether a transfer is in progress that no other may replace. A transfer may be replaced if its sender
+    /// is silent or sends no rows.
+    pub fn is_busy(&self, now: Monotonic) -> bool {
+        self.transfer.as_ref().is_some_and(|transfer| {
+            let is_silent = now.since(transfer.heard) >= self.limits.retry * PATIENCE;
+            let is_stuck = now.since(transfer.progressed) >= self.limits.idle;
+            match transfer.phase {
+                Phase::Pulling => !is_silent && !is_stuck,
+                Phase::Opening { .. } | Phase::Storing { .. } => true,
+                Phase::Syncing | Phase::Deciding(_) | Phase::Awaiting(..) => {
+                    !planted(Mutant::ReplaceSnapshotInInstall)
+                }
+            }
+        })
     }
 
     fn next(&self) -> StateNumber {
@@ -148,18 +159,12 @@ impl<R: StateReader> Incoming<R> {
         if now < self.pause_until {
             return;
         }
-        if let Some(transfer) = &mut self.transfer {
-            if transfer.snapshot.id == snapshot.id {
-                return transfer.heard = now;
-            }
-            let is_silent = now.since(transfer.heard) >= self.limits.retry * PATIENCE;
-            let is_stuck = now.since(transfer.progressed) >= self.limits.idle;
-            if (!matches!(transfer.phase, Phase::Pulling) || !(is_silent || is_stuck))
-                && !(planted(Mutant::ReplaceSnapshotInInstall)
-                    && matches!(transfer.phase, Phase::Syncing | Phase::Deciding(_) | Phase::Awaiting(..)))
-            {
-                return;
-            }
+        if let Some(transfer) = self.transfer.as_mut().filter(|transfer| transfer.snapshot.id == snapshot.id)
+        {
+            return transfer.heard = now;
+        }
+        if self.is_busy(now) {
+            return;
         }
         self.leftover_until = Monotonic::NEVER;
         let phase = Phase::Opening { anew: false };
@@ -450,4 +455,33 @@ impl<R: StateReader> Incoming<R> {
 
 fn send_message<R: StateReader>(to: MemberId, message: SnapshotMessage, out: &mut Vec<StateEffect<R>>) {
     out.push(StateEffect::Log(ToLogHalf::Send { to, message }));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::MemoryStore;
+    use crate::types::{Incarnation, Revision, RevisionId, Term};
+
+    /// A diverged member asks for a state only while it is not busy, and serves no request meanwhile.
+    #[test]
+    fn a_silent_sender_delays_the_next_request_only_briefly() {
+        let (limits, start, sender) = (SnapshotLimits::default(), Monotonic::default(), MemberId(2));
+        let snapshot = Snapshot {
+            id: SnapshotId { sender, incarnation: Incarnation(1), number: 1 },
+            last: LogId { term: Term(1), index: LogIndex(9) },
+            digest: 0,
+            revision: Revision(1),
+            compact_revision: Revision(-1),
+            compacted_to: RevisionId::default(),
+            configuration: Default::default(),
+            bytes: 0,
+        };
+        let mut incoming = Incoming::new(limits, StateNumber(0), start);
+        incoming.on_offer(start, sender, snapshot, LogIndex(9), true, &mut Vec::new());
+        incoming.on_begun(start, &MemoryStore::default(), &mut Vec::new());
+        assert!(incoming.is_busy(start + limits.retry));
+        assert!(limits.retry * PATIENCE < limits.idle);
+        assert!(!incoming.is_busy(start + limits.retry * PATIENCE));
+    }
 }

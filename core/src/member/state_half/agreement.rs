@@ -143,7 +143,7 @@ impl<R: StateReader> StateHalf<R> {
 
     fn ask_for_state(&mut self, now: Monotonic, out: &mut Vec<StateEffect<R>>) {
         self.agreement.repeat_at = now + self.incoming.retry();
-        if !self.incoming.is_busy() {
+        if !self.incoming.is_busy(now) {
             out.push(StateEffect::Log(ToLogHalf::AskForState { first: self.machine.applied().index.next() }));
         }
     }
