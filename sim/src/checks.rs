@@ -6,6 +6,7 @@ pub mod history;
 pub mod invariants;
 pub mod latency;
 pub mod leases;
+pub mod maintenance;
 pub mod repair;
 pub mod retention;
 pub mod situations;

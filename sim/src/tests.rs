@@ -354,8 +354,12 @@ fn members_without_a_state_get_one_although_there_is_no_leader() {
 fn rare_situations_are_reached_and_raise_no_false_alarm() {
     for situation in [
         Situation::LateMessageAtWipedMember,
+        Situation::LeftBehindWithoutState,
         Situation::LossBeforeFirstWrite,
         Situation::RemovedMemberKnowsNobody,
+        Situation::SlowMeasuredWrite,
+        Situation::SlowReaderIsFirst,
+        Situation::SparedMemberHasNoState,
         Situation::SurvivorLostEntries,
         Situation::SurvivorWithFullDisk,
     ] {

@@ -176,7 +176,8 @@ impl Leader {
     /// Whether a member was heard recently in this term.
     fn answers(&self, member: MemberId, shared: &Shared) -> bool {
         let heard = |peer: &Progress| {
-            peer.matched.0 > 0 && shared.now.since(peer.heard) < shared.settings.election_timeout
+            let is_recent = shared.now.since(peer.heard) < shared.settings.election_timeout;
+            peer.matched.0 > 0 && (is_recent || planted(Mutant::CountSilentVoters))
         };
         self.peers.get(&member).is_some_and(heard)
     }
@@ -229,6 +230,9 @@ impl Shared {
     ) {
         let request = reconfiguration.request;
         if request.member != self.member() {
+            if planted(Mutant::DropRejectedChange) {
+                return;
+            }
             return self.send(
                 request.member,
                 ForwardMessage::Refused { requests: alloc::vec![request], error },

@@ -42,12 +42,14 @@ impl World {
         }
     }
 
-    /// Once every member of the healed cluster serves, an established leader must stay until it is killed.
+    /// Once every member of the healed cluster serves, an established leader must stay until it is killed,
+    /// or until the operator begins the maintenance.
     pub(crate) fn check_step_down(&mut self, member: usize, term: Term) {
         let is_established = self.leases.promoted.1 + self.parameters.election <= self.now;
         let running = self.voters().into_iter().filter(|voter| self.members[*voter].process.is_some());
         let has_quorum = running.count() * 2 > self.voters().len();
-        if self.phase >= Phase::Accepted && is_established && has_quorum && !self.has_diverged_recently() {
+        let has_reason = self.has_diverged_recently() || self.maintenance.has_begun;
+        if self.phase >= Phase::Accepted && is_established && has_quorum && !has_reason {
             self.checks.report(Checker::Effort, || {
                 format!("leader {member} steps down in term {term}, although it reaches a quorum")
             });
@@ -72,13 +74,28 @@ impl World {
         }
     }
 
+    /// A member that syncs its state store too rarely, so that its log can grow without limit.
+    pub(crate) fn overdue_sync(&self) -> Option<String> {
+        self.alive().find_map(|member| {
+            let process = self.members[member].process.as_ref().expect("alive");
+            let entries = process.view.applied().index.0.saturating_sub(process.sync_begun_at.0);
+            (entries > self.parameters.member.sync.entries).then(|| {
+                format!("member {member} has applied {entries} entries since it last synced its state")
+            })
+        })
+    }
+
     /// A member gets a snapshot only if it may need an entry before `first`, the oldest one that its leader
-    /// can send.
+    /// can send. A removed member needs none.
     pub(crate) fn check_snapshot_need(&mut self, member: usize, to: MemberId, first: LogIndex) {
         let process = self.members[member].process.as_ref().expect("runs");
         let LogId { term, index: has } = process.acknowledged.get(&to).copied().unwrap_or_default();
-        if term == process.log.status().term && has.next() >= first {
-            let receiver = self.name(to);
+        let receiver = self.name(to);
+        if !process.log.consensus().configuration().contains(to) {
+            self.checks.report(Checker::Effort, || {
+                format!("leader {member} sends a snapshot to member {receiver}, which it has removed")
+            });
+        } else if term == process.log.status().term && has.next() >= first {
             self.checks.report(Checker::Effort, || {
                 format!(
                     "leader {member} sends a snapshot to member {receiver}, which has acknowledged entry \

@@ -78,10 +78,12 @@ pub enum Checker {
     Effort,
     /// A write or the replacement of a killed leader took longer than necessary.
     Latency,
+    /// A healthy cluster gave a wrong response to a request of its operator.
+    Maintenance,
 }
 
 impl Checker {
-    pub const ALL: [Self; 30] = [
+    pub const ALL: [Self; 31] = [
         Self::ElectionSafety,
         Self::LogMatching,
         Self::LeaderCompleteness,
@@ -112,6 +114,7 @@ impl Checker {
         Self::Repair,
         Self::Effort,
         Self::Latency,
+        Self::Maintenance,
     ];
 }
 

@@ -8,6 +8,7 @@
 //! [`ATTEMPTS_MAX`] attempts must be fast enough.
 
 use crate::checks::invariants::Checker;
+use crate::checks::situations::Situation;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::world::{Event, Phase, World};
 use quorate_checker::history::{OpId, Outcome};
@@ -18,6 +19,9 @@ const SYNC: Nanos = 25 * MILLISECOND;
 const SLACK: Nanos = 22 * MILLISECOND;
 const WRITE_MAX: Nanos = 2 * ONE_WAY + SYNC + SLACK;
 const ATTEMPTS_MAX: u32 = 8;
+/// The pause between two writes. At its next heartbeat, a member records the sync of the first write, and the
+/// second write must not wait for this record.
+const WRITE_PAUSE: Nanos = 500 * MILLISECOND;
 /// How long a killed leader is down.
 const DOWN: Nanos = SECOND;
 /// The pause between two kills, in which a new leader is elected and the old one returns.
@@ -31,6 +35,10 @@ pub(crate) enum Measurement {
     Write {
         op: OpId,
         sent: Nanos,
+        attempt: u32,
+    },
+    /// The pause after a slow write.
+    Pause {
         attempt: u32,
     },
     Failover {
@@ -81,7 +89,9 @@ impl World {
             return self.measure_failover(1);
         }
         if attempt < ATTEMPTS_MAX {
-            return self.measure_write(attempt + 1);
+            self.fault_counters.reached(Situation::SlowMeasuredWrite);
+            self.measurement = Measurement::Pause { attempt };
+            return self.after(WRITE_PAUSE, Event::Phase(Phase::Measuring));
         }
         self.checks.report(Checker::Latency, || {
             let [took, round_trip, sync] = [took, 2 * ONE_WAY, SYNC].map(|time| time / MILLISECOND);
@@ -111,10 +121,12 @@ impl World {
         }
     }
 
-    /// The pause after a kill is over.
-    pub(crate) fn check_failover(&mut self) {
-        let Measurement::Failover { attempt, is_fast: false, .. } = self.measurement else {
-            return self.end_measurement();
+    /// The pause after a write or a kill is over.
+    pub(crate) fn continue_measurement(&mut self) {
+        let attempt = match self.measurement {
+            Measurement::Pause { attempt } => return self.measure_write(attempt + 1),
+            Measurement::Failover { attempt, is_fast: false, .. } => attempt,
+            _ => return self.end_measurement(),
         };
         if attempt < ATTEMPTS_MAX {
             return self.measure_failover(attempt + 1);

@@ -18,4 +18,8 @@ pub enum Situation {
     SurvivorWithFullDisk,
     /// The quorum is lost before the first write of a member is durable.
     LossBeforeFirstWrite,
+    /// A measured write is slow, so the measurement repeats it.
+    SlowMeasuredWrite,
+    /// The only member that is to keep its state has already lost it in a power failure.
+    SparedMemberHasNoState,
 }

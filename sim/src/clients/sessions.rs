@@ -352,6 +352,9 @@ impl World {
         if crate::faults::operator::is_op(op) {
             return self.on_reconfigured(op, answer);
         }
+        if crate::checks::maintenance::is_op(op) {
+            return self.on_maintenance_answer(answer);
+        }
         if crate::member::joining::is_op(op) {
             return self.on_roster_read(op, answer);
         }
@@ -537,6 +540,8 @@ impl World {
                 self.reply_v2(op, crate::clients::v2::Outcome::Unknown);
             } else if crate::faults::operator::is_op(op) {
                 self.on_reconfigured(op, Err(RequestError::OutcomeUnknown));
+            } else if crate::checks::maintenance::is_op(op) {
+                self.on_maintenance_answer(Err(RequestError::Stopped));
             } else {
                 self.reply(op, Outcome::Unknown);
             }

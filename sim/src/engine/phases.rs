@@ -119,7 +119,8 @@ impl World {
                 self.after(SECOND, Event::Phase(Phase::Converging));
             }
             Phase::Converging => self.converge(),
-            Phase::Measuring => self.check_failover(),
+            Phase::Measuring => self.continue_measurement(),
+            Phase::Maintaining => self.maintain(),
             Phase::Judged if self.difference().is_some() => {
                 // Auto-compaction has changed the leader's state in the meantime.
                 self.recovery.converge_until = self.now + TIMEOUTS_MAX * timeout;
@@ -207,7 +208,7 @@ impl World {
             return self.after(QUIET + SECOND, Event::Phase(Phase::Converging));
         }
         let Some(difference) = self.difference() else {
-            if self.begin_measurement() {
+            if self.begin_measurement() || self.begin_maintenance() {
                 return;
             }
             let at = (self.now + 2 * SECOND).max(self.run_min_end());
@@ -407,6 +408,9 @@ impl World {
                     status.committed
                 ));
             }
+            if let Some((local_id, _)) = process.pending.iter().find(|(_, pending)| !pending.cancelled) {
+                return Some(format!("member {member} has not answered its request {local_id}"));
+            }
         }
         let is_down = |member: &usize| self.members[*member].process.is_none() && !self.members[*member].lost;
         if let Some(member) =
@@ -417,7 +421,11 @@ impl World {
         if self.alive().count() * 2 <= self.current().len() {
             return Some("most members are down".into());
         }
-        self.unfinished_upgrade().or_else(|| self.stuck_compaction()).or_else(|| self.diverged_member())
+        self.unfinished_upgrade()
+            .or_else(|| self.stuck_compaction())
+            .or_else(|| self.diverged_member())
+            .or_else(|| self.overdue_sync())
+            .or_else(|| self.missing_alarm())
     }
 
     /// Once all members run the same release, the cluster must use everything that this release supports.

@@ -210,6 +210,8 @@ pub(crate) enum Phase {
     Converging,
     /// In some runs, latencies are measured after the members agree. Then the members must agree again.
     Measuring,
+    /// After the measurement, an operator changes the members and the leader. Then they must agree again.
+    Maintaining,
     /// All watch events have had time to arrive, and the final states are compared.
     Judged,
 }
@@ -241,6 +243,7 @@ pub struct World {
     pub(crate) leases: crate::checks::leases::LeaseChecks,
     pub(crate) retention: crate::checks::retention::RetentionChecks,
     pub(crate) measurement: crate::checks::latency::Measurement,
+    pub(crate) maintenance: crate::checks::maintenance::Maintenance,
     pub(crate) lock_checks: crate::clients::locks::LockChecks,
     pub(crate) auth: crate::checks::auth::AuthChecks,
     pub(crate) operator: crate::faults::operator::Operator,
@@ -349,6 +352,7 @@ impl World {
             leases,
             retention: crate::checks::retention::RetentionChecks::new(&schedule),
             measurement: crate::checks::latency::Measurement::default(),
+            maintenance: crate::checks::maintenance::Maintenance::default(),
             lock_checks: crate::clients::locks::LockChecks::default(),
             auth: crate::checks::auth::AuthChecks::new(seed),
             operator: crate::faults::operator::Operator::default(),

@@ -1,6 +1,7 @@
 //! All members but one lose their state stores at the same moment. The spared member has missed the last
 //! entries, so it cannot be elected. No write is lost, and the cluster must come back without an operator.
 
+use crate::checks::situations::Situation;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::world::{Event, World};
@@ -39,6 +40,9 @@ impl World {
         self.network.remove_disturbance(item as u64);
         let consensus = |member: usize| Some(self.members[member].process.as_ref()?.log.consensus());
         let Some(kept) = consensus(spared) else { return };
+        if !self.members[spared].has_state() {
+            return self.fault_counters.reached(Situation::SparedMemberHasNoState);
+        }
         let (status, end) = (kept.status(), kept.last());
         let loses_nothing = |member: &usize| {
             consensus(*member).is_some_and(|other| {

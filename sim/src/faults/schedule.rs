@@ -699,7 +699,8 @@ pub struct Schedule {
     /// An operator changes users and roles, and enables and disables authentication, while clients continue.
     #[serde(default, skip_serializing_if = "is_false")]
     pub authenticates: bool,
-    /// The run ends with a measurement of latencies. See [`crate::checks::latency`].
+    /// The run ends with a measurement of latencies and with maintenance. See [`crate::checks::latency`] and
+    /// [`crate::checks::maintenance`].
     #[serde(default, skip_serializing_if = "is_false")]
     pub measures_latency: bool,
     /// The mutant that this schedule finds.

@@ -195,6 +195,12 @@ impl Member {
         self.has_run && !is_damaged
     }
 
+    /// Whether the member has a state that it could send to others.
+    #[must_use]
+    pub fn has_state(&self) -> bool {
+        !self.state_lost && !self.store.is_empty()
+    }
+
     /// The member without its process, in another world.
     #[must_use]
     pub fn copied(&self, seed: u64, index: usize) -> Self {
@@ -342,6 +348,8 @@ pub struct Process {
     pub tasks: VecDeque<StoreTask>,
     pub store_busy: bool,
     pub persisted: BatchNumber,
+    /// The applied index when the last sync of the state store began, or when this state was opened.
+    pub sync_begun_at: LogIndex,
     /// The size of the state store, as far as the log half knows it.
     pub stored_bytes: u64,
     next_ticket: u64,
@@ -375,6 +383,7 @@ impl Process {
             log,
             state,
             hub,
+            sync_begun_at: view.applied().index,
             view,
             role: Role::Follower,
             acknowledged: BTreeMap::new(),

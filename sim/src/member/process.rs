@@ -109,9 +109,12 @@ impl World {
     }
 
     /// Whether a majority of the members stays intact if this member is damaged beyond repair, too. Always
-    /// false in runs with membership changes.
+    /// false in runs with membership changes, and for the last member that has a state.
     fn may_lose(&self, member: usize) -> bool {
-        if self.schedule.reconfigures() {
+        let has_state = |other: usize| self.members[other].has_state();
+        if self.schedule.reconfigures()
+            || !(0..self.members.len()).filter(|other| *other != member).any(has_state)
+        {
             return false;
         }
         let rotten =
@@ -472,6 +475,8 @@ impl World {
                 });
             }
             MemberEvent::LogDamaged(segment) => self.on_log_damaged(member, segment),
+            // The maintenance exceeds the quota on purpose.
+            MemberEvent::QuotaExceeded { .. } if self.maintenance.has_begun => {}
             MemberEvent::QuotaExceeded { .. } => self.on_quota_exceeded(),
             MemberEvent::Removed => self.on_removed(member),
             MemberEvent::Opened => self.on_publish_name(member),
@@ -499,6 +504,8 @@ impl World {
         }
         match down {
             Some(down) => drop(self.kill(member, Some(down))),
+            // The others raise the feature level once the last member with the older release is removed.
+            None if self.parameters.upgrades && !self.is_member(member) => self.on_removed(member),
             None => self.checks.report(Checker::Health, || format!("member {member} stops: {reason}")),
         }
     }

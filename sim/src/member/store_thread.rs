@@ -32,7 +32,11 @@ impl World {
             StoreWork::DropState { .. } => StoreTask::DropState,
         };
         self.apply_receiver_faults(member, &task);
-        self.members[member].process.as_mut().expect("runs").tasks.push_back(task);
+        let process = self.members[member].process.as_mut().expect("runs");
+        if matches!(task, StoreTask::Sync | StoreTask::SwitchState(_)) {
+            process.sync_begun_at = process.state.applied();
+        }
+        process.tasks.push_back(task);
         self.pump_store(member);
     }
 

@@ -223,4 +223,10 @@ const PROMISES: &[(Checker, Focus, &str, &str)] = &[
         "The cluster was slower than necessary",
         "A write costs one round trip and one sync, and a killed leader is replaced within a bound.",
     ),
+    (
+        Checker::Maintenance,
+        Focus::Cluster,
+        "An operator got a wrong response from a healthy cluster",
+        "A healthy cluster makes each valid change of its members or leader, and rejects each unsafe one.",
+    ),
 ];
