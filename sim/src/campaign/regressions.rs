@@ -64,7 +64,8 @@ mod tests {
             assert_eq!(schedule.mutant.as_deref(), Some(*mutant), "{title}");
             assert!(section.contains(&format!("-- --regression {mutant}\n")), "{title}: wrong command");
             let code = read(code);
-            assert!(code.contains(&format!("fn {function}(")), "{title}: {function} has moved");
+            let is_defined = ['(', '<'].iter().any(|next| code.contains(&format!("fn {function}{next}")));
+            assert!(is_defined, "{title}: {function} has moved");
             assert!(code.contains(&format!("Mutant::{mutant}")), "{title}: {mutant} has moved");
         }
     }
