@@ -1,8 +1,8 @@
 //! Lists, copies and damages the files of data directories.
 
-use crate::harness::{programs, random::Random};
+use crate::{programs, random::Random};
+use anyhow::Result;
 use std::{
-    error::Error,
     fs, io,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
@@ -28,7 +28,7 @@ pub fn list(folder: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Copies a data directory, replacing an existing copy.
-pub fn copy(from: &Path, to: &Path) -> Result<(), Box<dyn Error>> {
+pub fn copy(from: &Path, to: &Path) -> Result<()> {
     if to.exists() {
         fs::remove_dir_all(to)?;
     }
@@ -36,7 +36,7 @@ pub fn copy(from: &Path, to: &Path) -> Result<(), Box<dyn Error>> {
 }
 
 /// The offset of a random byte that is not zero, in a random block; `None` if the chosen block has none.
-pub fn used_byte(path: &Path, random: &mut Random) -> Result<Option<u64>, Box<dyn Error>> {
+pub fn used_byte(path: &Path, random: &mut Random) -> Result<Option<u64>> {
     let file = fs::File::open(path)?;
     let length = file.metadata()?.len();
     let start = random.below(length.div_ceil(BLOCK_BYTES as u64)) * BLOCK_BYTES as u64;

@@ -1,39 +1,30 @@
 //! A client's watch stream, and a check for missing or repeated revisions.
 
+use crate::{client::Client, wait::PATIENCE};
+use anyhow::{Result, ensure};
 use futures::channel::mpsc;
 use quorate_web::proto::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
     watch_client::WatchClient, watch_request::RequestUnion,
 };
-use tonic::{Request, Status, Streaming, transport::Channel};
+use quorate_web::proto::mvccpb::Event;
+use tonic::{Status, Streaming};
 
+/// A stream with any number of watches.
 #[derive(Debug)]
-pub struct Stream {
+pub struct Watcher {
     requests: mpsc::UnboundedSender<WatchRequest>,
     responses: Streaming<WatchResponse>,
 }
 
-impl Stream {
+impl Watcher {
     /// Opens a stream with its first watch: etcd sends no response before the first request.
-    pub async fn open(channel: &Channel, first: WatchCreateRequest) -> Result<Self, Status> {
-        Self::open_by(None, channel, first).await
-    }
-
-    /// Opens a stream that authenticates with a token.
-    pub async fn open_by(
-        token: Option<&str>,
-        channel: &Channel,
-        first: WatchCreateRequest,
-    ) -> Result<Self, Status> {
+    pub async fn open(client: &Client, first: WatchCreateRequest) -> Result<Self, Status> {
         let (requests, queue) = mpsc::unbounded();
         let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(first)) };
         requests.unbounded_send(create).expect("the queue is here");
-        let mut client = WatchClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
-        let mut request = Request::new(queue);
-        if let Some(token) = token {
-            request.metadata_mut().insert("token", token.parse().expect("a token is text"));
-        }
-        let responses = client.watch(request).await?.into_inner();
+        let mut client = WatchClient::new(client.channel()).max_decoding_message_size(usize::MAX);
+        let responses = client.watch(queue).await?.into_inner();
         Ok(Self { requests, responses })
     }
 
@@ -54,20 +45,22 @@ impl Stream {
         self.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
     }
 
+    /// The next response, within [`PATIENCE`].
     pub async fn next(&mut self) -> Result<WatchResponse, Status> {
-        self.responses.message().await?.ok_or_else(|| Status::unknown("the stream ended"))
+        let next = tokio::time::timeout(PATIENCE, self.responses.message()).await;
+        let next =
+            next.map_err(|_| Status::deadline_exceeded(format!("no watch response in {PATIENCE:?}")))?;
+        next?.ok_or_else(|| Status::unknown("the stream ended"))
     }
-}
 
-/// A watch on one key, starting now.
-pub fn key(key: String) -> WatchCreateRequest {
-    WatchCreateRequest { key: key.into(), ..WatchCreateRequest::default() }
-}
-
-/// A watch on all keys; `start_revision` 0 starts now.
-pub fn everything(start_revision: i64) -> WatchCreateRequest {
-    let all = || bytes::Bytes::from_static(b"\0");
-    WatchCreateRequest { key: all(), range_end: all(), start_revision, ..WatchCreateRequest::default() }
+    /// Reads responses until `count` events have arrived, of any watch of the stream.
+    pub async fn events(&mut self, count: usize) -> Result<Vec<Event>, Status> {
+        let mut events = Vec::new();
+        while events.len() < count {
+            events.extend(self.next().await?.events);
+        }
+        Ok(events)
+    }
 }
 
 /// Checks the events of a watch on all keys, where each revision has exactly one event: no revision may be
@@ -80,12 +73,10 @@ pub struct Sequence {
 
 impl Sequence {
     /// Checks the events of one response.
-    pub fn take(&mut self, response: &WatchResponse) -> Result<(), String> {
+    pub fn take(&mut self, response: &WatchResponse) -> Result<()> {
         for event in &response.events {
             let revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-            if revision != self.next {
-                return Err(format!("received revision {revision}, expected {}", self.next));
-            }
+            ensure!(revision == self.next, "received revision {revision}, expected {}", self.next);
             self.next += 1;
         }
         Ok(())
@@ -95,7 +86,7 @@ impl Sequence {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_web::proto::mvccpb::{Event, KeyValue};
+    use quorate_web::proto::mvccpb::KeyValue;
 
     fn told(revisions: &[i64]) -> WatchResponse {
         let event = |&mod_revision: &i64| Event {

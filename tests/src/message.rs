@@ -28,6 +28,11 @@ pub fn watch(key: &str, end: &str) -> WatchCreateRequest {
     WatchCreateRequest { key: bytes(key), range_end: bytes(end), ..WatchCreateRequest::default() }
 }
 
+/// A watch on all keys; `start_revision` 0 starts now.
+pub fn watch_all(start_revision: i64) -> WatchCreateRequest {
+    WatchCreateRequest { start_revision, ..watch(OPEN, OPEN) }
+}
+
 pub fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }

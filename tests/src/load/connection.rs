@@ -59,7 +59,22 @@ const SETTING_WINDOW: u16 = 4;
 const ERROR_CANCEL: u32 = 8;
 
 /// The reason why a call failed.
-pub type Failure = String;
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Failure(pub String);
+
+impl<T: Into<String>> From<T> for Failure {
+    fn from(reason: T) -> Self {
+        Self(reason.into())
+    }
+}
+
+impl std::fmt::Display for Failure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Failure {}
 
 /// One connection to a member. It is closed when it is dropped.
 #[derive(Debug)]
@@ -205,7 +220,7 @@ async fn drive(state: Shared, reader: OwnedReadHalf, writer: OwnedWriteHalf) {
     };
     let reason =
         tokio::select! { biased; reason = read(&state, reader) => reason, reason = writing => reason };
-    state.lock().close(0, &reason);
+    state.lock().close(0, &reason.0);
 }
 
 async fn read(state: &Shared, mut socket: OwnedReadHalf) -> Failure {
@@ -215,7 +230,7 @@ async fn read(state: &Shared, mut socket: OwnedReadHalf) -> Failure {
         match socket.read_buf(&mut input).await {
             Ok(0) => return "the server closed the connection".into(),
             Ok(_) => {}
-            Err(error) => return format!("the connection failed: {error}"),
+            Err(error) => return format!("the connection failed: {error}").into(),
         }
         let used = state.lock().receive(&input, &mut decoder);
         match used {
@@ -427,7 +442,9 @@ impl State {
                 }
                 (RST_STREAM, 4) => {
                     if let Some(stream) = self.streams.get_mut(&id) {
-                        stream.finish(Err(format!("the server reset the call, code {}", payload.get_u32())));
+                        stream.finish(Err(
+                            format!("the server reset the call, code {}", payload.get_u32()).into()
+                        ));
                     }
                 }
                 (SETTINGS | PING, _) if flags & ACK != 0 => {}
@@ -440,7 +457,11 @@ impl State {
                         stream.window += i64::from(payload.get_u32());
                     }
                 }
-                _ => return Err(format!("unsupported HTTP/2 frame of type {kind} with flags {flags:#x}")),
+                _ => {
+                    return Err(
+                        format!("unsupported HTTP/2 frame of type {kind} with flags {flags:#x}").into()
+                    );
+                }
             }
         }
         self.send_within_windows();
@@ -479,7 +500,11 @@ impl State {
             })
             .map_err(|error| format!("invalid headers in a response: {error:?}"))?;
         if let Some(stream) = self.streams.get_mut(&id).filter(|_| flags & END_STREAM != 0) {
-            stream.finish(if is_ok { Ok(()) } else { Err(format!("the request was rejected: {text}")) });
+            stream.finish(if is_ok {
+                Ok(())
+            } else {
+                Err(format!("the request was rejected: {text}").into())
+            });
         }
         Ok(())
     }
@@ -497,10 +522,10 @@ impl State {
 
     /// Fails new calls, and those after the stream `last_served`.
     fn close(&mut self, last_served: u32, reason: &str) {
-        self.closed = Some(reason.to_owned());
+        self.closed = Some(reason.into());
         wake(&mut self.writer);
         for (_, stream) in self.streams.iter_mut().filter(|(id, _)| **id > last_served) {
-            stream.finish(Err(reason.to_owned()));
+            stream.finish(Err(reason.into()));
         }
     }
 }
@@ -508,7 +533,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::harness::message;
+    use crate::message;
     use quorate_web::proto::{etcdserverpb::WatchResponse, mvccpb::Event};
     use tokio::net::TcpListener;
     use tonic::codegen::http::{HeaderMap, Response};

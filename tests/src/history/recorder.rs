@@ -1,10 +1,10 @@
-//! Records the operations of all clients of a run in one order, and lets fault injection wait for conditions.
+//! Records the operations of all clients of a run in one order.
 
 use quorate_checker::history::{ClientId, Delivery, Nanos, OpId, Outcome, Record, Request, Response};
 use std::{
     sync::{
-        Condvar, Mutex, MutexGuard,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        Mutex, MutexGuard,
+        atomic::{AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -15,8 +15,6 @@ use std::{
 pub struct Recorder {
     start: Instant,
     state: Mutex<State>,
-    changed: Condvar,
-    stop: AtomicBool,
     /// Number of kills of each member.
     incarnations: Vec<AtomicU64>,
 }
@@ -55,8 +53,6 @@ impl Recorder {
         Self {
             start: Instant::now(),
             state: Mutex::new(State { watched: vec![0; watchers], ..State::default() }),
-            changed: Condvar::new(),
-            stop: AtomicBool::new(false),
             incarnations: (0..members).map(|_| AtomicU64::new(0)).collect(),
         }
     }
@@ -68,14 +64,6 @@ impl Recorder {
     /// Call before killing a member.
     pub fn end_incarnation(&self, member: usize) {
         self.incarnations[member].fetch_add(1, Ordering::SeqCst);
-    }
-
-    pub fn stop(&self) {
-        self.stop.store(true, Ordering::SeqCst);
-    }
-
-    pub fn stopped(&self) -> bool {
-        self.stop.load(Ordering::SeqCst)
     }
 
     pub fn attached(&self, client: ClientId, member: usize) {
@@ -111,7 +99,6 @@ impl Recorder {
             }
             state.records.push(Record::Return { op, at, outcome });
         });
-        self.changed.notify_all();
     }
 
     pub fn delivered(&self, watcher: usize, watch: OpId, delivery: Delivery) {
@@ -121,7 +108,6 @@ impl Recorder {
             }
             state.records.push(Record::Delivered { watch, at, delivery });
         });
-        self.changed.notify_all();
     }
 
     /// Records a fault and starts measuring the outage.
@@ -132,9 +118,9 @@ impl Recorder {
         });
     }
 
-    /// Waits for the end of the current outage, and returns its length.
-    pub fn wait_recovered(&self, limit: Duration) -> Option<Duration> {
-        self.wait(limit, |state| state.outage.and_then(|outage| outage.over))
+    /// The length of the newest outage, once it has ended.
+    pub fn outage(&self) -> Option<Duration> {
+        self.lock().outage.and_then(|outage| outage.over)
     }
 
     /// Starts measuring the longest time without an acknowledged write.
@@ -147,18 +133,10 @@ impl Recorder {
         self.lock().gap.map_or(Duration::ZERO, |gap| gap.longest.max(gap.last.elapsed()))
     }
 
-    /// Waits until `more` additional writes are acknowledged.
-    pub fn wait_writes(&self, more: u64, limit: Duration) -> bool {
-        let goal = self.lock().acknowledged_writes + more;
-        self.wait(limit, |state| (state.acknowledged_writes >= goal).then_some(())).is_some()
-    }
-
-    /// Waits until every watcher has received the newest revision that any client knows.
-    pub fn wait_watchers(&self, limit: Duration) -> bool {
-        self.wait(limit, |state| {
-            state.watched.iter().all(|&revision| revision >= state.newest_revision).then_some(())
-        })
-        .is_some()
+    /// Whether every watcher has received the newest revision that any client knows.
+    pub fn watchers_are_done(&self) -> bool {
+        let state = self.lock();
+        state.watched.iter().all(|&revision| revision >= state.newest_revision)
     }
 
     /// The revision for a compaction that keeps this many revisions. No revision is returned twice, so the
@@ -176,18 +154,6 @@ impl Recorder {
 
     pub fn take_records(&self) -> Vec<Record> {
         std::mem::take(&mut self.lock().records)
-    }
-
-    fn wait<T>(&self, limit: Duration, done: impl Fn(&State) -> Option<T>) -> Option<T> {
-        let deadline = Instant::now() + limit;
-        let mut state = self.lock();
-        loop {
-            if let Some(result) = done(&state) {
-                return Some(result);
-            }
-            let left = deadline.checked_duration_since(Instant::now())?;
-            state = self.changed.wait_timeout(state, left).expect("no client panics").0;
-        }
     }
 
     fn place<T>(&self, change: impl FnOnce(Nanos, &mut State) -> T) -> T {
@@ -220,10 +186,10 @@ mod tests {
         let (early, _) = recorder.invoke(1, put);
         recorder.fault("kill");
         recorder.returned(early, acknowledged(2));
-        assert_eq!(recorder.wait_recovered(Duration::ZERO), None);
+        assert_eq!(recorder.outage(), None);
         let (late, _) = recorder.invoke(1, put);
         recorder.returned(late, acknowledged(3));
-        assert!(recorder.wait_recovered(Duration::ZERO).is_some());
+        assert!(recorder.outage().is_some());
     }
 
     #[test]
@@ -249,9 +215,9 @@ mod tests {
         let (op, _) = recorder.invoke(1, put);
         recorder.returned(op, acknowledged(2));
         recorder.delivered(0, 9, Delivery::Progress { revision: 2 });
-        assert!(!recorder.wait_watchers(Duration::ZERO));
+        assert!(!recorder.watchers_are_done());
         recorder.delivered(1, 9, Delivery::Progress { revision: 2 });
-        assert!(recorder.wait_watchers(Duration::ZERO));
+        assert!(recorder.watchers_are_done());
     }
 
     #[test]

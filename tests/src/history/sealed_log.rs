@@ -1,15 +1,16 @@
 //! Decrypts the Raft log of an encrypted member, by the format in docs/design/storage.md. Sharing no code
 //! with the product makes this an independent check of that document.
 
+use anyhow::{Context as _, Result, anyhow};
 use quorate_core::{codec, wal::Cipher};
 use ring::{
     aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey},
     hkdf::{HKDF_SHA256, Prk},
 };
 use serde::Deserialize;
-use std::{error::Error, fs, path::Path, sync::Arc};
+use std::{fs, path::Path, sync::Arc};
 
-/// The master key of all encrypted members in suites, and its line in the key file.
+/// The master key of all encrypted members in tests, and its line in the key file.
 const MASTER_KEY: [u8; 32] = [7; 32];
 pub const MASTER_KEY_LINE: &str = "suites BwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwc=\n";
 const COPY_BYTES: usize = 4096;
@@ -26,15 +27,15 @@ struct Wrapped {
 }
 
 /// Returns the cipher for the log in a data directory, or `None` if the log is not encrypted.
-pub fn cipher(data_dir: &Path) -> Result<Option<Arc<dyn Cipher>>, Box<dyn Error>> {
+pub fn cipher(data_dir: &Path) -> Result<Option<Arc<dyn Cipher>>> {
     let path = data_dir.join("member/key");
     if !path.exists() {
         return Ok(None);
     }
     let (wrapped, _): (Wrapped, _) = codec::decode(1, &fs::read(path)?, COPY_BYTES)?;
-    let master = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &MASTER_KEY).map_err(|_| "no key")?);
+    let master = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &MASTER_KEY).map_err(|_| anyhow!("no key"))?);
     let key = open(&master, wrapped.nonce, b"quorate data key", &wrapped.sealed)
-        .ok_or("the data key is not encrypted with the suites' master key")?;
+        .context("the data key is not encrypted with the tests' master key")?;
     Ok(Some(Arc::new(DataKey(Prk::new_less_safe(HKDF_SHA256, &key)))))
 }
 

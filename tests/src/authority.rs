@@ -1,13 +1,15 @@
 //! Creates certificates for a claim, in a folder that is deleted with them.
 
+use anyhow::Result;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType, IsCa,
     KeyIdMethod, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, RevokedCertParams,
 };
-use std::{error::Error, fs, path::PathBuf};
+use std::{fs, path::PathBuf};
 use tempfile::TempDir;
 
 /// A certificate authority.
+#[derive(Debug)]
 pub struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
     folder: TempDir,
@@ -28,12 +30,12 @@ impl Pair {
 }
 
 impl Authority {
-    pub fn new() -> Result<Self, Box<dyn Error>> {
+    pub fn new() -> Result<Self> {
         Self::named("an authority")
     }
 
     /// Creates an authority with this common name. Several authorities may have the same name.
-    pub fn named(name: &str) -> Result<Self, Box<dyn Error>> {
+    pub fn named(name: &str) -> Result<Self> {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -56,17 +58,13 @@ impl Authority {
     }
 
     /// Issues a certificate with this common name for the loopback address.
-    pub fn issue(&self, name: &str) -> Result<Pair, Box<dyn Error>> {
+    pub fn issue(&self, name: &str) -> Result<Pair> {
         self.issue_with(name, |_| {})
     }
 
     /// Like [`Self::issue`], with changed parameters. An existing certificate with this name is replaced like
     /// by an operator: first the key, then the certificate.
-    pub fn issue_with(
-        &self,
-        name: &str,
-        change: impl FnOnce(&mut CertificateParams),
-    ) -> Result<Pair, Box<dyn Error>> {
+    pub fn issue_with(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Result<Pair> {
         let mut params = CertificateParams::new(["127.0.0.1".to_owned(), "localhost".to_owned()])?;
         params.distinguished_name.push(DnType::CommonName, name);
         change(&mut params);
@@ -79,7 +77,7 @@ impl Authority {
     }
 
     /// Writes a revocation list with these serial numbers, in the format that etcd reads; returns its path.
-    pub fn revoke(&self, serials: &[u64]) -> Result<String, Box<dyn Error>> {
+    pub fn revoke(&self, serials: &[u64]) -> Result<String> {
         let revoked = |serial: &u64| RevokedCertParams {
             serial_number: (*serial).into(),
             revocation_time: rcgen::date_time_ymd(2025, 1, 1),

@@ -1,7 +1,8 @@
 //! Reads the committed Raft log from the data directories of stopped members, and translates it for the
 //! checker.
 
-use crate::harness::sealed_log;
+use super::sealed_log;
+use anyhow::{Context as _, Result, anyhow};
 use bytes::Bytes;
 use quorate_checker::{
     Entry, Step, Witness,
@@ -15,7 +16,6 @@ use quorate_core::{
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
-    error::Error,
     fs,
     path::{Path, PathBuf},
 };
@@ -42,13 +42,13 @@ impl Entries {
     ///
     /// # Errors
     /// A log cannot be read, no quorum agrees on its end, or a command matches no recorded operation.
-    pub fn witness(mut self, data_dirs: &[PathBuf], records: &[Record]) -> Result<Witness, Box<dyn Error>> {
+    pub fn witness(mut self, data_dirs: &[PathBuf], records: &[Record]) -> Result<Witness> {
         let logs = data_dirs.iter().map(|folder| read_log(folder)).collect::<Result<Vec<_>, _>>()?;
         logs.iter().for_each(|log| self.keep(log.before, &log.entries));
-        Ok(self.through(committed(&logs).ok_or("no quorum of the Raft logs agrees on their end")?, records)?)
+        self.through(committed(&logs).context("no quorum of the Raft logs agrees on their end")?, records)
     }
 
-    fn through(mut self, mut id: LogId, records: &[Record]) -> Result<Witness, String> {
+    fn through(mut self, mut id: LogId, records: &[Record]) -> Result<Witness> {
         let mut entries = Vec::new();
         while let Some((previous, entry)) = self.0.remove(&id) {
             entries.push(entry);
@@ -59,14 +59,15 @@ impl Entries {
 }
 
 /// Reads the log of a stopped member with all its entries.
-pub fn read_log(data_dir: &Path) -> Result<Recovered, Box<dyn Error>> {
+pub fn read_log(data_dir: &Path) -> Result<Recovered> {
     let folder = WAL_FOLDERS.iter().map(|name| data_dir.join(name)).find(|folder| folder.is_dir());
-    let folder = folder.ok_or_else(|| format!("{} contains no WAL", data_dir.display()))?;
+    let folder = folder.with_context(|| format!("{} contains no WAL", data_dir.display()))?;
     let mut segments = BTreeMap::new();
     for file in fs::read_dir(&folder)? {
         let path = file?.path();
         if path.extension().is_some_and(|extension| extension == "wal") {
-            let name = path.file_stem().and_then(|name| name.to_str()).ok_or("a segment's name is UTF-8")?;
+            let name =
+                path.file_stem().and_then(|name| name.to_str()).context("a segment's name is UTF-8")?;
             segments.insert(SegmentId(u64::from_str_radix(name, 16)?), path);
         }
     }
@@ -74,9 +75,9 @@ pub fn read_log(data_dir: &Path) -> Result<Recovered, Box<dyn Error>> {
     let mut recovery = Recovery::new(LogIndex(0), WalSettings::default(), [0; 32])
         .decrypted_by(sealed_log::cipher(data_dir)?);
     for (segment, path) in segments {
-        recovery.segment(segment, &Bytes::from(fs::read(&path)?)).map_err(|damage| damage.to_string())?;
+        recovery.segment(segment, &Bytes::from(fs::read(&path)?)).map_err(|damage| anyhow!("{damage}"))?;
     }
-    Ok(recovery.finish().map_err(|damage| format!("{}: {damage}", folder.display()))?)
+    recovery.finish().map_err(|damage| anyhow!("{}: {damage}", folder.display()))
 }
 
 /// The last entry of the newest term that is stored on a quorum (Raft §5.4.2).
@@ -97,10 +98,7 @@ fn committed(logs: &[Recovered]) -> Option<LogId> {
     Some(LogId { term: newest, index: committed })
 }
 
-fn translate<'a>(
-    entries: impl Iterator<Item = &'a LogEntry>,
-    records: &[Record],
-) -> Result<Vec<Entry>, String> {
+fn translate<'a>(entries: impl Iterator<Item = &'a LogEntry>, records: &[Record]) -> Result<Vec<Entry>> {
     let compactions: BTreeMap<i64, OpId> = records
         .iter()
         .filter_map(|record| match record {
@@ -112,7 +110,7 @@ fn translate<'a>(
     let mut steps = Vec::new();
     for entry in entries {
         let Payload::Command { command, .. } = &entry.payload else { continue };
-        let command = decode_command(command).map_err(|error| format!("entry {}: {error}", entry.id))?;
+        let command = decode_command(command).map_err(|error| anyhow!("entry {}: {error}", entry.id))?;
         let op = match &command {
             Command::Publish(_)
             | Command::ConfirmLog(_)
@@ -144,7 +142,7 @@ fn translate<'a>(
                 _ => None,
             }),
         };
-        let op = op.ok_or_else(|| format!("entry {} matches no recorded client: {command:?}", entry.id))?;
+        let op = op.with_context(|| format!("entry {} matches no recorded client: {command:?}", entry.id))?;
         steps.push(Entry { index: entry.id.index.0, step: Step::Operation(op) });
     }
     Ok(steps)
@@ -201,7 +199,7 @@ mod tests {
             entry(5, &Command::Txn(txn)),
         ];
         let step = |index, op| Entry { index, step: Step::Operation(op) };
-        assert_eq!(translate(entries.iter(), &[]), Ok(vec![step(2, 11), step(4, 12), step(5, 13)]));
+        assert_eq!(translate(entries.iter(), &[]).ok(), Some(vec![step(2, 11), step(4, 12), step(5, 13)]));
     }
 
     #[test]
@@ -214,10 +212,10 @@ mod tests {
             entries.keep(LogId::default(), &[first.clone(), lost.clone()]);
             entries.keep(LogId::default(), beginning);
             entries.keep(second.id, std::slice::from_ref(&third));
-            entries.through(third.id, &[]).map(|witness| (witness.entries.len(), witness.is_whole))
+            entries.through(third.id, &[]).map(|witness| (witness.entries.len(), witness.is_whole)).ok()
         };
-        assert_eq!(join(&[first.clone(), second.clone()]), Ok((3, true)));
-        assert_eq!(join(&[]), Ok((1, false)));
+        assert_eq!(join(&[first.clone(), second.clone()]), Some((3, true)));
+        assert_eq!(join(&[]), Some((1, false)));
     }
 
     #[test]
@@ -225,7 +223,8 @@ mod tests {
         let range = KeyRange { key: "key07".into(), end: Bytes::new() };
         let entries = [entry(2, &Command::DeleteRange(DeleteRange { range, prev_kv: true }))];
         assert!(
-            translate(entries.iter(), &[]).is_err_and(|error| error.contains("matches no recorded client"))
+            translate(entries.iter(), &[])
+                .is_err_and(|error| error.to_string().contains("matches no recorded client"))
         );
     }
 }

@@ -1,5 +1,6 @@
 //! Converts requests and responses between the checker's history types and gRPC messages.
 
+use crate::client::Channel;
 use bytes::Bytes;
 use quorate_checker::history::{
     self, Event, KeyValue, Keys, Order, Outcome, Refused, Relation, Request, Response, Target,
@@ -14,7 +15,7 @@ use quorate_web::proto::{
     },
     mvccpb,
 };
-use tonic::{Status, transport::Channel};
+use tonic::Status;
 
 /// Sends one operation and returns its outcome.
 pub async fn send(client: &mut KvClient<Channel>, request: &Request) -> Outcome {
@@ -233,15 +234,10 @@ mod tests {
         }
     }
 
-    #[test]
-    fn refused_connections_count_as_rejected() {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        let port = crate::harness::process::free_port().expect("a port");
-        let outcome = runtime.block_on(async {
-            let channel =
-                Channel::from_shared(format!("http://127.0.0.1:{port}")).expect("an address").connect_lazy();
-            send(&mut KvClient::new(channel), &Request::Range(history::Range::default())).await
-        });
+    #[tokio::test]
+    async fn refused_connections_count_as_rejected() {
+        let client = crate::client::Client::new(&crate::ports::free_address().expect("a port"));
+        let outcome = send(&mut client.kv(), &Request::Range(history::Range::default())).await;
         assert_eq!(outcome, Outcome::Refused(Refused::Other("not connected".into())));
     }
 }

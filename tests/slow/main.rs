@@ -1,0 +1,1 @@
+//! Tests with real members that need much time or data, but no other programs: `cargo test --test slow`.

@@ -1,0 +1,58 @@
+//! The harness for tests with real members. `tests/README.md` shows how to write such a test.
+//!
+//! - [`cluster::Cluster`] starts [`member::Member`]s of Quorate or etcd. Each is a [`process::Process`] with
+//!   a [`client::Client`].
+//! - [`wait::eventually`] waits for a condition.
+//! - [`load`] repeats an operation. [`history`] is a load whose operations are recorded and checked.
+
+pub mod authority;
+pub mod client;
+pub mod cluster;
+pub mod files;
+pub mod history;
+pub mod load;
+pub mod member;
+pub mod message;
+pub mod namespace;
+pub mod network;
+pub mod ports;
+pub mod process;
+pub mod programs;
+pub mod random;
+pub mod statistics;
+pub mod wait;
+pub mod watcher;
+
+/// The names that most tests need.
+pub mod prelude {
+    pub use crate::{
+        assert_contains,
+        client::{Client, assert_rejected},
+        cluster::{Cluster, Server},
+        history::{History, Mix},
+        load::{self, Load, Pace},
+        member::Member,
+        message,
+        ports::free_address,
+        process::Process,
+        programs, sized,
+        wait::{PATIENCE, eventually, eventually_within},
+    };
+    pub use anyhow::{Context as _, Result, anyhow, bail, ensure};
+    pub use quorate_web::proto::etcdserverpb::*;
+    pub use std::time::{Duration, Instant};
+    pub use tonic::{Code, Status};
+}
+
+/// Chooses a size or a count: `long` if the variable `QUORATE_LONG` is set, else `short`.
+pub fn sized<T>(short: T, long: T) -> T {
+    if std::env::var_os("QUORATE_LONG").is_some() { long } else { short }
+}
+
+/// Panics unless the text contains every part.
+#[track_caller]
+pub fn assert_contains(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "{part:?} is missing in: {text}");
+    }
+}
