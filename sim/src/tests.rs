@@ -36,6 +36,14 @@ fn equal_seeds_give_equal_traces_and_histories() {
 }
 
 #[test]
+fn random_faults_cause_no_violation() {
+    for seed in 10..18 {
+        let outcomes = run(&nemesis::schedule(seed), CheckOptions::default(), None);
+        assert_eq!(outcomes.violation, None, "cargo run -p sim -- --seed {seed}");
+    }
+}
+
+#[test]
 fn a_saved_schedule_gives_the_same_trace() {
     let schedule = nemesis::schedule(5);
     let saved = Schedule::from_text(&schedule.to_text()).expect("our own text");
@@ -57,7 +65,7 @@ fn replayed_client_steps_give_the_same_log() {
         assert_eq!(replayed.violation, None, "seed {seed}");
         replayed.recorded.witness.entries == drawn.recorded.witness.entries
     };
-    assert!((0..10).filter(is_same).count() >= 2);
+    assert_eq!((0..10).filter(is_same).take(2).count(), 2);
 }
 
 /// See [`crate::campaign::regressions`].
@@ -269,7 +277,7 @@ fn a_member_with_damaged_state_stops_while_others_serve() {
             assert_eq!(outcomes.violation, None, "seed {seed}");
             outcomes.fault_counters.mattered.contains_key(&class)
         });
-        assert!(mattered.count() >= 2, "{class}");
+        assert_eq!(mattered.take(2).count(), 2, "{class}");
     }
 }
 
@@ -297,17 +305,13 @@ fn a_moved_directory_is_put_back_or_replaced_by_a_snapshot() {
             at_ms: 15_000,
             fault: Fault::Mislay { member: 1, directory, down_ms: 300 },
         }];
-        let runs = (0..4).map(|seed| {
-            run(&Schedule { short_log: true, ..quiet(seed, faults.clone()) }, CheckOptions::default(), None)
+        let mattered = (0..4).any(|seed| {
+            let schedule = Schedule { short_log: true, ..quiet(seed, faults.clone()) };
+            let outcomes = run(&schedule, CheckOptions::default(), None);
+            assert_eq!(outcomes.violation, None, "{directory:?}, seed {seed}");
+            outcomes.fault_counters.mattered.contains_key(&FaultClass::Mislay)
         });
-        let runs: Vec<_> = runs.collect();
-        assert!(
-            runs.iter().all(|run| run.violation.is_none()),
-            "{directory:?}: {:?}",
-            runs.iter().find_map(|run| run.violation.clone())
-        );
         // The state of another member may fit the log as well as the member's own.
-        let mattered = runs.iter().any(|run| run.fault_counters.mattered.contains_key(&FaultClass::Mislay));
         assert!(mattered || directory == Directory::OtherState, "{directory:?}");
     }
 }

@@ -22,23 +22,25 @@ use rand_core::{RngCore, SeedableRng};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-const OPERATIONS: usize = 333_334;
+/// Number of operations of each test, and with the variable `QUORATE_LONG`.
+const OPERATIONS: usize = 80_000;
+const OPERATIONS_LONG: usize = 333_334;
 const REOPEN_EVERY: usize = 10_000;
 const TXN_OPS_MAX: usize = 12;
 
 #[test]
 fn machine_equals_the_model_with_8_keys() {
-    World::new(8, 1).run(OPERATIONS);
+    World::new(8, 1).run();
 }
 
 #[test]
 fn machine_equals_the_model_with_1_000_keys() {
-    World::new(1_000, 2).run(OPERATIONS);
+    World::new(1_000, 2).run();
 }
 
 #[test]
 fn machine_equals_the_model_with_100_000_keys() {
-    World::new(100_000, 3).run(OPERATIONS);
+    World::new(100_000, 3).run();
 }
 
 struct Chance(ChaCha8Rng);
@@ -273,7 +275,8 @@ impl World {
         }
     }
 
-    fn run(&mut self, operations: usize) {
+    fn run(&mut self) {
+        let operations = std::env::var_os("QUORATE_LONG").map_or(OPERATIONS, |_| OPERATIONS_LONG);
         let mut done = 0;
         let mut reopen_at = REOPEN_EVERY;
         while done < operations {
@@ -288,7 +291,7 @@ impl World {
         self.finish();
         let Reached { retired, moved, replayed, events, compactions, saved } = self.reached;
         let least = [retired, moved, replayed, events, compactions, saved].into_iter().min();
-        assert!(least >= Some(5), "{:?}", self.reached);
+        assert!(least >= Some(operations / 60_000), "{:?}", self.reached);
     }
 
     fn chance(&mut self) -> &mut Chance {

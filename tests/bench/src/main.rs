@@ -1,1 +1,347 @@
-fn main() {}
+//! Measures etcd and Quorate in turns, and writes one report: [`speed`], [`footprint`], [`large`] and
+//! [`never_stops`]. docs/testing/benchmark.md describes the method.
+
+mod etcd_tool;
+mod footprint;
+mod large;
+mod never_stops;
+mod page;
+mod report;
+mod secure;
+mod speed;
+mod v2;
+
+use crate::harness::{
+    memory_limit::MemoryLimit,
+    process::{Cluster, Server, Site},
+    programs,
+};
+use indicatif::{ProgressBar, ProgressStyle};
+use report::{Outcome, Report, Row};
+use std::{
+    error::Error,
+    path::PathBuf,
+    time::{Duration, Instant},
+};
+use tokio::runtime::Runtime;
+
+const SPEED_ROUNDS: usize = 3;
+/// The default quota of 2 GiB is too small for the history of long runs.
+const QUOTA: [&str; 2] = ["--quota-backend-bytes", "8589934592"];
+/// A cluster is idle if it uses less than a tenth of a processor in one such period.
+const IDLE_PERIOD: Duration = Duration::from_millis(50);
+
+#[derive(clap::Args, Debug)]
+pub struct Options {
+    /// Run everything at tiny sizes. This shows that every row works; the figures mean nothing.
+    #[arg(long)]
+    smoke: bool,
+    /// Sections of the report to measure. "large" and "little-memory" need root.
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "speed,footprint,never-stops",
+        default_value_if("smoke", "true", "speed,footprint,large,never-stops,little-memory")
+    )]
+    sections: Vec<Section>,
+    /// Measure only these rows, such as put-100,backup. "put" selects all rows that begin with "put-". With
+    /// --v2 and --secure: parts of the rows' names.
+    #[arg(long, value_delimiter = ',', value_name = "ROWS")]
+    only: Vec<String>,
+    /// Cluster sizes of the speed rows.
+    #[arg(long, value_delimiter = ',', default_value = "1,3")]
+    members: Vec<usize>,
+    /// Number of rounds, each with one run for each server [default: 3 for speed rows, else 1]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    rounds: Option<u16>,
+    /// Duration of one run of a speed row.
+    #[arg(long, default_value = "2", value_parser = seconds)]
+    seconds: Duration,
+    /// Duration of the never-stops events that have no end of their own, such as stalled watches.
+    #[arg(long, default_value = "5", value_parser = seconds, value_name = "SECONDS")]
+    event_seconds: Duration,
+    /// Also measure this older quorate binary, to show the effect of a change.
+    #[arg(long, value_name = "PATH")]
+    before: Option<PathBuf>,
+    /// Do not measure etcd, for example while a profiler runs.
+    #[arg(long)]
+    without_etcd: bool,
+    /// Measure v2 API writes of HTTP clients against etcd 3.4, instead of the sections.
+    #[arg(long, conflicts_with_all = ["sections", "secure"])]
+    v2: bool,
+    /// Measure the cost of TLS, tokens and many simultaneous logins, instead of the sections.
+    #[arg(long, conflicts_with = "sections")]
+    secure: bool,
+    /// Write the report to PATH.md, PATH.json and PATH.html [default: target/benchmark/report]
+    #[arg(long, value_name = "PATH")]
+    output: Option<PathBuf>,
+    /// Measure nothing, and make one report of these JSON files. Rows of later files replace earlier ones.
+    #[arg(long, num_args = 1.., value_name = "JSON")]
+    merge: Vec<PathBuf>,
+}
+
+#[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+enum Section {
+    Speed,
+    Footprint,
+    Large,
+    NeverStops,
+    LittleMemory,
+}
+
+fn seconds(text: &str) -> Result<Duration, Box<dyn Error + Send + Sync>> {
+    Ok(Duration::try_from_secs_f64(text.parse()?)?)
+}
+
+impl Options {
+    fn rounds(&self, default: usize) -> usize {
+        self.rounds.map_or(if self.smoke { 1 } else { default }, usize::from)
+    }
+
+    fn selects(&self, section: Section, id: &str) -> bool {
+        self.sections.contains(&section)
+            && (self.only.is_empty() || self.only.iter().any(|given| names(given, id)))
+    }
+
+    fn selects_name(&self, name: &str) -> bool {
+        self.only.is_empty() || self.only.iter().any(|part| name.contains(part))
+    }
+
+    fn check_rows(&self) -> Result<(), String> {
+        let ids: Vec<_> = speed::ids().chain([footprint::ID, large::ID]).chain(never_stops::ids()).collect();
+        match self.only.iter().find(|given| !ids.iter().any(|id| names(given, id))) {
+            Some(unknown) if !self.v2 && !self.secure => {
+                Err(format!("--only: there is no row {unknown:?}; the rows are {}", ids.join(", ")))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn names(given: &str, id: &str) -> bool {
+    id.strip_prefix(given).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
+}
+
+/// Runs the selected rows and prints the report. Fails only if a row of Quorate does not work.
+pub fn run(options: &Options) -> Result<bool, Box<dyn Error>> {
+    options.check_rows()?;
+    let output = options.output.clone().unwrap_or_else(|| programs::target().join("benchmark/report"));
+    let report = if options.merge.is_empty() {
+        measure(options, output.clone())?
+    } else {
+        Report::merge(&options.merge)?
+    };
+    let (passed, failed) = report.count();
+    if passed + failed == 0 {
+        return Err("no row matches all of --sections, --only and --members".into());
+    }
+    report.save(&output)?;
+    print!("{}", report.markdown());
+    eprintln!("\nthe report is in {}.md, .json and .html", output.display());
+    eprintln!("benchmark rows: {passed} passed, {failed} failed (figures are printed but not checked)");
+    Ok(failed == 0)
+}
+
+fn measure(options: &Options, output: PathBuf) -> Result<Report, Box<dyn Error>> {
+    if !options.smoke {
+        programs::use_production_build();
+    }
+    let contestants = Contestant::all(options)?;
+    let style = ProgressStyle::with_template("[{elapsed_precise}] {bar:30} {pos}/{len} {wide_msg}")?;
+    let mut session = Session {
+        options,
+        report: Report::new(&contestants, options.smoke)?,
+        contestants,
+        // A single thread avoids the cost of clients waking each other.
+        runtime: tokio::runtime::Builder::new_current_thread().enable_all().build()?,
+        progress: ProgressBar::new(0).with_style(style),
+        output,
+    };
+    session.progress.enable_steady_tick(Duration::from_secs(1));
+    if options.v2 {
+        v2::run(&mut session)?;
+    } else if options.secure {
+        secure::run(&mut session)?;
+    } else {
+        session.expect(
+            speed::runs(options)
+                + footprint::runs(options)
+                + large::runs(options)
+                + never_stops::runs(options),
+        );
+        speed::run(&mut session)?;
+        footprint::run(&mut session)?;
+        large::run(&mut session)?;
+        if options.smoke {
+            // The elections and restarts of etcd alone would take half a minute.
+            let others = session.contestants.drain(..session.contestants.len() - 1).count();
+            session.progress.dec_length((others * never_stops::runs(options)) as u64);
+        }
+        never_stops::run(&mut session)?;
+    }
+    session.progress.finish_and_clear();
+    Ok(session.report)
+}
+
+/// A server program that is measured.
+#[derive(Debug)]
+struct Contestant {
+    name: &'static str,
+    server: Server,
+    binary: PathBuf,
+}
+
+impl Contestant {
+    /// The last one is the Quorate under test.
+    fn all(options: &Options) -> Result<Vec<Self>, Box<dyn Error>> {
+        let mut all = Vec::new();
+        if !options.without_etcd {
+            let server = if options.v2 { Server::EtcdV2 } else { Server::Etcd };
+            all.push(Self { name: "etcd", server, binary: server.binary()? });
+        }
+        if let Some(path) = &options.before {
+            let binary =
+                path.canonicalize().map_err(|error| format!("--before {}: {error}", path.display()))?;
+            all.push(Self { name: "before", server: Server::Quorate, binary });
+        }
+        all.push(Self { name: report::QUORATE, server: Server::Quorate, binary: Server::Quorate.binary()? });
+        Ok(all)
+    }
+
+    fn prepare(&self, size: usize, flags: &[&str]) -> Result<Cluster, Box<dyn Error>> {
+        Cluster::prepare_with(self.server, &self.binary, Site::on_loopback(size)?, flags)
+    }
+
+    fn start(&self, size: usize, flags: &[&str]) -> Result<Cluster, Box<dyn Error>> {
+        let mut cluster = self.prepare(size, flags)?;
+        cluster.start_all()?;
+        Ok(cluster)
+    }
+
+    /// Starts each member in a control group of its own, if there is a limit.
+    fn start_within(
+        &self,
+        size: usize,
+        flags: &[&str],
+        memory_bytes: Option<u64>,
+    ) -> Result<Limited, Box<dyn Error>> {
+        let mut limited = Limited { cluster: self.prepare(size, flags)?, limits: Vec::new() };
+        if let Some(bytes) = memory_bytes {
+            for member in &mut limited.cluster.members {
+                limited.limits.push(MemoryLimit::set(member, bytes)?);
+            }
+        }
+        limited.cluster.start_all()?;
+        Ok(limited)
+    }
+}
+
+/// A cluster with the memory limits of its members. The members must end first, so the order of the fields
+/// matters.
+struct Limited {
+    cluster: Cluster,
+    limits: Vec<MemoryLimit>,
+}
+
+/// One execution of the benchmark.
+struct Session<'a> {
+    options: &'a Options,
+    contestants: Vec<Contestant>,
+    runtime: Runtime,
+    progress: ProgressBar,
+    report: Report,
+    output: PathBuf,
+}
+
+impl Session<'_> {
+    /// Sets the number of runs of each contestant, for the progress bar.
+    fn expect(&self, runs: usize) {
+        self.progress.set_length((runs * self.contestants.len()) as u64);
+    }
+
+    fn row<T>(&self, id: &str, name: &str, members: usize) -> Row<T> {
+        let outcome = |contestant: &Contestant| Outcome {
+            server: contestant.name.into(),
+            runs: Vec::new(),
+            failure: None,
+        };
+        Row {
+            id: id.into(),
+            name: name.into(),
+            members,
+            outcomes: self.contestants.iter().map(outcome).collect(),
+        }
+    }
+
+    /// Adds runs to a row. The order of the contestants rotates, so that none always runs after the same
+    /// other one. A contestant that has failed skips the rest of the row.
+    fn alternate<T>(
+        &self,
+        row: &mut Row<T>,
+        rounds: usize,
+        mut measure: impl FnMut(usize) -> Result<T, Box<dyn Error>>,
+    ) {
+        let count = self.contestants.len();
+        for _ in 0..rounds {
+            let round = row.outcomes.iter().map(|outcome| outcome.runs.len()).max().unwrap_or(0);
+            for contestant in (0..count).map(|turn| (turn + round) % count) {
+                let outcome = &mut row.outcomes[contestant];
+                let message = format!("{} x {}: {}", row.members, outcome.server, row.name);
+                self.progress.inc(1);
+                if outcome.failure.is_some() {
+                    continue;
+                }
+                self.show(&message);
+                match measure(contestant) {
+                    Ok(run) => outcome.runs.push(run),
+                    Err(error) => {
+                        self.progress.suspend(|| eprintln!("{message} failed: {error}"));
+                        outcome.failure = Some(error.to_string());
+                    }
+                }
+            }
+        }
+    }
+
+    /// Without a terminal there is no progress bar, so each message becomes a line.
+    fn show(&self, message: &str) {
+        let bar = &self.progress;
+        bar.set_message(message.to_owned());
+        if bar.is_hidden() {
+            eprintln!(
+                "[{:3} s] {}/{} {message}",
+                bar.elapsed().as_secs(),
+                bar.position(),
+                bar.length().unwrap_or(0)
+            );
+        }
+    }
+
+    /// Called after each row, so that an interrupted benchmark keeps its results.
+    fn save(&self) -> Result<(), Box<dyn Error>> {
+        self.report.save(&self.output)
+    }
+}
+
+/// Waits until the cluster has finished its background work, which would disturb the next run.
+fn settle(cluster: &Cluster, limit: Duration) {
+    let start = Instant::now();
+    while start.elapsed() < limit {
+        let before = cluster.cpu();
+        std::thread::sleep(IDLE_PERIOD);
+        if cluster.cpu().saturating_sub(before) < IDLE_PERIOD / 10 {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::names;
+
+    #[test]
+    fn rows_are_selected_by_whole_words() {
+        assert!(names("put", "put-100") && names("put-100", "put-100"));
+        assert!(!names("put-100", "put-1000") && !names("pu", "put-1"));
+    }
+}

@@ -1,4 +1,0 @@
-//! Suites that measure throughput and latency.
-
-pub mod benchmark;
-pub mod maintenance;
