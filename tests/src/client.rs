@@ -116,6 +116,12 @@ impl Client {
         Self { agent: agent(limit), metadata: Metadata { limit, ..self.metadata.clone() }, ..self.clone() }
     }
 
+    /// The same client with a connection of its own, on which each stream has this flow-control window.
+    pub fn with_window(&self, bytes: u32) -> Self {
+        let endpoint = Arc::new(Endpoint::clone(&self.endpoint).initial_stream_window_size(bytes));
+        Self { endpoint, ..self.reconnected() }
+    }
+
     /// The same client, sending a token with each gRPC request.
     pub fn with_token(&self, token: &str) -> Self {
         let token = Some(token.parse().expect("a token is ASCII text"));

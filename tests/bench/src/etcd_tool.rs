@@ -1,22 +1,17 @@
 //! Runs etcd's own benchmark program, for the rows that need TLS or a login.
 
-use super::report::Figures;
-use crate::harness::{process::Cluster, programs};
-use std::{error::Error, process::Command};
+use super::{cpu, report::Figures};
+use harness::prelude::*;
+use std::process::Command;
 
 /// Time limit of a run; a longer one has hung.
 const RUN_LIMIT_S: &str = "300s";
 
 /// Sends `total` requests.
-pub fn measure(
-    cluster: &Cluster,
-    arguments: &str,
-    flags: &[String],
-    total: u64,
-) -> Result<Figures, Box<dyn Error>> {
-    let benchmark = programs::etcd_tools()?.join("benchmark");
-    let before = cluster.cpu();
-    let output = programs::output(
+pub fn measure(cluster: &Cluster, arguments: &str, flags: &[String], total: u64) -> Result<Figures> {
+    let benchmark = programs::etcd_tool("benchmark")?;
+    let before = cpu(cluster);
+    let text = programs::output(
         Command::new("timeout")
             .args(["--signal=KILL", RUN_LIMIT_S])
             .arg(benchmark)
@@ -25,10 +20,9 @@ pub fn measure(
             .arg(format!("--total={total}"))
             .env_clear(),
     )?;
-    let cpu = cluster.cpu().saturating_sub(before);
-    let text = String::from_utf8_lossy(&output);
+    let cpu = cpu(cluster).saturating_sub(before);
     let report =
-        parse_report(&text).ok_or_else(|| format!("etcd's benchmark printed no summary:\n{text}"))?;
+        parse_report(&text).with_context(|| format!("etcd's benchmark printed no summary:\n{text}"))?;
     Ok(Figures { server_cpu_us: cpu.as_secs_f64() * 1e6 / total as f64, ..report })
 }
 

@@ -1,29 +1,25 @@
 //! Measures etcd and Quorate in turns, and writes one report: [`speed`], [`footprint`], [`large`] and
 //! [`never_stops`]. docs/testing/benchmark.md describes the method.
 
+mod console;
 mod etcd_tool;
 mod footprint;
 mod large;
+mod maintenance;
+mod memory_limit;
 mod never_stops;
 mod page;
 mod report;
 mod secure;
 mod speed;
 mod v2;
+mod zookeeper;
 
-use crate::harness::{
-    memory_limit::MemoryLimit,
-    process::{Cluster, Server, Site},
-    programs,
-};
+use harness::prelude::*;
 use indicatif::{ProgressBar, ProgressStyle};
+use memory_limit::MemoryLimit;
 use report::{Outcome, Report, Row};
-use std::{
-    error::Error,
-    path::PathBuf,
-    time::{Duration, Instant},
-};
-use tokio::runtime::Runtime;
+use std::path::PathBuf;
 
 const SPEED_ROUNDS: usize = 3;
 /// The default quota of 2 GiB is too small for the history of long runs.
@@ -31,8 +27,16 @@ const QUOTA: [&str; 2] = ["--quota-backend-bytes", "8589934592"];
 /// A cluster is idle if it uses less than a tenth of a processor in one such period.
 const IDLE_PERIOD: Duration = Duration::from_millis(50);
 
-#[derive(clap::Args, Debug)]
+/// Measures etcd and Quorate in turns: rates, latency, CPU, memory, disk, and pauses during maintenance and
+/// failures. Writes one report as Markdown, JSON and HTML.
+///
+/// etcd 3.7.1 is built at first use, which needs Go. Quorate is built with the profile `production`, unless
+/// the variable QUORATE names a program.
+#[derive(clap::Parser, Debug)]
+#[command(name = "bench", version, args_conflicts_with_subcommands = true)]
 pub struct Options {
+    #[command(subcommand)]
+    other: Option<Other>,
     /// Run everything at tiny sizes. This shows that every row works; the figures mean nothing.
     #[arg(long)]
     smoke: bool,
@@ -80,6 +84,18 @@ pub struct Options {
     merge: Vec<PathBuf>,
 }
 
+/// Measurements that are not part of the report.
+#[derive(clap::Subcommand, Debug)]
+enum Other {
+    /// Compact a large store and restart a member under a constant rate of writes. Fails if writes wait
+    /// noticeably longer than before.
+    Maintenance(maintenance::Options),
+    /// Measure the reads of the web console with a million keys, alone and beside puts.
+    Console,
+    /// Run the same Python program against ZooKeeper and Quorate. Needs Java, Python and Debian's packages.
+    Zookeeper,
+}
+
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 enum Section {
     Speed,
@@ -89,7 +105,7 @@ enum Section {
     LittleMemory,
 }
 
-fn seconds(text: &str) -> Result<Duration, Box<dyn Error + Send + Sync>> {
+fn seconds(text: &str) -> Result<Duration> {
     Ok(Duration::try_from_secs_f64(text.parse()?)?)
 }
 
@@ -107,11 +123,11 @@ impl Options {
         self.only.is_empty() || self.only.iter().any(|part| name.contains(part))
     }
 
-    fn check_rows(&self) -> Result<(), String> {
+    fn check_rows(&self) -> Result<()> {
         let ids: Vec<_> = speed::ids().chain([footprint::ID, large::ID]).chain(never_stops::ids()).collect();
         match self.only.iter().find(|given| !ids.iter().any(|id| names(given, id))) {
             Some(unknown) if !self.v2 && !self.secure => {
-                Err(format!("--only: there is no row {unknown:?}; the rows are {}", ids.join(", ")))
+                bail!("--only: there is no row {unknown:?}; the rows are {}", ids.join(", "))
             }
             _ => Ok(()),
         }
@@ -122,46 +138,73 @@ fn names(given: &str, id: &str) -> bool {
     id.strip_prefix(given).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
 }
 
-/// Runs the selected rows and prints the report. Fails only if a row of Quorate does not work.
-pub fn run(options: &Options) -> Result<bool, Box<dyn Error>> {
+// A single thread avoids the cost of clients waking each other.
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<()> {
+    let options = <Options as clap::Parser>::parse();
     options.check_rows()?;
-    let output = options.output.clone().unwrap_or_else(|| programs::target().join("benchmark/report"));
+    if options.merge.is_empty() && std::env::var_os("QUORATE").is_none() {
+        build_quorate(if options.smoke { "release" } else { "production" })?;
+    }
+    match &options.other {
+        None => Box::pin(run(&options)).await,
+        Some(Other::Maintenance(options)) => maintenance::run(options).await,
+        Some(Other::Console) => console::run().await,
+        Some(Other::Zookeeper) => zookeeper::run().await,
+    }
+}
+
+/// Cargo's target directory.
+fn target() -> PathBuf {
+    std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| programs::workspace().join("target"), PathBuf::from)
+}
+
+fn build_quorate(profile: &str) -> Result<()> {
+    let mut cargo = programs::cargo();
+    let status = cargo
+        .args(["build", "--profile", profile, "-p", "node"])
+        .current_dir(programs::workspace())
+        .status()?;
+    ensure!(status.success(), "building quorate ended with {status}");
+    programs::use_quorate(std::path::absolute(target().join(profile).join("quorate"))?);
+    Ok(())
+}
+
+/// Runs the selected rows and prints the report. Fails only if a row of Quorate does not work.
+async fn run(options: &Options) -> Result<()> {
+    let output = options.output.clone().unwrap_or_else(|| target().join("benchmark/report"));
     let report = if options.merge.is_empty() {
-        measure(options, output.clone())?
+        measure(options, output.clone()).await?
     } else {
         Report::merge(&options.merge)?
     };
     let (passed, failed) = report.count();
     if passed + failed == 0 {
-        return Err("no row matches all of --sections, --only and --members".into());
+        bail!("no row matches all of --sections, --only and --members");
     }
     report.save(&output)?;
     print!("{}", report.markdown());
     eprintln!("\nthe report is in {}.md, .json and .html", output.display());
     eprintln!("benchmark rows: {passed} passed, {failed} failed (figures are printed but not checked)");
-    Ok(failed == 0)
+    ensure!(failed == 0, "{failed} rows of Quorate did not work");
+    Ok(())
 }
 
-fn measure(options: &Options, output: PathBuf) -> Result<Report, Box<dyn Error>> {
-    if !options.smoke {
-        programs::use_production_build();
-    }
+async fn measure(options: &Options, output: PathBuf) -> Result<Report> {
     let contestants = Contestant::all(options)?;
     let style = ProgressStyle::with_template("[{elapsed_precise}] {bar:30} {pos}/{len} {wide_msg}")?;
     let mut session = Session {
         options,
         report: Report::new(&contestants, options.smoke)?,
         contestants,
-        // A single thread avoids the cost of clients waking each other.
-        runtime: tokio::runtime::Builder::new_current_thread().enable_all().build()?,
         progress: ProgressBar::new(0).with_style(style),
         output,
     };
     session.progress.enable_steady_tick(Duration::from_secs(1));
     if options.v2 {
-        v2::run(&mut session)?;
+        v2::run(&mut session).await?;
     } else if options.secure {
-        secure::run(&mut session)?;
+        secure::run(&mut session).await?;
     } else {
         session.expect(
             speed::runs(options)
@@ -169,15 +212,15 @@ fn measure(options: &Options, output: PathBuf) -> Result<Report, Box<dyn Error>>
                 + large::runs(options)
                 + never_stops::runs(options),
         );
-        speed::run(&mut session)?;
-        footprint::run(&mut session)?;
-        large::run(&mut session)?;
+        speed::run(&mut session).await?;
+        footprint::run(&mut session).await?;
+        large::run(&mut session).await?;
         if options.smoke {
             // The elections and restarts of etcd alone would take half a minute.
             let others = session.contestants.drain(..session.contestants.len() - 1).count();
             session.progress.dec_length((others * never_stops::runs(options)) as u64);
         }
-        never_stops::run(&mut session)?;
+        never_stops::run(&mut session).await?;
     }
     session.progress.finish_and_clear();
     Ok(session.report)
@@ -193,7 +236,7 @@ struct Contestant {
 
 impl Contestant {
     /// The last one is the Quorate under test.
-    fn all(options: &Options) -> Result<Vec<Self>, Box<dyn Error>> {
+    fn all(options: &Options) -> Result<Vec<Self>> {
         let mut all = Vec::new();
         if !options.without_etcd {
             let server = if options.v2 { Server::EtcdV2 } else { Server::Etcd };
@@ -201,37 +244,34 @@ impl Contestant {
         }
         if let Some(path) = &options.before {
             let binary =
-                path.canonicalize().map_err(|error| format!("--before {}: {error}", path.display()))?;
+                path.canonicalize().map_err(|error| anyhow!("--before {}: {error}", path.display()))?;
             all.push(Self { name: "before", server: Server::Quorate, binary });
         }
         all.push(Self { name: report::QUORATE, server: Server::Quorate, binary: Server::Quorate.binary()? });
         Ok(all)
     }
 
-    fn prepare(&self, size: usize, flags: &[&str]) -> Result<Cluster, Box<dyn Error>> {
-        Cluster::prepare_with(self.server, &self.binary, Site::on_loopback(size)?, flags)
+    fn prepare(&self, size: usize, flags: &[&str]) -> Result<Cluster> {
+        let mut cluster = Cluster::prepare(self.server, size, flags)?;
+        cluster.members.iter_mut().for_each(|member| member.binary.clone_from(&self.binary));
+        Ok(cluster)
     }
 
-    fn start(&self, size: usize, flags: &[&str]) -> Result<Cluster, Box<dyn Error>> {
+    async fn start(&self, size: usize, flags: &[&str]) -> Result<Cluster> {
         let mut cluster = self.prepare(size, flags)?;
-        cluster.start_all()?;
+        cluster.start_all().await?;
         Ok(cluster)
     }
 
     /// Starts each member in a control group of its own, if there is a limit.
-    fn start_within(
-        &self,
-        size: usize,
-        flags: &[&str],
-        memory_bytes: Option<u64>,
-    ) -> Result<Limited, Box<dyn Error>> {
+    async fn start_within(&self, size: usize, flags: &[&str], memory_bytes: Option<u64>) -> Result<Limited> {
         let mut limited = Limited { cluster: self.prepare(size, flags)?, limits: Vec::new() };
         if let Some(bytes) = memory_bytes {
             for member in &mut limited.cluster.members {
                 limited.limits.push(MemoryLimit::set(member, bytes)?);
             }
         }
-        limited.cluster.start_all()?;
+        limited.cluster.start_all().await?;
         Ok(limited)
     }
 }
@@ -247,7 +287,6 @@ struct Limited {
 struct Session<'a> {
     options: &'a Options,
     contestants: Vec<Contestant>,
-    runtime: Runtime,
     progress: ProgressBar,
     report: Report,
     output: PathBuf,
@@ -275,11 +314,11 @@ impl Session<'_> {
 
     /// Adds runs to a row. The order of the contestants rotates, so that none always runs after the same
     /// other one. A contestant that has failed skips the rest of the row.
-    fn alternate<T>(
+    async fn alternate<T>(
         &self,
         row: &mut Row<T>,
         rounds: usize,
-        mut measure: impl FnMut(usize) -> Result<T, Box<dyn Error>>,
+        mut measure: impl AsyncFnMut(usize) -> Result<T>,
     ) {
         let count = self.contestants.len();
         for _ in 0..rounds {
@@ -292,11 +331,11 @@ impl Session<'_> {
                     continue;
                 }
                 self.show(&message);
-                match measure(contestant) {
+                match measure(contestant).await {
                     Ok(run) => outcome.runs.push(run),
                     Err(error) => {
-                        self.progress.suspend(|| eprintln!("{message} failed: {error}"));
-                        outcome.failure = Some(error.to_string());
+                        self.progress.suspend(|| eprintln!("{message} failed: {error:#}"));
+                        outcome.failure = Some(format!("{error:#}"));
                     }
                 }
             }
@@ -318,21 +357,25 @@ impl Session<'_> {
     }
 
     /// Called after each row, so that an interrupted benchmark keeps its results.
-    fn save(&self) -> Result<(), Box<dyn Error>> {
+    fn save(&self) -> Result<()> {
         self.report.save(&self.output)
     }
 }
 
+/// Total CPU time of all running members.
+fn cpu(cluster: &Cluster) -> Duration {
+    cluster.members.iter().filter_map(|member| member.cpu().ok()).sum()
+}
+
 /// Waits until the cluster has finished its background work, which would disturb the next run.
-fn settle(cluster: &Cluster, limit: Duration) {
-    let start = Instant::now();
-    while start.elapsed() < limit {
-        let before = cluster.cpu();
-        std::thread::sleep(IDLE_PERIOD);
-        if cluster.cpu().saturating_sub(before) < IDLE_PERIOD / 10 {
-            return;
-        }
-    }
+async fn settle(cluster: &Cluster, limit: Duration) {
+    let is_idle = async || {
+        let before = cpu(cluster);
+        tokio::time::sleep(IDLE_PERIOD).await;
+        Ok(cpu(cluster).saturating_sub(before) < IDLE_PERIOD / 10)
+    };
+    // A cluster that stays busy is measured as it is.
+    let _ = eventually_within(limit, "the cluster is idle", is_idle).await;
 }
 
 #[cfg(test)]

@@ -1,9 +1,8 @@
 //! A control group that limits the memory of a member, as a container does. The page cache counts, too.
 //! Creating one needs root.
 
-use super::process::Member;
+use harness::prelude::*;
 use std::{
-    error::Error,
     fs,
     path::{Path, PathBuf},
     sync::atomic::{AtomicU32, Ordering},
@@ -19,7 +18,7 @@ pub struct MemoryLimit(PathBuf);
 
 impl MemoryLimit {
     /// Applies from the member's next start on.
-    pub fn set(member: &mut Member, bytes: u64) -> Result<Self, Box<dyn Error>> {
+    pub fn set(member: &mut Member, bytes: u64) -> Result<Self> {
         static CREATED: AtomicU32 = AtomicU32::new(0);
         let (root, file) = VERSIONS[usize::from(!Path::new(VERSIONS[0].0).is_dir())];
         let name =
@@ -28,7 +27,7 @@ impl MemoryLimit {
         let folder = limit.0.display();
         fs::create_dir(&limit.0)
             .and_then(|()| fs::write(limit.0.join(file), bytes.to_string()))
-            .map_err(|error| format!("cannot create the control group {folder}: {error}; run as root"))?;
+            .map_err(|error| anyhow!("cannot create the control group {folder}: {error}; run as root"))?;
         let enter = format!(r#"echo $$ > {folder}/cgroup.procs && exec "$0" "$@""#);
         member.wrapper = vec!["/bin/sh".into(), "-c".into(), enter];
         Ok(limit)

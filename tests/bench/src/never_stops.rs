@@ -9,30 +9,21 @@ use super::{
     report::{Pause, percentiles_ms},
     settle,
 };
-use crate::harness::{
-    closed_loop::value,
-    open_loop::{Load, RATE, Write, longest_gap},
-    process::Cluster,
+use events::{EVENTS, Event, Store, grant_leases};
+use harness::{
+    load::{Operation, Writer, numbered_put, value},
+    prelude::*,
     statistics::Latencies,
 };
-use events::{EVENTS, Event, Scene, Store};
-use quorate_web::proto::etcdserverpb::PutRequest;
-use std::{
-    error::Error,
-    sync::atomic::Ordering,
-    time::{Duration, Instant},
-};
-use tokio::runtime::Runtime;
 
 const MEMBERS: usize = 3;
+/// Number of writes per second.
+pub const RATE: u32 = 2_000;
 const WRITTEN_KEYS: usize = 10_000;
 const VALUE_BYTES: usize = 256;
 const LARGE_VALUE_BYTES: usize = 64 << 10;
 /// Memory of each member in the section `little-memory`.
 const LITTLE_MEMORY_BYTES: u64 = 512_000_000;
-const POLL: Duration = Duration::from_millis(20);
-/// Time limit for each step of an event.
-const STEP_LIMIT: Duration = Duration::from_secs(180);
 /// Number of points in the plot of an event.
 const TIMELINE_POINTS: u32 = 200;
 
@@ -106,12 +97,10 @@ pub fn runs(options: &Options) -> usize {
     selected(options).map(|(_, repeats)| repeats).sum::<usize>() * options.rounds(1)
 }
 
-pub fn run(session: &mut Session) -> Result<(), Box<dyn Error>> {
+pub async fn run(session: &mut Session<'_>) -> Result<()> {
     let (options, sizes) = (session.options, Sizes::of(session.options));
     session.report.never_stops =
         selected(options).map(|(event, _)| session.row(event.id, event.name, MEMBERS)).collect();
-    // A worker thread closes dropped connections at once. Open ones would delay the stop of a member.
-    let runtime = own_thread()?;
     for _ in 0..options.rounds(1) {
         let mut clusters: Vec<Option<Limited>> = session.contestants.iter().map(|_| None).collect();
         let mut store = None;
@@ -121,16 +110,19 @@ pub fn run(session: &mut Session) -> Result<(), Box<dyn Error>> {
                 clusters.fill_with(|| None);
             }
             let mut row = session.report.never_stops.remove(number);
-            session.alternate(&mut row, repeats, |at| {
-                let prepare = || prepare(session, &runtime, &session.contestants[at], event.store, sizes);
-                let mut limited = clusters[at].take().map_or_else(prepare, Ok)?;
-                let pause = measure(&runtime, &mut limited.cluster, event, sizes)?;
+            let run = async |at: usize| {
+                let mut limited = match clusters[at].take() {
+                    Some(limited) => limited,
+                    None => prepare(session, &session.contestants[at], event.store, sizes).await?,
+                };
+                let pause = measure(&mut limited.cluster, event, sizes).await?;
                 // Otherwise the background work of one server could disturb the next.
-                limited.cluster.start_all()?;
-                settle(&limited.cluster, sizes.settle_limit);
+                limited.cluster.start_all().await?;
+                settle(&limited.cluster, sizes.settle_limit).await;
                 clusters[at] = Some(limited);
                 Ok(pause)
-            });
+            };
+            session.alternate(&mut row, repeats, run).await;
             session.report.never_stops.insert(number, row);
             session.save()?;
         }
@@ -138,84 +130,72 @@ pub fn run(session: &mut Session) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-fn own_thread() -> std::io::Result<Runtime> {
-    tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()
-}
-
-fn prepare(
-    session: &Session,
-    runtime: &Runtime,
+async fn prepare(
+    session: &Session<'_>,
     contestant: &Contestant,
     store: Store,
     sizes: Sizes,
-) -> Result<Limited, Box<dyn Error>> {
+) -> Result<Limited> {
     let memory_bytes = sizes.little_memory_bytes.filter(|_| store == Store::LittleMemory);
-    let limited = contestant.start_within(MEMBERS, &QUOTA, memory_bytes)?;
+    let limited = contestant.start_within(MEMBERS, &QUOTA, memory_bytes).await?;
     let (puts, keys, value_bytes, clients) = match store {
         Store::ManyKeys => (sizes.revisions, sizes.keys, VALUE_BYTES, 1_000),
         Store::LargeValues | Store::LittleMemory => {
             (sizes.large_values, sizes.large_values, LARGE_VALUE_BYTES, 32)
         }
-        Store::Empty => return Ok(limited),
+        Store::Leases => return Ok(limited),
     };
     session.show(&format!("{MEMBERS} x {}: writing {keys} keys of {value_bytes} B", contestant.name));
-    runtime.block_on(fill(&limited.cluster, puts, clients, |number| PutRequest {
+    fill(&limited.cluster, puts, clients, |number| PutRequest {
         key: format!("k/{:08}", number % keys).into(),
         value: value(number, value_bytes),
         ..PutRequest::default()
-    }))?;
-    settle(&limited.cluster, sizes.settle_limit);
+    })
+    .await?;
+    settle(&limited.cluster, sizes.settle_limit).await;
     Ok(limited)
 }
 
-fn measure(
-    runtime: &Runtime,
-    cluster: &mut Cluster,
-    event: &Event,
-    sizes: Sizes,
-) -> Result<Pause, Box<dyn Error>> {
-    let mut scene = Scene { cluster, runtime, sizes };
-    (event.prepare)(&mut scene)?;
-    // The writer has its own thread, so that the clients of an event cannot delay it.
-    let writer = own_thread()?;
-    let load =
-        Load::start(&writer, &scene.cluster.addresses(), WRITTEN_KEYS, VALUE_BYTES, Some(sizes.write_limit))?;
-    let write_margin = || {
-        let acknowledged = || load.acknowledged.load(Ordering::Relaxed);
-        let (start, goal) =
-            (Instant::now(), acknowledged() + (RATE as f64 * sizes.margin.as_secs_f64()) as u64);
-        wait_until("writes were not acknowledged", || {
-            Ok(acknowledged() >= goal && start.elapsed() >= sizes.margin)
-        })
+async fn measure(cluster: &mut Cluster, event: &Event, sizes: Sizes) -> Result<Pause> {
+    if event.store == Store::Leases {
+        grant_leases(cluster, sizes).await?;
+    }
+    let writer = Writer::new(&cluster.addresses());
+    let sender = writer.clone();
+    let load = Load::start(Pace::PerSecond(RATE), async move |_, number| {
+        sender.put_retrying(&numbered_put(number, WRITTEN_KEYS, VALUE_BYTES), number, sizes.write_limit).await
+    });
+    let write_margin = async || {
+        let writes = (f64::from(RATE) * sizes.margin.as_secs_f64()) as u64;
+        tokio::join!(load.progress(writes), tokio::time::sleep(sizes.margin)).0
     };
-    write_margin()?;
-    let (term, begin) = (scene.term()?, Instant::now());
-    let note = (event.run)(&mut scene)?;
+    write_margin().await?;
+    let (first_term, begin, retried) = (term(cluster).await?, Instant::now(), writer.retried());
+    let note = (event.run)(cluster, sizes).await?;
     let event_s = begin.elapsed().as_secs_f64();
-    write_margin()?;
+    write_margin().await?;
     let end = Instant::now();
-    load.end();
-    wait_until("writes did not end", || Ok(load.pending.load(Ordering::Relaxed) == 0))?;
-    let (start, writes) = load.take_writes();
+    let tally = load.stop().await?;
+    let (start, writes) = (tally.from, &tally.operations);
     let during = || writes.iter().filter(|write| write.ended >= begin);
     let latencies: Latencies = during().map(|write| write.ended - write.due).collect();
     Ok(Pause {
-        gap_ms: longest_gap(&writes, begin, end).as_secs_f64() * 1e3,
+        gap_ms: tally.longest_gap_between(begin, end).as_secs_f64() * 1e3,
         p99_ms: latencies.percentile_ms(99.0),
         longest_ms: latencies.percentile_ms(100.0),
         percentiles_ms: percentiles_ms(&latencies),
         writes: latencies.count(),
-        retried: during().filter(|write| write.is_retried).count(),
-        failed: during().filter(|write| !write.is_acknowledged).count(),
-        elections: scene.term()? - term,
+        retried: usize::try_from(writer.retried() - retried)?,
+        failed: during().filter(|write| !write.is_ok).count(),
+        elections: term(cluster).await? - first_term,
         event_s,
         note,
-        timeline: timeline(&writes, start, begin, end),
+        timeline: timeline(writes, start, begin, end),
     })
 }
 
 /// Seconds since `begin`, each with the longest wait of the writes that were due then, in milliseconds.
-fn timeline(writes: &[Write], start: Instant, begin: Instant, end: Instant) -> Vec<(f32, f32)> {
+fn timeline(writes: &[Operation], start: Instant, begin: Instant, end: Instant) -> Vec<(f32, f32)> {
     let step = (end - start) / TIMELINE_POINTS;
     let mut longest = vec![None; TIMELINE_POINTS as usize];
     for write in writes {
@@ -227,16 +207,12 @@ fn timeline(writes: &[Write], start: Instant, begin: Instant, end: Instant) -> V
     (0..).zip(longest).filter_map(|(point, wait)| Some((second(point), wait?.as_secs_f32() * 1e3))).collect()
 }
 
-fn wait_until(
-    otherwise: &str,
-    mut is_done: impl FnMut() -> Result<bool, Box<dyn Error>>,
-) -> Result<(), Box<dyn Error>> {
-    let start = Instant::now();
-    while !is_done()? {
-        if start.elapsed() > STEP_LIMIT {
-            return Err(format!("{otherwise} within {STEP_LIMIT:?}").into());
-        }
-        std::thread::sleep(POLL);
+/// The highest term of the members. Fails if one has ended by itself.
+async fn term(cluster: &Cluster) -> Result<u64> {
+    let mut term = 0;
+    for (_, member) in cluster.running() {
+        ensure!(!member.has_ended()?, "{} has ended; {}", member.name, member.last_lines());
+        term = term.max(member.client.status().await?.raft_term);
     }
-    Ok(())
+    Ok(term)
 }

@@ -1,13 +1,13 @@
 //! The results of a benchmark, and their tables.
 
 use super::{Contestant, page};
-use crate::harness::{
+use anyhow::{Result, anyhow, bail};
+use harness::{
     programs,
     statistics::{Latencies, median},
 };
 use serde::{Deserialize, Serialize};
 use std::{
-    error::Error,
     fs,
     path::{Path, PathBuf},
     process::Command,
@@ -265,7 +265,7 @@ impl Table {
 }
 
 impl Report {
-    pub fn new(contestants: &[Contestant], smoke: bool) -> Result<Self, Box<dyn Error>> {
+    pub fn new(contestants: &[Contestant], smoke: bool) -> Result<Self> {
         let processors = fs::read_to_string("/proc/cpuinfo")?;
         let model =
             processors.lines().find_map(|line| Some(line.strip_prefix("model name")?.split_once(": ")?.1));
@@ -275,7 +275,7 @@ impl Report {
             model.unwrap_or(std::env::consts::ARCH)
         )];
         for Contestant { name, binary, .. } in contestants {
-            let printed = String::from_utf8(programs::output(Command::new(binary).arg("--version"))?)?;
+            let printed = programs::output(Command::new(binary).arg("--version"))?;
             // Quorate prints its own version after that of the etcd that it replaces.
             let labels = ["Quorate Version: ", "etcd Version: "];
             let version = labels.iter().find_map(|label| printed.split_once(label)?.1.lines().next());
@@ -290,7 +290,7 @@ impl Report {
         Ok(Self { setting, servers, ..Self::default() })
     }
 
-    pub fn merge(paths: &[PathBuf]) -> Result<Self, Box<dyn Error>> {
+    pub fn merge(paths: &[PathBuf]) -> Result<Self> {
         fn add<T>(rows: &mut Vec<Row<T>>, later: Vec<Row<T>>) {
             for row in later {
                 match rows.iter_mut().find(|earlier| earlier.title() == row.title()) {
@@ -301,12 +301,12 @@ impl Report {
         }
         let mut all = Self::default();
         for path in paths {
-            let read = || Ok::<Self, Box<dyn Error>>(serde_json::from_slice(&fs::read(path)?)?);
+            let read = || anyhow::Ok(serde_json::from_slice(&fs::read(path)?)?);
             let Self { mut setting, servers, speed, footprint, large, never_stops } =
-                read().map_err(|error| format!("--merge {}: {error}", path.display()))?;
+                read().map_err(|error| anyhow!("--merge {}: {error}", path.display()))?;
             if !all.servers.is_empty() && all.servers != servers {
                 let (path, expected) = (path.display(), &all.servers);
-                return Err(format!("--merge {path}: its servers are {servers:?}, not {expected:?}").into());
+                bail!("--merge {path}: its servers are {servers:?}, not {expected:?}");
             }
             all.servers = servers;
             setting.retain(|sentence| !all.setting.contains(sentence));
@@ -329,13 +329,13 @@ impl Report {
         (self.speed.len() + self.footprint.len() + self.large.len() + self.never_stops.len() - failed, failed)
     }
 
-    pub fn save(&self, path: &Path) -> Result<(), Box<dyn Error>> {
+    pub fn save(&self, path: &Path) -> Result<()> {
         let json = serde_json::to_string(self)?;
         for (extension, text) in [("md", self.markdown()), ("json", json), ("html", page::render(self))] {
             let file = path.with_added_extension(extension);
             let written =
                 file.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(&file, text));
-            written.map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+            written.map_err(|error| anyhow!("cannot write {}: {error}", file.display()))?;
         }
         Ok(())
     }

@@ -1,18 +1,12 @@
 //! The cost of security: etcd's benchmark over TLS and with a token, and puts while very many users log in.
 
-use super::{Contestant, Session, etcd_tool, report::Figures};
-use crate::harness::{authority::Authority, process::Cluster};
-use futures::future::{join, join_all, try_join_all};
-use quorate_web::proto::etcdserverpb::{
-    AuthenticateRequest, PutRequest, auth_client::AuthClient, kv_client::KvClient,
+use super::{Contestant, Session, cpu, etcd_tool, report::Figures};
+use futures::future::{join_all, try_join_all};
+use harness::{
+    authority::{Authority, Pair},
+    prelude::*,
+    statistics::Latencies,
 };
-use std::{
-    error::Error,
-    sync::atomic::{AtomicBool, Ordering},
-    time::{Duration, Instant},
-};
-use tokio::runtime::Runtime;
-use tonic::{Code, Request, Status, transport::Channel};
 
 /// Number of users; each performs an equal part of the logins. Passwords are hashed at the default cost.
 const USERS: usize = 100;
@@ -54,16 +48,16 @@ struct Secured {
 }
 
 impl Secured {
-    fn start(contestant: &Contestant, size: usize, authority: &Authority) -> Result<Self, Box<dyn Error>> {
-        let flags = authority.issue("member")?.flags("cert-file", "key-file");
+    async fn start(contestant: &Contestant, size: usize, pair: &Pair) -> Result<Self> {
+        let flags = pair.flags("cert-file", "key-file");
         let flags: Vec<_> = flags.iter().map(String::as_str).collect();
         let mut cluster = contestant.prepare(size, &flags)?;
-        let secured = cluster.start_with_tls()?.join(",");
-        cluster.members[0].etcdctl(&["put", "KEY", &"v".repeat(256)])?;
+        let secured = cluster.start_with_tls().await?.join(",");
+        cluster.set("KEY", &"v".repeat(256)).await?;
         Ok(Self { cluster, secured })
     }
 
-    fn enable_authentication(&self, users: usize) -> Result<(), Box<dyn Error>> {
+    fn enable_authentication(&self, users: usize) -> Result<()> {
         let ask = |arguments: &[&str]| self.cluster.members[0].etcdctl(arguments);
         for name in std::iter::once("root".to_owned()).chain((0..users).map(name)) {
             ask(&["user", "add", &format!("{name}:{PASSWORD}")])?;
@@ -77,7 +71,7 @@ fn name(user: usize) -> String {
     format!("user{user}")
 }
 
-pub fn run(session: &mut Session) -> Result<(), Box<dyn Error>> {
+pub async fn run(session: &mut Session<'_>) -> Result<()> {
     let options = session.options;
     let rounds = options.rounds(super::SPEED_ROUNDS);
     let sizes: &[usize] = if options.smoke { &[1] } else { &options.members };
@@ -85,37 +79,40 @@ pub fn run(session: &mut Session) -> Result<(), Box<dyn Error>> {
         if options.smoke { (10_000, SHORT_LOGINS, SHORT_RUN) } else { (100_000, LOGINS, RUN) };
     let rows: Vec<_> = ROWS.iter().filter(|(_, name, _)| options.selects_name(name)).collect();
     let has_logins = rows.iter().any(|(way, ..)| *way == Way::Token);
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let authority = Authority::new()?;
+    let pair = authority.issue("member")?;
     session.expect(sizes.len() * (rows.len() * rounds + usize::from(has_logins)));
     for &size in sizes {
-        let servers =
-            session.contestants.iter().map(|contestant| Secured::start(contestant, size, &authority));
-        let servers = servers.collect::<Result<Vec<_>, _>>()?;
+        let servers = session.contestants.iter().map(|contestant| Secured::start(contestant, size, &pair));
+        let servers = try_join_all(servers).await?;
         for (way, name, arguments) in &rows {
             if *way == Way::Token {
                 servers.iter().try_for_each(|server| server.enable_authentication(USERS.min(logins)))?;
             }
             let mut row = session.row("", name, size);
-            session.alternate(&mut row, rounds, |contestant| {
-                let Secured { cluster, secured } = &servers[contestant];
-                let plain = format!("--endpoints={}", cluster.endpoints());
-                let flags = match way {
-                    Way::Plain => vec![plain],
-                    Way::Tls => {
-                        vec![format!("--endpoints={secured}"), format!("--cacert={}", authority.ca())]
-                    }
-                    Way::Token => vec![plain, format!("--user=root:{PASSWORD}")],
-                };
-                etcd_tool::measure(cluster, arguments, &flags, total)
-            });
+            session
+                .alternate(&mut row, rounds, async |contestant| {
+                    let Secured { cluster, secured } = &servers[contestant];
+                    let plain = format!("--endpoints={}", cluster.endpoints());
+                    let flags = match way {
+                        Way::Plain => vec![plain],
+                        Way::Tls => {
+                            vec![format!("--endpoints={secured}"), format!("--cacert={}", authority.ca())]
+                        }
+                        Way::Token => vec![plain, format!("--user=root:{PASSWORD}")],
+                    };
+                    etcd_tool::measure(cluster, arguments, &flags, total)
+                })
+                .await;
             session.report.speed.push(row);
         }
         if has_logins {
             // Measured once for each server, because later logins of the same users may be cheaper.
             let name = format!("{logins} parallel logins of {} users", USERS.min(logins));
             let mut all = session.row("", &name, size);
-            session.alternate(&mut all, 1, |at| beside_logins(&runtime, &servers[at].cluster, logins, time));
+            session
+                .alternate(&mut all, 1, async |at| beside_logins(&servers[at].cluster, logins, time).await)
+                .await;
             for (part, name) in LOGIN_ROWS.iter().enumerate() {
                 session.report.speed.push(all.map(name, |figures| figures[part].clone()));
             }
@@ -126,67 +123,36 @@ pub fn run(session: &mut Session) -> Result<(), Box<dyn Error>> {
 }
 
 /// Results for puts alone, for puts during logins, and for the logins.
-fn beside_logins(
-    runtime: &Runtime,
-    cluster: &Cluster,
-    logins: usize,
-    time: Duration,
-) -> Result<[Figures; 3], Box<dyn Error>> {
-    runtime.block_on(async {
-        let channels = cluster.channels()?;
-        let member = |number: usize| channels[number % channels.len()].clone();
-        let token = log_in(member(0), "root".into()).await?;
-        let measure = async |logins: usize, time: Duration| {
-            let (before, began, is_over) = (cluster.cpu(), Instant::now(), AtomicBool::new(false));
-            let putting = try_join_all((0..PUTTERS).map(|number| put(member(number), &token, &is_over)));
-            let logging_in = async {
-                let all = (0..logins).map(|number| timed(log_in(member(number), name(number % USERS))));
-                // The server may reject some logins. They are counted as not served.
-                let delays = join_all(all).await.into_iter().flatten().collect::<Vec<_>>();
-                tokio::time::sleep(time).await;
-                is_over.store(true, Ordering::Relaxed);
-                delays
-            };
-            let (puts, served) = join(putting, logging_in).await;
-            let puts = puts?;
-            if served.len() < logins {
-                println!("{}: {} of {logins} logins failed", cluster.server.name(), logins - served.len());
+async fn beside_logins(cluster: &Cluster, logins: usize, time: Duration) -> Result<[Figures; 3]> {
+    let root = cluster.token("root", PASSWORD).await?;
+    let member = |number: usize| &cluster.members[number % cluster.members.len()].client;
+    let measure = async |logins: usize, time: Duration| {
+        let (before, began) = (cpu(cluster), Instant::now());
+        let putters: Vec<_> =
+            (0..PUTTERS).map(|number| member(number).reconnected().with_token(&root)).collect();
+        let load = Load::start(Pace::Clients(PUTTERS, Duration::ZERO), async move |putter, _| {
+            match putters[putter].set("small", "v").await {
+                // A put that timed out on the server also counts with its full duration.
+                Err(status) if status.code() != Code::Unavailable => Err(status.into()),
+                _ => Ok(()),
             }
-            let cpu = cluster.cpu().saturating_sub(before);
-            Ok::<_, Status>(
-                [puts.concat(), served]
-                    .map(|delays| Figures::of(&delays.into_iter().collect(), began.elapsed(), cpu)),
-            )
+        });
+        // The server may reject some logins. They are counted as not served.
+        let log_in = async |number| {
+            member(number).token(&name(number % USERS), PASSWORD).await.map(|_| began.elapsed())
         };
-        let [alone, _] = measure(0, time).await?;
-        let [beside, logging_in] = measure(logins, Duration::ZERO).await?;
-        Ok([alone, beside, logging_in])
-    })
-}
-
-async fn log_in(channel: Channel, name: String) -> Result<String, Status> {
-    let request = AuthenticateRequest { name, password: PASSWORD.into() };
-    Ok(AuthClient::new(channel).authenticate(request).await?.into_inner().token)
-}
-
-async fn timed<T>(work: impl Future<Output = Result<T, Status>>) -> Result<Duration, Status> {
-    let began = Instant::now();
-    work.await.map(|_| began.elapsed())
-}
-
-/// Writes continuously; returns the duration of each put.
-async fn put(channel: Channel, token: &str, is_over: &AtomicBool) -> Result<Vec<Duration>, Status> {
-    let (mut client, mut delays) = (KvClient::new(channel), Vec::new());
-    while !is_over.load(Ordering::Relaxed) {
-        let mut request =
-            Request::new(PutRequest { key: "small".into(), value: "v".into(), ..PutRequest::default() });
-        request.metadata_mut().insert("token", token.parse().expect("a token is text"));
-        let began = Instant::now();
-        match client.put(request).await {
-            // A put that timed out on the server also counts with its full duration.
-            Err(status) if status.code() != Code::Unavailable => return Err(status),
-            _ => delays.push(began.elapsed()),
+        let served: Latencies = join_all((0..logins).map(log_in)).await.into_iter().flatten().collect();
+        tokio::time::sleep(time).await;
+        let puts = load.stop().await?;
+        puts.ensure_success()?;
+        if served.count() < logins as u64 {
+            println!("{}: {} of {logins} logins succeeded", cluster.server.name(), served.count());
         }
-    }
-    Ok(delays)
+        let puts = puts.succeeded().map(|put| put.ended - put.due).collect();
+        let cpu = cpu(cluster).saturating_sub(before);
+        anyhow::Ok([puts, served].map(|latencies| Figures::of(&latencies, began.elapsed(), cpu)))
+    };
+    let [alone, _] = measure(0, time).await?;
+    let [beside, logging_in] = measure(logins, Duration::ZERO).await?;
+    Ok([alone, beside, logging_in])
 }

@@ -1,31 +1,27 @@
 //! The speed rows: rate, latency and CPU time of clients that send as fast as the server responds.
 
-use super::{Options, QUOTA, SPEED_ROUNDS, Section, Session, report::Figures, settle};
-use crate::harness::{
-    closed_loop::{self, Until, value},
-    generator::{self, Call, Connection, Failure, fields},
-    message,
-    process::Cluster,
-    statistics::Latencies,
-};
+use super::{Options, QUOTA, SPEED_ROUNDS, Section, Session, cpu, report::Figures, settle};
 use bytes::{Buf as _, Bytes};
 use futures::future::{try_join, try_join_all};
+use harness::{
+    load::{
+        Until,
+        connection::{self, Call, Connection, fields},
+        value,
+    },
+    prelude::*,
+    statistics::Latencies,
+};
 use nix::time::ClockId;
 use prost::Message;
 use quorate_web::proto::{
     etcdserverpb::{
-        LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, PutRequest,
-        RangeRequest, RangeResponse, TxnRequest, TxnResponse, WatchRequest,
         compare::{CompareResult, TargetUnion},
         watch_request::RequestUnion,
     },
     v3lockpb::{LockRequest, LockResponse, UnlockRequest},
 };
-use std::{
-    cell::RefCell,
-    error::Error,
-    time::{Duration, Instant},
-};
+use std::cell::RefCell;
 
 const VALUE_BYTES: usize = 256;
 const RANGE_KEYS: usize = 10_000;
@@ -105,7 +101,7 @@ pub fn runs(options: &Options) -> usize {
     options.members.iter().flat_map(|size| selected(options, *size)).count() * options.rounds(SPEED_ROUNDS)
 }
 
-pub fn run(session: &mut Session) -> Result<(), Box<dyn Error>> {
+pub async fn run(session: &mut Session<'_>) -> Result<()> {
     let options = session.options;
     let time = if options.smoke { RUN_SMOKE } else { options.seconds };
     for &size in &options.members {
@@ -113,21 +109,22 @@ pub fn run(session: &mut Session) -> Result<(), Box<dyn Error>> {
         for workload in selected(options, size) {
             let mut row = session.row(workload.id, workload.name, size);
             let mut is_prepared = vec![false; clusters.len()];
-            session.alternate(&mut row, options.rounds(SPEED_ROUNDS), |at| {
-                let cluster =
-                    clusters[at].take().map_or_else(|| session.contestants[at].start(size, &QUOTA), Ok)?;
+            let measure = async |at: usize| {
+                let cluster = match clusters[at].take() {
+                    Some(cluster) => cluster,
+                    None => session.contestants[at].start(size, &QUOTA).await?,
+                };
                 let run = async {
                     if !std::mem::replace(&mut is_prepared[at], true) {
                         workload.fill(&cluster, options.smoke).await?;
                     }
                     workload.measure(&cluster, time, options.smoke).await
                 };
-                let figures = session
-                    .runtime
-                    .block_on(async { tokio::time::timeout(time * 2 + OVERTIME, run).await })??;
+                let figures = tokio::time::timeout(time * 2 + OVERTIME, run).await??;
                 clusters[at] = Some(cluster);
                 Ok(figures)
-            });
+            };
+            session.alternate(&mut row, options.rounds(SPEED_ROUNDS), measure).await;
             // New clusters make a row independent of the rows before it.
             if !options.smoke {
                 clusters.fill_with(|| None);
@@ -143,52 +140,40 @@ fn put(key: String, number: usize, value_bytes: usize) -> PutRequest {
     PutRequest { key: key.into(), value: value(number, value_bytes), ..PutRequest::default() }
 }
 
-fn decode<T: Message + Default>(response: Bytes) -> Result<T, Failure> {
-    T::decode(response).map_err(|error| error.to_string())
+fn decode<T: Message + Default>(response: Bytes) -> Result<T> {
+    Ok(T::decode(response)?)
 }
 
 impl Workload {
     /// Writes the keys that the row reads.
-    async fn fill(&self, cluster: &Cluster, smoke: bool) -> Result<(), Failure> {
+    async fn fill(&self, cluster: &Cluster, smoke: bool) -> Result<()> {
         let (keys, value_bytes) = match self.work {
             Work::Get { .. } => (1, VALUE_BYTES),
             Work::Range => (if smoke { RANGE_KEYS / 100 } else { RANGE_KEYS }, RANGE_VALUE_BYTES),
             _ => return Ok(()),
         };
-        let connection = Connection::open(&cluster.members[0].client).await?;
-        let write = async |_, number| {
-            connection
-                .call(generator::PUT, &put(format!("r/{number:08}"), number, value_bytes))
-                .await
-                .map(drop)
-        };
-        closed_loop::run(100, Until::Operations(keys), write).await.map(drop)
+        load::fill(cluster, keys, |number| put(format!("r/{number:08}"), number, value_bytes)).await
     }
 
-    async fn measure(
-        &self,
-        cluster: &Cluster,
-        time: Duration,
-        smoke: bool,
-    ) -> Result<Figures, Box<dyn Error>> {
+    async fn measure(&self, cluster: &Cluster, time: Duration, smoke: bool) -> Result<Figures> {
         let mut addresses = cluster.addresses();
         // With fewer connections on some members, the result would depend on the winner of the election.
-        addresses.rotate_left(cluster.find_leader().await?);
+        addresses.rotate_left(cluster.leader().await?);
         let connections = Connection::open_many(&addresses, self.connections).await?;
         let clients = Clients::prepare(self, &connections).await?;
         let settle = || settle(cluster, if smoke { Duration::ZERO } else { SETTLE_LIMIT });
         // Warms up connections and caches.
         clients.run(time / 10).await?;
-        settle();
+        settle().await;
         let own_cpu = || ClockId::CLOCK_THREAD_CPUTIME_ID.now().map(Duration::from);
-        let (server_before, own_before, start) = (cluster.cpu(), own_cpu()?, Instant::now());
+        let (server_before, own_before, start) = (cpu(cluster), own_cpu()?, Instant::now());
         let latencies = clients.run(time).await?;
         let (elapsed, own) = (start.elapsed(), own_cpu()? - own_before);
         // Work that the server has put off until after its responses counts, too.
-        settle();
+        settle().await;
         Ok(Figures {
             generator_cpu_us: Some(own.as_secs_f64() * 1e6 / latencies.count() as f64),
-            ..Figures::of(&latencies, elapsed, cluster.cpu().saturating_sub(server_before))
+            ..Figures::of(&latencies, elapsed, cpu(cluster).saturating_sub(server_before))
         })
     }
 }
@@ -204,34 +189,37 @@ struct Clients<'a> {
 }
 
 impl<'a> Clients<'a> {
-    async fn prepare(workload: &'a Workload, connections: &'a [Connection]) -> Result<Self, Failure> {
+    async fn prepare(workload: &'a Workload, connections: &'a [Connection]) -> Result<Self> {
         let each = || connections.iter().cycle().take(workload.clients);
         let mut clients = Self { workload, connections, leases: Vec::new(), streams: Vec::new() };
         if matches!(workload.work, Work::KeepAlive | Work::Lock) {
             let grant = async |connection: &Connection| {
-                let response =
-                    connection.call(generator::GRANT, &LeaseGrantRequest { id: 0, ttl: LEASE_TTL_S }).await?;
+                let response = connection
+                    .call(connection::GRANT, &LeaseGrantRequest { id: 0, ttl: LEASE_TTL_S })
+                    .await?;
                 decode(response).map(|lease: LeaseGrantResponse| lease.id)
             };
             clients.leases = try_join_all(each().map(grant)).await?;
         }
         clients.streams = match workload.work {
-            Work::KeepAlive => each().map(|at| at.stream(generator::KEEP_ALIVE)).collect::<Result<_, _>>()?,
+            Work::KeepAlive => {
+                each().map(|at| at.stream(connection::KEEP_ALIVE)).collect::<Result<_, _>>()?
+            }
             Work::Watch => try_join_all(connections.iter().map(open_watches)).await?,
             _ => Vec::new(),
         };
         Ok(clients)
     }
 
-    async fn run(&self, time: Duration) -> Result<Latencies, Failure> {
+    async fn run(&self, time: Duration) -> Result<Latencies> {
         if matches!(self.workload.work, Work::Watch) {
             return self.fan_out(time).await;
         }
         let operate = async |client, number| self.operate(client, number).await;
-        closed_loop::run(self.workload.clients, Until::Elapsed(time), operate).await
+        load::run(self.workload.clients, Until::Elapsed(time), operate).await
     }
 
-    async fn operate(&self, client: usize, number: usize) -> Result<(), Failure> {
+    async fn operate(&self, client: usize, number: usize) -> Result<()> {
         let connection = &self.connections[client % self.connections.len()];
         let range = |key: &'static str, end: &'static str, serializable| RangeRequest {
             key: key.into(),
@@ -242,38 +230,39 @@ impl<'a> Clients<'a> {
         match self.workload.work {
             Work::Put { keys } => {
                 let put = put(format!("p/{:08}", number % keys), number, VALUE_BYTES);
-                connection.discard(generator::PUT, &put).await.map(drop)
+                connection.discard(connection::PUT, &put).await?;
             }
             Work::Get { serializable } => {
                 let bytes =
-                    connection.discard(generator::RANGE, &range("r/00000000", "", serializable)).await?;
-                require(bytes > VALUE_BYTES as u64, "a get returned no value")
+                    connection.discard(connection::RANGE, &range("r/00000000", "", serializable)).await?;
+                ensure!(bytes > VALUE_BYTES as u64, "a get returned no value");
             }
             Work::Range => {
-                let bytes = connection.discard(generator::RANGE, &range("r/", "r0", true)).await?;
-                require(bytes > RANGE_VALUE_BYTES as u64, "a range returned no keys")
+                let bytes = connection.discard(connection::RANGE, &range("r/", "r0", true)).await?;
+                ensure!(bytes > RANGE_VALUE_BYTES as u64, "a range returned no keys");
             }
             Work::Txn => {
                 let put = put(format!("t/{}", number % HOT_KEYS), number, VALUE_BYTES);
-                connection.discard(generator::TXN, &message::all([message::op(put)])).await.map(drop)
+                connection.discard(connection::TXN, &message::all([message::op(put)])).await?;
             }
             Work::KeepAlive => {
                 self.streams[client].send(&LeaseKeepAliveRequest { id: self.leases[client] });
                 let renewed: LeaseKeepAliveResponse = decode(self.streams[client].next().await?)?;
-                require(renewed.ttl > 0, "a lease was not renewed")
+                ensure!(renewed.ttl > 0, "a lease was not renewed");
             }
-            Work::Stm => update(connection, format!("m/{:04}", number % STM_KEYS), number).await,
+            Work::Stm => update(connection, format!("m/{:04}", number % STM_KEYS), number).await?,
             Work::Lock => {
                 let lock = LockRequest { name: "lock".into(), lease: self.leases[client] };
-                let held: LockResponse = decode(connection.call(generator::LOCK, &lock).await?)?;
-                connection.discard(generator::UNLOCK, &UnlockRequest { key: held.key }).await.map(drop)
+                let held: LockResponse = decode(connection.call(connection::LOCK, &lock).await?)?;
+                connection.discard(connection::UNLOCK, &UnlockRequest { key: held.key }).await?;
             }
             Work::Watch => unreachable!("watches are measured by their events"),
         }
+        Ok(())
     }
 
     /// Each value begins with the time of its put. An empty value ends the run.
-    async fn fan_out(&self, time: Duration) -> Result<Latencies, Failure> {
+    async fn fan_out(&self, time: Duration) -> Result<Latencies> {
         // The numbers of `WatchResponse.events`, `Event.kv` and `KeyValue.value`.
         const EVENTS: u64 = 11;
         const KV: u64 = 2;
@@ -281,7 +270,8 @@ impl<'a> Clients<'a> {
         let (start, latencies) = (Instant::now(), RefCell::new(Latencies::default()));
         let write = async |value: Vec<u8>| {
             let put = PutRequest { key: "w".into(), value: value.into(), ..PutRequest::default() };
-            self.connections[0].discard(generator::PUT, &put).await.map(drop)
+            self.connections[0].discard(connection::PUT, &put).await?;
+            Ok(())
         };
         let writer = async {
             let stamped = async |_, _| {
@@ -289,7 +279,7 @@ impl<'a> Clients<'a> {
                 value.resize(32, 0);
                 write(value).await
             };
-            let puts = closed_loop::run(1, Until::Elapsed(time), stamped).await?.count();
+            let puts = load::run(1, Until::Elapsed(time), stamped).await?.count();
             write(Vec::new()).await.map(|()| puts)
         };
         let reader = async |stream: &Call<'_>| {
@@ -310,17 +300,13 @@ impl<'a> Clients<'a> {
         };
         let (puts, _) = try_join(writer, try_join_all(self.streams.iter().map(reader))).await?;
         let (latencies, watchers) = (latencies.take(), self.streams.len() * STREAM_WATCHERS);
-        require(latencies.count() == puts * watchers as u64, "watch events were lost or repeated")?;
+        ensure!(latencies.count() == puts * watchers as u64, "watch events were lost or repeated");
         Ok(latencies)
     }
 }
 
-fn require(holds: bool, otherwise: &str) -> Result<(), Failure> {
-    if holds { Ok(()) } else { Err(otherwise.into()) }
-}
-
-async fn open_watches(connection: &Connection) -> Result<Call<'_>, Failure> {
-    let stream = connection.stream(generator::WATCH)?;
+async fn open_watches(connection: &Connection) -> Result<Call<'_>> {
+    let stream = connection.stream(connection::WATCH)?;
     for _ in 0..STREAM_WATCHERS {
         stream.send(&WatchRequest {
             request_union: Some(RequestUnion::CreateRequest(message::watch("w", ""))),
@@ -333,16 +319,16 @@ async fn open_watches(connection: &Connection) -> Result<Call<'_>, Failure> {
 }
 
 /// The requests of `concurrency.STM` in etcd's Go client, for one key.
-async fn update(connection: &Connection, key: String, number: usize) -> Result<(), Failure> {
+async fn update(connection: &Connection, key: String, number: usize) -> Result<()> {
     loop {
         let read: RangeResponse =
-            decode(connection.call(generator::RANGE, &message::range(&key, "")).await?)?;
+            decode(connection.call(connection::RANGE, &message::range(&key, "")).await?)?;
         let revision = TargetUnion::ModRevision(read.kvs.first().map_or(0, |kv| kv.mod_revision));
         let txn = TxnRequest {
             compare: vec![message::compare(&key, CompareResult::Equal, revision)],
             ..message::all([message::op(put(key.clone(), number, VALUE_BYTES))])
         };
-        if decode::<TxnResponse>(connection.call(generator::TXN, &txn).await?)?.succeeded {
+        if decode::<TxnResponse>(connection.call(connection::TXN, &txn).await?)?.succeeded {
             return Ok(());
         }
     }

@@ -1,16 +1,12 @@
 //! Measures small writes through the v2 API with plain HTTP, against etcd 3.4, the last version with that
 //! API.
 
-use super::{Session, report::Figures};
-use crate::harness::process::{Cluster, Server};
-use std::{
-    error::Error,
-    time::{Duration, Instant},
-};
+use super::{Session, cpu, report::Figures};
+use harness::{load::Until, prelude::*};
+use std::cell::Cell;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
-    task::JoinSet,
 };
 
 /// Number of keys of each client.
@@ -21,8 +17,6 @@ const RUN: Duration = Duration::from_secs(2);
 const RUNS_PER_ROUND: usize = 4;
 /// Maximum number of headers in a response.
 const HEADERS_MAX: usize = 32;
-
-type Fault = Box<dyn Error + Send + Sync>;
 
 struct Row {
     name: &'static str,
@@ -36,7 +30,7 @@ const ROWS: [Row; 3] = [
     Row { name: "v2 put, 100 clients, one connection per request", clients: 100, keeps_connections: false },
 ];
 
-pub fn run(session: &mut Session) -> Result<(), Box<dyn Error>> {
+pub async fn run(session: &mut Session<'_>) -> Result<()> {
     let options = session.options;
     let rounds = if options.smoke { 1 } else { options.rounds(super::SPEED_ROUNDS) * RUNS_PER_ROUND };
     let rows: Vec<_> = ROWS.iter().filter(|row| options.selects_name(row.name)).collect();
@@ -44,18 +38,11 @@ pub fn run(session: &mut Session) -> Result<(), Box<dyn Error>> {
     session.expect(sizes.len() * rows.len() * rounds);
     for &size in sizes {
         let flags = |server| if server == Server::EtcdV2 { &["--enable-v2=true"][..] } else { &[] };
-        let clusters =
-            session.contestants.iter().map(|contestant| contestant.start(size, flags(contestant.server)));
-        let clusters = clusters.collect::<Result<Vec<_>, _>>()?;
+        let clusters = session.contestants.iter().map(|server| server.start(size, flags(server.server)));
+        let clusters = futures::future::try_join_all(clusters).await?;
         for row in &rows {
             let mut results = session.row("", row.name, size);
-            session.alternate(&mut results, rounds, |contestant| {
-                let cluster = &clusters[contestant];
-                let before = cluster.cpu();
-                let delays =
-                    session.runtime.block_on(write(cluster, row)).map_err(|fault| fault.to_string())?;
-                Ok(Figures::of(&delays.into_iter().collect(), RUN, cluster.cpu().saturating_sub(before)))
-            });
+            session.alternate(&mut results, rounds, async |at| write(&clusters[at], row).await).await;
             session.report.speed.push(results);
             session.save()?;
         }
@@ -63,56 +50,37 @@ pub fn run(session: &mut Session) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Runs all clients in parallel, each always with the same member; returns the duration of every write.
-async fn write(cluster: &Cluster, row: &Row) -> Result<Vec<Duration>, Fault> {
-    let mut writing = JoinSet::new();
-    let end = Instant::now() + RUN;
-    for number in 0..row.clients {
-        let keeps = row.keeps_connections;
-        let address = cluster.members[number % cluster.members.len()].client.clone();
-        writing.spawn(async move {
-            let mut kept = None;
-            let mut response = Vec::new();
-            let mut delays = Vec::new();
-            for key in (0..KEYS).cycle() {
-                let began = Instant::now();
-                if began >= end {
-                    break;
-                }
-                let mut connection = match kept.take() {
-                    Some(connection) => connection,
-                    None => TcpStream::connect(&address).await?,
-                };
-                put(&mut connection, &format!("/v2/keys/{number}/{key}"), &address, &mut response).await?;
-                kept = keeps.then_some(connection);
-                delays.push(began.elapsed());
-            }
-            Ok::<_, Fault>(delays)
-        });
-    }
-    Ok(writing.join_all().await.into_iter().collect::<Result<Vec<_>, _>>()?.concat())
+/// Runs all clients in parallel, each always with the same member.
+async fn write(cluster: &Cluster, row: &Row) -> Result<Figures> {
+    let (before, addresses) = (cpu(cluster), cluster.addresses());
+    let kept: Vec<Cell<Option<TcpStream>>> = (0..row.clients).map(|_| Cell::default()).collect();
+    let write = async |client: usize, number: usize| {
+        let address = &addresses[client % addresses.len()];
+        let mut connection = match kept[client].take() {
+            Some(connection) => connection,
+            None => TcpStream::connect(address).await?,
+        };
+        put(&mut connection, &format!("/v2/keys/{client}/{}", number % KEYS), address).await?;
+        kept[client].set(row.keeps_connections.then_some(connection));
+        Ok(())
+    };
+    let latencies = load::run(row.clients, Until::Elapsed(RUN), write).await?;
+    Ok(Figures::of(&latencies, RUN, cpu(cluster).saturating_sub(before)))
 }
 
 /// Sends the same request as curl. The client is minimal because clients and servers share the processors,
 /// and an expensive client would hide differences between servers.
-async fn put(
-    connection: &mut TcpStream,
-    path: &str,
-    host: &str,
-    response: &mut Vec<u8>,
-) -> Result<(), Fault> {
+async fn put(connection: &mut TcpStream, path: &str, host: &str) -> Result<()> {
     let request = format!(
         "PUT {path} HTTP/1.1\r\nHost: {host}\r\nAccept: */*\r\nContent-Length: {}\r\nContent-Type: \
          application/x-www-form-urlencoded\r\n\r\n{VALUE}",
         VALUE.len()
     );
     connection.write_all(request.as_bytes()).await?;
-    response.clear();
+    let response = &mut Vec::with_capacity(1_024);
     loop {
         if connection.read_buf(response).await? == 0 {
-            return Err(
-                format!("the connection was closed after: {}", String::from_utf8_lossy(response)).into()
-            );
+            bail!("the connection was closed after: {}", String::from_utf8_lossy(response));
         }
         let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
         let mut head = httparse::Response::new(&mut headers);
@@ -121,13 +89,13 @@ async fn put(
             .headers
             .iter()
             .find(|header| header.name.eq_ignore_ascii_case("content-length"))
-            .ok_or("the response has no Content-Length")?;
+            .context("the response has no Content-Length")?;
         if response.len() < head_bytes + str::from_utf8(length.value)?.parse::<usize>()? {
             continue;
         }
         return match head.code {
             Some(200 | 201) => Ok(()),
-            _ => Err(String::from_utf8_lossy(response).into()),
+            _ => bail!("{}", String::from_utf8_lossy(response)),
         };
     }
 }

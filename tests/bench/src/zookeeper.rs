@@ -1,23 +1,17 @@
 //! Runs the same Python program against ZooKeeper (Debian's packages) and Quorate.
 
-use crate::harness::{
-    process::{Cluster, Member, Server, free_port, resident_bytes},
-    programs,
-};
+use harness::prelude::*;
 use serde::Deserialize;
 use std::{
-    error::Error,
     fs,
     io::{Read as _, Write as _},
     net::TcpStream,
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
-    time::{Duration, Instant},
+    process::Command,
 };
 use tempfile::TempDir;
 
 const MEMBERS: usize = 3;
-const START_LIMIT: Duration = Duration::from_secs(60);
 /// Packages that ZooKeeper's server needs in addition to Java.
 const PACKAGES: [&str; 6] = [
     "libzookeeper-java",
@@ -41,7 +35,7 @@ struct Measured {
 }
 
 /// Downloads and unpacks the packages without installing them.
-fn fetch() -> Result<PathBuf, Box<dyn Error>> {
+fn fetch() -> Result<PathBuf> {
     let folder = programs::workspace().join("target/peers/zookeeper-server");
     if !folder.join("usr/share/java/zookeeper.jar").exists() {
         fs::create_dir_all(&folder)?;
@@ -58,22 +52,23 @@ fn fetch() -> Result<PathBuf, Box<dyn Error>> {
 #[derive(Debug)]
 struct ZooKeeperCluster {
     addresses: Vec<String>,
-    processes: Vec<Child>,
+    processes: Vec<Process>,
     _folder: TempDir,
 }
 
 impl ZooKeeperCluster {
-    fn start(jars: &Path) -> Result<Self, Box<dyn Error>> {
+    async fn start(jars: &Path) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("quorate-tests-").tempdir()?;
         let mut cluster = Self { addresses: Vec::new(), processes: Vec::new(), _folder: folder };
-        let ports = (0..MEMBERS)
-            .map(|_| Ok([free_port()?, free_port()?, free_port()?]))
-            .collect::<std::io::Result<Vec<_>>>()?;
-        let line = |(number, [_, peer, election]): (usize, &[u16; 3])| {
-            format!("server.{number}=127.0.0.1:{peer}:{election}\n")
+        let address = |_| Ok([free_address()?, free_address()?, free_address()?]);
+        let sites = (0..MEMBERS).map(address).collect::<Result<Vec<_>>>()?;
+        let port = |address: &str| address.replace("127.0.0.1:", "");
+        let line = |(number, [_, peer, election]): (usize, &[String; 3])| {
+            format!("server.{number}={peer}:{}\n", port(election))
         };
-        let list: String = (1..).zip(&ports).map(line).collect();
-        for (number, [client, ..]) in (1..).zip(&ports) {
+        let list: String = (1..).zip(&sites).map(line).collect();
+        for (number, [address, ..]) in (1..).zip(&sites) {
+            let client = port(address);
             let data = cluster._folder.path().join(number.to_string());
             fs::create_dir(&data)?;
             fs::write(data.join("myid"), number.to_string())?;
@@ -89,20 +84,11 @@ impl ZooKeeperCluster {
                 .arg(jars.join("*"))
                 .arg("org.apache.zookeeper.server.quorum.QuorumPeerMain")
                 .arg(data.join("zoo.cfg"));
-            let process = java.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-            cluster.processes.push(
-                process.map_err(|error| {
-                    format!("java could not be started ({error}): install a Java runtime")
-                })?,
-            );
-            cluster.addresses.push(format!("127.0.0.1:{client}"));
+            cluster.processes.push(Process::spawn(&mut java)?);
+            cluster.addresses.push(address.clone());
         }
-        let began = Instant::now();
-        while !cluster.addresses.iter().all(|address| serves(address).unwrap_or_default()) {
-            if began.elapsed() > START_LIMIT {
-                return Err(format!("ZooKeeper does not serve after {START_LIMIT:?}").into());
-            }
-            std::thread::park_timeout(Duration::from_millis(20));
+        for address in &cluster.addresses {
+            eventually("ZooKeeper serves", async || Ok(serves(address)?)).await?;
         }
         Ok(cluster)
     }
@@ -117,45 +103,31 @@ fn serves(address: &str) -> std::io::Result<bool> {
     Ok(response.contains("Mode: "))
 }
 
-impl Drop for ZooKeeperCluster {
-    fn drop(&mut self) {
-        for process in &mut self.processes {
-            // The process may have ended already.
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-    }
-}
-
-fn measure(folder: &Path, client: &str, addresses: &str) -> Result<Measured, Box<dyn Error>> {
+fn measure(folder: &Path, client: &str, addresses: &str) -> Result<Measured> {
     let output = programs::output(
         Command::new("venv/bin/python").args(["measure.py", client, addresses]).current_dir(folder),
     )?;
-    Ok(serde_json::from_slice(&output)
-        .map_err(|error| format!("{client}: {error}: {}", String::from_utf8_lossy(&output)))?)
+    serde_json::from_str(&output).with_context(|| format!("{client} printed: {output}"))
 }
 
 /// Compares the results. Only Quorate's losses and overlaps count as failures.
-pub fn run() -> Result<bool, Box<dyn Error>> {
+pub async fn run() -> Result<()> {
     let (jars, folder) = (fetch()?, programs::install("peers/zookeeper", INSTALL)?);
     let began = Instant::now();
-    let servers = ZooKeeperCluster::start(&jars)?;
+    let servers = ZooKeeperCluster::start(&jars).await?;
     let kazoo_start = began.elapsed();
     let kazoo = measure(&folder, "kazoo", &servers.addresses.join(","))?;
-    let mut kazoo_bytes = 0;
-    for process in &servers.processes {
-        kazoo_bytes += resident_bytes(process.id())?;
-    }
+    let kazoo_bytes = servers.processes.iter().map(Process::resident_bytes).sum::<Result<u64>>()?;
     drop(servers);
 
     let began = Instant::now();
-    let cluster = Cluster::start(Server::Quorate, MEMBERS, &[])?;
+    let cluster = Cluster::start(Server::Quorate, MEMBERS, &[]).await?;
     let own_start = began.elapsed();
     let own = [
         measure(&folder, "python-etcd", &cluster.endpoints())?,
         measure(&folder, "etcd3gw", &cluster.endpoints())?,
     ];
-    let own_bytes = cluster.members.iter().map(Member::resident_bytes).sum::<Result<u64, _>>()?;
+    let own_bytes = cluster.members.iter().map(|member| member.resident_bytes()).sum::<Result<u64, _>>()?;
 
     println!(
         "| {MEMBERS} members, one Python program | ZooKeeper, kazoo | Quorate, python-etcd (v2) | Quorate, \
@@ -184,9 +156,6 @@ pub fn run() -> Result<bool, Box<dyn Error>> {
          {memory:.2} |"
     );
     let is_kept = own.iter().all(|own| own.lost == 0 && own.overlaps == 0);
-    println!(
-        "{}comparison with ZooKeeper: no message lost, no lock held twice",
-        if is_kept { "" } else { "FAILED: " }
-    );
-    Ok(is_kept)
+    ensure!(is_kept, "Quorate lost a message or granted a lock twice");
+    Ok(())
 }

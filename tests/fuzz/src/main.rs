@@ -1,4 +1,4 @@
-//! Runs libFuzzer on one reader. `tests fuzz` builds and runs this program.
+//! Runs libFuzzer on one reader. `tests/fuzz/run` builds and runs this program.
 #![no_main]
 
 use std::sync::LazyLock;

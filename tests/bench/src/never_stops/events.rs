@@ -1,29 +1,24 @@
 //! The events during which a cluster must keep serving.
 
-use super::{MEMBERS, POLL, STEP_LIMIT, Sizes, wait_until};
-use crate::harness::{
-    client::Client,
-    closed_loop::{self, Until, value},
-    generator::{self, Connection, Failure, fields},
-    message,
-    open_loop::fill_with,
-    process::{Cluster, Member, Server, memory_available, metric},
-    stream::{Stream, everything},
+use super::{MEMBERS, Sizes};
+use futures::future::{LocalBoxFuture, join_all, try_join_all};
+use harness::{
+    load::{
+        Until,
+        connection::{self, Connection, fields},
+        value,
+    },
+    prelude::*,
+    process::memory_bytes,
+    watcher::Watcher,
 };
-use futures::future::{join_all, try_join_all};
-use nix::sys::signal::Signal;
-use quorate_web::proto::etcdserverpb::{
-    CompactionRequest, DefragmentRequest, LeaseGrantRequest, MoveLeaderRequest, PutRequest, RangeRequest,
-    SnapshotRequest, StatusResponse, WatchRequest, watch_request::RequestUnion,
-};
-use std::{
-    cell::Cell,
-    error::Error,
-    thread::sleep,
-    time::{Duration, Instant},
-};
-use tokio::{runtime::Runtime, time::timeout};
+use std::cell::Cell;
+use tokio::time::{sleep, timeout};
 
+/// Time limit for each step of an event.
+const STEP_LIMIT: Duration = Duration::from_secs(180);
+/// Period of measuring the memory of members.
+const MEMORY_PERIOD: Duration = Duration::from_millis(20);
 const COMPACTION_PERIOD: Duration = Duration::from_secs(10);
 const DEFRAG_PERIOD: Duration = Duration::from_secs(30);
 /// Events that etcd needs minutes for are observed for at most this multiple of [`Sizes::hold`].
@@ -32,7 +27,6 @@ const LONG_HOLDS: u32 = 2;
 const STALLED_WINDOW: u32 = 65_535;
 /// The keys of leases are counted in only one of these folders, because counting all would delay writes.
 const LEASE_FOLDERS: usize = 100;
-const STATUS_LIMIT: Duration = Duration::from_secs(1);
 const FLOOD_VALUE_BYTES: usize = 1_000_000;
 const REJECTED_PAUSE: Duration = Duration::from_millis(100);
 
@@ -43,11 +37,12 @@ pub enum Store {
     LargeValues,
     /// The same values, in members with little memory.
     LittleMemory,
-    Empty,
+    /// Leases that are about to expire, with one key each.
+    Leases,
 }
 
 /// A remark for the report on the outcome of the event itself; may be empty.
-type Note = Result<String, Box<dyn Error>>;
+type Note = Result<String>;
 
 #[derive(Debug)]
 pub struct Event {
@@ -56,358 +51,290 @@ pub struct Event {
     pub store: Store,
     /// Number of runs in each round.
     pub repeats: usize,
-    /// Runs before the writes begin.
-    pub prepare: fn(&mut Scene) -> Result<(), Box<dyn Error>>,
-    pub run: fn(&mut Scene) -> Note,
+    pub run: Run,
 }
 
-const fn event(id: &'static str, name: &'static str, repeats: usize, run: fn(&mut Scene) -> Note) -> Event {
-    Event { id, name, store: Store::ManyKeys, repeats, prepare: |_| Ok(()), run }
+type Run = fn(&mut Cluster, Sizes) -> LocalBoxFuture<'_, Note>;
+
+const fn event(id: &'static str, name: &'static str, repeats: usize, run: Run) -> Event {
+    Event { id, name, store: Store::ManyKeys, repeats, run }
 }
 
-const fn in_little_memory(id: &'static str, name: &'static str, run: fn(&mut Scene) -> Note) -> Event {
+const fn in_little_memory(id: &'static str, name: &'static str, run: Run) -> Event {
     Event { store: Store::LittleMemory, ..event(id, name, 1, run) }
+}
+
+/// Turns an async function into a [`Run`].
+macro_rules! run {
+    ($function:ident $(, $argument:expr)?) => {
+        |cluster, sizes| Box::pin($function(cluster, sizes $(, $argument)?))
+    };
 }
 
 /// The watcher needs the history, so it precedes the compaction. The delete is last on its store.
 pub static EVENTS: [Event; 18] = [
-    event("quiet", "nothing else", 1, quiet),
-    event("watcher-behind", "a watcher 500,000 revisions behind", 1, watcher_behind),
-    event("watcher-stalled", "200 stalled watch streams", 1, stalled_watchers),
-    event("compaction", "compaction every 10 s", 1, compaction),
-    event("defrag", "defrag of all members every 30 s", 1, defrag),
-    event("backup", "backup", 3, backup),
-    event("member-snapshot", "a new member receives a snapshot", 1, |scene| new_member(scene, false)),
-    event("member-promoted", "a member is added, promoted, removed", 1, |scene| new_member(scene, true)),
-    event("leader-change", "planned leader change", 3, move_leader),
-    event("restart", "rolling restart of all members", 1, rolling_restart),
-    event("leader-kill", "kill -9 of the leader", 3, kill_leader),
-    event("delete", "a delete of 400,000 keys", 1, delete),
+    event("quiet", "nothing else", 1, run!(quiet)),
+    event("watcher-behind", "a watcher 500,000 revisions behind", 1, run!(watcher_behind)),
+    event("watcher-stalled", "200 stalled watch streams", 1, run!(stalled_watchers)),
+    event("compaction", "compaction every 10 s", 1, run!(compaction)),
+    event("defrag", "defrag of all members every 30 s", 1, run!(defrag)),
+    event("backup", "backup", 3, run!(backup)),
+    event("member-snapshot", "a new member receives a snapshot", 1, run!(new_member, false)),
+    event("member-promoted", "a member is added, promoted, removed", 1, run!(new_member, true)),
+    event("leader-change", "planned leader change", 3, run!(move_leader)),
+    event("restart", "rolling restart of all members", 1, run!(rolling_restart)),
+    event("leader-kill", "kill -9 of the leader", 3, run!(kill_leader)),
+    event("delete", "a delete of 400,000 keys", 1, run!(delete)),
+    Event { store: Store::Leases, ..event("expiry", "100,000 leases expire at once", 1, run!(expiry)) },
     Event {
-        store: Store::Empty,
-        prepare: grant_leases,
-        ..event("expiry", "100,000 leases expire at once", 1, expiry)
+        store: Store::LargeValues,
+        ..event("readers", "50 clients read ranges of 1 GiB", 1, run!(readers))
     },
-    Event { store: Store::LargeValues, ..event("readers", "50 clients read ranges of 1 GiB", 1, readers) },
-    in_little_memory("little-quiet", "512 MB: nothing else", quiet),
-    in_little_memory("little-readers", "512 MB: 50 clients read ranges of 1 GiB", readers),
-    in_little_memory("little-stalled", "512 MB: 50 clients stop reading such ranges", stalled_readers),
-    in_little_memory("little-flood", "512 MB: 50 clients put values of 1 MB", flood),
+    in_little_memory("little-quiet", "512 MB: nothing else", run!(quiet)),
+    in_little_memory("little-readers", "512 MB: 50 clients read ranges of 1 GiB", run!(readers)),
+    in_little_memory("little-stalled", "512 MB: 50 clients stop reading such ranges", run!(stalled_readers)),
+    in_little_memory("little-flood", "512 MB: 50 clients put values of 1 MB", run!(flood)),
 ];
 
-#[derive(Debug)]
-pub struct Scene<'a> {
-    pub cluster: &'a mut Cluster,
-    pub runtime: &'a Runtime,
-    pub sizes: Sizes,
+async fn leader(cluster: &Cluster) -> Result<&Client> {
+    Ok(&cluster.members[cluster.leader().await?].client)
 }
 
-impl Scene<'_> {
-    fn leader(&self) -> Result<usize, Box<dyn Error>> {
-        self.cluster.leader(self.runtime)
+/// Runs `step` once in each period of `hold`, so at least once.
+async fn repeat(hold: Duration, period: Duration, step: impl AsyncFn() -> Result<()>) -> Note {
+    let start = Instant::now();
+    let (mut count, mut longest) = (0, Duration::ZERO);
+    while count == 0 || (period * count).max(start.elapsed()) < hold {
+        sleep((period * count).saturating_sub(start.elapsed())).await;
+        let began = Instant::now();
+        step().await?;
+        (count, longest) = (count + 1, longest.max(began.elapsed()));
     }
-
-    fn client(&self, member: usize) -> Result<Client, Box<dyn Error>> {
-        Client::new(&self.cluster.members[member].client, STEP_LIMIT)
-    }
-
-    fn status(&self, member: &Member) -> Result<StatusResponse, Box<dyn Error>> {
-        Ok(self.runtime.block_on(Client::new(&member.client, STATUS_LIMIT)?.status())?)
-    }
-
-    /// The highest term of the members. Fails if one has ended by itself.
-    pub fn term(&self) -> Result<u64, Box<dyn Error>> {
-        let mut running = self.cluster.members.iter().filter(|member| member.pid().is_some());
-        running.try_fold(0, |term: u64, member| {
-            if member.has_ended()? {
-                return Err(format!("{} has ended; its log:\n{}", member.name, member.log_text()?).into());
-            }
-            let client = Client::new(&member.client, STEP_LIMIT)?;
-            Ok(term.max(self.runtime.block_on(client.status())?.raft_term))
-        })
-    }
-
-    fn id(&self, member: &Member) -> Result<u64, Box<dyn Error>> {
-        Ok(self.status(member)?.header.unwrap_or_default().member_id)
-    }
-
-    /// Runs `step` once in each period of [`Sizes::hold`], so at least once.
-    fn repeat(&self, period: Duration, step: impl AsyncFn() -> Result<(), Box<dyn Error>>) -> Note {
-        let start = Instant::now();
-        let (mut count, mut longest) = (0, Duration::ZERO);
-        while count == 0 || (period * count).max(start.elapsed()) < self.sizes.hold {
-            sleep((period * count).saturating_sub(start.elapsed()));
-            let began = Instant::now();
-            self.runtime.block_on(step())?;
-            (count, longest) = (count + 1, longest.max(began.elapsed()));
-        }
-        sleep(self.sizes.hold.saturating_sub(start.elapsed()));
-        Ok(format!("{count} done, the longest in {:.1} s", longest.as_secs_f64()))
-    }
+    sleep(hold.saturating_sub(start.elapsed())).await;
+    Ok(format!("{count} done, the longest in {:.1} s", longest.as_secs_f64()))
 }
 
-fn quiet(scene: &mut Scene) -> Note {
-    sleep(scene.sizes.hold);
+async fn quiet(_: &Cluster, sizes: Sizes) -> Note {
+    sleep(sizes.hold).await;
     Ok(String::new())
 }
 
-fn watcher_behind(scene: &mut Scene) -> Note {
+async fn watcher_behind(cluster: &Cluster, sizes: Sizes) -> Note {
     /// The number of `WatchResponse.events`.
     const EVENTS: u64 = 11;
-    let (address, goal) = (&scene.cluster.members[scene.leader()?].client, scene.sizes.revisions);
-    let (start, mut events) = (Instant::now(), 0);
-    scene.runtime.block_on(async {
-        let connection = Connection::open(address).await?;
-        let stream = connection.stream(generator::WATCH)?;
-        stream.send(&WatchRequest { request_union: Some(RequestUnion::CreateRequest(everything(1))) });
-        stream.next().await?;
-        let read = async {
-            while events < goal {
-                events += fields(&stream.next().await?, EVENTS).count();
-            }
-            Ok::<_, Failure>(())
-        };
-        timeout(scene.sizes.hold * LONG_HOLDS, read).await.unwrap_or(Ok(()))
-    })?;
+    let connection = Connection::open(&leader(cluster).await?.address).await?;
+    let (start, goal, mut events) = (Instant::now(), sizes.revisions, 0);
+    let stream = connection.stream(connection::WATCH)?;
+    let create = watch_request::RequestUnion::CreateRequest(message::watch_all(1));
+    stream.send(&WatchRequest { request_union: Some(create) });
+    stream.next().await?;
+    let read = async {
+        while events < goal {
+            events += fields(&stream.next().await?, EVENTS).count();
+        }
+        anyhow::Ok(())
+    };
+    timeout(sizes.hold * LONG_HOLDS, read).await.unwrap_or(Ok(()))?;
     Ok(format!("{} % read in {:.1} s", events.min(goal) * 100 / goal, start.elapsed().as_secs_f64()))
 }
 
-fn stalled_watchers(scene: &mut Scene) -> Note {
+async fn stalled_watchers(cluster: &Cluster, sizes: Sizes) -> Note {
     let open = async |member: &Member| {
-        let channel = member.endpoint()?.initial_stream_window_size(STALLED_WINDOW).connect().await?;
-        Ok::<_, Box<dyn Error>>(Stream::open(&channel, everything(0)).await?)
+        Watcher::open(&member.client.with_window(STALLED_WINDOW), message::watch_all(0)).await
     };
-    scene.runtime.block_on(async {
-        let members = scene.cluster.members.iter().cycle().take(scene.sizes.stalled_streams);
-        let streams = try_join_all(members.map(open)).await?;
-        tokio::time::sleep(scene.sizes.hold).await;
-        drop(streams);
-        Ok(String::new())
-    })
+    let _streams = try_join_all(cluster.members.iter().cycle().take(sizes.stalled_streams).map(open)).await?;
+    quiet(cluster, sizes).await
 }
 
-fn compaction(scene: &mut Scene) -> Note {
-    let client = scene.client(scene.leader()?)?;
-    scene.repeat(COMPACTION_PERIOD, async || {
+async fn compaction(cluster: &Cluster, sizes: Sizes) -> Note {
+    let client = leader(cluster).await?;
+    repeat(sizes.hold, COMPACTION_PERIOD, async || {
         client.kv().compact(CompactionRequest { revision: client.revision().await?, physical: true }).await?;
         Ok(())
     })
+    .await
 }
 
-fn defrag(scene: &mut Scene) -> Note {
-    scene.repeat(DEFRAG_PERIOD, async || {
-        for member in 0..MEMBERS {
-            scene.client(member)?.maintenance().defragment(DefragmentRequest {}).await?;
+async fn defrag(cluster: &Cluster, sizes: Sizes) -> Note {
+    repeat(sizes.hold, DEFRAG_PERIOD, async || {
+        for member in &cluster.members {
+            member.client.maintenance().defragment(DefragmentRequest {}).await?;
         }
         Ok(())
     })
+    .await
 }
 
-fn backup(scene: &mut Scene) -> Note {
-    let (address, start) = (&scene.cluster.members[scene.leader()?].client, Instant::now());
-    let bytes = scene.runtime.block_on(async {
-        let connection = Connection::open(address).await?;
-        let saved = timeout(STEP_LIMIT, connection.discard(generator::SNAPSHOT, &SnapshotRequest {})).await;
-        saved.map_err(|_| format!("the backup did not end within {STEP_LIMIT:?}"))?
-    })?;
+async fn backup(cluster: &Cluster, _: Sizes) -> Note {
+    let (connection, start) = (Connection::open(&leader(cluster).await?.address).await?, Instant::now());
+    let saved = timeout(STEP_LIMIT, connection.discard(connection::SNAPSHOT, &SnapshotRequest {})).await;
+    let bytes = saved.with_context(|| format!("the backup did not end within {STEP_LIMIT:?}"))??;
     Ok(format!("{} MiB in {:.1} s", bytes >> 20, start.elapsed().as_secs_f64()))
 }
 
 /// Adds a learner, waits until it has caught up, and removes it.
-fn new_member(scene: &mut Scene, promotes: bool) -> Note {
-    let leader = &scene.cluster.members[scene.leader()?];
-    let mut new = scene.cluster.single_member("new")?;
-    let peer = format!("--peer-urls=http://{}", new.peer);
-    new.join(&leader.change_members(&["member", "add", "new", "--learner", &peer])?)?;
-    let (start, goal) = (Instant::now(), scene.status(leader)?.raft_index);
-    new.start()?;
-    wait_until("the new member did not catch up", || {
-        if new.has_ended()? {
-            return Err(format!("the new member ended; its log:\n{}", new.log_text()?).into());
-        }
-        Ok(scene.status(&new).is_ok_and(|status| status.raft_applied_index >= goal))
-    })?;
+async fn new_member(cluster: &mut Cluster, sizes: Sizes, promotes: bool) -> Note {
+    cluster.members.push(cluster.new_member("new")?);
+    let id = cluster.add(MEMBERS, true).await?;
+    let (start, goal) = (Instant::now(), leader(cluster).await?.status().await?.raft_index);
+    let mut new = cluster.members.remove(MEMBERS);
+    new.spawn()?;
+    let has_caught_up = async || Ok(new.client.status().await?.raft_applied_index >= goal);
+    eventually_within(STEP_LIMIT, "the new member has caught up", has_caught_up)
+        .await
+        .with_context(|| new.last_lines())?;
     let mut note = format!("caught up in {:.1} s", start.elapsed().as_secs_f64());
-    if scene.cluster.server == Server::Quorate && metric(&new, "quorate_snapshot_installed_total")? == 0 {
+    if cluster.is_quorate() && new.client.metric("quorate_snapshot_installed_total")? == 0.0 {
         note += " from the log";
     }
-    let id = format!("{:x}", scene.id(&new)?);
     if promotes {
-        leader.change_members(&["member", "promote", &id])?;
-        sleep(scene.sizes.margin);
+        cluster.promote(id).await?;
+        sleep(sizes.margin).await;
     }
-    leader.change_members(&["member", "remove", &id])?;
+    cluster.remove(id).await?;
     new.kill()?;
     // The next new member needs an empty directory. Deleting this one now would disturb the writes.
-    std::fs::rename(&new.data_dir, new.data_dir.with_extension(id))?;
+    std::fs::rename(&new.data_dir, new.data_dir.with_extension(id.to_string()))?;
     Ok(note)
 }
 
-fn move_leader(scene: &mut Scene) -> Note {
-    let leader = scene.leader()?;
-    let (client, target_id) =
-        (scene.client(leader)?, scene.id(&scene.cluster.members[(leader + 1) % MEMBERS])?);
-    scene
-        .runtime
-        .block_on(async { client.maintenance().move_leader(MoveLeaderRequest { target_id }).await })?;
+async fn move_leader(cluster: &Cluster, _: Sizes) -> Note {
+    cluster.move_leader(cluster.roles().await?.1).await?;
     Ok(String::new())
 }
 
-fn rolling_restart(scene: &mut Scene) -> Note {
+async fn rolling_restart(cluster: &mut Cluster, sizes: Sizes) -> Note {
     let start = Instant::now();
-    for member in &mut scene.cluster.members {
-        member.signal(Signal::SIGTERM)?;
-        member.wait_end()?;
-        member.start()?;
-        member.wait_ready()?;
-        sleep(scene.sizes.margin);
+    for member in &mut cluster.members {
+        member.stop().await?;
+        member.start().await?;
+        sleep(sizes.margin).await;
     }
     Ok(format!("done in {:.1} s", start.elapsed().as_secs_f64()))
 }
 
-fn kill_leader(scene: &mut Scene) -> Note {
-    let leader = scene.leader()?;
-    let old = scene.id(&scene.cluster.members[leader])?;
-    scene.cluster.members[leader].kill()?;
-    let survivor = &scene.cluster.members[(leader + 1) % MEMBERS];
-    let is_elected = |status: StatusResponse| ![0, old].contains(&status.leader);
-    wait_until("no new leader was elected", || Ok(scene.status(survivor).is_ok_and(is_elected)))?;
+async fn kill_leader(cluster: &mut Cluster, _: Sizes) -> Note {
+    cluster.kill_leader().await?;
+    cluster.leader().await?;
     Ok(String::new())
 }
 
-fn delete(scene: &mut Scene) -> Note {
-    let (client, start) = (scene.client(scene.leader()?)?, Instant::now());
-    let deleted = scene.runtime.block_on(client.delete(message::delete("k/", "k0")))?.deleted;
+async fn delete(cluster: &Cluster, sizes: Sizes) -> Note {
+    let (client, start) = (leader(cluster).await?, Instant::now());
+    let deleted = client.delete(message::delete("k/", "k0")).await?.deleted;
     let note = format!("response after {:.1} s", start.elapsed().as_secs_f64());
-    if usize::try_from(deleted)? != scene.sizes.keys {
-        return Err(format!("{deleted} of {} keys were deleted", scene.sizes.keys).into());
-    }
-    sleep(scene.sizes.hold.saturating_sub(start.elapsed()));
+    ensure!(usize::try_from(deleted)? == sizes.keys, "{deleted} of {} keys were deleted", sizes.keys);
+    sleep(sizes.hold.saturating_sub(start.elapsed())).await;
     Ok(note)
 }
 
 /// Grants leases with one key each that all expire within a second, and returns shortly before that.
-fn grant_leases(scene: &mut Scene) -> Result<(), Box<dyn Error>> {
+pub async fn grant_leases(cluster: &Cluster, sizes: Sizes) -> Result<()> {
     /// A trial with this part of the leases shows how long all will take.
     const TRIAL_PART: usize = 10;
     /// Servers raise shorter times to this one.
     const TTL_MIN: Duration = Duration::from_secs(2);
-    let (leader, leases) = (scene.leader()?, scene.sizes.leases);
-    let (client, address) = (scene.client(leader)?, &scene.cluster.members[leader].client);
+    let (client, leases) = (leader(cluster).await?, sizes.leases);
     let grant = async |prefix: &str, first: usize, count: usize, deadline: Instant| {
-        let connection = Connection::open(address).await?;
+        let connection = Connection::open(&client.address).await?;
         let id = |number: usize| (first + number) as i64;
         let grant = async |_, number| {
             let ttl = deadline.saturating_duration_since(Instant::now()).as_secs_f64().ceil() as i64;
-            connection.discard(generator::GRANT, &LeaseGrantRequest { id: id(number), ttl }).await.map(drop)
+            connection.discard(connection::GRANT, &LeaseGrantRequest { id: id(number), ttl }).await?;
+            Ok(())
         };
-        closed_loop::run(500, Until::Operations(count), grant).await?;
+        load::run(500, Until::Operations(count), grant).await?;
         let put = |number| PutRequest {
             lease: id(number),
             ..message::put(&format!("{prefix}{:02}/{number}", number % LEASE_FOLDERS), "")
         };
-        fill_with(&[client.channel()], count, put).await
+        load::fill(client, count, put).await
     };
     let start = Instant::now();
-    scene.runtime.block_on(grant(
-        "trial/",
-        leases + 1,
-        leases / TRIAL_PART,
-        start + Duration::from_secs(86_400),
-    ))?;
+    grant("trial/", leases + 1, leases / TRIAL_PART, start + Duration::from_secs(86_400)).await?;
     // Half as much again, because the speed varies.
     let expected = start.elapsed().mul_f64(1.5 * TRIAL_PART as f64);
     let deadline = Instant::now() + expected + TTL_MIN;
-    scene.runtime.block_on(grant("k/", 1, leases, deadline))?;
-    sleep(deadline.saturating_duration_since(Instant::now() + scene.sizes.margin * 2));
+    grant("k/", 1, leases, deadline).await?;
+    sleep(deadline.saturating_duration_since(Instant::now() + sizes.margin * 2)).await;
     Ok(())
 }
 
-fn expiry(scene: &mut Scene) -> Note {
-    let (client, leases) = (scene.client(scene.leader()?)?, scene.sizes.leases / LEASE_FOLDERS);
-    let left = || {
-        sleep(scene.sizes.margin / 5);
+async fn expiry(cluster: &Cluster, sizes: Sizes) -> Note {
+    let (client, leases) = (leader(cluster).await?, sizes.leases / LEASE_FOLDERS);
+    let left = async || {
         let count = RangeRequest { count_only: true, serializable: true, ..message::range("k/00/", "k/000") };
-        Ok::<_, Box<dyn Error>>(usize::try_from(scene.runtime.block_on(client.range(count))?.count)?)
+        anyhow::Ok(usize::try_from(client.range(count).await?.count)?)
     };
-    wait_until("no lease expired", || Ok(left()? < leases))?;
+    eventually_within(STEP_LIMIT, "a lease expires", async || Ok(left().await? < leases)).await?;
     let start = Instant::now();
-    while start.elapsed() < scene.sizes.hold * LONG_HOLDS && left()? > 0 {}
+    // The note says how many leases are left.
+    let _ = eventually_within(sizes.hold * LONG_HOLDS, "all expire", async || Ok(left().await? == 0)).await;
     let seconds = start.elapsed().as_secs_f64();
-    Ok(format!("{} % gone in {seconds:.1} s", (leases - left()?) * 100 / leases))
+    Ok(format!("{} % gone in {seconds:.1} s", (leases - left().await?) * 100 / leases))
 }
 
-fn readers(scene: &mut Scene) -> Note {
-    let (memory_limit, rejected) = (memory_available()? / 2, Cell::new(0));
+async fn readers(cluster: &Cluster, sizes: Sizes) -> Note {
+    let (memory_limit, rejected) = (memory_bytes("/proc/meminfo", "MemAvailable:")? / 2, Cell::new(0));
     let read = async |connection: &Connection| {
         while connection.is_open() {
-            if connection.discard(generator::RANGE, &message::range("k/", "k0")).await.is_err() {
+            if connection.discard(connection::RANGE, &message::range("k/", "k0")).await.is_err() {
                 rejected.set(rejected.get() + 1);
-                tokio::time::sleep(REJECTED_PAUSE).await;
+                sleep(REJECTED_PAUSE).await;
             }
         }
     };
     // etcd builds each response in memory, and would exhaust the machine.
     let guard = async {
-        let members = &scene.cluster.members;
-        while members.iter().filter_map(|member| member.resident_bytes().ok()).sum::<u64>() < memory_limit {
-            tokio::time::sleep(POLL).await;
+        while cluster.members.iter().filter_map(|member| member.resident_bytes().ok()).sum::<u64>()
+            < memory_limit
+        {
+            sleep(MEMORY_PERIOD).await;
         }
-        members.iter().try_for_each(|member| member.signal(Signal::SIGKILL))
     };
-    scene.runtime.block_on(async {
-        let connections = Connection::open_many(&scene.cluster.addresses(), scene.sizes.readers).await?;
-        tokio::select! {
-            _ = timeout(scene.sizes.hold * LONG_HOLDS, join_all(connections.iter().map(read))) => {}
-            killed = guard => {
-                killed?;
-                let gib = memory_limit >> 30;
-                return Err(format!("killed at {gib} GiB of memory, half of the available memory").into());
-            }
+    let connections = Connection::open_many(&cluster.addresses(), sizes.readers).await?;
+    tokio::select! {
+        _ = timeout(sizes.hold * LONG_HOLDS, join_all(connections.iter().map(read))) => {}
+        () = guard => {
+            cluster.members.iter().try_for_each(|member| member.signal(nix::sys::signal::SIGKILL))?;
+            bail!("killed at {} GiB of memory, half of the available memory", memory_limit >> 30);
         }
-        let mib = connections.iter().map(Connection::received_bytes).sum::<u64>() >> 20;
-        Ok(format!("{mib} MiB read, {} ranges rejected", rejected.get()))
-    })
+    }
+    let mib = connections.iter().map(Connection::received_bytes).sum::<u64>() >> 20;
+    Ok(format!("{mib} MiB read, {} ranges rejected", rejected.get()))
 }
 
 /// Each client requests the whole store, and reads no more of the response than its first window.
-fn stalled_readers(scene: &mut Scene) -> Note {
+async fn stalled_readers(cluster: &Cluster, sizes: Sizes) -> Note {
     let open = async |member: &Member| {
-        let channel = member.endpoint()?.initial_stream_window_size(STALLED_WINDOW).connect().await?;
-        let mut call = tonic::client::Grpc::new(channel);
+        let mut call = tonic::client::Grpc::new(member.client.with_window(STALLED_WINDOW).channel());
         call.ready().await?;
         let request = tonic::Request::new(message::range("k/", "k0"));
-        let path = tonic::codegen::http::uri::PathAndQuery::from_static(generator::RANGE);
+        let path = tonic::codegen::http::uri::PathAndQuery::from_static(connection::RANGE);
         let codec = tonic_prost::ProstCodec::<RangeRequest, ()>::default();
         // A rejected client has nothing to read.
-        Ok::<_, Box<dyn Error>>(call.server_streaming(request, path, codec).await.ok())
+        anyhow::Ok(call.server_streaming(request, path, codec).await.ok())
     };
-    scene.runtime.block_on(async {
-        let members = scene.cluster.members.iter().cycle().take(scene.sizes.readers);
-        let (responses, ()) =
-            tokio::join!(try_join_all(members.map(open)), tokio::time::sleep(scene.sizes.hold));
-        Ok(format!("{} responses were begun", responses?.iter().flatten().count()))
-    })
+    let members = cluster.members.iter().cycle().take(sizes.readers);
+    let (responses, ()) = tokio::join!(try_join_all(members.map(open)), sleep(sizes.hold));
+    Ok(format!("{} responses were begun", responses?.iter().flatten().count()))
 }
 
-fn flood(scene: &mut Scene) -> Note {
-    let (written, rejected, start) = (Cell::new(0), Cell::new(0), Instant::now());
-    let write = async |(client, connection): (usize, &Connection)| {
-        while start.elapsed() < scene.sizes.hold {
-            let value = value(written.get(), FLOOD_VALUE_BYTES);
-            let put = PutRequest { value, ..message::put(&format!("flood/{client}"), "") };
-            if connection.discard(generator::PUT, &put).await.is_ok() {
-                written.set(written.get() + 1);
-            } else {
-                rejected.set(rejected.get() + 1);
-                tokio::time::sleep(REJECTED_PAUSE).await;
-            }
+async fn flood(cluster: &Cluster, sizes: Sizes) -> Note {
+    let connections = Connection::open_many(&cluster.addresses(), sizes.readers).await?;
+    let (rejected, start) = (Cell::new(0), Instant::now());
+    let write = async |client: usize, number| {
+        let put = PutRequest {
+            value: value(number, FLOOD_VALUE_BYTES),
+            ..message::put(&format!("flood/{client}"), "")
+        };
+        if connections[client].discard(connection::PUT, &put).await.is_err() {
+            rejected.set(rejected.get() + 1);
+            sleep(REJECTED_PAUSE).await;
         }
+        Ok(())
     };
-    scene.runtime.block_on(async {
-        let connections = Connection::open_many(&scene.cluster.addresses(), scene.sizes.readers).await?;
-        join_all(connections.iter().enumerate().map(write)).await;
-        let rate = written.get() as f64 / start.elapsed().as_secs_f64();
-        Ok(format!("{rate:.0} MB/s written, {} puts rejected", rejected.get()))
-    })
+    let written = load::run(sizes.readers, Until::Elapsed(sizes.hold), write).await?.count() - rejected.get();
+    let rate = written as f64 / start.elapsed().as_secs_f64();
+    Ok(format!("{rate:.0} MB/s written, {} puts rejected", rejected.get()))
 }

@@ -1,0 +1,15 @@
+//! Runs the benchmark at tiny sizes: `cargo test --test benchmark`.
+
+use harness::prelude::*;
+
+#[test]
+fn every_row_of_the_benchmark_works() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut bench = std::process::Command::new(env!("CARGO_BIN_EXE_bench"));
+    bench
+        .env("QUORATE", programs::quorate()?)
+        .args(["--smoke", "--output"])
+        .arg(folder.path().join("report"));
+    assert_contains(&programs::output(&mut bench)?, &["put 256 B, 1 client", "kill -9 of the leader"]);
+    Ok(())
+}
