@@ -7,8 +7,8 @@ use std::{ops::Range, path::PathBuf, time::Duration};
 
 /// Simulate clusters with faults on virtual time, and check every guarantee
 ///
-/// Runs the production code with simulated clocks, disks and network. A failing seed prints the broken
-/// promise, the facts that contradict it, and the command that reproduces it.
+/// Runs Raft, the state machine and the watch hub with simulated clocks, disks and network. A failing seed
+/// prints the broken promise, the facts that contradict it, and the command that reproduces it.
 ///
 /// Exit code: 0 no violation, 1 violation, 2 wrong usage, 3 no violation, but a history could not be decided
 /// (only with --search), a shard is missing (only with --merge), or a scope is too large (only with

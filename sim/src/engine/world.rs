@@ -1,7 +1,7 @@
 //! The simulated world: the queue of events, the clock, the members, the clients and the network.
 //!
-//! It runs inside a madsim runtime, so that time, threads and randomness of the standard library are
-//! simulated, too.
+//! The virtual clock is the simulator's own. The madsim runtime around a run only intercepts the clocks,
+//! threads and randomness of the standard library, so that an accidental use cannot make two runs differ.
 
 use crate::checks::history::Recorded;
 use crate::checks::invariants::{Checker, Checks, Violation};
