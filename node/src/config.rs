@@ -14,7 +14,7 @@ use crate::limits::memory::{BUDGET_LEAST_BYTES, MemoryBudget};
 use crate::net::resolve::lead_to_same;
 use crate::net::tls::TlsSettings;
 use crate::telemetry::logging::parse_level;
-use crate::url::Url;
+use crate::url::{NO_UNIX_PEERS, Url};
 use discovery::Discovery;
 pub use feature_gates::FeatureGates;
 use flags::{Given, UsageError, parse_duration};
@@ -373,6 +373,12 @@ impl Config {
             name,
         };
         config.token_settings = auth_token::parse(given.text("auth-token"), &mut config.warnings)?;
+        // etcd-manager of kOps reads a backup through a member with a Unix socket and --force-new-cluster.
+        if config.force_new_cluster.is_none()
+            && let Some(url) = config.listen_peer_urls.iter().find(|url| url.is_unix())
+        {
+            return Err(format!("{} has {url}. {NO_UNIX_PEERS}", given.source("listen-peer-urls")).into());
+        }
         security::check(&mut config)?;
         if config.snapshot_count == 0 {
             return Err(invalid(given, "snapshot-count", "must be at least 1"));
@@ -445,7 +451,8 @@ fn listen_urls(given: &Given, name: &'static str) -> Result<Vec<Url>, Invalid> {
 /// The members that `--initial-cluster` names, with their peer URLs; without it, the member `name` alone.
 ///
 /// # Errors
-/// Invalid URLs, or a member `name` that is missing or has other URLs than `advertised`.
+/// Invalid URLs, a member that the others could not connect to, or a member `name` that is missing or has
+/// other URLs than `advertised`.
 pub fn initial_cluster(
     text: &str,
     name: &str,
@@ -472,6 +479,11 @@ pub fn initial_cluster(
     for urls in members.values_mut() {
         urls.sort();
         urls.dedup();
+    }
+    if members.len() > 1
+        && let Some((member, urls)) = members.iter().find(|(_, urls)| urls.iter().all(Url::is_unix))
+    {
+        return Err(format!("--initial-cluster has {member}={}. {NO_UNIX_PEERS}", urls[0]));
     }
     let Some(own) = members.get(name) else {
         let names: Vec<&str> = members.keys().map(String::as_str).collect();

@@ -1,7 +1,7 @@
 //! Errors that clients receive: one table with the gRPC code, the v2 code and the text of each. Clients
 //! compare the texts with etcd's, so they must be equal to the letter.
 
-use crate::{limits::refusals::LimitReached, options::METADATA_BYTES};
+use crate::{limits::refusals::LimitReached, options::METADATA_BYTES, url::NO_UNIX_PEERS};
 use quorate_core::{auth::AuthError, command::RequestError};
 use std::{borrow::Cow, sync::Arc, time::Duration};
 use tonic::{Code, Status};
@@ -21,6 +21,8 @@ pub enum ApiError {
     InvalidDowngradeTarget,
     /// The peer URLs of a member are invalid.
     BadMemberUrls,
+    /// A peer URL of a member names a Unix socket. etcd accepts such URLs.
+    UnixPeerUrl,
     StreamSorted,
     StreamFiltered,
     WatchCanceled,
@@ -319,6 +321,7 @@ impl ApiError {
                 (InvalidArgument, FORM, "etcdserver: invalid downgrade target version")
             }
             Self::BadMemberUrls => (InvalidArgument, FORM, "etcdserver: given member URLs are invalid"),
+            Self::UnixPeerUrl => (InvalidArgument, FORM, NO_UNIX_PEERS),
             Self::StreamSorted => (Unimplemented, FORM, "RangeStream does not support custom sort orders"),
             Self::StreamFiltered => (Unimplemented, FORM, "RangeStream does not support revision filters"),
             Self::WatchCanceled => (Cancelled, RAFT, "etcdserver: watch canceled"),
@@ -539,6 +542,7 @@ mod tests {
             ApiError::WrongDowngradeVersion,
             ApiError::InvalidDowngradeTarget,
             ApiError::BadMemberUrls,
+            ApiError::UnixPeerUrl,
             ApiError::StreamSorted,
             ApiError::StreamFiltered,
             ApiError::WatchCanceled,
@@ -567,6 +571,7 @@ mod tests {
         InvalidArgument etcdserver: wrong downgrade target version format
         InvalidArgument etcdserver: invalid downgrade target version
         InvalidArgument etcdserver: given member URLs are invalid
+        InvalidArgument Quorate does not support unix:// and unixs:// between members: use an http:// or https:// peer URL
         Unimplemented RangeStream does not support custom sort orders
         Unimplemented RangeStream does not support revision filters
         Cancelled etcdserver: watch canceled

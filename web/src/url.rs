@@ -2,6 +2,10 @@
 
 use std::{fmt, net::IpAddr, path::PathBuf};
 
+/// The reason why a peer URL with the scheme `unix` or `unixs` is rejected, and the replacement.
+pub const NO_UNIX_PEERS: &str =
+    "Quorate does not support unix:// and unixs:// between members: use an http:// or https:// peer URL";
+
 /// `scheme://host:port`, or a path for `unix` and `unixs`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Url(String);
@@ -82,6 +86,12 @@ impl Url {
     #[must_use]
     pub fn is_secure(&self) -> bool {
         self.0.starts_with("https:") || self.0.starts_with("unixs:")
+    }
+
+    /// Whether the URL names a Unix socket.
+    #[must_use]
+    pub fn is_unix(&self) -> bool {
+        matches!(self.address(), Address::Unix(_))
     }
 
     #[must_use]

@@ -167,10 +167,7 @@ fn normalise(arguments: impl IntoIterator<Item = OsString>) -> Result<Vec<OsStri
         let Some(body) =
             text.strip_prefix("--").or_else(|| text.strip_prefix('-')).filter(|body| !body.is_empty())
         else {
-            return Err(UsageError::new(
-                format!("{text:?} is not a valid flag or command; see `quorate --help`"),
-                1,
-            ));
+            return Err(UsageError::new(unknown_command(text), 1));
         };
         let (name, value) =
             body.split_once('=').map_or((body, None), |(name, value)| (name, Some(value.to_owned())));
@@ -198,6 +195,19 @@ fn normalise(arguments: impl IntoIterator<Item = OsString>) -> Result<Vec<OsStri
         normal.push(format!("--{}={value}", flag.name).into());
     }
     Ok(normal)
+}
+
+/// The error for an argument that is no flag. For a command that only etcd has, it names a replacement.
+fn unknown_command(name: &str) -> String {
+    let instead = match name {
+        "gateway" => "put a TCP load balancer, such as HAProxy, in front of the members",
+        "grpc-proxy" => "run `etcd grpc-proxy` with the program of etcd in front of the members",
+        _ => return format!("{name:?} is not a valid flag or command; see `quorate --help`"),
+    };
+    format!(
+        "Quorate does not support etcd's command {name:?}: give clients the client URLs of all members, or \
+         {instead}"
+    )
 }
 
 /// The template of `--help`. The notes are here and not in the usage text, because the usage text is also

@@ -9,7 +9,7 @@ use crate::{
         listen::{Bound, Endpoint, WorkerContext},
         transport::{ANSWER_TIMEOUT, PeerEvent, PeerSettings, PeerTls, Transport, ask},
     },
-    url::Url,
+    url::{NO_UNIX_PEERS, Url},
 };
 use actix::Arbiter;
 use quorate_core::{
@@ -121,25 +121,16 @@ pub(super) async fn confirm_log(backend: MemberHandle, own_log: Arc<Mutex<OwnLog
     }
 }
 
-/// Accepts connections of peers on the thread of `arbiter`. A member that is alone needs no such connections,
-/// so it may have a socket that is not TCP.
-pub(super) fn serve(
-    arbiter: &Arbiter,
-    transport: Transport,
-    socket: Endpoint,
-    is_alone: bool,
-) -> Result<(), String> {
+/// Accepts connections of peers on the thread of `arbiter`.
+pub(super) fn serve(arbiter: &Arbiter, transport: Transport, socket: Endpoint) -> Result<(), String> {
     let address = socket.bound.describe(socket.is_secure);
     let Bound::Tcp(listener) = socket.bound else {
-        if is_alone {
-            // etcd-manager of kOps reads a backup through such a member.
-            tracing::warn!(target: "quorate", address, "other members cannot connect to this address");
-            return Ok(());
-        }
-        return Err(format!(
-            "--listen-peer-urls: cannot listen on {address}, only http:// and https:// URLs \
-             are supported for members"
-        ));
+        // The configuration allows a Unix socket only with --force-new-cluster, so this member is alone.
+        tracing::warn!(
+            target: "quorate", address, reason = NO_UNIX_PEERS,
+            "other members cannot connect to this address"
+        );
+        return Ok(());
     };
     listener.set_nonblocking(true).map_err(|error| format!("cannot serve members on {address}: {error}"))?;
     tracing::info!(target: "quorate", address, "serving peer traffic");

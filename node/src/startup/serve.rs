@@ -251,10 +251,9 @@ impl RunningMember {
     }
 
     fn serve_peers(&self, endpoints: Vec<Endpoint>) -> Result<(), String> {
-        let is_alone = self.config.force_new_cluster.is_some();
-        endpoints.into_iter().try_for_each(|endpoint| {
-            peers::serve(&self.log_thread, self.transport.clone(), endpoint, is_alone)
-        })
+        endpoints
+            .into_iter()
+            .try_for_each(|endpoint| peers::serve(&self.log_thread, self.transport.clone(), endpoint))
     }
 
     /// Serves metrics and health checks on `--listen-metrics-urls`.

@@ -7,7 +7,7 @@ use crate::{
     grpc::convert,
     proto::etcdserverpb as pb,
     service::{Call, Service},
-    url::{Address, Url},
+    url::Url,
 };
 use quorate_core::{
     entry::MembershipChange,
@@ -94,6 +94,8 @@ impl<B: Backend> Service<B> {
 /// Accepts only URLs that other members can connect to.
 fn peer_urls(texts: &[String]) -> Result<Vec<String>, ApiError> {
     let urls = Url::list(texts).map_err(|_| ApiError::BadMemberUrls)?;
-    let can_dial = urls.iter().all(|url| matches!(url.address(), Address::Tcp { .. }));
-    if can_dial { Ok(urls.iter().map(ToString::to_string).collect()) } else { Err(ApiError::BadMemberUrls) }
+    if urls.iter().any(Url::is_unix) {
+        return Err(ApiError::UnixPeerUrl);
+    }
+    Ok(urls.iter().map(ToString::to_string).collect())
 }

@@ -16,7 +16,9 @@ impl From<ApiError> for ErrorMessage {
             ApiError::Request(RequestError::PeerUrlExists) => {
                 Self(StatusCode::CONFLICT, "membership: peerURL exists".into())
             }
-            ApiError::BadMemberUrls => Self(StatusCode::BAD_REQUEST, error.reply().text.into()),
+            ApiError::BadMemberUrls | ApiError::UnixPeerUrl => {
+                Self(StatusCode::BAD_REQUEST, error.reply().text.into())
+            }
             _ => Self(StatusCode::INTERNAL_SERVER_ERROR, error.reply().text.into()),
         }
     }

@@ -76,6 +76,16 @@ async fn membership_changes_return_all_members() {
 }
 
 #[tokio::test]
+async fn unix_peer_urls_are_rejected_with_advice() {
+    let local = Local::started().await;
+    let advice = (Code::InvalidArgument, quorate_web::url::NO_UNIX_PEERS.to_owned());
+    for urls in [&["unix://a"][..], &["http://a:1", "unixs://a"]] {
+        assert_eq!(error_of(add(&local, urls, false).await), advice, "{urls:?}");
+        assert_eq!(error_of(update(&local, MEMBER.0, urls).await), advice, "{urls:?}");
+    }
+}
+
+#[tokio::test]
 async fn invalid_membership_changes_return_etcds_errors() {
     let local = Local::started().await;
     let bad_urls = error(Code::InvalidArgument, "given member URLs are invalid");
@@ -85,7 +95,6 @@ async fn invalid_membership_changes_return_etcds_errors() {
         &["http://a"],
         &["ftp://a:1"],
         &["http://a:1/path"],
-        &["unix://a"],
         &["https://a"],
         &["http://a:1", ""],
     ] {

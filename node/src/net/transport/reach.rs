@@ -1,6 +1,6 @@
 //! Connects to a peer at any of its addresses. An address that does not answer does not delay the others.
 
-use crate::url::{Address, Url};
+use crate::url::{Address, NO_UNIX_PEERS, Url};
 use futures::{StreamExt, stream::FuturesUnordered};
 use std::{
     collections::BTreeSet,
@@ -32,7 +32,7 @@ pub(super) async fn reach(
 
 async fn look_up(url: &Url, local: Option<IpAddr>) -> io::Result<Vec<SocketAddr>> {
     let Address::Tcp { host, port } = url.address() else {
-        return Err(io::Error::other(format!("{url}: peer URLs must begin with http:// or https://")));
+        return Err(io::Error::other(format!("{url}: {NO_UNIX_PEERS}")));
     };
     let found = lookup_host((host.as_str(), port))
         .await
