@@ -5,7 +5,7 @@
 //! member's id. Each member checks every peer process it connects to or accepts a connection from. The check
 //! uses the identity that the process claims, the replicated list of members, and earlier connections.
 
-mod addresses;
+pub(crate) mod addresses;
 mod own_log;
 mod roster;
 

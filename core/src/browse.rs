@@ -8,7 +8,7 @@ mod folder;
 mod history;
 mod leases;
 mod scope;
-mod search;
+pub(crate) mod search;
 
 pub use folder::{Child, Folder, Size};
 pub use history::{Change, History};

@@ -420,9 +420,11 @@ pub enum RequestError {
     Unhealthy,
     Stopped,
     /// There was no reply in time, and the request was certainly not proposed.
+    #[non_exhaustive]
     TimedOut,
     /// The request may be applied, now or later, or never: the leader that had it is gone, or its reply was
     /// lost.
+    #[non_exhaustive]
     OutcomeUnknown,
     /// This member could not read its own state store and is about to stop.
     StorageFailed,
@@ -430,6 +432,23 @@ pub enum RequestError {
     Diverged,
     /// The caller lacks permission, or a change to users and roles is invalid.
     Auth(AuthError),
+}
+
+/// These two errors tell a client whether its write may have happened, so the member decides them. Other
+/// packages cannot construct the variants, and their `clippy.toml` rejects these functions unless the caller
+/// states its reason.
+impl RequestError {
+    /// [`Self::TimedOut`], for a request that the member does not have.
+    #[must_use]
+    pub const fn timed_out() -> Self {
+        Self::TimedOut
+    }
+
+    /// [`Self::OutcomeUnknown`], for a request that the member cannot answer.
+    #[must_use]
+    pub const fn outcome_unknown() -> Self {
+        Self::OutcomeUnknown
+    }
 }
 
 /// The Raft status of this member, for `Maintenance.Status` and metrics.

@@ -3,7 +3,7 @@
 //! (`Applier`, `WriteBehind`, `Compactor`), and emits their effects in order.
 
 mod apply;
-mod compaction_hashes;
+pub(crate) mod compaction_hashes;
 mod compactor;
 mod divergence;
 mod effect;

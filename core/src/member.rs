@@ -32,19 +32,19 @@
 //! [`RequestError::TimedOut`]: crate::command::RequestError::TimedOut
 //! [`RequestError::OutcomeUnknown`]: crate::command::RequestError::OutcomeUnknown
 
-mod agreement;
-mod auto_compaction;
+pub(crate) mod agreement;
+pub(crate) mod auto_compaction;
 mod display;
 mod io;
 mod log_half;
-mod next_deadline;
-mod pace;
+pub(crate) mod next_deadline;
+pub(crate) mod pace;
 mod reads;
 mod request;
 mod scrubber;
 mod snapshot;
 mod state_half;
-mod v2_expiry;
+pub(crate) mod v2_expiry;
 
 pub use agreement::{AgreementLimits, DigestEvent};
 pub use auto_compaction::Retention;

@@ -18,12 +18,12 @@
 mod auth;
 mod counts;
 mod error;
-mod event;
+pub(crate) mod event;
 #[cfg(any(test, feature = "memory-store"))]
 pub mod model;
 mod node;
 pub mod path;
-mod request;
+pub(crate) mod request;
 mod rows;
 mod space;
 

@@ -9,7 +9,7 @@ mod shared;
 mod snapshots;
 mod state;
 mod timer;
-mod watch;
+pub(crate) mod watch;
 
 pub use compactions::CompactionMetrics;
 pub use handle::{MemberHandle, PendingReplies};

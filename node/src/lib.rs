@@ -3,6 +3,8 @@
 
 // `println!` and `eprintln!` panic if the reader has closed the pipe: use `commands::output`.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
+// Unit tests play the part of the member, so `clippy.toml` does not apply to them.
+#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod actors;
 pub mod clock;

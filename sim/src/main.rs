@@ -11,6 +11,9 @@
 //! - `recording`: the events of a run in words, on request
 //! - `story`: the explanation of a run from its recording, as text and as a page
 
+// `clippy.toml` has rules for hosts, so it applies only to `member`, and not to tests.
+#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
+
 #[cfg(madsim)]
 mod campaign;
 #[cfg(madsim)]
@@ -24,6 +27,7 @@ mod explore;
 #[cfg(madsim)]
 mod faults;
 #[cfg(madsim)]
+#[cfg_attr(not(test), warn(clippy::disallowed_methods, clippy::disallowed_types))]
 mod member;
 #[cfg(madsim)]
 mod recording;

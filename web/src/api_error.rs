@@ -259,8 +259,8 @@ impl ApiError {
                     RAFT,
                     "etcdserver: this member's state differs from the others' and is being replaced",
                 ),
-                RequestError::TimedOut => (Unavailable, RAFT, "etcdserver: request timed out"),
-                RequestError::OutcomeUnknown => (
+                RequestError::TimedOut { .. } => (Unavailable, RAFT, "etcdserver: request timed out"),
+                RequestError::OutcomeUnknown { .. } => (
                     Unavailable,
                     RAFT,
                     "etcdserver: request timed out, possibly due to previous leader failure",
@@ -487,9 +487,9 @@ mod tests {
             RequestError::TooManyRequests(_) => RequestError::NotEnoughStarted,
             RequestError::NotEnoughStarted => RequestError::Unhealthy,
             RequestError::Unhealthy => RequestError::Stopped,
-            RequestError::Stopped => RequestError::TimedOut,
-            RequestError::TimedOut => RequestError::OutcomeUnknown,
-            RequestError::OutcomeUnknown => RequestError::StorageFailed,
+            RequestError::Stopped => RequestError::timed_out(),
+            RequestError::TimedOut { .. } => RequestError::outcome_unknown(),
+            RequestError::OutcomeUnknown { .. } => RequestError::StorageFailed,
             RequestError::StorageFailed => RequestError::Diverged,
             RequestError::Diverged => RequestError::Auth(AuthError::RootUserMissing),
             RequestError::Auth(error) => RequestError::Auth(match error {

@@ -4,7 +4,7 @@
 //! A line contains keys and names, cut at [`subject::KEY_BYTES_MAX`], and never a value, password or token.
 //! Requests add their lines to a queue, from which the host writes them.
 
-mod subject;
+pub(crate) mod subject;
 
 use crate::{
     api_error::ApiError,
@@ -28,10 +28,10 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use tonic::Code;
 
 /// Bytes of lines that may wait to be written. Further lines are dropped and counted.
-const QUEUE_BYTES: usize = 4 << 20;
+pub(crate) const QUEUE_BYTES: usize = 4 << 20;
 /// Lines per minute for rejected requests of unauthenticated callers, so that they cannot displace the lines
 /// of users.
-const UNAUTHENTICATED_PER_MINUTE: u32 = 600;
+pub(crate) const UNAUTHENTICATED_PER_MINUTE: u32 = 600;
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// Lines on their way to a file. Clones share one queue.

@@ -13,16 +13,22 @@ mod leases;
 pub(crate) mod observations;
 pub(crate) mod reports;
 mod requests;
-mod search;
+pub(crate) mod search;
 mod stopping;
 mod users;
 
 use crate::{api_error::ApiError, backend::Backend, http::gateway::error_response, service::Service};
-use actix_web::web::{self, ServiceConfig};
+use actix_web::{
+    Resource,
+    web::{self, ServiceConfig},
+};
 use endpoint::endpoint;
 use observations::Observations;
 use reports::Reports;
 use search::SearchTurns;
+
+/// The number of endpoints. The test of their permissions has a table of this length, so it cannot omit one.
+pub const CONSOLE_ENDPOINTS: usize = 12;
 
 /// State of the console that all workers share.
 #[derive(Debug)]
@@ -44,20 +50,23 @@ pub(crate) fn configure<B: Backend>(config: &mut ServiceConfig, service: &Servic
     if !(options.console && options.gateway) {
         return;
     }
+    let endpoints: [Resource; CONSOLE_ENDPOINTS] = [
+        endpoint(service, users::session),
+        endpoint(service, users::list),
+        endpoint(service, users::explain),
+        endpoint(service, cluster::status),
+        endpoint(service, cluster::timeline),
+        endpoint(service, cluster::move_leader),
+        endpoint(service, keys::folder),
+        endpoint(service, keys::history),
+        endpoint(service, search::slice),
+        endpoint(service, leases::list),
+        endpoint(service, leases::locks),
+        endpoint(service, requests::list),
+    ];
     config.service(
         web::scope("/console/api")
-            .service(endpoint(service, users::session))
-            .service(endpoint(service, users::list))
-            .service(endpoint(service, users::explain))
-            .service(endpoint(service, cluster::status))
-            .service(endpoint(service, cluster::timeline))
-            .service(endpoint(service, cluster::move_leader))
-            .service(endpoint(service, keys::folder))
-            .service(endpoint(service, keys::history))
-            .service(endpoint(service, search::slice))
-            .service(endpoint(service, leases::list))
-            .service(endpoint(service, leases::locks))
-            .service(endpoint(service, requests::list))
+            .service(Vec::from(endpoints))
             .default_service(web::to(|| async { error_response(&ApiError::NotFound) })),
     );
     files::configure(config);

@@ -8,4 +8,4 @@ pub(crate) mod plain_text;
 pub(crate) mod query;
 pub(crate) mod request_body;
 pub(crate) mod response_body;
-mod websocket;
+pub(crate) mod websocket;

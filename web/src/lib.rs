@@ -4,6 +4,9 @@
 //! The host makes one [`ServerContext`] for the process. Each of its workers then passes its own backend to
 //! [`grpc_routes`] for HTTP/2 and to [`configure_http`] for HTTP/1.1.
 
+// Unit tests play the part of the member, so `clippy.toml` does not apply to them.
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
 pub mod api_error;
 mod audit;
 mod auth;
@@ -27,6 +30,7 @@ mod v2;
 pub use audit::AuditLog;
 pub use auth::tokens::{JsonTokens, SignMethod};
 pub use console::{
+    CONSOLE_ENDPOINTS,
     json::HexId,
     observations::{Event, Observations},
     reports::AskMember,
@@ -35,6 +39,7 @@ pub use events::{FailedLogin, ServerEvent};
 pub use grpc::{ResponseBody, Routes};
 pub use http::middleware::handle_http;
 pub use limits::{
+    LIMIT_CONSTANTS,
     budget::ByteBudget,
     connection::{Connection, Origin, remote_addr},
 };
@@ -43,7 +48,7 @@ pub use metrics::{
     request_kind::RequestKind,
     slow_request::{RequestOutcome, SlowRequest},
 };
-pub use ops::log_level::LogControl;
+pub use ops::{log_level::LogControl, metrics::prometheus_text};
 pub use options::{
     METADATA_BYTES, Options, SNAPSHOTS_MAX, STREAM_BYTES, Versions, cors::Cors, hosts::Hosts,
     v2_access::V2Access,

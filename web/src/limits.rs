@@ -13,7 +13,7 @@ use budget::ByteBudget;
 use bulk::Bulk;
 use client::{Client, ClientId, Clients, ConnectedClient};
 use refusals::Refusals;
-use std::sync::Arc;
+use std::{fmt::Debug, sync::Arc};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 /// A partly received request must end within [`Options::receive_timeout`], or receive at least this many
@@ -94,3 +94,30 @@ impl Limits {
         self.long_reads.acquire().await.expect("the semaphore is never closed")
     }
 }
+
+/// The constants of this package from which docs/reference/limits.md gets its values.
+pub const LIMIT_CONSTANTS: &[(&str, &dyn Debug)] = quorate_core::named_constants! {
+    crate::audit => QUEUE_BYTES UNAUTHENTICATED_PER_MINUTE;
+    crate::audit::subject => KEY_BYTES_MAX SPANS_MAX;
+    crate::auth::passwords => HASHED_AT_ONCE PASSWORD_BYTES_MAX REMEMBERED_MAX;
+    crate::auth::tokens::json => REMEMBERED_MAX;
+    crate::auth::tokens::simple => REMEMBERED_MAX;
+    crate::backend::watch_stream => STREAM_REQUESTS;
+    crate::console::observations => EVENTS_MAX;
+    crate::console::search => SEARCH_CPU_PERCENT;
+    crate::grpc::kv::long_range => LONG_RANGE_BYTES STATE_KEPT;
+    crate::grpc::lease => KEEP_ALIVES_AHEAD;
+    crate::grpc::lock_queue => LEAVE_ATTEMPTS;
+    crate::grpc::maintenance::snapshot => PIECE_BYTES;
+    crate::grpc::requests => SMALL_BYTES;
+    crate::grpc::responses => RESPONSE_BYTES_MAX;
+    crate::http::gateway::stream => REQUESTS_AHEAD;
+    crate::http::websocket => PARTS_AHEAD;
+    crate::limits => LONG_READS_AT_ONCE PROGRESS_BYTES;
+    crate::limits::bulk => LARGE_WRITES_BYTES LARGE_WRITE_BYTES PAUSE_MAX PAUSE_TURNS_MAX;
+    crate::limits::client => CLIENT_RESERVE PASSWORDS_WAITING_MAX;
+    crate::limits::permit => UNCOUNTED_STREAMS;
+    crate::limits::refusals => REFUSED_CLIENTS_MAX;
+    crate::options => METADATA_BYTES RECEIVE_OVERHEAD_BYTES SNAPSHOTS_MAX;
+    crate::service => BUDGET_WAIT INLINE_SEARCHED_KEYS SMALL_RESPONSE_BYTES;
+};

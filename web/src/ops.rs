@@ -2,7 +2,7 @@
 
 pub(crate) mod health;
 pub(crate) mod log_level;
-mod metrics;
+pub(crate) mod metrics;
 
 use crate::{
     backend::Backend,

@@ -58,12 +58,12 @@ pub(crate) struct Call {
 
 /// Responses up to this size need no permit, so clients that read a large response slowly never block small
 /// ones.
-const SMALL_RESPONSE_BYTES: u64 = 64 << 10;
+pub(crate) const SMALL_RESPONSE_BYTES: u64 = 64 << 10;
 /// Larger responses are read from the store on a blocking thread, while the worker serves other requests.
 const INLINE_RESPONSE_BYTES: u64 = 1 << 20;
 /// A read that searches more keys than this runs on a blocking thread. Such reads run one at a time, because
 /// they are limited only by processor time, not by a memory budget.
-const INLINE_SEARCHED_KEYS: u64 = 4_096;
+pub(crate) const INLINE_SEARCHED_KEYS: u64 = 4_096;
 /// Peak memory of a response over gRPC as a multiple of its key-values: the key-values and the message.
 const COPIES: u64 = 2;
 /// Peak memory over the gateway: the key-values, the message, and its JSON, which contains bytes in base64.
@@ -72,7 +72,7 @@ const JSON_COPIES: u64 = 4;
 const SLOW_READ: Duration = Duration::from_millis(500);
 /// Maximum time that a response waits for memory, or a large write for its turn: etcd's default timeout of a
 /// request.
-const BUDGET_WAIT: Duration = Duration::from_secs(7);
+pub(crate) const BUDGET_WAIT: Duration = Duration::from_secs(7);
 
 /// The cost of a read, which decides whether it runs on the worker or on a blocking thread.
 #[derive(Clone, Copy, Debug)]
@@ -266,11 +266,12 @@ impl<B: Backend> Service<B> {
     }
 
     /// A write that does not get its turn in time is never proposed.
+    #[expect(clippy::disallowed_methods, reason = "the member never receives a write that times out here")]
     async fn large_write_turn(&self, bytes: usize, call: &Call) -> Result<Turn<'_>, RequestError> {
         let limit = call.wait_limit();
         let turn = self.server.limits().bulk.write_turn(bytes, limit);
         let error = if limit < BUDGET_WAIT {
-            RequestError::TimedOut
+            RequestError::timed_out()
         } else {
             RequestError::TooManyRequests(Limit::LargeWrites)
         };
@@ -308,7 +309,7 @@ impl<B: Backend> Service<B> {
             let counters = &self.server.metrics().counters;
             match &view {
                 Ok(_) => drop(counters.reads_slow.inc_by((begun.elapsed() > SLOW_READ).into())),
-                Err(RequestError::TimedOut | RequestError::NoLeader | RequestError::LeaderChanged) => {
+                Err(RequestError::TimedOut { .. } | RequestError::NoLeader | RequestError::LeaderChanged) => {
                     counters.reads_failed.inc();
                 }
                 Err(_) => {}
@@ -318,7 +319,7 @@ impl<B: Backend> Service<B> {
             call.audit_entry.set_revision(view.revision());
         }
         view.map_err(|error| match error {
-            RequestError::TimedOut => call.timeout_error(error),
+            RequestError::TimedOut { .. } => call.timeout_error(error),
             error => error.into(),
         })
     }

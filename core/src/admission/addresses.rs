@@ -6,7 +6,7 @@ use crate::types::MemberId;
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 
 /// Maximum number of addresses that a member gives for itself, so that they fit into its hello.
-const HELLO_URLS_MAX: usize = 8;
+pub(crate) const HELLO_URLS_MAX: usize = 8;
 
 /// The members' addresses: from this member's log, which may be behind, and from the connected members
 /// themselves.

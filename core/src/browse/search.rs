@@ -20,7 +20,7 @@ use core::ops::ControlFlow;
 use serde::{Deserialize, Serialize};
 
 /// A slice ends with the key or row at which its work reaches this number of bytes.
-const SLICE_BYTES: usize = 4 << 20;
+pub(crate) const SLICE_BYTES: usize = 4 << 20;
 /// The work of visiting a key in the index, or of reading a row, in addition to its bytes.
 const KEY_WORK_BYTES: usize = 32;
 const ROW_WORK_BYTES: usize = 256;

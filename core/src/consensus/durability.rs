@@ -8,9 +8,9 @@ use alloc::{collections::VecDeque, vec::Vec};
 use core::time::Duration;
 
 /// Writes handed to the host and not yet durable. At this limit, records gather for one larger write.
-const OUTSTANDING_WRITES_MAX: usize = 128;
+pub(crate) const OUTSTANDING_WRITES_MAX: usize = 128;
 /// Messages that wait for a write already handed over. Further ones are dropped, as a network might.
-const WAITING_MESSAGES_MAX: usize = 4_096;
+pub(crate) const WAITING_MESSAGES_MAX: usize = 4_096;
 
 /// The write that contains the newest term and vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -15,7 +15,7 @@ use alloc::{
 };
 
 /// Reads per `ReadIndex` message.
-const READS_PER_MESSAGE: usize = 4_096;
+pub(crate) const READS_PER_MESSAGE: usize = 4_096;
 
 /// Reads that this member received.
 #[derive(Debug, Default)]

@@ -31,7 +31,7 @@ use crate::types::MemberId;
 use alloc::vec::Vec;
 
 /// Maximum number of changes that wait for the previous one.
-const CHANGES_WAITING_MAX: usize = 64;
+pub(crate) const CHANGES_WAITING_MAX: usize = 64;
 
 /// Tenths of the leader's log that a learner needs for its promotion, as in etcd.
 const READY_TENTHS: u64 = 9;

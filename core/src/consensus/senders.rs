@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 /// further elections. Correct members never differ by this much: it takes a thousand elections per second for
 /// a hundred thousand years, or a million entries per second for a hundred. A single message can use up at
 /// most one 4,096th of all numbers.
-const AHEAD_MAX: u64 = 1 << 52;
+pub(crate) const AHEAD_MAX: u64 = 1 << 52;
 
 impl Consensus {
     /// Whether to handle a message. Reports one that no correct member sends.

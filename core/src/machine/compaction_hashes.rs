@@ -11,10 +11,10 @@ use crate::types::Revision;
 use alloc::{collections::VecDeque, sync::Arc, vec::Vec};
 
 /// Hashes to keep, as in etcd.
-const KEPT_MAX: usize = 10;
+pub(crate) const KEPT_MAX: usize = 10;
 /// Compactions whose hash is still being computed. Each keeps a whole state in memory, so a third one
 /// replaces the oldest.
-const PENDING_MAX: usize = 2;
+pub(crate) const PENDING_MAX: usize = 2;
 
 #[derive(Debug)]
 pub(super) struct CompactionHashes<R: StateReader> {

@@ -23,7 +23,7 @@ use core::time::Duration;
 
 /// Maximum number of digests kept per member, the newest ones. A member that is further behind is compared
 /// once it has caught up.
-const KEPT_MAX: usize = 16;
+pub(crate) const KEPT_MAX: usize = 16;
 
 /// When members compare their states.
 #[derive(Clone, Copy, Debug)]

@@ -22,7 +22,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 /// How often the revision is recorded between two compactions by time.
 const LOOKS: u32 = 10;
 /// Maximum number of recorded revisions.
-const SEEN_MAX: u32 = 10_000;
+pub(crate) const SEEN_MAX: u32 = 10_000;
 
 /// The newest revision at past times. Every member records them, and the leader compacts.
 #[derive(Debug)]

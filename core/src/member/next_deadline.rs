@@ -5,7 +5,7 @@ use core::time::Duration;
 
 /// After a check, the next check waits one millisecond for every this many requests. So with many requests, a
 /// check does not run for every single deadline.
-const LOOKED_AT_PER_MS: usize = 1_024;
+pub(crate) const LOOKED_AT_PER_MS: usize = 1_024;
 
 /// The earliest deadline, or a moment before it. When it has passed, the owner checks all deadlines and notes
 /// the remaining ones. With deadlines of several seconds this happens a few times per second at most; a

@@ -5,7 +5,7 @@ use crate::types::Monotonic;
 use core::time::Duration;
 
 /// The number of slices that an idle state half runs in one turn. A write that arrives waits for all of them.
-const IDLE_SLICES: usize = 8;
+pub(crate) const IDLE_SLICES: usize = 8;
 
 /// The share of the state half's time for background work.
 #[derive(Clone, Copy, Debug)]

@@ -4,7 +4,7 @@ use crate::types::{Monotonic, WallMs};
 use core::time::Duration;
 
 /// Minimum pause between two proposals. It gives clients time to see the first one's event.
-const PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 
 /// The state half reports when the next node expires.
 #[derive(Debug)]

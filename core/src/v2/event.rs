@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// for all keys together.
 pub const HISTORY_EVENTS: u64 = 1_000;
 /// Maximum bytes of kept events; above it, fewer are kept.
-pub(super) const HISTORY_BYTES: u64 = 64 << 20;
+pub(crate) const HISTORY_BYTES: u64 = 64 << 20;
 
 /// Stored in the state store, so variants are append-only.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

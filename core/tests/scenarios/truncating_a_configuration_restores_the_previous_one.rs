@@ -23,7 +23,9 @@ fn truncating_a_configuration_restores_the_previous_one() {
     world.settle();
     assert_eq!(members(&world, 1), [1, 2, 3].map(MemberId));
     assert_eq!(world.occurrences(lost), 0);
-    assert!(world.effects.contains(&(1, ConsensusEffect::Refuse(lost, None, RequestError::OutcomeUnknown))));
+    assert!(
+        world.effects.contains(&(1, ConsensusEffect::Refuse(lost, None, RequestError::outcome_unknown())))
+    );
     insta::assert_snapshot!(world.trace(), @r"
     165ms n1 add n4 [1:1:1]
             n1 → n2 Append@2 after=2/4 [2/5:configuration:n1#1] commit=4 round=0

@@ -281,7 +281,7 @@ fn requests_pending_at_a_state_switch_get_one_reply() {
         [(1, true), (2, false), (3, false), (11, true), (12, true), (100, true), (101, true)]
     );
     let unknown =
-        receiver.answers.iter().filter(|(_, answer)| *answer == Err(RequestError::OutcomeUnknown)).count();
+        receiver.answers.iter().filter(|(_, answer)| *answer == Err(RequestError::outcome_unknown())).count();
     assert_eq!(unknown, 2);
     assert_eq!(receiver.half.view().revision(), Revision(13));
     exchange(&mut sender, &mut receiver, |_| false);

@@ -123,7 +123,7 @@ fn a_rejected_keepalive_is_retried_until_it_times_out() {
     for _ in 0..40 {
         member.pass(ELECTION_TIMEOUT / 10);
     }
-    assert_eq!(errors(&member.take_effects()), [(local_id, RequestError::TimedOut)]);
+    assert_eq!(errors(&member.take_effects()), [(local_id, RequestError::timed_out())]);
 }
 
 #[test]

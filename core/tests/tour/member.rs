@@ -223,7 +223,7 @@ fn pending_requests_are_limited_and_get_one_reply_each() {
         ]
     );
     member.pass(ELECTION_TIMEOUT / 5);
-    let timed_out = [1, 2, 3].map(|local_id| (LocalRequestId(local_id), RequestError::TimedOut));
+    let timed_out = [1, 2, 3].map(|local_id| (LocalRequestId(local_id), RequestError::timed_out()));
     assert_eq!(errors(&member.take_effects()), timed_out);
     member.durable();
     member.pass(ELECTION_TIMEOUT / 5);
@@ -237,7 +237,7 @@ fn a_proposal_that_times_out_while_waiting_is_never_proposed() {
     let local_id = member.request(put(), Some(ELECTION_TIMEOUT / 10));
     member.pass(ELECTION_TIMEOUT / 5);
     let effects = member.take_effects();
-    assert_eq!(errors(&effects), [(local_id, RequestError::TimedOut)], "no leader can have the request");
+    assert_eq!(errors(&effects), [(local_id, RequestError::timed_out())], "no leader can have the request");
     member.receive_heartbeat();
     member.durable();
     assert_eq!(forwards(&member.take_effects()), 0, "a rejected request must not be forwarded");
@@ -249,7 +249,7 @@ fn a_forwarded_proposal_that_times_out_has_an_unknown_outcome() {
     let local_id = member.request(put(), Some(ELECTION_TIMEOUT / 10));
     assert_eq!(forwards(&member.take_effects()), 1);
     member.pass(ELECTION_TIMEOUT / 5);
-    assert_eq!(errors(&member.take_effects()), [(local_id, RequestError::OutcomeUnknown)]);
+    assert_eq!(errors(&member.take_effects()), [(local_id, RequestError::outcome_unknown())]);
 }
 
 #[test]

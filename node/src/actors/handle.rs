@@ -4,6 +4,8 @@
 //! Waking another thread costs a system call. So the requests of a worker's clients go to the log half
 //! together, and their replies come back to the worker together.
 
+#![expect(clippy::disallowed_types, reason = "passes the errors of the member on to the client APIs")]
+
 use super::{
     queues::{INBOX_INPUTS, Inbound},
     shared::Shared,
@@ -101,7 +103,8 @@ impl MemberHandle {
         let request = Request { local_id, deadline, require_leader: context.require_leader, body };
         // If the worker or the member has ended, the process is ending.
         let _ = self.requests.send((LogInput::Client(request), until));
-        let (answer, passed) = reply.await.unwrap_or((Err(RequestError::OutcomeUnknown), *timeline));
+        #[expect(clippy::disallowed_methods, reason = "a reply is lost only when the process ends")]
+        let (answer, passed) = reply.await.unwrap_or((Err(RequestError::outcome_unknown()), *timeline));
         *timeline = passed;
         answer
     }
@@ -239,12 +242,13 @@ impl Backend for MemberHandle {
 
     /// As in etcd, only the deadline of the caller applies, because the compaction of a large store may take
     /// longer than other requests.
+    #[expect(clippy::disallowed_methods, reason = "the member has answered, and only this wait times out")]
     async fn compacted_physically(&self, revision: Revision, context: Context) -> Result<(), RequestError> {
         let mut finished = self.shared.compaction_finished.subscribe();
         let finished = finished.wait_for(|finished| *finished >= revision);
         let finished = match context.deadline {
             Some(deadline) => {
-                timeout_at(deadline.into(), finished).await.map_err(|_| RequestError::TimedOut)?
+                timeout_at(deadline.into(), finished).await.map_err(|_| RequestError::timed_out())?
             }
             None => finished.await,
         };
@@ -255,7 +259,7 @@ impl Backend for MemberHandle {
 /// Whether the cluster failed to decide a proposal, as opposed to rejecting it.
 const fn is_failed_proposal(error: &RequestError) -> bool {
     use RequestError::{LeaderChanged, NoLeader, OutcomeUnknown, Stopped, TimedOut};
-    matches!(error, NoLeader | LeaderChanged | TimedOut | OutcomeUnknown | Stopped)
+    matches!(error, NoLeader | LeaderChanged | TimedOut { .. } | OutcomeUnknown { .. } | Stopped)
 }
 
 fn start_requests(shared: Arc<Shared>, inbox: mpsc::Sender<Inbound>) -> RequestQueue {
@@ -270,6 +274,7 @@ fn start_requests(shared: Arc<Shared>, inbox: mpsc::Sender<Inbound>) -> RequestQ
 }
 
 /// Waits for space in the inbox of the log half, and rejects requests that have waited too long.
+#[expect(clippy::disallowed_methods, reason = "the member never receives a request that times out here")]
 async fn forward(shared: &Shared, inbox: &mpsc::Sender<Inbound>, queued: &mut Vec<(LogInput, Instant)>) {
     while let Some(first) = queued.iter().map(|(_, until)| *until).min() {
         match timeout_at(first.into(), inbox.reserve_many(queued.len())).await {
@@ -278,7 +283,7 @@ async fn forward(shared: &Shared, inbox: &mpsc::Sender<Inbound>, queued: &mut Ve
             }
             Ok(Err(SendError(()))) => reject(shared, queued.drain(..), RequestError::Stopped),
             Err(_) => {
-                reject(shared, queued.extract_if(.., |(_, until)| *until <= first), RequestError::TimedOut)
+                reject(shared, queued.extract_if(.., |(_, until)| *until <= first), RequestError::timed_out())
             }
         }
     }
@@ -379,7 +384,7 @@ mod tests {
         let (patient, _) = shared.pending_replies.register(&replies);
         requests.send(read(hasty, Duration::from_millis(20))).unwrap();
         requests.send(read(patient, LONG)).unwrap();
-        assert_eq!(refused.await.map(|(reply, _)| reply), Ok(Err(RequestError::TimedOut)));
+        assert_eq!(refused.await.map(|(reply, _)| reply), Ok(Err(RequestError::timed_out())));
         assert!(matches!(arrived.recv().await, Some(Inbound { input: LogInput::Stop, .. })));
         assert!(matches!(
             arrived.recv().await,
@@ -401,9 +406,9 @@ mod tests {
         let timeline = Timeline::default();
         pending.reply(second, (Ok(Answer::Ready), timeline));
         assert!(never.try_recv().is_err());
-        pending.reply(first, (Err(RequestError::TimedOut), timeline));
+        pending.reply(first, (Err(RequestError::timed_out()), timeline));
         pending.reply(first, (Ok(Answer::Ready), timeline));
-        assert_eq!(answered.await, Ok((Err(RequestError::TimedOut), timeline)));
+        assert_eq!(answered.await, Ok((Err(RequestError::timed_out()), timeline)));
         assert!(!pending.remove(first));
     }
 }

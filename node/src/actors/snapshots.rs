@@ -171,7 +171,8 @@ impl SnapshotMetrics {
         }
     }
 
-    pub(super) fn note(&mut self, notice: &SnapshotEvent, observations: &Observations) {
+    /// Counts and logs a step of a snapshot transfer.
+    pub fn note(&mut self, notice: &SnapshotEvent, observations: &Observations) {
         match notice {
             SnapshotEvent::Sending { to: member, last } => {
                 self.begun.insert(*member, Instant::now());

@@ -13,7 +13,7 @@ use std::{collections::HashMap, fmt, sync::Arc, time::Duration};
 use tokio::sync::{mpsc, watch};
 
 /// Maximum number of queued requests of all streams of a worker.
-const HUB_REQUESTS: usize = 4_096;
+pub(crate) const HUB_REQUESTS: usize = 4_096;
 /// Maximum pause after a turn. A longer turn means that the process was suspended.
 const REST_MAX: Duration = Duration::from_millis(20);
 

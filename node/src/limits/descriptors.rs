@@ -11,8 +11,8 @@ const TABLES_MIN: usize = 16;
 /// Two state stores are open while a snapshot is received.
 const STORES: usize = 2;
 /// Connections on the peer port that have not identified themselves yet.
-const UNIDENTIFIED_PEERS_MAX: usize = 256;
-const UNIDENTIFIED_PEERS_MIN: usize = 16;
+pub(crate) const UNIDENTIFIED_PEERS_MAX: usize = 256;
+pub(crate) const UNIDENTIFIED_PEERS_MIN: usize = 16;
 /// Even if the limit is very low, clients get at least 1/N of it, where N is this number.
 const CLIENTS_PART: usize = 8;
 

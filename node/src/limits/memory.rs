@@ -7,7 +7,7 @@
 use std::{fmt, fs, path::Path};
 
 /// Upper bound of the default budget.
-const DEFAULT_MOST_BYTES: u64 = 2 << 30;
+pub(crate) const DEFAULT_MOST_BYTES: u64 = 2 << 30;
 /// The default budget is at most 1/N of the available memory, where N is this number. The rest is for the
 /// index and for other processes.
 const DEFAULT_PART: u64 = 2;
@@ -19,7 +19,7 @@ const WHOLE: u64 = 256;
 /// A part of the budget: its size in 256ths, and its use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Share {
-    parts: u64,
+    pub parts: u64,
     pub what: &'static str,
 }
 
@@ -41,22 +41,11 @@ pub const MEMTABLE: Share = share(1, "newest rows of one keyspace of the state s
 pub const RECENT_ROWS: Share = share(1, "newest rows, for readers and watchers");
 pub const LOG_TAIL: Share = share(1, "newest log entries, for followers that are slightly behind");
 
-/// All shares. Their sum is below the whole budget.
-pub const SHARES: [Share; 13] = [
-    ANSWERS,
-    RECEIVED,
-    PROPOSALS,
-    WATCH_RESPONSES,
-    STREAMS,
-    UNAPPLIED_LOG,
-    PEER_INBOX,
-    SORTING,
-    UNPERSISTED,
-    BLOCK_CACHE,
-    MEMTABLE,
-    RECENT_ROWS,
-    LOG_TAIL,
-];
+/// All shares, with their paths. Their sum is below the whole budget.
+pub const SHARES: &[(&str, &Share)] = quorate_core::named_constants! {
+    crate::limits::memory => ANSWERS RECEIVED PROPOSALS WATCH_RESPONSES STREAMS UNAPPLIED_LOG PEER_INBOX
+        SORTING UNPERSISTED BLOCK_CACHE MEMTABLE RECENT_ROWS LOG_TAIL;
+};
 
 /// The limit from which the budget is derived.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -225,23 +214,8 @@ mod tests {
 
     #[test]
     fn the_shares_do_not_exceed_the_budget() {
-        assert!(SHARES.iter().map(|share| share.parts).sum::<u64>() < WHOLE);
+        assert!(SHARES.iter().map(|(_, share)| share.parts).sum::<u64>() < WHOLE);
         assert_eq!(MemoryBudget::default().of(ANSWERS), 256 << 20);
         assert_eq!(MemoryBudget::default().of(LOG_TAIL), 8 << 20);
-    }
-
-    #[test]
-    fn limits_page_lists_every_share() {
-        let page =
-            fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/limits.md")).unwrap();
-        for share in SHARES {
-            let row = format!(
-                "` | {} | {} MiB | {} |\n",
-                share.parts,
-                MemoryBudget::default().of(share) >> 20,
-                share.what
-            );
-            assert!(page.contains(&row), "not in docs/reference/limits.md: {row}");
-        }
     }
 }

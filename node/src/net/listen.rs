@@ -3,10 +3,10 @@
 
 mod acceptor;
 pub mod authority;
-mod client_io;
-mod grpc_server;
+pub(crate) mod client_io;
+pub(crate) mod grpc_server;
 mod limiter;
-mod ping_limit;
+pub(crate) mod ping_limit;
 
 use self::{
     client_io::{ClientIo, Rewound, Stream},
@@ -54,7 +54,7 @@ use tokio::{
 };
 
 /// Time to receive the first bytes of a connection.
-const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(30);
 /// Every HTTP/2 connection begins with this (RFC 9113, section 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Maximum number of connections of one worker, even if there are file descriptors for more.

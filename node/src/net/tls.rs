@@ -6,14 +6,14 @@
 
 mod address;
 mod authorities;
-mod files;
+pub(crate) mod files;
 mod reload;
 mod revocations;
 pub mod self_signed;
 mod settings;
 #[cfg(test)]
 mod tests;
-mod trust;
+pub(crate) mod trust;
 
 use crate::net::slots::Slots;
 pub use address::KnownAddresses;
@@ -41,7 +41,7 @@ pub use trust::{Allowed, common_name};
 /// Time for a whole TLS handshake, as in etcd.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Concurrent handshakes on one kind of endpoint. Above this, a new handshake cancels the oldest.
-const HANDSHAKES_MAX: usize = 4_096;
+pub(crate) const HANDSHAKES_MAX: usize = 4_096;
 
 /// Accepts TLS connections. Clones share their state.
 #[derive(Clone, Debug)]

@@ -9,12 +9,12 @@
 //! the URLs of its sender, from its flags and from its log.
 
 mod clocks;
-mod connection;
+pub(crate) mod connection;
 pub mod frame;
 pub mod hello;
 mod peer_tls;
 mod peers;
-mod queue;
+pub(crate) mod queue;
 mod reach;
 #[cfg(test)]
 mod tests;

@@ -21,13 +21,15 @@ use crate::{
     },
 };
 use nix::fcntl::{Flock, FlockArg};
+#[expect(clippy::disallowed_types, reason = "entries of etcd have no request id")]
+use quorate_core::types::RequestId;
 use quorate_core::{
     auth::{Caller, UserId},
     backup::{Database, Destination, EtcdEntry, EtcdLog, EtcdState, FileDamage},
     command::{MemberAttributes, encode_for},
     consensus::{Configuration, Entry, Payload},
     start::Severity,
-    types::{Incarnation, LogId, LogIndex, MemberId, RequestId},
+    types::{Incarnation, LogId, LogIndex, MemberId},
     wal::{BOOTSTRAP_TERM, Identity},
 };
 use quorate_web::etcd_entry::{LoggedRequest, logged_request};
@@ -289,6 +291,7 @@ fn unfinished_snapshot(database: &Path, applied: LogIndex) -> Option<PathBuf> {
 }
 
 /// Converts an entry of etcd's log. The request in it is checked again when the entry is applied.
+#[expect(clippy::disallowed_methods, reason = "entries of etcd get an incarnation that no member has")]
 fn convert(
     state: &EtcdState,
     members: &mut Members,

@@ -405,17 +405,21 @@ fn open_state(directory: &DataDir, path: &Path, memory: MemoryBudget) -> Result<
     Ok(Stored { store, applied })
 }
 
+pub(super) fn machine_limits(memory: MemoryBudget) -> MachineLimits {
+    MachineLimits {
+        cached_bytes: memory.of(RECENT_ROWS),
+        unpersisted_bytes: memory.of(UNPERSISTED),
+        feature_level: feature_level(),
+        ..MachineLimits::default()
+    }
+}
+
 fn open_machine(
     log: &Recovered,
     store: &StateStore,
     memory: MemoryBudget,
 ) -> Result<Machine<FjallReader>, ReadFailed> {
-    let limits = MachineLimits {
-        cached_bytes: memory.of(RECENT_ROWS),
-        unpersisted_bytes: memory.of(UNPERSISTED),
-        feature_level: feature_level(),
-        ..MachineLimits::default()
-    };
+    let limits = machine_limits(memory);
     Machine::open(
         MachineSettings { member: log.identity.member, incarnation: log.incarnation, limits },
         store.reader(),

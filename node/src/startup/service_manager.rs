@@ -1,7 +1,9 @@
 //! Messages to the service manager that started this process, in the protocol of systemd (`sd_notify`).
 
 use crate::actors::MemberHandle;
-use quorate_core::{command::RequestError, member::Body};
+#[expect(clippy::disallowed_types, reason = "only reads an error of the member")]
+use quorate_core::command::RequestError;
+use quorate_core::member::Body;
 use quorate_web::backend::Context;
 use std::{
     ffi::OsString,
@@ -57,7 +59,7 @@ impl ServiceManager {
         self.report_while(async || {
             // If a half is blocked, this waits until the service manager ends the process.
             match member.request(Body::Ping, Context::internal(None)).await {
-                Err(RequestError::TimedOut | RequestError::OutcomeUnknown) => false,
+                Err(RequestError::TimedOut { .. } | RequestError::OutcomeUnknown { .. }) => false,
                 // Any other error is a response from one of the halves, which shows that it is not blocked.
                 Ok(_) | Err(_) => true,
             }

@@ -89,6 +89,14 @@ pub(super) fn halves(config: &Config) -> MemberSettings {
     }
 }
 
+fn hub_limits(config: &Config, workers: usize) -> HubLimits {
+    HubLimits {
+        progress_interval: config.progress_interval,
+        hub_bytes: config.memory.of(WATCH_RESPONSES) / workers,
+        ..HubLimits::default()
+    }
+}
+
 pub(super) fn worker_context(
     config: &Config,
     shared: Arc<Shared>,
@@ -100,11 +108,7 @@ pub(super) fn worker_context(
         shared,
         inbox,
         server_context,
-        hub_limits: HubLimits {
-            progress_interval: config.progress_interval,
-            hub_bytes: config.memory.of(WATCH_RESPONSES) / workers(),
-            ..HubLimits::default()
-        },
+        hub_limits: hub_limits(config, workers()),
         max_concurrent_streams: config.max_concurrent_streams,
         keepalive: config.keepalive,
         stop,
@@ -145,5 +149,7 @@ pub(super) fn server_context(
     ServerContext::with_logs(options, metrics, audit, observations)
 }
 
+#[cfg(test)]
+mod limits_page;
 #[cfg(test)]
 mod tests;

@@ -10,9 +10,9 @@
 //! When the first master key changes, the data key is encrypted with the new one, without a restart. Data
 //! that is encrypted with the data key stays as it is.
 
-mod data_key;
+pub(crate) mod data_key;
 mod keeper;
-mod master_keys;
+pub(crate) mod master_keys;
 #[cfg(test)]
 pub(crate) mod tests;
 

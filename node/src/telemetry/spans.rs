@@ -20,7 +20,7 @@ use tokio::{
 };
 
 /// Spans that wait to be sent.
-const QUEUED_MAX: usize = 8_192;
+pub(crate) const QUEUED_MAX: usize = 8_192;
 /// Spans in one message to the collector.
 const BATCH_MAX: usize = 512;
 /// Time in which spans gather for one message.

@@ -373,7 +373,7 @@ impl World {
                 Outcome::Ok { response: Response::LeaseTime { seconds }, rank: None }
             }
             Ok(MemberAnswer::Transferred) => unreachable!("only the simulator itself transfers leadership"),
-            Err(RequestError::OutcomeUnknown) => Outcome::Unknown,
+            Err(RequestError::OutcomeUnknown { .. }) => Outcome::Unknown,
             Err(error) => Outcome::Refused(convert::refused(&error)),
         };
         match pending.compacts.filter(|_| matches!(outcome, Outcome::Ok { .. })) {
@@ -539,7 +539,7 @@ impl World {
             if crate::clients::v2::is_op(op) {
                 self.reply_v2(op, crate::clients::v2::Outcome::Unknown);
             } else if crate::faults::operator::is_op(op) {
-                self.on_reconfigured(op, Err(RequestError::OutcomeUnknown));
+                self.on_reconfigured(op, Err(RequestError::outcome_unknown()));
             } else if crate::checks::maintenance::is_op(op) {
                 self.on_maintenance_answer(Err(RequestError::Stopped));
             } else {

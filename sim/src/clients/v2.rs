@@ -327,7 +327,7 @@ impl World {
                     .checks
                     .report(Checker::Health, || format!("v2 operation {op} got the response {answer:?}"));
             }
-            Err(RequestError::OutcomeUnknown) => Outcome::Unknown,
+            Err(RequestError::OutcomeUnknown { .. }) => Outcome::Unknown,
             Err(error) => Outcome::Refused(error),
         };
         self.reply_v2(op, outcome);

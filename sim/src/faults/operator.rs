@@ -310,7 +310,7 @@ impl World {
             Ok(_) => true,
             // An earlier attempt has made the change.
             Err(RequestError::MemberExists | RequestError::NotLearner | RequestError::MemberNotFound) => true,
-            Err(RequestError::OutcomeUnknown) => {
+            Err(RequestError::OutcomeUnknown { .. }) => {
                 operator.certain_from = self.now + UNCERTAIN_PAUSE;
                 false
             }
@@ -500,7 +500,7 @@ impl World {
                 return Err(format!("change {op} is in the log twice, the second time at {index}"));
             }
             match self.operator.outcomes.get(op) {
-                None | Some(Err(RequestError::OutcomeUnknown)) => {}
+                None | Some(Err(RequestError::OutcomeUnknown { .. })) => {}
                 Some(Err(error)) => {
                     return Err(format!(
                         "change {op} was rejected with {error:?}, but is in the log at {index}"

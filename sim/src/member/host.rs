@@ -27,9 +27,11 @@ use quorate_core::member::{
 };
 use quorate_core::mvcc::View;
 use quorate_core::storage::{MemoryStore, Table, WalOp, WriteBatch};
+#[expect(clippy::disallowed_types, reason = "only finds the entry of a request")]
+use quorate_core::types::RequestId;
 use quorate_core::types::{
-    BatchNumber, Incarnation, LogId, LogIndex, MemberId, Monotonic, RequestId, Revision, RevisionId,
-    SegmentId, StateNumber, StreamId, Term, WatchId, WriteNumber,
+    BatchNumber, Incarnation, LogId, LogIndex, MemberId, Monotonic, Revision, RevisionId, SegmentId,
+    StateNumber, StreamId, Term, WatchId, WriteNumber,
 };
 use quorate_core::watch::Hub;
 use std::{

@@ -7,7 +7,6 @@ use crate::engine::world::{Event, World};
 use crate::faults::operator::peer_urls;
 use quorate_checker::history::OpId;
 use quorate_core::admission::Roster;
-use quorate_core::command::RequestError;
 use quorate_core::joining::{
     ASK_AGAIN_AFTER, CONFIRM_TIMEOUT, ClusterReply, JOIN_TIMEOUT, JoinError, Joining, Place,
 };
@@ -100,7 +99,12 @@ impl World {
         );
     }
 
-    pub(crate) fn on_roster_read(&mut self, op: OpId, answer: Result<Answer, RequestError>) {
+    #[expect(clippy::disallowed_types, reason = "only reads the response of a member")]
+    pub(crate) fn on_roster_read(
+        &mut self,
+        op: OpId,
+        answer: Result<Answer, quorate_core::command::RequestError>,
+    ) {
         let other = (op % 1_000_000) as usize;
         let (member, of) = (other / 1_000, other % 1_000);
         let logged = self.logged_roster(of);

@@ -13,9 +13,9 @@ use serde::Serialize;
 use std::borrow::Cow;
 
 /// Bytes of a key or name in an entry; longer ones are cut.
-pub(super) const KEY_BYTES_MAX: usize = 256;
+pub(crate) const KEY_BYTES_MAX: usize = 256;
 /// Keys and ranges in an entry; further ones are only counted.
-const SPANS_MAX: usize = 16;
+pub(crate) const SPANS_MAX: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct Subject {

@@ -14,10 +14,10 @@ use std::{
 use tokio::sync::Semaphore;
 
 /// Passwords hashed at once, so that many logins leave processors to other requests.
-const HASHED_AT_ONCE: usize = 1;
+pub(crate) const HASHED_AT_ONCE: usize = 1;
 /// Number of remembered correct passwords. At this number all are forgotten, and each user's next login is
 /// hashed again.
-const REMEMBERED_MAX: usize = 16_384;
+pub(crate) const REMEMBERED_MAX: usize = 16_384;
 /// Maximum length of a password: bcrypt ignores further bytes.
 pub(crate) const PASSWORD_BYTES_MAX: usize = 72;
 
@@ -45,6 +45,7 @@ impl Passwords {
     }
 
     /// Hashes a password of at most [`PASSWORD_BYTES_MAX`].
+    #[expect(clippy::disallowed_methods, reason = "the member never receives a request without its hash")]
     pub async fn hash(
         &self,
         password: Vec<u8>,
@@ -52,7 +53,7 @@ impl Passwords {
     ) -> Result<String, RequestError> {
         let cost = self.cost;
         self.run_queued(connection, move || {
-            bcrypt::hash(password, cost).map_err(|_| RequestError::OutcomeUnknown)
+            bcrypt::hash(password, cost).map_err(|_| RequestError::outcome_unknown())
         })
         .await?
     }
@@ -99,6 +100,7 @@ impl Passwords {
     /// Runs expensive work on a blocking thread when its turn comes. Each client has at most one place in the
     /// queue of the process, so a client with many logins delays another client by at most one login. Clients
     /// that disconnect leave the queue.
+    #[expect(clippy::disallowed_methods, reason = "the member never receives the request of this client")]
     pub async fn run_queued<T: Send + 'static>(
         &self,
         connection: Option<&Connection>,
@@ -122,7 +124,7 @@ impl Passwords {
             Some(connection) => tokio::select! {
                 turns = turns => turns,
                 // The client does not receive the error.
-                () = connection.disconnected() => return Err(RequestError::TimedOut),
+                () = connection.disconnected() => return Err(RequestError::timed_out()),
             },
             None => turns.await,
         };
@@ -212,7 +214,7 @@ mod tests {
         let (passwords, gone) = (Passwords::new(4), connect(&limits, [10, 0, 0, 1]));
         let working = Arc::clone(&passwords.turns).try_acquire_owned().expect("no password is being hashed");
         gone.mark_disconnected();
-        assert_eq!(passwords.hash(b"secret".to_vec(), Some(&gone)).await, Err(RequestError::TimedOut));
+        assert_eq!(passwords.hash(b"secret".to_vec(), Some(&gone)).await, Err(RequestError::timed_out()));
         assert_eq!(passwords.places.available_permits(), PASSWORDS_WAITING_MAX);
         drop(working);
     }

@@ -1,8 +1,8 @@
 //! Tokens that authenticate a user after a login: simple tokens of this cluster, or JSON web tokens.
 
-mod json;
+pub(crate) mod json;
 mod keys;
-mod simple;
+pub(crate) mod simple;
 
 pub use json::JsonTokens;
 pub use keys::SignMethod;

@@ -15,7 +15,7 @@ use std::sync::{
 use tokio::sync::{Notify, mpsc, watch};
 
 /// Requests of a watch stream that may wait for its hub.
-const STREAM_REQUESTS: usize = 64;
+pub(crate) const STREAM_REQUESTS: usize = 64;
 
 /// Sends the requests of a watch stream to its hub. Dropping it closes the stream.
 #[derive(Debug)]

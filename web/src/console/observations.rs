@@ -24,7 +24,7 @@ use std::{
 
 /// Maximum number of events. Periods with slow requests have a separate queue of this size, so they cannot
 /// evict an election.
-const EVENTS_MAX: usize = 1_024;
+pub(crate) const EVENTS_MAX: usize = 1_024;
 /// Slow requests within this time form one event.
 const SLOW_PERIOD_MS: u64 = 10_000;
 /// Slow requests that are kept with their phases.

@@ -28,7 +28,7 @@ use tokio::{
 };
 
 /// While the member applies writes, all searches together use at most this percentage of its processors.
-const SEARCH_CPU_PERCENT: u32 = 5;
+pub(crate) const SEARCH_CPU_PERCENT: u32 = 5;
 /// A thread with this niceness gets a tenth of the time of a competing thread.
 const SEARCH_NICENESS: i32 = 10;
 /// Finding this number reads files of the control group.

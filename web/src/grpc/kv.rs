@@ -1,6 +1,6 @@
 //! KV: validates requests, serves reads, proposes writes, and returns the responses.
 
-mod long_range;
+pub(crate) mod long_range;
 mod pieces;
 
 use crate::{

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use tonic::Status;
 
 /// Keepalives of a stream that are processed at once. At this number, no further requests are read.
-const KEEP_ALIVES_AHEAD: usize = 64;
+pub(crate) const KEEP_ALIVES_AHEAD: usize = 64;
 /// Maximum size of an id in the list of leases.
 const LEASE_BYTES: u64 = 16;
 

@@ -23,7 +23,7 @@ use std::{collections::VecDeque, time::Instant};
 use tokio::{sync::oneshot, time::sleep_until};
 
 /// Attempts to remove a queue key. If all fail, the key is deleted when its lease ends.
-const LEAVE_ATTEMPTS: usize = 3;
+pub(crate) const LEAVE_ATTEMPTS: usize = 3;
 
 /// A lease as clients name it: 0 is none.
 pub(super) fn lease(id: i64) -> Option<LeaseId> {

@@ -23,7 +23,7 @@ use tokio::time::{Sleep, sleep};
 use tonic::{Status, body::Body};
 
 /// Decompressed messages up to this size need no permit.
-const SMALL_BYTES: usize = 64 << 10;
+pub(crate) const SMALL_BYTES: usize = 64 << 10;
 
 /// The messages that a client sends in one RPC.
 pub(super) struct Requests {

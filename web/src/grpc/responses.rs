@@ -18,7 +18,7 @@ use std::{
 use tonic::Status;
 
 /// Maximum size of a message, as in etcd.
-const RESPONSE_BYTES_MAX: u64 = i32::MAX as u64;
+pub(crate) const RESPONSE_BYTES_MAX: u64 = i32::MAX as u64;
 /// Maximum size of a frame. The transport asks for the next frame once the client has room for it.
 const FRAME_BYTES: usize = 64 << 10;
 /// Waiting messages of a stream are joined into one buffer until it has this size.

@@ -1,7 +1,7 @@
 //! The JSON gateway: the RPCs under `/v3/...` over HTTP/1.1, with requests and responses in proto3 JSON.
 
 mod handler;
-mod stream;
+pub(crate) mod stream;
 
 use crate::{
     api_error::ApiError, backend::Backend, grpc::watch::watch_responses, limits::permit::WithPermit,

@@ -53,7 +53,7 @@ const VERSION: &str = "13";
 const BEARER: &str = "Bearer";
 const TOKEN_COOKIE: &[u8] = b"token=";
 /// Received parts that wait for the reader of the body. Each part is the result of one read from the socket.
-const PARTS_AHEAD: usize = 1;
+pub(crate) const PARTS_AHEAD: usize = 1;
 /// Maximum length of a control frame (section 5.5).
 const CONTROL_BYTES: u64 = 125;
 /// Size of an empty ping.

@@ -20,15 +20,15 @@ use tokio::{
 };
 
 /// A write above this size is large.
-const LARGE_WRITE_BYTES: usize = 128 << 10;
+pub(crate) const LARGE_WRITE_BYTES: usize = 128 << 10;
 /// Total size of the large writes that are proposed at once. A write that is even larger is proposed alone.
-const LARGE_WRITES_BYTES: usize = 1 << 20;
+pub(crate) const LARGE_WRITES_BYTES: usize = 1 << 20;
 /// Bulk work is throttled for this long after a small write was noticed.
 const SMALL_WRITE_MATTERS: Duration = Duration::from_secs(1);
 /// A pause is the duration of the last turn times the number of waiting requests. This caps that factor.
-const PAUSE_TURNS_MAX: u32 = 7;
+pub(crate) const PAUSE_TURNS_MAX: u32 = 7;
 /// The longest pause. A turn can take long for other reasons than its work, such as an election.
-const PAUSE_MAX: Duration = Duration::from_millis(250);
+pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(crate) struct Bulk {

@@ -15,7 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A single client can never use the last 1/N of a budget, where N is this number. This reserve is as large
 /// as the share of one connection.
-const CLIENT_RESERVE: usize = 4;
+pub(crate) const CLIENT_RESERVE: usize = 4;
 /// Passwords that may wait to be hashed in the whole process; logins above this number are rejected.
 pub(crate) const PASSWORDS_WAITING_MAX: usize = 4_096;
 

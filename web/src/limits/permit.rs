@@ -158,7 +158,7 @@ impl<T> WithPermit<T> {
 }
 
 /// Open RPCs of each connection that need no permit, because the number of connections is limited.
-const UNCOUNTED_STREAMS: usize = 16;
+pub(crate) const UNCOUNTED_STREAMS: usize = 16;
 
 /// Permit for an open RPC.
 #[derive(Debug)]

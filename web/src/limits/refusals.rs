@@ -20,7 +20,7 @@ use std::{
 use tonic::Status;
 
 /// Pairs of a client and a limit that are counted. A new pair replaces the one with the oldest refusal.
-const REFUSED_CLIENTS_MAX: usize = 256;
+pub(crate) const REFUSED_CLIENTS_MAX: usize = 256;
 
 /// Clones count together.
 #[derive(Clone, Debug)]
@@ -162,8 +162,8 @@ fn limit_of_request(error: &RequestError) -> Option<Limit> {
         | RequestError::NotEnoughStarted
         | RequestError::Unhealthy
         | RequestError::Stopped
-        | RequestError::TimedOut
-        | RequestError::OutcomeUnknown
+        | RequestError::TimedOut { .. }
+        | RequestError::OutcomeUnknown { .. }
         | RequestError::StorageFailed
         | RequestError::Diverged
         | RequestError::Auth(_) => return None,

@@ -237,7 +237,8 @@ const BARE_COUNTERS: [&str; 8] = [
 
 /// Converts OpenMetrics into the older text format, in which the description of a counter has the name of its
 /// samples.
-fn prometheus_text(open: &str) -> String {
+#[must_use]
+pub fn prometheus_text(open: &str) -> String {
     let mut text = String::with_capacity(open.len());
     let (mut help, mut bare) = (None, None);
     for line in open.lines() {

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use std::{path::Path, time::Duration};
 
 /// Each endpoint with a valid request, and whether only root may use it.
-const ENDPOINTS: [(&str, &str, bool); 12] = [
+const ENDPOINTS: [(&str, &str, bool); quorate_web::CONSOLE_ENDPOINTS] = [
     ("session", "", false),
     ("cluster", "", false),
     ("timeline", "", false),
@@ -105,8 +105,6 @@ async fn every_file_of_the_page_is_served_and_can_be_cached() {
 async fn every_endpoint_is_documented_and_checks_its_caller() {
     let secured = Secured::new(Duration::from_secs(300)).await;
     let documented = include_str!("../../../docs/reference/console-api.md");
-    let routes = include_str!("../../src/console.rs").matches(".service(endpoint(").count();
-    assert_eq!(routes, ENDPOINTS.len(), "add the new endpoint to this test");
     for (endpoint, body, is_for_root) in ENDPOINTS {
         assert!(documented.contains(&format!("`{endpoint}`")), "{endpoint} is not documented");
         let mut statuses = Vec::new();

@@ -10,7 +10,6 @@ use crate::{
 };
 use quorate_core::{
     backup::{Base, Destination},
-    command::RequestError,
     entry::Configuration,
     machine::{Machine, MachineLimits, MachineSettings},
     types::{ClusterId, Incarnation, LogId, LogIndex, MemberId, Revision, Term},
@@ -142,6 +141,7 @@ fn try_restore(
     let log = LogToContinue { identity, entries: Vec::new() };
     let restored = source.import(&directory, log, &to, &|_| {})?;
     let (_store, reader) = import::open_state(&directory)?;
+    #[expect(clippy::disallowed_methods, reason = "a trial restore starts no member")]
     let settings =
         MachineSettings { member: MEMBER, incarnation: Incarnation(1), limits: MachineLimits::default() };
     let machine = Machine::open(settings, reader).map_err(|error| error.to_string())?;
@@ -155,7 +155,7 @@ fn try_restore(
             view.compact_revision()
         ));
     }
-    let read = |error: RequestError| format!("cannot read the restored state ({error:?})");
+    let read = |error| format!("cannot read the restored state ({error:?})");
     // The cluster may be etcd or Quorate, which compute different hashes, so both are accepted.
     if view.hash_of_etcd(compacted, restored.keys.placeholder).map_err(read)? == expected.hash
         || view.hash_of_quorate(compacted).map_err(read)? == expected.hash

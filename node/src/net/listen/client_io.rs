@@ -28,7 +28,7 @@ const READ_BYTES: usize = 32 << 10;
 /// Time for a client to read the GOAWAY frame. Closing a socket with unread bytes would discard the frame.
 const GOAWAY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for the headers of an HTTP/2 request, from their first byte.
-const HEADERS_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const HEADERS_TIMEOUT: Duration = Duration::from_secs(10);
 const HEADERS_TIMED_OUT: &str = "the client did not finish the headers of a request in time";
 /// The beginning of the response that reports a header timeout over HTTP/1.1. No other response has this
 /// status.

@@ -15,7 +15,7 @@ use tonic::body::Body;
 
 /// Maximum size of the headers of an HTTP/2 request. Above this, the connection is closed. Headers above
 /// [`quorate_web::METADATA_BYTES`] are rejected, and the connection stays open.
-pub(super) const HTTP2_HEADER_BYTES: u32 = 1 << 20;
+pub(crate) const HTTP2_HEADER_BYTES: u32 = 1 << 20;
 const HTTP2_STREAM_WINDOW: u32 = 1 << 20;
 const HTTP2_CONNECTION_WINDOW: u32 = 8 << 20;
 

@@ -9,9 +9,9 @@ use std::{
 };
 
 /// Pings that may come too early in succession.
-const STRIKES_MAX: u8 = 2;
+pub(crate) const STRIKES_MAX: u8 = 2;
 /// Minimum interval between pings on a connection without an open stream.
-const IDLE_INTERVAL: Duration = Duration::from_hours(2);
+pub(crate) const IDLE_INTERVAL: Duration = Duration::from_hours(2);
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;

@@ -12,7 +12,7 @@ use tokio_rustls::rustls::pki_types::{
 
 /// Maximum size of a file. A bundle of all public authorities has 250 KB, and a list of a million revoked
 /// certificates about 40 MB.
-pub(super) const FILE_BYTES_MAX: u64 = 64 << 20;
+pub(crate) const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// All formats of encrypted keys have this word in their first lines.
 const ENCRYPTED: &[u8] = b"ENCRYPTED";

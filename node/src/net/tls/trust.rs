@@ -202,7 +202,7 @@ pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
 
 /// Characters of each field of an untrusted certificate that are logged. Real names and serial numbers are
 /// much shorter.
-pub(super) const DESCRIBED_CHARS_MAX: usize = 200;
+pub(crate) const DESCRIBED_CHARS_MAX: usize = 200;
 
 /// A description for logs and errors.
 pub(super) fn describe(certificate: &CertificateDer<'_>) -> String {

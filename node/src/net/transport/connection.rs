@@ -41,9 +41,9 @@ use tokio::{
 
 /// Time from connecting to the reply to the hello. If twice [`super::PeerSettings::silence`] is shorter, that
 /// applies.
-pub(super) const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum size of a hello or its reply.
-pub(super) const HELLO_BYTES: usize = 4 << 10;
+pub(crate) const HELLO_BYTES: usize = 4 << 10;
 /// Maximum size of a list of members or of an answer to the console, which no real cluster reaches.
 const REPLY_BYTES: usize = 1 << 20;
 /// Time to answer a request for the members. A quorum may have to be asked, and a leader to be elected before
@@ -62,11 +62,11 @@ const WRITE_BYTES: usize = 1 << 20;
 /// arrives, sent data is not acknowledged, or no more data can be sent. The peer is dialled again from then
 /// on. So a new connection is ready when the network recovers, while TCP would retransmit on the old
 /// connection only after minutes.
-pub(super) const SILENCES_MAX: u32 = 5;
+pub(crate) const SILENCES_MAX: u32 = 5;
 /// The response to a ping. Nothing else is sent in this direction after the hello.
 const PONG: u8 = b'!';
 /// Unanswered pings after which a connection is closed.
-const PINGS_MAX: usize = 4_096;
+pub(crate) const PINGS_MAX: usize = 4_096;
 /// The first bytes of an HTTP response, read as the length of a frame.
 const HTTP: usize = u32::from_le_bytes(*b"HTTP") as usize;
 /// Pause after a failure to accept a connection, for example without a free file descriptor.

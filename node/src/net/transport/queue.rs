@@ -9,9 +9,9 @@ use std::{
 use tokio::sync::Notify;
 
 /// Maximum number of messages in a queue.
-pub(super) const QUEUE_MESSAGES: usize = 16_384;
+pub(crate) const QUEUE_MESSAGES: usize = 16_384;
 /// Approximate maximum size of a queue. It is above the flow-control window of the consensus actor.
-pub(super) const QUEUE_BYTES: usize = 64 << 20;
+pub(crate) const QUEUE_BYTES: usize = 64 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Queue {

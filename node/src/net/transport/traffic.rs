@@ -55,7 +55,7 @@ impl Appends {
 
 /// Records the responses of one peer to pings.
 #[derive(Debug)]
-pub(super) struct Pings {
+pub struct Pings {
     member: MemberId,
     histogram: Histogram,
     by_peer: Arc<Mutex<BTreeMap<MemberId, RoundTrips>>>,
@@ -147,29 +147,34 @@ impl Traffic {
         self.by_peer.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub(super) fn pings_to(&self, member: MemberId) -> Pings {
+    /// Records the round trips to a peer.
+    pub fn pings_to(&self, member: MemberId) -> Pings {
         let histogram = self.round_trips.get_or_create_owned(&[("To", member.to_string())]);
         Pings { member, histogram, by_peer: Arc::clone(&self.by_peer) }
     }
 
-    pub(super) fn sent_to(&self, member: MemberId) -> Counter {
+    /// Counts the bytes to a peer.
+    pub fn sent_to(&self, member: MemberId) -> Counter {
         self.sent_bytes.get_or_create_owned(&[("To", member.to_string())])
     }
 
-    pub(super) fn received_from(&self, member: MemberId) -> Counter {
+    /// Counts the bytes from a peer.
+    pub fn received_from(&self, member: MemberId) -> Counter {
         self.received_bytes.get_or_create_owned(&[("From", member.to_string())])
     }
 
-    pub(super) fn send_failed(&self, to: MemberId) {
+    /// Counts a connection to a peer that failed or was lost.
+    pub fn send_failed(&self, to: MemberId) {
         self.send_failures.get_or_create_owned(&[("To", to.to_string())]).inc();
     }
 
-    pub(super) fn receive_failed(&self, from: MemberId) {
+    /// Counts a connection of a peer that ended with a protocol error.
+    pub fn receive_failed(&self, from: MemberId) {
         self.receive_failures.get_or_create_owned(&[("From", from.to_string())]).inc();
     }
 
     /// Counts a peer as connected until the returned value is dropped.
-    pub(super) fn connected(&self, local: MemberId, remote: MemberId) -> Connected {
+    pub fn connected(&self, local: MemberId, remote: MemberId) -> Connected {
         let pair = [("Local", local.to_string()), ("Remote", remote.to_string())];
         let (active, disconnected) = (
             self.active_peers.get_or_create_owned(&pair),
@@ -180,8 +185,9 @@ impl Traffic {
     }
 }
 
+/// Counts a peer as connected while it exists.
 #[derive(Debug)]
-pub(super) struct Connected {
+pub struct Connected {
     active: Gauge,
     disconnected: Counter,
 }

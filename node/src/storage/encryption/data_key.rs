@@ -25,7 +25,7 @@ const NUMBER_BYTES: usize = 4;
 /// Difference between the lengths of the ciphertext and the text.
 pub const OVERHEAD_BYTES: usize = MAX_TAG_LEN + NUMBER_BYTES + SALT_BYTES;
 /// Maximum number of cached keys of earlier processes. Above this, the cache is cleared.
-const OPENING_MAX: usize = 256;
+pub(crate) const OPENING_MAX: usize = 256;
 
 type Salt = [u8; SALT_BYTES];
 

@@ -7,7 +7,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use std::{fmt, fs::File, io::Read, path::Path};
 
 /// Maximum size of the file.
-const FILE_BYTES_MAX: u64 = 64 << 10;
+pub(crate) const FILE_BYTES_MAX: u64 = 64 << 10;
 /// Limited, because the name is stored with the encrypted data key.
 const NAME_BYTES_MAX: usize = 256;
 

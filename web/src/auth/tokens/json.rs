@@ -18,7 +18,7 @@ use std::{
 };
 
 /// Number of valid tokens that are remembered. At this number all are forgotten.
-const REMEMBERED_MAX: usize = 16_384;
+pub(crate) const REMEMBERED_MAX: usize = 16_384;
 
 /// The claims that count; others are ignored.
 #[derive(Deserialize, Debug)]

@@ -18,7 +18,7 @@ use std::{
 
 /// Number of tokens whose latest use is remembered. At this number all uses are forgotten, and tokens older
 /// than the TTL expire.
-const REMEMBERED_MAX: usize = 65_536;
+pub(crate) const REMEMBERED_MAX: usize = 65_536;
 /// Size of the signature: HMAC with SHA-256.
 const TAG_BYTES: usize = 32;
 /// Size of user id, auth revision, member id and milliseconds since 1970.

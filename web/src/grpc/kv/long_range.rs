@@ -28,7 +28,7 @@ pub(crate) const LONG_RANGE_BYTES: u64 = 16 << 20;
 const SLICE_BYTES: usize = 512 << 10;
 /// A slow reader keeps the initial state alive for this long. Later chunks are read from newer states, as
 /// long as the revision is not compacted.
-const STATE_KEPT: Duration = Duration::from_secs(60);
+pub(crate) const STATE_KEPT: Duration = Duration::from_secs(60);
 
 /// The unread rest of a response.
 struct LongRange<B: Backend> {

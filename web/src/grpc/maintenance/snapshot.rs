@@ -24,7 +24,7 @@ use tokio::sync::watch;
 use tonic::Status;
 
 /// Bytes of the file that are read from the state store at once.
-const PIECE_BYTES: usize = 256 << 10;
+pub(crate) const PIECE_BYTES: usize = 256 << 10;
 /// Bytes of the file in one message, as in etcd.
 const BLOB_BYTES: usize = 32 << 10;
 

@@ -73,11 +73,9 @@ where
                 let call = Call { span: span.operation(&message), ..call };
                 let response = serve(service, message, call).await.map_err(|error| match error {
                     // The request timed out at the client's own deadline.
-                    ApiError::Request(RequestError::TimedOut | RequestError::OutcomeUnknown)
-                        if deadline.is_some_and(|at| at <= Instant::now()) =>
-                    {
-                        ApiError::DeadlineExceeded
-                    }
+                    ApiError::Request(
+                        RequestError::TimedOut { .. } | RequestError::OutcomeUnknown { .. },
+                    ) if deadline.is_some_and(|at| at <= Instant::now()) => ApiError::DeadlineExceeded,
                     other => other,
                 });
                 audit_entry.finish(&response);

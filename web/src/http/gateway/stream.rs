@@ -28,7 +28,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 /// Requests of one stream that are parsed before the service takes them.
-const REQUESTS_AHEAD: usize = 16;
+pub(crate) const REQUESTS_AHEAD: usize = 16;
 
 /// Responses of a stream, which ends after the first error.
 pub(super) type Responses<A> = BoxStream<'static, Result<A, Status>>;

@@ -1,63 +1,14 @@
-//! Checks documents: their links must work, and the files, limits, metrics and tests that they name must
-//! exist.
+//! Checks documents: their links must work, and the files, errors and tests that they name must exist.
 
+use crate::{Text, assert_none, document, files, product, root};
 use quorate_core::{limit::Limit, mutant::Mutant};
-use std::{
-    collections::BTreeSet,
-    fs,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeSet, fs};
 
 /// Folders of the repository that documents name files in.
 const FOLDERS: [&str; 8] = [".cargo/", ".ci/", "core/", "docs/", "node/", "sim/", "tests/", "web/"];
 
 /// A README is read to its end only if it is short.
 const README_LINES_MAX: usize = 120;
-
-/// Prefixes of the names under which a member exports metrics.
-const METRICS: [&str; 5] = ["etcd_", "quorate_", "grpc_server_", "process_", "os_fd_"];
-
-fn root() -> PathBuf {
-    // Read at run time: a target directory may be shared by several checkouts.
-    let core = std::env::var_os("CARGO_MANIFEST_DIR").expect("run by cargo");
-    Path::new(&core).parent().expect("core is in the workspace").to_path_buf()
-}
-
-#[derive(Debug)]
-struct Text {
-    /// From the root of the repository.
-    path: String,
-    text: String,
-}
-
-/// All files of the repository with this ending.
-fn files(ending: &str) -> Vec<Text> {
-    let (root, mut files) = (root(), Vec::new());
-    let mut folders = vec![root.clone()];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).expect("a folder of the repository") {
-            let path = entry.expect("an entry of the folder").path();
-            let name = path.file_name().expect("a name").to_string_lossy().into_owned();
-            if path.is_dir() {
-                let is_ours =
-                    !name.starts_with('.') && !["target", "node_modules", "venv"].contains(&name.as_str());
-                folders.extend(is_ours.then_some(path));
-            } else if name.ends_with(ending) {
-                let text = fs::read_to_string(&path).expect("UTF-8 text");
-                files.push(Text {
-                    path: path.strip_prefix(&root).expect("below the root").to_string_lossy().into_owned(),
-                    text,
-                });
-            }
-        }
-    }
-    files.sort_by(|a, b| a.path.cmp(&b.path));
-    files
-}
-
-fn document(path: &str) -> String {
-    fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
-}
 
 /// Lines outside of code blocks.
 fn prose(text: &str) -> impl Iterator<Item = &str> {
@@ -86,10 +37,6 @@ fn anchor(heading: &str) -> String {
         .filter(|letter| letter.is_alphanumeric() || " -_".contains(*letter))
         .map(|letter| if letter == ' ' { '-' } else { letter })
         .collect()
-}
-
-fn assert_none(wrong: &[String], next_step: &str) {
-    assert!(wrong.is_empty(), "{next_step}:\n{}", wrong.join("\n"));
 }
 
 #[test]
@@ -174,28 +121,22 @@ fn readme_stays_short() {
     );
 }
 
-/// Checks the constants, fields and tests that the page names. Tests of suites are in quotation marks.
+/// The last column names tests: a function in backticks, or the text of a claim in quotation marks.
 #[test]
 fn limits_name_code_and_tests_that_exist() {
     let page = document("docs/reference/limits.md");
-    let code: String = files(".rs")
-        .into_iter()
-        .filter(|file| file.path != "core/tests/documents.rs")
-        .map(|file| file.text)
-        .collect();
-    let is_name = |text: &&str| {
-        text.contains(['_', ':'])
-            && text.chars().all(|letter| letter.is_alphanumeric() || "_:".contains(letter))
-    };
-    let names = spans(&page).filter(is_name).filter_map(|name| name.rsplit("::").next());
-    let claims = prose(&page)
-        .filter(|line| line.starts_with("| "))
-        .flat_map(|line| line.split('"').skip(1).step_by(2));
-    let missing = names.chain(claims).filter(|name| !is_metric(name) && !code.contains(name));
-    assert_none(
-        &missing.map(str::to_owned).collect::<Vec<_>>(),
-        "docs/reference/limits.md names what no longer exists",
-    );
+    let code: String = files(".rs").into_iter().map(|file| file.text).collect();
+    let words: BTreeSet<&str> =
+        code.split(|letter: char| !letter.is_alphanumeric() && letter != '_').collect();
+    let constants =
+        spans(&page).filter(|name| name.chars().all(|letter| letter.is_uppercase() || letter == '_'));
+    let mut wrong: Vec<String> = constants.filter(|name| !words.contains(name)).map(str::to_owned).collect();
+    for tests in prose(&page).filter_map(|row| Some(row.rsplit_once(" | ")?.1)) {
+        wrong.extend(spans(tests).filter(|name| !words.contains(name)).map(str::to_owned));
+        let claims = tests.split('"').skip(1).step_by(2);
+        wrong.extend(claims.filter(|claim| !code.contains(claim)).map(str::to_owned));
+    }
+    assert_none(&wrong, "docs/reference/limits.md names constants or tests that no longer exist");
 }
 
 /// The tables of real bugs name a mutant as `NAME` (SEEDS), and a test as `FILE FUNCTION`.
@@ -258,43 +199,14 @@ fn limits_that_count_rejections_are_documented() {
     }
 }
 
-/// Checks the values that the page gives as `NAME` (VALUE), where `NAME` is a constant or a field with a
-/// default.
-#[test]
-fn limits_have_the_values_of_the_code() {
-    let page = document("docs/reference/limits.md");
-    let sources = files(".rs");
-    let mut wrong = Vec::new();
-    for row in prose(&page) {
-        for (name, rest) in row.split('`').skip(1).step_by(2).zip(row.split('`').skip(2).step_by(2)) {
-            let Some((value, _)) = rest.strip_prefix(" (").and_then(|rest| rest.split_once(')')) else {
-                continue;
-            };
-            let defined = match name.split_once("::") {
-                // Shares of the memory budget have a test of their own.
-                Some(_) if value.contains(" of 2 GiB") => continue,
-                Some((_, field)) => defaults(&sources, field),
-                None if name.contains(|letter: char| letter.is_lowercase()) => continue,
-                None => constants(&sources, name),
-            };
-            if !defined.iter().any(|expression| is_value(expression, value)) {
-                wrong.push(format!("{name} is {defined:?}, not {value}"));
-            }
-        }
-    }
-    assert_none(&wrong, "correct the values in docs/reference/limits.md");
-}
-
 /// Operators search docs/guides/limits.md for the text of an error or of a log line. Each row begins with
-/// such a text. Each value on the page must also be in docs/reference/limits.md, which another test compares
-/// with the code.
+/// such a text. Each value on the page must also be in docs/reference/limits.md, which has the values of
+/// the code.
 #[test]
 fn errors_and_flags_in_the_guide_to_limits_exist() {
     let page = document("docs/guides/limits.md");
     let complete = document("docs/reference/limits.md");
-    let product = ["core/src/", "web/src/", "node/src/"];
-    let code = files(".rs").into_iter().filter(|file| product.iter().any(|part| file.path.starts_with(part)));
-    let code: String = code.map(|file| file.text).collect();
+    let code: String = product().map(|file| file.text).collect();
     let mut wrong = Vec::new();
     for row in prose(&page).filter(|line| line.starts_with("| ")) {
         let mut cells = row.split(" | ");
@@ -302,8 +214,9 @@ fn errors_and_flags_in_the_guide_to_limits_exist() {
         wrong.extend(spans(error).filter(|text| !code.contains(text)).map(str::to_owned));
         wrong.extend(values(limit).into_iter().filter(|value| !complete.contains(value.as_str())));
     }
-    let flags = spans(&page).filter_map(|span| span.strip_prefix("--"));
-    wrong.extend(flags.filter(|flag| !code.contains(&format!("\"{flag}\""))).map(str::to_owned));
+    let (flags, known) =
+        (spans(&page).filter(|span| span.starts_with("--")), document("docs/reference/flags.md"));
+    wrong.extend(flags.filter(|flag| !known.contains(&format!("| `{flag}` |"))).map(str::to_owned));
     assert_none(&wrong, "docs/guides/limits.md has texts, values or flags that no longer exist");
 }
 
@@ -312,97 +225,28 @@ fn values(text: &str) -> Vec<String> {
     let words: Vec<&str> =
         text.split_whitespace().map(|word| word.trim_end_matches([',', ';', '.'])).collect();
     let pairs = words.iter().zip(words.iter().skip(1).chain([&""]));
-    let sized = pairs.filter(|(value, _)| number(value).is_some()).filter_map(|(value, unit)| {
-        let has_unit = ["KiB", "MiB", "GiB", "s"].contains(unit);
-        (has_unit || value.contains(','))
-            .then(|| if has_unit { format!("{value} {unit}") } else { (*value).to_owned() })
-    });
+    let sized = pairs.filter(|(value, _)| value.replace(',', "").parse::<u64>().is_ok()).filter_map(
+        |(value, unit)| {
+            let has_unit = ["KiB", "MiB", "GiB", "s"].contains(unit);
+            (has_unit || value.contains(','))
+                .then(|| if has_unit { format!("{value} {unit}") } else { (*value).to_owned() })
+        },
+    );
     sized.collect()
 }
 
-/// The values of all constants with this name.
-fn constants<'a>(sources: &'a [Text], name: &str) -> Vec<&'a str> {
-    let definition = format!("const {name}: ");
-    let found = sources.iter().flat_map(|file| file.text.split(definition.as_str()).skip(1));
-    found.filter_map(|rest| rest.split(';').next()?.split_once(" = ")).map(|(_, value)| value).collect()
-}
-
-/// All durations and numbers that a field with this name is set to.
-fn defaults<'a>(sources: &'a [Text], field: &str) -> Vec<&'a str> {
-    let definition = format!(" {field}: ");
-    let found = sources.iter().flat_map(|file| file.text.split(definition.as_str()).skip(1));
-    let found = found.filter_map(|rest| rest.split([',', '\n', '}']).next()).map(str::trim);
-    let argument = |value: &&str| {
-        value.split_once('(').map_or(*value, |(_, argument)| argument.trim_end_matches(')')).to_owned()
-    };
-    found.filter(|value| number(&argument(value)).is_some()).collect()
-}
-
-/// Whether a constant's expression has the value in `text`. Expressions with other constants are not checked.
-fn is_value(expression: &str, text: &str) -> bool {
-    let argument = |kind: &str| {
-        expression.strip_prefix("Duration::from_")?.strip_prefix(kind)?.strip_suffix(')').and_then(number)
-    };
-    if let Some(seconds) = argument("secs(") {
-        let hours = text.strip_suffix(" h").and_then(number).map(|hours| hours * 3_600);
-        return hours.or_else(|| text.strip_suffix(" s").and_then(number)) == Some(seconds);
-    }
-    if let Some(milliseconds) = argument("millis(") {
-        return text == format!("{milliseconds} ms");
-    }
-    let Some(value) = number(expression) else { return true };
-    let units = [(" KiB", 10), (" MiB", 20), (" GiB", 30)];
-    let sized = units.iter().any(|(unit, bits)| {
-        text.strip_suffix(unit).and_then(number).is_some_and(|size| size << bits == value)
-    });
-    let power = text.strip_prefix("2^").and_then(number).is_some_and(|bits| 1 << bits == value);
-    sized || power || number(text.trim_end_matches(" s")) == Some(value)
-}
-
-/// `1_000`, `1,000` or `4 << 10`.
-fn number(text: &str) -> Option<u64> {
-    let plain = |text: &str| text.replace(['_', ','], "").parse::<u64>().ok();
-    match text.split_once(" << ") {
-        Some((value, bits)) => Some(plain(value)? << plain(bits)?),
-        None => plain(text),
-    }
-}
-
-fn is_metric(name: &str) -> bool {
-    METRICS.iter().any(|prefix| name.starts_with(prefix))
-        && name.chars().all(|letter| letter.is_ascii_lowercase() || letter == '_')
-}
-
+/// The page is generated from a running member, which hides a metric with labels until its first event.
 #[test]
-fn metrics_are_documented_and_documented_metrics_exist() {
+fn metrics_page_omits_no_metric_without_events() {
     let page = document("docs/reference/metrics.md");
-    let (exported, others) = page.split_once("## Metrics that only etcd has").expect("the section exists");
-    let documented: BTreeSet<&str> = spans(exported).filter(|name| is_metric(name)).collect();
-    let code = files(".rs")
-        .into_iter()
-        .filter(|file| file.path.starts_with("web/src/") || file.path.starts_with("node/src/"));
-    let code: String = code.map(|file| file.text).collect();
-    // A name in the code lacks the suffixes for units and counters.
-    let registered: BTreeSet<&str> = code.split('"').filter(|text| is_metric(text)).collect();
-    let is_same = |documented: &str, registered: &str| {
-        documented
-            .strip_prefix(registered)
-            .is_some_and(|suffix| ["", "_total", "_bytes", "_bytes_total"].contains(&suffix))
-    };
-    let missing = registered.iter().filter(|name| !documented.iter().any(|known| is_same(known, name)));
+    let code: String = product().map(|file| file.text).collect();
+    let names = code.split('"').filter(|text| text.starts_with("etcd_") || text.starts_with("quorate_"));
+    let names = names.filter(|text| text.chars().all(|letter| letter.is_ascii_lowercase() || letter == '_'));
+    let suffixes = ["", "_total", "_bytes", "_bytes_total"];
+    let missing =
+        names.filter(|name| !suffixes.iter().any(|end| page.contains(&format!("| `{name}{end}` |"))));
     assert_none(
-        &missing.map(|name| (*name).to_owned()).collect::<Vec<_>>(),
-        "add these metrics to docs/reference/metrics.md",
-    );
-    let unknown = documented.iter().filter(|name| !registered.iter().any(|known| is_same(name, known)));
-    assert_none(
-        &unknown.map(|name| (*name).to_owned()).collect::<Vec<_>>(),
-        "no member exports these metrics of docs/reference/metrics.md",
-    );
-    let also = spans(others).filter(|name| !documented.contains(name));
-    let also = also.filter(|name| registered.iter().any(|known| is_same(name, known)));
-    assert_none(
-        &also.map(str::to_owned).collect::<Vec<_>>(),
-        "members export these metrics: document their meaning in docs/reference/metrics.md",
+        &missing.map(str::to_owned).collect::<Vec<_>>(),
+        "cause an event of these metrics in node/tests/member/metrics_page.rs, and update the page",
     );
 }

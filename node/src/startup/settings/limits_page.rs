@@ -1,0 +1,153 @@
+//! Generates the values in docs/reference/limits.md from the compiled constants, and from the settings of a
+//! member with default flags. The page is its own template: a name in backticks is followed by its value in
+//! brackets.
+
+use super::*;
+use crate::{
+    limits::memory::{MemoryBudget, PEER_INBOX, SHARES},
+    startup::recover::machine_limits,
+};
+use quorate_core::types::{ClusterId, MemberId};
+use std::{collections::BTreeSet, fmt::Debug, fs};
+
+const CONSTANTS: &[(&str, &dyn Debug)] = quorate_core::named_constants! {
+    crate::actors => INBOX_INPUTS;
+    crate::actors::watch => HUB_REQUESTS;
+    crate::config => MAX_REQUEST_BYTES_CEILING;
+    crate::limits::descriptors => UNIDENTIFIED_PEERS_MAX UNIDENTIFIED_PEERS_MIN;
+    crate::limits::memory => BUDGET_LEAST_BYTES DEFAULT_MOST_BYTES;
+    crate::net::listen => FIRST_BYTES_TIMEOUT WORKER_CONNECTIONS;
+    crate::net::listen::client_io => HEADERS_TIMEOUT;
+    crate::net::listen::grpc_server => HTTP2_HEADER_BYTES;
+    crate::net::listen::ping_limit => IDLE_INTERVAL STRIKES_MAX;
+    crate::net::tls => HANDSHAKES_MAX HANDSHAKE_TIMEOUT;
+    crate::net::tls::files => FILE_BYTES_MAX;
+    crate::net::tls::trust => DESCRIBED_CHARS_MAX;
+    crate::net::transport::connection => ANSWER_TIMEOUT HELLO_BYTES HELLO_TIMEOUT PINGS_MAX SILENCES_MAX;
+    crate::net::transport::frame => FRAME_BYTES LARGE_FRAME_BYTES RECEIVE_BYTES;
+    crate::net::transport::queue => QUEUE_BYTES QUEUE_MESSAGES;
+    crate::storage::encryption::data_key => OPENING_MAX;
+    crate::storage::encryption::master_keys => FILE_BYTES_MAX;
+    crate::storage::wal => KEPT_LOG_ALARM_BYTES QUEUED_WRITES;
+    crate::telemetry::spans => QUEUED_MAX;
+    crate::telemetry::throttle => REFUSALS_BURST REFUSALS_INTERVAL;
+};
+
+/// Lists fields with their values: `Type in settings => field field;`.
+macro_rules! fields {
+    ($($type:ident in $settings:expr => $($field:ident)+;)+) => {
+        [$($((concat!(stringify!($type), "::", stringify!($field)), &$settings.$field as &dyn Debug),)+)+]
+    };
+}
+
+/// The path and the value of every limit of a member with this memory budget.
+fn limits(budget_bytes: u64) -> Vec<(&'static str, String)> {
+    let config = Config::read([format!("--memory-budget-bytes={budget_bytes}").into()], []).unwrap();
+    let identity = Identity { cluster: ClusterId(1), member: MemberId(1) };
+    let server = server_context(&config, Registry::default(), None, Observations::default(), 0);
+    let raft = consensus(&config, &identity, Incarnation(1), [0; 32]);
+    let (member, halves) = (member(&config, &identity, Incarnation(1)), halves(&config));
+    let (hub, machine) = (hub_limits(&config, 1), machine_limits(config.memory));
+    let fields = fields! {
+        AgreementLimits in halves.agreement => scrub_pause scrub_versions;
+        HubLimits in hub => catch_up_revisions fragment_bytes hub_bytes hub_watches slice_bytes slice_events
+            stream_bytes stream_watches;
+        LeaseLimits in halves.leases => calls checkpoint_leases loaded_at_once pending_expiries;
+        Limits in raft.limits => absent_after append_bytes forward_window inflight_appends inflight_bytes
+            kept_bytes kept_bytes_max pending_proposals pending_reads tail_bytes unapplied_bytes
+            unapplied_entries;
+        MachineLimits in machine => slice_rows unpersisted_bytes;
+        Member in member => proposals_bytes;
+        MemberLimits in halves.limits => waiting_requests;
+        Options in server.options() => receive_timeout received_bytes response_bytes response_timeout
+            sorting_bytes streams;
+        PaceLimits in halves.pace => idle_after;
+        SnapshotLimits in halves.snapshot => chunk_bytes idle stall window_bytes;
+    };
+    let all = [quorate_core::limit::CONSTANTS, quorate_web::LIMIT_CONSTANTS, CONSTANTS, &fields].concat();
+    let sizes =
+        [("--max-request-bytes", config.max_request_bytes), ("PEER_INBOX", config.memory.of(PEER_INBOX))];
+    let sizes = sizes.map(|(name, bytes)| (name, size(bytes as u64)));
+    all.into_iter().map(|(path, value)| (path, with_unit(path, &format!("{value:?}")))).chain(sizes).collect()
+}
+
+/// Only a duration has its unit in `value`. The unit of a number follows from its name.
+fn with_unit(path: &str, value: &str) -> String {
+    let (digits, unit) = value.split_at(value.find(char::is_alphabetic).unwrap_or(value.len()));
+    match (digits.parse::<u64>().expect(path), unit) {
+        (seconds, "s") if seconds.is_multiple_of(3_600) => format!("{} h", seconds / 3_600),
+        (bytes, "") if path.to_lowercase().contains("bytes") => size(bytes),
+        (seconds, "") if path.ends_with("_S") => format!("{} s", count(seconds)),
+        (number, "") => count(number),
+        _ => format!("{digits} {unit}"),
+    }
+}
+
+fn size(bytes: u64) -> String {
+    let mut units = [(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")].into_iter();
+    match units.find(|(unit, _)| bytes >= *unit && bytes.is_multiple_of(unit / 2)) {
+        Some((unit, name)) => format!("{} {name}", bytes as f64 / unit as f64),
+        None => format!("{} bytes", count(bytes)),
+    }
+}
+
+fn count(number: u64) -> String {
+    match number {
+        ..1_000 => number.to_string(),
+        _ if number > u32::MAX.into() && number.is_power_of_two() => format!("2^{}", number.ilog2()),
+        _ => format!("{},{:03}", count(number / 1_000), number % 1_000),
+    }
+}
+
+/// Replaces each value. A name on the page must be the end of exactly one path, which rules out namesakes.
+fn with_values(page: &str) -> String {
+    let budget = MemoryBudget::default().bytes;
+    let (limits, with_more_memory) = (limits(budget), limits(2 * budget));
+    let mut unused: BTreeSet<&str> = limits.iter().map(|(path, _)| *path).collect();
+    let mut parts = page.split("` (");
+    let mut text = parts.next().expect("a first part").to_owned();
+    for part in parts {
+        let name = text.rsplit('`').next().expect("a last part");
+        let is_named = |(path, _): &&(&str, String)| *path == name || path.ends_with(&format!("::{name}"));
+        let found: Vec<_> = limits.iter().filter(is_named).collect();
+        let [limit @ (path, value)] = found[..] else {
+            panic!(
+                "{name} matches {found:?}: list this limit with its path, or put its module before its name"
+            );
+        };
+        unused.remove(path);
+        let of =
+            if with_more_memory.contains(limit) { String::new() } else { format!(" of {}", size(budget)) };
+        text += &format!("` ({value}{of}){}", part.split_once(')').expect("a closing bracket").1);
+    }
+    assert!(unused.is_empty(), "add these limits to docs/reference/limits.md: {unused:?}");
+    text
+}
+
+/// Replaces the rows of the table of the memory budget.
+fn with_shares(page: &str) -> String {
+    const HEAD: &str = "| share | 256ths |";
+    let (before, table) = page.split_once(HEAD).expect("the table of shares");
+    let budget = MemoryBudget::default();
+    let mut text = format!("{before}{HEAD} of {} | for |\n|---|---|---|---|\n", size(budget.bytes));
+    for (path, share) in SHARES {
+        let (name, bytes) = (path.rsplit("::").next().expect("a name"), size(budget.of(**share) as u64));
+        text += &format!("| `{name}` | {} | {bytes} | {} |\n", share.parts, share.what);
+    }
+    text + "\n" + table.split_once("\n\n").expect("the end of the table").1
+}
+
+#[test]
+fn limits_page_has_the_values_of_the_code() {
+    let path = std::env::var("CARGO_MANIFEST_DIR").expect("run by cargo") + "/../docs/reference/limits.md";
+    let page = fs::read_to_string(&path).unwrap();
+    let expected = with_shares(&with_values(&page));
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        return fs::write(&path, expected).unwrap();
+    }
+    let changed: Vec<&str> = expected.lines().filter(|line| !page.contains(line)).collect();
+    assert!(
+        page == expected,
+        "docs/reference/limits.md is out of date: UPDATE_DOCS=1 cargo test --workspace page\n{changed:#?}"
+    );
+}

@@ -1,0 +1,59 @@
+//! Tests of the process of one member.
+
+mod file_size_limit;
+mod metrics_page;
+mod thread_names;
+
+use std::{
+    io::{BufRead, BufReader},
+    net::TcpListener,
+    path::Path,
+    process::{Child, Command, Stdio},
+};
+
+const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
+
+/// Adds the flags of a member with free ports and its data below `folder`. Returns its address for clients.
+fn add_flags(command: &mut Command, folder: &Path) -> String {
+    let free = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let [address, peer] = free.map(|listener| listener.local_addr().unwrap().to_string());
+    let (client, peer) = (format!("http://{address}"), format!("http://{peer}"));
+    command
+        .args(["--data-dir", folder.join("data").to_str().unwrap()])
+        .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
+        .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
+        .args(["--initial-cluster", &format!("default={peer}"), "--log-outputs", "stderr"])
+        .env_clear();
+    address
+}
+
+/// A running member, which is killed when it is dropped.
+struct Member {
+    process: Child,
+    address: String,
+}
+
+impl Member {
+    /// Returns when the member serves clients.
+    fn start(folder: &Path, flags: &[&str]) -> Self {
+        let mut command = Command::new(QUORATE);
+        let address = add_flags(&mut command, folder);
+        let process = command.args(flags).current_dir(folder).stderr(Stdio::piped()).spawn().unwrap();
+        let mut member = Self { process, address };
+        let mut lines = BufReader::new(member.process.stderr.take().unwrap()).lines().map_while(Result::ok);
+        let mut log = String::new();
+        while !log.contains("ready to serve client requests") {
+            log += &lines.next().unwrap_or_else(|| panic!("the member has exited: {log}"));
+        }
+        // A full pipe would block the member.
+        std::thread::spawn(move || lines.count());
+        member
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
