@@ -39,6 +39,10 @@ fn anchor(heading: &str) -> String {
         .collect()
 }
 
+fn defines(path: &str, function: &str) -> bool {
+    ['(', '<'].iter().any(|next| document(path).contains(&format!("fn {function}{next}")))
+}
+
 #[test]
 fn links_between_documents_lead_somewhere() {
     let mut wrong = Vec::new();
@@ -60,7 +64,7 @@ fn links_between_documents_lead_somewhere() {
             }
         }
     }
-    assert_none(&wrong, "correct these links");
+    assert_none(wrong, "correct these links");
 }
 
 #[test]
@@ -72,7 +76,7 @@ fn files_that_documents_name_exist() {
         let missing = named.filter(|name| !root().join(name).exists());
         wrong.extend(missing.map(|name| format!("{path}: {name}")));
     }
-    assert_none(&wrong, "these files have moved: correct the documents");
+    assert_none(wrong, "these files have moved: correct the documents");
 }
 
 /// A row of the table has a file, then functions in it.
@@ -83,13 +87,10 @@ fn write_path_names_functions_that_exist() {
     for row in prose(&page).filter(|line| line.starts_with("| ")) {
         let mut named = row.split('`').skip(1).step_by(2);
         let Some(path) = named.next().filter(|path| path.ends_with(".rs")) else { continue };
-        let code = document(path);
-        let missing = named.filter(|function| {
-            !code.contains(&format!("fn {function}(")) && !code.contains(&format!("fn {function}<"))
-        });
+        let missing = named.filter(|function| !defines(path, function));
         wrong.extend(missing.map(|function| format!("{path}: {function}")));
     }
-    assert_none(&wrong, "docs/design/write-path.md names functions that no longer exist");
+    assert_none(wrong, "docs/design/write-path.md names functions that no longer exist");
 }
 
 #[test]
@@ -100,7 +101,7 @@ fn documents_that_code_names_exist() {
         let named = words.filter(|word| word.starts_with("docs/") && word.ends_with(".md"));
         wrong.extend(named.filter(|word| !root().join(word).exists()).map(|word| format!("{path}: {word}")));
     }
-    assert_none(&wrong, "these documents have moved: correct the comments");
+    assert_none(wrong, "these documents have moved: correct the comments");
 }
 
 #[test]
@@ -108,8 +109,10 @@ fn design_maps_every_document() {
     let map = document("DESIGN.md");
     let mapped: BTreeSet<&str> = links(&map).collect();
     let unmapped = files(".md").into_iter().map(|file| file.path).filter(|path| path.starts_with("docs/"));
-    let unmapped: Vec<String> = unmapped.filter(|path| !mapped.contains(path.as_str())).collect();
-    assert_none(&unmapped, "add these documents to the map in DESIGN.md");
+    assert_none(
+        unmapped.filter(|path| !mapped.contains(path.as_str())),
+        "add these documents to the map in DESIGN.md",
+    );
 }
 
 #[test]
@@ -130,13 +133,13 @@ fn limits_name_code_and_tests_that_exist() {
         code.split(|letter: char| !letter.is_alphanumeric() && letter != '_').collect();
     let constants =
         spans(&page).filter(|name| name.chars().all(|letter| letter.is_uppercase() || letter == '_'));
-    let mut wrong: Vec<String> = constants.filter(|name| !words.contains(name)).map(str::to_owned).collect();
+    let mut wrong: Vec<&str> = constants.filter(|name| !words.contains(name)).collect();
     for tests in prose(&page).filter_map(|row| Some(row.rsplit_once(" | ")?.1)) {
-        wrong.extend(spans(tests).filter(|name| !words.contains(name)).map(str::to_owned));
+        wrong.extend(spans(tests).filter(|name| !words.contains(name)));
         let claims = tests.split('"').skip(1).step_by(2);
-        wrong.extend(claims.filter(|claim| !code.contains(claim)).map(str::to_owned));
+        wrong.extend(claims.filter(|claim| !code.contains(claim)));
     }
-    assert_none(&wrong, "docs/reference/limits.md names constants or tests that no longer exist");
+    assert_none(wrong, "docs/reference/limits.md names constants or tests that no longer exist");
 }
 
 /// The tables of real bugs name a mutant as `NAME` (SEEDS), and a test as `FILE FUNCTION`.
@@ -148,8 +151,7 @@ fn mutants_page_names_existing_mutants_and_tests() {
     for at in 1..parts.len() {
         let name = parts[at - 1].clone();
         if let Some((file, test)) = name.split_once(".rs ").filter(|(file, _)| !file.contains(' ')) {
-            let exists = document(&format!("{file}.rs")).contains(&format!("fn {test}("));
-            wrong.extend((!exists).then_some(name));
+            wrong.extend((!defines(&format!("{file}.rs"), test)).then_some(name));
         } else if name.starts_with(char::is_uppercase)
             && let Some((_, rest)) = parts[at].strip_prefix(" (").and_then(|rest| rest.split_once(')'))
         {
@@ -161,7 +163,7 @@ fn mutants_page_names_existing_mutants_and_tests() {
             }
         }
     }
-    assert_none(&wrong, "docs/testing/mutants.md names mutants or tests that no longer exist");
+    assert_none(wrong, "docs/testing/mutants.md names mutants or tests that no longer exist");
     let current = parts.join("`");
     if std::env::var_os("UPDATE_DOCS").is_some() {
         return fs::write(root().join(path), current).expect("the page can be written");
@@ -182,10 +184,7 @@ fn every_alert_has_a_section_in_the_guide() {
             .is_some_and(|(_, link)| link.lines().next().is_some_and(|section| sections.contains(section)))
     };
     let missing = rules.iter().filter(|rule| !has_section(rule)).filter_map(|rule| rule.lines().next());
-    assert_none(
-        &missing.map(str::to_owned).collect::<Vec<_>>(),
-        "describe these alerts in docs/guides/alerts.md",
-    );
+    assert_none(missing, "describe these alerts in docs/guides/alerts.md");
 }
 
 /// Operators look up the label of `quorate_requests_refused_total` on these pages.
@@ -195,7 +194,7 @@ fn limits_that_count_rejections_are_documented() {
         let page = document(path);
         let documented: BTreeSet<&str> = spans(&page).collect();
         let missing = Limit::ALL.iter().map(|limit| limit.name()).filter(|name| !documented.contains(name));
-        assert_none(&missing.map(str::to_owned).collect::<Vec<_>>(), &format!("add these limits to {path}"));
+        assert_none(missing, &format!("add these limits to {path}"));
     }
 }
 
@@ -217,22 +216,18 @@ fn errors_and_flags_in_the_guide_to_limits_exist() {
     let (flags, known) =
         (spans(&page).filter(|span| span.starts_with("--")), document("docs/reference/flags.md"));
     wrong.extend(flags.filter(|flag| !known.contains(&format!("| `{flag}` |"))).map(str::to_owned));
-    assert_none(&wrong, "docs/guides/limits.md has texts, values or flags that no longer exist");
+    assert_none(wrong, "docs/guides/limits.md has texts, values or flags that no longer exist");
 }
 
 /// Finds numbers that have a unit, such as "16 KiB", and large numbers that have none.
 fn values(text: &str) -> Vec<String> {
-    let words: Vec<&str> =
-        text.split_whitespace().map(|word| word.trim_end_matches([',', ';', '.'])).collect();
-    let pairs = words.iter().zip(words.iter().skip(1).chain([&""]));
-    let sized = pairs.filter(|(value, _)| value.replace(',', "").parse::<u64>().is_ok()).filter_map(
-        |(value, unit)| {
-            let has_unit = ["KiB", "MiB", "GiB", "s"].contains(unit);
-            (has_unit || value.contains(','))
-                .then(|| if has_unit { format!("{value} {unit}") } else { (*value).to_owned() })
-        },
-    );
-    sized.collect()
+    let words = text.split_whitespace().map(|word| word.trim_end_matches([',', ';', '.']));
+    let with_unit = |(value, unit): (&str, &str)| match unit {
+        _ if !value.starts_with(char::is_numeric) => None,
+        "KiB" | "MiB" | "GiB" | "s" => Some(format!("{value} {unit}")),
+        _ => value.contains(',').then(|| value.to_owned()),
+    };
+    words.clone().zip(words.skip(1).chain([""])).filter_map(with_unit).collect()
 }
 
 /// The page is generated from a running member, which hides a metric with labels until its first event.
@@ -245,8 +240,5 @@ fn metrics_page_omits_no_metric_without_events() {
     let suffixes = ["", "_total", "_bytes", "_bytes_total"];
     let missing =
         names.filter(|name| !suffixes.iter().any(|end| page.contains(&format!("| `{name}{end}` |"))));
-    assert_none(
-        &missing.map(str::to_owned).collect::<Vec<_>>(),
-        "cause an event of these metrics in node/tests/member/metrics_page.rs, and update the page",
-    );
+    assert_none(missing, "cause an event of these metrics in node/tests/member/metrics_page.rs");
 }

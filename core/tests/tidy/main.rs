@@ -60,6 +60,8 @@ fn document(path: &str) -> String {
     fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-fn assert_none(wrong: &[String], next_step: &str) {
+#[track_caller]
+fn assert_none(wrong: impl IntoIterator<Item: ToString>, next_step: &str) {
+    let wrong: Vec<String> = wrong.into_iter().map(|item| item.to_string()).collect();
     assert!(wrong.is_empty(), "{next_step}:\n{}", wrong.join("\n"));
 }

@@ -1,50 +1,24 @@
 //! Checks that comments and texts for users name their subject.
 
-use crate::{Text, files, product};
+use crate::{Text, assert_none, files, product};
+use proc_macro2::{TokenStream, TokenTree};
 
 /// Words that replace the subject of a sentence, as in "What nobody waits for is batched". Name the subject
 /// instead: the client, the member, the request.
 const VAGUE_WORDS: [&str; 6] = ["who", "whoever", "whom", "whose", "what", "whatever"];
 
-/// String literals with their lines. Escape sequences become spaces.
-fn literals(code: &str) -> Vec<(usize, String)> {
-    let mut found = Vec::new();
-    let mut rest = code;
-    while let Some(first) = rest.chars().next() {
-        let begin = code.len() - rest.len();
-        let raw = rest.strip_prefix('r').map(|raw| (raw, raw.len() - raw.trim_start_matches('#').len()));
-        let mut text = String::new();
-        if rest.starts_with("//") {
-            rest = &rest[rest.find('\n').unwrap_or(rest.len())..];
-        } else if let Some((raw, hashes)) = raw.filter(|(raw, hashes)| raw[*hashes..].starts_with('"')) {
-            let end = format!("\"{}", &raw[..hashes]);
-            let (literal, behind) = raw[hashes + 1..].split_once(&end).expect("a raw literal ends");
-            (text, rest) = (literal.to_owned(), behind);
-        } else if let Some(quoted) = rest.strip_prefix('"') {
-            let mut letters = quoted.chars();
-            loop {
-                match letters.next().expect("a literal ends") {
-                    '"' => break,
-                    '\\' => text.extend(letters.next().map(|_| ' ')),
-                    letter => text.push(letter),
-                }
-            }
-            rest = letters.as_str();
-        } else if let Some(quoted) = rest.strip_prefix('\'') {
-            // A lifetime has no second quote.
-            let first = quoted.chars().next().map_or(0, char::len_utf8);
-            rest = match quoted.strip_prefix('\\') {
-                Some(escaped) => escaped[1..].split_once('\'').expect("a character ends").1,
-                None => quoted[first..].strip_prefix('\'').unwrap_or(quoted),
-            };
-        } else {
-            rest = &rest[first.len_utf8()..];
+/// String literals with their lines, without documentation. Escaped white space becomes a space.
+fn literals(code: TokenStream) -> Vec<(usize, String)> {
+    let in_token = |token| match token {
+        TokenTree::Group(group) if !group.to_string().starts_with("[doc =") => literals(group.stream()),
+        TokenTree::Literal(literal) => {
+            let text = literal.to_string().replace("\\n", " ").replace("\\t", " ");
+            let text = text.split_once('"').and_then(|(_, rest)| rest.rsplit_once('"'));
+            Vec::from_iter(text.map(|(text, _)| (literal.span().start().line, text.to_owned())))
         }
-        if !text.is_empty() {
-            found.push((code[..begin].matches('\n').count() + 1, text));
-        }
-    }
-    found
+        _ => Vec::new(),
+    };
+    code.into_iter().flat_map(in_token).collect()
 }
 
 /// Documentation of command-line options, which `--help` prints: `///` lines of types that derive a trait of
@@ -113,18 +87,16 @@ fn texts_for_users_name_their_subject() {
             continue;
         }
         let code = source.text.split("#[cfg(test)]\nmod tests {").next().expect("the part before the tests");
-        for (line, text) in literals(code).into_iter().chain(help_lines(&source)) {
+        for (line, text) in literals(code.parse().expect(&source.path)).into_iter().chain(help_lines(&source))
+        {
             // A placeholder such as `{what}` is no word of the text.
             let words = text.split('{').map(|part| part.split_once('}').map_or(part, |(_, text)| text));
             if !text.ends_with('?') && words.flat_map(str::split_whitespace).any(is_vague) {
-                found.push(format!(
-                    "{}:{line}: {text}: name the subject, such as the client, the member or the request",
-                    source.path
-                ));
+                found.push(format!("{}:{line}: {text}", source.path));
             }
         }
     }
-    assert!(found.is_empty(), "\n{}", found.join("\n"));
+    assert_none(found, "name the subject, such as the client, the member or the request");
 }
 
 #[test]
@@ -134,11 +106,7 @@ fn comments_name_their_subject() {
         let sentences = comments(&source).into_iter().flat_map(|text| vague_sentences(&text));
         found.extend(sentences.map(|sentence| format!("{}: {sentence}", source.path)));
     }
-    assert!(
-        found.is_empty(),
-        "begin these clauses with their subject, not with one of {VAGUE_WORDS:?}:\n{}",
-        found.join("\n")
-    );
+    assert_none(found, &format!("begin these clauses with their subject, not with one of {VAGUE_WORDS:?}"));
 }
 
 #[test]
@@ -151,7 +119,6 @@ fn vague_sentences_are_found() {
     ] {
         assert_eq!(vague_sentences(text).len(), count, "{text}");
     }
-    let code = "let a: &'static str = \"one \\\"two\\\"\"; // \"not this\"\n\
-                let b = ['\"', '\\'', 'c']; let c = r#\"a \"raw\" one\"#;";
-    assert_eq!(literals(code), [(1, "one  two ".to_owned()), (2, "a \"raw\" one".to_owned())]);
+    let found = literals("f(\"one\\ntwo\", '\"'); /// Not this.\n r#\"raw\"#".parse().unwrap());
+    assert_eq!(found, [(1, "one two".to_owned()), (2, "raw".to_owned())]);
 }

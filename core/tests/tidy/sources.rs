@@ -7,8 +7,7 @@ const LINES_MAX: usize = 900;
 
 /// Fails with the paths of the Rust files that break a rule.
 fn assert_no_file(is_wrong: impl Fn(&Text) -> bool, next_step: &str) {
-    let wrong: Vec<String> = files(".rs").into_iter().filter(is_wrong).map(|file| file.path).collect();
-    assert_none(&wrong, next_step);
+    assert_none(files(".rs").into_iter().filter(is_wrong).map(|file| file.path), next_step);
 }
 
 /// With these attributes, the compiler proves that `core` does no I/O.

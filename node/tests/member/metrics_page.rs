@@ -48,14 +48,8 @@ fn of_a_member() -> String {
     let flags = ["--metrics=extensive", "--audit-log=audit", "--enable-distributed-tracing"];
     let member = Member::start(folder.path(), &flags);
     let backup = Command::new(QUORATE)
-        .args([
-            "backup",
-            "--once",
-            "--to=backup",
-            "--metrics-file=backup.prom",
-            "--endpoints",
-            &member.address,
-        ])
+        .args("backup --once --to=backup --metrics-file=backup.prom --endpoints".split(' '))
+        .arg(&member.address)
         .current_dir(&folder)
         .env_clear()
         .output()
@@ -81,12 +75,8 @@ fn of_peers() -> String {
     let (traffic, mut snapshots, mut registry) =
         (Traffic::default(), SnapshotMetrics::default(), Registry::default());
     let (peer, last) = (MemberId(2), LogId::default());
-    let _ = (
-        traffic.connected(peer, peer),
-        traffic.pings_to(peer),
-        traffic.sent_to(peer),
-        traffic.received_from(peer),
-    );
+    let _ = (traffic.connected(peer, peer), traffic.pings_to(peer));
+    let _ = (traffic.sent_to(peer), traffic.received_from(peer));
     traffic.send_failed(peer);
     traffic.receive_failed(peer);
     for event in [
