@@ -1,0 +1,244 @@
+//! Checks documents: their links must work, and the files, errors and tests that they name must exist.
+
+use crate::{Text, assert_none, document, files, product, root};
+use quorate_core::{limit::Limit, mutant::Mutant};
+use std::{collections::BTreeSet, fs};
+
+/// Folders of the repository that documents name files in.
+const FOLDERS: [&str; 8] = [".cargo/", ".ci/", "core/", "docs/", "node/", "sim/", "tests/", "web/"];
+
+/// A README is read to its end only if it is short.
+const README_LINES_MAX: usize = 120;
+
+/// Lines outside of code blocks.
+fn prose(text: &str) -> impl Iterator<Item = &str> {
+    let mut in_code = false;
+    text.lines().filter(move |line| {
+        let is_fence = line.trim_start().starts_with("```");
+        in_code ^= is_fence;
+        !in_code && !is_fence
+    })
+}
+
+/// Everything between backticks.
+fn spans(text: &str) -> impl Iterator<Item = &str> {
+    prose(text).flat_map(|line| line.split('`').skip(1).step_by(2))
+}
+
+/// Targets of `[text](target)`.
+fn links(text: &str) -> impl Iterator<Item = &str> {
+    prose(text).flat_map(|line| line.split("](").skip(1)).filter_map(|rest| rest.split(')').next())
+}
+
+/// The anchor that GitHub gives a heading.
+fn anchor(heading: &str) -> String {
+    let kept = heading.trim().to_lowercase();
+    kept.chars()
+        .filter(|letter| letter.is_alphanumeric() || " -_".contains(*letter))
+        .map(|letter| if letter == ' ' { '-' } else { letter })
+        .collect()
+}
+
+fn defines(path: &str, function: &str) -> bool {
+    ['(', '<'].iter().any(|next| document(path).contains(&format!("fn {function}{next}")))
+}
+
+#[test]
+fn links_between_documents_lead_somewhere() {
+    let mut wrong = Vec::new();
+    for Text { path, text } in files(".md") {
+        for link in links(&text).filter(|link| !link.contains("://")) {
+            let (file, heading) = link.split_once('#').unwrap_or((link, ""));
+            let target = root().join(&path).parent().expect("a folder").join(file);
+            let target = if file.is_empty() { root().join(&path) } else { target };
+            let Ok(found) = (if target.is_dir() { Ok(Vec::new()) } else { fs::read(&target) }) else {
+                wrong.push(format!("{path}: {link}"));
+                continue;
+            };
+            let found = String::from_utf8_lossy(&found);
+            let mut headings = prose(&found)
+                .filter(|line| line.starts_with('#'))
+                .map(|line| anchor(line.trim_start_matches('#')));
+            if !heading.is_empty() && !headings.any(|known| known == heading) {
+                wrong.push(format!("{path}: {link}: no such heading"));
+            }
+        }
+    }
+    assert_none(wrong, "correct these links");
+}
+
+#[test]
+fn files_that_documents_name_exist() {
+    let mut wrong = Vec::new();
+    for Text { path, text } in files(".md") {
+        let named = spans(&text).filter_map(|span| span.split(' ').next());
+        let named = named.filter(|name| FOLDERS.iter().any(|folder| name.starts_with(folder)));
+        let missing = named.filter(|name| !root().join(name).exists());
+        wrong.extend(missing.map(|name| format!("{path}: {name}")));
+    }
+    assert_none(wrong, "these files have moved: correct the documents");
+}
+
+/// A row of the table has a file, then functions in it.
+#[test]
+fn write_path_names_functions_that_exist() {
+    let page = document("docs/design/write-path.md");
+    let mut wrong = Vec::new();
+    for row in prose(&page).filter(|line| line.starts_with("| ")) {
+        let mut named = row.split('`').skip(1).step_by(2);
+        let Some(path) = named.next().filter(|path| path.ends_with(".rs")) else { continue };
+        let missing = named.filter(|function| !defines(path, function));
+        wrong.extend(missing.map(|function| format!("{path}: {function}")));
+    }
+    assert_none(wrong, "docs/design/write-path.md names functions that no longer exist");
+}
+
+#[test]
+fn documents_that_code_names_exist() {
+    let mut wrong = Vec::new();
+    for Text { path, text } in files(".rs") {
+        let words = text.split(|letter: char| !letter.is_alphanumeric() && !"/.-_".contains(letter));
+        let named = words.filter(|word| word.starts_with("docs/") && word.ends_with(".md"));
+        wrong.extend(named.filter(|word| !root().join(word).exists()).map(|word| format!("{path}: {word}")));
+    }
+    assert_none(wrong, "these documents have moved: correct the comments");
+}
+
+#[test]
+fn design_maps_every_document() {
+    let map = document("DESIGN.md");
+    let mapped: BTreeSet<&str> = links(&map).collect();
+    let unmapped = files(".md").into_iter().map(|file| file.path).filter(|path| path.starts_with("docs/"));
+    assert_none(
+        unmapped.filter(|path| !mapped.contains(path.as_str())),
+        "add these documents to the map in DESIGN.md",
+    );
+}
+
+#[test]
+fn readme_stays_short() {
+    let lines = document("README.md").lines().count();
+    assert!(
+        lines <= README_LINES_MAX,
+        "README.md has {lines} lines of at most {README_LINES_MAX}: move details to docs/guides"
+    );
+}
+
+/// The last column names tests: a function in backticks, or the text of a claim in quotation marks.
+#[test]
+fn limits_name_code_and_tests_that_exist() {
+    let page = document("docs/reference/limits.md");
+    let code: String = files(".rs").into_iter().map(|file| file.text).collect();
+    let words: BTreeSet<&str> =
+        code.split(|letter: char| !letter.is_alphanumeric() && letter != '_').collect();
+    let constants =
+        spans(&page).filter(|name| name.chars().all(|letter| letter.is_uppercase() || letter == '_'));
+    let mut wrong: Vec<&str> = constants.filter(|name| !words.contains(name)).collect();
+    for tests in prose(&page).filter_map(|row| Some(row.rsplit_once(" | ")?.1)) {
+        wrong.extend(spans(tests).filter(|name| !words.contains(name)));
+        let claims = tests.split('"').skip(1).step_by(2);
+        wrong.extend(claims.filter(|claim| !code.contains(claim)));
+    }
+    assert_none(wrong, "docs/reference/limits.md names constants or tests that no longer exist");
+}
+
+/// The tables of real bugs name a mutant as `NAME` (SEEDS), and a test as `FILE FUNCTION`.
+#[test]
+fn mutants_page_names_existing_mutants_and_tests() {
+    let (path, known) = ("docs/testing/mutants.md", document("sim/mutants.txt"));
+    let (page, mut wrong) = (document(path), Vec::new());
+    let mut parts: Vec<String> = page.split('`').map(str::to_owned).collect();
+    for at in 1..parts.len() {
+        let name = parts[at - 1].clone();
+        if let Some((file, test)) = name.split_once(".rs ").filter(|(file, _)| !file.contains(' ')) {
+            wrong.extend((!defines(&format!("{file}.rs"), test)).then_some(name));
+        } else if name.starts_with(char::is_uppercase)
+            && let Some((_, rest)) = parts[at].strip_prefix(" (").and_then(|rest| rest.split_once(')'))
+        {
+            let exists = Mutant::ALL.iter().any(|mutant| format!("{mutant:?}") == name);
+            let row = known.lines().find_map(|row| row.strip_prefix(&format!("{name} ")));
+            match row.and_then(|row| row.split_whitespace().next()).filter(|_| exists) {
+                Some(seeds) => parts[at] = format!(" ({seeds}){rest}"),
+                None => wrong.push(name),
+            }
+        }
+    }
+    assert_none(wrong, "docs/testing/mutants.md names mutants or tests that no longer exist");
+    let current = parts.join("`");
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        return fs::write(root().join(path), current).expect("the page can be written");
+    }
+    assert!(page == current, "{path} has other seeds than sim/mutants.txt: run this test with UPDATE_DOCS=1");
+}
+
+/// An alert links to the section with its name.
+#[test]
+fn every_alert_has_a_section_in_the_guide() {
+    let (rules, guide) = (document("packaging/examples/alerts.yaml"), document("docs/guides/alerts.md"));
+    let sections: BTreeSet<String> =
+        prose(&guide).filter_map(|line| line.strip_prefix("### ")).map(anchor).collect();
+    let rules: Vec<&str> = rules.split("- alert: ").skip(1).collect();
+    assert!(rules.len() > 15, "the rules are read");
+    let has_section = |rule: &&&str| {
+        rule.split_once("runbook_url: DOCS/guides/alerts.md#")
+            .is_some_and(|(_, link)| link.lines().next().is_some_and(|section| sections.contains(section)))
+    };
+    let missing = rules.iter().filter(|rule| !has_section(rule)).filter_map(|rule| rule.lines().next());
+    assert_none(missing, "describe these alerts in docs/guides/alerts.md");
+}
+
+/// Operators look up the label of `quorate_requests_refused_total` on these pages.
+#[test]
+fn limits_that_count_rejections_are_documented() {
+    for path in ["docs/guides/limits.md", "docs/reference/limits.md"] {
+        let page = document(path);
+        let documented: BTreeSet<&str> = spans(&page).collect();
+        let missing = Limit::ALL.iter().map(|limit| limit.name()).filter(|name| !documented.contains(name));
+        assert_none(missing, &format!("add these limits to {path}"));
+    }
+}
+
+/// Operators search docs/guides/limits.md for the text of an error or of a log line. Each row begins with
+/// such a text. Each value on the page must also be in docs/reference/limits.md, which has the values of
+/// the code.
+#[test]
+fn errors_and_flags_in_the_guide_to_limits_exist() {
+    let page = document("docs/guides/limits.md");
+    let complete = document("docs/reference/limits.md");
+    let code: String = product().map(|file| file.text).collect();
+    let mut wrong = Vec::new();
+    for row in prose(&page).filter(|line| line.starts_with("| ")) {
+        let mut cells = row.split(" | ");
+        let (error, limit) = (cells.next().unwrap_or(row), cells.next().unwrap_or(row));
+        wrong.extend(spans(error).filter(|text| !code.contains(text)).map(str::to_owned));
+        wrong.extend(values(limit).into_iter().filter(|value| !complete.contains(value.as_str())));
+    }
+    let (flags, known) =
+        (spans(&page).filter(|span| span.starts_with("--")), document("docs/reference/flags.md"));
+    wrong.extend(flags.filter(|flag| !known.contains(&format!("| `{flag}` |"))).map(str::to_owned));
+    assert_none(wrong, "docs/guides/limits.md has texts, values or flags that no longer exist");
+}
+
+/// Finds numbers that have a unit, such as "16 KiB", and large numbers that have none.
+fn values(text: &str) -> Vec<String> {
+    let words = text.split_whitespace().map(|word| word.trim_end_matches([',', ';', '.']));
+    let with_unit = |(value, unit): (&str, &str)| match unit {
+        _ if !value.starts_with(char::is_numeric) => None,
+        "KiB" | "MiB" | "GiB" | "s" => Some(format!("{value} {unit}")),
+        _ => value.contains(',').then(|| value.to_owned()),
+    };
+    words.clone().zip(words.skip(1).chain([""])).filter_map(with_unit).collect()
+}
+
+/// The page is generated from a running member, which hides a metric with labels until its first event.
+#[test]
+fn metrics_page_omits_no_metric_without_events() {
+    let page = document("docs/reference/metrics.md");
+    let code: String = product().map(|file| file.text).collect();
+    let names = code.split('"').filter(|text| text.starts_with("etcd_") || text.starts_with("quorate_"));
+    let names = names.filter(|text| text.chars().all(|letter| letter.is_ascii_lowercase() || letter == '_'));
+    let suffixes = ["", "_total", "_bytes", "_bytes_total"];
+    let missing =
+        names.filter(|name| !suffixes.iter().any(|end| page.contains(&format!("| `{name}{end}` |"))));
+    assert_none(missing, "cause an event of these metrics in node/tests/member/metrics_page.rs");
+}

@@ -1,0 +1,63 @@
+//! Checks the dependencies and features of the packages, as cargo resolves them.
+
+use crate::{assert_none, root};
+use std::process::Command;
+
+/// Dependencies allowed in `core`: data structures and arithmetic, no I/O.
+const CORE_DEPENDENCIES: [&str; 8] =
+    ["arrayvec", "bytes", "crc32c", "postcard", "rand_chacha", "rand_core", "serde", "serde_bytes"];
+
+/// Each package with the packages that it must not depend on, directly or indirectly. The checker of
+/// histories stays independent of the product, and the product is built without the simulator.
+const UNREACHABLE: [(&str, &[&str]); 4] = [
+    ("quorate-checker", &["quorate-core", "quorate-web", "node", "madsim"]),
+    ("quorate-core", &["quorate-web", "node", "madsim", "tokio"]),
+    ("quorate-web", &["node", "madsim", "quorate-checker"]),
+    ("node", &["madsim", "sim", "quorate-checker"]),
+];
+
+/// The packages that `cargo tree` lists with these arguments, each with its features.
+fn tree(arguments: &str) -> Vec<(String, String)> {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["tree", "--locked", "--prefix=none", "--format={p} {f}"]).args(arguments.split(' '));
+    let output = cargo.current_dir(root()).output().expect("cargo runs");
+    assert!(output.status.success(), "{cargo:?}: {}", String::from_utf8_lossy(&output.stderr));
+    let text = String::from_utf8_lossy(&output.stdout);
+    let packages = text.lines().filter_map(|line| line.trim_end_matches(" (*)").split_once(' '));
+    packages.map(|(name, rest)| (name.into(), rest.rsplit(' ').next().unwrap_or_default().into())).collect()
+}
+
+fn core_has_feature(feature: &str, arguments: &str) -> bool {
+    tree(arguments).iter().any(|(name, features)| name == "quorate-core" && features.contains(feature))
+}
+
+#[test]
+fn core_has_only_the_listed_dependencies() {
+    let packages = tree("-p quorate-core --edges=normal,build --depth=1");
+    let names: Vec<&String> = packages[1..].iter().map(|(name, _)| name).collect();
+    assert_eq!(names, CORE_DEPENDENCIES, "a new dependency of core is a decision: list it above");
+}
+
+#[test]
+fn no_package_reaches_a_forbidden_package() {
+    let all = tree("--workspace");
+    for (from, forbidden) in UNREACHABLE {
+        assert_none(forbidden.iter().filter(|name| all.iter().all(|(known, _)| known != *name)), "renamed");
+        let reached = tree(&format!("-p {from}")).into_iter().map(|(name, _)| name);
+        assert_none(
+            reached.filter(|name| forbidden.contains(&name.as_str())),
+            &format!("{from} must not reach"),
+        );
+    }
+}
+
+#[test]
+fn no_package_enables_mutants() {
+    assert!(!core_has_feature("mutants", "--workspace"), "campaigns pass `--features mutants` themselves");
+}
+
+#[test]
+fn the_product_is_built_without_the_memory_store() {
+    assert!(core_has_feature("memory-store", "-p sim --edges=normal"), "the feature was renamed");
+    assert!(!core_has_feature("memory-store", "-p node -p tests --edges=normal"), "enable it only for tests");
+}
