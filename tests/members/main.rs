@@ -3,6 +3,7 @@
 mod chaos;
 #[path = "../contract/mod.rs"]
 mod contract;
+mod contract_page;
 
 /// The server on which the claims of the contract are checked.
 const SERVER: harness::cluster::Server = harness::cluster::Server::Quorate;

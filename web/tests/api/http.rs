@@ -721,3 +721,34 @@ async fn the_callers_deadline_has_its_own_error() {
     let (status, body) = send(&Local::new(), request).await;
     assert_eq!((status.as_u16(), body.as_str()), (400, r#"{"code":3,"message":"invalid grpc-timeout: 5s"}"#));
 }
+
+/// The v2 API and the console have references of their own.
+#[actix_web::test]
+async fn every_route_is_listed_in_the_contract() {
+    let server_context = ServerContext::new(Options::default(), Registry::default());
+    let app = test::init_service(App::new().configure(configure_http(Local::new(), &server_context))).await;
+    let response = test::call_service(&app, TestRequest::get().to_request()).await;
+    // actix shows its routes only in this form: each scope, followed by the list of its routes.
+    let map = format!("{:?}", response.request().resource_map());
+    let (mut scope, mut routes) = ("", Vec::new());
+    for node in map.split("patterns: Single(\"").skip(1) {
+        let (path, rest) = node.split_once('"').expect("the end of the pattern");
+        if rest.contains("nodes: Some([") {
+            scope = path;
+        } else {
+            routes.push(format!("{scope}{path}"));
+        }
+        if rest.contains("]) }") {
+            scope = "";
+        }
+    }
+    routes.retain(|route| {
+        route != "/" && !["/v2", "/v3beta", "/console"].iter().any(|to| route.starts_with(to))
+    });
+    let parts = include_str!("../../../tests/contract/parts.yaml").split([' ', ',', '[', ']', '\n']);
+    let mut listed: Vec<_> = parts.filter(|part| part.starts_with('/')).collect();
+    listed.sort_unstable();
+    listed.dedup();
+    routes.sort_unstable();
+    assert_eq!(routes, listed, "the routes differ from those in tests/contract/parts.yaml");
+}
