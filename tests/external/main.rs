@@ -1,8 +1,11 @@
 //! Tests that need other people's programs or root: `cargo test --test external`. A test fails if something
 //! that it needs is missing.
 
+mod compare;
 #[path = "../contract/mod.rs"]
 mod contract;
+mod differential;
+mod v2;
 
 /// The server on which the claims of the contract are checked.
 const SERVER: harness::cluster::Server = harness::cluster::Server::Etcd;

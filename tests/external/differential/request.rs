@@ -1,11 +1,7 @@
 //! The steps of a program, and how they are printed.
 
 use super::management::Management;
-use quorate_web::proto::etcdserverpb::{
-    AuthenticateRequest, CompactionRequest, Compare, DeleteRangeRequest, LeaseGrantRequest,
-    LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest,
-    RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, compare::TargetUnion, request_op,
-};
+use quorate_web::proto::etcdserverpb::{compare::TargetUnion, *};
 use regex::{Captures, Regex};
 use std::{
     fmt::{Display, Formatter},
@@ -196,15 +192,7 @@ fn rule(pattern: &str) -> Regex {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn put(key: &'static str) -> RequestOp {
-        RequestOp {
-            request: Some(request_op::Request::RequestPut(PutRequest {
-                key: key.into(),
-                ..PutRequest::default()
-            })),
-        }
-    }
+    use harness::message::{op, put};
 
     #[test]
     fn revisions_near_the_start_are_relative_to_it() {
@@ -220,10 +208,10 @@ mod tests {
 
     #[test]
     fn txns_can_lose_any_part_at_any_depth() {
-        let nested = TxnRequest { failure: vec![put("b")], ..TxnRequest::default() };
+        let nested = TxnRequest { failure: vec![op(put("b", ""))], ..TxnRequest::default() };
         let txn = TxnRequest {
             compare: vec![Compare::default()],
-            success: vec![put("a"), RequestOp { request: Some(request_op::Request::RequestTxn(nested)) }],
+            success: vec![op(put("a", "")), op(nested)],
             failure: Vec::new(),
         };
         let step = Step { request: Request::Txn(txn), json: true, caller: Caller::Anonymous };
@@ -233,7 +221,7 @@ mod tests {
 
     #[test]
     fn messages_are_printed_without_defaults_and_long_values() {
-        let put = PutRequest { key: "a".into(), value: "v".repeat(1_000).into(), ..PutRequest::default() };
+        let put = put("a", &"v".repeat(1_000));
         let value = "v".repeat(SHOWN_CHARACTERS - 1);
         assert_eq!(
             abbreviate(&format!("{put:?}")),

@@ -1,13 +1,16 @@
 //! Compares users, roles and permissions of the v2 API with etcd 3.4: first a table of requests, then random
 //! requests of random users. Responses and indexes must be equal.
 
-use super::{Pair, reset, server::message};
-use crate::{compatibility::shrink::shrink, harness::random::Random};
+use super::{
+    pair::{FLAGS, Pair},
+    wire::{FORM, JSON, index, raw, send_raw},
+};
+use crate::differential::{selection::Selection, shrink::shrink};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use std::{cell::Cell, error::Error, fmt};
+use harness::{prelude::*, random::Random};
+use std::fmt;
 
-/// Number of random programs, with [`REQUESTS`] requests each.
-const PROGRAMS: u64 = 12;
+/// Number of requests in a random program.
 const REQUESTS: u64 = 40;
 
 const ROOT: &str = "root:r";
@@ -34,11 +37,7 @@ impl Step {
 
     fn bytes(&self) -> Vec<u8> {
         let shown = format!("Basic {}", STANDARD.encode(&self.caller));
-        let kind = if self.request.contains("/v2/keys") {
-            "application/x-www-form-urlencoded"
-        } else {
-            "application/json"
-        };
+        let kind = if self.request.contains("/v2/keys") { FORM } else { JSON };
         let mut headers = Vec::new();
         if !self.caller.is_empty() {
             headers.push(("Authorization", &*shown));
@@ -46,7 +45,7 @@ impl Step {
         if !self.body.is_empty() {
             headers.push(("Content-Type", kind));
         }
-        message(&self.request, &headers, self.body.as_bytes())
+        raw(&self.request, &headers, self.body.as_bytes())
     }
 }
 
@@ -199,9 +198,8 @@ fn matches(response: &str, expected: &str) -> bool {
     response.starts_with(begins) && response.contains(holds)
 }
 
-fn send(pair: &Pair, step: &Step) -> Result<[String; 2], Box<dyn Error>> {
-    let bytes = step.bytes();
-    let responses = [pair[0].send_raw(&bytes)?, pair[1].send_raw(&bytes)?];
+fn send(pair: &Pair, step: &Step) -> Result<[String; 2]> {
+    let responses = pair.send_raw(&step.bytes())?;
     // These responses contain IDs that differ between servers, so only their status is compared.
     Ok(if step.request == "GET /v2/members" || step.request.contains("/v2/stats") {
         responses.map(|response| response[..3].into())
@@ -210,82 +208,83 @@ fn send(pair: &Pair, step: &Step) -> Result<[String; 2], Box<dyn Error>> {
     })
 }
 
-/// Sends every request of the table to both servers; returns the number of requests.
-pub fn compare_table(pair: &mut Pair, is_self_check: bool) -> Result<usize, Box<dyn Error>> {
-    reset(pair)?;
-    let mut wrong = Vec::new();
+#[tokio::test]
+async fn users_and_roles_are_managed_and_enforced_like_in_etcd() -> Result<()> {
+    let pair = Pair::start().await?;
+    pair.reset()?;
     for [caller, request, body, expected] in TABLE {
         let step = Step::new(*caller, *request, *body);
-        let [etcd, other] = send(pair, &step)?;
-        if !matches(&etcd, expected) || etcd != other || pair[0].index()? != pair[1].index()? {
-            wrong.push(format!("{step}: not {expected}\n  etcd 3.4: {etcd}\n  other:    {other}"));
-        }
+        let [etcd, quorate] = send(&pair, &step)?;
+        assert!(matches(&etcd, expected), "{step}: etcd must return {expected}: {etcd}");
+        assert_eq!(etcd, quorate, "{step}");
+        assert_eq!(index(&pair.etcd)?, index(&pair.quorate)?, "{step}");
     }
-    for [request, expected] in PATHS.iter().filter(|_| !is_self_check) {
-        let response = pair[1].send_raw(&Step::new("", *request, "").bytes())?;
-        if !matches(&response, expected) {
-            wrong.push(format!("{request}: not {expected}: {response}"));
-        }
-    }
-    if wrong.is_empty() {
-        Ok(TABLE.len() + PATHS.len())
-    } else {
-        Err(format!("{} differ:\n{}", wrong.len(), wrong.join("\n")).into())
-    }
+    Ok(())
 }
 
-/// Plays random programs; returns the number of requests, and how many of them were unauthorized.
-pub fn compare_random(pair: &mut Pair, seed: u64) -> Result<[u64; 2], Box<dyn Error>> {
-    let unauthorized = Cell::new(0);
-    for number in 0..PROGRAMS {
-        let mut random = Random::new(seed, number);
-        let program: Vec<Step> = (0..REQUESTS).map(|_| draw(&mut random)).collect();
-        let Some(found) = play(pair, &program, &unauthorized)? else { continue };
-        let played = async |tried: &[Step]| play(pair, tried, &unauthorized);
-        let (program, [etcd, other]) =
-            futures::executor::block_on(shrink(program, found, |_| Vec::new(), played))?;
-        let steps: Vec<String> = program.iter().map(|step| format!("    {step}\n")).collect();
-        return Err(format!(
-            "program {number} with users differs:\n{}  etcd 3.4: {etcd}\n  other:    {other}",
-            steps.concat()
-        )
-        .into());
-    }
-    Ok([PROGRAMS * REQUESTS, unauthorized.get()])
-}
-
-/// Returns the first pair of different responses. Authentication is enabled for the program, with root as the
-/// only user, and disabled afterwards.
-fn play(
-    pair: &mut Pair,
-    program: &[Step],
-    unauthorized: &Cell<u64>,
-) -> Result<Option<[String; 2]>, Box<dyn Error>> {
-    let root = Step::new(ROOT, "PUT /v2/auth/users/root", r#"{"user":"root","password":"r"}"#);
-    let disable = Step::new(ROOT, "DELETE /v2/auth/enable", "");
-    let forget = |kind: &'static str, names: &[&str]| {
-        names
-            .iter()
-            .map(move |name| Step::new(ROOT, format!("DELETE /v2/auth/{kind}/{name}"), ""))
-            .collect::<Vec<_>>()
-    };
-    for step in [vec![disable.clone()], forget("users", &NAMES), forget("roles", &ROLES), vec![root]].concat()
+#[tokio::test]
+async fn dots_in_a_path_do_not_lead_between_keys_and_users() -> Result<()> {
+    let cluster = Cluster::start(Server::Quorate, 1, &FLAGS).await?;
+    for (request, body) in
+        [("PUT /v2/auth/users/a", r#"{"user":"a","password":"1"}"#), ("PUT /v2/keys/x", "value=1")]
     {
-        send(pair, &step)?;
+        let response = send_raw(&cluster, &Step::new("", request, body).bytes())?;
+        assert!(matches(&response, "201"), "{request}: {response}");
     }
-    reset(pair)?;
-    let enable = Step::new(ROOT, "PUT /v2/auth/enable", "");
-    let mut found = None;
-    for step in [&enable].into_iter().chain(program) {
-        let responses = send(pair, step)?;
-        unauthorized.set(unauthorized.get() + u64::from(responses[0].starts_with("401")));
-        if responses[0] != responses[1] {
-            found = Some(responses);
-            break;
+    for [request, expected] in PATHS {
+        let response = send_raw(&cluster, &raw(request, &[], &[]))?;
+        assert!(matches(&response, expected), "{request} must return {expected}: {response}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn random_requests_of_random_users_get_the_same_responses() -> Result<()> {
+    // Programs are few, because etcd 3.4 checks a password with bcrypt's full cost for each request.
+    let selection = Selection::new(sized(2, 12))?;
+    let pair = Pair::start().await?;
+    let mut compared = Vec::new();
+    for number in selection.numbers.clone() {
+        let mut random = Random::new(selection.seed, number);
+        let program: Vec<Step> = (0..REQUESTS).map(|_| draw(&mut random)).collect();
+        if let Some(found) = play(&pair, &program, &mut compared)? {
+            let differs = async |tried: &[Step]| play(&pair, tried, &mut Vec::new());
+            let (program, responses) = shrink(program, found, |_| Vec::new(), differs).await?;
+            bail!(selection.report(number, &program, &responses));
         }
     }
-    send(pair, &disable)?;
-    Ok(found)
+    for status in ["2", "401"] {
+        let count = compared.iter().filter(|response| response.starts_with(status)).count();
+        println!("{count} of {} responses to ordinary users start with {status}", compared.len());
+        assert!(count > 0 || selection.is_replay, "no request of an ordinary user got the status {status}");
+    }
+    Ok(())
+}
+
+/// Returns the first pair of different responses, and adds the responses to ordinary users to `compared`.
+/// Authentication is enabled for the program, which starts with root and one user that has permissions.
+fn play(pair: &Pair, program: &[Step], compared: &mut Vec<String>) -> Result<Option<[String; 2]>> {
+    let as_root = |request: &str, body| send(pair, &Step::new(ROOT, request, body));
+    as_root("DELETE /v2/auth/enable", "")?;
+    for (kind, names) in [("users", NAMES), ("roles", ROLES)] {
+        for name in names {
+            as_root(&format!("DELETE /v2/auth/{kind}/{name}"), "")?;
+        }
+    }
+    as_root("PUT /v2/auth/users/root", r#"{"user":"root","password":"r"}"#)?;
+    as_root("PUT /v2/auth/roles/p", r#"{"role":"p","permissions":{"kv":{"read":["/*"],"write":["/x*"]}}}"#)?;
+    as_root("PUT /v2/auth/users/a", r#"{"user":"a","password":"1","roles":["p"]}"#)?;
+    pair.reset()?;
+    for step in [&Step::new(ROOT, "PUT /v2/auth/enable", "")].into_iter().chain(program) {
+        let [etcd, quorate] = send(pair, step)?;
+        if etcd != quorate {
+            return Ok(Some([etcd, quorate]));
+        }
+        if !["", ROOT].contains(&&*step.caller) {
+            compared.push(etcd);
+        }
+    }
+    Ok(None)
 }
 
 fn names(random: &mut Random, choices: &[&str]) -> String {

@@ -6,16 +6,12 @@ mod users;
 pub use users::{PASSWORDS, ROOT};
 
 use super::request::{Caller, Request, START, Step};
-use crate::harness::random::Random;
 use bytes::Bytes;
-use quorate_web::proto::etcdserverpb::{
-    CompactionRequest, Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest,
-    LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest, RequestOp,
-    TxnRequest, WatchCreateRequest, compare::TargetUnion, request_op,
-};
+use harness::random::Random;
+use quorate_web::proto::etcdserverpb::{compare::TargetUnion, *};
 
 /// Number of requests in a program.
-pub const STEPS: u64 = 50;
+pub const STEPS: usize = 50;
 /// Value of `--max-txn-ops` on both servers: low, so that programs exceed it.
 pub const TXN_OPS_MAX: u64 = 8;
 /// Value of `--max-request-bytes` on both servers.
@@ -35,24 +31,16 @@ const DEPTH: u64 = 4;
 /// Number of watch streams in a program.
 const STREAMS: u64 = 2;
 
-/// One in this number of programs uses authentication.
-pub const USERS_ONE_IN: u64 = 4;
-
-pub const fn has_users(number: u64) -> bool {
-    number % USERS_ONE_IN == USERS_ONE_IN - 1
-}
-
 /// Generates the same program for the same seed and number.
-pub fn program(seed: u64, number: u64) -> Vec<Step> {
+pub fn program(seed: u64, number: u64, has_users: bool) -> Vec<Step> {
     let mut random = Random::new(seed, number);
     let has_large_values = random.one_in(200);
-    let has_users = has_users(number);
     let mut draw = Draw { random, writes: 0, has_large_values, has_users };
     if !has_users {
         return (0..STEPS).map(|_| draw.step()).collect();
     }
     let mut steps = draw.create_users();
-    steps.resize_with(usize::try_from(STEPS).expect("a few"), || draw.user_step());
+    steps.resize_with(STEPS, || draw.user_step());
     steps
 }
 
@@ -332,14 +320,14 @@ mod tests {
 
     #[test]
     fn programs_are_determined_by_seed_and_number() {
-        assert_eq!(program(3, 5), program(3, 5));
-        assert_ne!(program(3, 5), program(3, 6));
-        assert_ne!(program(3, 5), program(4, 5));
+        assert_eq!(program(3, 5, false), program(3, 5, false));
+        assert_ne!(program(3, 5, false), program(3, 6, false));
+        assert_ne!(program(3, 5, false), program(4, 5, false));
     }
 
     #[test]
     fn every_unusual_value_occurs() {
-        let text = (0..300).map(|number| format!("{:?}\n", program(1, number))).collect::<String>();
+        let text = (0..300).map(|number| format!("{:?}\n", program(1, number, false))).collect::<String>();
         for part in [
             "key: b\"\"",
             "range_end: b\"\\0\"",

@@ -1,7 +1,8 @@
 //! Runs etcdctl 3.4 with the v2 API against both servers and compares its output.
 
-use super::{Pair, reset};
-use std::error::Error;
+use super::pair::Pair;
+use harness::prelude::*;
+use std::process::Command;
 
 const COMMANDS: &[&str] = &[
     "set /a/b 1",
@@ -48,14 +49,24 @@ const COMMANDS: &[&str] = &[
     "rm -r /web",
 ];
 
-/// Runs all commands on both servers; returns their number.
-pub fn compare(pair: &mut Pair) -> Result<usize, Box<dyn Error>> {
-    reset(pair)?;
-    for command in COMMANDS {
-        let [etcd, other] = [pair[0].etcdctl(command)?, pair[1].etcdctl(command)?];
-        if etcd != other {
-            return Err(format!("etcdctl {command}\n  etcd 3.4: {etcd}\n  other:    {other}").into());
-        }
+#[tokio::test]
+async fn etcdctl_prints_the_same_output() -> Result<()> {
+    let pair = Pair::start().await?;
+    pair.reset()?;
+    let mut successes = 0;
+    for arguments in COMMANDS {
+        let etcd = etcdctl(&pair.etcd, arguments).await?;
+        assert_eq!(etcd, etcdctl(&pair.quorate, arguments).await?, "etcdctl {arguments}");
+        successes += usize::from(etcd.0 == Some(0));
     }
-    Ok(COMMANDS.len())
+    assert!(successes > COMMANDS.len() / 2, "only {successes} commands succeed");
+    Ok(())
+}
+
+/// Returns the exit code and the output.
+async fn etcdctl(client: &Client, arguments: &str) -> Result<(Option<i32>, String)> {
+    let mut command = Command::new(programs::etcd_v2_tool("etcdctl")?);
+    command.env("ETCDCTL_API", "2").args(["--endpoints", &format!("http://{client}")]);
+    let mut process = Process::spawn(command.args(arguments.split(' ')))?;
+    Ok((process.wait_end().await?.code(), process.log_text()?))
 }

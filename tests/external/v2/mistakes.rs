@@ -1,20 +1,21 @@
-//! Sends invalid v2 requests, byte for byte, to etcd 3.4 and the other server. Responses must be equal unless
+//! Sends invalid v2 requests, byte for byte, to etcd 3.4 and Quorate. Responses must be equal unless
 //! docs/reference/differences.md says otherwise. Afterwards both trees must be equal and nothing else may
 //! have changed.
 
-use super::{Pair, draw::Request, reset, server::message};
-use std::error::Error;
+use super::{
+    draw::Request,
+    pair::Pair,
+    wire::{FORM, JSON, index, raw},
+};
+use harness::prelude::*;
 
 /// Larger than `--max-request-bytes` and than the accepted size of a form.
 const HUGE_BYTES: usize = 4 << 20;
 
-/// Maximum number of printed characters of a wrong response.
+/// Maximum number of printed characters of a request or response.
 const SHOWN_CHARACTERS: usize = 300;
 
-const FORM: &str = "application/x-www-form-urlencoded";
-const JSON: &str = "application/json";
-
-/// Expected response of the other server, compared with etcd's.
+/// Expected response of Quorate, compared with etcd's.
 enum QuorateResponse {
     Equal,
     /// The message is different.
@@ -62,13 +63,14 @@ impl Mistake {
 
     fn bytes(&self) -> Vec<u8> {
         self.body.as_ref().map_or_else(
-            || message(&self.request, &[], &[]),
-            |(kind, body)| message(&self.request, &[("Content-Type", kind)], body),
+            || raw(&self.request, &[], &[]),
+            |(kind, body)| raw(&self.request, &[("Content-Type", kind)], body),
         )
     }
 }
 
-fn methods() -> Vec<Mistake> {
+#[tokio::test]
+async fn wrong_methods_and_endpoints_are_rejected_like_in_etcd() -> Result<()> {
     let wrong = |(method, path): (&str, &str)| Mistake::without_body(format!("{method} {path}"), "405");
     let mut mistakes: Vec<_> = [
         ("PATCH", "/v2/keys/a"),
@@ -96,10 +98,11 @@ fn methods() -> Vec<Mistake> {
     ] {
         mistakes.push(Mistake::form(format!("PUT {path}"), "value=1", "404"));
     }
-    mistakes
+    compare(&mistakes).await
 }
 
-fn fields() -> Vec<Mistake> {
+#[tokio::test]
+async fn unusual_fields_are_handled_like_in_etcd() -> Result<()> {
     let mut mistakes = Vec::new();
     for (name, code) in [("ttl", "400 202"), ("prevIndex", "400 203"), ("waitIndex", "400 203")] {
         for value in
@@ -135,14 +138,15 @@ fn fields() -> Vec<Mistake> {
         Mistake::form("DELETE /v2/keys/a", "prevIndex=x&ttl=x", "404 100"),
         Mistake::form("POST /v2/keys/a", "value=1&prevExist=true&prevValue=2&prevIndex=9", "201 create"),
     ]);
-    mistakes
+    compare(&mistakes).await
 }
 
-fn forms() -> Vec<Mistake> {
+#[tokio::test]
+async fn unusual_forms_are_handled_like_in_etcd() -> Result<()> {
     let put = |body: &[u8], expected| Mistake::form("PUT /v2/keys/a", body, expected);
     let with_type =
         |kind, expected| Mistake::with_type("PUT /v2/keys/a", kind, "value=1&prevExist=true", expected);
-    vec![
+    compare(&[
         put(b"value=%zz", "400 210"),
         put(b"value=%", "400 210"),
         put(b"value=1;2", "400 210"),
@@ -167,12 +171,14 @@ fn forms() -> Vec<Mistake> {
         put(&[b"value=".to_vec(), vec![b'v'; HUGE_BYTES]].concat(), "201 set")
             .quorate_returns("400", "\"errorCode\":210"),
         put(b"value=1&ttl=18446744073709551615", "201 set").quorate_returns("201", "\"ttl\":25"),
-    ]
+    ])
+    .await
 }
 
-fn paths() -> Vec<Mistake> {
+#[tokio::test]
+async fn unusual_paths_are_handled_like_in_etcd() -> Result<()> {
     let put = |path: &str, expected| Mistake::form(format!("PUT {path}"), "value=1", expected);
-    vec![
+    compare(&[
         put("/v2/keys", "400 107"),
         put("/v2/keys/", "400 107"),
         put("/v2/keys/a/", "201 set"),
@@ -198,10 +204,12 @@ fn paths() -> Vec<Mistake> {
         put("/v2/keys/a/%00b", "201 set").quorate_returns("400", "keys must not contain NUL"),
         put(&format!("/v2/keys{}", "/a".repeat(257)), "201 set")
             .quorate_returns("400", "keys must have at most 256 components"),
-    ]
+    ])
+    .await
 }
 
-fn members() -> Vec<Mistake> {
+#[tokio::test]
+async fn invalid_member_requests_are_rejected_like_in_etcd() -> Result<()> {
     let post = |body: &str| Mistake::with_type("POST /v2/members", JSON, body, "400").with_other_message();
     let mut mistakes: Vec<_> = [
         "",
@@ -236,70 +244,66 @@ fn members() -> Vec<Mistake> {
         Mistake::without_body("DELETE /v2/members/18446744073709551616", "404"),
         Mistake::without_body("GET /v2/members/1", "404"),
     ]);
-    mistakes
+    compare(&mistakes).await
 }
 
 /// State that no v2 key request may change: the members and the v3 keys with their revision.
-fn unrelated_state(pair: &Pair) -> Result<Vec<String>, Box<dyn Error>> {
-    let all_keys = Mistake::with_type("POST /v3/kv/range", JSON, r#"{"key":"AA==","range_end":"AA=="}"#, "");
-    let looks = [Mistake::without_body("GET /v2/members", ""), all_keys].map(|look| look.bytes());
-    pair.iter().flat_map(|server| looks.iter().map(|look| server.send_raw(look))).collect()
+fn unrelated_state(pair: &Pair) -> Result<[[String; 2]; 2]> {
+    let all_keys =
+        raw("POST /v3/kv/range", &[("Content-Type", JSON)], br#"{"key":"AA==","range_end":"AA=="}"#);
+    let state = [pair.send_raw(&raw("GET /v2/members", &[], &[]))?, pair.send_raw(&all_keys)?];
+    ensure!(state.as_flattened().iter().all(|response| response.starts_with("200")), "{state:?}");
+    Ok(state)
 }
 
-/// Sends all invalid requests to both servers; returns their number.
-pub fn compare(pair: &mut Pair, is_self_check: bool) -> Result<usize, Box<dyn Error>> {
-    let mistakes: Vec<_> = [methods(), fields(), forms(), paths(), members()].into_iter().flatten().collect();
-    let (before, mut wrong) = (unrelated_state(pair)?, Vec::new());
-    for mistake in &mistakes {
-        if let Err(difference) = check(pair, mistake, is_self_check) {
-            let request: String = mistake.request.chars().take(80).collect();
-            let body = mistake
-                .body
-                .as_ref()
-                .map(|(kind, body)| (kind, String::from_utf8_lossy(&body[..body.len().min(80)])));
-            wrong.push(format!("{request} {body:?}: {difference}"));
+async fn compare(mistakes: &[Mistake]) -> Result<()> {
+    let pair = Pair::start().await?;
+    let before = unrelated_state(&pair)?;
+    let mut start = pair.reset()?;
+    for mistake in mistakes {
+        if [index(&pair.etcd)?, index(&pair.quorate)?] != [start; 2] {
+            start = pair.reset()?;
         }
+        check(&pair, mistake, start).with_context(|| shown(&String::from_utf8_lossy(&mistake.bytes())))?;
     }
-    let after = unrelated_state(pair)?;
-    if before != after {
-        wrong.push(format!("unrelated state has changed: {before:?}, then {after:?}"));
-    }
-    if wrong.is_empty() {
-        Ok(mistakes.len())
-    } else {
-        Err(format!("{} mistakes:\n{}", wrong.len(), wrong.join("\n")).into())
-    }
+    assert_eq!(unrelated_state(&pair)?, before);
+    Ok(())
 }
 
-fn check(pair: &mut Pair, mistake: &Mistake, is_self_check: bool) -> Result<(), Box<dyn Error>> {
-    let index = reset(pair)?;
-    let [etcd, other] = &*pair;
-    let bytes = mistake.bytes();
-    let responses = [etcd.send_raw(&bytes)?, other.send_raw(&bytes)?];
-    let (status, code) = mistake.expected.split_once(' ').unwrap_or((mistake.expected, ""));
-    if !responses[0].starts_with(status) || !responses[0].contains(code) {
-        return Err(format!("etcd 3.4 did not respond with {}: {}", mistake.expected, responses[0]).into());
-    }
+/// Both trees must be empty, at the index `start`.
+fn check(pair: &Pair, mistake: &Mistake, start: u64) -> Result<()> {
+    let [etcd, quorate] = pair.send_raw(&mistake.bytes())?;
+    let (status, detail) = mistake.expected.split_once(' ').unwrap_or((mistake.expected, ""));
+    let fields = [format!(r#""errorCode":{detail},"#), format!(r#""action":"{detail}""#)];
+    let has_detail = detail.is_empty() || fields.iter().any(|field| etcd.contains(field));
+    ensure!(
+        etcd.starts_with(status) && has_detail,
+        "etcd must return {}: {}",
+        mistake.expected,
+        shown(&etcd)
+    );
     let whole = Request::new("GET", "/", &[("recursive", "true"), ("sorted", "true")]);
-    let trees = [etcd.send(&whole, index)?, other.send(&whole, index)?];
-    let heads = responses.each_ref().map(|response| response.split_once(" | ").map(|(head, _)| head));
-    let is_as_said = match mistake.quorate {
-        QuorateResponse::Other(begins, holds) if !is_self_check => {
-            let is_kept = begins.starts_with('2') || other.index()? == index;
-            responses[1].starts_with(begins) && responses[1].contains(holds) && is_kept
+    let trees = pair.send(&whole, start)?;
+    let is_expected = match mistake.quorate {
+        QuorateResponse::Equal => etcd == quorate && trees[0] == trees[1],
+        QuorateResponse::OtherMessage => {
+            etcd.split(" | ").next() == quorate.split(" | ").next() && trees[0] == trees[1]
         }
-        QuorateResponse::OtherMessage => heads[0] == heads[1] && trees[0] == trees[1],
-        _ => responses[0] == responses[1] && trees[0] == trees[1],
+        QuorateResponse::Other(begins, holds) => {
+            let is_kept = begins.starts_with('2') || index(&pair.quorate)? == start;
+            quorate.starts_with(begins) && quorate.contains(holds) && is_kept
+        }
     };
-    if is_as_said {
-        return Ok(());
-    }
-    let shown = |text: &String| text.chars().take(SHOWN_CHARACTERS).collect::<String>();
-    let [etcd, other] = responses.each_ref().map(shown);
-    let trees = if trees[0] == trees[1] {
-        String::new()
-    } else {
-        format!("\n  trees:    {:?}", trees.each_ref().map(shown))
-    };
-    Err(format!("\n  etcd 3.4: {etcd}\n  other:    {other}{trees}").into())
+    ensure!(
+        is_expected,
+        "etcd: {}\nquorate: {}\ntrees: {:?}",
+        shown(&etcd),
+        shown(&quorate),
+        trees.map(|tree| shown(&tree))
+    );
+    Ok(())
+}
+
+fn shown(text: &str) -> String {
+    text.chars().take(SHOWN_CHARACTERS).collect()
 }

@@ -5,25 +5,18 @@ use super::{
     request::Caller,
     response::{LOST, ResponseText, WATCH},
 };
-use crate::harness::stream::{Stream, key};
-use quorate_web::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
-use std::{
-    collections::{BTreeMap, BTreeSet, btree_map::Entry},
-    time::Duration,
-};
+use harness::{prelude::*, watcher::Watcher};
+use quorate_web::proto::mvccpb::Event;
+use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 use tokio::time::timeout;
-use tonic::{Status, transport::Channel};
 
 /// ID of the first watch of every stream. It watches a key that is never written, so that the server sends
 /// progress even if the program has no watch there.
 const ANCHOR: i64 = 1_000_000;
-/// Time limit of a response.
-const RESPONSE_LIMIT: Duration = Duration::from_secs(10);
 /// Reasons for cancelling a watch after its owner lost the permission.
 const NO_RIGHT: [&str; 2] = ["etcdserver: permission denied", "etcdserver: user name is empty"];
 /// Pause between progress requests. The server responds only when all watches have caught up.
 const PROGRESS_POLL: Duration = Duration::from_millis(25);
-const PROGRESS_POLLS: usize = 400;
 /// How long a stream is read if it sends no progress response, because one of its watches waits for a future
 /// revision. etcd updates late watches every 100 ms.
 const LISTEN: Duration = Duration::from_millis(300);
@@ -36,7 +29,7 @@ pub struct Watches(BTreeMap<StreamName, OpenStream>);
 
 #[derive(Debug)]
 struct OpenStream {
-    stream: Stream,
+    stream: Watcher,
     /// Start revision of every active watch.
     starts: BTreeMap<i64, i64>,
     received: BTreeMap<i64, Received>,
@@ -56,15 +49,14 @@ struct Received {
 impl Watches {
     pub async fn create(
         &mut self,
-        channel: &Channel,
-        token: Option<&str>,
+        client: &Client,
         stream: StreamName,
         request: WatchCreateRequest,
     ) -> ResponseText {
         let created = async {
             if let Entry::Vacant(vacant) = self.0.entry(stream) {
-                let anchor = WatchCreateRequest { watch_id: ANCHOR, ..key("anchor".into()) };
-                let mut open = OpenStream::new(Stream::open_by(token, channel, anchor).await?);
+                let anchor = WatchCreateRequest { watch_id: ANCHOR, ..message::watch("anchor", "") };
+                let mut open = OpenStream::new(Watcher::open(client, anchor).await?);
                 if !open.read_until(|response| response.created).await?.canceled {
                     open.starts.insert(ANCHOR, 0);
                 }
@@ -111,27 +103,25 @@ impl Watches {
             Ok(Some(response)) => ResponseText::Success(show(&response)),
             Err(status) => {
                 self.0.remove(&stream);
-                ResponseText::Failure(format!("{:?}: {}", status.code(), status.message()))
+                status.into()
             }
         }
     }
 
     /// Reads until every watch has received all events up to this revision.
-    pub async fn settle(&mut self, revision: i64) {
+    pub async fn settle(&mut self, revision: i64) -> Result<()> {
         for open in self.0.values_mut() {
-            if let Err(status) = open.settle(revision).await {
-                open.received.entry(ANCHOR).or_default().lines.push(format!(
-                    "{:?}: {}",
-                    status.code(),
-                    status.message()
-                ));
+            if let Err(status) = open.settle(revision).await? {
+                let line = ResponseText::from(status).text().to_owned();
+                open.received.entry(ANCHOR).or_default().lines.push(line);
             }
         }
+        Ok(())
     }
 
     /// Ends all watches and returns the events that they received.
-    pub async fn end(&mut self, revision: i64) -> ResponseText {
-        self.settle(revision).await;
+    pub async fn end(&mut self, revision: i64) -> Result<ResponseText> {
+        self.settle(revision).await?;
         let mut text = String::new();
         for ((stream, caller), open) in std::mem::take(&mut self.0) {
             for (watch, received) in open.received {
@@ -141,12 +131,12 @@ impl Watches {
                 );
             }
         }
-        ResponseText::Success(text)
+        Ok(ResponseText::Success(text))
     }
 }
 
 impl OpenStream {
-    fn new(stream: Stream) -> Self {
+    fn new(stream: Watcher) -> Self {
         Self {
             stream,
             starts: BTreeMap::new(),
@@ -156,11 +146,12 @@ impl OpenStream {
         }
     }
 
-    async fn settle(&mut self, revision: i64) -> Result<(), Status> {
+    /// The inner error is the end of the stream, which is compared like a response.
+    async fn settle(&mut self, revision: i64) -> Result<Result<(), Status>> {
         if self.starts.values().any(|start| *start > revision) {
             // There is no response that marks the end of these events.
             let _ = timeout(LISTEN, self.read_until(|_| false)).await;
-            return Ok(());
+            return Ok(Ok(()));
         }
         let is_progress = |response: &WatchResponse| {
             let at = response.header.as_ref().map_or(0, |header| header.revision);
@@ -170,24 +161,21 @@ impl OpenStream {
                 && response.events.is_empty()
                 && at >= revision
         };
-        for _ in 0..PROGRESS_POLLS {
+        eventually("the watches catch up", async || {
             if self.starts.is_empty() {
                 // Without a watch, the server sends no progress and no events.
-                return Ok(());
+                return Ok(Some(Ok(())));
             }
             self.stream.ask_progress();
-            if let Ok(progress) = timeout(PROGRESS_POLL, self.read_until(is_progress)).await {
-                return progress.map(drop);
-            }
-        }
-        Err(Status::deadline_exceeded("the watches did not catch up"))
+            Ok(timeout(PROGRESS_POLL, self.read_until(is_progress)).await.ok().map(|read| read.map(drop)))
+        })
+        .await
     }
 
     /// Reads and records responses up to the first that matches.
     async fn read_until(&mut self, is_it: impl Fn(&WatchResponse) -> bool) -> Result<WatchResponse, Status> {
         loop {
-            let next = timeout(RESPONSE_LIMIT, self.stream.next()).await;
-            let response = next.map_err(|_| Status::deadline_exceeded("no watch response in time"))??;
+            let response = self.stream.next().await?;
             self.take(&response);
             if is_it(&response) {
                 return Ok(response);
@@ -214,8 +202,7 @@ impl OpenStream {
             let line = if is_lost { LOST.into() } else { show(response) };
             self.received.entry(response.watch_id).or_default().lines.push(line);
         }
-        let revision =
-            |event: &quorate_web::proto::mvccpb::Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
+        let revision = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
         let (Some(first), Some(last)) =
             (response.events.first().map(revision), response.events.last().map(revision))
         else {

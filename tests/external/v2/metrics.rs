@@ -1,12 +1,20 @@
 //! Compares the metrics of the v2 tree.
 
-use super::{Pair, draw::Request, reset, server::V2Server};
-use std::{collections::BTreeMap, error::Error};
+use super::{
+    draw::Request,
+    pair::Pair,
+    wire::{index, send},
+};
+use harness::prelude::*;
+use std::collections::BTreeMap;
 
-/// Sends the same requests to both servers, and compares by how much their metrics have grown. Returns the
-/// number of compared values.
-pub fn metrics_count_reads_and_writes(pair: &mut Pair) -> Result<usize, Box<dyn Error>> {
-    reset(pair)?;
+/// Number of samples that the requests must increase.
+const GROWN_MIN: usize = 8;
+
+#[tokio::test]
+async fn metrics_count_reads_and_writes() -> Result<()> {
+    let pair = Pair::start().await?;
+    pair.reset()?;
     let set = |value, query| Request {
         form: vec![("value", String::from(value))],
         ..Request::new("PUT", "/m/a", query)
@@ -26,33 +34,30 @@ pub fn metrics_count_reads_and_writes(pair: &mut Pair) -> Result<usize, Box<dyn 
         Request::new("DELETE", "/m/a", &[("prevValue", "3")]),
         Request::new("DELETE", "/m", &[("recursive", "true")]),
     ];
-    let grown = |server: &V2Server| {
-        let (before, start) = (counts(server)?, server.index()?);
+    let grown = |client: &Client| {
+        let (before, start) = (counts(client)?, index(client)?);
         for request in &requests {
-            server.send(request, start)?;
+            send(client, request, start)?;
         }
-        let mut grown = counts(server)?;
+        let mut grown = counts(client)?;
         grown.retain(|sample, value| {
-            *value -= before.get(sample).copied().unwrap_or(0);
-            *value > 0
+            *value -= before.get(sample).unwrap_or(&0.0);
+            *value > 0.0
         });
-        Ok::<_, Box<dyn Error>>(grown)
+        anyhow::Ok(grown)
     };
-    let [etcd, other] = [grown(&pair[0])?, grown(&pair[1])?];
-    if etcd != other || etcd.len() < 8 {
-        return Err(format!("metrics of the v2 tree\n  etcd 3.4: {etcd:?}\n  other:    {other:?}").into());
-    }
-    Ok(etcd.len())
+    let etcd = grown(&pair.etcd)?;
+    assert!(etcd.len() >= GROWN_MIN, "{etcd:?}");
+    assert_eq!(etcd, grown(&pair.quorate)?);
+    Ok(())
 }
 
 /// Every sample of the v2 tree that counts requests. etcd also counts a read of its own for each request,
 /// which finds out whether authentication is enabled.
-fn counts(server: &V2Server) -> Result<BTreeMap<String, i64>, Box<dyn Error>> {
-    let text = server.metrics()?;
+fn counts(client: &Client) -> Result<BTreeMap<String, f64>> {
+    let (_, text) = client.get_page("/metrics")?;
     let samples = text.lines().filter(|line| line.starts_with("etcd_debugging_store_"));
     let samples = samples.filter(|line| !line.contains(r#"{action="get"}"#));
     let samples = samples.filter_map(|line| line.rsplit_once(' '));
-    Ok(samples
-        .map(|(sample, value)| Ok((sample.to_owned(), value.parse::<f64>()? as i64)))
-        .collect::<Result<_, std::num::ParseFloatError>>()?)
+    samples.map(|(sample, value)| Ok((sample.to_owned(), value.parse()?))).collect()
 }

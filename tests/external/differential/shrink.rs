@@ -1,16 +1,18 @@
 //! Reduces a program to the steps that are needed for its difference.
 
+use anyhow::Result;
+
 /// Removes steps, then parts of steps (`smaller`), as long as the servers still differ. Returns the remaining
 /// program and its difference.
 ///
 /// # Errors
 /// Errors of `differs`, which plays a program.
-pub async fn shrink<S: Clone, D, E>(
+pub async fn shrink<S: Clone, D>(
     mut program: Vec<S>,
     mut difference: D,
     smaller: impl Fn(&S) -> Vec<S>,
-    mut differs: impl AsyncFnMut(&[S]) -> Result<Option<D>, E>,
-) -> Result<(Vec<S>, D), E> {
+    mut differs: impl AsyncFnMut(&[S]) -> Result<Option<D>>,
+) -> Result<(Vec<S>, D)> {
     let mut size = program.len().div_ceil(2);
     while size > 0 {
         let (mut at, before) = (0, program.len());
@@ -45,17 +47,16 @@ pub async fn shrink<S: Clone, D, E>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compatibility::differential::{draw, request::Step};
+    use crate::differential::{draw, request::Step};
 
-    #[test]
-    fn shrinking_keeps_only_the_necessary_steps() {
-        let program = draw::program(1, 1);
+    #[tokio::test]
+    async fn shrinking_keeps_only_the_necessary_steps() -> Result<()> {
+        let program = draw::program(1, 1, false);
         let needed = [program[7].clone(), program[31].clone()];
-        let differs = async |tried: &[Step]| {
-            Ok::<_, ()>(needed.iter().all(|step| tried.contains(step)).then_some(tried.len()))
-        };
-        let shrunk =
-            futures::executor::block_on(shrink(program.clone(), program.len(), Step::smaller, differs));
-        assert_eq!(shrunk, Ok((needed.to_vec(), 2)));
+        let differs =
+            async |tried: &[Step]| Ok(needed.iter().all(|step| tried.contains(step)).then_some(tried.len()));
+        let shrunk = shrink(program.clone(), program.len(), Step::smaller, differs).await?;
+        assert_eq!(shrunk, (needed.to_vec(), 2));
+        Ok(())
     }
 }

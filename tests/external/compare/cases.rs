@@ -1,9 +1,10 @@
-//! The commands and requests that run on both servers.
+//! The commands and requests that run on both servers. Within a list, later cases use the state of earlier ones.
 
-use std::fmt;
-
-/// One command or request. `{follower}` is replaced by the ID of a follower (or of the only member),
-/// `{folder}` by a folder of the server's own.
+/// One command or request. These placeholders are replaced:
+/// - `{follower}`: the ID of a follower, or of the only member
+/// - `{added}`: the ID of the added member that has not started
+/// - `{own}`: the peer URL of the first member
+/// - `{folder}`: the folder of the cluster
 #[derive(Debug)]
 pub enum Case {
     Etcdctl {
@@ -27,40 +28,30 @@ pub enum Case {
     },
     /// A client that waits for a lock over JSON disconnects.
     Leave,
+    /// Waits until the cluster accepts membership changes, which needs connections of a certain age.
+    AwaitHealth,
     /// `make-mirror`, followed by a listing of the mirrored keys.
     Mirror,
 }
 
-impl fmt::Display for Case {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Etcdctl { arguments, input: "" } | Self::Watch { arguments, meanwhile: "" } => {
-                write!(f, "etcdctl {arguments}")
-            }
-            Self::Etcdctl { arguments, input } => write!(f, "etcdctl {arguments} < {input:?}"),
-            Self::Watch { arguments, meanwhile } => write!(f, "etcdctl {arguments} & etcdctl {meanwhile}"),
-            Self::Http { path, body } => write!(f, "curl {path} {body}"),
-            Self::Contend { sessions, .. } => write!(f, "etcdctl {}", sessions.join(" & etcdctl ")),
-            Self::Leave => write!(f, "curl /v3/lock/lock, interrupted"),
-            Self::Mirror => write!(f, "etcdctl make-mirror"),
-        }
-    }
+const fn ctl(arguments: &'static str) -> Case {
+    piped(arguments, "")
 }
 
-pub const fn ctl(arguments: &'static str) -> Case {
-    Case::Etcdctl { arguments, input: "" }
+const fn piped(arguments: &'static str, input: &'static str) -> Case {
+    Case::Etcdctl { arguments, input }
 }
 
 const fn watch(arguments: &'static str) -> Case {
     Case::Watch { arguments, meanwhile: "" }
 }
 
-pub const fn http(path: &'static str, body: &'static str) -> Case {
+const fn http(path: &'static str, body: &'static str) -> Case {
     Case::Http { path, body }
 }
 
-/// Order matters: later cases read keys of earlier ones.
-pub const CASES: &[Case] = &[
+/// Keys, their history, the status of members, and the JSON gateway.
+pub const KEYS: &[Case] = &[
     ctl("put foo bar"),
     ctl("put foo bar2 --prev-kv"),
     ctl("put foo bar3 -w json --prev-kv"),
@@ -70,7 +61,7 @@ pub const CASES: &[Case] = &[
     ctl("put k3 v2"),
     ctl("put k4 v0"),
     ctl("put k2 v9"),
-    Case::Etcdctl { arguments: "put from-stdin", input: "a value\nof two lines" },
+    piped("put from-stdin", "a value\nof two lines"),
     ctl("put foo --ignore-value"),
     ctl("put missing --ignore-value"),
     ctl("put foo x --ignore-lease"),
@@ -114,18 +105,15 @@ pub const CASES: &[Case] = &[
     ctl("get --prefix --stream k --order ASCEND"),
     ctl("get --prefix --stream k --sort-by VALUE --order ASCEND"),
     ctl("--user root:secret get foo"),
-    Case::Etcdctl {
-        arguments: "txn",
-        input: "mod(\"foo\") > \"0\"\nvalue(\"k1\") = \"v1\"\n\nput t1 yes\nget foo\nget k --prefix\n\nput \
+    piped(
+        "txn",
+        "mod(\"foo\") > \"0\"\nvalue(\"k1\") = \"v1\"\n\nput t1 yes\nget foo\nget k --prefix\n\nput \
             t1 no\n\n",
-    },
-    Case::Etcdctl {
-        arguments: "txn -w json",
-        input: "create(\"foo\") = \"0\"\n\nput t2 yes\n\nput t2 no\ndel t1 --prev-kv\nget t1\n\n",
-    },
-    Case::Etcdctl { arguments: "txn -w fields", input: "version(\"k2\") < \"5\"\n\nget k2\nput t3 a\n\n\n" },
-    Case::Etcdctl { arguments: "txn", input: "lease(\"k2\") = \"0\"\n\nput dup 1\nput dup 2\n\n\n" },
-    Case::Etcdctl { arguments: "txn", input: "garbage\n\nput t4 1\n\n\n" },
+    ),
+    piped("txn -w json", "create(\"foo\") = \"0\"\n\nput t2 yes\n\nput t2 no\ndel t1 --prev-kv\nget t1\n\n"),
+    piped("txn -w fields", "version(\"k2\") < \"5\"\n\nget k2\nput t3 a\n\n\n"),
+    piped("txn", "version(\"k2\") > \"0\"\n\nput dup 1\nput dup 2\n\n\n"),
+    piped("txn", "garbage\n\nput t4 1\n\n\n"),
     ctl("del t2"),
     ctl("del t2"),
     ctl("del t --prefix --prev-kv"),
@@ -178,69 +166,6 @@ pub const CASES: &[Case] = &[
     ctl("move-leader 1234"),
     ctl("put after-the-move 1"),
     ctl("get after-the-move -w json"),
-    http("/v3/lease/grant", r#"{"TTL":"600","ID":"1000"}"#),
-    http("/v3/lease/grant", r#"{"TTL":"600","ID":"1000"}"#),
-    http("/v3/lease/grant", r#"{"TTL":600,"ID":-7}"#),
-    http("/v3/lease/grant", r#"{"TTL":"9000000000","ID":"9223372036854775807"}"#),
-    http("/v3/lease/grant", r#"{"TTL":"9000000001","ID":"1001"}"#),
-    http("/v3/lease/grant", r#"{"TTL":"9223372036854775807","ID":"1001"}"#),
-    http("/v3/lease/grant", r#"{"TTL":"9223372036854775808","ID":"1001"}"#),
-    http("/v3/lease/grant", r#"{"TTL":"0","ID":"1001"}"#),
-    http("/v3/lease/grant", r#"{"TTL":"-5","ID":"1002"}"#),
-    http("/v3/lease/grant", "{}"),
-    ctl("lease grant 600"),
-    ctl("lease grant 600 -w json"),
-    ctl("lease grant 0"),
-    ctl("lease grant -- -5"),
-    ctl("lease grant 9000000001"),
-    ctl("lease grant many"),
-    ctl("lease grant"),
-    ctl("put held v --lease=3e8"),
-    ctl("put held v2 --lease=3e8 --prev-kv -w json"),
-    ctl("put held v3 --ignore-lease"),
-    ctl("put held v4 --ignore-lease --lease=3e8"),
-    ctl("put also-held v --lease=3e8"),
-    ctl("put moved v --lease=3e8"),
-    ctl("put moved v --lease=7fffffffffffffff"),
-    ctl("put freed v --lease=3e8"),
-    ctl("put freed v"),
-    ctl("put none v --lease=3e9f"),
-    ctl("put none v --lease=nonsense"),
-    ctl("get held -w json"),
-    ctl("get held -w fields"),
-    ctl("get held --keys-only -w json"),
-    Case::Etcdctl { arguments: "txn", input: "lease(\"held\") = \"1000\"\n\nput held v5\n\nput held v6\n\n" },
-    ctl("put held v7 --lease=3e8"),
-    ctl("lease timetolive 3e8"),
-    ctl("lease timetolive 3e8 --keys"),
-    ctl("lease timetolive 3e8 --keys -w json"),
-    ctl("lease timetolive 3e8 -w fields"),
-    ctl("lease timetolive 3e9f"),
-    ctl("lease timetolive 3e9f --keys -w json"),
-    ctl("lease keep-alive 3e8 --once"),
-    ctl("lease keep-alive 3e8 --once -w json"),
-    ctl("lease keep-alive 3e9f --once"),
-    ctl("lease keep-alive nonsense --once"),
-    http("/v3/lease/keepalive", r#"{"ID":"1000"}"#),
-    http("/v3/lease/keepalive", r#"{"ID":"16031"}"#),
-    http("/v3/lease/keepalive", r#"{"ID":"-7"}"#),
-    http("/v3/kv/lease/timetolive", r#"{"ID":"1000","keys":true}"#),
-    http("/v3/lease/timetolive", r#"{"ID":"-7"}"#),
-    http("/v3/lease/timetolive", "{}"),
-    http("/v3/kv/put", r#"{"key":"aGVsZA==","lease":"16031"}"#),
-    http("/v3/kv/put", r#"{"key":"aGVsZA==","lease":"1000","ignore_lease":true}"#),
-    ctl("lease revoke 3e8"),
-    ctl("lease revoke 3e8"),
-    ctl("lease revoke 0"),
-    ctl("get held"),
-    ctl("get also-held"),
-    ctl("get moved -w json"),
-    ctl("get freed -w json"),
-    watch("watch held --rev 20 --prev-kv -w json"),
-    http("/v3/kv/lease/revoke", r#"{"ID":"9223372036854775807"}"#),
-    http("/v3/lease/revoke", r#"{"ID":"-7"}"#),
-    http("/v3/lease/revoke", r#"{"ID":"-7"}"#),
-    ctl("get moved -w json"),
     ctl("unknown-command"),
     http("/v3/kv/put", r#"{"key":"Zm9v","value":"YmFy","prev_kv":true}"#),
     http("/v3/kv/put", r#"{"key":"","value":"YmFy"}"#),
@@ -284,7 +209,80 @@ pub const CASES: &[Case] = &[
     http("GET /readyz/no_such_check", ""),
     http("GET /version", ""),
     http("/health", "{}"),
-    // Locks and elections.
+];
+
+pub const LEASES: &[Case] = &[
+    http("/v3/lease/grant", r#"{"TTL":"600","ID":"1000"}"#),
+    http("/v3/lease/grant", r#"{"TTL":"600","ID":"1000"}"#),
+    http("/v3/lease/grant", r#"{"TTL":600,"ID":-7}"#),
+    http("/v3/lease/grant", r#"{"TTL":"9000000000","ID":"9223372036854775807"}"#),
+    http("/v3/lease/grant", r#"{"TTL":"9000000001","ID":"1001"}"#),
+    http("/v3/lease/grant", r#"{"TTL":"9223372036854775807","ID":"1001"}"#),
+    http("/v3/lease/grant", r#"{"TTL":"9223372036854775808","ID":"1001"}"#),
+    http("/v3/lease/grant", r#"{"TTL":"0","ID":"1001"}"#),
+    http("/v3/lease/grant", r#"{"TTL":"-5","ID":"1002"}"#),
+    http("/v3/lease/grant", "{}"),
+    ctl("lease grant 600"),
+    ctl("lease grant 600 -w json"),
+    ctl("lease grant 0"),
+    ctl("lease grant -- -5"),
+    ctl("lease grant 9000000001"),
+    ctl("lease grant many"),
+    ctl("lease grant"),
+    ctl("put held v --lease=3e8"),
+    ctl("put held v2 --lease=3e8 --prev-kv -w json"),
+    ctl("put held v3 --ignore-lease"),
+    ctl("put held v4 --ignore-lease --lease=3e8"),
+    ctl("put also-held v --lease=3e8"),
+    ctl("put moved v --lease=3e8"),
+    ctl("put moved v --lease=7fffffffffffffff"),
+    ctl("put freed v --lease=3e8"),
+    ctl("put freed v"),
+    ctl("put none v --lease=3e9f"),
+    ctl("put none v --lease=nonsense"),
+    ctl("get held -w json"),
+    ctl("get held -w fields"),
+    ctl("get held --keys-only -w json"),
+    // etcdctl panics at a compare of a lease.
+    http(
+        "/v3/kv/txn",
+        r#"{"compare":[{"key":"aGVsZA==","target":"LEASE","lease":"1000"}],"success":[{"request_put":{"key":"aGVsZA==","value":"djU="}}]}"#,
+    ),
+    ctl("put held v7 --lease=3e8"),
+    ctl("lease timetolive 3e8"),
+    ctl("lease timetolive 3e8 --keys"),
+    ctl("lease timetolive 3e8 --keys -w json"),
+    ctl("lease timetolive 3e8 -w fields"),
+    ctl("lease timetolive 3e9f"),
+    ctl("lease timetolive 3e9f --keys -w json"),
+    ctl("lease keep-alive 3e8 --once"),
+    ctl("lease keep-alive 3e8 --once -w json"),
+    ctl("lease keep-alive 3e9f --once"),
+    ctl("lease keep-alive nonsense --once"),
+    http("/v3/lease/keepalive", r#"{"ID":"1000"}"#),
+    http("/v3/lease/keepalive", r#"{"ID":"16031"}"#),
+    http("/v3/lease/keepalive", r#"{"ID":"-7"}"#),
+    http("/v3/kv/lease/timetolive", r#"{"ID":"1000","keys":true}"#),
+    http("/v3/lease/timetolive", r#"{"ID":"-7"}"#),
+    http("/v3/lease/timetolive", "{}"),
+    http("/v3/kv/put", r#"{"key":"aGVsZA==","lease":"16031"}"#),
+    http("/v3/kv/put", r#"{"key":"aGVsZA==","lease":"1000","ignore_lease":true}"#),
+    ctl("lease revoke 3e8"),
+    ctl("lease revoke 3e8"),
+    ctl("lease revoke 0"),
+    ctl("get held"),
+    ctl("get also-held"),
+    ctl("get moved -w json"),
+    ctl("get freed -w json"),
+    watch("watch held --rev 1 --prev-kv -w json"),
+    http("/v3/kv/lease/revoke", r#"{"ID":"9223372036854775807"}"#),
+    http("/v3/lease/revoke", r#"{"ID":"-7"}"#),
+    http("/v3/lease/revoke", r#"{"ID":"-7"}"#),
+    ctl("get moved -w json"),
+];
+
+/// Locks and elections.
+pub const LOCKS: &[Case] = &[
     Case::Contend { name: "l1", sessions: &["lock l1", "lock l1", "lock l1 --ttl 30"] },
     ctl("lock l1 /usr/bin/env"),
     ctl("lock l1 /bin/false"),
@@ -317,7 +315,17 @@ pub const CASES: &[Case] = &[
     http("/v3/election/proclaim", r#"{"leader":{"lease":"2000"},"value":"Yw=="}"#),
     http("/v3/election/resign", "{}"),
     http("/v3/election/resign", r#"{"leader":{"name":"ZTI=","key":"ZTIvN2Qw","rev":"1","lease":"2000"}}"#),
-    // Maintenance.
+];
+
+/// Mirrors, snapshots and alarms.
+pub const MAINTENANCE: &[Case] = &[
+    ctl("put foo bar"),
+    ctl("put k1 v1"),
+    ctl("put k2 v2"),
+    http("/v3/lease/grant", r#"{"TTL":"600","ID":"2000"}"#),
+    http("/v3/lease/grant", r#"{"TTL":"600","ID":"-9"}"#),
+    http("/v3/lock/lock", r#"{"name":"bDM=","lease":"2000"}"#),
+    http("/v3/lock/lock", r#"{"name":"bDQ=","lease":"-9"}"#),
     Case::Mirror,
     ctl("snapshot save {folder}/snapshot"),
     ctl("snapshot save {folder}/no/such/folder"),
@@ -369,11 +377,15 @@ pub const CASES: &[Case] = &[
     http("/v3/lease/keepalive", r#"{"ID":"-9"}"#),
     ctl("get foo -w json"),
     ctl("get foo --consistency s"),
-    watch("watch foo --rev 13"),
     ctl("snapshot save {folder}/corrupt"),
-    ctl("alarm disarm"),
+    Case::Watch { arguments: "watch foo --rev 13", meanwhile: "alarm disarm" },
     ctl("put foo after-the-corruption -w json"),
-    // Users and roles come last, because later requests depend on the authenticated user.
+];
+
+/// Users and roles.
+pub const USERS: &[Case] = &[
+    ctl("put foo bar"),
+    ctl("lease grant 600"),
     ctl("auth status"),
     ctl("auth status -w json"),
     ctl("auth enable"),
@@ -441,21 +453,12 @@ pub const CASES: &[Case] = &[
     ctl("--user alice:pw get y --from-key"),
     ctl("--user alice:pw get zz"),
     ctl("--user alice:pw del app/a --prev-kv"),
-    ctl("--user alice:pw del x x9"),
-    ctl("--user alice:pw del x x9 --prev-kv"),
+    ctl("--user alice:pw del --range x x9"),
+    ctl("--user alice:pw del --range x x9 --prev-kv"),
     ctl("--user alice:pw del foo"),
-    Case::Etcdctl {
-        arguments: "--user alice:pw txn",
-        input: "value(\"cfg\") = \"1\"\n\nget app/a\n\nput app/b 1\n\n",
-    },
-    Case::Etcdctl {
-        arguments: "--user alice:pw txn",
-        input: "value(\"foo\") = \"1\"\n\nget app/a\n\nput app/b 1\n\n",
-    },
-    Case::Etcdctl {
-        arguments: "--user alice:pw txn",
-        input: "value(\"cfg\") = \"1\"\n\nget foo\n\nput app/b 1\n\n",
-    },
+    piped("--user alice:pw txn", "value(\"cfg\") = \"1\"\n\nget app/a\n\nput app/b 1\n\n"),
+    piped("--user alice:pw txn", "value(\"foo\") = \"1\"\n\nget app/a\n\nput app/b 1\n\n"),
+    piped("--user alice:pw txn", "value(\"cfg\") = \"1\"\n\nget foo\n\nput app/b 1\n\n"),
     watch("--user alice:pw watch app/ --prefix --rev 1"),
     watch("--user alice:pw watch foo --rev 1"),
     watch("watch foo --rev 1"),
@@ -484,7 +487,7 @@ pub const CASES: &[Case] = &[
     ctl("--user root:secret role revoke-permission app cfg"),
     ctl("--user root:secret role revoke-permission none cfg"),
     ctl("--user alice:pw get cfg"),
-    Case::Etcdctl { arguments: "--user root:secret user passwd alice --interactive=false", input: "new\n" },
+    piped("--user root:secret user passwd alice --interactive=false", "new\n"),
     ctl("--user alice:pw get app/a"),
     ctl("--user alice:new get app/a"),
     ctl("--user root:secret user revoke-role alice app"),
@@ -498,4 +501,62 @@ pub const CASES: &[Case] = &[
     ctl("auth disable"),
     ctl("auth status -w json"),
     ctl("get foo"),
+];
+
+/// Membership changes. Added members are never started, and are removed again.
+pub const MEMBERS: &[Case] = &[
+    Case::AwaitHealth,
+    ctl("member add"),
+    ctl("member add new"),
+    ctl("member add new http://127.0.0.1:1"),
+    ctl("member add new --peer-urls=nonsense"),
+    ctl("member promote"),
+    ctl("member promote nonsense"),
+    ctl("member update {follower}"),
+    ctl("member remove"),
+    http("/v3/cluster/member/add", "{}"),
+    http("/v3/cluster/member/add", r#"{"peerURLs":["127.0.0.1:1"]}"#),
+    http("/v3/cluster/member/add", r#"{"peerURLs":["http://127.0.0.1"]}"#),
+    http("/v3/cluster/member/add", r#"{"peerURLs":["http://127.0.0.1:1/path"]}"#),
+    http("/v3/cluster/member/add", r#"{"peerURLs":["{own}"],"isLearner":true}"#),
+    http("/v3/cluster/member/promote", r#"{"ID":"{follower}"}"#),
+    http("/v3/cluster/member/promote", r#"{"ID":"1234"}"#),
+    http("/v3/cluster/member/update", r#"{"ID":"1234","peerURLs":["http://127.0.0.1:1"]}"#),
+    http("/v3/cluster/member/remove", r#"{"ID":"1234"}"#),
+    ctl("member add new --learner --peer-urls=http://127.0.0.1:1"),
+    ctl("member list"),
+    ctl("member list -w json"),
+    ctl("member list --consistency=s"),
+    http("/v3/cluster/member/add", r#"{"peerURLs":["http://127.0.0.1:2"],"isLearner":true}"#),
+    ctl("member promote {added}"),
+    http("/v3/cluster/member/promote", r#"{"ID":"{added}"}"#),
+    ctl("member update {added} --peer-urls=http://127.0.0.1:3"),
+    http("/v3/cluster/member/update", r#"{"ID":"{added}","peerURLs":["{own}"]}"#),
+    ctl("member update {added} --peer-urls=http://127.0.0.1:4 -w json"),
+    http("/v3/cluster/member/list", r#"{"linearizable":true}"#),
+    ctl("put with-a-learner 1"),
+    ctl("move-leader {added}"),
+    ctl("member remove {added}"),
+    ctl("member list"),
+    http("/v3/cluster/member/add", r#"{"peerURLs":["http://127.0.0.1:5"],"isLearner":true}"#),
+    http("/v3/cluster/member/remove", r#"{"ID":"{added}"}"#),
+];
+
+/// Follows [`MEMBERS`] in a cluster of one.
+pub const LAST_MEMBER: &[Case] =
+    &[ctl("member remove {follower}"), http("/v3/cluster/member/remove", r#"{"ID":"{follower}"}"#)];
+
+/// Follows [`MEMBERS`] in a cluster of three, which keeps its quorum if one voter is added or removed. Every
+/// address is used once, because etcd derives member IDs from the address and the current second, and rejects
+/// removed IDs.
+pub const VOTERS: &[Case] = &[
+    ctl("member add new --peer-urls=http://127.0.0.1:11"),
+    ctl("put with-a-fourth 1"),
+    ctl("member remove {added} -w json"),
+    http("/v3/cluster/member/add", r#"{"peerURLs":["http://127.0.0.1:12"]}"#),
+    http("/v3/cluster/member/add", r#"{"peerURLs":["http://127.0.0.1:13"]}"#),
+    http("/v3/cluster/member/add", r#"{"peerURLs":["http://127.0.0.1:14"]}"#),
+    ctl("member remove {added}"),
+    ctl("member remove {added}"),
+    ctl("member list -w json"),
 ];

@@ -2,9 +2,7 @@
 //! listed in docs/reference/differences.md.
 
 use super::draw::LEASES;
-use quorate_web::proto::etcdserverpb::{
-    LeaseLeasesResponse, LeaseStatus, LeaseTimeToLiveResponse, ResponseHeader,
-};
+use harness::prelude::*;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -30,6 +28,12 @@ impl ResponseText {
         match self {
             Self::Success(text) | Self::Failure(text) => text,
         }
+    }
+}
+
+impl From<Status> for ResponseText {
+    fn from(status: Status) -> Self {
+        Self::Failure(format!("{:?}: {}", status.code(), status.message()))
     }
 }
 

@@ -1,11 +1,11 @@
 //! Generates random v2 requests. They use all parameters and occasionally invalid values. They use few keys,
 //! so that requests interact.
 
-use crate::harness::random::Random;
+use harness::random::Random;
 use std::fmt;
 
 /// Number of requests in a program.
-pub const REQUESTS: u64 = 50;
+const REQUESTS: u64 = 50;
 
 const TOP: [&str; 4] = ["a", "b", "_h", "c d"];
 const BELOW: [&str; 4] = ["x", "_y", "é<&>", "x/z"];

@@ -11,13 +11,7 @@ use super::{
 use bytes::Bytes;
 use quorate_web::proto::{
     authpb::{Permission, UserAddOptions},
-    etcdserverpb::{
-        AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthRoleDeleteRequest, AuthRoleGetRequest,
-        AuthRoleGrantPermissionRequest, AuthRoleListRequest, AuthRoleRevokePermissionRequest,
-        AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserDeleteRequest, AuthUserGetRequest,
-        AuthUserGrantRoleRequest, AuthUserListRequest, AuthUserRevokeRoleRequest, AuthenticateRequest,
-        Compare, TxnRequest,
-    },
+    etcdserverpb::*,
 };
 
 pub const ROOT: &str = "root";

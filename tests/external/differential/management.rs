@@ -1,15 +1,7 @@
 //! Requests that manage users and roles.
 
-use super::{
-    player::{Player, TokenChannel},
-    response::ResponseText,
-};
-use quorate_web::proto::etcdserverpb::{
-    AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthRoleDeleteRequest, AuthRoleGetRequest,
-    AuthRoleGrantPermissionRequest, AuthRoleListRequest, AuthRoleRevokePermissionRequest, AuthUserAddRequest,
-    AuthUserChangePasswordRequest, AuthUserDeleteRequest, AuthUserGetRequest, AuthUserGrantRoleRequest,
-    AuthUserListRequest, AuthUserRevokeRoleRequest, auth_client::AuthClient,
-};
+use super::{player::Player, response::ResponseText};
+use harness::prelude::*;
 use serde_json::Value;
 
 /// Each line contains the variant, its message, its gRPC method and its JSON path.
@@ -21,14 +13,10 @@ macro_rules! managements {
         }
 
         impl Management {
-            pub async fn send(
-                self,
-                player: &mut Player,
-                mut client: AuthClient<TokenChannel>,
-            ) -> ResponseText {
+            pub async fn send(self, player: &mut Player, client: &Client) -> ResponseText {
                 match self {
                     $(Self::$name(request) => {
-                        player.format_response(client.$method(request).await, |response| &mut response.header)
+                        player.format(client.auth().$method(request).await, |r| &mut r.header)
                     })*
                 }
             }
