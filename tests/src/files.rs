@@ -56,3 +56,50 @@ pub fn flip(path: &Path, offset: u64, bit: u64) -> io::Result<()> {
     file.read_exact_at(&mut byte, offset)?;
     file.write_all_at(&[byte[0] ^ 1 << bit], offset)
 }
+
+/// All files and folders below a folder, also empty ones, in the order of their paths.
+pub fn tree(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            paths.extend(tree(&path)?);
+        }
+        paths.push(path);
+    }
+    paths.sort();
+    Ok(paths)
+}
+
+/// The WAL segments in a data directory of Quorate, oldest first.
+pub fn segments(data_dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut files = tree(&data_dir.join("member/wal"))?;
+    files.retain(|path| path.extension().is_some_and(|extension| extension == "wal"));
+    Ok(files)
+}
+
+/// The bytes of a file without the zeros at its end, which are most of a preallocated file.
+pub fn content(path: &Path) -> io::Result<Vec<u8>> {
+    const STEP_BYTES: u64 = 64 << 10;
+    let (file, zeros) = (fs::File::open(path)?, vec![0; STEP_BYTES as usize]);
+    let (mut end, mut bytes) = (file.metadata()?.len(), zeros.clone());
+    while end > STEP_BYTES && file.read_exact_at(&mut bytes, end - STEP_BYTES).map(|()| bytes == zeros)? {
+        end -= STEP_BYTES;
+    }
+    let mut bytes = vec![0; end as usize];
+    file.read_exact_at(&mut bytes, 0)?;
+    bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1));
+    Ok(bytes)
+}
+
+/// Each path of [`tree`], with the length and checksum of files. It shows whether a folder was changed.
+pub fn fingerprint(folder: &Path) -> io::Result<Vec<(PathBuf, u64, u32)>> {
+    let describe = |path: PathBuf| {
+        if path.is_dir() {
+            return Ok((path, 0, 0));
+        }
+        let (length, checksum) = (path.metadata()?.len(), crc32c::crc32c(&content(&path)?));
+        Ok((path, length, checksum))
+    };
+    tree(folder)?.into_iter().map(describe).collect()
+}

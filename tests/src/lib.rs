@@ -9,6 +9,7 @@ pub mod authority;
 pub mod client;
 pub mod cluster;
 pub mod files;
+pub mod fixture;
 pub mod history;
 pub mod load;
 pub mod member;
