@@ -3,6 +3,10 @@
 
 #[path = "../contract/mod.rs"]
 mod contract;
+mod discovery;
+mod hostile;
+mod recovery;
+mod tracing;
 
 /// The server on which the claims of the contract are checked.
 const SERVER: harness::cluster::Server = harness::cluster::Server::Etcd;

@@ -3,6 +3,9 @@
 mod chaos;
 #[path = "../contract/mod.rs"]
 mod contract;
+mod encryption;
+mod hostile;
+mod logs;
 
 /// The server on which the claims of the contract are checked.
 const SERVER: harness::cluster::Server = harness::cluster::Server::Quorate;

@@ -1,6 +1,6 @@
 //! An OpenTelemetry collector, which keeps the spans that members send.
 
-use crate::harness::process::free_port;
+use harness::prelude::*;
 use opentelemetry_proto::tonic::{
     collector::trace::v1::{
         ExportTraceServiceRequest, ExportTraceServiceResponse,
@@ -10,17 +10,13 @@ use opentelemetry_proto::tonic::{
 };
 use std::{
     collections::BTreeMap,
-    error::Error,
     fmt::Write as _,
     sync::{Arc, Mutex, PoisonError},
-    time::{Duration, Instant},
 };
-use tokio::time::sleep;
-use tonic::{Request, Response, Status, transport::Server};
+use tonic::{Request, Response, transport};
 
-/// Time limit for expected spans. etcd sends them every five seconds.
-const LIMIT: Duration = Duration::from_secs(30);
-const POLL: Duration = Duration::from_millis(20);
+/// The span of the client in all traces.
+pub const CLIENT_SPAN: &str = "00f067aa0ba902b7";
 
 /// Ids are in hexadecimal.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -38,45 +34,47 @@ pub struct Span {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Collector {
-    pub address: String,
-    spans: Arc<Mutex<Vec<Span>>>,
+pub struct Collector(Arc<Mutex<Vec<Span>>>);
+
+/// The ID of the client's trace with this number.
+fn trace(number: usize) -> String {
+    format!("4bf92f3577b34da6a3ce929d0e0e{number:04x}")
+}
+
+/// A request that belongs to the client's span in the trace with this number.
+pub fn traced<T>(number: usize, message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    let parent = format!("00-{}-{CLIENT_SPAN}-01", trace(number));
+    request.metadata_mut().insert("traceparent", parent.parse().expect("digits"));
+    request
 }
 
 impl Collector {
-    /// Must be called within a runtime, which then runs the collector.
-    pub fn start() -> Result<Self, Box<dyn Error>> {
-        let collector = Self { address: format!("127.0.0.1:{}", free_port()?), ..Self::default() };
+    /// Starts a collector, and a cluster that sends spans to it.
+    pub async fn with_cluster(server: Server, size: usize, flags: &[&str]) -> Result<(Self, Cluster)> {
+        let (collector, address) = (Self::default(), free_address()?);
         let service = TraceServiceServer::new(collector.clone());
-        tokio::spawn(Server::builder().serve(collector.address.parse()?, service));
-        Ok(collector)
+        let incoming = transport::server::TcpIncoming::bind(address.parse()?)?;
+        tokio::spawn(transport::Server::builder().serve_with_incoming(service, incoming));
+        let address = format!("--distributed-tracing-address={address}");
+        let tracing = ["--enable-distributed-tracing", &address, "--distributed-tracing-instance-id=first"];
+        Ok((collector, Cluster::start(server, size, &[&tracing, flags].concat()).await?))
     }
 
-    /// Waits until a trace has spans of all these names, and returns all its spans, by name.
-    pub async fn wait(&self, trace: &str, names: &[&str]) -> Result<BTreeMap<String, Span>, Box<dyn Error>> {
-        let begun = Instant::now();
-        loop {
-            let found: BTreeMap<_, _> =
-                self.spans(trace).into_iter().map(|span| (span.name.clone(), span)).collect();
-            if names.iter().all(|name| found.contains_key(*name)) {
-                return Ok(found);
-            }
-            if begun.elapsed() > LIMIT {
-                return Err(format!("expected the spans {names:?}, received {:?}", found.keys()).into());
-            }
-            sleep(POLL).await;
-        }
+    /// Waits until the trace with this number has spans of all these names. Returns all its spans, by name.
+    pub async fn wait(&self, number: usize, names: &[&str]) -> Result<BTreeMap<String, Span>> {
+        eventually(&format!("the spans {names:?} arrive"), async || {
+            let of_trace = self.spans().into_iter().filter(|span| span.trace == trace(number));
+            let found: BTreeMap<_, _> = of_trace.map(|span| (span.name.clone(), span)).collect();
+            ensure!(names.iter().all(|name| found.contains_key(*name)), "received {:?}", found.keys());
+            Ok(Some(found))
+        })
+        .await
     }
 
-    /// All spans of a trace so far.
-    pub fn spans(&self, trace: &str) -> Vec<Span> {
-        let spans = self.spans.lock().unwrap_or_else(PoisonError::into_inner);
-        spans.iter().filter(|span| span.trace == trace).cloned().collect()
-    }
-
-    /// Number of spans of all traces so far.
-    pub fn count(&self) -> usize {
-        self.spans.lock().unwrap_or_else(PoisonError::into_inner).len()
+    /// All spans so far.
+    pub fn spans(&self) -> Vec<Span> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
@@ -86,7 +84,7 @@ impl TraceService for Collector {
         &self,
         request: Request<ExportTraceServiceRequest>,
     ) -> Result<Response<ExportTraceServiceResponse>, Status> {
-        let mut spans = self.spans.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut spans = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for of_member in request.into_inner().resource_spans {
             let resource = texts(&of_member.resource.unwrap_or_default().attributes);
             for span in of_member.scope_spans.into_iter().flat_map(|of_scope| of_scope.spans) {

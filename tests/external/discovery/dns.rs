@@ -1,6 +1,7 @@
 //! A DNS server for members that find each other by SRV records. Its names exist only in a network namespace
-//! of this process, and only for members that run with [`DnsServer::wrapper`].
+//! of the test, and only for members that run with [`DnsServer::wrapper`].
 
+use anyhow::{Context as _, Result};
 use hickory_resolver::proto::{
     op::{Message, OpCode, ResponseCode},
     rr::{
@@ -9,7 +10,6 @@ use hickory_resolver::proto::{
     },
 };
 use std::{
-    error::Error,
     fs,
     net::{Ipv4Addr, UdpSocket},
     path::Path,
@@ -31,9 +31,9 @@ type Known = (Name, RData);
 pub struct DnsServer(Arc<Mutex<Vec<Known>>>);
 
 impl DnsServer {
-    /// Serves 127.0.0.1:53 until the process ends. Call [`super::network::isolate`] first, so that this is
+    /// Serves 127.0.0.1:53 until the process ends. Call [`harness::network::isolate`] first, so that this is
     /// not the port of the machine.
-    pub fn start() -> Result<Self, Box<dyn Error>> {
+    pub fn start() -> Result<Self> {
         let socket = UdpSocket::bind("127.0.0.1:53")?;
         let server = Self::default();
         let known = Arc::clone(&server.0);
@@ -51,7 +51,7 @@ impl DnsServer {
     }
 
     /// Adds a record of `service`, such as `_etcd-server._tcp.a.test`, and the address of its host: loopback.
-    pub fn add(&self, service: &str, host: &str, port: u16) -> Result<(), Box<dyn Error>> {
+    pub fn add(&self, service: &str, host: &str, port: u16) -> Result<()> {
         let (service, host) = (Name::from_ascii(service)?, Name::from_ascii(host)?);
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         known.push((service, RData::SRV(SRV::new(0, 0, port, host.clone()))));
@@ -71,9 +71,9 @@ impl DnsServer {
     }
 
     /// The command prefix for programs that ask this server. `folder` is for its configuration.
-    pub fn wrapper(folder: &Path) -> Result<Vec<String>, Box<dyn Error>> {
+    pub fn wrapper(folder: &Path) -> Result<Vec<String>> {
         fs::write(folder.join("resolv.conf"), "nameserver 127.0.0.1\n")?;
-        let folder = folder.to_str().ok_or("a path is not UTF-8")?;
+        let folder = folder.to_str().context("a path is not UTF-8")?;
         Ok(["unshare", "--mount", "sh", "-c", ENTER, folder].map(str::to_owned).into())
     }
 }

@@ -1,0 +1,4 @@
+//! Damaged environments that need root or etcd.
+
+mod etcd_data;
+mod full_disk;

@@ -1,0 +1,47 @@
+//! Incomplete and damaged data directories of etcd. The tests of backups cover the import of complete ones.
+
+use harness::{files, prelude::*};
+use std::{fs, os::unix::fs::FileExt, path::PathBuf, process::Command};
+
+/// Size of a page in the database of etcd.
+const PAGE_BYTES: u64 = 4_096;
+
+/// A stopped member of etcd with some data, and the path of its database.
+async fn stopped_etcd() -> Result<(Cluster, PathBuf)> {
+    let mut etcd = Cluster::start(Server::Etcd, 1, &[]).await?;
+    load::fill(&etcd, 3_000, |number| load::numbered_put(number, 1_000, 1_000)).await?;
+    etcd.compact(etcd.revision().await? / 2).await?;
+    etcd.members[0].stop().await?;
+    let database = etcd.members[0].data_dir.join("member/snap/db");
+    Ok((etcd, database))
+}
+
+#[tokio::test]
+async fn a_part_of_etcds_data_directory_is_rejected_unchanged() -> Result<()> {
+    let (mut etcd, database) = stopped_etcd().await?;
+    let (theirs, aside) = (etcd.path("m1"), etcd.path("aside"));
+    fs::rename(&database, &aside)?;
+    let before = files::fingerprint(theirs.as_ref())?;
+    let mut quorate = etcd.members[0].twin();
+    quorate.binary = programs::quorate()?;
+    quorate.start_failing(&[&theirs, "only a part of the data of etcd", "nothing was changed"]).await?;
+    assert_eq!(files::fingerprint(theirs.as_ref())?, before);
+    fs::rename(&aside, &database)?;
+    etcd.start_all().await
+}
+
+#[tokio::test]
+async fn check_reads_the_data_of_etcd() -> Result<()> {
+    let (etcd, database) = stopped_etcd().await?;
+    let mut check = Command::new(programs::quorate()?);
+    check.args(["check", &etcd.path("m1")]);
+    assert_contains(&programs::output(&mut check)?, &["etcd"]);
+    // Damages every page except the first two, which only refer to other pages. A single damaged page might
+    // be an unused one.
+    let file = fs::File::options().write(true).open(database)?;
+    for page in 2..file.metadata()?.len() / PAGE_BYTES {
+        file.write_all_at(&[0xff; 64], page * PAGE_BYTES)?;
+    }
+    assert_eq!(check.output()?.status.code(), Some(1));
+    Ok(())
+}

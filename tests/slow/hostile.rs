@@ -1,0 +1,10 @@
+//! Invalid input and damaged environments that need much data, many starts or a member's own timeouts.
+
+mod connections;
+mod corruption;
+mod disk;
+mod exhaustion;
+mod flags;
+mod impostors;
+mod large_data;
+mod members;

@@ -1,0 +1,149 @@
+//! Damaged and missing files of members that have much data.
+
+use harness::{
+    files::{self, content, copy, segments},
+    fixture::{Fixture, SMALL_MEMORY, after_shell},
+    prelude::*,
+};
+use std::{collections::BTreeMap, fs, path::Path};
+
+const MIB: usize = 1 << 20;
+/// Flags and writes after which the log no longer begins with the first entry: they fill a WAL segment.
+const SHORT_LOG: [&str; 2] = ["--snapshot-count=100", "--snapshot-catchup-entries=100"];
+const LONG_WRITES: usize = 700;
+const LONG_WRITE_BYTES: usize = 120_000;
+
+/// Starts the member on damaged files. It must either exit with an error (`false`), or return every
+/// acknowledged value (`true`). It does not run afterwards.
+async fn serves_or_exits(fixture: &mut Fixture) -> Result<bool> {
+    fixture.member().spawn()?;
+    if !fixture.member().wait_ready_or_end().await? {
+        return fixture.member().wait_failure(&["this member"]).await.map(|_| false);
+    }
+    fixture.check_kept(0).await?;
+    fixture.member().kill().map(|()| true)
+}
+
+#[tokio::test]
+async fn a_flipped_bit_in_any_file_is_reported_or_harmless() -> Result<()> {
+    let mut fixture = Fixture::start(1, &["--snapshot-count=50", SMALL_MEMORY]).await?;
+    // Enough data for tables; newer rows are in the store's journal.
+    fixture.put_many(0, 300, 100).await?;
+    fixture.put_many(0, sized(4, 120), MIB).await?;
+    fixture.put_many(0, 20, 100).await?;
+    // A compaction moves rows into new tables. Moved rows are in no log, only in the store.
+    fixture.compact_all().await?;
+    fixture.put_many(0, 60, 100).await?;
+    fixture.member().kill()?;
+    let (data_dir, good) = (fixture.member().data_dir.clone(), fixture.folder().join("good"));
+    copy(&data_dir, &good)?;
+    // The largest file of each kind, because it contains the most data.
+    let mut kinds = BTreeMap::new();
+    for path in files::list(&data_dir)? {
+        let kind = path.strip_prefix(&data_dir)?.to_string_lossy().replace(char::is_numeric, "#");
+        // Temporary files and lock files contain no data.
+        if !kind.ends_with(".tmp") && !kind.to_ascii_lowercase().ends_with("lock") {
+            let largest = kinds.entry(kind).or_default();
+            *largest = (content(&path)?.len() as u64, path).max(std::mem::take(largest));
+        }
+    }
+    for needed in ["wal/", "state/#.jnl", "/tables/", "/current", "/v#", "state/version", "state/synced"] {
+        assert!(kinds.keys().any(|kind| kind.contains(needed)), "no file of the kind {needed}: {kinds:?}");
+    }
+    let mut outcomes = Vec::new();
+    for (kind, (end, path)) in kinds {
+        let offsets = [1, end / 2, end.saturating_sub(2), end / 4, end / 4 * 3];
+        for offset in offsets.into_iter().take(sized(3, 5)) {
+            files::flip(&path, offset, 4)?;
+            outcomes
+                .push(serves_or_exits(&mut fixture).await.with_context(|| format!("{kind} at {offset}"))?);
+            copy(&good, &data_dir)?;
+        }
+    }
+    assert!(outcomes.contains(&true) && outcomes.contains(&false), "the member served: {outcomes:?}");
+    fixture.start_unharmed(0).await
+}
+
+#[tokio::test]
+async fn a_missing_wal_segment_is_reported_by_name() -> Result<()> {
+    let mut fixture = Fixture::start(1, &[]).await?;
+    fixture.put_many(0, 140, MIB).await?;
+    fixture.member().kill()?;
+    let (all, aside) = (segments(&fixture.member().data_dir)?, fixture.path("aside"));
+    let [_, second, _, ..] = &all[..] else { bail!("too few segments: {all:?}") };
+    fs::rename(second, &aside)?;
+    let parts = ["0000000000000002.wal", "is missing between other log segments", "restore the file"];
+    fixture.member().start_failing(&parts).await?;
+    fs::rename(&aside, second)?;
+    fixture.start_unharmed(0).await
+}
+
+/// With few descriptors, the state store may open but not be completely readable.
+#[tokio::test]
+async fn a_start_with_too_few_file_descriptors_changes_no_data() -> Result<()> {
+    /// Below this range no program starts, above it every member serves.
+    const DESCRIPTORS: std::ops::Range<usize> = 10..256;
+    let mut fixture = Fixture::start(1, &[SMALL_MEMORY]).await?;
+    fixture.put_many(0, sized(200, 600), 60_000).await?;
+    fixture.member().kill()?;
+    let folder = fixture.member().data_dir.join("member");
+    let parts =
+        || files::tree(&folder).map(|all| all.into_iter().filter(|path| path.parent() == Some(&folder)));
+    let before: Vec<_> = parts()?.collect();
+    for limit in DESCRIPTORS.step_by(3) {
+        fixture.member().wrapper = after_shell(&format!("ulimit -n {limit}"));
+        fixture.member().spawn()?;
+        let serves = fixture.member().wait_ready_or_end().await?;
+        fixture.member().kill()?;
+        assert_eq!(parts()?.collect::<Vec<_>>(), before, "with {limit} descriptors, the state was discarded");
+        if serves {
+            assert!(limit > DESCRIPTORS.start, "no limit was too low");
+            fixture.member().wrapper.clear();
+            return fixture.start_unharmed(0).await;
+        }
+    }
+    bail!("the member does not serve with {} descriptors", DESCRIPTORS.end)
+}
+
+fn delete_states(data_dir: &Path) -> Result<()> {
+    for entry in fs::read_dir(data_dir.join("member"))? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().starts_with("state") {
+            fs::remove_dir_all(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+/// The founder's flags name no other member, and its log no longer contains every entry.
+#[tokio::test]
+async fn a_founding_member_that_lost_its_state_recovers_it_by_snapshot() -> Result<()> {
+    let mut fixture = Fixture::start(1, &SHORT_LOG).await?;
+    let second = fixture.add_voter().await?;
+    fixture.start_unharmed(second).await?;
+    fixture.put_many(0, sized(LONG_WRITES, 1_300), LONG_WRITE_BYTES).await?;
+    for lost in [0, second] {
+        fixture.members[lost].stop().await?;
+        delete_states(&fixture.members[lost].data_dir)?;
+        fixture.start_unharmed(lost).await?;
+        fixture.members[lost].wait_logged(&["applied database snapshot"]).await?;
+    }
+    Ok(())
+}
+
+/// The only member with a state has the shortest log, so it cannot be elected.
+#[tokio::test]
+async fn two_of_three_members_lose_their_states_and_recover_without_a_leader() -> Result<()> {
+    let mut fixture = Fixture::start(3, &SHORT_LOG).await?;
+    fixture.put_many(0, LONG_WRITES, LONG_WRITE_BYTES).await?;
+    fixture.member().stop().await?;
+    fixture.put_many(1, 1, 100).await?;
+    fixture.kill_all()?;
+    fixture.members[1..].iter().try_for_each(|member| delete_states(&member.data_dir))?;
+    fixture.start_all().await?;
+    for member in &fixture.members[1..] {
+        // If a member has rebuilt its state from its log, the test proves nothing.
+        assert_contains(&member.log_text()?, &["has lost its state"]);
+    }
+    fixture.check_kept(0).await
+}
