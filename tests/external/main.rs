@@ -6,6 +6,10 @@ mod compare;
 mod contract;
 mod differential;
 mod v2;
+mod discovery;
+mod hostile;
+mod recovery;
+mod tracing;
 
 /// The server on which the claims of the contract are checked.
 const SERVER: harness::cluster::Server = harness::cluster::Server::Etcd;
