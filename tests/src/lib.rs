@@ -6,8 +6,10 @@
 //! - [`load`] repeats an operation. [`history`] is a load whose operations are recorded and checked.
 
 pub mod authority;
+pub mod backup;
 pub mod client;
 pub mod cluster;
+pub mod content;
 pub mod files;
 pub mod history;
 pub mod load;
@@ -19,7 +21,9 @@ pub mod ports;
 pub mod process;
 pub mod programs;
 pub mod random;
+pub mod secured;
 pub mod statistics;
+pub mod users;
 pub mod wait;
 pub mod watcher;
 

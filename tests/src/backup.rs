@@ -1,0 +1,106 @@
+//! Runs the commands that back up a cluster and restore a member.
+
+use crate::{client::Client, cluster::Cluster, member::Member, process::Process, programs, wait::eventually};
+use anyhow::{Context as _, Result};
+use serde_json::Value;
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+/// The flag that turns off trial restores.
+pub const NO_VERIFICATION: &str = "--verify-interval=0";
+
+/// Saves a snapshot in the folder of the cluster, and returns its path. The umask hides no permission.
+pub fn save(cluster: &Cluster, flags: &[&str]) -> Result<String> {
+    let snapshot = cluster.path("snapshot");
+    let mut command = Command::new("sh");
+    command.args(["-c", r#"umask 0 && exec "$0" "$@""#]).arg(programs::quorate()?).args(flags);
+    programs::output(command.args(["--endpoints", &cluster.address, "snapshot", "save", &snapshot]))?;
+    Ok(snapshot)
+}
+
+/// The flags of a member that a program needs to create the member's data directory.
+pub fn member_flags(member: &Member) -> Vec<String> {
+    let options = ["--name", "--data-dir", "--wal-dir", "--initial-cluster", "--initial-advertise-peer-urls"];
+    let flag = |option| Some(format!("{option}={}", member.option(option)?));
+    options.into_iter().chain(["--encryption-key-file"]).filter_map(flag).collect()
+}
+
+/// The command by which `quorate` or `etcdutl` restores a snapshot into the data directory of a member.
+pub fn restore_command(program: &Path, snapshot: &str, member: &Member) -> Command {
+    // Only Quorate can encrypt.
+    let is_known = |flag: &String| !(program.ends_with("etcdutl") && flag.starts_with("--encryption"));
+    let mut command = Command::new(program);
+    command.args(["snapshot", "restore", snapshot]).args(member_flags(member).into_iter().filter(is_known));
+    command
+}
+
+/// Runs [`restore_command`].
+pub fn restore(program: &Path, snapshot: &str, member: &Member) -> Result<()> {
+    programs::output(&mut restore_command(program, snapshot, member)).map(drop)
+}
+
+/// A directory with a continuous backup, and the newest process that writes to it.
+#[derive(Debug)]
+pub struct Backup {
+    pub directory: String,
+    /// A command that runs `quorate` where the directory is visible.
+    pub wrapper: Vec<String>,
+    pub process: Process,
+}
+
+impl Backup {
+    /// A backup that does not run yet.
+    pub fn new(directory: String) -> Self {
+        Self { directory, wrapper: Vec::new(), process: Process::default() }
+    }
+
+    fn quorate(&self) -> Result<Command> {
+        let mut command = Command::new("env");
+        command.args(&self.wrapper).arg(programs::quorate()?);
+        Ok(command)
+    }
+
+    /// Starts `quorate backup` with additional flags.
+    pub fn start(&mut self, source: &Client, flags: &[&str]) -> Result<()> {
+        let mut command = self.quorate()?;
+        command.args(["--endpoints", &source.address, "--patience=5", "backup", "--to", &self.directory]);
+        self.process = Process::spawn(command.arg("--sync-interval=100ms").args(flags))?;
+        Ok(())
+    }
+
+    /// The output of `quorate snapshot status`: one object for each history without a gap.
+    pub fn status(&self) -> Result<Vec<Value>> {
+        let arguments = ["snapshot", "status", &self.directory, "-w", "json"];
+        Ok(serde_json::from_str(&programs::output(self.quorate()?.args(arguments))?)?)
+    }
+
+    /// Waits until the newest history ends at a revision, and returns [`Self::status`].
+    pub async fn wait_saved(&self, revision: i64) -> Result<Vec<Value>> {
+        let is_saved = |spans: &Vec<Value>| spans.last().is_some_and(|span| span["lastRevision"] == revision);
+        eventually(&format!("revision {revision} is saved"), async || {
+            Ok(Some(self.status()?).filter(is_saved))
+        })
+        .await
+        .with_context(|| self.process.last_lines())
+    }
+
+    /// The newest file of changes in the first history.
+    pub fn newest_changes(&self) -> Result<PathBuf> {
+        let files =
+            fs::read_dir(format!("{}/history-0001", self.directory))?.collect::<Result<Vec<_>, _>>()?;
+        let changes = files.iter().filter(|file| file.file_name().to_string_lossy().starts_with("changes-"));
+        changes.map(fs::DirEntry::path).max().context("the backup has no file of changes")
+    }
+
+    /// Restores a revision or a time, and starts Quorate on the result, in the folder of a cluster.
+    pub async fn restore(&self, cluster: &Cluster, at: &str) -> Result<Member> {
+        let mut member = cluster.new_member(&format!("at-{}", at.replace(':', "-")))?;
+        member.binary = programs::quorate()?;
+        programs::output(restore_command(&member.binary, &self.directory, &member).args(["--at", at]))?;
+        member.start().await?;
+        Ok(member)
+    }
+}
