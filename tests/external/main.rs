@@ -1,8 +1,12 @@
 //! Tests that need other people's programs or root: `cargo test --test external`. A test fails if something
 //! that it needs is missing.
 
+mod backup;
 #[path = "../contract/mod.rs"]
 mod contract;
+mod deployments;
+mod migrate;
+mod tls;
 
 /// The server on which the claims of the contract are checked.
 const SERVER: harness::cluster::Server = harness::cluster::Server::Etcd;

@@ -1,8 +1,10 @@
 //! Tests with real members that need nothing but Rust and a C compiler. `cargo test` runs them.
 
+mod backup;
 mod chaos;
 #[path = "../contract/mod.rs"]
 mod contract;
+mod secured;
 
 /// The server on which the claims of the contract are checked.
 const SERVER: harness::cluster::Server = harness::cluster::Server::Quorate;

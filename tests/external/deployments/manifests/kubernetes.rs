@@ -1,11 +1,12 @@
 //! Reads manifests of Kubernetes.
 
 use super::{Check, Container, NODE, examples};
-use crate::harness::programs;
+use anyhow::{Context as _, Result, anyhow, bail};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use harness::programs;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
-use std::{collections::BTreeMap, error::Error, fs, path::Path, process::Command};
+use std::{collections::BTreeMap, fs, path::Path, process::Command};
 
 type Texts = BTreeMap<String, String>;
 
@@ -160,23 +161,23 @@ struct Mount {
     mount_path: String,
 }
 
-pub(super) fn static_pod(text: &str, _: &Path) -> Result<Vec<Container>, Box<dyn Error>> {
+pub(super) fn static_pod(text: &str, _: &Path) -> Result<Vec<Container>> {
     let pod: Object = serde_saphyr::from_str(text)?;
     let spec: Pod = serde_json::from_value(pod.spec)?;
     Ok(vec![spec.container(&pod.metadata.name, Vec::new(), &[])?])
 }
 
-pub(super) fn stateful_set(text: &str, node: &Path) -> Result<Vec<Container>, Box<dyn Error>> {
+pub(super) fn stateful_set(text: &str, node: &Path) -> Result<Vec<Container>> {
     create_secrets(node)?;
     let objects: Vec<Object> = serde_saphyr::from_multiple(text)?;
     let sets = of_kind::<StatefulSet>(&objects, "StatefulSet")?;
-    let [(name, set)] = &sets[..] else { return Err("the file has no single stateful set".into()) };
+    let [(name, set)] = &sets[..] else { bail!("the file has no single stateful set") };
     let labels = &set.template.metadata.labels;
     let selects = |selector: &Texts| selector.iter().all(|(name, value)| labels.get(name) == Some(value));
     let budgets = of_kind::<DisruptionBudget>(&objects, "PodDisruptionBudget")?;
     let selectors = budgets.iter().map(|(_, budget)| &budget.selector).chain([&set.selector]);
     if budgets.is_empty() || !selectors.into_iter().all(|selector| selects(&selector.match_labels)) {
-        return Err("the stateful set or its disruption budget selects other pods".into());
+        bail!("the stateful set or its disruption budget selects other pods");
     }
     let services = of_kind::<Service>(&objects, "Service")?;
     let container = |number| {
@@ -193,7 +194,7 @@ pub(super) fn stateful_set(text: &str, node: &Path) -> Result<Vec<Container>, Bo
 }
 
 /// The names and specifications of all objects of a kind.
-fn of_kind<T: DeserializeOwned>(objects: &[Object], kind: &str) -> Result<Vec<(String, T)>, Box<dyn Error>> {
+fn of_kind<T: DeserializeOwned>(objects: &[Object], kind: &str) -> Result<Vec<(String, T)>> {
     let of_kind = objects.iter().filter(|object| object.kind == kind);
     let read =
         |object: &Object| Ok((object.metadata.name.clone(), serde_json::from_value(object.spec.clone())?));
@@ -201,7 +202,7 @@ fn of_kind<T: DeserializeOwned>(objects: &[Object], kind: &str) -> Result<Vec<(S
 }
 
 /// Runs the command that operators run before they create the stateful set.
-fn create_secrets(node: &Path) -> Result<(), Box<dyn Error>> {
+fn create_secrets(node: &Path) -> Result<()> {
     #[derive(Deserialize)]
     struct Secret {
         metadata: Metadata,
@@ -209,7 +210,7 @@ fn create_secrets(node: &Path) -> Result<(), Box<dyn Error>> {
     }
     let created =
         programs::output(Command::new(examples().join("certificates")).arg(node.join("authority")))?;
-    for secret in serde_saphyr::from_multiple::<Secret>(&String::from_utf8(created)?)? {
+    for secret in serde_saphyr::from_multiple::<Secret>(&created)? {
         let folder = node.join("secrets").join(secret.metadata.name);
         fs::create_dir_all(&folder)?;
         for (name, content) in secret.data {
@@ -220,16 +221,11 @@ fn create_secrets(node: &Path) -> Result<(), Box<dyn Error>> {
 }
 
 impl Pod {
-    fn container(
-        &self,
-        pod: &str,
-        names: Vec<String>,
-        claims: &[Claim],
-    ) -> Result<Container, Box<dyn Error>> {
+    fn container(&self, pod: &str, names: Vec<String>, claims: &[Claim]) -> Result<Container> {
         let [container] = &self.containers;
         let pod_name = json!({"fieldRef": {"fieldPath": "metadata.name"}});
         if container.env.iter().any(|variable| variable.value_from != pod_name) {
-            return Err("only variables with the name of the pod are supported".into());
+            bail!("only variables with the name of the pod are supported");
         }
         let expand = |word: &String| {
             let one = |word: String, variable: &Variable| word.replace(&format!("$({})", variable.name), pod);
@@ -251,30 +247,30 @@ impl Pod {
             environment: Vec::new(),
             command: user.chain(container.command.iter().chain(&container.args).map(expand)).collect(),
             checks: probes.into_iter().map(|probe| container.check(probe)).collect::<Result<_, _>>()?,
-            volumes: container.volume_mounts.iter().map(volume).collect::<Result<_, Box<dyn Error>>>()?,
+            volumes: container.volume_mounts.iter().map(volume).collect::<Result<_>>()?,
             group: *fs_group,
             is_read_only: container.security_context.read_only_root_filesystem,
         })
     }
 
     /// The directory of the node that the volume shows.
-    fn source(&self, volume: &str, claims: &[Claim]) -> Result<String, Box<dyn Error>> {
+    fn source(&self, volume: &str, claims: &[Claim]) -> Result<String> {
         if claims.iter().any(|claim| claim.metadata.name == volume) {
             return Ok(format!("/volumes/{volume}"));
         }
         match self.volumes.iter().find(|known| known.name == volume) {
             Some(Volume { host_path: Some(host), .. }) => Ok(host.path.clone()),
             Some(Volume { secret: Some(secret), .. }) => Ok(format!("/secrets/{}", secret.secret_name)),
-            _ => Err(format!("the pod has no volume {volume}").into()),
+            _ => Err(anyhow!("the pod has no volume {volume}")),
         }
     }
 }
 
 impl PodContainer {
-    fn check(&self, probe: &Probe) -> Result<Check, Box<dyn Error>> {
+    fn check(&self, probe: &Probe) -> Result<Check> {
         let HttpGet { host, path, port } = &probe.http_get;
         let port = self.ports.iter().find(|known| known.name == *port);
-        let port = port.ok_or_else(|| format!("the probe of {path} names an unknown port"))?.container_port;
+        let port = port.with_context(|| format!("the probe of {path} names an unknown port"))?.container_port;
         Ok(Check::Http { host: host.clone(), port, path: path.clone() })
     }
 }

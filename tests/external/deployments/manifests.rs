@@ -1,27 +1,25 @@
 //! Starts members from the files in `packaging/examples` as Kubernetes and Compose do: with their commands,
-//! variables, names, volumes, secrets, users and health checks.
+//! variables, names, volumes, secrets, users and health checks. The manifests are not tried with etcd,
+//! because their health checks use commands that only Quorate has.
 
 mod compose;
 mod kubernetes;
 
 use super::{
     KUBEADM_PKI,
-    container::{address, await_success, enclose, run_words},
+    container::{address, enclose, run_words, sites, wait_healthy},
     write_files,
 };
-use crate::harness::{
-    process::{Cluster, Member, Server, Site},
-    programs,
-};
-use nix::sys::signal::Signal;
+use harness::prelude::*;
 use std::{
-    error::Error,
     fs::{self, Permissions},
     os::unix::fs::{PermissionsExt, chown},
     path::{Path, PathBuf},
     process::Command,
 };
 
+/// Largest number of members in a manifest.
+const MEMBERS_MAX: usize = 3;
 /// The address of the node in manifests that name one.
 const ADDRESS: &str = "10.0.0.1";
 /// Directory in the container's root with files of its node, which only volumes make visible to the member.
@@ -40,44 +38,14 @@ done
 exec "$@"
 "#;
 
-type Containers = Result<Vec<Container>, Box<dyn Error>>;
-
 /// A file with the description of a cluster.
-pub(super) struct Manifest {
-    pub(super) file: &'static str,
+struct Manifest {
+    file: &'static str,
     /// Reads the text of the file, and adds secrets to the directory of the node.
-    read: fn(&str, &Path) -> Containers,
+    read: fn(&str, &Path) -> Result<Vec<Container>>,
     /// The variables with which etcdctl connects.
     client: &'static [&'static str],
 }
-
-pub(super) const MANIFESTS: [Manifest; 3] = [
-    Manifest {
-        file: "etcd-pod.yaml",
-        read: kubernetes::static_pod,
-        client: &[
-            "ETCDCTL_ENDPOINTS=https://127.0.0.1:2379",
-            "ETCDCTL_CACERT=/node/etc/kubernetes/pki/etcd/ca.crt",
-            "ETCDCTL_CERT=/node/etc/kubernetes/pki/etcd/healthcheck-client.crt",
-            "ETCDCTL_KEY=/node/etc/kubernetes/pki/etcd/healthcheck-client.key",
-        ],
-    },
-    Manifest {
-        file: "stateful-set.yaml",
-        read: kubernetes::stateful_set,
-        client: &[
-            "ETCDCTL_ENDPOINTS=https://quorate:2379",
-            "ETCDCTL_CACERT=/node/secrets/quorate-client/ca.crt",
-            "ETCDCTL_CERT=/node/secrets/quorate-client/tls.crt",
-            "ETCDCTL_KEY=/node/secrets/quorate-client/tls.key",
-        ],
-    },
-    Manifest {
-        file: "compose.yaml",
-        read: compose::services,
-        client: &["ETCDCTL_ENDPOINTS=http://a:2379,http://b:2379,http://c:2379"],
-    },
-];
 
 /// A container as its manifest describes it.
 #[derive(Debug)]
@@ -113,14 +81,15 @@ fn examples() -> PathBuf {
 
 impl Manifest {
     /// The members must become healthy, and keep the data while they are restarted one by one.
-    pub(super) fn try_out(&self, mut sites: Vec<Site>) -> Result<(), Box<dyn Error>> {
+    async fn try_out(&self) -> Result<()> {
+        let (_network, mut sites) = sites(MEMBERS_MAX)?;
         let first = sites[0].client.trim_end_matches(":2379").to_owned();
         let text = fs::read_to_string(examples().join(self.file))?.replace(ADDRESS, &first);
         let node = tempfile::tempdir()?;
         write_files(KUBEADM_PKI, node.path(), "control-plane", &first)?;
         let containers = (self.read)(&text, node.path())?;
         sites.truncate(containers.len());
-        let mut cluster = Cluster::prepare(Server::Quorate, sites, &[])?;
+        let mut cluster = Cluster::prepare_at(Server::Quorate, sites, &[])?;
         let mut hosts = "127.0.0.1 localhost\n".to_owned();
         for (member, container) in cluster.members.iter().zip(&containers) {
             hosts += &format!("{} {}\n", address(member), container.names.join(" "));
@@ -128,34 +97,32 @@ impl Manifest {
         for (member, container) in cluster.members.iter_mut().zip(&containers) {
             enclose(member, &hosts, Server::Quorate)?;
             container.configure(member, node.path())?;
-            member.start()?;
+            member.spawn()?;
         }
         for (member, container) in cluster.members.iter().zip(&containers) {
-            container.await_health(member)?;
+            container.wait_healthy(member).await?;
         }
         self.etcdctl(&cluster, "put kept 1")?;
         for (number, container) in containers.iter().enumerate().rev() {
             let member = &mut cluster.members[number];
-            member.signal(Signal::SIGTERM)?;
-            member.wait_end()?;
-            member.start()?;
-            container.await_health(member)?;
-            if self.etcdctl(&cluster, "get kept --print-value-only")? != "1\n" {
-                return Err(format!("the data is missing after a restart of {:?}", container.names).into());
-            }
+            member.stop().await?;
+            member.spawn()?;
+            container.wait_healthy(member).await?;
+            let kept = self.etcdctl(&cluster, "get kept --print-value-only")?;
+            assert_eq!(kept, "1\n", "after a restart of {:?}", container.names);
         }
         Ok(())
     }
 
     /// Runs etcdctl with the access that the manifest gives to clients.
-    fn etcdctl(&self, cluster: &Cluster, command: &str) -> Result<String, Box<dyn Error>> {
+    fn etcdctl(&self, cluster: &Cluster, command: &str) -> Result<String> {
         let words = ["env"].iter().chain(self.client).chain(&["etcdctl"]).copied().chain(command.split(' '));
         run_words(&cluster.members[0], &words.collect::<Vec<_>>())
     }
 }
 
 impl Container {
-    fn configure(&self, member: &mut Member, node: &Path) -> Result<(), Box<dyn Error>> {
+    fn configure(&self, member: &mut Member, node: &Path) -> Result<()> {
         let root = member.data_dir.clone();
         programs::output(Command::new("cp").arg("-r").arg(node).arg(root.join(&NODE[1..])))?;
         for (source, _) in &self.volumes {
@@ -175,13 +142,13 @@ impl Container {
         Ok(())
     }
 
-    fn await_health(&self, member: &Member) -> Result<(), Box<dyn Error>> {
-        await_success(member, || self.checks.iter().try_for_each(|check| check.run(member)))
+    async fn wait_healthy(&self, member: &Member) -> Result<()> {
+        wait_healthy(member, || self.checks.iter().try_for_each(|check| check.run(member))).await
     }
 }
 
 impl Check {
-    fn run(&self, member: &Member) -> Result<(), Box<dyn Error>> {
+    fn run(&self, member: &Member) -> Result<()> {
         match self {
             Self::Command(words) => {
                 run_words(member, &words.iter().map(String::as_str).collect::<Vec<_>>()).map(drop)
@@ -200,4 +167,47 @@ impl Check {
 
 fn curl(url: &str) -> [&str; 5] {
     ["curl", "-sSf", "--max-time", "5", url]
+}
+
+#[tokio::test]
+async fn the_example_of_a_static_pod_starts() -> Result<()> {
+    Manifest {
+        file: "etcd-pod.yaml",
+        read: kubernetes::static_pod,
+        client: &[
+            "ETCDCTL_ENDPOINTS=https://127.0.0.1:2379",
+            "ETCDCTL_CACERT=/node/etc/kubernetes/pki/etcd/ca.crt",
+            "ETCDCTL_CERT=/node/etc/kubernetes/pki/etcd/healthcheck-client.crt",
+            "ETCDCTL_KEY=/node/etc/kubernetes/pki/etcd/healthcheck-client.key",
+        ],
+    }
+    .try_out()
+    .await
+}
+
+#[tokio::test]
+async fn the_example_of_a_stateful_set_starts() -> Result<()> {
+    Manifest {
+        file: "stateful-set.yaml",
+        read: kubernetes::stateful_set,
+        client: &[
+            "ETCDCTL_ENDPOINTS=https://quorate:2379",
+            "ETCDCTL_CACERT=/node/secrets/quorate-client/ca.crt",
+            "ETCDCTL_CERT=/node/secrets/quorate-client/tls.crt",
+            "ETCDCTL_KEY=/node/secrets/quorate-client/tls.key",
+        ],
+    }
+    .try_out()
+    .await
+}
+
+#[tokio::test]
+async fn the_example_for_compose_starts() -> Result<()> {
+    Manifest {
+        file: "compose.yaml",
+        read: compose::services,
+        client: &["ETCDCTL_ENDPOINTS=http://a:2379,http://b:2379,http://c:2379"],
+    }
+    .try_out()
+    .await
 }

@@ -1,8 +1,9 @@
 //! Reads files of Compose.
 
 use super::{Check, Container, NODE};
+use anyhow::{Context as _, Result, bail};
 use serde::Deserialize;
-use std::{collections::BTreeMap, error::Error, path::Path};
+use std::{collections::BTreeMap, path::Path};
 
 /// The command of the image, see `packaging/Containerfile`.
 const COMMAND: &str = "etcd";
@@ -25,17 +26,17 @@ struct HealthCheck {
     test: Vec<String>,
 }
 
-pub(super) fn services(text: &str, _: &Path) -> Result<Vec<Container>, Box<dyn Error>> {
+pub(super) fn services(text: &str, _: &Path) -> Result<Vec<Container>> {
     let project: Project = serde_saphyr::from_str(text)?;
     project.services.into_iter().map(|(name, service)| service.container(name)).collect()
 }
 
 impl Service {
-    fn container(self, name: String) -> Result<Container, Box<dyn Error>> {
+    fn container(self, name: String) -> Result<Container> {
         let mut checks = Vec::new();
         match self.healthcheck.test.split_first() {
             Some((kind, command)) if kind == "CMD" => checks.push(Check::Command(command.to_vec())),
-            _ => return Err(format!("the health check of {name} does not begin with CMD").into()),
+            _ => bail!("the health check of {name} does not begin with CMD"),
         }
         for port in &self.ports {
             let port = port.rsplit(':').next().unwrap_or(port).parse()?;
@@ -56,7 +57,7 @@ impl Service {
                 .iter()
                 .map(volume)
                 .collect::<Option<_>>()
-                .ok_or("a volume has no name of two letters")?,
+                .context("a volume has no name of two letters")?,
             group: 0,
             is_read_only: false,
         })

@@ -1,15 +1,8 @@
 //! Certificates created by common tools.
 
-use super::{Claim, Outcome, Pair, Secured, output};
-use crate::harness::process::Server;
+use super::{etcdctl_put, on_both};
+use harness::{authority::Pair, prelude::*};
 use std::process::Command;
-
-pub const CLAIMS: &[Claim] = &[
-    ("certificates created by openssl with defaults are accepted", |server| accepted(server, OPENSSL)),
-    ("a single self-signed certificate for everything is accepted", |server| accepted(server, SHARED)),
-    ("certificates of easy-rsa are accepted", |server| accepted(server, EASY_RSA)),
-    ("certificates of cfssl are accepted", |server| accepted(server, CFSSL)),
-];
 
 /// The client certificate has version 1.
 const OPENSSL: &str = r#"
@@ -61,14 +54,38 @@ for name in member client; do
 done
 "#;
 
-/// Creates certificates with a script, and checks that a member and a client accept them.
-fn accepted(server: Server, script: &str) -> Outcome {
+/// Creates certificates with a script, and checks that a member and etcdctl accept them.
+async fn assert_accepted(script: &str) -> Result<()> {
     let folder = tempfile::tempdir()?;
-    output(Command::new("sh").args(["-ec", script]).current_dir(folder.path()))?;
+    programs::output(Command::new("sh").args(["-ec", script]).current_dir(folder.path()))?;
     let path = |name: &str| folder.path().join(name).display().to_string();
     let pair = |name: &str| Pair { cert: path(&format!("{name}.crt")), key: path(&format!("{name}.key")) };
-    let trust = vec!["--client-cert-auth".to_owned(), format!("--trusted-ca-file={}", path("ca.crt"))];
-    let secured = Secured::start(server, &[pair("member").flags("cert-file", "key-file"), trust].concat())?;
-    let shown = [vec![format!("--cacert={}", path("ca.crt"))], pair("client").flags("cert", "key")].concat();
-    Ok(secured.put(&shown)?)
+    on_both(async |server| {
+        let mut cluster =
+            Cluster::prepare(server, 1, &["--client-cert-auth", "--trusted-ca-file", &path("ca.crt")])?;
+        cluster.members[0].arguments.extend(pair("member").flags("cert-file", "key-file"));
+        let address = cluster.start_with_tls().await?.remove(0);
+        etcdctl_put(&address, &path("ca.crt"), &pair("client").flags("cert", "key"))
+    })
+    .await
+}
+
+#[tokio::test]
+async fn certificates_created_by_openssl_with_defaults_are_accepted() -> Result<()> {
+    assert_accepted(OPENSSL).await
+}
+
+#[tokio::test]
+async fn a_single_self_signed_certificate_for_everything_is_accepted() -> Result<()> {
+    assert_accepted(SHARED).await
+}
+
+#[tokio::test]
+async fn certificates_of_easy_rsa_are_accepted() -> Result<()> {
+    assert_accepted(EASY_RSA).await
+}
+
+#[tokio::test]
+async fn certificates_of_cfssl_are_accepted() -> Result<()> {
+    assert_accepted(CFSSL).await
 }

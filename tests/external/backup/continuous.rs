@@ -1,0 +1,129 @@
+//! `quorate backup`: any moment can be restored, also after interruptions. The claims that need neither etcd
+//! nor root are in `slow`.
+
+use harness::{
+    backup::{Backup, NO_VERIFICATION},
+    content,
+    message::OPEN,
+    namespace::Namespace,
+    prelude::*,
+    random::Random,
+};
+use std::fs::File;
+
+#[tokio::test]
+async fn any_revision_of_etcd_is_restored_though_the_backup_was_killed() -> Result<()> {
+    any_revision_is_restored(Server::Etcd).await
+}
+
+#[tokio::test]
+async fn any_revision_of_quorate_is_restored_though_the_backup_was_killed() -> Result<()> {
+    any_revision_is_restored(Server::Quorate).await
+}
+
+async fn any_revision_is_restored(server: Server) -> Result<()> {
+    const KILLS: usize = 4;
+    /// Number of writes in each phase: while the backup catches up, while it follows, and while it is down.
+    const WRITES: usize = 33;
+    const KEYS: u64 = 30;
+    /// The number of restores with real members. `core/tests/machine/history.rs` tests many more without
+    /// processes.
+    const RESTORES: usize = 4;
+    let cluster = Cluster::start(server, 1, &[]).await?;
+    let mut random = Random::new(1, 0);
+    let mut write = async || {
+        for number in 0..WRITES {
+            let key = format!("k{}", random.below(KEYS));
+            if random.one_in(4) {
+                cluster.delete(message::delete(&key, "")).await?;
+            } else {
+                cluster.set(&key, &number.to_string()).await?;
+            }
+        }
+        cluster.revision().await
+    };
+    let mut backup = Backup::new(cluster.path("backup"));
+    backup.start(&cluster, &[NO_VERIFICATION])?;
+    backup.wait_saved(1).await?;
+    for _ in 0..KILLS {
+        backup.wait_saved(write().await?).await?;
+        write().await?;
+        backup.process.kill()?;
+        // Cuts the newest file in its last record, like a crash during a write.
+        let changes = File::options().write(true).open(backup.newest_changes()?)?;
+        changes.set_len(changes.metadata()?.len().saturating_sub(5))?;
+        write().await?;
+        backup.start(&cluster, &[NO_VERIFICATION])?;
+    }
+    let newest = write().await?;
+    assert_eq!(backup.wait_saved(newest).await?.len(), 1, "the history has gaps");
+    backup.process.kill()?;
+    // One revision from each part of the history, so that the restores follow different numbers of kills.
+    let part = newest / RESTORES as i64;
+    for first in (0..RESTORES as i64).map(|number| 1 + number * part) {
+        let revision = first + random.below(part.unsigned_abs()).cast_signed();
+        let restored = backup.restore(&cluster, &revision.to_string()).await?;
+        let all = RangeRequest { revision, ..message::range(OPEN, OPEN) };
+        assert_eq!(restored.client.revision().await?, revision);
+        assert_eq!(
+            restored.client.range(all.clone()).await?.kvs,
+            cluster.range(all).await?.kvs,
+            "{revision}"
+        );
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn compacted_changes_leave_a_gap_that_is_named() -> Result<()> {
+    let cluster = Cluster::start(Server::Etcd, 1, &[]).await?;
+    let mut backup = Backup::new(cluster.path("backup"));
+    backup.start(&cluster, &[])?;
+    backup.wait_saved(cluster.set("a", "1").await?).await?;
+    backup.process.kill()?;
+    for value in ["2", "3", "4", "5"] {
+        cluster.set("a", value).await?;
+    }
+    cluster.compact(5).await?;
+    backup.start(&cluster, &[])?;
+    let spans = backup.wait_saved(6).await?;
+    let ends: Vec<_> = spans.iter().map(|span| (&span["firstRevision"], &span["lastRevision"])).collect();
+    assert_eq!(serde_json::to_string(&ends)?, "[[1,2],[5,6]]");
+    let error = backup.restore(&cluster, "4").await.expect_err("the revision is in the gap");
+    assert_contains(&error.to_string(), &["revisions 1 to 2"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn one_snapshot_is_saved_and_verified() -> Result<()> {
+    for server in [Server::Etcd, Server::Quorate] {
+        let cluster = Cluster::start(server, 1, &[]).await?;
+        content::fill(&cluster).await?;
+        // For the revision of a compaction, members keep the hash from before the compaction. The backup must
+        // be verified nevertheless.
+        cluster.compact(cluster.revision().await?).await?;
+        let backup = Backup::new(cluster.path("backup"));
+        let arguments = ["--endpoints", &cluster.address, "backup", "--once", "--to", &backup.directory];
+        programs::run_quorate(&arguments).context(server.name())?;
+        let spans = backup.status()?;
+        assert!(spans.len() == 1 && !spans[0]["verified"].is_null(), "{}: {spans:?}", server.name());
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_backup_continues_after_its_disk_was_full() -> Result<()> {
+    let cluster = Cluster::start(Server::Quorate, 1, &[]).await?;
+    let folder = cluster.folder().join("small");
+    let disk = Namespace::small_disk(&folder, 4)?;
+    let mut backup = Backup { wrapper: disk.enter(), ..Backup::new(cluster.path("small/backup")) };
+    backup.start(&cluster, &[NO_VERIFICATION])?;
+    backup.wait_saved(cluster.set("a", "1").await?).await?;
+    for _ in 0..60 {
+        cluster.set("a", &"7".repeat(100_000)).await?;
+    }
+    backup.process.wait_logged(&["No space left on device"]).await?;
+    disk.resize(&folder, 64)?;
+    assert_eq!(backup.wait_saved(cluster.revision().await?).await?.len(), 1, "the history has gaps");
+    Ok(())
+}
