@@ -57,3 +57,7 @@ pub fn section<T: DeserializeOwned>(name: &str) -> Result<T> {
 pub fn listed(name: &str) -> Result<BTreeSet<String>> {
     Ok(section::<BTreeMap<String, Vec<String>>>(name)?.into_values().flatten().collect())
 }
+//! `external` on etcd: each defines [`crate::SERVER`].
+
+mod clocks;
+mod tls;

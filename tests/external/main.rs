@@ -10,6 +10,12 @@ mod discovery;
 mod hostile;
 mod recovery;
 mod tracing;
+mod backup;
+#[path = "../contract/mod.rs"]
+mod contract;
+mod deployments;
+mod migrate;
+mod tls;
 
 /// The server on which the claims of the contract are checked.
 const SERVER: harness::cluster::Server = harness::cluster::Server::Etcd;

@@ -4,3 +4,4 @@ mod check;
 mod hostile;
 mod service;
 mod tracing;
+mod backup;
