@@ -4,7 +4,7 @@
 //! Everything lives in a namespace that the test's thread enters, and in helper processes that end when their
 //! standard input closes. Nothing outlives the test, and the network of the machine is not touched.
 
-use crate::{cluster::Site, namespace::Namespace, programs};
+use crate::{cluster::Site, namespace::Namespace, ports, programs};
 use anyhow::{Result, anyhow};
 use nix::sched::{CloneFlags, unshare};
 use std::process::Command;
@@ -14,6 +14,7 @@ use std::process::Command;
 pub fn isolate() -> Result<()> {
     unshare(CloneFlags::CLONE_NEWNET)
         .map_err(|error| anyhow!("no network namespace could be made (it needs root): {error}"))?;
+    ports::OWN_PORTS.set(Some(ports::PORTS));
     ip(&["link", "set", "lo", "up"])
 }
 

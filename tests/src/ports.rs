@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, Result};
 use std::{
+    cell::RefCell,
     collections::VecDeque,
     net::Ipv4Addr,
     ops::Range,
@@ -14,7 +15,7 @@ use std::{
 use tokio::net::TcpSocket;
 
 /// Below the range of ephemeral ports, so that no connection takes a port before a member listens on it.
-const PORTS: Range<u16> = 14_000..32_000;
+pub(crate) const PORTS: Range<u16> = 14_000..32_000;
 /// Number of ports that a process reserves at once.
 const BLOCK_PORTS: u16 = 50;
 /// Number of blocks that a process keeps. A very long test releases its oldest block.
@@ -24,8 +25,16 @@ const BLOCKS_MAX: usize = 60;
 /// process.
 struct Block(Range<u16>, #[expect(dead_code, reason = "only held")] UnixListener);
 
+thread_local! {
+    /// The unused ports of a thread that has a network namespace of its own. Its locks would protect nothing.
+    pub(crate) static OWN_PORTS: RefCell<Option<Range<u16>>> = const { RefCell::new(None) };
+}
+
 /// Returns `127.0.0.1:PORT` with a free port.
 pub fn free_address() -> Result<String> {
+    if let Some(port) = OWN_PORTS.with_borrow_mut(|ports| ports.as_mut().map(Iterator::next)) {
+        return Ok(format!("127.0.0.1:{}", port.context("this test has used all ports")?));
+    }
     static BLOCKS: Mutex<VecDeque<Block>> = Mutex::new(VecDeque::new());
     let mut blocks = BLOCKS.lock().unwrap_or_else(PoisonError::into_inner);
     let mut candidates = PORTS.step_by(BLOCK_PORTS.into());
