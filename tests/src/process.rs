@@ -12,6 +12,7 @@ use nix::{
 };
 use std::{
     fs::{self, File},
+    io::Write as _,
     process::{Child, Command, ExitStatus, Stdio},
     time::Duration,
 };
@@ -26,18 +27,57 @@ pub struct Process {
     child: Option<Child>,
     /// The file with the standard output and standard error.
     output: Option<TempPath>,
+    /// Number of lines that [`Self::next_line`] has returned.
+    lines_read: usize,
 }
 
 impl Process {
     /// Starts a command without input.
     pub fn spawn(command: &mut Command) -> Result<Self> {
+        Self::spawn_with(command, Stdio::null())
+    }
+
+    /// Starts a command that waits for [`Self::press_enter`] between its steps.
+    pub fn spawn_with_input(command: &mut Command) -> Result<Self> {
+        Self::spawn_with(command, Stdio::piped())
+    }
+
+    fn spawn_with(command: &mut Command, input: Stdio) -> Result<Self> {
         let output = tempfile::NamedTempFile::with_prefix("quorate-tests-")?.into_temp_path();
         let file = File::options().append(true).open(&output)?;
-        let child = command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).spawn();
+        let child = command.stdin(input).stdout(file.try_clone()?).stderr(file).spawn();
         Ok(Self {
             child: Some(child.with_context(|| format!("cannot start {command:?}"))?),
             output: Some(output),
+            lines_read: 0,
         })
+    }
+
+    /// Writes an empty line to the input.
+    pub fn press_enter(&mut self) -> Result<()> {
+        let input = self.child.as_mut().and_then(|child| child.stdin.as_mut());
+        Ok(input.context("the process has no input")?.write_all(b"\n")?)
+    }
+
+    /// Waits for the next line of the output; `None` once the process has ended.
+    pub async fn next_line(&mut self) -> Result<Option<String>> {
+        let look = async || {
+            let (has_ended, text) = (self.has_ended()?, self.log_text()?);
+            let line =
+                text.split_inclusive('\n').nth(self.lines_read).and_then(|line| line.strip_suffix('\n'));
+            Ok((has_ended || line.is_some()).then(|| line.map(str::to_owned)))
+        };
+        let line = eventually("the process prints a line", look).await.with_context(|| self.last_lines())?;
+        self.lines_read += 1;
+        Ok(line)
+    }
+
+    /// Closes the input, and waits until the process exits with success. Returns the output.
+    pub async fn wait_success(&mut self) -> Result<String> {
+        drop(self.child.as_mut().and_then(|child| child.stdin.take()));
+        let (status, text) = (self.wait_end().await?, self.log_text()?);
+        ensure!(status.success(), "the process ended with {status}: {text}");
+        Ok(text)
     }
 
     /// Whether the process was started, and has been neither killed nor waited for.

@@ -69,6 +69,14 @@ pub async fn eventually_within<A: Attempt>(
     Err(reason.context(format!("waited {limit:?} in vain until {what}")))
 }
 
+/// Prints how long something took. Only the long form panics above the limit, because short forms must pass
+/// on a busy machine.
+#[track_caller]
+pub fn assert_within(what: &str, took: Duration, limit: Duration) {
+    println!("{what} after {took:.1?}, limit {limit:?}");
+    assert!(crate::sized(true, took <= limit), "{what} after {took:?}, but the limit is {limit:?}");
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
