@@ -1,6 +1,7 @@
 //! Tests with real members that need nothing but Rust and a C compiler. `cargo test` runs them.
 
 mod chaos;
+mod client_commands;
 #[path = "../contract/mod.rs"]
 mod contract;
 

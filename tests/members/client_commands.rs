@@ -1,0 +1,156 @@
+//! The client commands (`quorate lock` and others), mostly while the leader is killed. They also play a part
+//! of the scenarios for the v3 API: see the table in `slow/scenarios.rs`.
+
+mod lock;
+mod message;
+mod queue;
+mod shell;
+
+use harness::{prelude::*, wait::assert_within};
+use quorate_web::proto::authpb::{Permission, permission::Type};
+use shell::{Shell, TTL_S, start, wait_for_watches};
+
+#[tokio::test]
+async fn one_candidate_leads_and_the_next_after_it_is_killed_or_resigns() -> Result<()> {
+    let (mut cluster, shell) = start(3).await?;
+    let _observer = shell.spawn("elect chief >leaders")?;
+    let mut candidates = Vec::new();
+    for (name, ttl) in [("a", TTL_S), ("b", 600), ("c", 600)] {
+        candidates.push((name, shell.spawn(&format!("elect chief {name} --ttl {ttl} >{name}"))?));
+        shell::wait_for_keys(&cluster, "chief", candidates.len()).await?;
+    }
+    let mut leaders = String::new();
+    while !candidates.is_empty() {
+        let (name, mut leader) = candidates.remove(0);
+        leaders += &format!("{name}\n");
+        shell.wait_for_text("leaders", &leaders).await?;
+        shell.wait_for_text(name, &format!("{name}\n")).await?;
+        assert!(candidates.iter().all(|(other, _)| shell.read(other).is_empty()), "two candidates lead");
+        if name == "a" {
+            leader.kill()?;
+            cluster.kill_leader().await?;
+        } else {
+            assert!(leader.stop().await?.success());
+        }
+    }
+    assert_eq!(shell.read("leaders"), leaders);
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_file_of_a_load_balancer_lists_exactly_the_live_instances() -> Result<()> {
+    let (mut cluster, shell) = start(3).await?;
+    let mut watcher = shell.spawn("service watch web -o nginx --file upstream -- cp upstream loaded")?;
+    // A plain address, written without these commands, is ignored.
+    eventually("a key is written", async || Ok(Some(cluster.set("services/web/old", "10.0.0.9:80").await?)))
+        .await?;
+    let mut first = shell.spawn(&format!("service register web 10.0.0.1:80 --ttl {TTL_S}"))?;
+    let mut second = shell.spawn("service register web 10.0.0.2:80 --weight 5")?;
+    let loads = async |servers: &[&str]| {
+        let servers: String = servers.iter().map(|server| format!("    server {server};\n")).collect();
+        shell.wait_for_text("loaded", &format!("upstream web {{\n{servers}}}\n")).await
+    };
+    loads(&["10.0.0.1:80 weight=1", "10.0.0.2:80 weight=5"]).await?;
+    cluster.kill_leader().await?;
+    first.kill()?;
+    loads(&["10.0.0.2:80 weight=5"]).await?;
+    second.stop().await?;
+    loads(&["127.0.0.1:1 down"]).await?;
+    watcher.stop().await.map(drop)
+}
+
+#[tokio::test]
+async fn clients_wait_at_a_barrier_until_it_is_released() -> Result<()> {
+    let (mut cluster, shell) = start(3).await?;
+    shell.run("barrier hold start").await?;
+    let mut waiting =
+        (0..sized(10, 200)).map(|_| shell.spawn("barrier wait start")).collect::<Result<Vec<_>>>()?;
+    wait_for_watches(&cluster, waiting.len()).await?;
+    cluster.kill_leader().await?;
+    shell.run("publish news 'a new leader was elected'").await?;
+    // A client that has passed the barrier has no watch.
+    wait_for_watches(&cluster, waiting.len()).await?;
+    let released = Instant::now();
+    shell.run("barrier release start").await?;
+    // A new barrier must not stop clients that waited for the previous one.
+    shell.run("barrier hold start").await?;
+    for client in &mut waiting {
+        client.wait_success().await?;
+    }
+    assert_within("all clients pass the barrier", released.elapsed(), Duration::from_secs(1));
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_monitor_shows_leader_unreachable_members_and_services() -> Result<()> {
+    let (mut cluster, shell) = start(3).await?;
+    let _service = shell.spawn("service register db 10.0.0.3:5432")?;
+    cluster.kill_leader().await?;
+    eventually("the monitor shows each member and the service once", async || {
+        let page = shell.run("monitor --once >page").await.map(|_| shell.read("page"))?;
+        for word in ["leader", "follower", "unreachable", "10.0.0.3:5432"] {
+            let has_word =
+                |line: &&str| line.split_whitespace().any(|found| found.trim_end_matches(':') == word);
+            ensure!(page.lines().filter(has_word).count() == 1, "{page}");
+        }
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn commands_with_name_and_password_follow_the_permissions_of_the_user() -> Result<()> {
+    let mut cluster = Cluster::start(Server::Quorate, 3, &["--bcrypt-cost=4"]).await?;
+    // The status request will require a login.
+    let (shell, leader) = (Shell::new(&cluster), cluster.leader().await?);
+    add_users(&cluster).await?;
+    for (line, error) in [
+        ("publish desk x", "etcdserver: user name is empty"),
+        (
+            "--user clerk:other publish desk x",
+            "etcdserver: authentication failed, invalid user ID or password",
+        ),
+        ("--user clerk:word service list web", "etcdserver: permission denied"),
+        ("--user clerk publish desk x", "--user=clerk has no password"),
+    ] {
+        shell.spawn(line)?.wait_failure(&[error]).await?;
+    }
+    let monitor = async || Ok(shell.run("--user root:secret monitor --once").await?.contains("leader"));
+    eventually("the monitor shows a leader", monitor).await?;
+    let mut subscriber = shell.subscribe("desk", "--user clerk:word --count 1").await?;
+    cluster.members[leader].kill()?;
+    shell.run("--user clerk --password word publish desk heard").await?;
+    subscriber.wait_success().await?;
+    assert_eq!(shell.read("desk"), "heard\n");
+    Ok(())
+}
+
+/// Enables authentication on all members. The user `clerk` may use only messages.
+async fn add_users(cluster: &Cluster) -> Result<()> {
+    let mut auth = cluster.auth();
+    for (name, password) in [("root", "secret"), ("clerk", "word")] {
+        auth.user_add(AuthUserAddRequest {
+            name: name.into(),
+            password: password.into(),
+            ..Default::default()
+        })
+        .await?;
+        auth.role_add(AuthRoleAddRequest { name: name.into() }).await?;
+        auth.user_grant_role(AuthUserGrantRoleRequest { user: name.into(), role: name.into() }).await?;
+    }
+    let perm = Permission {
+        perm_type: Type::Readwrite.into(),
+        key: "messages/".into(),
+        range_end: "messages0".into(),
+    };
+    auth.role_grant_permission(AuthRoleGrantPermissionRequest { name: "clerk".into(), perm: Some(perm) })
+        .await?;
+    auth.auth_enable(AuthEnableRequest {}).await?;
+    for member in &cluster.members {
+        eventually("a member accepts a login", async || {
+            Ok(Some(member.client.token("root", "secret").await?))
+        })
+        .await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,113 @@
+//! `quorate lock`.
+
+use super::shell::{Shell, TTL_S, start, total, wait_for_keys};
+use futures::future::try_join_all;
+use harness::{prelude::*, wait::assert_within};
+use nix::sys::signal::Signal;
+use std::{cell::Cell, fs};
+
+/// Records the start and the end of a hold in the file `ledger`.
+const HOLD: &str = "lock ledger -- sh -c 'echo in $QUORATE_FENCING_TOKEN; sleep 0.02; echo out $QUORATE_FENCING_TOKEN' >>ledger";
+/// Number of holds between two faults.
+const HOLDS_BETWEEN: usize = 5;
+
+/// Checks that no holds overlap and that their tokens increase; returns the number of holds. A token is the
+/// revision of the request, so the lock was also granted in the order of the requests.
+fn check_ledger(shell: &Shell) -> Result<usize> {
+    let text = shell.read("ledger");
+    let tokens = text.lines().filter_map(|line| line.strip_prefix("in ")).map(str::parse);
+    let tokens = tokens.collect::<Result<Vec<u64>, _>>()?;
+    assert_eq!(text, tokens.iter().map(|token| format!("in {token}\nout {token}\n")).collect::<String>());
+    assert!(tokens.is_sorted_by(|one, next| one < next), "{tokens:?}");
+    Ok(tokens.len())
+}
+
+/// Waits until the process with the ID in this line has ended.
+async fn wait_gone(line: Option<String>) -> Result<()> {
+    let id: u32 = line.context("the command has ended")?.parse()?;
+    let is_gone = async || Ok(fs::read(format!("/proc/{id}/cmdline")).unwrap_or_default().is_empty());
+    eventually("no process of the command runs without the lock", is_gone).await
+}
+
+#[tokio::test]
+async fn a_lock_has_one_holder_at_a_time_and_wakes_one_waiter() -> Result<()> {
+    let ((clients, times), (cluster, shell)) = (sized((10, 2), (20, 50)), start(3).await?);
+    // Keys of another format in the same directory must not count as waiters.
+    eventually("a key is written", async || Ok(Some(cluster.set("ledger/notes", "x").await?))).await?;
+    let mut first = shell.spawn("lock ledger --ttl 600")?;
+    first.wait_logged(&["ledger/"]).await?;
+    let release = async {
+        wait_for_keys(&cluster, "ledger", 2 + clients).await?;
+        first.stop().await
+    };
+    tokio::try_join!(try_join_all((0..clients).map(|_| shell.repeat(times, HOLD))), release)?;
+    let (holds, events) = (check_ledger(&shell)?, total(&cluster, "etcd_debugging_mvcc_events_total")?);
+    assert_eq!(holds, clients * times);
+    // A holder also watches its own key.
+    assert!((1..=2 * (1 + holds)).contains(&events), "{holds} holds caused {events} events");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_lock_has_one_holder_at_a_time_while_leaders_are_killed() -> Result<()> {
+    let ((kills, clients), (mut cluster, shell)) = (sized((1, 3), (12, 6)), start(3).await?);
+    let (holds, is_over) = (Cell::new(0), Cell::new(false));
+    let hold = async |_| {
+        while !is_over.get() {
+            shell.run(HOLD).await?;
+            holds.set(holds.get() + 1);
+        }
+        Ok(())
+    };
+    let progress = async || shell.wait_for_lines("ledger", 2 * (holds.get() + clients + HOLDS_BETWEEN)).await;
+    let faults = async {
+        for _ in 0..kills {
+            cluster.start_all().await?;
+            progress().await?;
+            cluster.kill_leader().await?;
+            progress().await?;
+        }
+        is_over.set(true);
+        anyhow::Ok(())
+    };
+    tokio::try_join!(try_join_all((0..clients).map(hold)), faults)?;
+    assert_eq!(check_ledger(&shell)?, holds.get());
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_paused_holder_loses_the_lock_and_stops_its_command() -> Result<()> {
+    let (_cluster, shell) = start(3).await?;
+    let deaf = "echo $QUORATE_FENCING_TOKEN; (trap '' TERM; exec sleep 300) & echo $!; wait";
+    fs::write(shell.folder.join("deaf"), deaf)?;
+    let mut holder = shell.spawn(&format!("lock ledger --ttl {TTL_S} -- sh deaf"))?;
+    let (token, child) = (holder.next_line().await?.unwrap_or_default(), holder.next_line().await?);
+    holder.pause()?;
+    let paused = Instant::now();
+    shell.run("lock ledger -- sh -c 'echo $QUORATE_FENCING_TOKEN' >next").await?;
+    assert_within("the lock passes on", paused.elapsed(), Duration::from_secs(TTL_S + 1));
+    assert!(token.parse::<u64>()? < shell.read("next").trim().parse()?, "the old token is not outdated");
+    holder.resume()?;
+    holder.wait_failure(&["ownership lost"]).await?;
+    wait_gone(child).await
+}
+
+#[tokio::test]
+async fn a_lock_passes_on_from_a_killed_holder() -> Result<()> {
+    let (_cluster, shell) = start(1).await?;
+    let mut holder = shell.spawn("lock ledger --ttl 2")?;
+    holder.wait_logged(&["ledger/"]).await?;
+    holder.kill()?;
+    shell.run("lock ledger -- true").await.map(drop)
+}
+
+#[tokio::test]
+async fn a_holder_forwards_a_signal_to_all_processes_of_its_command() -> Result<()> {
+    let (_cluster, shell) = start(1).await?;
+    fs::write(shell.folder.join("nested"), "sh -c 'echo $$; exec sleep 300'; :")?;
+    let mut holder = shell.spawn("lock ledger --ttl 600 -- sh nested")?;
+    let inner = holder.next_line().await?;
+    holder.signal(Signal::SIGHUP)?;
+    assert_eq!(holder.wait_end().await?.code(), Some(128 + Signal::SIGHUP as i32));
+    wait_gone(inner).await
+}
