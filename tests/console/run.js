@@ -1,5 +1,5 @@
 // Checks the claims about the web console in order: later ones use the keys and users of earlier ones.
-// `cargo run --release -p tests -- console` starts the members and runs this file.
+// `cargo test --test external console` starts the members and runs this file.
 
 import { claims as access } from './access.js';
 import { browser, closePages } from './browser.js';

@@ -1,2 +1,6 @@
 //! Tests that take too long for each commit even in their short form, mostly because they build other
 //! people's programs: `cargo test --test nightly`. They need the same programs as `external`.
+
+mod examples;
+mod kubernetes;
+mod rust_client;

@@ -25,7 +25,7 @@ func (r *run) elections() {
 			client := r.connect()
 			defer client.Close()
 			election := concurrency.NewElection(r.session(client), r.shared(office, number))
-			for term := 0; r.goesOn(); term++ {
+			for term := 0; r.rests(); term++ {
 				name := fmt.Sprintf("%d in term %d", number, term)
 				if election.Campaign(r.ctx, name) != nil {
 					time.Sleep(pause)

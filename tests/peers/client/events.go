@@ -36,7 +36,7 @@ func (r *run) watch() {
 	j := &journal{changed: make(chan struct{}, 1)}
 	var watching sync.WaitGroup
 	watching.Go(func() { r.follow(j, client.Watch(ctx, "watched/", clientv3.WithPrefix(), clientv3.WithRev(1))) })
-	for number := 0; r.goesOn(); number++ {
+	for number := 0; r.rests(); number++ {
 		r.insist("a write", func(ctx context.Context) error {
 			answer, err := client.Put(ctx, fmt.Sprintf("watched/%d", number%watchedKeys), fmt.Sprint(number))
 			if err == nil {

@@ -26,7 +26,7 @@ func (r *run) mutex() {
 			client := r.connect()
 			defer client.Close()
 			mutex := concurrency.NewMutex(r.session(client), r.shared("mutex", number))
-			for r.goesOn() {
+			for r.rests() {
 				if mutex.Lock(r.ctx) != nil {
 					time.Sleep(pause)
 					continue

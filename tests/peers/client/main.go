@@ -29,7 +29,7 @@ type part struct {
 func parts() []part {
 	return []part{
 		{"mutex", (*run).mutex, 10},
-		{"transfers", (*run).transfers, 50},
+		{"transfers", (*run).transfers, 200},
 		{"audits", (*run).audits, 10},
 		{"elections", (*run).elections, 5},
 		{"observed", (*run).observe, 5},
@@ -43,6 +43,7 @@ func parts() []part {
 func main() {
 	endpoints := flag.String("endpoints", "127.0.0.1:2379", "client addresses of the members, separated by commas")
 	careless := flag.Bool("careless", false, "violate every guarantee on purpose, to test the checks")
+	rest := flag.Duration("rest", 0, "pause of each worker between two operations")
 	user := flag.String("user", "", "name:password: run the TLS test as this user, who may access everything below app/")
 	files := transport.TLSInfo{}
 	flag.StringVar(&files.TrustedCAFile, "ca", "", "file with the certificate authority of the members")
@@ -56,7 +57,7 @@ func main() {
 		}
 		return
 	}
-	r := newRun(strings.Split(*endpoints, ","), *careless)
+	r := newRun(strings.Split(*endpoints, ","), *careless, *rest)
 	r.open()
 	var all sync.WaitGroup
 	for _, part := range parts() {

@@ -29,6 +29,7 @@ const (
 type run struct {
 	endpoints []string
 	careless  bool
+	rest      time.Duration
 	// Cancelled when the parts have to stop.
 	ctx  context.Context
 	stop context.CancelFunc
@@ -40,10 +41,10 @@ type run struct {
 	changed chan struct{}
 }
 
-func newRun(endpoints []string, careless bool) *run {
+func newRun(endpoints []string, careless bool, rest time.Duration) *run {
 	ctx, stop := context.WithCancel(context.Background())
 	return &run{
-		endpoints: endpoints, careless: careless, ctx: ctx, stop: stop,
+		endpoints: endpoints, careless: careless, rest: rest, ctx: ctx, stop: stop,
 		counts: map[string]int{}, seen: map[string]int{}, broken: map[string]int{}, changed: make(chan struct{}, 1),
 	}
 }
@@ -89,6 +90,13 @@ func (r *run) shared(name string, number int) string {
 }
 
 func (r *run) goesOn() bool { return r.ctx.Err() == nil }
+
+// rests pauses between two operations, and returns whether the worker goes on. All workers wake at the same
+// time, so that they compete.
+func (r *run) rests() bool {
+	time.Sleep(time.Until(time.Now().Add(r.rest).Truncate(r.rest)))
+	return r.goesOn()
+}
 
 // did counts an operation of a part.
 func (r *run) did(part string) {

@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	accounts = 8
+	accounts = 10
 	deposit  = 100
-	tellers  = 3
+	tellers  = 8
 )
 
 func account(number int) string { return fmt.Sprintf("account/%d", number) }
@@ -41,7 +41,7 @@ func (r *run) transfers() {
 		all.Go(func() {
 			client := r.connect()
 			defer client.Close()
-			for r.goesOn() {
+			for r.rests() {
 				from, to, amount := rand.IntN(accounts), rand.IntN(accounts-1), rand.IntN(deposit)
 				if to >= from {
 					to++
@@ -86,7 +86,7 @@ func (r *run) audits() {
 	client := r.connect()
 	defer client.Close()
 	for more := true; more; {
-		more = r.goesOn()
+		more = r.rests()
 		r.insist("an audit", func(ctx context.Context) error {
 			answer, err := client.Get(ctx, "account/", clientv3.WithPrefix())
 			if err != nil {

@@ -1,4 +1,4 @@
-//! The web console's files and endpoints, and its defences. The suite `console` uses the page in a browser.
+//! The web console's files and endpoints, and its defences. `tests/console` uses the page in a browser.
 
 use crate::{auth::Secured, local::Local};
 use actix_web::{

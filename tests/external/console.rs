@@ -1,0 +1,63 @@
+//! Uses every page of the web console in Chromium, against three members. The claims are in `tests/console`.
+//! They ask this test to kill, pause and start members, with lines such as `> kill 2`.
+//!
+//! To save a picture of every page, light and dark, on a desktop and on a phone, name a folder:
+//! `QUORATE_SCREENSHOTS=target/pictures cargo test --test external console`.
+
+use harness::prelude::*;
+use serde_json::json;
+use std::{path::PathBuf, process::Command};
+
+/// Logins at the last member expire after this time.
+const TOKEN_TTL: &str = "10s";
+
+fn install() -> Result<PathBuf> {
+    // npm would delete the packages while the other test uses them.
+    programs::install(
+        "console",
+        "cmp -s package-lock.json installed || { npm ci --ignore-scripts; cp package-lock.json installed; }",
+    )
+}
+
+#[test]
+fn the_scripts_for_browsers_are_typed_and_formatted() -> Result<()> {
+    programs::output(Command::new("./check-sources").arg(programs::workspace()).current_dir(install()?))
+        .map(drop)
+}
+
+/// The claims run in one browser and in order, because later ones use the keys and users of earlier ones.
+#[tokio::test]
+async fn every_page_works_in_a_browser() -> Result<()> {
+    let folder = install()?;
+    let mut cluster = Cluster::prepare(Server::Quorate, 3, &["--auto-tls", "--bcrypt-cost", "4"])?;
+    let key = programs::workspace().join("web/tests/keys/p256.pem");
+    let tokens = format!("jwt,priv-key={},sign-method=ES256,ttl={TOKEN_TTL}", key.display());
+    cluster.members[2].set("--auth-token", &tokens);
+    let settings = json!({
+        "secure": cluster.start_with_tls().await?,
+        "members": cluster.addresses(),
+        "pids": cluster.members.iter().map(|member| Ok(member.pid()?.as_raw())).collect::<Result<Vec<_>>>()?,
+        "quorate": programs::quorate()?,
+        "screenshots": std::env::var_os("QUORATE_SCREENSHOTS").map(|name| programs::workspace().join(name)),
+    });
+    let mut claims = Process::spawn_with_input(
+        Command::new("node").args(["run.js", &settings.to_string()]).current_dir(folder),
+    )?;
+    while let Some(line) = claims.next_line().await? {
+        let Some((order, number)) = line.strip_prefix("> ").and_then(|order| order.split_once(' ')) else {
+            println!("{line}");
+            continue;
+        };
+        let member = &mut cluster.members[number.parse::<usize>()?];
+        match order {
+            "kill" => member.kill()?,
+            "start" => member.spawn()?,
+            "pause" => member.pause()?,
+            "resume" => member.resume()?,
+            _ => bail!("unknown order {order}"),
+        }
+        claims.press_enter()?;
+    }
+    assert!(claims.wait_end().await?.success(), "a claim has failed: see the lines with FAILED");
+    Ok(())
+}
