@@ -45,7 +45,7 @@ fn site(number: usize, wrapper: &[&str]) -> Site {
 async fn the_tests_for_one_member_pass() -> Result<()> {
     let suites = build()?;
     network::isolate()?;
-    // The tests of range streams require a small limit, to get several chunks, and those of tokens a short TTL.
+    // The tests of range streams need a small limit, to get several chunks; those of tokens need a short TTL.
     let flags = ["--max-request-bytes=10240", "--auth-token-ttl=2"];
     let mut cluster = Cluster::prepare_at(Server::Quorate, vec![site(1, &[])], &flags)?;
     cluster.start_all().await?;

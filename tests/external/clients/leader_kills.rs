@@ -9,8 +9,8 @@ async fn progress(program: &mut Process) -> Result<()> {
     Ok(())
 }
 
-/// The program must make progress while the killed member is down, if there are others, and after its restart.
-/// Returns the output of the program.
+/// The program must make progress while the killed member is down, if there are others, and after its
+/// restart. Returns the output of the program.
 pub async fn run_during_kills(command: &mut Command, members: usize, kills: usize) -> Result<String> {
     let mut cluster = Cluster::start(Server::Quorate, members, &[]).await?;
     command.args(["-endpoints", &cluster.endpoints()]).env("TMPDIR", cluster.folder());

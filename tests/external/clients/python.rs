@@ -28,8 +28,8 @@ async fn the_tests_of_etcd3gw_pass() -> Result<()> {
     run_tests(&mut python, &["etcd3gw.tests.test_client", "etcd3gw.tests.test_etcd3gw"], 39).await
 }
 
-/// These tests start and kill members themselves, using any program named `etcd` in the path. The tests of TLS
-/// and users are left out: they expect responses from before etcd 2.2.
+/// These tests start and kill members themselves, using any program named `etcd` in the path. The tests of
+/// TLS and users are left out: they expect responses from before etcd 2.2.
 #[tokio::test]
 async fn the_tests_of_python_etcd_pass() -> Result<()> {
     let mut python = python("python-etcd")?;

@@ -7,7 +7,8 @@ use nix::sys::signal::Signal;
 use std::{cell::Cell, fs};
 
 /// Records the start and the end of a hold in the file `ledger`.
-const HOLD: &str = "lock ledger -- sh -c 'echo in $QUORATE_FENCING_TOKEN; sleep 0.02; echo out $QUORATE_FENCING_TOKEN' >>ledger";
+const HOLD: &str = "lock ledger -- sh -c 'echo in $QUORATE_FENCING_TOKEN; sleep 0.02; \
+                    echo out $QUORATE_FENCING_TOKEN' >>ledger";
 /// Number of holds between two faults.
 const HOLDS_BETWEEN: usize = 5;
 

@@ -122,7 +122,8 @@ impl Counter {
 
 macro_rules! play_all_forms {
     ($claim:ident) => {
-        play!($claim: v2_exclusive(V2, Form::Exclusive), v2_queue(V2, Form::Queue), v3(V3, Form::LockService));
+        play!($claim:
+            v2_exclusive(V2, Form::Exclusive), v2_queue(V2, Form::Queue), v3(V3, Form::LockService));
     };
 }
 
