@@ -16,6 +16,11 @@ mod contract;
 mod deployments;
 mod migrate;
 mod tls;
+mod clients;
+mod console;
+#[path = "../contract/mod.rs"]
+mod contract;
+mod examples;
 
 /// The server on which the claims of the contract are checked.
 const SERVER: harness::cluster::Server = harness::cluster::Server::Etcd;

@@ -2,6 +2,7 @@
 
 mod backup;
 mod chaos;
+mod client_commands;
 #[path = "../contract/mod.rs"]
 mod contract;
 mod contract_page;

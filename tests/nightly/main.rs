@@ -2,3 +2,6 @@
 //! people's programs: `cargo test --test nightly`. They need the same programs as `external`.
 
 mod check_perf;
+mod examples;
+mod kubernetes;
+mod rust_client;

@@ -5,3 +5,4 @@ mod hostile;
 mod service;
 mod tracing;
 mod backup;
+mod scenarios;
