@@ -37,6 +37,11 @@ pub enum Server {
 }
 
 impl Server {
+    /// Quorate, or etcd if the variable `QUORATE_SELF_CHECK` is set. That shows the false alarms of a test.
+    pub fn tested() -> Self {
+        if std::env::var_os("QUORATE_SELF_CHECK").is_some() { Self::Etcd } else { Self::Quorate }
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Self::Etcd => "etcd",

@@ -10,17 +10,23 @@ use crate::{
     client::Client,
     cluster::Cluster,
     load::{Load, Pace},
+    member::PROBE_LIMIT,
+    programs,
     wait::{PATIENCE, eventually},
 };
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use clients::{RecordedClient, Role};
 use quorate_checker::{
     Budget, Verdict, Witness,
     history::{Range, Record, Request},
 };
+use quorate_web::proto::etcdserverpb::MoveLeaderRequest;
 use recorder::Recorder;
 use std::{
+    fs::{self, File},
+    io::BufWriter,
     iter::repeat_n,
+    path::Path,
     sync::{
         Arc,
         atomic::{AtomicU32, Ordering},
@@ -31,6 +37,8 @@ use witness::Entries;
 
 /// The flag that keeps the whole Raft log, so that the checker needs no search.
 pub const WHOLE_LOG: &str = "--snapshot-catchup-entries=1000000000";
+/// The beginning of the error of [`History::check`] if the checker finds a violation.
+pub const VIOLATION: &str = "the history has a violation";
 
 /// The clients of a history. Each history also has a compactor, and one writer with a short time limit for
 /// each member.
@@ -61,6 +69,14 @@ impl Default for Mix {
     }
 }
 
+impl Mix {
+    /// The default, or as many operations as the members can serve in the long form of a test.
+    pub fn sized() -> Self {
+        let full = Self { writers: 64, readers: 8, watchers: 3, pause: Duration::ZERO, ..Self::default() };
+        crate::sized(Self::default(), full)
+    }
+}
+
 /// Clients of all members of a cluster, including members that do not run, and the record of their operations.
 #[derive(Debug)]
 pub struct History {
@@ -79,6 +95,27 @@ pub struct Checked {
     pub records: Vec<Record>,
     /// The order of the operations in the Raft logs; `None` for etcd.
     pub witness: Option<Witness>,
+}
+
+impl Checked {
+    /// Writes the history and the order of the log to a file, for `sim/verify.py`.
+    pub fn export(&self, file: &Path) -> Result<()> {
+        let witness = self.witness.as_ref().filter(|witness| witness.is_whole);
+        let witness = witness.context("the history cannot be exported without the whole Raft log")?;
+        Ok(quorate_checker::export(
+            &self.records,
+            &witness.entries,
+            &mut BufWriter::new(File::create(file)?),
+        )?)
+    }
+
+    /// Exports the history to a new file in a folder. The file is named after the test and numbered from 1.
+    fn export_into(&self, folder: &Path) -> Result<()> {
+        fs::create_dir_all(folder)?;
+        let test = std::thread::current().name().unwrap_or_default().replace("::", ".");
+        let mut files = (1..u32::MAX).map(|number| folder.join(format!("{test}.{number}.jsonl")));
+        self.export(&files.find(|file| !file.exists()).context("the folder is full")?)
+    }
 }
 
 impl History {
@@ -138,19 +175,64 @@ impl History {
 
     /// Kills a member. Clients must know that, because its serializable reads may go back after a restart.
     pub fn kill(&self, cluster: &mut Cluster, member: usize) -> Result<()> {
+        cluster.members[member].kill()?;
         self.recorder.end_incarnation(member);
-        cluster.members[member].kill()
+        Ok(())
+    }
+
+    /// Like [`Self::kill`], for all running members at the same moment.
+    pub fn kill_all(&self, cluster: &mut Cluster) -> Result<()> {
+        cluster.kill_all()?;
+        (0..self.members.len()).for_each(|member| self.recorder.end_incarnation(member));
+        Ok(())
+    }
+
+    /// Stops a member with SIGTERM, as a service manager does. The member must exit with success.
+    pub async fn stop(&self, cluster: &mut Cluster, member: usize) -> Result<()> {
+        let status = cluster.members[member].stop().await?;
+        self.recorder.end_incarnation(member);
+        // etcd ends by raising the signal again.
+        ensure!(status.success() || !cluster.is_quorate(), "SIGTERM ended a member with {status}");
+        Ok(())
     }
 
     /// Writes a value of `value_bytes` through one member until it is acknowledged.
     pub async fn write_through(&self, member: usize, value_bytes: usize) -> Result<()> {
-        self.client(&self.members[member..=member], value_bytes).write_until_acknowledged().await
+        self.client(&self.members[member..=member], value_bytes).write_until_acknowledged(None).await
+    }
+
+    /// Like [`Self::write_through`], to the key with this number, which only this function writes.
+    pub async fn write_key_through(&self, member: usize, key: u32, value_bytes: usize) -> Result<()> {
+        self.client(&self.members[member..=member], value_bytes).write_until_acknowledged(Some(key)).await
     }
 
     /// Tries once to read all keys linearizably through one member; returns whether that succeeded.
     pub async fn read_through(&self, member: usize) -> bool {
         let mut client = self.client(&self.members[member..=member], 0);
         client.operate(PATIENCE / 4, |_, _| Request::Range(Range::default())).await
+    }
+
+    /// Tries once to make a member the leader and to read all keys through it. Returns whether the member led
+    /// both before and after a successful read.
+    pub async fn read_as_leader(&self, cluster: &Cluster, member: usize) -> bool {
+        // A member without a usable state must follow another member to receive one.
+        if !cluster.members[member].is_ready().await {
+            return false;
+        }
+        let client = cluster.members[member].client.with_limit(PROBE_LIMIT);
+        let id_and_leader = async || {
+            let status = client.status().await.ok()?;
+            Some((status.header?.member_id, status.leader))
+        };
+        if let Some((target_id, _)) = id_and_leader().await.filter(|(id, leader)| id != leader) {
+            for (_, other) in cluster.running() {
+                // Members that do not lead reject the request.
+                let mut maintenance = other.client.with_limit(PROBE_LIMIT).maintenance();
+                let _ = maintenance.move_leader(MoveLeaderRequest { target_id }).await;
+            }
+        }
+        let leads = async || id_and_leader().await.is_some_and(|(id, leader)| id == leader);
+        leads().await && self.read_through(member).await && leads().await
     }
 
     /// Tries once to compact, through one member, all revisions that clients have seen.
@@ -166,7 +248,8 @@ impl History {
     }
 
     /// Stops the clients, reads the final state through each running member, kills these members, and checks
-    /// their data directories and the history. Members that do not run count as removed.
+    /// their data directories and the history. Members that do not run count as removed. If the variable
+    /// `QUORATE_EXPORT` names a folder, the history of Quorate is also written there.
     ///
     /// # Errors
     /// The history is not linearizable or could not be decided, a write was lost, a watcher missed an event,
@@ -189,11 +272,15 @@ impl History {
             let data_dirs: Vec<_> = members().map(|member| member.data_dir.clone()).collect();
             witness = Some(self.entries.witness(&data_dirs, &records)?);
         }
-        match quorate_checker::check(&records, witness.as_ref(), Budget::default()) {
+        let checked = Checked { records, witness };
+        if let Some(folder) = std::env::var_os("QUORATE_EXPORT").filter(|_| cluster.is_quorate()) {
+            checked.export_into(&programs::workspace().join(folder))?;
+        }
+        match quorate_checker::check(&checked.records, checked.witness.as_ref(), Budget::default()) {
             Verdict::Holds(statistics) => println!("linearizable: {statistics:?}"),
-            Verdict::Broken(violation) => bail!("{violation}"),
+            Verdict::Broken(violation) => bail!("{VIOLATION}: {violation}"),
             Verdict::Undecided(undecided) => bail!("the checker could not decide: {undecided}"),
         }
-        Ok(Checked { records, witness })
+        Ok(checked)
     }
 }

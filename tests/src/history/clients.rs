@@ -73,7 +73,7 @@ impl RecordedClient {
         match role {
             Role::Writer => self.write(OPERATION_LIMIT).await,
             Role::Prober => self.write(PROBE_LIMIT).await,
-            Role::Retrier => self.write_until_acknowledged().await?,
+            Role::Retrier => self.write_until_acknowledged(None).await?,
             Role::Reader => self.read().await,
             Role::Compactor => {
                 sleep(COMPACTION_PERIOD).await;
@@ -124,11 +124,12 @@ impl RecordedClient {
         self.finish(op, outcome).await
     }
 
-    pub async fn write_until_acknowledged(&mut self) -> Result<()> {
-        // Readers do not list this key, because its value may be large.
+    /// Writes the key with this number, or else a key of this client.
+    pub async fn write_until_acknowledged(&mut self, key: Option<u32>) -> Result<()> {
+        // Readers do not list these keys, because their values may be large.
+        let key = key.map_or_else(|| format!("first{}", self.number), |key| format!("fixed{key}"));
         let put = |client: &Self, op| {
-            let key = format!("first{}", client.number).into_bytes();
-            Request::Put(Put { key, value: client.value(op), ..Put::default() })
+            Request::Put(Put { key: key.clone().into_bytes(), value: client.value(op), ..Put::default() })
         };
         // A large value takes longer, and a paused member must not hold up the next attempt.
         let mut limit = if self.value_bytes == 0 { OPERATION_LIMIT / 10 } else { OPERATION_LIMIT };

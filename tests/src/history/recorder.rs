@@ -61,7 +61,7 @@ impl Recorder {
         self.incarnations[member].load(Ordering::SeqCst)
     }
 
-    /// Call before killing a member.
+    /// Call after the process of a member has ended, and before the next one starts.
     pub fn end_incarnation(&self, member: usize) {
         self.incarnations[member].fetch_add(1, Ordering::SeqCst);
     }
