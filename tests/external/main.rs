@@ -1,8 +1,15 @@
 //! Tests that need other people's programs or root: `cargo test --test external`. A test fails if something
 //! that it needs is missing.
 
+// On etcd, a failure of these tests is a false alarm of the harness or of the checker.
+#[path = "../members/chaos.rs"]
+mod chaos;
 #[path = "../contract/mod.rs"]
 mod contract;
+mod damage;
+mod earlier_data;
+mod partitions;
+mod verifier;
 
 /// The server on which the claims of the contract are checked.
 const SERVER: harness::cluster::Server = harness::cluster::Server::Etcd;

@@ -1,16 +1,11 @@
 //! Data directories of earlier releases, which this release must open with all their content.
 //!
-//! `tests/releases` has an archive for each release, plain and encrypted, and the expected answers. `--save`
-//! writes those of this release.
+//! `tests/releases` has an archive for each release, plain and encrypted, and the expected answers. The tests
+//! need tar and xz.
 
-use crate::harness::{
-    process::{Cluster, Member, Server, Site},
-    programs::{self, workspace},
-    sealed_log::MASTER_KEY_LINE,
-};
+use harness::prelude::*;
 use serde_json::{Value, json};
 use std::{
-    error::Error,
     fs,
     path::{Path, PathBuf},
     process::Command,
@@ -62,121 +57,103 @@ const QUESTIONS: [(&str, &str); 11] = [
     ("v2/auth/users", ""),
 ];
 
-type Outcome = Result<(), Box<dyn Error>>;
-
-fn folder() -> PathBuf {
-    workspace().join("tests/releases")
+fn releases() -> PathBuf {
+    programs::workspace().join("tests/releases")
 }
 
-/// Packs a data directory of this release.
-pub fn save() -> Outcome {
-    let release = env!("CARGO_PKG_VERSION");
-    let mut plain = None;
-    fs::create_dir_all(folder())?;
-    for encrypted in [false, true] {
-        let mut cluster = prepare(encrypted)?;
-        let member = &mut cluster.members[0];
-        member.start()?;
-        member.wait_ready()?;
-        for (path, body) in CONTENT {
-            ask(member, None, path, body)?;
+#[tokio::test]
+async fn this_release_opens_the_data_of_all_earlier_releases() -> Result<()> {
+    let mut answers = harness::files::list(&releases())?;
+    answers.retain(|path| path.extension().is_some_and(|extension| extension == "json"));
+    assert!(!answers.is_empty(), "tests/releases has no release");
+    for path in answers {
+        for encrypted in [false, true] {
+            open(&path, encrypted).await.with_context(|| archive(&path, encrypted))?;
         }
-        let token = log_in(member)?;
-        change_alarm(member, &token, "ACTIVATE")?;
-        let answers = answers(member)?;
-        if *plain.get_or_insert_with(|| answers.clone()) != answers {
-            return Err(format!("the encrypted member answers {answers:#}, unlike the plain one").into());
-        }
-        // The newest entries are only in the log.
-        member.kill()?;
-        let archive = folder().join(archive_name(release, encrypted));
-        let mut tar = Command::new("tar");
-        tar.args(["--sparse", "--owner=0", "--group=0", "-cJf"]).arg(&archive).arg("-C");
-        programs::output(tar.arg(&member.data_dir).arg("."))?;
-        fs::write(folder().join(format!("{release}.json")), format!("{answers:#}\n"))?;
-        println!("saved {}, {} bytes", archive.display(), fs::metadata(&archive)?.len());
     }
     Ok(())
 }
 
-/// Opens the data of each earlier release, and compares and changes its content.
-pub fn open_all() -> Result<bool, Box<dyn Error>> {
-    let (mut opened, mut failed) = (0, 0);
-    for entry in fs::read_dir(folder())? {
-        let path = entry?.path();
-        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let Some(release) = name.strip_suffix(".json") else { continue };
-        let expected: Value = serde_json::from_str(&fs::read_to_string(&path)?)?;
-        for encrypted in [false, true] {
-            let archive = archive_name(release, encrypted);
-            match open(&folder().join(&archive), encrypted, &expected) {
-                Ok(()) => {
-                    opened += 1;
-                    println!("opened {archive}");
-                }
-                Err(error) => {
-                    failed += 1;
-                    println!("FAILED {archive}: {error}");
-                }
-            }
-        }
+/// With the variable `QUORATE_SAVE_RELEASE`, the archives are kept in `tests/releases` for later releases.
+#[tokio::test]
+async fn this_release_opens_archives_of_its_own_data() -> Result<()> {
+    let temporary = tempfile::tempdir()?;
+    let folder =
+        std::env::var_os("QUORATE_SAVE_RELEASE").map_or_else(|| temporary.path().into(), |_| releases());
+    let path = folder.join(format!("{}.json", env!("CARGO_PKG_VERSION")));
+    let (plain, encrypted) = (save(&path, false).await?, save(&path, true).await?);
+    assert_eq!(encrypted, plain);
+    fs::write(&path, format!("{plain:#}\n"))?;
+    open(&path, false).await?;
+    open(&path, true).await
+}
+
+/// The path of the archive that belongs to a file with answers.
+fn archive(answers: &Path, encrypted: bool) -> String {
+    format!("{}{}.tar.xz", answers.with_extension("").display(), if encrypted { "-encrypted" } else { "" })
+}
+
+/// Packs a data directory of this release, and returns its answers.
+async fn save(path: &Path, encrypted: bool) -> Result<Value> {
+    let mut cluster = prepare(encrypted)?;
+    let member = &mut cluster.members[0];
+    member.start().await?;
+    for (path, body) in CONTENT {
+        ask(member, None, path, body)?;
     }
-    Ok(failed == 0 && opened > 0)
+    change_alarm(member, &log_in(member)?, "ACTIVATE")?;
+    let answers = answers(member)?;
+    // The newest entries are only in the log.
+    member.kill()?;
+    let mut tar = Command::new("tar");
+    tar.args(["--sparse", "--owner=0", "--group=0", "-cJf", &archive(path, encrypted), "-C"]);
+    programs::output(tar.arg(&member.data_dir).arg("."))?;
+    Ok(answers)
 }
 
-fn archive_name(release: &str, encrypted: bool) -> String {
-    format!("{release}{}.tar.xz", if encrypted { "-encrypted" } else { "" })
-}
-
-fn open(archive: &Path, encrypted: bool, expected: &Value) -> Outcome {
+/// Opens the data of a release, and compares and changes its content.
+async fn open(path: &Path, encrypted: bool) -> Result<()> {
+    let expected: Value = serde_json::from_str(&fs::read_to_string(path)?)?;
     let mut cluster = prepare(encrypted)?;
     let member = &mut cluster.members[0];
     fs::create_dir(&member.data_dir)?;
-    programs::output(Command::new("tar").arg("-xJf").arg(archive).arg("-C").arg(&member.data_dir))?;
+    programs::output(
+        Command::new("tar").args(["-xJf", &archive(path, encrypted), "-C"]).arg(&member.data_dir),
+    )?;
+    member.start().await?;
     // The second start reads what this release has written.
     for start in ["first", "second"] {
-        member.start()?;
-        member.wait_ready()?;
-        let found = answers(member)?;
-        if &found != expected {
-            return Err(format!("after the {start} start, expected {expected:#}, found {found:#}").into());
-        }
-        member.kill()?;
+        assert_eq!(answers(member)?, expected, "after the {start} start on {}", archive(path, encrypted));
+        member.restart().await?;
     }
-    member.start()?;
-    member.wait_ready()?;
     let token = log_in(member)?;
     change_alarm(member, &token, "DEACTIVATE")?;
-    ask(member, Some(&token), "v3/kv/put", &json!({"key": PROBE, "value": PROBE}).to_string())?;
-    member.kill()
+    ask(member, Some(&token), "v3/kv/put", &json!({"key": PROBE, "value": PROBE}).to_string()).map(drop)
 }
 
-fn prepare(encrypted: bool) -> Result<Cluster, Box<dyn Error>> {
-    let mut cluster = Cluster::prepare(Server::Quorate, Site::on_loopback(1)?, &["--enable-v2"])?;
+fn prepare(encrypted: bool) -> Result<Cluster> {
+    let mut cluster = Cluster::prepare(Server::Quorate, 1, &["--enable-v2"])?;
+    cluster.members[0].unset("--encryption-key-file");
     if encrypted {
-        let keys = cluster.folder().join("keys");
-        fs::write(&keys, MASTER_KEY_LINE)?;
-        cluster.members[0].set("--encryption-key-file", keys.to_str().ok_or("a path is not UTF-8")?);
-    } else {
-        cluster.members[0].unset("--encryption-key-file");
+        cluster.encrypt()?;
     }
     Ok(cluster)
 }
 
 /// Raises or disarms the member's own NOSPACE alarm.
-fn change_alarm(member: &Member, token: &str, action: &str) -> Outcome {
+fn change_alarm(member: &Member, token: &str, action: &str) -> Result<()> {
     let id = ask(member, Some(token), "v3/maintenance/status", "{}")?["header"]["member_id"].clone();
     let change = json!({"action": action, "alarm": "NOSPACE", "memberID": id}).to_string();
     ask(member, Some(token), "v3/maintenance/alarm", &change).map(drop)
 }
 
-fn log_in(member: &Member) -> Result<String, Box<dyn Error>> {
+fn log_in(member: &Member) -> Result<String> {
     let answer = ask(member, None, "v3/auth/authenticate", r#"{"name": "root", "password": "root"}"#)?;
-    Ok(answer["token"].as_str().ok_or("no token")?.to_owned())
+    Ok(answer["token"].as_str().context("no token")?.to_owned())
 }
 
 /// The answers to all questions, without the ids of members and without terms.
-fn answers(member: &Member) -> Result<Value, Box<dyn Error>> {
+fn answers(member: &Member) -> Result<Value> {
     let token = log_in(member)?;
     let mut answers = serde_json::Map::new();
     for (path, body) in QUESTIONS {
@@ -194,7 +171,7 @@ fn answers(member: &Member) -> Result<Value, Box<dyn Error>> {
 }
 
 /// A request to the JSON API, or to the v2 API: a read if there is nothing to write.
-fn ask(member: &Member, token: Option<&str>, path: &str, body: &str) -> Result<Value, Box<dyn Error>> {
+fn ask(member: &Member, token: Option<&str>, path: &str, body: &str) -> Result<Value> {
     let url = format!("http://{}/{path}", member.client);
     let response = if !path.starts_with("v2") {
         let request = ureq::post(url);
@@ -205,6 +182,6 @@ fn ask(member: &Member, token: Option<&str>, path: &str, body: &str) -> Result<V
     } else {
         ureq::get(url).call()
     };
-    let mut response = response.map_err(|error| format!("{path} {body}: {error}"))?;
+    let mut response = response.with_context(|| format!("{path} {body}"))?;
     Ok(serde_json::from_str(&response.body_mut().read_to_string()?)?)
 }

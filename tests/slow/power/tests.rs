@@ -2,7 +2,7 @@
 //! a disk.
 
 use super::{supply::PowerSupply, undo::cut_power};
-use crate::harness::programs::compile;
+use harness::programs::compile;
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 use std::{

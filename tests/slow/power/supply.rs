@@ -1,8 +1,8 @@
 //! Controls the simulated power of processes.
 
-use crate::harness::programs::compile;
+use anyhow::Result;
+use harness::programs::compile;
 use std::{
-    error::Error,
     fs::{self, File},
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
@@ -22,7 +22,7 @@ impl PowerSupply {
     ///
     /// # Errors
     /// There is no C compiler, or the folder is not writable.
-    pub fn new(folder: &Path) -> Result<Self, Box<dyn Error>> {
+    pub fn new(folder: &Path) -> Result<Self> {
         let library = folder.join("unsynced.so");
         compile(SOURCE, &["-shared", "-fPIC", "-pthread"], &library)?;
         let supply = Self { library, switch: folder.join("switch") };

@@ -1,6 +1,6 @@
 //! Sorts the files of a data directory into classes. Every file with content belongs to exactly one class.
 
-use crate::harness::files;
+use harness::files;
 use std::{
     fs::File,
     io,
@@ -13,7 +13,7 @@ const SEGMENT_ID_AT: u64 = 16;
 /// The state store creates its keyspaces in a fixed order.
 const CURRENT_VERSIONS: &str = "keyspaces/3/tables";
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, clap::ValueEnum)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Class {
     /// The WAL segment that the member writes to.
     NewestSegment,
@@ -42,6 +42,21 @@ pub enum Class {
 }
 
 impl Class {
+    pub const ALL: [Self; 12] = [
+        Self::NewestSegment,
+        Self::OlderSegment,
+        Self::Journal,
+        Self::KeptTable,
+        Self::Table,
+        Self::List,
+        Self::Current,
+        Self::SyncMark,
+        Self::Version,
+        Self::Key,
+        Self::Other,
+        Self::Owner,
+    ];
+
     /// The files of this class in a data directory.
     pub fn files(self, data_dir: &Path) -> io::Result<Vec<PathBuf>> {
         let mut found = files::list(data_dir)?;

@@ -2,15 +2,14 @@
 //! writes use the v2 API, because its values are not part of the history.
 
 use super::class::Class;
-use crate::harness::{client::Client, process::Member, run::RECOVERY_LIMIT};
-use std::error::Error;
+use harness::prelude::*;
 
 const VALUE_BYTES: usize = 1 << 20;
 /// A WAL segment has 32 MiB, and a journal 64 MB.
 const WRITES_MAX: usize = 200;
 
 /// Does nothing if damage to the files of this class matters without ballast.
-pub fn write(class: Class, victim: &Member) -> Result<(), Box<dyn Error>> {
+pub fn write(class: Class, victim: &Member) -> Result<()> {
     let value = format!("value={}", "b".repeat(VALUE_BYTES));
     let (file, must_exist, form) = match class {
         Class::OlderSegment => ("member/wal/0000000000000002.wal", true, &*value),
@@ -21,7 +20,7 @@ pub fn write(class: Class, victim: &Member) -> Result<(), Box<dyn Error>> {
         }
         _ => return Ok(()),
     };
-    let client = Client::new(&victim.client, RECOVERY_LIMIT)?;
+    let client = &victim.client;
     let url = format!("http://{}/v2/keys/ballast?noValueOnSuccess=true", client.address);
     let put = |form| client.agent.put(&url).content_type("application/x-www-form-urlencoded").send(form);
     let mut has_key = false;
@@ -32,6 +31,5 @@ pub fn write(class: Class, victim: &Member) -> Result<(), Box<dyn Error>> {
         // An election may fail some of the writes.
         has_key |= put(if has_key { form } else { &value })?.status().is_success();
     }
-    Err(format!("{WRITES_MAX} large writes have neither created nor deleted {file} of {}", victim.name)
-        .into())
+    bail!("{WRITES_MAX} large writes have neither created nor deleted {file} of {}", victim.name)
 }

@@ -1,7 +1,6 @@
 //! The fate of a damaged member, and the table of all cases.
 
-use super::{Case, Kind, Moment, name};
-use clap::ValueEnum;
+use super::{Case, Kind, Moment};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -24,19 +23,6 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Unchanged => "-",
-            Self::Harmless => "harmless",
-            Self::Repaired => "repaired",
-            Self::Restarted => "restarted",
-            Self::Latent => "latent",
-            Self::Refused => "refused",
-            Self::Rejected => "rejected",
-            Self::Failed => "FAILED",
-        }
-    }
-
     pub const fn needs_replacement(self) -> bool {
         matches!(self, Self::Latent | Self::Refused | Self::Rejected)
     }
@@ -44,19 +30,16 @@ impl Outcome {
 
 /// A Markdown table with a row for each class of files and each moment, and a column for each kind of damage.
 pub fn table(outcomes: &BTreeMap<Case, Vec<Outcome>>) -> String {
-    let line = |cells: Vec<String>| format!("| {} |\n", cells.join(" | "));
-    let kinds = Kind::value_variants();
-    let mut text =
-        line(["file".into(), "when".into()].into_iter().chain(kinds.iter().copied().map(name)).collect());
-    text += &format!("|{}\n", "---|".repeat(kinds.len() + 2));
+    let mut text = format!("| file | when | {} |\n", Kind::ALL.map(|kind| format!("{kind:?}")).join(" | "));
+    text += &format!("|{}\n", "---|".repeat(Kind::ALL.len() + 2));
     let rows: BTreeSet<(_, Moment)> = outcomes.keys().map(|case| (case.class, case.moment)).collect();
     for (class, moment) in rows {
-        let cell = |&kind| {
+        let cell = |kind| {
             let found: BTreeSet<_> =
                 outcomes.get(&Case { class, kind, moment }).into_iter().flatten().collect();
-            found.into_iter().map(|outcome| outcome.name()).collect::<Vec<_>>().join(", ")
+            found.into_iter().map(|outcome| format!("{outcome:?}")).collect::<Vec<_>>().join(", ")
         };
-        text += &line([name(class), name(moment)].into_iter().chain(kinds.iter().map(cell)).collect());
+        text += &format!("| {class:?} | {moment:?} | {} |\n", Kind::ALL.map(cell).join(" | "));
     }
     text
 }

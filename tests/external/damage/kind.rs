@@ -2,9 +2,9 @@
 //! open.
 
 use super::class::Class;
-use crate::harness::{files, random::Random};
+use anyhow::{Result, ensure};
+use harness::{files, random::Random};
 use std::{
-    error::Error,
     fs,
     path::{Path, PathBuf},
 };
@@ -12,7 +12,7 @@ use std::{
 /// Maximum number of blocks that are searched for a used byte. Most of a new WAL segment is zeros.
 const BLOCKS_MAX: usize = 10_000;
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, clap::ValueEnum)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Kind {
     /// Flip one bit.
     Flip,
@@ -35,6 +35,8 @@ pub struct Directories<'a> {
 }
 
 impl Kind {
+    pub const ALL: [Self; 5] = [Self::Flip, Self::Truncate, Self::Swap, Self::Foreign, Self::RollBack];
+
     /// Damages a random file of a class, and describes the damage. `None`: this kind cannot change any file
     /// of the class, for example because the file is equal on all members.
     pub fn apply(
@@ -42,11 +44,9 @@ impl Kind {
         class: Class,
         directories: &Directories<'_>,
         random: &mut Random,
-    ) -> Result<Option<String>, Box<dyn Error>> {
+    ) -> Result<Option<String>> {
         let candidates = class.files(directories.damaged)?;
-        if candidates.is_empty() {
-            return Err("the member has no file of this class".into());
-        }
+        ensure!(!candidates.is_empty(), "the member has no file of this class");
         for path in shuffled(candidates, random) {
             if let Some(change) = self.change(&path, class, directories, random)? {
                 return Ok(Some(format!("{} {change}", short(&path))));
@@ -61,7 +61,7 @@ impl Kind {
         class: Class,
         directories: &Directories<'_>,
         random: &mut Random,
-    ) -> Result<Option<String>, Box<dyn Error>> {
+    ) -> Result<Option<String>> {
         let sources = match self {
             Self::Flip => {
                 let (offset, bit) = (used_byte(path, random)?, random.below(8));
@@ -97,14 +97,14 @@ impl Kind {
 
 /// The same file in another data directory. Tables and their lists never change but get successors with new
 /// names, so the files of the same class and folder follow, newest first.
-fn counterparts(path: &Path, own: &Path, other: &Path, class: Class) -> Result<Vec<PathBuf>, Box<dyn Error>> {
+fn counterparts(path: &Path, own: &Path, other: &Path, class: Class) -> Result<Vec<PathBuf>> {
     let same = other.join(path.strip_prefix(own)?);
     let similar = class.files(other)?.into_iter().rev().filter(|file| file.parent() == same.parent());
     Ok(same.exists().then(|| same.clone()).into_iter().chain(similar).collect())
 }
 
 /// The offset of a random byte that is not zero, or 0 if none is found.
-fn used_byte(path: &Path, random: &mut Random) -> Result<u64, Box<dyn Error>> {
+fn used_byte(path: &Path, random: &mut Random) -> Result<u64> {
     let found = (0..BLOCKS_MAX).find_map(|_| files::used_byte(path, random).transpose());
     Ok(found.transpose()?.unwrap_or(0))
 }

@@ -1,0 +1,106 @@
+//! Damages one stored file on each member of a minority, forces these members to lead, and checks the history
+//! of the clients, also with `sim/verify.py`. Each case has a cluster of its own.
+//! `docs/testing/real-members.md` describes the steps, and the variables that select cases.
+
+mod ballast;
+mod class;
+mod kind;
+mod outcome;
+mod trial;
+
+use class::Class;
+use futures::StreamExt as _;
+use harness::{history::VIOLATION, prelude::*};
+use kind::Kind;
+use outcome::Outcome;
+use std::{collections::BTreeMap, fmt};
+use trial::Trial;
+
+/// Number of cases of the whole table that run at the same time.
+const CASES_AT_ONCE: usize = 2;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Case {
+    class: Class,
+    kind: Kind,
+    moment: Moment,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Moment {
+    AtRest,
+    Running,
+}
+
+impl Case {
+    /// Selects a random stream, so that a case draws the same numbers with and without the other cases.
+    fn number(self) -> u64 {
+        (self.class as u64) << 16 | (self.kind as u64) << 8 | self.moment as u64
+    }
+}
+
+/// The value of `QUORATE_DAMAGE` that selects the case.
+impl fmt::Display for Case {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?},{:?},{:?}", self.class, self.kind, self.moment)
+    }
+}
+
+/// A number from an environment variable.
+fn setting(name: &str, default: u64) -> Result<u64> {
+    std::env::var(name).map_or(Ok(default), |text| text.parse()).with_context(|| format!("invalid {name}"))
+}
+
+async fn survives(class: Class, kind: Kind, moment: Moment) -> Result<()> {
+    let outcomes = Trial::run(Case { class, kind, moment }, false).await?;
+    assert!(!outcomes.contains(&Outcome::Unchanged), "no file was damaged");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_table_of_another_member_loses_no_write() -> Result<()> {
+    survives(Class::KeptTable, Kind::Foreign, Moment::AtRest).await
+}
+
+#[tokio::test]
+async fn a_wal_segment_of_another_member_loses_no_write() -> Result<()> {
+    survives(Class::NewestSegment, Kind::Foreign, Moment::AtRest).await
+}
+
+#[tokio::test]
+async fn a_flipped_bit_in_the_wal_of_a_running_member_loses_no_write() -> Result<()> {
+    survives(Class::NewestSegment, Kind::Flip, Moment::Running).await
+}
+
+/// The long form runs all cases, and the short form one. Both print a table of the outcomes.
+#[tokio::test]
+async fn the_selected_kinds_of_damage_lose_no_write() -> Result<()> {
+    let selection = std::env::var("QUORATE_DAMAGE").unwrap_or_else(|_| sized("Key,Flip,AtRest", "").into());
+    let mut cases = Vec::new();
+    for class in Class::ALL {
+        for kind in Kind::ALL {
+            cases.extend([Moment::AtRest, Moment::Running].map(|moment| Case { class, kind, moment }));
+        }
+    }
+    for word in selection.split_terminator(',') {
+        cases.retain(|case| case.to_string().split(',').any(|part| part == word));
+    }
+    assert!(!cases.is_empty(), "QUORATE_DAMAGE={selection} selects no case");
+    let run = async |case| {
+        let outcomes = Trial::run(case, false).await.inspect_err(|error| println!("{error:#}"));
+        (case, outcomes.unwrap_or_else(|_| vec![Outcome::Failed]))
+    };
+    let outcomes: BTreeMap<_, _> =
+        futures::stream::iter(cases).map(run).buffer_unordered(CASES_AT_ONCE).collect().await;
+    print!("{}", outcome::table(&outcomes));
+    assert!(!outcomes.values().flatten().any(|outcome| *outcome == Outcome::Failed));
+    Ok(())
+}
+
+/// No member can detect that all its files were rolled back together. So this shows that a case can fail.
+#[tokio::test]
+async fn the_check_finds_the_writes_that_a_rolled_back_directory_loses() {
+    let case = Case { class: Class::NewestSegment, kind: Kind::RollBack, moment: Moment::AtRest };
+    let error = Trial::run(case, true).await.expect_err("writes are lost");
+    assert_contains(&format!("{error:#}"), &[VIOLATION]);
+}

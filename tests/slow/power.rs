@@ -1,0 +1,203 @@
+//! Simulates power cuts of real processes: all members lose a random part of their unsynced data at the same
+//! moment and restart. No acknowledged write may be lost. The variable `QUORATE_SEED` selects the times of
+//! the cuts and the lost data.
+
+mod supply;
+mod tests;
+mod undo;
+
+use harness::{
+    history::{VIOLATION, WHOLE_LOG},
+    prelude::*,
+};
+use nix::sys::signal::Signal;
+use rand_chacha::ChaCha8Rng;
+use rand_core::{RngCore, SeedableRng};
+use std::{fs, os::unix::process::ExitStatusExt, path::PathBuf};
+use supply::PowerSupply;
+use tokio::time::sleep;
+use undo::{Losses, close_notes, cut_power};
+
+/// A small memory budget, so that tables are written and merged continuously.
+const FLAGS: [&str; 3] = [WHOLE_LOG, "--snapshot-count=1000", "--memory-budget-bytes=67108864"];
+/// Number of acknowledged writes before [`Cut::Late`]: more than `--snapshot-count`.
+const WRITES: u64 = 1_500;
+/// Time from a failed sync to the power cut.
+const AFTER_FAILURE: Duration = Duration::from_secs(2);
+/// A member exits within this time after a failed sync, or not at all.
+const EXIT_LIMIT: Duration = Duration::from_secs(15);
+/// Number of clusters without syncs, of which one must lose data. A cut may leave all data by chance.
+const UNSYNCED_CLUSTERS_MAX: usize = 5;
+/// Renaming a file to this name makes fjall's list of tables current. If a run sees no such rename, it does
+/// not observe all file operations.
+const CURRENT: &str = "current";
+
+#[tokio::test]
+async fn power_cuts_lose_no_acknowledged_write() -> Result<()> {
+    cut_repeatedly(false).await
+}
+
+#[tokio::test]
+async fn power_cuts_lose_no_acknowledged_write_of_encrypted_members() -> Result<()> {
+    cut_repeatedly(true).await
+}
+
+/// Shows that the other tests can fail.
+#[tokio::test]
+async fn a_power_cut_loses_data_with_unsafe_no_fsync() -> Result<()> {
+    let mut random = random()?;
+    for _ in 0..UNSYNCED_CLUSTERS_MAX {
+        let mut rack = Rack::new(&["--unsafe-no-fsync"], false)?;
+        rack.cut(Cut::Late, &mut random).await?;
+        if let Err(error) = rack.recover().await {
+            let error = format!("{error:#}");
+            println!("{error}");
+            assert!(reports_lost_data(&error), "an unexpected error");
+            return Ok(());
+        }
+    }
+    bail!("no data was lost although nothing was synced")
+}
+
+/// Whether an error says that writes are missing, or that a member refuses its data.
+fn reports_lost_data(error: &str) -> bool {
+    [VIOLATION, "has ended;"].iter().any(|part| error.contains(part))
+}
+
+fn random() -> Result<ChaCha8Rng> {
+    let seed = std::env::var("QUORATE_SEED").map_or(Ok(1), |seed| seed.parse());
+    Ok(ChaCha8Rng::seed_from_u64(seed.context("invalid QUORATE_SEED")?))
+}
+
+/// The first cluster counts the syncs of a run. Each later cluster loses power at or after one of these
+/// syncs, and then once more at a random time.
+async fn cut_repeatedly(is_encrypted: bool) -> Result<()> {
+    let (mut random, mut rack, start) = (random()?, Rack::new(&[], is_encrypted)?, Instant::now());
+    let mut losses = rack.cut(Cut::Late, &mut random).await?;
+    let (syncs, run_time) = (rack.supply.syncs()?, start.elapsed());
+    rack.recover().await?;
+    let clusters = sized(2, 25);
+    for number in 0..clusters {
+        // Distributes the cuts evenly over all syncs.
+        let sync = (syncs * (2 * number + 1) / (2 * clusters)).max(1);
+        let first = if number % 2 == 0 { Cut::Sync(sync) } else { Cut::AfterFailure(sync) };
+        let mut rack = Rack::new(&[], is_encrypted)?;
+        for cut in [first, Cut::After(run_time * (random.next_u32() % 1000) / 1000)] {
+            losses.add(rack.cut(cut, &mut random).await?);
+        }
+        rack.recover().await?;
+    }
+    assert!(losses.any(), "no cut has lost unsynced data");
+    assert!(
+        losses.renames_seen > 0,
+        "no rename to {CURRENT:?} was seen: some file operations are not observed"
+    );
+    assert!(losses.directories_removed >= sized(0, 1), "no cut can have hit the deletion of tables");
+    Ok(())
+}
+
+/// Time of a power cut.
+#[derive(Clone, Copy, Debug)]
+enum Cut {
+    /// At the sync with this number, counted over all members. The sync itself does not happen.
+    Sync(u64),
+    /// The sync with this number fails. Its member exits and restarts, and the power is cut [`AFTER_FAILURE`]
+    /// later.
+    AfterFailure(u64),
+    /// At this time after the start of the members.
+    After(Duration),
+    /// After [`WRITES`], and some seconds more in the long form.
+    Late,
+}
+
+/// Members on simulated disks with one power supply, and their clients.
+struct Rack {
+    cluster: Cluster,
+    history: History,
+    supply: PowerSupply,
+}
+
+impl Rack {
+    /// Starts the clients, but not the members.
+    fn new(flags: &[&str], is_encrypted: bool) -> Result<Self> {
+        let mut cluster = Cluster::prepare(Server::Quorate, 3, &[&FLAGS, flags].concat())?;
+        if is_encrypted {
+            cluster.encrypt()?;
+        }
+        let supply = PowerSupply::new(cluster.folder())?;
+        for member in &mut cluster.members {
+            member.data_dir.push("data");
+            member.set("--data-dir", &member.data_dir.display().to_string());
+            let [disk, undo] = folders(member);
+            [&disk, &undo].into_iter().try_for_each(fs::create_dir)?;
+            member.environment = supply.environment(&disk, &undo);
+        }
+        // The values are large enough that compactions delete whole tables.
+        let history =
+            History::record(&cluster, Mix { writers: sized(16, 32), value_bytes: 512, ..Mix::sized() });
+        Ok(Self { cluster, history, supply })
+    }
+
+    /// Starts all members, cuts their power, and removes data that a power cut may lose.
+    async fn cut(&mut self, cut: Cut, random: &mut ChaCha8Rng) -> Result<Losses> {
+        let Self { cluster: Cluster { members, .. }, history, supply } = self;
+        match cut {
+            Cut::After(_) | Cut::Late => supply.cut_at(0)?,
+            Cut::Sync(sync) => supply.cut_at(sync)?,
+            Cut::AfterFailure(sync) => supply.fail_at(sync)?,
+        }
+        members.iter_mut().try_for_each(Member::spawn)?;
+        let mut losses = Losses::default();
+        let ended = async || Ok(members.iter().position(|member| member.has_ended().unwrap_or(true)));
+        match cut {
+            Cut::After(time) => sleep(time).await,
+            Cut::Late => {
+                history.progress(WRITES).await?;
+                sleep(Duration::from_secs(sized(0, 7))).await;
+            }
+            Cut::Sync(_) => _ = eventually("the power is cut at a sync", ended).await?,
+            Cut::AfterFailure(sync) => {
+                eventually("a sync fails", async || Ok(supply.syncs()? >= sync)).await?;
+                // If the failed sync concerned a file that was only being prepared, the member continues
+                // without it.
+                if let Ok(member) = eventually_within(EXIT_LIMIT, "a member exits", ended).await {
+                    let [disk, undo] = folders(&members[member]);
+                    members[member].wait_end().await?;
+                    history.recorder.end_incarnation(member);
+                    history.recorder.fault("failed sync");
+                    if !close_notes(&undo)? {
+                        losses.add(cut_power(&disk, &undo, CURRENT, random)?);
+                    }
+                    members[member].spawn()?;
+                }
+                sleep(AFTER_FAILURE).await;
+            }
+        }
+        members.iter().try_for_each(|member| member.signal(Signal::SIGKILL))?;
+        history.recorder.fault("power cut");
+        for (index, member) in members.iter_mut().enumerate() {
+            let status = member.wait_end().await?;
+            history.recorder.end_incarnation(index);
+            let is_cut = status.signal() == Some(Signal::SIGKILL as i32);
+            ensure!(is_cut, "{} exited with {status} before the cut; {}", member.name, member.last_lines());
+            let [disk, undo] = folders(member);
+            losses.add(cut_power(&disk, &undo, CURRENT, random)?);
+        }
+        println!("{cut:?}: {losses:?}");
+        Ok(losses)
+    }
+
+    /// Starts the members after the last cut, and checks the history.
+    async fn recover(mut self) -> Result<()> {
+        self.supply.cut_at(0)?;
+        self.cluster.start_all().await?;
+        self.history.progress(sized(100, 500)).await?;
+        self.history.check(&mut self.cluster).await.map(drop)
+    }
+}
+
+/// The simulated disk of a member, and the folder of the notes about its unsynced changes.
+fn folders(member: &Member) -> [PathBuf; 2] {
+    let disk = member.data_dir.parent().expect("the data directory is on a disk");
+    [disk.to_owned(), disk.with_extension("undo")]
+}

@@ -1,0 +1,103 @@
+//! A simulated link to a member. The test forwards the connections from other members, and delays their data.
+//! Clients connect directly.
+
+use harness::prelude::*;
+use std::sync::{Arc, Mutex, MutexGuard};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{
+        TcpListener, TcpStream,
+        tcp::{OwnedReadHalf, OwnedWriteHalf},
+    },
+    sync::mpsc,
+    time::{Instant, sleep_until},
+};
+
+/// Maximum number of bytes that are forwarded at once.
+const PIECE_BYTES: usize = 16 << 10;
+/// Maximum number of pieces in transit on one connection, more than fit into any link here.
+const PIECES_MAX: usize = 4_096;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Speed {
+    pub bytes_per_second: u64,
+    pub round_trip: Duration,
+}
+
+/// The link exists until this value is dropped.
+pub struct Link {
+    wire: Arc<Wire>,
+    _forwarding: Load,
+}
+
+/// The speed, and the time at which all previous data has left. `None`: unlimited.
+#[derive(Default)]
+struct Wire(Mutex<Option<(Speed, Instant)>>);
+
+impl Link {
+    /// Puts an unlimited link in front of a member that has not started yet.
+    pub fn new(member: &mut Member) -> Result<Self> {
+        let (outer, inner, wire) = (member.peer.clone(), free_address()?, Arc::<Wire>::default());
+        member.set("--listen-peer-urls", &format!("http://{inner}"));
+        let shared = Arc::clone(&wire);
+        let forwarding = Load::start(Pace::Clients(1, Duration::ZERO), async move |_, _| {
+            let listener = TcpListener::bind(&outer).await?;
+            loop {
+                let (from, _) = listener.accept().await?;
+                let Ok(to) = TcpStream::connect(&inner).await else { continue };
+                from.set_nodelay(true).and(to.set_nodelay(true))?;
+                let ((from_read, from_write), (to_read, to_write)) = (from.into_split(), to.into_split());
+                tokio::spawn(carry(from_read, to_write, Arc::clone(&shared)));
+                tokio::spawn(carry(to_read, from_write, Arc::default()));
+            }
+        });
+        Ok(Self { wire, _forwarding: forwarding })
+    }
+
+    pub fn limit(&self, speed: Speed) {
+        *self.wire.lock() = Some((speed, Instant::now()));
+    }
+}
+
+impl Wire {
+    fn lock(&self) -> MutexGuard<'_, Option<(Speed, Instant)>> {
+        self.0.lock().expect("no task panics")
+    }
+
+    /// Returns the times at which data of this size, ready now, has left and arrives; `None`: at once.
+    fn pass(&self, bytes: usize) -> Option<(Instant, Instant)> {
+        let mut state = self.lock();
+        let (speed, free_at) = state.as_mut()?;
+        let length = Duration::from_secs_f64(bytes as f64 / speed.bytes_per_second as f64);
+        *free_at = (*free_at).max(Instant::now()) + length;
+        Some((*free_at, *free_at + speed.round_trip))
+    }
+}
+
+/// Forwards data in one direction until either side closes, then closes the other one.
+async fn carry(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, wire: Arc<Wire>) {
+    let (pieces, mut passing) = mpsc::channel::<(Option<Instant>, Vec<u8>)>(PIECES_MAX);
+    let arrive = async move {
+        while let Some((arrives, piece)) = passing.recv().await {
+            if let Some(arrives) = arrives {
+                sleep_until(arrives).await;
+            }
+            to.write_all(&piece).await?;
+        }
+        to.shutdown().await
+    };
+    let leave = async move {
+        let mut buffer = vec![0; PIECE_BYTES];
+        while let Ok(read @ 1..) = from.read(&mut buffer).await {
+            let (leaves, arrives) = wire.pass(read).unzip();
+            // No more data is read while the link is full.
+            if let Some(leaves) = leaves {
+                sleep_until(leaves).await;
+            }
+            if pieces.send((arrives, buffer[..read].to_vec())).await.is_err() {
+                return;
+            }
+        }
+    };
+    let _ = tokio::join!(arrive, leave);
+}
