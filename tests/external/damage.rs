@@ -18,6 +18,9 @@ use trial::Trial;
 
 /// Number of cases of the whole table that run at the same time.
 const CASES_AT_ONCE: usize = 2;
+/// Number of rollbacks of a directory, of which one must lose writes. On a busy machine, the member with these
+/// writes may return before the damaged one leads.
+const ROLLBACKS_MAX: usize = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Case {
@@ -101,6 +104,10 @@ async fn the_selected_kinds_of_damage_lose_no_write() -> Result<()> {
 #[tokio::test]
 async fn the_check_finds_the_writes_that_a_rolled_back_directory_loses() {
     let case = Case { class: Class::NewestSegment, kind: Kind::RollBack, moment: Moment::AtRest };
-    let error = Trial::run(case, true).await.expect_err("writes are lost");
-    assert_contains(&format!("{error:#}"), &[VIOLATION]);
+    for _ in 0..ROLLBACKS_MAX {
+        if let Err(error) = Trial::run(case, true).await {
+            return assert_contains(&format!("{error:#}"), &[VIOLATION]);
+        }
+    }
+    panic!("no lost write was found");
 }

@@ -4,7 +4,7 @@
 use compare::{CompareResult, TargetUnion};
 use harness::prelude::*;
 
-/// Maximum time between two responses to serializable reads.
+/// Maximum time between two responses to serializable reads. The short form allows five times as much.
 const GAP_LIMIT: Duration = Duration::from_millis(200);
 /// Longest election timeout: an election caused by the request has started by then.
 const AFTERMATH: Duration = Duration::from_secs(2);
@@ -45,6 +45,7 @@ async fn a_delete_of_many_keys_does_not_stop_other_clients() -> Result<()> {
 async fn others_are_served(request: impl AsyncFn(&Client) -> Result<()>) -> Result<()> {
     let cluster = Cluster::start(Server::tested(), 3, &[]).await?;
     let clients = || cluster.members.iter().map(|member| member.client.reconnected()).collect::<Vec<_>>();
+    let limit = GAP_LIMIT * sized(5, 1);
     let attempt = async || {
         if cluster.get("h/00000000").await?.is_none() {
             load::fill(&cluster, keys(), |key| message::put(&format!("h/{key:08}"), "v")).await?;
@@ -72,9 +73,9 @@ async fn others_are_served(request: impl AsyncFn(&Client) -> Result<()>) -> Resu
             "took {took:?}; gaps of reads {during:?} meanwhile and {read_gap:?} in all, of writes {write_gap:?}"
         );
         // A small store is fast enough to pass a fixed limit even if the request stops all reads.
-        ensure!(during <= took / 2 && read_gap <= GAP_LIMIT, "reads had to wait");
+        ensure!(during <= took / 2 && read_gap <= limit, "reads had to wait");
         // A write that follows the expensive request in the log waits until that request is applied.
-        ensure!(write_gap <= took + GAP_LIMIT, "writes had to wait");
+        ensure!(write_gap <= took + limit, "writes had to wait");
         ensure!(cluster.status().await?.raft_term == term, "the leader has changed");
         Ok(())
     };

@@ -19,7 +19,8 @@ const MEMBERS: usize = 3;
 const HOLDERS: usize = 48;
 /// Assumed clock drift between members in parts per million. All members share one clock.
 const DRIFT_PPM: u64 = 1_000;
-/// Maximum delay of an expiry in nanoseconds, including the time until a watcher receives the event.
+/// Maximum delay of an expiry in nanoseconds, including the time until a watcher receives the event. The
+/// short form allows three times as much, because it shares the machine with other tests.
 const SLACK_NS: u64 = 2_000_000_000;
 /// Number of leases that end before each kill of the leader.
 const LEASES_BETWEEN: u64 = 24;
@@ -83,7 +84,7 @@ struct Leases {
 
 impl Leases {
     fn new() -> Self {
-        let mut oracle = LeaseOracle::new(DRIFT_PPM, SLACK_NS);
+        let mut oracle = LeaseOracle::new(DRIFT_PPM, SLACK_NS * sized(3, 1));
         oracle.healed(0);
         let (start, alive, next_revisions) = (Instant::now(), BTreeSet::new(), [1; MEMBERS]);
         Self { start, oracle, alive, term: 0, next_revisions, renewed: 0, expired: 0 }

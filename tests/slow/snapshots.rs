@@ -4,7 +4,7 @@
 mod link;
 
 use harness::{
-    load::{Writer, numbered_put},
+    load::{Until, Writer, numbered_put},
     prelude::*,
 };
 use link::{Link, Speed};
@@ -17,6 +17,10 @@ const INSTALL_LIMIT: Duration = Duration::from_secs(300);
 /// Maximum time between two acknowledged writes during a transfer. Only the long form has this limit, because
 /// the short form shares the machine with other tests.
 const GAP_LIMIT: Duration = Duration::from_secs(1);
+/// Bytes of the pending puts while the store is filled.
+const FILL_BYTES: usize = 500_000;
+/// Upper bound for the bytes that a kill of the receiver loses: less than half of the smallest state.
+const IN_TRANSIT_BYTES: f64 = 14e6;
 /// Index of the member that needs a snapshot.
 const RECEIVER: usize = 2;
 /// A link that is slow enough for a kill in the middle of a transfer.
@@ -41,7 +45,7 @@ fn usual() -> Shape {
         write_bytes: 1_000,
         missed: 100_000,
     };
-    sized(Shape { keys: 40_000, writes_per_second: 100, missed: 0, ..long }, long)
+    sized(Shape { keys: 4_000, value_bytes: 10_000, writes_per_second: 100, missed: 0, ..long }, long)
 }
 
 #[tokio::test]
@@ -70,13 +74,15 @@ async fn a_new_member_installs_a_snapshot_while_the_others_serve() -> Result<()>
 async fn a_killed_receiver_resumes_the_snapshot() -> Result<()> {
     let mut test = Transfer::prepare(usual()).await?;
     let whole = test.interrupt_at(0.5).await?;
+    let term = test.cluster.status().await?.raft_term;
     test.cluster.members[RECEIVER].kill()?;
     test.cluster.members[RECEIVER].spawn()?;
     test.install(RECEIVER).await?;
     test.assert_no_gap();
     let sent = test.sent()?;
     println!("{sent} bytes were sent for a state of {whole}");
-    assert!(sent < whole * 1.2, "received data was sent again");
+    assert_eq!(test.cluster.status().await?.raft_term, term, "a new leader has sent a new snapshot");
+    assert!(sent - whole < (whole * 0.2).max(IN_TRANSIT_BYTES), "received data was sent again");
     test.compare().await
 }
 
@@ -145,7 +151,14 @@ impl Transfer {
         let link = Link::new(&mut cluster.members[RECEIVER])?;
         cluster.start_all().await?;
         cluster.move_leader(0).await?;
-        load::fill(&cluster, shape.keys, |key| numbered_put(key, shape.keys, shape.value_bytes)).await?;
+        // An election may fail some of the writes.
+        let (writer, put) = (Writer::new(&cluster.addresses()[..RECEIVER]), |key| {
+            numbered_put(key, shape.keys, shape.value_bytes)
+        });
+        load::run((FILL_BYTES / shape.value_bytes).max(1), Until::Operations(shape.keys), async |_, key| {
+            writer.put_retrying(&put(key), key, PATIENCE).await
+        })
+        .await?;
         let writer = Writer::new(&cluster.addresses()[..RECEIVER]);
         let load = Load::start(Pace::PerSecond(shape.writes_per_second), async move |_, number| {
             let put = PutRequest {

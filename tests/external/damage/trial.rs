@@ -259,7 +259,7 @@ impl Trial {
             let member = &self.cluster.members[victim];
             if self.history.read_as_leader(&self.cluster, victim).await {
                 assert_eq!(member.id().await?, self.ids[victim], "{} leads as another member", member.name);
-                timeout(WITHOUT_HOLDER, self.history.progress(WRITES)).await??;
+                timeout(start.elapsed().max(WITHOUT_HOLDER), self.history.progress(WRITES)).await??;
                 return Ok(Some(true));
             }
             Ok((member.has_ended()? || member.log_text()?.contains(OLD_COPY)).then_some(false))

@@ -17,6 +17,8 @@ use tokio::{
 const PIECE_BYTES: usize = 16 << 10;
 /// Maximum number of pieces in transit on one connection, more than fit into any link here.
 const PIECES_MAX: usize = 4_096;
+/// The link accepts data for this time in advance, so that a late timer does not lower its speed.
+const QUEUE: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug)]
 pub struct Speed {
@@ -64,13 +66,13 @@ impl Wire {
         self.0.lock().expect("no task panics")
     }
 
-    /// Returns the times at which data of this size, ready now, has left and arrives; `None`: at once.
+    /// Sends data of this size. Returns when the link accepts more, and when the data arrives; `None`: at once.
     fn pass(&self, bytes: usize) -> Option<(Instant, Instant)> {
         let mut state = self.lock();
         let (speed, free_at) = state.as_mut()?;
         let length = Duration::from_secs_f64(bytes as f64 / speed.bytes_per_second as f64);
         *free_at = (*free_at).max(Instant::now()) + length;
-        Some((*free_at, *free_at + speed.round_trip))
+        Some((*free_at - QUEUE, *free_at + speed.round_trip))
     }
 }
 
@@ -89,10 +91,10 @@ async fn carry(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, wire: Arc<Wire>)
     let leave = async move {
         let mut buffer = vec![0; PIECE_BYTES];
         while let Ok(read @ 1..) = from.read(&mut buffer).await {
-            let (leaves, arrives) = wire.pass(read).unzip();
+            let (has_room, arrives) = wire.pass(read).unzip();
             // No more data is read while the link is full.
-            if let Some(leaves) = leaves {
-                sleep_until(leaves).await;
+            if let Some(has_room) = has_room {
+                sleep_until(has_room).await;
             }
             if pieces.send((arrives, buffer[..read].to_vec())).await.is_err() {
                 return;

@@ -30,6 +30,10 @@ async fn a_stream_serves_its_maximum_of_small_watches_and_no_more() -> Result<()
     // Opens and closes a few watches first, so that one-time allocations are not measured.
     watch_keys(&cluster, 100, key).await?;
     let before = settled_memory().await?;
+    let _streams = futures::future::try_join_all((0..STREAMS).map(|_| watch_keys(&cluster, 1, key))).await?;
+    println!("a stream needs {} bytes", settled_memory().await?.saturating_sub(before) / STREAMS as u64);
+
+    let before = settled_memory().await?;
     let mut watcher = watch_keys(&cluster, WATCHES_MAX, key).await?;
     // etcd has neither limit.
     if cluster.is_quorate() {
@@ -46,10 +50,5 @@ async fn a_stream_serves_its_maximum_of_small_watches_and_no_more() -> Result<()
             assert_contains(&response.cancel_reason, &[&WATCHES_MAX.to_string()]);
         }
     }
-    assert_own_events(&cluster, watcher, WATCHES_MAX, key).await?;
-
-    let before = settled_memory().await?;
-    let _streams = futures::future::try_join_all((0..STREAMS).map(|_| watch_keys(&cluster, 1, key))).await?;
-    println!("a stream needs {} bytes", settled_memory().await?.saturating_sub(before) / STREAMS as u64);
-    Ok(())
+    assert_own_events(&cluster, watcher, WATCHES_MAX, key).await
 }

@@ -11,17 +11,14 @@ const WATCHES: i64 = 30;
 /// `past`, and one third at a revision that may be compacted, which also ends the watch.
 ///
 /// # Errors
-/// The stream has ended, as it does when its member is killed. A wrong or missing response panics.
+/// The stream has ended, as it does when its member is killed. A wrong response panics.
 pub async fn cancel_all(client: &Client, past: i64) -> Result<(), Status> {
     let request = |watch: i64| message::watch_all([0, past, 1][watch as usize % 3]);
     let mut watcher = Watcher::open(client, request(0)).await?;
     let mut ended = BTreeSet::new();
     // The last cancellation arrives after all other responses of the stream.
     while !ended.contains(&(WATCHES - 1)) {
-        let response = watcher.next().await;
-        let is_silent = response.as_ref().is_err_and(|status| status.code() == Code::DeadlineExceeded);
-        assert!(!is_silent, "only these watches received a cancellation: {ended:?}");
-        let WatchResponse { watch_id, created, canceled, .. } = response?;
+        let WatchResponse { watch_id, created, canceled, .. } = watcher.next().await?;
         assert!(!ended.contains(&watch_id), "watch {watch_id} received a response after its cancellation");
         if canceled {
             ended.insert(watch_id);

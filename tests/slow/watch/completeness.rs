@@ -33,7 +33,8 @@ struct Seen {
     /// The newest revision of each watch.
     reached: [Cell<i64>; MEMBERS * WATCHERS],
     progress_responses: Cell<u64>,
-    churned_streams: Cell<u64>,
+    /// For each member, the number of streams whose watches were all cancelled.
+    churned: [Cell<u64>; MEMBERS],
     compactions: Cell<u64>,
 }
 
@@ -52,11 +53,11 @@ async fn watches_miss_no_event_during_kills_compactions_and_a_snapshot() -> Resu
     tokio::select! {
         result = cause_faults(&mut cluster, &seen) => result?,
         result = try_join_all(watches) => drop(result?),
-        _ = join_all(clients.iter().map(|client| churn(&seen, client))) => {}
+        _ = join_all((0..MEMBERS).map(|member| churn(&seen, &clients[member], member))) => {}
         () = compact(&seen, &clients) => {}
     }
-    let counts = [seen.progress_responses.get(), seen.churned_streams.get(), seen.compactions.get()];
-    println!("progress responses, streams with cancelled watches, and compactions: {counts:?}");
+    let counts = [seen.progress_responses.get(), seen.compactions.get()];
+    println!("progress responses and compactions: {counts:?}");
     assert!(!counts.contains(&0));
     Ok(())
 }
@@ -88,6 +89,11 @@ async fn cause_faults(cluster: &mut Cluster, seen: &Seen) -> Result<()> {
     let has_installed = async || Ok(!cluster.is_quorate() || follower.client.metric(INSTALLED)? > installed);
     eventually("the watched member installs a snapshot", has_installed).await?;
 
+    for churned in &seen.churned {
+        let before = churned.get();
+        eventually("each cancelled watch receives its cancellation", async || Ok(churned.get() > before))
+            .await?;
+    }
     writes.progress(WRITES_BETWEEN).await?;
     writes.stop().await?;
     let newest = cluster.revision().await?;
@@ -119,10 +125,10 @@ async fn follow(seen: &Seen, client: &Client, watch: usize) -> Result<()> {
     }
 }
 
-async fn churn(seen: &Seen, client: &Client) {
+async fn churn(seen: &Seen, client: &Client, member: usize) {
     loop {
         let is_whole = cancel_all(client, (seen.slowest() - KEPT / 2).max(1)).await.is_ok();
-        seen.churned_streams.update(|count| count + u64::from(is_whole));
+        seen.churned[member].update(|count| count + u64::from(is_whole));
         sleep(Duration::from_millis(sized(1_000, 20))).await;
     }
 }
