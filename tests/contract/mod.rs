@@ -3,6 +3,7 @@
 //! the API.
 
 mod auth;
+mod clocks;
 mod cluster;
 mod compaction;
 mod contention;
@@ -11,6 +12,7 @@ mod kv;
 mod lease;
 mod maintenance;
 mod metrics;
+mod tls;
 mod tokens;
 mod transport;
 mod txn;
@@ -57,7 +59,3 @@ pub fn section<T: DeserializeOwned>(name: &str) -> Result<T> {
 pub fn listed(name: &str) -> Result<BTreeSet<String>> {
     Ok(section::<BTreeMap<String, Vec<String>>>(name)?.into_values().flatten().collect())
 }
-//! `external` on etcd: each defines [`crate::SERVER`].
-
-mod clocks;
-mod tls;

@@ -267,7 +267,7 @@ metrics:
   the_metrics_file_shows_times_and_failures:
     [quorate_backup_changes_saved_until_timestamp_seconds, quorate_backup_snapshot_timestamp_seconds,
      quorate_backup_verified_timestamp_seconds, quorate_backup_errors_total, quorate_backup_failing]
-  without_collector: [quorate_spans_total, quorate_spans_dropped_total]
+  an_unreachable_collector_delays_no_request: [quorate_spans_total, quorate_spans_dropped_total]
   a_full_queue_drops_lines_and_the_next_one_counts_them:
     [quorate_audit_lines_total, quorate_audit_lines_lost_total]
 
@@ -345,7 +345,7 @@ behaviours:
   - ['a prefix can be deleted, and all keys from a key on',
      TestKVDelete, [zero_range_ends_are_open_and_inverted_ranges_are_empty]]
   - ['the client does not repeat a put whose connection broke',
-     TestKVPutAtMostOnce, [run_during_kills]]
+     TestKVPutAtMostOnce, [the_go_client_keeps_its_guarantees_while_leaders_are_killed]]
   - ['a learner serves serializable ranges and no other KV request',
      TestKVForLearner, [learners_serve_only_status_and_serializable_ranges]]
   - ['the chunks of a streamed range add up to the range',
@@ -409,7 +409,7 @@ behaviours:
   - ['a watch may start at the compacted revision',
      TestStartWatcherFromCompactedRevision, [watches_from_the_compacted_revision_receive_its_events]]
   - ['watches at a member that receives a snapshot have no gap',
-     TestV3WatchRestoreSnapshotUnsync, [completeness.rs run, a_view_far_ahead_causes_no_gaps_or_duplicates]]
+     TestV3WatchRestoreSnapshotUnsync, [watches_miss_no_event_during_kills_compactions_and_a_snapshot, a_view_far_ahead_causes_no_gaps_or_duplicates]]
   - ['a slow watch gets all events in the end',
      TestWatchVictims, [unread_watches_receive_every_event_later]]
   - ['a watch that catches up gets each revision in one piece',
@@ -454,7 +454,7 @@ behaviours:
   - ['an expiring lease deletes its keys in one revision',
      TestV3LeaseExpire, [expired_leases_delete_their_keys_in_one_revision]]
   - ['a keepalive is never confirmed for a lease that has expired, also while leaders change',
-     TestV3LeaseRenewStress, [test_during_kills]]
+     TestV3LeaseRenewStress, [leases_expire_neither_early_nor_late_while_leaders_are_killed]]
   - ['after a restart, a key belongs to the lease of its last put',
      TestV3LeaseRecoverKeyWithMultipleLease, [leases_keep_their_keys_after_a_restart]]
   - ['the next leader knows the remaining time of a lease',
@@ -545,7 +545,7 @@ behaviours:
   - ['locks are granted in request order, and observers see every leader',
      TestV3LockLockWaiter, [locks_are_granted_in_request_order, observers_of_an_election_see_every_leader]]
   - ['certificates are read again while a member runs',
-     TestTLSReloadAtomicReplace, [clients.rs replaced, changed_certificates_apply_to_new_connections]]
+     TestTLSReloadAtomicReplace, [a_replaced_certificate_is_used_for_new_connections_only, changed_certificates_apply_to_new_connections]]
   - ['with `hasleader`, a request fails at once when there is no leader',
      TestGRPCRequireLeader, [members_without_a_quorum_serve_only_local_reads]]
   - ['the cluster version is that of the oldest member',

@@ -1,16 +1,16 @@
 //! Tests with real members that need much time or data, but no other programs: `cargo test --test slow`.
 
-mod check;
-mod hostile;
-mod service;
-mod tracing;
 mod backup;
-mod scenarios;
+mod check;
 mod flag_change;
 mod heavy_requests;
+mod hostile;
 mod leases;
 mod membership;
 mod power;
+mod scenarios;
+mod service;
 mod snapshots;
+mod tracing;
 mod upgrade;
 mod watch;

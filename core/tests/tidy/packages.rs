@@ -59,5 +59,8 @@ fn no_package_enables_mutants() {
 #[test]
 fn the_product_is_built_without_the_memory_store() {
     assert!(core_has_feature("memory-store", "-p sim --edges=normal"), "the feature was renamed");
-    assert!(!core_has_feature("memory-store", "-p node -p tests --edges=normal"), "enable it only for tests");
+    assert!(
+        !core_has_feature("memory-store", "-p node -p tests -p bench --edges=normal"),
+        "enable it only for tests"
+    );
 }

@@ -148,6 +148,6 @@ fn metrics_page_lists_the_metrics_of_a_member() {
     let changed: Vec<&str> = expected.lines().filter(|line| !page.contains(line)).collect();
     assert!(
         page == expected,
-        "docs/reference/metrics.md is out of date: UPDATE_DOCS=1 cargo test --workspace page\n{changed:#?}"
+        "docs/reference/metrics.md is out of date: UPDATE_DOCS=1 cargo test page\n{changed:#?}"
     );
 }

@@ -91,7 +91,7 @@ pub(super) fn all() -> Vec<(ApiError, Vec<&'static str>)> {
         AuthNotEnabled: json_errors_have_code_message_and_http_status,
         LoginFailed: password_role_and_user_changes_revoke_access,
         PasswordForNoPasswordUser: wrong_passwords_and_unknown_users_have_one_error,
-        CertificateAtGateway: certified_users,
+        CertificateAtGateway: grpc_clients_without_a_token_are_the_user_in_their_certificate,
         VerifyOnly: members_with_only_a_public_key_accept_external_tokens,
         PasswordTooLong: wrong_passwords_and_unknown_users_have_one_error,
         UnknownHealthService: health_checks_reject_unknown_services,

@@ -148,6 +148,6 @@ fn limits_page_has_the_values_of_the_code() {
     let changed: Vec<&str> = expected.lines().filter(|line| !page.contains(line)).collect();
     assert!(
         page == expected,
-        "docs/reference/limits.md is out of date: UPDATE_DOCS=1 cargo test --workspace page\n{changed:#?}"
+        "docs/reference/limits.md is out of date: UPDATE_DOCS=1 cargo test page\n{changed:#?}"
     );
 }
