@@ -5,7 +5,7 @@ use quorate_web::api_error::ApiError;
 use std::time::Duration;
 
 /// A value of each variant of an enum, with the names of its tests. The match does not compile if a variant
-/// is missing. Variants in brackets contain other errors.
+/// is missing. Variants in brackets are listed elsewhere.
 macro_rules! errors {
     ($kind:ident [$($outer:ident)*]
      $($variant:ident $(($value:expr))? $({$($field:tt)*})?: $($test:ident)+,)+) => {{
@@ -19,7 +19,7 @@ macro_rules! errors {
 }
 
 pub(super) fn all() -> Vec<(ApiError, Vec<&'static str>)> {
-    let of_requests = errors! { RequestError [Auth]
+    let of_requests = errors! { RequestError [Auth TimedOut OutcomeUnknown]
         EmptyKey: requests_with_empty_keys_are_rejected,
         KeyNotFound: puts_can_keep_the_current_value,
         ValueProvided: puts_can_keep_the_current_value,
@@ -52,13 +52,13 @@ pub(super) fn all() -> Vec<(ApiError, Vec<&'static str>)> {
         Stopped: stopping_a_member_ends_its_watches_with_an_error,
         StorageFailed: every_request_error_has_its_code_and_text,
         Diverged: a_diverged_state_is_replaced every_request_error_has_its_code_and_text,
-        TimedOut:
-            without_a_leader_proposals_wait_an_election_timeout
-            every_request_error_has_its_code_and_text,
-        OutcomeUnknown:
-            a_proposal_pending_at_step_down_ends_as_unknown
-            every_request_error_has_its_code_and_text,
     };
+    // Only `core` can name these two variants as values.
+    let of_outcomes = [
+        (RequestError::timed_out(), "without_a_leader_proposals_wait_an_election_timeout"),
+        (RequestError::outcome_unknown(), "a_proposal_pending_at_step_down_ends_as_unknown"),
+    ]
+    .map(|(error, test)| (error.into(), vec![test, "every_request_error_has_its_code_and_text"]));
     let of_users = errors! { AuthError []
         RootUserMissing: enabling_auth_requires_a_root_user_with_the_root_role,
         RootRoleMissing: enabling_auth_requires_a_root_user_with_the_root_role,
@@ -85,6 +85,7 @@ pub(super) fn all() -> Vec<(ApiError, Vec<&'static str>)> {
         WrongDowngradeVersion: downgrades_accept_only_the_previous_minor_version,
         InvalidDowngradeTarget: downgrades_accept_only_the_previous_minor_version,
         BadMemberUrls: invalid_and_duplicate_peer_urls_are_rejected,
+        UnixPeerUrl: unix_peer_urls_are_rejected_with_advice,
         StreamSorted: range_streams_reject_sorting_and_filters,
         StreamFiltered: range_streams_reject_sorting_and_filters,
         WatchCanceled: every_api_error_has_its_code_and_text,
@@ -125,5 +126,5 @@ pub(super) fn all() -> Vec<(ApiError, Vec<&'static str>)> {
         BadJson("(the error of the JSON parser)".into()): json_errors_have_code_message_and_http_status,
         NotServed("…"): unavailable_features_return_an_error,
     };
-    [&of_requests[..], &of_users, &of_the_api].concat()
+    [&of_requests[..], &of_outcomes, &of_users, &of_the_api].concat()
 }
