@@ -73,7 +73,7 @@ async fn others_are_served(request: impl AsyncFn(&Client) -> Result<()>) -> Resu
             "took {took:?}; gaps of reads {during:?} meanwhile and {read_gap:?} in all, of writes {write_gap:?}"
         );
         // A small store is fast enough to pass a fixed limit even if the request stops all reads.
-        ensure!(during <= took / 2 && read_gap <= limit, "reads had to wait");
+        ensure!(during <= took / 4 && read_gap <= limit, "reads had to wait");
         // A write that follows the expensive request in the log waits until that request is applied.
         ensure!(write_gap <= took + limit, "writes had to wait");
         ensure!(cluster.status().await?.raft_term == term, "the leader has changed");

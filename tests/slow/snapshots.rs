@@ -117,10 +117,14 @@ async fn catch_up(shape: Shape, speed: Speed) -> Result<()> {
     let mut test = Transfer::prepare(shape).await?;
     test.link.limit(speed);
     test.leave_behind().await?;
-    let (whole, took) = (test.stored()?, test.install(RECEIVER).await?);
+    let whole = test.stored()?;
+    test.install(RECEIVER).await?;
     let sent = test.sent()?;
     println!("{sent} bytes were sent for a state of {whole}");
-    assert!(took.as_secs_f64() >= sent / speed.bytes_per_second as f64, "the snapshot has bypassed the link");
+    assert!(
+        test.link.delayed_bytes() >= shape.keys * shape.value_bytes,
+        "the snapshot has bypassed the link"
+    );
     assert_eq!(test.cluster.members[RECEIVER].client.metric(INSTALLED)?, 1.0);
     // The excess is for the encoding of rows.
     assert!(sent <= whole * 1.3);
@@ -189,14 +193,14 @@ impl Transfer {
         Ok(whole)
     }
 
-    /// Waits until a member is ready, which requires that it has caught up. Returns the time that this took.
-    async fn install(&self, index: usize) -> Result<Duration> {
+    /// Waits until a member is ready, which requires that it has caught up.
+    async fn install(&self, index: usize) -> Result<()> {
         let (member, start) = (&self.cluster.members[index], Instant::now());
         eventually_within(INSTALL_LIMIT, "the member has caught up", async || Ok(member.is_ready().await))
             .await?;
         println!("{} is ready after {:?}", member.name, start.elapsed());
         assert!(member.client.metric(INSTALLED)? >= 1.0, "{} has caught up without a snapshot", member.name);
-        Ok(start.elapsed())
+        Ok(())
     }
 
     fn assert_no_gap(&self) {

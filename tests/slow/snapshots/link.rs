@@ -32,9 +32,16 @@ pub struct Link {
     _forwarding: Load,
 }
 
-/// The speed, and the time at which all previous data has left. `None`: unlimited.
+/// One direction of a link. `None`: unlimited.
 #[derive(Default)]
-struct Wire(Mutex<Option<(Speed, Instant)>>);
+struct Wire(Mutex<Option<Limit>>);
+
+struct Limit {
+    speed: Speed,
+    /// Time at which all previous data has left.
+    free_at: Instant,
+    bytes: usize,
+}
 
 impl Link {
     /// Puts an unlimited link in front of a member that has not started yet.
@@ -57,19 +64,25 @@ impl Link {
     }
 
     pub fn limit(&self, speed: Speed) {
-        *self.wire.lock() = Some((speed, Instant::now()));
+        *self.wire.lock() = Some(Limit { speed, free_at: Instant::now(), bytes: 0 });
+    }
+
+    /// The number of bytes that have passed at the limited speed.
+    pub fn delayed_bytes(&self) -> usize {
+        self.wire.lock().as_ref().map_or(0, |limit| limit.bytes)
     }
 }
 
 impl Wire {
-    fn lock(&self) -> MutexGuard<'_, Option<(Speed, Instant)>> {
+    fn lock(&self) -> MutexGuard<'_, Option<Limit>> {
         self.0.lock().expect("no task panics")
     }
 
     /// Sends data of this size. Returns when the link accepts more, and when the data arrives; `None`: at once.
     fn pass(&self, bytes: usize) -> Option<(Instant, Instant)> {
         let mut state = self.lock();
-        let (speed, free_at) = state.as_mut()?;
+        let Limit { speed, free_at, bytes: total } = state.as_mut()?;
+        *total += bytes;
         let length = Duration::from_secs_f64(bytes as f64 / speed.bytes_per_second as f64);
         *free_at = (*free_at).max(Instant::now()) + length;
         Some((*free_at - QUEUE, *free_at + speed.round_trip))
