@@ -18,8 +18,8 @@ use trial::Trial;
 
 /// Number of cases of the whole table that run at the same time.
 const CASES_AT_ONCE: usize = 2;
-/// Number of rollbacks of a directory, of which one must lose writes. On a busy machine, the member with these
-/// writes may return before the damaged one leads.
+/// Number of rollbacks of a directory, of which one must lose writes. On a busy machine, the member with
+/// these writes may return before the damaged one leads.
 const ROLLBACKS_MAX: usize = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -4,7 +4,7 @@ use crate::SERVER;
 use harness::{history::WHOLE_LOG, prelude::*};
 
 /// Number of acknowledged writes between two faults.
-const WRITES_BETWEEN: u64 = 200;
+const WRITES_BETWEEN: u64 = 100;
 
 #[tokio::test]
 async fn killing_the_leader_keeps_the_history_linearizable() -> Result<()> {
