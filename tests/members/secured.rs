@@ -11,7 +11,7 @@ use harness::{
 /// Number of acknowledged writes before and after a fault.
 const WRITES_BETWEEN: u64 = 100;
 
-/// Starts the cluster, whose own clients are logged in as `root`. Also returns a TLS client of each member,
+/// Starts the cluster. Its own clients are logged in as `root`. Also returns a TLS client of each member,
 /// without a login. The user `writer` may write the keys below `app/`, and `reader` may only read them.
 async fn start(authority: &Authority) -> Result<(Cluster, Vec<Client>)> {
     let trust = format!("--trusted-ca-file={}", authority.ca());

@@ -14,8 +14,8 @@ use quorate_web::proto::etcdserverpb::{
 /// A text that occurs only in the value that [`fill`] writes last.
 pub const LAST_VALUE: &str = "the last value ";
 
-/// Writes a history with transactions, deletions, a compaction at revision 4, leases, and the user `someone`,
-/// who may read and write keys that begin with `t`. Returns the content.
+/// Writes a history with transactions, deletions, a compaction at revision 4, leases, and the user `someone`.
+/// This user may read and write keys that begin with `t`. Returns the content.
 pub async fn fill(client: &Client) -> Result<Vec<String>> {
     for (key, value) in [("a", "1"), ("a", "2"), ("b", "1")] {
         client.set(key, value).await?;

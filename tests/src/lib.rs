@@ -4,6 +4,7 @@
 //!   a [`client::Client`].
 //! - [`wait::eventually`] waits for a condition.
 //! - [`load`] repeats an operation. [`history`] is a load whose operations are recorded and checked.
+//! - [`fixture`], [`secured`], [`users`], [`content`] and [`backup`] prepare a cluster for several topics.
 
 pub mod authority;
 pub mod backup;

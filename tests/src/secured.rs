@@ -23,7 +23,7 @@ pub struct Secured {
     pub cluster: Cluster,
     /// Address of the TLS listener.
     pub address: String,
-    /// The authority of the member's certificate, whose common name is `member`.
+    /// The authority of the member's certificate. That certificate has the common name `member`.
     pub authority: Authority,
 }
 

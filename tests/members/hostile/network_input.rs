@@ -167,7 +167,7 @@ fn large_put(bytes: usize) -> PutRequest {
 }
 
 #[tokio::test]
-async fn each_request_size_limit_returns_its_own_error() -> Result<()> {
+async fn oversized_requests_are_rejected_without_harm() -> Result<()> {
     let fixture = Fixture::start(1, &[]).await?;
     let response = fixture.put(large_put(MAX_REQUEST_BYTES - PUT_OVERHEAD.start() + 1)).await;
     assert_rejected(response, Code::InvalidArgument, "etcdserver: request is too large");
