@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Tests verify.py with histories of the simulator. Usage: verify_test.py SIM
+"""Tests verify.py with histories of the simulator. Usage: verify_test.py SIM [CLASS..]
 
-SIM is the simulator's program, built with the feature `mutants`.
+SIM is the simulator's program. For the class MutantHistories, it must be built with the feature `mutants`.
 """
 
 import contextlib
@@ -121,17 +121,19 @@ class RealHistories(unittest.TestCase):
         for seed in range(4):
             self.assertGreater(verify.verify(export("--seed", str(seed))), 100)
 
-    def test_histories_of_mutants_are_rejected(self):
-        for mutant in ("UnknownAsFailed", "FutureWatchStartsNow"):
-            histories = (export("--seed", str(seed), "--mutant", mutant) for seed in range(SEEDS_MAX))
-            self.assertTrue(any(lines and is_rejected(lines) for lines in histories), mutant)
-
     def test_a_cut_file_is_unreadable_and_not_valid(self):
         lines = export("--seed", "7")
         for count in (0, len(lines) - 1):
             with tempfile.NamedTemporaryFile("w") as file, contextlib.redirect_stderr(io.StringIO()):
                 print(*map(json.dumps, lines[:count]), sep="\n", end="", file=file, flush=True)
                 self.assertEqual(verify.main([file.name]), 2)
+
+
+class MutantHistories(unittest.TestCase):
+    def test_histories_of_mutants_are_rejected(self):
+        for mutant in ("UnknownAsFailed", "FutureWatchStartsNow"):
+            histories = (export("--seed", str(seed), "--mutant", mutant) for seed in range(SEEDS_MAX))
+            self.assertTrue(any(lines and is_rejected(lines) for lines in histories), mutant)
 
 
 if __name__ == "__main__":
