@@ -49,11 +49,6 @@ impl fmt::Display for Case {
     }
 }
 
-/// A number from an environment variable.
-fn setting(name: &str, default: u64) -> Result<u64> {
-    std::env::var(name).map_or(Ok(default), |text| text.parse()).with_context(|| format!("invalid {name}"))
-}
-
 async fn survives(class: Class, kind: Kind, moment: Moment) -> Result<()> {
     let outcomes = Trial::run(Case { class, kind, moment }, false).await?;
     assert!(!outcomes.contains(&Outcome::Unchanged), "no file was damaged");

@@ -1,10 +1,7 @@
 //! Adds, moves and removes members under load. Clients that retry must not see any failure, and the history
 //! is checked.
 
-use harness::{history::WHOLE_LOG, prelude::*};
-
-/// The log message of a removed member.
-const REMOVED: &str = "the member has been permanently removed from the cluster";
+use harness::{fixture::REMOVED, history::WHOLE_LOG, prelude::*};
 
 #[tokio::test]
 async fn a_cluster_grows_from_one_member_to_five_under_load() -> Result<()> {

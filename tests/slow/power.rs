@@ -7,6 +7,7 @@ mod tests;
 mod undo;
 
 use harness::{
+    fixture::SMALL_MEMORY,
     history::{VIOLATION, WHOLE_LOG},
     prelude::*,
 };
@@ -19,7 +20,7 @@ use tokio::time::sleep;
 use undo::{Losses, close_notes, cut_power};
 
 /// A small memory budget, so that tables are written and merged continuously.
-const FLAGS: [&str; 3] = [WHOLE_LOG, "--snapshot-count=1000", "--memory-budget-bytes=67108864"];
+const FLAGS: [&str; 3] = [WHOLE_LOG, "--snapshot-count=1000", SMALL_MEMORY];
 /// Number of acknowledged writes before [`Cut::Late`]: more than `--snapshot-count`.
 const WRITES: u64 = 1_500;
 /// Time from a failed sync to the power cut.
@@ -65,8 +66,7 @@ fn reports_lost_data(error: &str) -> bool {
 }
 
 fn random() -> Result<ChaCha8Rng> {
-    let seed = std::env::var("QUORATE_SEED").map_or(Ok(1), |seed| seed.parse());
-    Ok(ChaCha8Rng::seed_from_u64(seed.context("invalid QUORATE_SEED")?))
+    Ok(ChaCha8Rng::seed_from_u64(harness::seed()?))
 }
 
 /// The first cluster counts the syncs of a run. Each later cluster loses power at or after one of these

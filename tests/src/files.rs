@@ -15,15 +15,11 @@ const BLOCK_BYTES: usize = 4_096;
 /// All files below a folder that are not empty, in the order of their paths.
 pub fn list(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
-    for entry in fs::read_dir(folder)? {
-        let path = entry?.path();
-        if path.is_dir() {
-            files.extend(list(&path)?);
-        } else if path.metadata()?.len() > 0 {
+    for path in tree(folder)? {
+        if !path.is_dir() && path.metadata()?.len() > 0 {
             files.push(path);
         }
     }
-    files.sort();
     Ok(files)
 }
 

@@ -29,6 +29,8 @@ pub mod users;
 pub mod wait;
 pub mod watcher;
 
+use anyhow::{Context as _, Result};
+
 /// The names that most tests need.
 pub mod prelude {
     pub use crate::{
@@ -53,6 +55,17 @@ pub mod prelude {
 /// Chooses a size or a count: `long` if the variable `QUORATE_LONG` is set, else `short`.
 pub fn sized<T>(short: T, long: T) -> T {
     if std::env::var_os("QUORATE_LONG").is_some() { long } else { short }
+}
+
+/// The number in an environment variable, or `None` if the variable is not set.
+pub fn variable(name: &str) -> Result<Option<u64>> {
+    let parsed = std::env::var(name).ok().map(|text| text.parse());
+    parsed.transpose().with_context(|| format!("{name} must be a number"))
+}
+
+/// The seed for the random choices of a test: the variable `QUORATE_SEED`, or 1.
+pub fn seed() -> Result<u64> {
+    Ok(variable("QUORATE_SEED")?.unwrap_or(1))
 }
 
 /// Panics unless the text contains every part.

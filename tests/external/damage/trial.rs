@@ -7,7 +7,7 @@
 //! behind       ======                                    ============================
 //! ```
 
-use super::{Case, Class, Moment, Outcome, ballast, kind::Directories, setting};
+use super::{Case, Class, Moment, Outcome, ballast, kind::Directories};
 use crate::verifier;
 use futures::future::try_join_all;
 use harness::{files, history::WHOLE_LOG, prelude::*, random::Random};
@@ -100,13 +100,13 @@ impl Trial {
     }
 
     async fn start(case: Case) -> Result<Self> {
-        let size = usize::try_from(setting("QUORATE_MEMBERS", 3)?)?;
+        let size = usize::try_from(harness::variable("QUORATE_MEMBERS")?.unwrap_or(3))?;
         ensure!(size >= 3, "a minority needs QUORATE_MEMBERS of at least 3");
         let mut cluster = Cluster::prepare(Server::Quorate, size, &FLAGS)?;
         if case.class == Class::Key {
             cluster.encrypt()?;
         }
-        let mut random = Random::new(setting("QUORATE_SEED", 1)?, case.number());
+        let mut random = Random::new(harness::seed()?, case.number());
         let mut holders: Vec<usize> = (0..size).collect();
         holders.sort_by_cached_key(|_| random.below(u64::MAX));
         let minority = (size - 1) / 2;

@@ -1,7 +1,7 @@
 //! Selects the random programs of a test. `QUORATE_SEED` chooses other programs, and `QUORATE_PROGRAM` replays
 //! one of them.
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use std::{fmt::Display, ops::Range};
 
 #[derive(Debug)]
@@ -15,7 +15,7 @@ pub struct Selection {
 impl Selection {
     /// Selects `count` programs, unless one is replayed.
     pub fn new(count: u64) -> Result<Self> {
-        let (seed, program) = (variable("QUORATE_SEED")?.unwrap_or(1), variable("QUORATE_PROGRAM")?);
+        let (seed, program) = (harness::seed()?, harness::variable("QUORATE_PROGRAM")?);
         let numbers = program.map_or(0..count, |number| number..number + 1);
         Ok(Self { seed, numbers, is_replay: program.is_some() })
     }
@@ -29,9 +29,4 @@ impl Selection {
             steps.join("\n  ")
         )
     }
-}
-
-fn variable(name: &str) -> Result<Option<u64>> {
-    let parsed = std::env::var(name).ok().map(|text| text.parse());
-    parsed.transpose().with_context(|| format!("{name} must be a number"))
 }
