@@ -20,7 +20,6 @@ mod etcd_state;
 mod hash;
 mod history;
 mod import;
-mod kept;
 mod key_hash;
 mod page;
 mod reader;
@@ -38,7 +37,6 @@ pub use reader::{BucketFound, Database, FileBytes, FileDamage, Visit};
 pub use summary::{KvSummary, Summary};
 pub use walk::BackupWalk;
 
-use crate::types::Revision;
 use alloc::string::String;
 
 /// Length of a SHA-256 digest.
@@ -51,9 +49,4 @@ pub const BLOCK_BYTES: usize = 512;
 pub struct Versions {
     pub cluster: String,
     pub storage: String,
-}
-
-/// The oldest revision with changes in a file. Revision 1 is the empty store.
-fn first_change(compact_revision: Revision) -> Revision {
-    compact_revision.max(Revision(2))
 }

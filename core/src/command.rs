@@ -239,7 +239,7 @@ mod prepare;
 pub(crate) mod walk;
 pub use apply_error::ApplyError;
 pub use encoding::{Header, decode_command, decode_with_header, encode_command, encode_for};
-pub(crate) use encoding::{stamp, time_of};
+pub(crate) use encoding::{ValueForm, decode_stored, stamp, time_of};
 pub use flat_txn::TXN_DEPTH_MAX;
 pub use lease::{Checkpointed, LEASE_TTL_MAX_S, LeaseCheckpoint, LeaseExpire, LeaseGrant, LeaseRevoke};
 pub use prepare::{

@@ -25,6 +25,7 @@ pub mod backup;
 pub mod browse;
 pub mod codec;
 pub mod command;
+mod compression;
 pub mod consensus;
 pub mod entry;
 pub mod feature_level;

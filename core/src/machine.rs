@@ -9,6 +9,7 @@ mod divergence;
 mod effect;
 pub(crate) mod imported;
 mod leases;
+mod opening;
 mod tables;
 mod transfer;
 mod verify;
@@ -23,20 +24,19 @@ pub use transfer::{Receiving, note_receiving, receiving};
 pub use verify::{StoreSummary, verify};
 pub use view::View;
 
-use crate::command::{ApplyError, Command};
+use crate::command::{AlarmKind, ApplyError, Command};
 use crate::entry::{Configuration, Entry, MemberHistory};
 use crate::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::lease::Lease;
-use crate::lease::table::LeaseTable;
 use crate::mutant::{Mutant, planted};
-use crate::mvcc::store::{Store, after};
-use crate::storage::{Direction, ReadFailed, StateReader, Table, WriteBatch};
+use crate::mvcc::{Cleaning, CleaningLimits};
+use crate::storage::{ReadFailed, StateReader, Table, WriteBatch};
 use crate::types::{BatchNumber, Incarnation, LeaseId, LogId, LogIndex, MemberId, Revision, WallMs};
 use crate::v2::SpaceWriter;
-use alloc::{boxed::Box, format, string::String, sync::Arc, vec::Vec};
+use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use apply::{Applier, Fatal, OwnReply};
 use compaction_hashes::CompactionHashes;
-use compactor::Compactor;
+use compactor::{Compactor, Horizon};
 use core::ops::ControlFlow;
 use write_behind::{Reached, WriteBehind};
 
@@ -47,20 +47,24 @@ pub struct MachineSettings {
     pub limits: MachineLimits,
 }
 
-/// Background work pauses while more than this fraction of [`MachineLimits::unpersisted_bytes`] waits for the
-/// state store.
-const BACKGROUND_SHARE: usize = 4;
+/// A slice hashes this many keys for each leaf that another slice may visit.
+const HASHED_KEYS_PER_LEAF: usize = 16;
 
 #[derive(Clone, Copy, Debug)]
 pub struct MachineLimits {
     /// Bytes of persisted rows to keep in memory.
     pub cached_bytes: usize,
-    /// Bytes waiting for the state store, above which apply pauses. Background work pauses at a quarter of
-    /// them, so that apply never waits for it.
+    /// Bytes waiting for the state store, above which apply and checkpoints pause.
     pub unpersisted_bytes: usize,
-    /// Rows that one slice of background work may visit. Writes wait for a slice, so it must take only a few
-    /// milliseconds.
-    pub slice_rows: usize,
+    /// Leaves of the index that one slice of background work may visit. Writes wait for a slice, so it must
+    /// take only about a millisecond.
+    pub slice_leaves: usize,
+    /// The index gets a new checkpoint only after this many bytes of changes.
+    pub checkpoint_bytes: u64,
+    /// A state with at most this many bytes of rows is read completely when it is opened. Of a larger one,
+    /// only the index and a few values are read.
+    pub checked_bytes: u64,
+    pub cleaning: CleaningLimits,
     /// The members compare the digest at every entry whose index is a multiple of this number. It must be
     /// equal on all members.
     pub digest_entries: u64,
@@ -73,7 +77,10 @@ impl Default for MachineLimits {
         Self {
             cached_bytes: 64 << 20,
             unpersisted_bytes: 64 << 20,
-            slice_rows: 250,
+            slice_leaves: 250,
+            checkpoint_bytes: 8 << 20,
+            checked_bytes: 4 << 20,
+            cleaning: CleaningLimits::default(),
             digest_entries: 4_096,
             feature_level: FeatureLevel::NEWEST,
         }
@@ -95,7 +102,9 @@ pub struct Machine<R: StateReader> {
     applier: Applier<R>,
     behind: WriteBehind,
     compactor: Compactor,
-    hashes: CompactionHashes<R>,
+    hashes: CompactionHashes,
+    /// Whether a NOSPACE alarm was raised after the last applied entries.
+    is_full: bool,
     view: Arc<View<R>>,
     /// Whether readers would see a change since the last flush.
     dirty: bool,
@@ -114,8 +123,14 @@ pub fn stored_applied<R: StateReader>(reader: &R) -> Result<Option<LogId>, ReadF
         is_empty = false;
         ControlFlow::Break(())
     };
-    reader.scan(Table::Meta, &[], &[], Direction::Forward, visit)?;
+    reader.scan(Table::Meta, &[], &[], visit)?;
     if is_empty { Ok(None) } else { Ok(Some(tables::Tables::load(reader)?.applied.applied)) }
+}
+
+fn reached<R: StateReader>(Applier { store, index_log, .. }: &Applier<R>) -> Reached {
+    let horizon =
+        Horizon { compact_revision: store.compact_revision, index_log_from: index_log.checkpoint.first };
+    Reached { revision: store.revision, horizon }
 }
 
 impl<R: StateReader> Machine<R> {
@@ -124,27 +139,25 @@ impl<R: StateReader> Machine<R> {
         let tables = tables::Tables::load(&reader)?;
         tables.levels.check(settings.limits.feature_level).map_err(ReadFailed::Refused)?;
         let v2 = SpaceWriter::open(&reader)?;
-        let leases = LeaseTable::of(tables::read_leases(&reader)?);
-        let mut store = Store::new(reader);
-        store.compacted_to = tables.compacted_to;
-        store.revision = tables.applied.revision;
-        store.compact_revision = tables.compact_revision;
-        store.imported_through = tables.imported_through;
-        store.leases = leases;
-        let loaded = store.load();
+        let (store, index_log) = opening::open_store(reader, &tables)?;
+        let checked = if store.size.plain_bytes <= settings.limits.checked_bytes {
+            opening::check_rows(&store, &mut |_| {})
+        } else {
+            opening::check_samples(&store)
+        };
         if !planted(Mutant::OpenWithMissingRows) {
-            loaded?;
+            checked?;
         }
-        let (compacted_to, revision) = (store.compacted_to, store.revision);
-        let applier =
-            Applier::new((settings.member, settings.incarnation), store, tables, v2, settings.limits);
-        let hashes = CompactionHashes::new();
+        let own_requests = (settings.member, settings.incarnation);
+        let applier = Applier::new(own_requests, (store, index_log), tables, v2, settings.limits);
+        let (hashes, reached) = (CompactionHashes::default(), reached(&applier));
         let machine = Self {
             limits: settings.limits,
             view: Arc::new(applier.snapshot(hashes.kept())),
             hashes,
-            behind: WriteBehind::new(Reached { revision, compacted_to }),
-            compactor: Compactor::new(compacted_to),
+            is_full: applier.is_raised(AlarmKind::NoSpace),
+            behind: WriteBehind::new(reached),
+            compactor: Compactor::new(reached.horizon),
             dirty: false,
             replies: Vec::new(),
             flushed: applier.applied,
@@ -174,10 +187,10 @@ impl<R: StateReader> Machine<R> {
         self.applier.observer = Some(observer);
     }
 
-    /// Bytes of revisions that are not in the state store yet.
+    /// [`View::size_bytes`], including changes of key-values that are not published yet.
     #[must_use]
-    pub fn unstored_bytes(&self) -> u64 {
-        (self.behind.revision_bytes() + self.applier.batch.revision_bytes) as u64
+    pub fn size_bytes(&self) -> u64 {
+        self.applier.store.size.plain_bytes + self.view.other_bytes()
     }
 
     #[must_use]
@@ -232,23 +245,18 @@ impl<R: StateReader> Machine<R> {
     /// Whether [`MachineInput::BackgroundWork`] would do anything now.
     #[must_use]
     pub fn has_background_work(&self) -> bool {
-        !self.failed && !self.is_diverged() && (self.hashes.has_work() || self.may_compact())
+        let has_work = self.compactor.has_work() || self.hashes.has_work() || self.may_checkpoint();
+        has_work && !self.failed && !self.is_diverged()
     }
 
-    /// Whether there is something to compact, and room for the rows that a slice moves.
-    fn may_compact(&self) -> bool {
-        self.compactor.has_work(self.applier.store.compact_revision, self.behind.persisted().revision)
-            && self.unpersisted_bytes() <= self.limits.unpersisted_bytes / BACKGROUND_SHARE
+    fn may_checkpoint(&self) -> bool {
+        self.applier.index_log.has_work(self.limits.checkpoint_bytes) && !self.is_congested()
     }
 
     /// Whether the host should pause applying until the next [`MachineInput::Persisted`].
     #[must_use]
     pub fn is_congested(&self) -> bool {
-        self.unpersisted_bytes() > self.limits.unpersisted_bytes
-    }
-
-    fn unpersisted_bytes(&self) -> usize {
-        self.behind.bytes() + self.applier.batch.bytes
+        self.behind.bytes() + self.applier.batch.bytes > self.limits.unpersisted_bytes
     }
 
     pub fn step(&mut self, input: MachineInput<R>, out: &mut Vec<MachineEffect<R>>) {
@@ -259,7 +267,7 @@ impl<R: StateReader> Machine<R> {
             MachineInput::Apply(entries) => self.apply(&entries, out),
             MachineInput::Persisted(number, reader) => self.on_persisted(number, reader, out),
             MachineInput::Synced(number) => self.on_synced(number, out),
-            MachineInput::Retired(reader) => {
+            MachineInput::Cleaned(reader) => {
                 self.applier.store.reader = reader;
                 // The published view must be replaced, because its reader keeps the dropped rows on disk.
                 self.dirty = true;
@@ -284,6 +292,10 @@ impl<R: StateReader> Machine<R> {
             }
         }
         self.dirty |= self.applier.applied != self.flushed;
+        let was_full = core::mem::replace(&mut self.is_full, self.applier.is_raised(AlarmKind::NoSpace));
+        if self.is_full && !was_full {
+            self.compactor.clean_again();
+        }
     }
 
     /// Publishes the state, sends replies, and emits a batch for the state store, for all steps since the
@@ -325,41 +337,38 @@ impl<R: StateReader> Machine<R> {
     }
 
     fn emit(&mut self, batch: WriteBatch, out: &mut Vec<MachineEffect<R>>) {
-        let compacted_to = self.compactor.compacted_to();
-        let number = self.behind.add(&batch, Reached { revision: self.applier.store.revision, compacted_to });
-        if self.compactor.on_batch(number) && planted(Mutant::RetireBeforeSync) {
-            out.push(MachineEffect::Retire { table: Table::Revisions, below: after(compacted_to) });
-        }
+        let number = self.behind.add(&batch, reached(&self.applier));
         out.push(MachineEffect::Persist { number, batch, applied: self.applied() });
     }
 
     fn on_persisted(&mut self, number: BatchNumber, reader: R, out: &mut Vec<MachineEffect<R>>) {
         self.behind.on_persisted(number);
-        let persisted = self.behind.persisted();
         let store = &mut self.applier.store;
-        let compacted = store.compacted_to != persisted.compacted_to;
-        store.compacted_to = persisted.compacted_to;
         store.reader = reader;
-        let evicted = store.evict(self.limits.cached_bytes, persisted.revision);
-        // Publish a new view only if rows were compacted or evicted. If not, the published view stays valid,
-        // because it has its own reader.
-        self.dirty |= compacted || evicted;
-        if self.compactor.on_persisted(self.applier.store.compact_revision, persisted.compacted_to) {
+        // Publish a new view only if rows were evicted. If not, the published view stays valid, because it has
+        // its own reader.
+        self.dirty |= store.evict(self.limits.cached_bytes, self.behind.persisted().1.revision);
+        self.sync_horizon(out);
+    }
+
+    fn on_synced(&mut self, number: BatchNumber, out: &mut Vec<MachineEffect<R>>) {
+        self.compactor.on_synced(number);
+        self.sync_horizon(out);
+    }
+
+    /// Requests a sync if a compaction or a checkpoint waits for one.
+    fn sync_horizon(&mut self, out: &mut Vec<MachineEffect<R>>) {
+        let (number, persisted) = self.behind.persisted();
+        if self.compactor.on_persisted(number, persisted.horizon) {
             out.push(MachineEffect::SyncState);
         }
     }
 
-    fn on_synced(&mut self, number: BatchNumber, out: &mut Vec<MachineEffect<R>>) {
-        if let Some(below) = self.compactor.on_synced(number) {
-            out.push(MachineEffect::Retire { table: Table::Revisions, below });
-        }
-    }
-
-    /// Compactions up to this revision are finished: their space is free and their hashes are calculated.
-    /// Physical compactions wait for this.
+    /// Compactions up to this revision are finished: they are durable, their versions no longer count against
+    /// the quota, and their hashes are calculated. Physical compactions wait for this.
     #[must_use]
     pub fn compaction_finished(&self) -> Revision {
-        self.hashes.finished(self.compactor.finished(self.applier.store.compact_revision))
+        self.hashes.finished(self.compactor.finished(&self.applier.store))
     }
 
     /// The slices of compactions since this machine was opened.
@@ -368,19 +377,23 @@ impl<R: StateReader> Machine<R> {
         self.compactor.counts
     }
 
-    /// Compacts one slice, because that frees space. If there is nothing to compact, continues the hash of a
-    /// past compaction.
+    /// Does one slice of each kind of work, so that none can starve another.
     fn background_work(&mut self, out: &mut Vec<MachineEffect<R>>) {
-        let (persisted, rows) = (self.behind.persisted().revision, self.limits.slice_rows);
-        let changed = if self.may_compact() {
-            let Applier { store, batch, .. } = &mut self.applier;
-            self.compactor.slice(store, persisted, rows, batch).map(|()| true)
-        } else {
-            self.hashes.slice(rows)
-        };
-        match changed {
-            Ok(changed) => self.dirty |= changed,
-            Err(failed) => self.fail(format!("{failed}"), out),
+        let (leaves, may_checkpoint) = (self.limits.slice_leaves.max(1), self.may_checkpoint());
+        self.dirty |= self.hashes.slice(leaves * HASHED_KEYS_PER_LEAF);
+        let Applier { store, index_log, batch, .. } = &mut self.applier;
+        if self.compactor.has_work() {
+            let (removed, horizon) = self.compactor.slice(store, leaves);
+            index_log.note_removed(removed);
+            self.dirty |= removed > 0;
+            let limits = if self.is_full { self.limits.cleaning.urgent() } else { self.limits.cleaning };
+            out.extend(
+                horizon
+                    .map(|needed| MachineEffect::Clean(Cleaning::new(store, needed.index_log_from, limits))),
+            );
+        }
+        if may_checkpoint && let Some(checkpoint) = index_log.write_leaves(&store.index, leaves, batch) {
+            tables::write_checkpoint(checkpoint, batch);
         }
     }
 
@@ -398,19 +411,12 @@ impl<R: StateReader> Machine<R> {
         }
         let store = &self.applier.store;
         self.applier.check_invariants();
-        self.compactor.check_invariants(store);
-        let persisted = self.behind.persisted();
+        let (_, persisted) = self.behind.persisted();
         assert!(
             persisted.revision <= store.revision,
             "persisted {} of {}",
             persisted.revision,
             store.revision
-        );
-        assert!(
-            persisted.compacted_to == store.compacted_to,
-            "the reader is compacted to {}, the store to {}",
-            persisted.compacted_to,
-            store.compacted_to
         );
     }
 

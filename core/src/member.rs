@@ -130,7 +130,7 @@ impl Default for MemberSettings {
 }
 
 /// Opens both halves from what recovery found. `bootstrap` is the configuration of a new cluster; it is used
-/// until the machine has stored a configuration. `stored_bytes` is the size of the state store.
+/// until the machine has stored a configuration.
 ///
 /// A member that joins a cluster starts with an empty log. Its `bootstrap` configuration comes from the other
 /// members and lists the peers from which it accepts messages until its own log has a configuration.
@@ -144,7 +144,6 @@ pub fn open<R: StateReader>(
     recovered: Recovered,
     bootstrap: Configuration,
     mut machine: Machine<R>,
-    stored_bytes: u64,
     now: Now,
 ) -> (LogHalf, StateHalf<R>) {
     if recovered.planner.end().index > LogIndex(0) {
@@ -170,5 +169,5 @@ pub fn open<R: StateReader>(
         log.lose_state();
     }
     log.remember_time(machine.v2_times().0);
-    (log, StateHalf::new(machine, &settings, state, stored_bytes, now))
+    (log, StateHalf::new(machine, &settings, state, now))
 }

@@ -180,9 +180,9 @@ mutants! {
     TxnRangeByLocalCompaction,
     /// A range at the compact revision fails as compacted.
     CompactRevisionUnreadable,
-    /// A physical compaction is answered before its rows are deleted.
+    /// A physical compaction is answered before its versions are removed.
     FinishCompactionEarly,
-    /// A physical compaction is answered although a part of its last revision is still stored.
+    /// A physical compaction is answered although the versions that its last revision replaced remain.
     FinishInsideRevision,
     /// The count of a range includes only the keys within its limit.
     CountWithinLimit,
@@ -203,6 +203,26 @@ mutants! {
     /// The history lacks deletions at the compact revision, where a watch may still start.
     LoseDeleteAtCompaction,
 
+    // Checkpoints, cleaning and compression.
+    /// Garbage is deleted before the compaction or checkpoint that made it is synced.
+    CleanBeforeSync,
+    /// Cleaning deletes rows that were written after it got the index.
+    CleanNewerRows,
+    /// Cleaning deletes tombstones that watchers can still ask for.
+    CleanTombstones,
+    /// A checkpoint of the index counts as complete from its first row on.
+    UseIncompleteCheckpoint,
+    /// Changes are not recorded in the index log while a checkpoint is written.
+    SkipChangesDuringCheckpoint,
+    /// A checkpoint has only the newest versions of a key that is written often.
+    CheckpointWithoutOlderRuns,
+    /// A start does not repeat the last compaction on the index of an older checkpoint.
+    SkipCompactionAtStart,
+    /// A count at an older revision skips a leaf in which a key was deleted since.
+    DeleteLeavesCountUnmarked,
+    /// A key-value loses its lease when its value is decompressed.
+    DecompressWithoutLease,
+
     // Ranges that are read in chunks.
     /// Later chunks of a range show the newest state instead of the first chunk's.
     ChunksAtNewestRevision,
@@ -220,8 +240,6 @@ mutants! {
     ProgressWhileUnsynced,
     /// A slow watcher whose next events were compacted continues after them without an error.
     WatchSkipsCompacted,
-    /// `Retire` is emitted before the sync that it depends on.
-    RetireBeforeSync,
     /// Progress is reported for a stream as soon as one of its watches is synced.
     ProgressOfAnyWatch,
     /// A slow watcher continues one revision too early.

@@ -16,46 +16,41 @@
 //! down a column. *All changes since revision 5* reads column by column. The first two need cells ordered by
 //! key. The last one needs cells ordered by revision, and so do writes, which only append.
 //!
-//! So the **index**, in memory, has all cells ordered by key, but without values. Values are in two tables of
-//! the state store. The **revision table** is ordered by revision: writes append to it and watches read from
-//! it. The **current-version table** is ordered by key and has at most one version of each key: the versions
-//! that were current at a past compaction.
+//! So the **index**, in memory, has all cells ordered by key, but without values. The values are in the
+//! **revision table** of the state store, which is ordered by revision: writes append to it and watches read
+//! from it. A row of this table never changes.
 //!
 //! After a compaction at revision F, clients cannot read columns before F any more; F itself can still be
 //! read, and watches can start at it. Of the cells before F, a read at F can see only the last one in each
-//! row, and only if this cell is not a tombstone. A background task walks the columns before F in order
-//! (`compaction`). With F = 6 in the grid above:
+//! row, and only if this cell is not a tombstone. With F = 6 in the grid above:
 //!
 //! ```text
-//!   revision   2   3   4   5 | 6   7   8          current versions
-//!   key a      x           ─>|                    a ● of revision 5
-//!   key b          ─>        |     ●              b ● of revision 3
+//!   revision   2   3   4   5 | 6   7   8
+//!   key a      x           ● |
+//!   key b          ●         |     ●
 //!   key c              x     | †       ●
-//!             compacted_to ^ |  revision table
 //! ```
 //!
-//! `x` is dropped, `─>` moves to the current-version table. A later compaction with F = 8 replaces b of
-//! revision 3 with b of revision 7 and drops the tombstone of revision 6, because c exists again at 8.
-//! If a key is still deleted at F, the compaction also removes any older version of this key from the
-//! current-version table. Once the moved cells are synced to disk, the compacted columns are deleted as whole
-//! files.
+//! A compaction only removes the cells `x` from the index. Their rows are then *garbage*, which stays on disk
+//! until it is worth [`cleaning`]. So only the index knows which rows count, and it is stored, too
+//! ([`index_log`]).
 //!
 //! `Store` is the grid at one revision. It is cheap to clone, and each reader has a clone inside its
 //! [`View`]. A read finds cells in the index and then fetches the key-value of each cell: from memory if it
-//! is cached, else from the revision table, or from the current-version table if the cell is older than
-//! `compacted_to`.
+//! is cached, else from the revision table.
 
-mod builder;
 mod chunks;
-pub(crate) mod compaction;
+mod cleaning;
 pub(crate) mod cost;
 pub(crate) mod hash;
 pub(crate) mod hash_kv;
 pub(crate) mod index;
+pub(crate) mod index_log;
 pub(crate) mod read;
 #[cfg(feature = "memory-store")]
 mod rot;
 pub(crate) mod row;
+pub(crate) mod scrub;
 pub(crate) mod stop;
 pub(crate) mod store;
 pub(crate) mod tree;
@@ -63,6 +58,7 @@ pub(crate) mod txn;
 
 pub use crate::machine::View;
 pub use chunks::{RangeChunks, RangeSize};
+pub use cleaning::{Cleaning, CleaningLimits, Part, Rewrite};
 pub use row::{EncodedKeyValue, KeyValue};
 
 use crate::types::{Revision, RevisionId};

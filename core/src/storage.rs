@@ -37,13 +37,12 @@ pub enum WalOp {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum Table {
-    /// Applied index, compact revision, progress of compaction, format version, identity, members, alarms and
-    /// leases: few, small rows.
+    /// Applied index, compact revision, format version, identity, members, alarms, leases and the v2 tree.
     Meta = 0,
-    /// Key-value rows and tombstones by revision, append-only.
+    /// Key-values and tombstones by revision. Rows are only appended, and deleted by cleaning.
     Revisions = 1,
-    /// Key-value rows by user key, at most one version each: the result of compaction.
-    CurrentVersions = 2,
+    /// The stored form of the index. Rows are only appended, and the oldest are deleted by cleaning.
+    IndexLog = 2,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,15 +64,11 @@ pub struct WriteBatch {
     pub rows: Vec<RowOp>,
     /// Size of keys and values. Limits what may be waiting for the store.
     pub bytes: usize,
-    /// The part of `bytes` that counts against the quota: rows that are put into any table except
-    /// [`Table::Meta`].
-    pub revision_bytes: usize,
 }
 
 impl WriteBatch {
     pub fn put(&mut self, table: Table, key: Bytes, value: Bytes) {
         self.bytes += key.len() + value.len();
-        self.revision_bytes += if table == Table::Meta { 0 } else { key.len() + value.len() };
         self.rows.push(RowOp::Put { table, key, value });
     }
 
@@ -85,7 +80,6 @@ impl WriteBatch {
     /// Appends a later batch, so that both are stored atomically.
     pub fn absorb(&mut self, later: Self) {
         self.bytes += later.bytes;
-        self.revision_bytes += later.revision_bytes;
         self.rows.extend(later.rows);
     }
 }
@@ -127,7 +121,6 @@ pub trait StateReader: Clone + Send + Sync + 'static {
         table: Table,
         start: &[u8],
         end: &[u8],
-        direction: Direction,
         visit: &mut dyn FnMut(&[u8], Bytes) -> ControlFlow<()>,
     ) -> Result<(), ReadFailed>;
 }

@@ -21,7 +21,7 @@ use quorate_core::lease::{LeaseCall, LeaseTime};
 use quorate_core::member::Rows;
 use quorate_core::storage::Table;
 use quorate_core::types::{
-    Incarnation, LeaseId, LogId, LogIndex, MemberId, ReadId, RequestId, Revision, RevisionId, Term,
+    Incarnation, LeaseId, LogId, LogIndex, MemberId, ReadId, RequestId, Revision, Term,
 };
 use quorate_core::v2;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -311,7 +311,7 @@ fn snapshot_messages() -> Vec<SnapshotMessage> {
         after: Some(place(Table::Meta, b"format")),
         rows: vec![
             (Table::Revisions, Bytes::from_static(b"revision"), Bytes::from_static(b"row")),
-            (Table::CurrentVersions, Bytes::from_static(b"key"), Bytes::new()),
+            (Table::IndexLog, Bytes::from_static(b"key"), Bytes::new()),
         ],
         last: true,
     };
@@ -322,12 +322,11 @@ fn snapshot_messages() -> Vec<SnapshotMessage> {
             digest: 0x0123_4567_89ab_cdef_0123_4567_89ab_cdef,
             revision: Revision(200),
             compact_revision: Revision(-1),
-            compacted_to: RevisionId { main: Revision(1), sub: u32::MAX },
             configuration: configuration(),
             bytes: 70_000,
         })),
         SnapshotMessage::Fetch { snapshot, run: 1, after: None },
-        SnapshotMessage::Fetch { snapshot, run: 2, after: Some(place(Table::CurrentVersions, b"key")) },
+        SnapshotMessage::Fetch { snapshot, run: 2, after: Some(place(Table::IndexLog, b"key")) },
         SnapshotMessage::Chunk { snapshot, run: 2, chunk: rows.encode() },
         SnapshotMessage::Over { snapshot },
         SnapshotMessage::Gone { snapshot },

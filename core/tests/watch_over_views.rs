@@ -1,4 +1,4 @@
-//! Tests watches on a real store that is written, persisted, compacted and retired meanwhile. The events of
+//! Tests watches on a real store that is written, persisted, compacted and cleaned meanwhile. The events of
 //! each watch, from memory or from disk, are compared with a plain list of all changes.
 
 #[path = "support/rows.rs"]
@@ -45,7 +45,7 @@ struct Reached {
     live: usize,
     late: usize,
     compacted: usize,
-    retired: usize,
+    cleaned: usize,
     with_previous: usize,
     without_compacted_previous: usize,
 }
@@ -55,7 +55,7 @@ impl Reached {
         self.live += other.live;
         self.late += other.late;
         self.compacted += other.compacted;
-        self.retired += other.retired;
+        self.cleaned += other.cleaned;
         self.with_previous += other.with_previous;
         self.without_compacted_previous += other.without_compacted_previous;
     }
@@ -85,7 +85,7 @@ impl World {
         let limits = MachineLimits {
             cached_bytes: 200,
             unpersisted_bytes: 10_000,
-            slice_rows: 5,
+            slice_leaves: 5,
             ..MachineLimits::default()
         };
         let settings = MachineSettings { member: MemberId(1), incarnation: Incarnation(1), limits };
@@ -218,10 +218,10 @@ impl World {
                 MachineEffect::Publish(view) => self.views.push_back(view),
                 MachineEffect::Persist { number, batch, .. } => self.commits.push_back((number, batch)),
                 MachineEffect::SyncState => self.sync(),
-                MachineEffect::Retire { table, below } => {
+                MachineEffect::Clean(cleaning) => {
                     let before = count(&self.store, Table::Revisions);
-                    self.store.retire(table, below);
-                    self.reached.retired += before - count(&self.store, Table::Revisions);
+                    self.store.clean(cleaning);
+                    self.reached.cleaned += before - count(&self.store, Table::Revisions);
                 }
                 MachineEffect::Reply(..) | MachineEffect::Leases(_) | MachineEffect::Members(_) => {}
                 MachineEffect::Fatal(reason) => panic!("{reason}"),
@@ -389,7 +389,7 @@ fn watches_receive_every_change_once_despite_compaction() {
         }
         sum.add(&world.reached);
     }
-    let Reached { live, late, compacted, retired, with_previous, without_compacted_previous } = sum;
-    let counts = [live, late, compacted, retired, with_previous, without_compacted_previous];
+    let Reached { live, late, compacted, cleaned, with_previous, without_compacted_previous } = sum;
+    let counts = [live, late, compacted, cleaned, with_previous, without_compacted_previous];
     assert!(counts.iter().all(|count| *count > 0), "rare paths were not reached: {sum:?}");
 }

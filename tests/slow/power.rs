@@ -19,7 +19,7 @@ use supply::PowerSupply;
 use tokio::time::sleep;
 use undo::{Losses, close_notes, cut_power};
 
-/// A small memory budget, so that tables are written and merged continuously.
+/// A small memory budget, so that tables are written and cleaned continuously.
 const FLAGS: [&str; 3] = [WHOLE_LOG, "--snapshot-count=1000", SMALL_MEMORY];
 /// Number of acknowledged writes before [`Cut::Late`]: more than `--snapshot-count`.
 const WRITES: u64 = 1_500;
@@ -92,7 +92,7 @@ async fn cut_repeatedly(is_encrypted: bool) -> Result<()> {
         losses.renames_seen > 0,
         "no rename to {CURRENT:?} was seen: some file operations are not observed"
     );
-    assert!(losses.directories_removed >= sized(0, 1), "no cut can have hit the deletion of tables");
+    assert!(losses.tables_removed >= sized(0, 1), "no cut can have hit the deletion of tables");
     Ok(())
 }
 
@@ -132,9 +132,11 @@ impl Rack {
             [&disk, &undo].into_iter().try_for_each(fs::create_dir)?;
             member.environment = supply.environment(&disk, &undo);
         }
-        // The values are large enough that compactions delete whole tables.
-        let history =
-            History::record(&cluster, Mix { writers: sized(16, 32), value_bytes: 512, ..Mix::sized() });
+        // The values are large enough to be compressed, and to give the cleaner work.
+        let history = History::record(
+            &cluster,
+            Mix { writers: sized(16, 32), value_bytes: sized(1_024, 2_048), ..Mix::sized() },
+        );
         Ok(Self { cluster, history, supply })
     }
 

@@ -93,7 +93,7 @@ impl Fixture {
         let put = async |_, _| {
             self.written.set(self.written.get() + 1);
             let key = format!("key {:06}", self.written.get());
-            let mut value = key.repeat(bytes.div_ceil(key.len()));
+            let mut value = load::padded(&key, self.written.get(), bytes);
             value.truncate(bytes);
             let put = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
             through_elections(async || client.put(put.clone()).await).await?;

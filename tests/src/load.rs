@@ -7,7 +7,7 @@
 pub mod connection;
 mod writer;
 
-pub use writer::{Writer, fill, numbered_put, value};
+pub use writer::{Writer, fill, numbered_put, padded, value};
 
 use crate::{
     statistics::Latencies,

@@ -36,23 +36,7 @@ pub(crate) struct Limits {
     pub refusals: Refusals,
     clients: Clients,
     snapshots: Arc<Semaphore>,
-    /// One permit for each byte of [`Options::sorting_bytes`].
-    sorting: Arc<Semaphore>,
     long_reads: Semaphore,
-}
-
-/// Held while a client downloads a snapshot.
-#[derive(Debug)]
-pub(crate) struct SnapshotPermit {
-    _running: OwnedSemaphorePermit,
-    sorting: OwnedSemaphorePermit,
-}
-
-impl SnapshotPermit {
-    /// Memory for sorting rows.
-    pub fn sorting_bytes(&self) -> usize {
-        self.sorting.num_permits()
-    }
 }
 
 impl Limits {
@@ -65,7 +49,6 @@ impl Limits {
             refusals: Refusals::default(),
             clients: Clients::default(),
             snapshots: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),
-            sorting: Arc::new(Semaphore::new(options.sorting_bytes)),
             long_reads: Semaphore::new(LONG_READS_AT_ONCE),
             options,
         }
@@ -80,13 +63,8 @@ impl Limits {
     }
 
     /// Admits the download of a snapshot; `None` if [`SNAPSHOTS_MAX`] are running.
-    pub fn try_snapshot(&self) -> Option<SnapshotPermit> {
-        let running = Arc::clone(&self.snapshots).try_acquire_owned().ok()?;
-        let half = || u32::try_from(self.sorting.available_permits() / 2).unwrap_or(u32::MAX);
-        // This fails only if another snapshot takes its memory at the same moment.
-        let take = || Arc::clone(&self.sorting).try_acquire_many_owned(half());
-        let sorting = std::iter::repeat_with(take).find_map(Result::ok)?;
-        Some(SnapshotPermit { _running: running, sorting })
+    pub fn try_snapshot(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.snapshots).try_acquire_owned().ok()
     }
 
     /// Waits until a long read may start; held until it ends.

@@ -54,8 +54,6 @@ pub struct Options {
     /// Memory for large responses, from reading the store until the transport has sent them. A response that
     /// does not fit waits. One connection may use a quarter, one client three quarters.
     pub response_bytes: usize,
-    /// Memory for sorting the rows of snapshots. Each snapshot gets half of what the others have left.
-    pub sorting_bytes: usize,
     /// A connection is closed if the client reads nothing of a large response for this long.
     pub response_timeout: Duration,
     /// Memory for partly received requests. A request that does not fit is rejected. One connection may use a
@@ -99,7 +97,6 @@ impl Default for Options {
             lease_ttl_min_s: 2,
             lease_seed: 0,
             response_bytes: 256 << 20,
-            sorting_bytes: 96 << 20,
             response_timeout: Duration::from_secs(30),
             received_bytes: 256 << 20,
             receive_timeout: Duration::from_secs(10),

@@ -2,9 +2,9 @@
 
 use super::buckets::{Bucket, change_key};
 use crate::command::RequestError;
-use crate::mvcc::hash_kv::hash_kv;
 use crate::mvcc::index::{KeyRecord, Version};
 use crate::mvcc::row::KeyValueRef;
+use crate::mvcc::scrub::hash_kv;
 use crate::mvcc::store::Found;
 use crate::mvcc::{EncodedKeyValue, View};
 use crate::storage::StateReader;
@@ -46,7 +46,7 @@ impl<R: StateReader> View<R> {
                 .map(|(id, record)| (*id, record.and_then(|record| Some((record, record.version(*id)?)))))
                 .collect();
             let stored: Vec<Found<'_>> = chunk.iter().filter_map(|(_, found)| *found).collect();
-            let kvs = self.store.rows(&stored, false).map_err(|_| RequestError::StorageFailed)?;
+            let kvs = self.store.rows(&stored).map_err(|_| RequestError::StorageFailed)?;
             let mut kvs = kvs.into_iter();
             for (id, found) in chunk {
                 let (is_tombstone, EncodedKeyValue(kv)) = match found {

@@ -13,15 +13,19 @@ use super::etcd_state::EtcdState;
 use super::reader::{Database, FileBytes, FileDamage, Visit};
 use crate::auth::{Auth, write_changed};
 use crate::command::MemberAttributes;
+use crate::compression;
 use crate::entry::Configuration;
 use crate::machine::imported::{self, Imported};
+use crate::mvcc::index::Version;
+use crate::mvcc::index_log::IndexLog;
 use crate::mvcc::row::{KeyValueRef, Row};
-use crate::storage::{StateReader, Table, WriteBatch, revision_key};
+use crate::mvcc::store::tombstone;
+use crate::storage::{Table, WriteBatch, revision_key};
 use crate::types::{LeaseId, LogId, MemberId, Revision, RevisionId};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     format,
-    string::{String, ToString as _},
+    string::String,
 };
 use bytes::Bytes;
 
@@ -59,8 +63,8 @@ pub struct Destination {
     pub token_key: Bytes,
 }
 
-/// Writes a batch to the state store, and returns a reader that includes it.
-pub type Write<'a, R> = &'a mut dyn FnMut(WriteBatch) -> Result<R, String>;
+/// Writes a batch to the state store.
+pub type Write<'a> = &'a mut dyn FnMut(WriteBatch) -> Result<(), String>;
 
 /// An import in progress. It holds at most one batch of rows.
 #[derive(Debug)]
@@ -72,8 +76,11 @@ pub struct Importer {
     /// The leases at the beginning. Their keys need no tracking: if one of these leases is revoked later, its
     /// keys are deleted with it.
     leases: BTreeSet<LeaseId>,
-    /// Keys whose newest version names a lease that is not in `leases`, each with that lease and version.
-    leased: BTreeMap<Bytes, (LeaseId, RevisionId)>,
+    /// Keys whose newest version names a lease that is not in `leases`, each with that version.
+    leased: BTreeMap<Bytes, Version>,
+    /// The last row that was taken.
+    last: RevisionId,
+    index_log: IndexLog,
     batch: WriteBatch,
     imported: ImportedKeys,
 }
@@ -94,6 +101,8 @@ impl Importer {
             newest,
             leases: state.leases.keys().copied().collect(),
             leased: BTreeMap::new(),
+            last: RevisionId::default(),
+            index_log: IndexLog::default(),
             batch: WriteBatch::default(),
             imported: ImportedKeys { revision: first, ..Default::default() },
         }
@@ -103,12 +112,16 @@ impl Importer {
     ///
     /// # Errors
     /// The row is malformed, or `write` failed. The import cannot continue.
-    pub fn take<R>(&mut self, key: &[u8], value: &[u8], write: Write<'_, R>) -> Result<(), String> {
+    pub fn take(&mut self, key: &[u8], value: &[u8], write: Write<'_>) -> Result<(), String> {
         let (id, is_tombstone) =
             parse_change_key(key).ok_or_else(|| format!("malformed revision {}", key.escape_ascii()))?;
         if id.main > self.newest {
             return Ok(());
         }
+        if id <= self.last {
+            return Err(format!("revision {id} follows revision {}", self.last));
+        }
+        self.last = id;
         self.imported.revision = self.imported.revision.max(id.main);
         if value.is_empty() && !is_tombstone {
             self.imported.placeholder = Some(id);
@@ -117,19 +130,22 @@ impl Importer {
         let found = KeyValueRef::decode(value)
             .ok_or_else(|| format!("the key-value of revision {id} is malformed"))?;
         self.imported.changes += 1;
-        if !is_tombstone && found.lease != LeaseId(0) && !self.leases.contains(&found.lease) {
-            self.leased.insert(Bytes::copy_from_slice(found.key), (found.lease, id));
+        let (version, row) = if is_tombstone {
+            tombstone(id, found.key)
+        } else {
+            // Version 0 would mark a tombstone in the index.
+            let fields = KeyValueRef { modified: id.main, version: found.version.max(1), ..found };
+            compression::with_smallest(found.value, |value| {
+                (Version::of(&fields, value, id.sub), Row::put(&fields, value))
+            })
+        };
+        if version.lease != LeaseId(0) && !self.leases.contains(&version.lease) {
+            self.leased.insert(Bytes::copy_from_slice(found.key), version);
         } else if !self.leased.is_empty() {
             self.leased.remove(found.key);
         }
-        let row = if is_tombstone {
-            Row::delete(found.key, id.main)
-        } else if found.modified == id.main && found.encoded_len() == value.len() {
-            Row::put_encoded(value)
-        } else {
-            Row::put(&KeyValueRef { modified: id.main, ..found })
-        };
-        self.put(id, &row);
+        self.index_log.note(found.key, &version, &mut self.batch);
+        self.batch.put(Table::Revisions, Bytes::copy_from_slice(&revision_key(id)), row.into_stored());
         self.write_if_full(write)
     }
 
@@ -137,10 +153,10 @@ impl Importer {
     ///
     /// # Errors
     /// [`FileDamage`], also if `write` failed.
-    pub fn take_all<F: FileBytes, R>(
+    pub fn take_all<F: FileBytes>(
         &mut self,
         database: &Database<F>,
-        write: Write<'_, R>,
+        write: Write<'_>,
     ) -> Result<(), FileDamage> {
         database.changes(&mut |key, value| self.take(key, value, &mut *write))
     }
@@ -149,31 +165,32 @@ impl Importer {
     ///
     /// # Errors
     /// `write` failed. The import cannot continue.
-    pub fn flush<R>(&mut self, write: Write<'_, R>) -> Result<(), String> {
-        write(core::mem::take(&mut self.batch)).map(drop)
+    pub fn flush(&mut self, write: Write<'_>) -> Result<(), String> {
+        write(core::mem::take(&mut self.batch))
     }
 
     /// The leases that did not exist at the beginning and have current keys. If the state passed to
     /// [`Self::finish`] lacks such a lease, its keys are imported without a lease.
     #[must_use]
     pub fn new_leases(&self) -> BTreeSet<LeaseId> {
-        self.leased.values().map(|(lease, _)| *lease).collect()
+        self.leased.values().map(|version| version.lease).collect()
     }
 
     /// Completes the state with the leases, users, roles and alarms that exist at the end.
     ///
     /// # Errors
-    /// The store cannot be written or read.
-    pub fn finish<R: StateReader>(
+    /// The store cannot be written.
+    pub fn finish(
         mut self,
         state: &EtcdState,
         to: &Destination,
-        write: Write<'_, R>,
+        write: Write<'_>,
     ) -> Result<ImportedKeys, String> {
         self.remove_missing_leases(state, &mut *write)?;
         let mut imported = self.imported;
         imported.revision = Revision(imported.revision.0 + to.bump_revision).max(self.compacted);
         let batch = &mut self.batch;
+        self.index_log.flush(batch);
         for (key, row) in &state.own {
             batch.put(Table::Meta, key.clone(), row.clone());
         }
@@ -205,38 +222,22 @@ impl Importer {
         Ok(imported)
     }
 
-    /// Rewrites the newest version of each key whose lease does not exist, without the lease. Older versions
-    /// are left unchanged, because it is normal for them to name a lease that has expired.
-    fn remove_missing_leases<R: StateReader>(
-        &mut self,
-        state: &EtcdState,
-        write: Write<'_, R>,
-    ) -> Result<(), String> {
+    /// Replaces the newest version of each key whose lease does not exist by one without the lease, in the
+    /// index only. Older versions are left unchanged, because it is normal for them to name a lease that has expired.
+    fn remove_missing_leases(&mut self, state: &EtcdState, write: Write<'_>) -> Result<(), String> {
         let mut orphans = core::mem::take(&mut self.leased);
-        orphans.retain(|_, (lease, _)| !state.leases.contains_key(lease));
-        if orphans.is_empty() {
-            return Ok(());
-        }
+        orphans.retain(|_, version| !state.leases.contains_key(&version.lease));
         self.imported.orphans = orphans.len() as u64;
-        let reader = write(core::mem::take(&mut self.batch))?;
-        for (_, id) in orphans.into_values() {
-            let stored =
-                reader.get(Table::Revisions, &revision_key(id)).map_err(|error| error.to_string())?;
-            let stored = stored.and_then(Row::parse);
-            let stored = stored.ok_or_else(|| format!("the imported version {id} is missing"))?;
-            self.put(id, &Row::put(&KeyValueRef { lease: LeaseId(0), ..stored.fields() }));
+        for (key, version) in orphans {
+            let lease_bytes = KeyValueRef { lease: version.lease, ..KeyValueRef::default() }.encode().0.len();
+            let length = version.length - u32::try_from(lease_bytes).expect("a number has at most 11 bytes");
+            self.index_log.note(&key, &Version { lease: LeaseId(0), length, ..version }, &mut self.batch);
             self.write_if_full(&mut *write)?;
         }
         Ok(())
     }
 
-    /// Old versions are stored like new ones, in the order of the file. The member compacts them after its
-    /// start, because writing them in the order of keys takes longer.
-    fn put(&mut self, id: RevisionId, row: &Row) {
-        self.batch.put(Table::Revisions, Bytes::copy_from_slice(&revision_key(id)), row.stored().clone());
-    }
-
-    fn write_if_full<R>(&mut self, write: Write<'_, R>) -> Result<(), String> {
+    fn write_if_full(&mut self, write: Write<'_>) -> Result<(), String> {
         if self.batch.bytes >= BATCH_BYTES {
             write(core::mem::take(&mut self.batch))?;
         }

@@ -1,14 +1,13 @@
 //! Writes a snapshot file in pieces, from one view.
 
+use super::Versions;
 use super::buckets::{self, Bucket, change_key};
-use super::kept::KeptVersions;
 use super::page::{Meta, PAGE_BYTES};
 use super::tree::{TreeWriter, Value};
-use super::{Versions, first_change};
 use crate::command::RequestError;
-use crate::mvcc::row::{KeyValueRef, Row, bytes_field_len};
-use crate::mvcc::store::{after, first_of};
-use crate::mvcc::{EncodedKeyValue, View};
+use crate::mvcc::row::{KeyValueRef, bytes_field_len};
+use crate::mvcc::store::{Scanned, after};
+use crate::mvcc::{EncodedKeyValue, EventKind, View};
 use crate::storage::StateReader;
 use crate::types::{LogId, RevisionId};
 use alloc::vec::Vec;
@@ -19,7 +18,6 @@ use core::ops::ControlFlow;
 pub struct BackupWalk {
     versions: Versions,
     applied: LogId,
-    kept: KeptVersions,
     stage: Stage,
     tree: TreeWriter,
     /// The root page of each finished bucket.
@@ -34,9 +32,7 @@ enum Stage {
     Metas,
     /// The rows of a bucket after this key.
     Rows(Bucket, Option<Vec<u8>>),
-    /// The next versions of [`BackupWalk::kept`].
-    Kept,
-    /// The changes from this revision on.
+    /// The versions of keys from this one on.
     Changes(RevisionId),
     Root,
     Done,
@@ -44,16 +40,12 @@ enum Stage {
 
 impl BackupWalk {
     /// Measures the file. This visits the whole index, so it must run on a thread that may block.
-    ///
-    /// `window_bytes` is the memory for rows that must be sorted by revision. With more memory, the table of
-    /// current versions is read fewer times.
     #[must_use]
-    pub fn begin<R: StateReader>(view: &View<R>, versions: Versions, window_bytes: usize) -> Self {
+    pub fn begin<R: StateReader>(view: &View<R>, versions: Versions) -> Self {
         let compacted = view.compact_revision();
-        let kept = KeptVersions::find(view, window_bytes);
         let mut changes = Vec::new();
         for record in view.store.index.records() {
-            changes.extend(record.versions().filter(|version| version.id.main >= compacted).map(|version| {
+            changes.extend(record.versions_from(record.kept_from(compacted)).map(|version| {
                 let tombstone = || bytes_field_len(record.key_len()) as u32;
                 let length = if version.is_tombstone() { tombstone() } else { version.length };
                 (version.id, version.is_tombstone(), length)
@@ -64,9 +56,6 @@ impl BackupWalk {
         let mut page = 2;
         for bucket in Bucket::ALL {
             let mut tree = TreeWriter::new(page, true);
-            for (id, length) in kept.lengths().filter(|_| bucket == Bucket::Key) {
-                tree.push(&change_key(id, false), Value::Length(length), &mut nothing);
-            }
             for (id, is_tombstone, length) in changes.iter().filter(|_| bucket == Bucket::Key) {
                 tree.push(&change_key(*id, *is_tombstone), Value::Length(*length as usize), &mut nothing);
             }
@@ -76,15 +65,7 @@ impl BackupWalk {
             (_, page) = tree.finish(&mut nothing);
         }
         let tree = TreeWriter::new(2, false);
-        Self {
-            versions,
-            applied: view.applied(),
-            kept,
-            stage: Stage::Metas,
-            tree,
-            roots: Vec::new(),
-            root: page,
-        }
+        Self { versions, applied: view.applied(), stage: Stage::Metas, tree, roots: Vec::new(), root: page }
     }
 
     /// Length of the file in bytes, without its digest.
@@ -113,9 +94,8 @@ impl BackupWalk {
                     }
                     Stage::Rows(Bucket::ALL[0], None)
                 }
-                Stage::Rows(Bucket::Key, _) => Stage::Kept,
+                Stage::Rows(Bucket::Key, _) => Stage::Changes(RevisionId::default()),
                 Stage::Rows(bucket, last) => self.write_rows(view, bucket, last, bytes, &mut out),
-                Stage::Kept => self.write_kept(view, bytes, &mut out)?,
                 Stage::Changes(from) => self.write_changes(view, from, bytes, &mut out)?,
                 Stage::Root => {
                     self.write_root(&mut out)?;
@@ -148,23 +128,6 @@ impl BackupWalk {
         self.end_bucket(out)
     }
 
-    fn write_kept<R: StateReader>(
-        &mut self,
-        view: &View<R>,
-        bytes: usize,
-        out: &mut Vec<u8>,
-    ) -> Result<Stage, RequestError> {
-        let mut taken = 0;
-        while taken < bytes.max(1) {
-            let Some((id, kv)) = self.kept.next(view)? else {
-                return Ok(Stage::Changes(first_of(first_change(view.compact_revision()))));
-            };
-            self.tree.push(&change_key(id, false), Value::Bytes(kv), out);
-            taken += kv.len();
-        }
-        Ok(Stage::Kept)
-    }
-
     fn write_changes<R: StateReader>(
         &mut self,
         view: &View<R>,
@@ -174,12 +137,13 @@ impl BackupWalk {
     ) -> Result<Stage, RequestError> {
         let (mut next, mut taken) = (None, 0);
         let tree = &mut self.tree;
-        let visit = |id: RevisionId, row: Row| {
-            let is_tombstone = row.is_delete();
+        let visit = |Scanned { id, event, .. }| {
+            let Some(event) = event else { return ControlFlow::Continue(()) };
+            let is_tombstone = event.kind == EventKind::Delete;
             let EncodedKeyValue(kv) = if is_tombstone {
-                KeyValueRef { key: row.fields().key, ..KeyValueRef::default() }.encode()
+                KeyValueRef { key: &event.key, ..KeyValueRef::default() }.encode()
             } else {
-                row.into_kv()
+                event.kv
             };
             tree.push(&change_key(id, is_tombstone), Value::Bytes(&kv), out);
             taken += kv.len();
@@ -189,7 +153,7 @@ impl BackupWalk {
             next = Some(after(id));
             ControlFlow::Break(())
         };
-        view.store.changes(from, visit).map_err(|_| RequestError::StorageFailed)?;
+        view.store.scan(from, visit).map_err(|_| RequestError::StorageFailed)?;
         Ok(next.map_or_else(|| self.end_bucket(out), Stage::Changes))
     }
 

@@ -125,7 +125,7 @@ fn first_keys<'a, T>(
 }
 
 fn queued(key: Bytes, version: &Version) -> QueuedKey {
-    let Version { id, create, number, lease, length } = *version;
+    let Version { id, create, number, lease, length, .. } = *version;
     let bare = KeyValueRef { key: &key, create, modified: id.main, version: number, value: &[], lease };
     QueuedKey { has_value: length as usize > bare.encoded_len(), key, lease, created: create }
 }

@@ -2,17 +2,15 @@
 //! but each may be read from a newer view, so no view is kept between them.
 //!
 //! Values are stored by revision. Reading many of them in the order of their keys would take one read each.
-//! So a search through much of the store follows the order of the tables instead: first the revision table,
-//! then the current-version table. Compaction moves rows only in this direction, so the search misses none,
-//! but it may find a key twice.
+//! So a search through much of the store follows the order of the revision table instead.
 
 use super::{PAGE_ENTRIES_MAX, PAGE_KEY_BYTES, Scope};
 use crate::auth::Interval;
 use crate::command::RequestError;
-use crate::mvcc::View;
-use crate::mvcc::row::{KeyValueRef, Row};
-use crate::mvcc::store::{Found, Store, UNCOMPACTED, after};
-use crate::storage::{Direction, ReadFailed, StateReader, Table};
+use crate::mvcc::row::KeyValueRef;
+use crate::mvcc::store::{Found, Scanned, Store};
+use crate::mvcc::{EventKind, View};
+use crate::storage::{ReadFailed, StateReader};
 use crate::types::{Revision, RevisionId};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -43,7 +41,6 @@ pub struct SearchCursor {
 enum Position {
     Index(Bytes),
     Revisions(RevisionId),
-    CurrentVersions(Bytes),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -82,7 +79,6 @@ impl<R: StateReader> View<R> {
         let next = match cursor.map_or_else(|| search.first_position(), |cursor| cursor.position) {
             Position::Index(from) => search.index(from),
             Position::Revisions(from) => search.revisions(from),
-            Position::CurrentVersions(from) => search.current_versions(from),
         };
         let next = next.map_err(|_| RequestError::StorageFailed)?;
         let remaining = next.as_ref().map_or(0, |position| search.remaining(position));
@@ -108,7 +104,7 @@ type Next = Result<Option<Position>, ReadFailed>;
 
 impl<R: StateReader> Search<'_, R> {
     fn first_position(&self) -> Position {
-        let scanned = self.revisions_after(self.store.compacted_to);
+        let scanned = self.store.size.versions;
         if self.in_values && scanned <= self.keys_from(Bytes::new()).saturating_mul(SCANNED_ROWS_PER_READ) {
             Position::Revisions(RevisionId::default())
         } else {
@@ -150,58 +146,27 @@ impl<R: StateReader> Search<'_, R> {
     }
 
     fn visit_all(&mut self, found: &[Found<'_>]) -> Result<(), ReadFailed> {
-        self.store.rows(found, false)?.iter().for_each(|kv| self.visit(&kv.fields()));
+        self.store.rows(found)?.iter().for_each(|kv| self.visit(&kv.fields()));
         Ok(())
     }
 
     fn revisions(&mut self, from: RevisionId) -> Next {
-        let (store, mut next) = (self.store, Position::CurrentVersions(Bytes::new()));
-        store.changes(from.max(after(store.compacted_to)), |id, row| {
+        let (store, mut next) = (self.store, None);
+        store.scan(from, |Scanned { id, bytes, event }| {
             if id.main > self.revision {
                 return ControlFlow::Break(());
             }
             if self.is_full(0) {
-                next = Position::Revisions(id);
+                next = Some(Position::Revisions(id));
                 return ControlFlow::Break(());
             }
-            self.work += ROW_WORK_BYTES + row.len();
-            if !row.is_delete() {
-                self.visit(&row.fields());
+            self.work += ROW_WORK_BYTES + bytes;
+            if let Some(put) = event.filter(|event| event.kind == EventKind::Put) {
+                self.visit(&put.kv.fields());
             }
             ControlFlow::Continue(())
         })?;
-        Ok(Some(next))
-    }
-
-    fn current_versions(&mut self, from: Bytes) -> Next {
-        let (store, scope, mut next) = (self.store, self.scope, Ok(None));
-        for Interval { start, end } in scope.starting_at(from) {
-            let end = end.unwrap_or_default();
-            store.reader.scan(
-                Table::CurrentVersions,
-                &start,
-                &end,
-                Direction::Forward,
-                &mut |key, stored| {
-                    if self.is_full(0) {
-                        next = Ok(Some(Position::CurrentVersions(Bytes::copy_from_slice(key))));
-                        return ControlFlow::Break(());
-                    }
-                    let Some(row) = Row::parse(stored) else {
-                        next =
-                            Err(ReadFailed::Damaged("malformed row in the table of current versions".into()));
-                        return ControlFlow::Break(());
-                    };
-                    self.work += ROW_WORK_BYTES + row.len();
-                    self.visit(&row.fields());
-                    ControlFlow::Continue(())
-                },
-            )?;
-            if next != Ok(None) {
-                break;
-            }
-        }
-        next
+        Ok(next)
     }
 
     /// Adds a row to the matches if it has the text and is the version of its key that the search sees.
@@ -234,19 +199,13 @@ impl<R: StateReader> Search<'_, R> {
     }
 
     fn remaining(&self, position: &Position) -> u64 {
-        let current = |from| if self.store.compacted_to == UNCOMPACTED { 0 } else { self.keys_from(from) };
         match position {
             Position::Index(from) => self.keys_from(from.clone()),
-            Position::Revisions(from) => self.revisions_after(*from) + current(Bytes::new()),
-            Position::CurrentVersions(from) => current(from.clone()),
+            Position::Revisions(from) => self.revision.0.saturating_sub(from.main.0).try_into().unwrap_or(0),
         }
     }
 
     fn keys_from(&self, start: Bytes) -> u64 {
         self.scope.measure(&self.store.index, Interval { start, end: None }).keys
-    }
-
-    fn revisions_after(&self, id: RevisionId) -> u64 {
-        self.revision.0.saturating_sub(id.main.0).try_into().unwrap_or(0)
     }
 }

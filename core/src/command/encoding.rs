@@ -1,13 +1,14 @@
 //! The encoding of commands in the log: a frame with a header and the command. The header has the caller and
-//! the time.
+//! the time, and marks a command with compressed values.
 //!
 //! Header fields and commands determine the state of every member, so a member must not skip an unknown field
 //! or command. Instead, decoding fails and the member stops, so that it does not diverge. Therefore a release
 //! may write a new field or command only once every member can read it.
 
-use super::Command;
+use super::{Command, Op, Put};
 use crate::auth::{Caller, UserId};
 use crate::codec::{self, FRAME_HEADER, FrameError};
+use crate::compression::{self, Value};
 use crate::types::WallMs;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -25,6 +26,8 @@ enum HeaderField {
     Time(Option<WallMs>),
     /// The user that sent the request.
     Caller(UserId),
+    /// The value of each put is tagged as plain or compressed, see [`crate::compression`].
+    TaggedValues,
 }
 
 /// The decoded header of a command.
@@ -56,7 +59,7 @@ pub fn encode_command(command: &Command) -> Bytes {
     encode_for(Caller::Anonymous, command)
 }
 
-/// Encodes a command with its caller.
+/// Encodes a command with its caller, and compresses its values.
 #[must_use]
 pub fn encode_for(caller: Caller, command: &Command) -> Bytes {
     // The time must come first, because `stamp` expects it there.
@@ -65,8 +68,49 @@ pub fn encode_for(caller: Caller, command: &Command) -> Bytes {
         Caller::User(user) | Caller::OldToken(user) => Some(HeaderField::Caller(user)),
         Caller::Anonymous | Caller::InvalidToken => None,
     };
-    let header: Vec<_> = time.into_iter().chain(caller).collect();
+    let compressed = compressed(command);
+    let tagged = compressed.as_ref().map(|_| HeaderField::TaggedValues);
+    let header: Vec<_> = time.into_iter().chain(caller).chain(tagged).collect();
+    let command = compressed.as_ref().unwrap_or(command);
     codec::encoded(COMMAND_VERSION, &FramedRef { header: &header, command })
+}
+
+/// A copy of the command with tagged values. `None` if no value is worth compressing.
+fn compressed(command: &Command) -> Option<Command> {
+    // Most commands are small, and need no copy.
+    if !matches!(command, Command::Put(_) | Command::Txn(_))
+        || codec::measured(command) < compression::COMPRESSED_FROM_BYTES
+    {
+        return None;
+    }
+    let mut command = command.clone();
+    let puts = puts_of(&mut command);
+    let values: Vec<_> = puts.iter().map(|put| compression::compress(&put.value)).collect();
+    values.iter().flatten().next()?;
+    for (put, value) in puts.into_iter().zip(values) {
+        put.value = value.unwrap_or_else(|| compression::tag_plain(&put.value));
+    }
+    Some(command)
+}
+
+/// All puts of a command, in both branches of each txn.
+fn puts_of(command: &mut Command) -> Vec<&mut Put> {
+    let (mut puts, mut txns) = (Vec::new(), Vec::new());
+    match command {
+        Command::Put(put) => puts.push(put),
+        Command::Txn(txn) => txns.push(txn),
+        _ => {}
+    }
+    while let Some(txn) = txns.pop() {
+        for op in txn.success.iter_mut().chain(&mut txn.failure) {
+            match op {
+                Op::Put(put) => puts.push(put),
+                Op::Txn(nested) => txns.push(nested),
+                Op::Range(_) | Op::DeleteRange(_) => {}
+            }
+        }
+    }
+    puts
 }
 
 /// Sets the time of a command that needs one. Returns all other bytes unchanged.
@@ -95,6 +139,7 @@ fn header_of(fields: &[HeaderField]) -> Header {
         match field {
             HeaderField::Time(at) => header.time = *at,
             HeaderField::Caller(user) => header.caller = Caller::User(*user),
+            HeaderField::TaggedValues => {}
         }
     }
     header
@@ -107,18 +152,50 @@ pub fn decode_command(bytes: &[u8]) -> Result<Command, FrameError> {
 
 /// Decodes a command with its header.
 pub fn decode_with_header(bytes: &[u8]) -> Result<(Command, Header), FrameError> {
+    let (mut command, header, form) = decode_stored(bytes)?;
+    for put in puts_of(&mut command).into_iter().filter(|_| form == ValueForm::Tagged) {
+        let mut plain = Vec::new();
+        form.value_of(put).append_to(&mut plain).ok_or(FrameError::Body)?;
+        put.value = plain.into();
+    }
+    Ok((command, header))
+}
+
+/// The form of all values in the puts of a decoded command.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ValueForm {
+    Plain,
+    Tagged,
+}
+
+impl ValueForm {
+    /// The value of a put that [`decode_stored`] has returned with this form.
+    pub fn value_of(self, put: &Put) -> Value<'_> {
+        match self {
+            Self::Plain => Value::Plain(&put.value),
+            Self::Tagged => Value::of_tagged(&put.value).expect("tags are checked when a command is decoded"),
+        }
+    }
+}
+
+/// Decodes a command with its header, but leaves its values compressed.
+pub(crate) fn decode_stored(bytes: &[u8]) -> Result<(Command, Header, ValueForm), FrameError> {
     let (version, body, taken) = codec::split(bytes, bytes.len())?;
     if taken != bytes.len() {
         return Err(FrameError::Body);
     }
-    let command = match version {
-        WITHOUT_HEADER => postcard::from_bytes(body).map(|command| (command, Header::default())),
-        COMMAND_VERSION => {
-            postcard::from_bytes(body).map(|Framed { header, command }| (command, header_of(&header)))
-        }
+    let framed = match version {
+        WITHOUT_HEADER => postcard::from_bytes(body).map(|command| Framed { header: Vec::new(), command }),
+        COMMAND_VERSION => postcard::from_bytes(body),
         found => return Err(FrameError::Version { found, newest: COMMAND_VERSION }),
     };
-    command.map_err(|_| FrameError::Body)
+    let Framed { header, mut command } = framed.map_err(|_| FrameError::Body)?;
+    let form = if header.contains(&HeaderField::TaggedValues) { ValueForm::Tagged } else { ValueForm::Plain };
+    let is_malformed = |put: &&mut Put| Value::of_tagged(&put.value).is_none();
+    if form == ValueForm::Tagged && puts_of(&mut command).iter().any(is_malformed) {
+        return Err(FrameError::Body);
+    }
+    Ok((command, header_of(&header), form))
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ use super::{
 use crate::entry::{Configuration, Payload};
 use crate::mutant::{Mutant, planted};
 use crate::storage::Table;
-use crate::types::{Incarnation, LogId, LogIndex, MemberId, Revision, RevisionId, StateNumber, WallMs};
+use crate::types::{Incarnation, LogId, LogIndex, MemberId, Revision, StateNumber, WallMs};
 use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -74,8 +74,6 @@ pub struct Snapshot {
     pub digest: u128,
     pub revision: Revision,
     pub compact_revision: Revision,
-    /// The sender's progress of compaction, from which the receiver continues.
-    pub compacted_to: RevisionId,
     /// The configuration at `last`, with both halves if it is joint.
     pub configuration: Configuration,
     /// Approximate size of the sender's store. Used to show progress only.

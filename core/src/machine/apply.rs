@@ -10,7 +10,7 @@ use super::{ApplyObserver, MachineLimits, tables};
 use crate::auth::{self, Auth, AuthChange};
 use crate::command::{
     Alarm, AlarmChange, AlarmKind, ApplyError, BumpRevision, Command, Compact, ConfirmedLog, Header,
-    MemberAttributes, Reply, RequestError, Txn, decode_with_header,
+    MemberAttributes, Reply, RequestError, Txn, ValueForm, decode_stored,
 };
 use crate::entry::{Configuration, Entry, MemberHistory, Payload};
 use crate::feature_level::{FeatureLevel, FeatureLevels, LevelAnnouncement};
@@ -19,7 +19,8 @@ use crate::mutant::{Mutant, planted};
 use crate::mvcc::KvHash;
 use crate::mvcc::cost::{self, Older};
 use crate::mvcc::hash::RunningHash;
-use crate::mvcc::hash_kv::HashWalk;
+use crate::mvcc::hash_kv::{HashWalk, part_of};
+use crate::mvcc::index_log::IndexLog;
 use crate::mvcc::stop::Stop;
 use crate::mvcc::store::Store;
 use crate::mvcc::txn::{self, TxnWriter};
@@ -54,6 +55,9 @@ pub(super) struct Applier<R: StateReader> {
     /// The member and incarnation whose requests get a reply.
     pub own_requests: (MemberId, Incarnation),
     pub store: Store<R>,
+    pub index_log: IndexLog,
+    /// The form of the values in the command that is being applied.
+    values: ValueForm,
     pub applied: LogId,
     /// A hash over every applied entry and the rows it wrote.
     pub digest: RunningHash,
@@ -82,7 +86,7 @@ pub(super) struct Applier<R: StateReader> {
     /// Changes to leases since the last flush.
     pub lease_changes: Vec<LeaseChange>,
     /// The hash of the last compaction, to be computed in the background.
-    pub compaction: Option<HashWalk<R>>,
+    pub compaction: Option<HashWalk>,
     pub observer: Option<Box<dyn ApplyObserver>>,
     /// The state at the first command after the last flush, for [`Mutant::CompareStaleState`].
     #[cfg(feature = "mutants")]
@@ -92,7 +96,7 @@ pub(super) struct Applier<R: StateReader> {
 impl<R: StateReader> Applier<R> {
     pub fn new(
         own_requests: (MemberId, Incarnation),
-        store: Store<R>,
+        (store, index_log): (Store<R>, IndexLog),
         tables: tables::Tables,
         v2: SpaceWriter,
         limits: MachineLimits,
@@ -104,6 +108,8 @@ impl<R: StateReader> Applier<R> {
         Self {
             own_requests,
             store,
+            index_log,
+            values: ValueForm::Plain,
             applied: tables.applied.applied,
             digest: tables.applied.chain,
             marks: Vec::new(),
@@ -175,6 +181,7 @@ impl<R: StateReader> Applier<R> {
         {
             self.stale = None;
         }
+        self.index_log.flush(&mut self.batch);
         let mark =
             tables::Applied { applied: self.applied, revision: self.store.revision, chain: self.digest };
         (core::mem::take(&mut self.batch), mark)
@@ -213,8 +220,9 @@ impl<R: StateReader> Applier<R> {
                 Ok(own.map(|request| (request, Ok(reply()))))
             }
             Payload::Command { request, command } => {
-                let (command, header) = decode_with_header(command)
-                    .map_err(|error| Fatal(format!("entry {}: {error}", entry.id)))?;
+                let (command, header, values) =
+                    decode_stored(command).map_err(|error| Fatal(format!("entry {}: {error}", entry.id)))?;
+                self.values = values;
                 let needs_reply = (request.member, request.incarnation) == self.own_requests;
                 #[cfg(feature = "mutants")]
                 if planted(Mutant::CompareStaleState) && self.stale.is_none() {
@@ -306,20 +314,21 @@ impl<R: StateReader> Applier<R> {
         run: impl FnOnce(&mut TxnWriter<'_, R>) -> Result<T, Stop>,
     ) -> Result<T, Stop> {
         let mut rows = Vec::new();
-        let reply = run(&mut TxnWriter::new(&mut self.store, &mut rows, needs_reply))?;
+        let reply = run(&mut TxnWriter::new(&mut self.store, &mut rows, self.values, needs_reply))?;
         self.batch.rows.reserve(rows.len());
         // Neighbouring rows share one allocation for their keys.
         let mut keys = Bytes::new();
         let mut rows = rows.into_iter();
-        while let Some((id, row)) = rows.next() {
-            let key = revision_key(id);
+        while let Some((version, row)) = rows.next() {
+            let key = revision_key(version.id);
             if keys.is_empty() {
                 let following =
-                    rows.as_slice().iter().take(SHARED_KEYS_MAX - 1).map(|(id, _)| revision_key(*id));
+                    rows.as_slice().iter().take(SHARED_KEYS_MAX - 1).map(|(next, _)| revision_key(next.id));
                 keys = core::iter::once(key).chain(following).collect::<Vec<_>>().into_flattened().into();
             }
-            self.digest.word(id.main.0.cast_unsigned());
-            self.digest.bytes(row.stored());
+            let user_key = row.key();
+            self.digest.bytes(&part_of(user_key, &version).to_le_bytes());
+            self.index_log.note(user_key, &version, &mut self.batch);
             self.batch.put(Table::Revisions, keys.split_to(key.len()), row.into_stored());
         }
         Ok(reply)
@@ -372,9 +381,7 @@ impl<R: StateReader> Applier<R> {
         }
         // The hash covers the state before the compaction. Revision 0 would mean the newest one, so it gets
         // no hash.
-        self.compaction = HashWalk::before_compaction(self.store.clone(), request.revision)
-            .ok()
-            .filter(|_| request.revision.0 > 0);
+        self.compaction = (request.revision.0 > 0).then(|| HashWalk::new(&self.store, request.revision));
         self.store.compact_revision = request.revision;
         self.write_small(|_, batch| tables::write_compact_revision(request.revision, batch));
         Ok(Reply::Compact { revision: self.store.revision })

@@ -2,7 +2,7 @@
 //! another member replaces it.
 
 use super::{Machine, tables};
-use crate::mvcc::hash_kv::HashWalk;
+use crate::mvcc::scrub::Scrub;
 use crate::storage::StateReader;
 use crate::types::{LogIndex, Revision};
 use alloc::vec::Vec;
@@ -35,8 +35,8 @@ impl<R: StateReader> Machine<R> {
 
     /// Starts a hash over the keys at a revision, to be computed in slices. `None` if that revision is
     /// compacted.
-    pub(crate) fn digest_keys(&self, revision: Revision) -> Option<HashWalk<R>> {
-        HashWalk::new(self.applier.store.clone(), revision).ok()
+    pub(crate) fn digest_keys(&self, revision: Revision) -> Option<Scrub<R>> {
+        Scrub::new(self.applier.store.clone(), revision).ok()
     }
 
     /// The newest applied revision, which may not be published yet.

@@ -4,8 +4,9 @@ use crate::command::{Reply, RequestError};
 use crate::entry::{Entry, MemberHistory};
 use crate::lease::LeaseChange;
 use crate::machine::View;
-use crate::storage::{StateReader, Table, WriteBatch};
-use crate::types::{BatchNumber, LogId, RequestId, RevisionId};
+use crate::mvcc::Cleaning;
+use crate::storage::{StateReader, WriteBatch};
+use crate::types::{BatchNumber, LogId, RequestId};
 use alloc::{string::String, sync::Arc, vec::Vec};
 use core::fmt;
 
@@ -16,8 +17,8 @@ pub enum MachineInput<R: StateReader> {
     Persisted(BatchNumber, R),
     /// The state store is synced up to this batch.
     Synced(BatchNumber),
-    /// The rows of the last [`MachineEffect::Retire`] are gone. The reader does not see them.
-    Retired(R),
+    /// Garbage was deleted. Earlier readers keep it on disk, so this reader replaces them.
+    Cleaned(R),
     /// Do one slice of background work, if there is any.
     BackgroundWork,
 }
@@ -43,11 +44,8 @@ pub enum MachineEffect<R: StateReader> {
     Members(MemberHistory),
     /// Sync the state store, then pass `Synced` with the newest batch that the sync covered.
     SyncState,
-    /// Drop all rows below a change. Emitted only after the rows that compaction moved are synced.
-    Retire {
-        table: Table,
-        below: RevisionId,
-    },
+    /// Delete garbage, if that is worth the work. Pass `Cleaned` whenever some is deleted.
+    Clean(Cleaning),
     /// The machine cannot continue. Log the reason and stop.
     Fatal(String),
 }
@@ -64,7 +62,7 @@ impl<R: StateReader> fmt::Display for MachineInput<R> {
             },
             Self::Persisted(number, _) => write!(f, "persisted batch {number}"),
             Self::Synced(number) => write!(f, "synced batch {number}"),
-            Self::Retired(_) => write!(f, "retired"),
+            Self::Cleaned(_) => write!(f, "cleaned"),
             Self::BackgroundWork => write!(f, "background work"),
         }
     }
@@ -82,7 +80,7 @@ impl<R: StateReader> fmt::Display for MachineEffect<R> {
             Self::Leases(changes) => write!(f, "{} changes of leases", changes.len()),
             Self::Members(history) => write!(f, "{history}"),
             Self::SyncState => write!(f, "sync state"),
-            Self::Retire { table, below } => write!(f, "retire {table:?} below {below}"),
+            Self::Clean(_) => write!(f, "clean"),
             Self::Fatal(reason) => write!(f, "fatal {reason}"),
         }
     }

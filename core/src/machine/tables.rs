@@ -9,9 +9,9 @@ use crate::feature_level::FeatureLevels;
 use crate::lease::Lease;
 use crate::mutant::{Mutant, planted};
 use crate::mvcc::hash::RunningHash;
-use crate::mvcc::store::UNCOMPACTED;
+use crate::mvcc::index_log::Checkpoint;
 use crate::storage::{ReadFailed, StateReader, WriteBatch, rows};
-use crate::types::{LeaseId, LogId, MemberId, Revision, RevisionId};
+use crate::types::{LeaseId, LogId, MemberId, Revision};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     format,
@@ -20,21 +20,19 @@ use alloc::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Version of the state store: its tables and the meaning of their keys. Version 1 had no v2 tree and no
-/// leases, and version 2 had no users. Version 3 had no imported states, and its table of current versions
-/// lacked the positions of changes within their revisions.
+/// Version of the state store: its tables and the meaning of their keys. No release has written the versions
+/// before 5, and the host refuses their files.
 ///
 /// A release that adds a table, a group of keys or a row that older releases must not ignore increments the
 /// version. It must read older versions, in which the new data is empty. Older releases refuse to open a
 /// newer version.
-const STATE_FORMAT: u32 = 4;
+const STATE_FORMAT: u32 = 5;
 
 const FORMAT: &[u8] = b"format";
 const APPLIED: &[u8] = b"applied";
-/// The row has an older name than the constant.
-const COMPACT_REVISION: &[u8] = b"floor";
-/// The row has an older name than the constant.
-const COMPACTED_TO: &[u8] = b"swept";
+const COMPACT_REVISION: &[u8] = b"compacted";
+/// The position of the newest complete checkpoint in the index log.
+const CHECKPOINT: &[u8] = b"checkpoint";
 const CONFIGURATION: &[u8] = b"configuration";
 const ATTRIBUTES: &[u8] = b"members";
 /// The last entry of its log that each member has confirmed.
@@ -51,8 +49,8 @@ const LEASE: &[u8] = b"lease/";
 /// Only present in a state that was imported or whose revision was bumped: the revision up to which changes
 /// may be missing.
 const IMPORTED: &[u8] = b"imported";
-/// Only present in a state that has diverged. The row has an older name than the constant.
-const DIVERGED: &[u8] = b"distrusted";
+/// Only present in a state that has diverged.
+const DIVERGED: &[u8] = b"diverged";
 /// Only present while a snapshot is being received: its id and the last row received.
 const RECEIVING: &[u8] = b"receiving";
 
@@ -79,7 +77,7 @@ pub(super) struct Tables {
     pub has_format: bool,
     pub applied: Applied,
     pub compact_revision: Revision,
-    pub compacted_to: RevisionId,
+    pub checkpoint: Checkpoint,
     pub imported_through: Revision,
     pub configuration: Option<Configuration>,
     pub attributes: BTreeMap<MemberId, MemberAttributes>,
@@ -113,7 +111,7 @@ impl Tables {
             has_format: format == Some(STATE_FORMAT),
             applied: rows::get(reader, APPLIED)?.unwrap_or(fresh),
             compact_revision: rows::get(reader, COMPACT_REVISION)?.unwrap_or(Revision(-1)),
-            compacted_to: rows::get(reader, COMPACTED_TO)?.unwrap_or(UNCOMPACTED),
+            checkpoint: rows::get(reader, CHECKPOINT)?.unwrap_or_default(),
             imported_through: rows::get(reader, IMPORTED)?.unwrap_or_default(),
             configuration,
             attributes: rows::get(reader, ATTRIBUTES)?.unwrap_or_default(),
@@ -134,8 +132,8 @@ pub(super) fn write_format(batch: &mut WriteBatch) {
 pub(super) fn write_compact_revision(revision: Revision, batch: &mut WriteBatch) {
     write(COMPACT_REVISION, &revision, batch);
 }
-pub(super) fn write_compacted_to(compacted_to: RevisionId, batch: &mut WriteBatch) {
-    write(COMPACTED_TO, &compacted_to, batch);
+pub(super) fn write_checkpoint(checkpoint: Checkpoint, batch: &mut WriteBatch) {
+    write(CHECKPOINT, &checkpoint, batch);
 }
 pub(super) fn write_imported(through: Revision, batch: &mut WriteBatch) {
     write(IMPORTED, &through, batch);

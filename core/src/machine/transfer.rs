@@ -3,7 +3,7 @@
 use super::tables::{self, Tables};
 use super::{Machine, MachineSettings};
 use crate::consensus::{Position, Snapshot, SnapshotId};
-use crate::storage::{Direction, ReadFailed, StateReader, Table, WriteBatch};
+use crate::storage::{ReadFailed, StateReader, Table, WriteBatch};
 use crate::types::{Incarnation, LogId, RequestId};
 use core::ops::ControlFlow;
 
@@ -25,7 +25,7 @@ pub fn receiving<R: StateReader>(reader: &R) -> Result<Receiving, ReadFailed> {
         return Ok(Receiving::Part { snapshot, after });
     }
     let mut found = Receiving::Nothing;
-    reader.scan(Table::Meta, &[], &[], Direction::Forward, &mut |_, _| {
+    reader.scan(Table::Meta, &[], &[], &mut |_, _| {
         found = Receiving::Other;
         ControlFlow::Break(())
     })?;
@@ -51,7 +51,7 @@ impl<R: StateReader> Machine<R> {
 
     /// Describes the state in a store as a snapshot. `None` if the store is empty, as a new member's may be
     /// for a while.
-    pub fn describe(&self, reader: &R, id: SnapshotId, bytes: u64) -> Result<Option<Snapshot>, ReadFailed> {
+    pub fn describe(&self, reader: &R, id: SnapshotId) -> Result<Option<Snapshot>, ReadFailed> {
         let tables = Tables::load(reader)?;
         let Some(configuration) = tables.configuration else {
             let is_empty = tables.applied.applied == LogId::default();
@@ -67,9 +67,8 @@ impl<R: StateReader> Machine<R> {
             digest: tables.applied.chain.value(),
             revision: tables.applied.revision,
             compact_revision: tables.compact_revision,
-            compacted_to: tables.compacted_to,
             configuration,
-            bytes,
+            bytes: self.applier.store.size.stored_bytes + self.view.other_bytes(),
         }))
     }
 

@@ -9,7 +9,7 @@ use crate::feature_level::FeatureLevels;
 use crate::lease::{Lease, LeaseCounts};
 use crate::mvcc::cost::{self, Older};
 use crate::mvcc::hash::RunningHash;
-use crate::mvcc::hash_kv::hash_kv;
+use crate::mvcc::scrub::hash_kv;
 use crate::mvcc::stop::Stop;
 use crate::mvcc::store::Store;
 use crate::mvcc::{EncodedKeyValue, Event, KvHash, OpCounts, RangeChunks, RangeSize, read, txn};
@@ -218,6 +218,28 @@ impl<R: StateReader> View<R> {
         self.v2.listing_bytes(path, recursive)
     }
 
+    /// Bytes that count against the quota: all versions that are not compacted, without compression, and
+    /// [`Self::other_bytes`]. Takes constant time.
+    #[must_use]
+    pub fn size_bytes(&self) -> u64 {
+        self.store.size.plain_bytes + self.other_bytes()
+    }
+
+    /// The oldest version that a compaction at `revision` must still remove. Visits the whole index.
+    #[cfg(feature = "memory-store")]
+    #[must_use]
+    pub fn uncompacted(&self, revision: Revision) -> Option<crate::types::RevisionId> {
+        let oldest = self.store.index.records().filter_map(|record| {
+            let is_current = |id| record.live_at(revision).is_some_and(|current| current.id == id);
+            record
+                .versions()
+                .next()
+                .map(|oldest| oldest.id)
+                .filter(|id| id.main < revision && !is_current(*id))
+        });
+        oldest.min()
+    }
+
     /// Bytes that count against the quota in addition to key-values: the v2 tree, leases, users and roles.
     /// Takes constant time.
     #[must_use]
@@ -382,7 +404,7 @@ impl<R: StateReader> View<R> {
         }
         let Some(record) = self.store.index.get(key) else { return Ok(None) };
         let Some(version) = record.live_at(revision) else { return Ok(None) };
-        let kv = self.store.row(record, &version).map_err(unreadable)?.into_kv();
+        let kv = self.store.row(record, &version).map_err(unreadable)?;
         Ok(Some(EncodedKeyValue(Bytes::copy_from_slice(&kv.0))))
     }
 

@@ -1,8 +1,9 @@
 //! Tracks numbered batches on their way to the state store. Clients may get their replies before the batch is
 //! written.
 
+use super::compactor::Horizon;
 use crate::storage::WriteBatch;
-use crate::types::{BatchNumber, Revision, RevisionId};
+use crate::types::{BatchNumber, Revision};
 use alloc::collections::VecDeque;
 
 /// A batch that the host has not confirmed yet.
@@ -10,17 +11,15 @@ use alloc::collections::VecDeque;
 struct Unpersisted {
     number: BatchNumber,
     bytes: usize,
-    revision_bytes: usize,
     upto: Reached,
 }
 
 /// The state that the state store reaches with a batch.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Reached {
     /// The newest revision.
     pub revision: Revision,
-    /// The progress of compaction.
-    pub compacted_to: RevisionId,
+    pub horizon: Horizon,
 }
 
 #[derive(Debug)]
@@ -29,13 +28,18 @@ pub(super) struct WriteBehind {
     /// Oldest first. Bounded by `MachineLimits::unpersisted_bytes` plus one batch.
     unpersisted: VecDeque<Unpersisted>,
     bytes: usize,
-    revision_bytes: usize,
-    persisted: Reached,
+    /// The newest batch in the state store.
+    persisted: (BatchNumber, Reached),
 }
 
 impl WriteBehind {
     pub const fn new(persisted: Reached) -> Self {
-        Self { next: BatchNumber(1), unpersisted: VecDeque::new(), bytes: 0, revision_bytes: 0, persisted }
+        Self {
+            next: BatchNumber(1),
+            unpersisted: VecDeque::new(),
+            bytes: 0,
+            persisted: (BatchNumber(0), persisted),
+        }
     }
 
     /// Bytes on their way to the state store.
@@ -43,34 +47,23 @@ impl WriteBehind {
         self.bytes
     }
 
-    /// The part of [`Self::bytes`] that belongs to revisions.
-    pub const fn revision_bytes(&self) -> usize {
-        self.revision_bytes
-    }
-
-    /// The state that the newest reader has.
-    pub const fn persisted(&self) -> Reached {
+    /// The last batch that the newest reader has, and the state that it has reached.
+    pub const fn persisted(&self) -> (BatchNumber, Reached) {
         self.persisted
     }
 
     /// Numbers a batch. The state store reaches `upto` with it.
     pub fn add(&mut self, batch: &WriteBatch, upto: Reached) -> BatchNumber {
-        let before = self.unpersisted.back().map_or(self.persisted, |batch| batch.upto);
+        let before = self.unpersisted.back().map_or(self.persisted.1, |batch| batch.upto);
         assert!(
-            before.revision <= upto.revision && before.compacted_to <= upto.compacted_to,
+            before.revision <= upto.revision,
             "batch {} is behind the previous one: {before:?}, {upto:?}",
             self.next
         );
         let number = self.next;
         self.next = number.next();
         self.bytes += batch.bytes;
-        self.revision_bytes += batch.revision_bytes;
-        self.unpersisted.push_back(Unpersisted {
-            number,
-            bytes: batch.bytes,
-            revision_bytes: batch.revision_bytes,
-            upto,
-        });
+        self.unpersisted.push_back(Unpersisted { number, bytes: batch.bytes, upto });
         number
     }
 
@@ -79,8 +72,7 @@ impl WriteBehind {
         assert!(number < self.next, "batch {number} was never numbered");
         while let Some(batch) = self.unpersisted.pop_front_if(|batch| batch.number <= number) {
             self.bytes -= batch.bytes;
-            self.revision_bytes -= batch.revision_bytes;
-            self.persisted = batch.upto;
+            self.persisted = (batch.number, batch.upto);
         }
         assert!(!self.unpersisted.is_empty() || self.bytes == 0, "{} bytes without a batch", self.bytes);
     }

@@ -164,7 +164,7 @@ impl<R: StateReader> Display for StateInput<R> {
         match self {
             Self::Log(order) => write!(f, "log: {order}"),
             Self::Store(StoreDone::Persisted { number, .. }) => write!(f, "store: persisted {number}"),
-            Self::Store(StoreDone::Retired { .. }) => write!(f, "store: retired"),
+            Self::Store(StoreDone::Cleaned { .. }) => write!(f, "store: cleaned"),
             Self::Store(StoreDone::Synced(number)) => write!(f, "store: synced {number}"),
             Self::Store(StoreDone::StateBegun { .. }) => write!(f, "store: state begun"),
             Self::Store(StoreDone::StateStored { .. }) => write!(f, "store: state stored"),
@@ -201,7 +201,7 @@ impl Display for StoreWork {
                 write!(f, "persist {number} applied {applied} after write {after}")
             }
             Self::Sync => write!(f, "sync"),
-            Self::Retire { table, below } => write!(f, "retire {table:?} below {below}"),
+            Self::Clean(_) => write!(f, "clean"),
             Self::BeginState { state, anew } => {
                 write!(f, "begin state {state}{}", if *anew { " anew" } else { "" })
             }

@@ -10,12 +10,12 @@ use crate::consensus::{
 };
 use crate::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::lease::LeaseChange;
-use crate::mvcc::View;
-use crate::storage::{StateReader, Table, WriteBatch};
+use crate::mvcc::{Cleaning, View};
+use crate::storage::{StateReader, WriteBatch};
 use crate::timeline::Timeline;
 use crate::types::{
-    BatchNumber, LocalRequestId, LogId, LogIndex, MemberId, Revision, RevisionId, SegmentId, StateNumber,
-    Term, WallMs, WriteNumber,
+    BatchNumber, LocalRequestId, LogId, LogIndex, MemberId, Revision, SegmentId, StateNumber, Term, WallMs,
+    WriteNumber,
 };
 use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;
@@ -126,17 +126,14 @@ pub enum StateInput<R: StateReader> {
 /// Progress of the state store's thread.
 #[derive(Clone, Debug)]
 pub enum StoreDone<R: StateReader> {
-    /// Batches through this one are stored but not synced. `reader` sees them, and `stored_bytes` is the
-    /// store's new size.
+    /// Batches through this one are stored but not synced. `reader` sees them.
     Persisted {
         number: BatchNumber,
         reader: R,
-        stored_bytes: u64,
     },
-    /// Rows were removed. `reader` no longer sees them, and `stored_bytes` is the store's new size.
-    Retired {
+    /// Garbage was deleted. `reader` no longer keeps it on disk.
+    Cleaned {
         reader: R,
-        stored_bytes: u64,
     },
     /// Batches through this one are on stable storage.
     Synced(BatchNumber),
@@ -144,10 +141,9 @@ pub enum StoreDone<R: StateReader> {
     StateBegun {
         reader: R,
     },
-    /// Rows of a state being received are stored, or synced. `stored_bytes` is the size of that state.
+    /// Rows of a state being received are stored, or synced.
     StateStored {
         reader: R,
-        stored_bytes: u64,
     },
     /// A state being received could not be stored. The current state is intact.
     StateFailed(String),
@@ -174,15 +170,16 @@ pub enum StateEffect<R: StateReader> {
 }
 
 /// Work for the state store's thread, in order.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, Debug)]
 pub enum StoreWork {
     /// Write the batch atomically, without a sync. `after` is the WAL write that made the batch's entries
     /// durable; the host asserts that this write is durable.
     Persist { number: BatchNumber, batch: WriteBatch, applied: LogId, after: WriteNumber },
     /// Sync, and report the newest batch covered.
     Sync,
-    /// Remove all rows of `table` before the change `below`, immediately and permanently.
-    Retire { table: Table, below: RevisionId },
+    /// Delete garbage permanently, if that is worth the work. Later work need not wait for this. `Cleaned`
+    /// follows whenever some is deleted.
+    Clean(Cleaning),
     /// Open or create the directory of a state to be received; with `anew`, empty it first. `StateBegun`
     /// follows.
     BeginState { state: StateNumber, anew: bool },
@@ -207,7 +204,7 @@ pub enum ToLogHalf {
         revision: Revision,
         /// The compact revision.
         compacted: Revision,
-        /// Size of the state store in bytes, including rows not yet written.
+        /// The size that counts against the quota, see [`View::size_bytes`].
         stored_bytes: u64,
         /// Whether this member's NOSPACE alarm is raised.
         no_space: bool,

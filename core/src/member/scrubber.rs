@@ -5,7 +5,7 @@
 
 use super::agreement::AgreementLimits;
 use crate::consensus::DigestOf;
-use crate::mvcc::hash_kv::HashWalk;
+use crate::mvcc::scrub::Scrub;
 use crate::storage::{ReadFailed, StateReader};
 use crate::types::{Monotonic, Revision};
 
@@ -13,7 +13,7 @@ use crate::types::{Monotonic, Revision};
 pub(super) struct Scrubber<R: StateReader> {
     limits: AgreementLimits,
     /// The digest in progress. It keeps its state alive until it is complete.
-    walk: Option<HashWalk<R>>,
+    walk: Option<Scrub<R>>,
     slice_at: Monotonic,
     /// The revision at which reading the keys failed last time.
     failed: Option<Revision>,
@@ -45,7 +45,7 @@ impl<R: StateReader> Scrubber<R> {
 
     /// `rank`: how many members ask before this one. The rank delays the next request, so that two members do
     /// not ask at the same time.
-    pub fn begin(&mut self, now: Monotonic, rank: u32, walk: Option<HashWalk<R>>) {
+    pub fn begin(&mut self, now: Monotonic, rank: u32, walk: Option<Scrub<R>>) {
         self.asked = None;
         self.ask_at = now + self.limits.scrub + self.limits.scrub / 8 * rank;
         self.slice_at = now;
@@ -66,7 +66,7 @@ impl<R: StateReader> Scrubber<R> {
                 return Err((revision, failed));
             }
         };
-        let digest = walk.sum();
+        let digest = walk.sum;
         (self.walk, self.failed) = (None, None);
         Ok(Some((DigestOf::Keys { revision: hash.hash_revision, compacted: hash.compact_revision }, digest)))
     }

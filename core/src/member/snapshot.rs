@@ -9,9 +9,9 @@ pub(super) use incoming::{Incoming, Received};
 pub(super) use outgoing::Outgoing;
 
 use crate::consensus::{Chunk, Position, Snapshot, SnapshotId};
-use crate::mvcc::store::{after, successor};
-use crate::storage::{Direction, ReadFailed, StateReader, Table, revision_key};
-use crate::types::{LogId, MemberId, RevisionId, StateNumber};
+use crate::mvcc::store::successor;
+use crate::storage::{ReadFailed, StateReader, Table};
+use crate::types::{LogId, MemberId, StateNumber};
 use alloc::{collections::VecDeque, string::String, vec::Vec};
 use bytes::Bytes;
 use core::{ops::ControlFlow, time::Duration};
@@ -104,7 +104,6 @@ pub struct ReadChunk<R: StateReader> {
     pub snapshot: SnapshotId,
     run: u64,
     reader: R,
-    compacted_to: RevisionId,
     after: Option<Position>,
     bytes: usize,
 }
@@ -130,7 +129,7 @@ struct Part {
 impl<R: StateReader> ReadChunk<R> {
     #[must_use]
     pub fn run(self) -> ChunkRead {
-        let rows = read_rows(&self.reader, self.compacted_to, self.after, self.bytes);
+        let rows = read_rows(&self.reader, self.after, self.bytes);
         let part = rows.map(|rows| Part { chunk: rows.encode(), through: rows.through(), last: rows.last });
         ChunkRead { to: self.to, snapshot: self.snapshot, run: self.run, part }
     }
@@ -213,15 +212,12 @@ impl Rows {
     }
 }
 
-const TABLES: [Table; 3] = [Table::Meta, Table::Revisions, Table::CurrentVersions];
-/// A key after every key of [`Table::Revisions`].
-const REVISIONS_END: [u8; 13] = [0xff; 13];
+const TABLES: [Table; 3] = [Table::Meta, Table::Revisions, Table::IndexLog];
 
-/// Reads the rows after a position until they have `bytes`. Compacted rows of the revision table are left
-/// out, even if they still exist.
+/// Reads the rows after a position until they have `bytes`. Rows are sent as they are stored: values stay
+/// compressed, and the receiver cleans the garbage itself.
 fn read_rows<R: StateReader>(
     reader: &R,
-    compacted_to: RevisionId,
     after_row: Option<Position>,
     bytes: usize,
 ) -> Result<Rows, ReadFailed> {
@@ -229,14 +225,10 @@ fn read_rows<R: StateReader>(
     let mut sum = 0;
     let from = after_row.as_ref().map_or(Table::Meta, |row| row.table);
     for table in TABLES.into_iter().filter(|table| *table >= from) {
-        // This `match` fails to compile with a new table, which must be added to `TABLES` as well.
-        let (first, end): (Bytes, &[u8]) = match table {
-            Table::Revisions => (Bytes::copy_from_slice(&revision_key(after(compacted_to))), &REVISIONS_END),
-            Table::Meta | Table::CurrentVersions => (Bytes::new(), &[]),
-        };
-        let start =
-            after_row.as_ref().filter(|row| row.table == table).map_or(first, |row| successor(&row.key));
-        reader.scan(table, &start, end, Direction::Forward, &mut |key, value| {
+        // This pattern fails to compile with a new table, which must be added to `TABLES` as well.
+        let (Table::Meta | Table::Revisions | Table::IndexLog) = table;
+        let start = after_row.as_ref().filter(|row| row.table == table).map(|row| successor(&row.key));
+        reader.scan(table, &start.unwrap_or_default(), &[], &mut |key, value| {
             sum += key.len() + value.len();
             rows.push((table, Bytes::copy_from_slice(key), value));
             if sum >= bytes { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }

@@ -99,7 +99,6 @@ pub struct StateHalf<R: StateReader> {
     synced: LogIndex,
     synced_before: LogIndex,
     sync: SyncProgress,
-    stored_bytes: u64,
     /// Last report to the log half: the applied index, and whether the NOSPACE alarm is raised.
     reported: Option<(LogIndex, bool)>,
     /// The log half waits for a report about this index.
@@ -147,13 +146,7 @@ struct SyncProgress {
 }
 
 impl<R: StateReader> StateHalf<R> {
-    pub(super) fn new(
-        machine: Machine<R>,
-        settings: &MemberSettings,
-        state: StateNumber,
-        stored_bytes: u64,
-        now: Now,
-    ) -> Self {
+    pub(super) fn new(machine: Machine<R>, settings: &MemberSettings, state: StateNumber, now: Now) -> Self {
         let applied = machine.applied().index;
         let mut agreement = Agreement::new(machine.member(), settings.agreement, now.monotonic);
         if machine.is_diverged() {
@@ -176,7 +169,6 @@ impl<R: StateReader> StateHalf<R> {
             synced_before: LogIndex::default(),
             // Requests two early syncs. Otherwise a member that restarts often would never release any log.
             sync: SyncProgress { begun_at: applied, wanted: applied, ..SyncProgress::default() },
-            stored_bytes,
             reported: None,
             awaited: None,
             unreported_bytes: 0,
@@ -234,23 +226,19 @@ impl<R: StateReader> StateHalf<R> {
     fn on_store(&mut self, now: Now, done: StoreDone<R>, out: &mut Vec<StateEffect<R>>) {
         match done {
             StoreDone::StateBegun { reader } => self.incoming.on_begun(now.monotonic, &reader, out),
-            StoreDone::StateStored { reader, stored_bytes } => self.on_stored(now, reader, stored_bytes, out),
+            StoreDone::StateStored { reader } => self.on_stored(now, reader, out),
             StoreDone::StateFailed(reason) => self.incoming.on_failed(now.monotonic, reason, out),
             StoreDone::Switched => self.is_switching = false,
             // Reports about the previous state.
-            StoreDone::Persisted { .. } | StoreDone::Retired { .. } | StoreDone::Synced(_)
+            StoreDone::Persisted { .. } | StoreDone::Cleaned { .. } | StoreDone::Synced(_)
                 if self.is_switching => {}
-            StoreDone::Persisted { number, reader, stored_bytes } => {
-                self.stored_bytes = stored_bytes;
+            StoreDone::Persisted { number, reader } => {
                 self.machine.step(MachineInput::Persisted(number, reader), &mut self.effects);
                 self.route(out);
             }
-            StoreDone::Retired { reader, stored_bytes } => {
-                self.stored_bytes = stored_bytes;
-                self.machine.step(MachineInput::Retired(reader), &mut self.effects);
+            StoreDone::Cleaned { reader } => {
+                self.machine.step(MachineInput::Cleaned(reader), &mut self.effects);
                 self.route(out);
-                // The log half may be rejecting writes because the store was full.
-                self.report(out);
             }
             StoreDone::Synced(number) => self.on_synced(number, out),
             StoreDone::Failed(reason) => out.push(StateEffect::Fatal(reason)),
@@ -297,13 +285,13 @@ impl<R: StateReader> StateHalf<R> {
         !self.machine.is_congested() && !self.incoming.is_awaited() && !self.machine.is_diverged()
     }
 
-    /// Whether a compaction or its hash is in progress. It continues at [`Self::deadline`].
+    /// Whether a compaction, its hash or a checkpoint is in progress. It continues at [`Self::deadline`].
     #[must_use]
     pub fn has_background_work(&self) -> bool {
         self.machine.has_background_work()
     }
 
-    /// The newest revision whose compaction is complete: its space is free, and its hash is calculated.
+    /// See [`Machine::compaction_finished`].
     #[must_use]
     pub fn compaction_finished(&self) -> Revision {
         self.machine.compaction_finished()
@@ -432,8 +420,10 @@ impl<R: StateReader> StateHalf<R> {
                     self.sync.under_way = true;
                     out.push(StateEffect::Store(StoreWork::Sync));
                 }
-                MachineEffect::Retire { table, below } => {
-                    out.push(StateEffect::Store(StoreWork::Retire { table, below }))
+                MachineEffect::Clean(cleaning) => {
+                    out.push(StateEffect::Store(StoreWork::Clean(cleaning)));
+                    // The log half may be rejecting writes because the store was full.
+                    self.report(out);
                 }
                 MachineEffect::Leases(changes) => out.push(StateEffect::Log(ToLogHalf::Leases(changes))),
                 MachineEffect::Members(history) => out.push(StateEffect::Log(ToLogHalf::Members(history))),
@@ -568,7 +558,7 @@ impl<R: StateReader> StateHalf<R> {
             index,
             revision: view.revision(),
             compacted: view.compact_revision(),
-            stored_bytes: self.stored_bytes + self.machine.unstored_bytes() + view.other_bytes(),
+            stored_bytes: self.machine.size_bytes(),
             no_space,
         }));
     }

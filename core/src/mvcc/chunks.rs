@@ -135,7 +135,7 @@ impl RangeChunks {
         let Chunk { found, following, .. } = self.next_chunk(store, &bounds, revision, bytes);
         let kvs = match self.rest.keys_only {
             true => keys_only(&found),
-            false => store.rows(&found, true)?,
+            false => store.rows(&found)?,
         };
         let reply = RangeReply { revision: store.revision, kvs, more: false, count: 0 };
         let Some(following) = following.filter(|_| found.len() < self.keys_left()) else {

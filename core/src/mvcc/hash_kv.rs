@@ -2,141 +2,130 @@
 //! change up to a given revision.
 //!
 //! The hash is a sum, so it needs no order and can be computed in slices. It covers only data that every
-//! member must still have, so it does not depend on the progress of background compaction.
+//! member must still have, so it does not depend on the progress of background compaction. A value enters by
+//! its length and checksum, so the index alone gives the hash; [`super::scrub`] computes it from the rows.
 
+use super::KvHash;
 use super::hash::RunningHash;
-use super::index::Key;
-use super::stop::Stop;
-use super::store::{Found, Store, first_of};
-use super::{EncodedKeyValue, KvHash};
+use super::index::{KeyRecord, PackedLeaf, Version};
+use super::store::{Store, first_of};
+use super::tree::{Leaf as _, Leaves};
 use crate::mutant::{Mutant, planted};
-use crate::storage::{ReadFailed, StateReader};
+use crate::storage::StateReader;
 use crate::types::{Revision, RevisionId};
-use alloc::vec::Vec;
-use core::ops::ControlFlow;
+use alloc::{sync::Arc, vec::Vec};
 
-/// Versions whose values are read together.
-const CHUNK_VERSIONS: usize = 1_024;
-/// A version of n times this size counts as n + 1 versions.
-const VERSION_BYTES: usize = 4 << 10;
-
-/// A hash over one state of the store, computed in slices.
-#[derive(Debug)]
-pub(crate) struct HashWalk<R: StateReader> {
-    store: Store<R>,
+/// The sum over the keys that exist at a revision.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KeySum {
     revision: Revision,
-    /// The next change to add, if changes after the compact revision are read in order of their revisions.
-    next_change: Option<RevisionId>,
-    /// The newest revision of the versions that are read in key order.
-    keys_through: Revision,
-    /// The first key that is not yet in the sum. `None` at the beginning.
-    next: Option<Key>,
     sum: u128,
 }
 
-impl<R: StateReader> HashWalk<R> {
-    /// Finds every version in the index, so that errors in the index change the hash. `revision` as in
-    /// [`crate::command::Range`].
-    pub fn new(store: Store<R>, revision: Revision) -> Result<Self, Stop> {
-        let revision = store.readable(revision)?;
-        Ok(Self { store, revision, next_change: None, keys_through: revision, next: None, sum: 0 })
+/// A hash over one state of the index, computed in slices.
+#[derive(Debug)]
+pub(crate) struct HashWalk {
+    leaves: Leaves<PackedLeaf>,
+    /// A leaf with the position of its next key, and that key's next change if it was begun.
+    unfinished: Option<(Arc<PackedLeaf>, usize, Option<RevisionId>)>,
+    compacted: Revision,
+    revision: Revision,
+    /// Whether `kept` was known beforehand, so that unchanged keys need no visit.
+    is_continued: bool,
+    /// The sum over the keys at `compacted`.
+    kept: u128,
+    /// The sum over the keys at `revision`, minus `kept`.
+    difference: u128,
+    /// The sum over the changes in between.
+    changes: u128,
+    /// The number of versions that were added to `kept` and `changes`.
+    pub versions: u64,
+}
+
+impl HashWalk {
+    /// `revision` must be readable.
+    pub fn new<R: StateReader>(store: &Store<R>, revision: Revision) -> Self {
+        Self {
+            leaves: store.index.clone().into_leaves(),
+            unfinished: None,
+            compacted: store.compact_revision,
+            revision,
+            is_continued: false,
+            kept: 0,
+            difference: 0,
+            changes: 0,
+            versions: 0,
+        }
     }
 
-    /// Returns the same hash as [`Self::new`] if the index has no errors. Reads the changes since the last
-    /// compaction in the order in which they are stored, which costs much less than single reads.
-    pub fn before_compaction(store: Store<R>, revision: Revision) -> Result<Self, Stop> {
-        let compacted = store.compact_revision;
-        let walk = Self::new(store, revision)?;
-        Ok(Self { next_change: Some(first_of(compacted.next())), keys_through: compacted, ..walk })
-    }
-
-    /// Keys that are still in memory.
-    #[cfg(test)]
-    pub fn keys_left(&self) -> u64 {
-        self.store.index.sum().entries
-    }
-
-    pub const fn sum(&self) -> u128 {
-        self.sum
+    /// Uses the result of the previous compaction's walk, if `keys` is that. Then this walk visits only the
+    /// leaves that were written since. Call it before the first slice.
+    pub fn continue_from(&mut self, keys: KeySum) {
+        if keys.revision == self.compacted {
+            (self.is_continued, self.kept) = (true, keys.sum);
+        }
     }
 
     pub const fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// Adds keys until about `versions` versions are visited; a large version counts several times. Returns
-    /// the hash once the last key has been added.
-    pub fn advance(&mut self, versions: usize) -> Result<Option<KvHash>, ReadFailed> {
-        if let Some(from) = self.next_change {
-            self.add_changes(from, versions)?;
-            return Ok(None);
-        }
-        let compacted = self.store.compact_revision;
-        let mut chunk: Vec<Found<'_>> = Vec::with_capacity(CHUNK_VERSIONS);
-        let (mut visited, mut summed, mut stopped_before) = (0, 0, None);
-        for record in self.store.index.range::<[u8]>(self.next.as_deref(), None) {
-            if visited >= versions {
-                stopped_before = Some(record.key());
-                break;
-            }
-            let at_compaction = record.live_at(compacted).map(|version| version.id);
-            for version in record.versions() {
-                visited += 1 + version.length as usize / VERSION_BYTES;
-                let counts = match version.id.main <= compacted {
-                    true => at_compaction == Some(version.id),
-                    false => version.id.main <= self.keys_through,
-                };
-                if counts {
-                    chunk.push((record, version));
+    /// Visits about `limit` keys and changes. Returns the result once the last key has been added.
+    pub fn advance(&mut self, mut limit: usize) -> Option<(KvHash, KeySum)> {
+        let (unchanged, mut key) = (self.is_continued.then_some(self.compacted), Vec::new());
+        while let Some((leaf, first, mut next)) = self
+            .unfinished
+            .take()
+            .or_else(|| Some((self.leaves.next_marked(|marks| Some(marks.written) > unchanged)?, 0, None)))
+        {
+            for at in first..leaf.len() {
+                let record = leaf.entry(at);
+                if limit > 0 {
+                    limit -= 1;
+                    if Some(record.newest().id.main) <= unchanged {
+                        continue;
+                    }
+                    next = self.add(record.key_in(&mut key), record, next, &mut limit);
+                    if next.is_none() {
+                        continue;
+                    }
                 }
-            }
-            if visited - summed >= CHUNK_VERSIONS {
-                summed = visited;
-                self.sum = self.sum.wrapping_add(sum_of(&self.store, &chunk)?);
-                chunk.clear();
+                self.unfinished = Some((Arc::clone(&leaf), at, next));
+                return None;
             }
         }
-        self.sum = self.sum.wrapping_add(sum_of(&self.store, &chunk)?);
-        // Frees the visited part of this copy of the index now. Compaction has meanwhile replaced most of
-        // these records in the current index, so only this copy holds them, and freeing them all at the end
-        // would take long.
-        if let Some(next) = &stopped_before {
-            self.store.index.trim_below::<[u8]>(next);
-        }
-        self.next = stopped_before;
-        Ok(self.next.is_none().then(|| KvHash {
-            hash: folded(self.sum),
-            hash_revision: self.revision,
-            compact_revision: compacted,
-        }))
+        let hash = folded(self.kept.wrapping_add(self.changes));
+        let keys = KeySum { revision: self.revision, sum: self.kept.wrapping_add(self.difference) };
+        Some((KvHash { hash, hash_revision: self.revision, compact_revision: self.compacted }, keys))
     }
 
-    fn add_changes(&mut self, from: RevisionId, versions: usize) -> Result<(), ReadFailed> {
-        let Self { store, revision, next_change, sum, .. } = self;
-        let mut visited = 0;
-        *next_change = None;
-        store.changes(from, |id, row| {
-            if id.main > *revision {
-                return ControlFlow::Break(());
+    /// Adds a key, or its changes from `next` on. Returns the next change if the limit was reached.
+    fn add(
+        &mut self,
+        key: &[u8],
+        record: KeyRecord<'_>,
+        next: Option<RevisionId>,
+        limit: &mut usize,
+    ) -> Option<RevisionId> {
+        if next.is_none() {
+            let part = |version: Option<Version>| version.map_or(0, |version| part_of(key, &version));
+            let (before, after) = (record.live_at(self.compacted), record.live_at(self.revision));
+            if before != after {
+                self.difference = self.difference.wrapping_add(part(after)).wrapping_sub(part(before));
             }
-            if visited >= versions {
-                *next_change = Some(id);
-                return ControlFlow::Break(());
+            if before.is_some() && !self.is_continued {
+                self.kept = self.kept.wrapping_add(part(before));
+                self.versions += 1;
             }
-            visited += 1 + row.kv_len() / VERSION_BYTES;
-            *sum = sum.wrapping_add(part_of(&row.into_kv()));
-            ControlFlow::Continue(())
-        })
-    }
-}
-
-/// Computes the whole hash at once. Reads every value, so it must not run on a thread that serves requests.
-pub(crate) fn hash_kv<R: StateReader>(store: &Store<R>, revision: Revision) -> Result<KvHash, Stop> {
-    let mut walk = HashWalk::new(store.clone(), revision)?;
-    loop {
-        if let Some(hash) = walk.advance(usize::MAX)? {
-            return Ok(hash);
         }
+        let from = next.unwrap_or(first_of(self.compacted.next()));
+        let mut changes = record.versions_from(from).take_while(|version| version.id.main <= self.revision);
+        for (number, version) in changes.by_ref().take(*limit + 1).enumerate() {
+            self.changes = self.changes.wrapping_add(part_of(key, &version));
+            self.versions += 1;
+            *limit -= usize::from(number > 0);
+        }
+        changes.next().map(|version| version.id)
     }
 }
 
@@ -148,24 +137,15 @@ pub(crate) fn folded(sum: u128) -> u32 {
     u32::from_le_bytes([a, b, c, d])
 }
 
-fn sum_of<R: StateReader>(store: &Store<R>, found: &[Found<'_>]) -> Result<u128, ReadFailed> {
-    let mut sum = 0_u128;
-    for kv in store.rows(found, true)? {
-        sum = sum.wrapping_add(part_of(&kv));
-    }
-    Ok(sum)
-}
-
 /// The summand of one version or tombstone.
-pub(crate) fn part_of(kv: &EncodedKeyValue) -> u128 {
-    let fields = kv.fields();
+pub(crate) fn part_of(key: &[u8], version: &Version) -> u128 {
     let mut hash = RunningHash::default();
-    hash.bytes(fields.key);
-    for number in [fields.create.0, fields.modified.0, fields.version, fields.lease.0] {
+    hash.bytes(key);
+    for number in [version.create.0, version.id.main.0, version.number, version.lease.0] {
         hash.word(number.cast_unsigned());
     }
     if !planted(Mutant::DigestWithoutValues) {
-        hash.bytes(fields.value);
+        hash.word(u64::from(version.length) << 32 | u64::from(version.checksum));
     }
     hash.value()
 }
@@ -173,42 +153,55 @@ pub(crate) fn part_of(kv: &EncodedKeyValue) -> u128 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::compression::Value;
+    use crate::mvcc::scrub::hash_kv;
     use crate::storage::MemoryStore;
     use crate::types::LeaseId;
     use alloc::format;
 
-    #[test]
-    fn a_walk_releases_the_keys_that_it_has_visited() {
-        let mut store = Store::new(MemoryStore::default());
-        for main in 2..102 {
-            let id = RevisionId { main: Revision(main), sub: 0 };
-            store.put(id, format!("{main:03}").as_bytes(), b"value", LeaseId(0));
+    fn change(store: &mut Store<MemoryStore>, key: i64) {
+        let (id, key) = (first_of(store.revision.next()), format!("{key:04}"));
+        if id.main.0 % 7 == 0 && store.index.get(key.as_bytes()).is_some_and(|record| record.live().is_some())
+        {
+            store.delete(id, key.as_bytes());
+        } else {
+            store.put(id, key.as_bytes(), Value::Plain(&id.main.0.to_le_bytes()), LeaseId(0));
         }
-        let whole = hash_kv(&store, Revision(0)).unwrap();
-        let mut walk = HashWalk::new(store, Revision(0)).unwrap();
-        for keys_left in [75, 50, 25] {
-            assert_eq!(walk.advance(25), Ok(None));
-            assert_eq!(walk.keys_left(), keys_left);
-        }
-        assert_eq!(walk.advance(25), Ok(Some(whole)));
+    }
+
+    /// Returns the result, and the number of slices.
+    fn finish(mut walk: HashWalk, limit: usize) -> ((KvHash, KeySum), usize) {
+        (1..).find_map(|slices| Some((walk.advance(limit)?, slices))).unwrap()
     }
 
     #[test]
-    fn hashes_before_a_compaction_equal_those_by_key() {
+    fn hashes_from_the_index_equal_those_from_the_rows() {
         let mut store = Store::new(MemoryStore::default());
-        for main in 2..102 {
-            let id = RevisionId { main: Revision(main), sub: 0 };
-            let key = format!("{:02}", main % 30);
-            match main % 7 {
-                0 if main > 30 => drop(store.delete(id, key.as_bytes())),
-                _ => drop(store.put(id, key.as_bytes(), &[main as u8; 3], LeaseId(0))),
+        (0..900).for_each(|number| change(&mut store, if number % 2 == 0 { 0 } else { number % 300 }));
+        let mut keys = None;
+        for revision in [1, 50, 51, 400, 700, 901].map(Revision) {
+            for limit in [1, 7, 10_000] {
+                let mut continued = HashWalk::new(&store, revision);
+                keys.into_iter().for_each(|keys| continued.continue_from(keys));
+                for walk in [continued, HashWalk::new(&store, revision)] {
+                    assert_eq!(Ok(finish(walk, limit).0.0), hash_kv(&store, revision), "revision {revision}");
+                }
             }
+            keys = Some(finish(HashWalk::new(&store, revision), 7).0.1);
+            store.compact_revision = revision;
+            store.compact(revision, usize::MAX, u64::MAX);
         }
-        for (compacted, revision) in [(-1, 101), (-1, 50), (40, 90), (101, 101)] {
-            store.compact_revision = Revision(compacted);
-            let mut walk = HashWalk::before_compaction(store.clone(), Revision(revision)).unwrap();
-            let hash = core::iter::from_fn(|| Some(walk.advance(7).unwrap())).flatten().next();
-            assert_eq!(hash, hash_kv(&store, Revision(revision)).ok(), "revision {revision}");
-        }
+    }
+
+    #[test]
+    fn a_continued_walk_skips_unchanged_keys() {
+        let mut store = Store::new(MemoryStore::default());
+        (0..5_000).for_each(|key| change(&mut store, key));
+        let ((_, keys), slices) = finish(HashWalk::new(&store, store.revision), 100);
+        store.compact_revision = store.revision;
+        change(&mut store, 77);
+        let mut walk = HashWalk::new(&store, store.revision);
+        walk.continue_from(keys);
+        assert_eq!((slices, finish(walk, 100).1), (50, 1));
     }
 }

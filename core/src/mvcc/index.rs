@@ -3,11 +3,15 @@
 mod bound;
 mod history;
 mod leaf;
+mod marks;
+mod size;
 #[cfg(test)]
 mod tests;
 mod version;
 
-pub(crate) use leaf::{KeyRecord, PackedLeaf, shared_front};
+pub(crate) use leaf::{KeyRecord, LeafReader, LeafWriter, PackedLeaf};
+pub(crate) use marks::Marks;
+pub(crate) use size::Size;
 pub(crate) use version::Version;
 
 use super::tree::{BTree, Leaf as _};
@@ -72,6 +76,20 @@ impl Index {
         });
     }
 
+    /// The number of keys with `start <= key < end` that existed at `revision`. Visits only the leaves in which
+    /// a key was created or deleted since.
+    pub fn count_at(&self, start: &[u8], end: Option<&[u8]>, revision: Revision) -> u64 {
+        self.count(Some(start), end, &|marks| marks.recounted > revision, &|record| {
+            record.live().is_some_and(|live| live.create <= revision) || record.live_at(revision).is_some()
+        })
+    }
+
+    /// Removes at most `limit` versions that a compaction at `revision` has made unreadable, from one leaf.
+    /// Returns their size, or `None` if no such version is left.
+    pub fn compact_leaf(&mut self, revision: Revision, limit: u64) -> Option<Size> {
+        self.edit_marked(|marks| marks.compactable <= revision, |leaf| leaf.compact(revision, limit))
+    }
+
     /// Removes versions of a key, and the key itself if none is left.
     pub fn remove_versions(&mut self, key: &[u8], ids: Range<RevisionId>) {
         self.edit(key, |leaf, found| {
@@ -87,11 +105,6 @@ impl KeyRecord<'_> {
     #[inline]
     pub fn live_at(self, revision: Revision) -> Option<Version> {
         self.at(revision)?.live()
-    }
-
-    /// Whether there is a version below `id`.
-    pub fn has_before(self, id: RevisionId) -> bool {
-        self.versions().next().is_some_and(|oldest| oldest.id < id)
     }
 
     /// Panics unless each version follows from the one before. Versions below the compact revision may be

@@ -75,7 +75,7 @@ pub(crate) fn range<R: StateReader>(store: &Store<R>, request: &Range) -> Result
     // Values are fetched before sorting only if they decide the order.
     let mut values = Vec::new();
     if let Some((SortTarget::Value, order)) = plan.sort {
-        values = store.rows(&found, true)?;
+        values = store.rows(&found)?;
         sort_by(&mut values, order, |kv| kv.value());
     }
     reply.more = found.len() > plan.limit || (found.len() == plan.limit && planted(Mutant::MoreAtExactLimit));
@@ -90,7 +90,7 @@ pub(crate) fn range<R: StateReader>(store: &Store<R>, request: &Range) -> Result
         }
         (SortTarget::Value, false) => values,
         (_, true) => keys_only(&found),
-        (_, false) => store.rows(&found, plan.sort.is_none() && plan.direction == Direction::Forward)?,
+        (_, false) => store.rows(&found)?,
     };
     Ok(reply)
 }
@@ -218,6 +218,7 @@ pub(super) fn reply_bytes(request: &Range, record: KeyRecord<'_>, version: &Vers
 mod tests {
     use super::*;
     use crate::command::KeyRange;
+    use crate::compression::Value;
     use crate::storage::MemoryStore;
     use crate::types::{LeaseId, RevisionId};
     use alloc::format;
@@ -227,7 +228,7 @@ mod tests {
         let mut store = Store::new(MemoryStore::default());
         for change in 0..2_000_u32 {
             let id = RevisionId { main: Revision(2 + i64::from(change / 7)), sub: change % 7 };
-            store.put(id, format!("k{}", change * 389 % 900).as_bytes(), b"value", LeaseId(0));
+            store.put(id, format!("k{}", change * 389 % 900).as_bytes(), Value::Plain(b"value"), LeaseId(0));
         }
         for sort_target in [SortTarget::Version, SortTarget::Create, SortTarget::Mod] {
             for sort_order in [SortOrder::Ascend, SortOrder::Descend] {

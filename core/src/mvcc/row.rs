@@ -1,8 +1,10 @@
 //! Stored key-values. They are kept as protobuf bytes of etcd's `mvccpb.KeyValue`, exactly as replies contain
-//! them.
+//! them, unless their value is compressed.
 
 use crate::codec::varint_bytes;
-use crate::protobuf::{bytes_tag, number_tag, put_bytes, put_number, take_varint};
+use crate::compression::{Compressed, Value};
+use crate::mutant::{Mutant, planted};
+use crate::protobuf::{bytes_tag, number_tag, put_bytes, put_number, put_varint, take_varint};
 use crate::types::{LeaseId, Revision};
 use alloc::vec::Vec;
 use bytes::{Buf, Bytes};
@@ -23,17 +25,15 @@ pub struct KeyValue {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct EncodedKeyValue(pub Bytes);
 
-/// A row of [`crate::storage::Table::Revisions`] or [`crate::storage::Table::CurrentVersions`]: one byte for
-/// the kind, then the key-value. A delete has only key and mod revision.
+/// A row of [`crate::storage::Table::Revisions`]: one byte for the kind, then the key-value. A delete has
+/// only key and mod revision.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Row(Bytes);
 
 const KIND_PUT: u8 = 0;
 const KIND_DELETE: u8 = 1;
-/// A put in the table of current versions that was not the first change of its revision. The change's
-/// position within the revision precedes the key-value.
-const KIND_PUT_WITH_POSITION: u8 = 2;
-const POSITION_BYTES: usize = size_of::<u32>();
+/// A put whose field `value` has the compressed value.
+const KIND_COMPRESSED_PUT: u8 = 2;
 
 const KEY: u8 = bytes_tag(1);
 const CREATE_REVISION: u8 = number_tag(2);
@@ -74,11 +74,16 @@ impl KeyValueRef<'_> {
             + number(self.lease.0)
     }
 
-    fn encode_into(&self, out: &mut Vec<u8>) {
+    /// Encodes the fields before the value.
+    fn encode_front(&self, out: &mut Vec<u8>) {
         put_bytes(KEY, self.key, out);
         put_number(CREATE_REVISION, self.create.0, out);
         put_number(MOD_REVISION, self.modified.0, out);
         put_number(VERSION, self.version, out);
+    }
+
+    fn encode_into(&self, out: &mut Vec<u8>) {
+        self.encode_front(out);
         put_bytes(VALUE, self.value, out);
         put_number(LEASE, self.lease.0, out);
     }
@@ -91,8 +96,10 @@ impl KeyValueRef<'_> {
 }
 
 impl Row {
-    pub fn put(fields: &KeyValueRef<'_>) -> Self {
-        Self::of(KIND_PUT, fields)
+    /// `value` replaces the value in `fields`.
+    pub fn put(fields: &KeyValueRef<'_>, value: Value<'_>) -> Self {
+        let kind = if matches!(value, Value::Compressed(_)) { KIND_COMPRESSED_PUT } else { KIND_PUT };
+        Self::of(kind, &KeyValueRef { value: value.stored(), ..*fields })
     }
 
     pub fn delete(key: &[u8], modified: Revision) -> Self {
@@ -106,41 +113,16 @@ impl Row {
         Self(out.into())
     }
 
-    /// A put of an encoded key-value.
-    pub fn put_encoded(kv: &[u8]) -> Self {
-        Self([&[KIND_PUT], kv].concat().into())
-    }
-
     /// Returns `None` if the bytes are not a valid row.
     pub fn parse(stored: Bytes) -> Option<Self> {
-        let start = start_of_kv(*stored.first()?)?;
-        decode_fields(stored.get(start..)?).is_some().then_some(Self(stored))
-    }
-
-    /// Encodes a put for the table of current versions. The keys of that table lack the position of the
-    /// change within its revision, so the position is stored in the row.
-    pub fn with_position(&self, sub: u32) -> Bytes {
-        assert!(!self.is_delete(), "a deletion is no current version");
-        let kv = &self.0[self.start()..];
-        match sub {
-            0 => [&[KIND_PUT], kv].concat().into(),
-            sub => [&[KIND_PUT_WITH_POSITION], &sub.to_le_bytes()[..], kv].concat().into(),
-        }
-    }
-
-    /// The position within the revision, or 0 if the row does not have it.
-    pub fn sub(&self) -> u32 {
-        let position = (self.0[0] == KIND_PUT_WITH_POSITION).then(|| self.0[1..=POSITION_BYTES].try_into());
-        position.and_then(Result::ok).map_or(0, u32::from_le_bytes)
-    }
-
-    fn start(&self) -> usize {
-        start_of_kv(self.0[0]).expect("the row was checked")
-    }
-
-    /// Length of the key-value in bytes.
-    pub fn kv_len(&self) -> usize {
-        self.0.len() - self.start()
+        let (kind, kv) = stored.split_first()?;
+        let fields = decode_fields(kv)?;
+        let is_valid = match *kind {
+            KIND_PUT | KIND_DELETE => true,
+            KIND_COMPRESSED_PUT => Compressed::parse(fields.value).is_some(),
+            _ => false,
+        };
+        is_valid.then_some(Self(stored))
     }
 
     pub fn is_delete(&self) -> bool {
@@ -159,30 +141,41 @@ impl Row {
         self.0.len()
     }
 
-    pub fn into_kv(self) -> EncodedKeyValue {
-        let start = self.start();
-        let mut bytes = self.0;
-        bytes.advance(start);
-        EncodedKeyValue(bytes)
+    /// The key-value with its plain value. `None` if the value cannot be decompressed.
+    pub fn into_kv(self) -> Option<EncodedKeyValue> {
+        let (fields, value @ Value::Compressed(_)) = self.parts() else {
+            let mut bytes = self.0;
+            bytes.advance(1);
+            return Some(EncodedKeyValue(bytes));
+        };
+        let mut out = Vec::with_capacity(fields.encoded_len() + bytes_field_len(value.len()));
+        fields.encode_front(&mut out);
+        out.push(VALUE);
+        put_varint(value.len() as u64, &mut out);
+        value.append_to(&mut out)?;
+        if !planted(Mutant::DecompressWithoutLease) {
+            put_number(LEASE, fields.lease.0, &mut out);
+        }
+        Some(EncodedKeyValue(out.into()))
     }
 
-    pub fn fields(&self) -> KeyValueRef<'_> {
-        decode_fields(&self.0[self.start()..]).unwrap_or_default()
+    /// The fields with an empty value, and the value as it is stored.
+    pub fn parts(&self) -> (KeyValueRef<'_>, Value<'_>) {
+        let fields = decode_fields(&self.0[1..]).unwrap_or_default();
+        let compressed = Some(fields.value).filter(|_| self.0[0] == KIND_COMPRESSED_PUT);
+        let value =
+            compressed.and_then(Compressed::parse).map_or(Value::Plain(fields.value), Value::Compressed);
+        (KeyValueRef { value: &[], ..fields }, value)
+    }
+
+    pub fn key(&self) -> &[u8] {
+        self.parts().0.key
     }
 }
 
 /// Bytes that a key or a value of this length takes in an encoded key-value.
 pub(crate) const fn bytes_field_len(length: usize) -> usize {
     if length == 0 { 0 } else { 1 + varint_bytes(length as u64) + length }
-}
-
-/// Offset of the key-value in a row of this kind.
-const fn start_of_kv(kind: u8) -> Option<usize> {
-    match kind {
-        KIND_PUT | KIND_DELETE => Some(1),
-        KIND_PUT_WITH_POSITION => Some(1 + POSITION_BYTES),
-        _ => None,
-    }
 }
 
 impl KeyValue {

@@ -1,12 +1,12 @@
 //! The key-values at one instant: the index, the cached rows, and a reader of the state store for all other
 //! rows.
 
-use super::builder::IndexBuilder;
-use super::index::{Index, KeyRecord, Version};
+use super::index::{Index, KeyRecord, Size, Version};
 use super::row::{KeyValueRef, Row};
 use super::tree::{Measure, Sum, Tree};
 use super::{EncodedKeyValue, Event, EventKind, OpCounts};
 use crate::command::{ApplyError, KeyRange};
+use crate::compression::Value;
 use crate::lease::table::LeaseTable;
 use crate::mutant::{Mutant, planted};
 use crate::storage::{Direction, ReadFailed, StateReader, Table, parse_revision_key, revision_key};
@@ -15,8 +15,7 @@ use alloc::{format, vec::Vec};
 use bytes::Bytes;
 use core::ops::ControlFlow;
 
-/// For at least this many rows of neighbouring keys, one scan of the current-version table is cheaper than
-/// single reads.
+/// For at least this many rows of neighbouring revisions, one scan is cheaper than single reads.
 const SCAN_FROM_ROWS: usize = 8;
 
 /// A scan of the revision table continues to the next wanted row if its revision is at most this far away.
@@ -28,22 +27,21 @@ impl Measure<RevisionId> for Row {
     }
 }
 
-/// Compaction progress in a fresh store: revision 1 has no changes.
-pub(crate) const UNCOMPACTED: RevisionId = RevisionId { main: Revision(1), sub: u32::MAX };
-
 /// Clones are independent: the machine changes its own, and readers keep theirs.
 #[derive(Clone, Debug)]
 pub(crate) struct Store<R: StateReader> {
     pub index: Index,
+    /// The size of all versions in the index.
+    pub size: Size,
     /// Includes the keys attached to each lease.
     pub leases: LeaseTable,
     /// Every row from `cached_from` on, persisted or not. Serves values and watch events from memory.
     pub(super) cached: Tree<RevisionId, Row>,
     cached_from: RevisionId,
     pub reader: R,
-    /// Compaction progress of `reader`: versions up to here are in the current-version table, later ones in
-    /// the revision table.
-    pub compacted_to: RevisionId,
+    /// Index and revision table have every change from this revision on. It follows the compact revision once
+    /// this member begins to remove versions.
+    pub complete_from: Revision,
     /// The newest revision.
     pub revision: Revision,
     /// The compact revision, -1 before the first compaction.
@@ -57,15 +55,29 @@ pub(crate) struct Store<R: StateReader> {
 /// A key with the version that a read found.
 pub(crate) type Found<'a> = (KeyRecord<'a>, Version);
 
+/// A change that was just made: its version in the index, and its row for the state store.
+pub(crate) type Written = (Version, Row);
+
+/// A row of the revision table that [`Store::scan`] has read.
+#[derive(Debug)]
+pub(crate) struct Scanned {
+    pub id: RevisionId,
+    /// The bytes that were read or decompressed for it.
+    pub bytes: usize,
+    /// `None` for garbage.
+    pub event: Option<Event>,
+}
+
 impl<R: StateReader> Store<R> {
     pub fn new(reader: R) -> Self {
         Self {
             index: Index::default(),
+            size: Size::default(),
             leases: LeaseTable::default(),
             cached: Tree::default(),
             cached_from: RevisionId::default(),
             reader,
-            compacted_to: UNCOMPACTED,
+            complete_from: Revision(0),
             revision: Revision(1),
             compact_revision: Revision(-1),
             imported_through: Revision(0),
@@ -73,11 +85,8 @@ impl<R: StateReader> Store<R> {
         }
     }
 
-    /// Fills the index from the rows of the state store. Values stay on disk.
-    pub fn load(&mut self) -> Result<(), ReadFailed> {
-        let mut builder = IndexBuilder::default();
-        self.visit_rows(|row, fields, sub| builder.push(fields.key, version_of(row, fields, sub)))?;
-        self.index = builder.build();
+    /// Completes a store whose index and revisions were read from the state store.
+    pub fn resume(&mut self) -> Result<(), ReadFailed> {
         self.cached_from = first_of(self.revision.next());
         if planted(Mutant::RevisionOfNewestLiveKey) {
             let live = self.index.records().filter_map(|record| Some(record.live()?.id.main));
@@ -91,76 +100,25 @@ impl<R: StateReader> Store<R> {
             .map_err(|key| ReadFailed::Damaged(format!("the lease of key {key:?} is missing")))
     }
 
-    /// Visits the rows of the current-version table, then those of the revision table, each with its fields
-    /// and its position in its revision.
-    ///
-    /// The two tables must join without a gap: the first has only rows up to `compacted_to`, and the second
-    /// must have every change from there to `revision`. Otherwise the store has lost rows and must not be
-    /// used.
-    pub fn visit_rows(&self, mut visit: impl FnMut(&Row, &KeyValueRef<'_>, u32)) -> Result<(), ReadFailed> {
-        let mut failed = None;
-        let compacted_to = self.compacted_to;
-        self.reader.scan(Table::CurrentVersions, &[], &[], Direction::Forward, &mut |key, stored| {
-            let row = Row::parse(stored).filter(|row| !row.is_delete());
-            let decoded = row.as_ref().map(|row| (row, row.fields()));
-            let Some((row, fields)) = decoded.filter(|(_, fields)| fields.key == key) else {
-                failed = Some(ReadFailed::Damaged(format!(
-                    "malformed row {key:?} in the table of current versions"
-                )));
-                return ControlFlow::Break(());
-            };
-            if fields.modified > compacted_to.main {
-                failed = Some(ReadFailed::Damaged(format!(
-                    "the table of current versions has a row of revision {}, but the last compaction was \
-                     at revision {compacted_to}",
-                    fields.modified
-                )));
-                return ControlFlow::Break(());
+    /// Removes versions that a compaction at `revision` has made unreadable, from at most `leaves` leaves of
+    /// the index. Returns their number, which is at most `versions`.
+    pub fn compact(&mut self, revision: Revision, leaves: usize, versions: u64) -> u64 {
+        assert!(revision <= self.compact_revision, "revision {revision} is not compacted");
+        self.complete_from = self.complete_from.max(revision);
+        let mut removed = Size::default();
+        for _ in 0..leaves {
+            let left = versions - removed.versions;
+            match (left > 0).then(|| self.index.compact_leaf(revision, left)).flatten() {
+                Some(size) => removed += size,
+                None => break,
             }
-            visit(row, &fields, row.sub());
-            ControlFlow::Continue(())
-        })?;
-        if let Some(failed) = failed {
-            return Err(failed);
         }
-        let from = revision_key(after(self.compacted_to));
-        let (revision, imported) = (self.revision, self.imported_through);
-        let mut last = compacted_to;
-        self.reader.scan(Table::Revisions, &from, &[], Direction::Forward, &mut |key, stored| {
-            let parsed =
-                parse_revision_key(key).zip(Row::parse(stored)).filter(|(id, _)| id.main <= revision);
-            let decoded = parsed.as_ref().map(|(id, row)| (*id, row, row.fields()));
-            let Some((id, row, fields)) = decoded.filter(|(id, _, fields)| fields.modified == id.main) else {
-                failed =
-                    Some(ReadFailed::Damaged(format!("malformed row {key:?} in the table of revisions")));
-                return ControlFlow::Break(());
-            };
-            let follows = id == after(last) || id == first_of(last.main.next());
-            let may_miss = id.main <= imported || (last.main <= imported && id == first_of(imported.next()));
-            if !follows && !may_miss {
-                failed = Some(ReadFailed::Damaged(format!(
-                    "changes between revisions {last} and {id} are missing"
-                )));
-                return ControlFlow::Break(());
-            }
-            last = id;
-            visit(row, &fields, id.sub);
-            ControlFlow::Continue(())
-        })?;
-        if let Some(failed) = failed {
-            return Err(failed);
-        }
-        if last.main.max(imported) < revision {
-            return Err(ReadFailed::Damaged(format!(
-                "changes after revision {last} are missing; the current revision is {revision}"
-            )));
-        }
-        Ok(())
+        self.size -= removed;
+        removed.versions
     }
 
-    /// Adds a version of `key`, attaches the key to `lease`, and detaches it from any previous lease. Returns
-    /// the row for the state store.
-    pub fn put(&mut self, id: RevisionId, key: &[u8], value: &[u8], lease: LeaseId) -> Row {
+    /// Adds a version of `key`, attaches the key to `lease`, and detaches it from any previous lease.
+    pub fn put(&mut self, id: RevisionId, key: &[u8], value: Value<'_>, lease: LeaseId) -> Written {
         let deleted = if planted(Mutant::KeepVersionAfterDelete) {
             let record = self.index.get(key);
             record.and_then(|record| record.live_at(Revision(record.newest().id.main.0 - 1)))
@@ -170,25 +128,19 @@ impl<R: StateReader> Store<R> {
         self.add(id, key, |previous| {
             let (create, version) =
                 previous.or(deleted).map_or((id.main, 1), |before| (before.create, before.number + 1));
-            let fields = KeyValueRef { key, create, modified: id.main, version, value, lease };
-            let row = Row::put(&fields);
-            (version_of(&row, &fields, id.sub), row)
+            let fields = KeyValueRef { key, create, modified: id.main, version, value: &[], lease };
+            (Version::of(&fields, value, id.sub), Row::put(&fields, value))
         })
     }
 
-    /// Adds a tombstone to an existing key. Returns the row for the state store.
-    pub fn delete(&mut self, id: RevisionId, key: &[u8]) -> Row {
+    /// Adds a tombstone to an existing key.
+    pub fn delete(&mut self, id: RevisionId, key: &[u8]) -> Written {
         self.add(id, key, |_| tombstone(id, key))
     }
 
     /// Adds a tombstone to each existing key of an interval, in ascending order and with ids from `first` on.
-    /// Appends the rows for the state store to `rows`, and returns their number.
-    pub fn delete_all(
-        &mut self,
-        first: RevisionId,
-        bounds: &KeyBounds<'_>,
-        rows: &mut Vec<(RevisionId, Row)>,
-    ) -> u32 {
+    /// Appends the changes to `rows`, and returns their number.
+    pub fn delete_all(&mut self, first: RevisionId, bounds: &KeyBounds<'_>, rows: &mut Vec<Written>) -> u32 {
         let count = self.index.measure(Some(bounds.start()), bounds.end()).count;
         let count = u32::try_from(count).ok().filter(|count| first.sub.checked_add(*count).is_some());
         let count = count.expect("a revision has less than 4 billion changes");
@@ -203,28 +155,25 @@ impl<R: StateReader> Store<R> {
                 self.leases.detach(before.lease, key.into());
             }
             let (version, row) = tombstone(id, key);
-            rows.push((id, row));
+            self.size += Size::of(&version);
+            rows.push((version, row));
             id.sub += 1;
             version
         });
-        self.cached.append(rows[start..].iter().cloned());
+        self.cached.append(rows[start..].iter().map(|(version, row)| (version.id, row.clone())));
         count
     }
 
     /// Adds the version and the row that `next` computes from the key's live version, and moves the key to
     /// the lease of the new version.
-    fn add(
-        &mut self,
-        id: RevisionId,
-        key: &[u8],
-        next: impl FnOnce(Option<Version>) -> (Version, Row),
-    ) -> Row {
+    fn add(&mut self, id: RevisionId, key: &[u8], next: impl FnOnce(Option<Version>) -> Written) -> Written {
         self.advance_to(id);
-        let (row, from, to) = self.index.push(key, |previous| {
+        let (written, from, to) = self.index.push(key, |previous| {
             let (version, row) = next(previous);
-            (version, (row, previous.map_or(LeaseId(0), |previous| previous.lease), version.lease))
+            (version, ((version, row), previous.map_or(LeaseId(0), |previous| previous.lease), version.lease))
         });
-        self.cached.append([(id, row.clone())]);
+        self.size += Size::of(&written.0);
+        self.cached.append([(id, written.1.clone())]);
         if from != to {
             let key = self.index.share_key(key);
             if from != LeaseId(0) {
@@ -234,7 +183,7 @@ impl<R: StateReader> Store<R> {
                 self.leases.attach(to, key);
             }
         }
-        row
+        written
     }
 
     fn advance_to(&mut self, id: RevisionId) {
@@ -303,7 +252,7 @@ impl<R: StateReader> Store<R> {
         if revision >= self.revision {
             return self.measure(bounds).count;
         }
-        self.find(bounds, revision, Direction::Forward).count() as u64
+        self.index.count_at(bounds.start(), bounds.end(), revision)
     }
 
     /// Count and encoded bytes of the keys of an interval at the newest revision.
@@ -314,42 +263,24 @@ impl<R: StateReader> Store<R> {
         }
     }
 
-    /// The row of a version, from memory or from the state store.
-    pub fn row(&self, record: KeyRecord<'_>, version: &Version) -> Result<Row, ReadFailed> {
-        if let Some(row) = self.cached_row(version.id) {
-            return Ok(row.clone());
+    /// The key-value of a version, from memory or from the state store.
+    pub fn row(&self, record: KeyRecord<'_>, version: &Version) -> Result<EncodedKeyValue, ReadFailed> {
+        let id = version.id;
+        if let Some(row) = (id >= self.cached_from).then(|| self.cached.get(&id)).flatten() {
+            return row.clone().into_kv().ok_or_else(|| damaged(id));
         }
-        let stored = if version.id > self.compacted_to {
-            self.reader.get(Table::Revisions, &revision_key(version.id))?
-        } else {
-            self.reader.get(Table::CurrentVersions, record.key_in(&mut Vec::new()))?
-        };
-        stored
-            .and_then(Row::parse)
-            .filter(|row| row.fields().modified == version.id.main)
-            .ok_or_else(|| ReadFailed::Damaged(format!("the row of revision {} is missing", version.id)))
+        let stored = self.reader.get(Table::Revisions, &revision_key(id))?;
+        let stored =
+            stored.ok_or_else(|| ReadFailed::Damaged(format!("the row of revision {id} is missing")))?;
+        checked(Row::parse(stored).ok_or_else(|| damaged(id))?, record, version)
     }
 
-    fn cached_row(&self, id: RevisionId) -> Option<&Row> {
-        if id < self.cached_from { None } else { self.cached.get(&id) }
-    }
-
-    /// The key-values of found versions. `neighbours` means that they are in ascending key order, and that
-    /// reading the few keys between them costs less than single reads.
-    pub fn rows(&self, found: &[Found<'_>], neighbours: bool) -> Result<Vec<EncodedKeyValue>, ReadFailed> {
-        let is_persisted =
-            |version: &Version| version.id <= self.compacted_to && self.cached_row(version.id).is_none();
-        if neighbours && found.len() >= SCAN_FROM_ROWS {
-            let far = found.iter().filter(|(_, version)| is_persisted(version)).count();
-            if far >= SCAN_FROM_ROWS && far * 4 >= found.len() {
-                return self.current_rows_by_scan(found);
-            }
-        }
-        let scanned = self.revision_rows_by_scan(found)?;
-        let mut scanned = scanned.into_iter();
+    /// The key-values of found versions.
+    pub fn rows(&self, found: &[Found<'_>]) -> Result<Vec<EncodedKeyValue>, ReadFailed> {
+        let mut scanned = self.revision_rows_by_scan(found)?.into_iter();
         let row = |(record, version): &Found<'_>| match scanned.next().flatten() {
-            Some(row) => Ok(row.into_kv()),
-            None => self.row(*record, version).map(Row::into_kv),
+            Some(row) => checked(row, *record, version),
+            None => self.row(*record, version),
         };
         found.iter().map(row).collect()
     }
@@ -362,12 +293,11 @@ impl<R: StateReader> Store<R> {
         if found.len() < SCAN_FROM_ROWS {
             return Ok(rows);
         }
-        let is_cold = |id: &RevisionId| *id > self.compacted_to && *id < self.cached_from;
         let mut cold: Vec<(RevisionId, usize)> = found
             .iter()
             .enumerate()
             .map(|(at, (_, version))| (version.id, at))
-            .filter(|(id, _)| is_cold(id))
+            .filter(|(id, _)| *id < self.cached_from)
             .collect();
         cold.sort_unstable();
         for run in cold.chunk_by(|(a, _), (b, _)| b.main.0 - a.main.0 <= SCAN_GAP_REVISIONS) {
@@ -381,7 +311,6 @@ impl<R: StateReader> Store<R> {
                 Table::Revisions,
                 &revision_key(*first),
                 &revision_key(after(*last)),
-                Direction::Forward,
                 &mut |key, stored| {
                     let Some(id) = parse_revision_key(key) else { return ControlFlow::Continue(()) };
                     while wanted.next_if(|(next, _)| *next < id).is_some() {}
@@ -395,123 +324,93 @@ impl<R: StateReader> Store<R> {
         Ok(rows)
     }
 
-    fn current_rows_by_scan(&self, found: &[Found<'_>]) -> Result<Vec<EncodedKeyValue>, ReadFailed> {
-        let (Some((first, _)), Some((last, _))) = (found.first(), found.last()) else {
-            return Ok(Vec::new());
-        };
-        let (first, end) = (first.key(), successor(&last.key()));
-        let mut rows = Vec::with_capacity(found.len());
-        let mut next = 0;
-        let mut failed = None;
-        self.reader.scan(Table::CurrentVersions, &first, &end, Direction::Forward, &mut |key, stored| {
-            // Rows missing here are in the revision table. Scanned rows that are not wanted are skipped.
-            while let Some((wanted, version)) = found.get(next) {
-                match wanted.cmp_key(key) {
-                    core::cmp::Ordering::Greater => return ControlFlow::Continue(()),
-                    core::cmp::Ordering::Equal if version.id <= self.compacted_to => {
-                        next += 1;
-                        match Row::parse(stored).filter(|row| row.fields().modified == version.id.main) {
-                            Some(row) => rows.push(row.into_kv()),
-                            None => {
-                                failed = Some(ReadFailed::Damaged(format!(
-                                    "the row of revision {} is missing in the table of current versions",
-                                    version.id
-                                )))
-                            }
-                        }
-                        return if failed.is_none() {
-                            ControlFlow::Continue(())
-                        } else {
-                            ControlFlow::Break(())
-                        };
-                    }
-                    _ => match self.row(*wanted, version) {
-                        Ok(row) => {
-                            next += 1;
-                            rows.push(row.into_kv());
-                        }
-                        Err(error) => {
-                            failed = Some(error);
-                            return ControlFlow::Break(());
-                        }
-                    },
-                }
-            }
-            ControlFlow::Break(())
-        })?;
-        if let Some(failed) = failed {
-            return Err(failed);
-        }
-        for (record, version) in &found[next..] {
-            rows.push(self.row(*record, version)?.into_kv());
-        }
-        Ok(rows)
-    }
-
     /// Changes from `start` on, in order. Stops at the end of a revision once there are `limit` changes or
-    /// `bytes` of key-values.
+    /// `bytes` of key-values. Revisions of which this member has removed a change are left out.
     ///
     /// Each event owns its bytes, because watchers may hold events for long, and a slice of a larger read
     /// would keep all of it in memory.
     pub fn events(&self, start: Revision, limit: usize, bytes: usize) -> Result<Vec<Event>, ReadFailed> {
         let mut events: Vec<Event> = Vec::new();
         let mut sum = 0;
-        self.changes(first_of(start), |id, row| {
+        let first_cached =
+            if self.cached_from.sub == 0 { self.cached_from.main } else { self.cached_from.main.next() };
+        let start = start.max(first_cached.min(self.complete_from));
+        self.scan_complete_from(first_of(start), start, |Scanned { id, event, .. }| {
+            let Some(event) = event else { return ControlFlow::Continue(()) };
             if (events.len() >= limit || sum >= bytes)
                 && events.last().is_some_and(|last| last.id.main != id.main)
             {
                 return ControlFlow::Break(());
             }
-            if planted(Mutant::LoseDeleteAtCompaction) && row.is_delete() && id.main == self.compact_revision
-            {
-                return ControlFlow::Continue(());
+            let is_lost = event.kind == EventKind::Delete && id.main == self.compact_revision;
+            if !(is_lost && planted(Mutant::LoseDeleteAtCompaction)) {
+                sum += event.kv.0.len();
+                events.push(event);
             }
-            let kind = if row.is_delete() { EventKind::Delete } else { EventKind::Put };
-            let kv = row.into_kv();
-            sum += kv.0.len();
-            events.push(Event { id, kind, key: kv.key(), kv });
             ControlFlow::Continue(())
         })?;
         Ok(events)
     }
 
-    /// Visits changes from `start` on in order, until `visit` breaks.
-    pub fn changes(
+    /// Visits the rows from `start` on in order, until `visit` breaks. A row before the compact revision is
+    /// garbage unless a read at the compact revision returns it.
+    pub fn scan(
         &self,
         start: RevisionId,
-        mut visit: impl FnMut(RevisionId, Row) -> ControlFlow<()>,
+        visit: impl FnMut(Scanned) -> ControlFlow<()>,
+    ) -> Result<(), ReadFailed> {
+        self.scan_complete_from(start, self.compact_revision, visit)
+    }
+
+    /// As [`Self::scan`], but no row from the revision `complete` on is garbage.
+    fn scan_complete_from(
+        &self,
+        start: RevisionId,
+        complete: Revision,
+        mut visit: impl FnMut(Scanned) -> ControlFlow<()>,
     ) -> Result<(), ReadFailed> {
         // Negative revisions have no changes, but their encoded keys would sort last.
         let start = start.max(first_of(Revision(0)));
         if start < self.cached_from {
-            let mut full = false;
-            let mut failed = None;
+            let mut flow = Ok(ControlFlow::Continue(()));
             let (from, to) = (revision_key(start), revision_key(self.cached_from));
-            self.reader.scan(Table::Revisions, &from, &to, Direction::Forward, &mut |key, stored| {
-                let Some((id, row)) =
-                    parse_revision_key(key).zip(Row::parse(Bytes::copy_from_slice(&stored)))
-                else {
-                    failed =
-                        Some(ReadFailed::Damaged(format!("malformed row {key:?} in the table of revisions")));
-                    return ControlFlow::Break(());
-                };
-                let flow = visit(id, row);
-                full = flow.is_break();
-                flow
+            self.reader.scan(Table::Revisions, &from, &to, &mut |key, stored| {
+                let row = parse_revision_key(key).zip(Row::parse(Bytes::copy_from_slice(&stored)));
+                let malformed =
+                    || ReadFailed::Damaged(format!("malformed row {key:?} in the table of revisions"));
+                flow = row
+                    .ok_or_else(malformed)
+                    .and_then(|(id, row)| self.scanned(id, row, complete))
+                    .map(&mut visit);
+                *flow.as_ref().unwrap_or(&ControlFlow::Break(()))
             })?;
-            if let Some(failed) = failed {
-                return Err(failed);
-            }
-            if full {
+            if flow?.is_break() {
                 return Ok(());
             }
         }
         for (id, row) in self.cached.range(Some(&start), None) {
-            if visit(*id, row.clone()).is_break() {
+            if visit(self.scanned(*id, row.clone(), complete)?).is_break() {
                 break;
             }
         }
         Ok(())
+    }
+
+    fn scanned(&self, id: RevisionId, row: Row, complete: Revision) -> Result<Scanned, ReadFailed> {
+        if id.main < complete {
+            let current = self.index.get(row.key()).and_then(|record| record.live_at(self.compact_revision));
+            if current.is_none_or(|current| current.id != id) {
+                return Ok(Scanned { id, bytes: row.len(), event: None });
+            }
+        }
+        let kind = if row.is_delete() { EventKind::Delete } else { EventKind::Put };
+        let kv = if id < self.cached_from {
+            let record = self.index.get(row.key()).ok_or_else(|| damaged(id))?;
+            checked(row, record, &record.version(id).ok_or_else(|| damaged(id))?)?
+        } else {
+            row.into_kv().ok_or_else(|| damaged(id))?
+        };
+        Ok(Scanned { id, bytes: kv.0.len(), event: Some(Event { id, kind, key: kv.key(), kv }) })
     }
 
     /// Panics if the index contradicts itself or the cached rows. Visits everything.
@@ -521,7 +420,9 @@ impl<R: StateReader> Store<R> {
         if !planted(Mutant::ForgetLeaseKeys) {
             self.leases.check_invariants(&self.index);
         }
+        let mut size = Size::default();
         for record in self.index.records() {
+            record.versions().for_each(|version| size += Size::of(&version));
             record.check_invariants(self.compact_revision);
             assert!(
                 record.newest().id.main <= self.revision,
@@ -529,12 +430,13 @@ impl<R: StateReader> Store<R> {
                 record.key()
             );
         }
+        assert_eq!(size, self.size, "the size differs from that of the versions");
         for (id, row) in self.cached.range::<RevisionId>(None, None) {
             assert!(
                 *id >= self.cached_from && id.main <= self.revision,
                 "the cached row of revision {id} is out of bounds"
             );
-            let fields = row.fields();
+            let (fields, _) = row.parts();
             assert!(fields.modified == id.main, "the row of revision {id} has revision {}", fields.modified);
             // Compaction may have removed older versions from the index; all others must be there.
             let known = self.index.get(fields.key).is_some_and(|record| record.version(*id).is_some());
@@ -548,15 +450,27 @@ impl<R: StateReader> Store<R> {
     }
 }
 
-fn tombstone(id: RevisionId, key: &[u8]) -> (Version, Row) {
-    let row = Row::delete(key, id.main);
-    (version_of(&row, &KeyValueRef { modified: id.main, ..KeyValueRef::default() }, id.sub), row)
+pub(crate) fn tombstone(id: RevisionId, key: &[u8]) -> Written {
+    let fields = KeyValueRef { key, modified: id.main, ..KeyValueRef::default() };
+    (Version::of(&fields, Value::Plain(&[]), id.sub), Row::delete(key, id.main))
 }
 
-fn version_of(row: &Row, fields: &KeyValueRef<'_>, sub: u32) -> Version {
-    let id = RevisionId { main: fields.modified, sub };
-    let length = u32::try_from(row.kv_len()).expect("a key-value has less than 4 GiB");
-    Version { id, length, create: fields.create, number: fields.version, lease: fields.lease }
+/// Compares a row from the disk with its version in the index, and returns its key-value. So a file of another
+/// store is never served, although its own checksums are right.
+fn checked(row: Row, record: KeyRecord<'_>, version: &Version) -> Result<EncodedKeyValue, ReadFailed> {
+    let mut kv = row.into_kv().ok_or_else(|| damaged(version.id))?;
+    // An import removes a missing lease only in the index, because a row never changes.
+    if version.lease == LeaseId(0) && kv.lease() != LeaseId(0) {
+        kv = KeyValueRef { lease: LeaseId(0), ..kv.fields() }.encode();
+    }
+    let fields = kv.fields();
+    let found =
+        Version { saved: version.saved, ..Version::of(&fields, Value::Plain(fields.value), version.id.sub) };
+    if found == *version && record.cmp_key(fields.key).is_eq() { Ok(kv) } else { Err(damaged(version.id)) }
+}
+
+fn damaged(id: RevisionId) -> ReadFailed {
+    ReadFailed::Damaged(format!("the row of revision {id} is malformed or differs from the index"))
 }
 
 /// The first change of a revision.

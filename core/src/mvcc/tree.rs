@@ -7,9 +7,11 @@
 //! [`BTree`] leaves the layout of entries to its [`Leaf`]. [`Tree`] is the ordinary map with keys and values;
 //! the index of keys has packed leaves.
 
+mod leaves;
 mod map;
 mod range;
 
+pub use leaves::Leaves;
 pub use map::{Measure, Tree};
 pub use range::Range;
 
@@ -56,6 +58,18 @@ impl Sum {
     }
 }
 
+/// A summary of entries, which an inner node has for each child besides its [`Sum`]. The default is the
+/// summary of no entry.
+pub trait Join: Copy + Default + PartialEq + fmt::Debug {
+    /// The summary of the entries of both.
+    #[must_use]
+    fn join(self, other: Self) -> Self;
+}
+
+impl Join for () {
+    fn join(self, (): Self) {}
+}
+
 /// Neighbouring entries in key order. A leaf must have room for one entry above [`Self::MAX`], which it holds
 /// until the tree splits it.
 pub trait Leaf: Clone + Default {
@@ -63,6 +77,7 @@ pub trait Leaf: Clone + Default {
     type Entry<'a>
     where
         Self: 'a;
+    type Marks: Join;
 
     const MAX: usize;
 
@@ -76,6 +91,9 @@ pub trait Leaf: Clone + Default {
     fn key(&self, at: usize) -> Self::Key;
     /// The sum of the entries before `end`.
     fn sum(&self, end: usize) -> Sum;
+    fn marks(&self) -> Self::Marks {
+        Self::Marks::default()
+    }
     fn split_off(&mut self, at: usize) -> Self;
     /// Adds the entries of the next leaf.
     fn append(&mut self, next: &Self);
@@ -133,6 +151,7 @@ impl<L: Leaf> Clone for Inner<L> {
 #[derive(Clone)]
 struct Child<L: Leaf> {
     sum: Sum,
+    marks: L::Marks,
     node: Node<L>,
 }
 
@@ -156,7 +175,7 @@ impl<L: Leaf> fmt::Debug for BTree<L> {
 impl<L: Leaf> BTree<L> {
     /// Builds a tree from leaves in ascending key order. No leaf may be empty.
     #[must_use]
-    pub fn from_leaves(leaves: impl IntoIterator<Item = L>) -> Self {
+    pub fn from_leaves(leaves: impl IntoIterator<Item = Arc<L>>) -> Self {
         let mut level: Vec<Split<L>> = leaves.into_iter().map(split_of).collect();
         while level.len() > 1 {
             let mut rest = core::mem::take(&mut level).into_iter();
@@ -176,6 +195,12 @@ impl<L: Leaf> BTree<L> {
     #[must_use]
     pub fn sum(&self) -> Sum {
         self.root.as_ref().map_or_else(Sum::default, Node::sum)
+    }
+
+    /// The marks of all entries.
+    #[must_use]
+    pub fn marks(&self) -> L::Marks {
+        self.root.as_ref().map_or_else(L::Marks::default, Node::marks)
     }
 
     #[must_use]
@@ -239,6 +264,20 @@ impl<L: Leaf> BTree<L> {
             let is_overfull = leaf.len() > L::capacity(place.depth);
             (result, is_overfull.then(|| leaf.split_off(split_point(leaf.len(), is_appended))))
         })
+    }
+
+    /// Changes the first leaf with `wanted` marks, if there is one. `change` must not add entries. `wanted`
+    /// must hold for joined marks exactly if it holds for one of their parts.
+    pub fn edit_marked<T>(
+        &mut self,
+        wanted: impl Fn(&L::Marks) -> bool,
+        change: impl FnOnce(&mut L) -> T,
+    ) -> Option<T> {
+        let pick = |inner: &Inner<L>| {
+            inner.children.iter().position(|child| wanted(&child.marks)).expect("a child has the marks")
+        };
+        (!self.is_empty() && wanted(&self.marks()))
+            .then(|| self.edit_leaf(&pick, |leaf, _| (change(leaf), None)))
     }
 
     /// `change` may return a leaf that follows the changed one.
@@ -307,6 +346,22 @@ impl<L: Leaf> BTree<L> {
         below_end.without(start.map_or_else(Sum::default, |start| self.sum_below(start)))
     }
 
+    /// The number of entries with `start <= key < end` for which `counts` holds. Only nodes with `wanted` marks
+    /// are visited: in the others, `counts` must hold exactly for the live entries.
+    #[must_use]
+    pub fn count<Q: Ord + ?Sized>(
+        &self,
+        start: Option<&Q>,
+        end: Option<&Q>,
+        wanted: &impl Fn(&L::Marks) -> bool,
+        counts: &impl Fn(L::Entry<'_>) -> bool,
+    ) -> u64
+    where
+        L: Search<Q>,
+    {
+        self.root.as_ref().map_or(0, |root| root.count(start, end, wanted, counts))
+    }
+
     /// The sum of the entries below `key`.
     fn sum_below<Q: Ord + ?Sized>(&self, key: &Q) -> Sum
     where
@@ -348,8 +403,8 @@ impl<L: Leaf> BTree<L> {
     }
 }
 
-fn split_of<L: Leaf>(leaf: L) -> Split<L> {
-    (leaf.key(0), Node::Leaf(Arc::new(leaf)))
+fn split_of<L: Leaf>(leaf: Arc<L>) -> Split<L> {
+    (leaf.key(0), Node::Leaf(leaf))
 }
 
 /// Where to split an overfull node: in the middle, or before a new greatest key of the tree, because
@@ -361,7 +416,7 @@ const fn split_point(length: usize, is_appended: bool) -> usize {
 impl<L: Leaf> Node<L> {
     fn above(first: Self, rest: impl IntoIterator<Item = Split<L>>) -> Self {
         let (bounds, rest): (Vec<_>, Vec<_>) = rest.into_iter().unzip();
-        let children = core::iter::once(first).chain(rest).map(|node| Child { sum: node.sum(), node });
+        let children = core::iter::once(first).chain(rest).map(Child::of);
         Self::Inner(Arc::new(Inner { bounds: bounds.into(), children: children.collect() }))
     }
 
@@ -372,6 +427,46 @@ impl<L: Leaf> Node<L> {
                 let mut sum = Sum::default();
                 inner.children.iter().for_each(|child| sum += child.sum);
                 sum
+            }
+        }
+    }
+
+    fn marks(&self) -> L::Marks {
+        match self {
+            Self::Leaf(leaf) => leaf.marks(),
+            Self::Inner(inner) => {
+                inner.children.iter().map(|child| child.marks).fold(L::Marks::default(), Join::join)
+            }
+        }
+    }
+
+    fn count<Q: Ord + ?Sized>(
+        &self,
+        start: Option<&Q>,
+        end: Option<&Q>,
+        wanted: &impl Fn(&L::Marks) -> bool,
+        counts: &impl Fn(L::Entry<'_>) -> bool,
+    ) -> u64
+    where
+        L: Search<Q>,
+    {
+        match self {
+            Self::Leaf(leaf) => {
+                let entries =
+                    start.map_or(0, |start| leaf.below(start))..end.map_or(leaf.len(), |end| leaf.below(end));
+                entries.filter(|at| counts(leaf.entry(*at))).count() as u64
+            }
+            Self::Inner(inner) => {
+                let first = start.map_or(0, |start| inner.child_of(start));
+                let last = end.map_or(inner.last_child(), |end| inner.child_of(end));
+                let count = |at: usize| {
+                    let (start, end) = (start.filter(|_| at == first), end.filter(|_| at == last));
+                    match &inner.children[at] {
+                        child if start.is_none() && end.is_none() && !wanted(&child.marks) => child.sum.count,
+                        child => child.node.count(start, end, wanted, counts),
+                    }
+                };
+                (first..=last).map(count).sum()
             }
         }
     }
@@ -392,7 +487,7 @@ impl<L: Leaf> Node<L> {
         let inner = match self {
             Self::Leaf(leaf) => {
                 let (result, right) = change(Arc::make_mut(leaf), place);
-                return (result, right.map(split_of));
+                return (result, right.map(Arc::new).map(split_of));
             }
             Self::Inner(inner) => Arc::make_mut(inner),
         };
@@ -408,7 +503,7 @@ impl<L: Leaf> Node<L> {
             return (result, None);
         };
         inner.bounds = [&inner.bounds[..at], &[bound], &inner.bounds[at..]].concat().into();
-        inner.children.insert(at + 1, Child { sum: node.sum(), node });
+        inner.children.insert(at + 1, Child::of(node));
         let length = inner.children.len();
         (result, (length > INNER_MAX).then(|| inner.split_off(split_point(length, below.is_last))))
     }
@@ -465,7 +560,7 @@ impl<L: Leaf> Node<L> {
                 }
                 let child = &mut inner.children[0];
                 child.node.trim_below(key, depth + 1);
-                child.sum = child.node.sum();
+                child.update_sum();
                 inner.rebalance(0, depth + 1);
             }
         }
@@ -488,6 +583,7 @@ impl<L: Leaf> Node<L> {
                 assert_eq!(inner.bounds.len(), inner.last_child(), "a wrong number of bounds");
                 for (at, child) in inner.children.iter().enumerate() {
                     assert_eq!(child.sum, child.node.sum(), "a wrong sum");
+                    assert_eq!(child.marks, child.node.marks(), "wrong marks");
                     child.node.check(inner.bounds[..at].last().or(above), inner.bounds.get(at).or(below));
                 }
             }
@@ -496,8 +592,13 @@ impl<L: Leaf> Node<L> {
 }
 
 impl<L: Leaf> Child<L> {
-    /// Returns the previous sum.
+    fn of(node: Node<L>) -> Self {
+        Self { sum: node.sum(), marks: node.marks(), node }
+    }
+
+    /// Updates sum and marks, and returns the previous sum.
     fn update_sum(&mut self) -> Sum {
+        self.marks = self.node.marks();
         let before = core::mem::replace(&mut self.sum, self.node.sum());
         if planted(Mutant::SizesNeverShrink) && self.sum.entries == before.entries {
             self.sum.bytes = self.sum.bytes.max(before.bytes);
@@ -553,7 +654,7 @@ impl<L: Leaf> Inner<L> {
             }
             _ => unreachable!("neighbours have the same height"),
         }
-        joined.sum = joined.node.sum();
+        joined.update_sum();
         self.remove_bound(left);
     }
 

@@ -1,15 +1,16 @@
 //! Transactions. The conditions of a txn are evaluated on the state before it, and select its branches. The
 //! ops of these branches are checked, and then run in order within one revision.
 
+use super::EncodedKeyValue;
 use super::read::range;
 use super::stop::Stop;
-use super::store::{KeyBounds, Store};
-use super::{EncodedKeyValue, row::Row};
+use super::store::{KeyBounds, Store, Written};
 use crate::command::walk::{Branches, Visitor, walk};
 use crate::command::{
     ApplyError, Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply, Op, OpReply, Put,
-    PutReply, Range, Txn, TxnReply,
+    PutReply, Range, Txn, TxnReply, ValueForm,
 };
+use crate::compression;
 use crate::mutant::{Mutant, planted};
 use crate::storage::{Direction, ReadFailed, StateReader};
 use crate::types::{LeaseId, Revision, RevisionId};
@@ -130,7 +131,7 @@ fn check_range<R: StateReader>(store: &Store<R>, request: &Range) -> Result<(), 
         revision if revision > store.revision => Err(ApplyError::FutureRevision),
         revision
             if revision < store.compact_revision
-                && !(revision > store.compacted_to.main && planted(Mutant::TxnRangeByLocalCompaction)) =>
+                && !(revision >= store.complete_from && planted(Mutant::TxnRangeByLocalCompaction)) =>
         {
             Err(ApplyError::Compacted)
         }
@@ -162,17 +163,22 @@ pub(crate) fn read<R: StateReader>(store: &Store<R>, txn: &Txn) -> Result<TxnRep
 #[derive(Debug)]
 pub(crate) struct TxnWriter<'a, R: StateReader> {
     pub store: &'a mut Store<R>,
-    /// The rows written, with their revisions.
-    pub rows: &'a mut Vec<(RevisionId, Row)>,
+    pub rows: &'a mut Vec<Written>,
+    values: ValueForm,
     next: RevisionId,
     /// Whether this member replies to the client. Ranges are read and previous values fetched only then.
     needs_reply: bool,
 }
 
 impl<'a, R: StateReader> TxnWriter<'a, R> {
-    pub fn new(store: &'a mut Store<R>, rows: &'a mut Vec<(RevisionId, Row)>, needs_reply: bool) -> Self {
+    pub fn new(
+        store: &'a mut Store<R>,
+        rows: &'a mut Vec<Written>,
+        values: ValueForm,
+        needs_reply: bool,
+    ) -> Self {
         let next = RevisionId { main: store.revision.next(), sub: 0 };
-        Self { store, rows, next, needs_reply }
+        Self { store, rows, values, next, needs_reply }
     }
 
     pub fn put(&mut self, put: &Put) -> Result<PutReply, ReadFailed> {
@@ -185,10 +191,14 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
         let lease = if put.ignore_lease { self.current_lease(&put.key) } else { put.lease };
         let id = self.take_id();
         self.store.counts.puts += 1;
-        let value = kept.as_ref().unwrap_or(&put.value);
-        self.store.counts.put_bytes += (put.key.len() + value.len()) as u64;
-        let row = self.store.put(id, &put.key, value, lease);
-        self.rows.push((id, row));
+        let mut write = |value: compression::Value<'_>| {
+            self.store.counts.put_bytes += (put.key.len() + value.len()) as u64;
+            self.rows.push(self.store.put(id, &put.key, value, lease));
+        };
+        match kept {
+            Some(kept) => compression::with_smallest(&kept, write),
+            None => write(self.values.value_of(put)),
+        }
         Ok(PutReply { revision: self.store.revision, prev_kv: previous.filter(|_| put.prev_kv) })
     }
 
@@ -198,7 +208,7 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
         let mut prev_kvs = Vec::new();
         if request.prev_kv && self.needs_reply {
             let found: Vec<_> = store.find(&bounds, store.revision, Direction::Forward).collect();
-            prev_kvs = store.rows(&found, true)?;
+            prev_kvs = store.rows(&found)?;
         }
         self.store.counts.deletes += 1;
         let deleted = self.store.delete_all(self.next, &bounds, self.rows);
@@ -214,8 +224,7 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
         }
         for key in keys {
             let id = self.take_id();
-            let row = self.store.delete(id, &key);
-            self.rows.push((id, row));
+            self.rows.push(self.store.delete(id, &key));
         }
         self.store.leases.remove(lease);
     }
@@ -239,7 +248,7 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
 
     fn current(&self, key: &[u8]) -> Result<Option<EncodedKeyValue>, ReadFailed> {
         let Some(record) = self.store.index.get(key) else { return Ok(None) };
-        record.live().map(|version| self.store.row(record, &version).map(Row::into_kv)).transpose()
+        record.live().map(|version| self.store.row(record, &version)).transpose()
     }
 
     fn current_lease(&self, key: &[u8]) -> LeaseId {

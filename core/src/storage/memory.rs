@@ -1,9 +1,10 @@
 //! A state store in memory, for tests and the simulator. Snapshots are cheap, reads can be made to fail, and
 //! rows can be corrupted.
 
-use super::{Direction, ReadFailed, RowOp, StateReader, Table, WriteBatch, revision_key};
+use super::{ReadFailed, RowOp, StateReader, Table, WriteBatch, parse_revision_key};
+use crate::mvcc::{Cleaning, Part};
 use crate::types::RevisionId;
-use alloc::{collections::BTreeMap, sync::Arc};
+use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use bytes::Bytes;
 use core::{
     ops::{Bound, ControlFlow},
@@ -11,7 +12,7 @@ use core::{
 };
 
 const TABLES: usize = 3;
-/// Revisions per chunk of [`Table::Revisions`]. A write copies one chunk.
+/// Revisions per chunk of [`Table::Revisions`]. A write copies one chunk, and each chunk is a [`Part`].
 const CHUNK_BITS: u32 = 4;
 /// Length of the key prefix that determines the chunk in [`Table::Revisions`].
 const CHUNK_PREFIX: usize = 8;
@@ -64,9 +65,34 @@ impl MemoryStore {
         }
     }
 
-    /// Permanently removes all rows before the change `below`.
-    pub fn retire(&mut self, table: Table, below: RevisionId) {
-        Arc::make_mut(&mut self.rows).retire(table, below);
+    /// The rows that a host would delete. [`Self::delete`] deletes them.
+    #[must_use]
+    pub fn garbage(&self, cleaning: Cleaning) -> Vec<(Table, Bytes)> {
+        let from = cleaning.index_log_from.to_be_bytes();
+        let old = self.keys(Table::IndexLog).take_while(|key| key[..] < from[..]);
+        let mut garbage: Vec<_> = old.map(|key| (Table::IndexLog, key.clone())).collect();
+        let id = |key: &Bytes| parse_revision_key(key).unwrap_or_default();
+        let part = |chunk: &Chunk| Part {
+            first: chunk.keys().next().map_or_else(RevisionId::default, id),
+            last: chunk.keys().next_back().map_or_else(RevisionId::default, id),
+            rows: chunk.len() as u64,
+            bytes: chunk.iter().map(|(key, row)| row_bytes(key, row)).sum(),
+        };
+        let chunks: Vec<&Chunk> = self.rows.tables[Table::Revisions as usize].values().collect();
+        for rewrite in cleaning.plan(&chunks.iter().copied().map(part).collect::<Vec<_>>(), 0) {
+            let keys = chunks[rewrite.parts].iter().flat_map(|chunk| chunk.keys());
+            let unneeded = keys.filter(|key| rewrite.kept.binary_search(&id(key)).is_err());
+            garbage.extend(unneeded.map(|key| (Table::Revisions, key.clone())));
+        }
+        garbage
+    }
+
+    pub fn delete(&mut self, rows: &[(Table, Bytes)]) {
+        rows.iter().for_each(|(table, key)| Arc::make_mut(&mut self.rows).delete(*table, key));
+    }
+
+    pub fn clean(&mut self, cleaning: Cleaning) {
+        self.delete(&self.garbage(cleaning));
     }
 
     /// Size of all keys and values.
@@ -180,28 +206,12 @@ impl Rows {
     }
 
     fn delete(&mut self, table: Table, key: &Bytes) {
-        if let Some(chunk) = self.tables[table as usize].get_mut(&chunk_of(table, key))
-            && let Some(removed) = Arc::make_mut(chunk).remove(key)
-        {
-            self.bytes -= row_bytes(key, &removed);
+        let (chunks, number) = (&mut self.tables[table as usize], chunk_of(table, key));
+        let Some(chunk) = chunks.get_mut(&number) else { return };
+        self.bytes -= Arc::make_mut(chunk).remove(key).map_or(0, |removed| row_bytes(key, &removed));
+        if chunk.is_empty() {
+            chunks.remove(&number);
         }
-    }
-
-    fn retire(&mut self, table: Table, below: RevisionId) {
-        let end = revision_key(below);
-        let last = chunk_of(table, &end);
-        let kept = self.tables[table as usize].split_off(&last);
-        let dropped = core::mem::replace(&mut self.tables[table as usize], kept);
-        let mut bytes: u64 =
-            dropped.values().flat_map(|chunk| chunk.iter()).map(|(key, row)| row_bytes(key, row)).sum();
-        if let Some(chunk) = self.tables[table as usize].get_mut(&last) {
-            Arc::make_mut(chunk).retain(|key, row| {
-                let kept = key.as_ref() >= end.as_slice();
-                bytes += if kept { 0 } else { row_bytes(key, row) };
-                kept
-            });
-        }
-        self.bytes -= bytes;
     }
 }
 
@@ -211,7 +221,7 @@ fn row_bytes(key: &Bytes, row: &Row) -> u64 {
 
 fn chunk_of(table: Table, key: &[u8]) -> u64 {
     match (table, key.first_chunk::<CHUNK_PREFIX>()) {
-        (Table::Revisions, Some(main)) => u64::from_be_bytes(*main) >> CHUNK_BITS,
+        (Table::Revisions | Table::IndexLog, Some(main)) => u64::from_be_bytes(*main) >> CHUNK_BITS,
         _ => 0,
     }
 }
@@ -227,7 +237,6 @@ impl StateReader for MemoryStore {
         table: Table,
         start: &[u8],
         end: &[u8],
-        direction: Direction,
         visit: &mut dyn FnMut(&[u8], Bytes) -> ControlFlow<()>,
     ) -> Result<(), ReadFailed> {
         self.check_device()?;
@@ -241,18 +250,16 @@ impl StateReader for MemoryStore {
         let rows = self.rows.tables[table as usize]
             .range(first..=last)
             .flat_map(|(_, chunk)| chunk.range::<[u8], _>((Bound::Included(start), upper)));
-        match direction {
-            Direction::Forward => self.visit(rows, visit),
-            Direction::Backward => self.visit(rows.rev(), visit),
-        }
+        self.visit(rows, visit)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::storage::revision_key;
     use crate::types::Revision;
-    use alloc::{vec, vec::Vec};
+    use alloc::vec;
 
     type Model = BTreeMap<(Table, Bytes), Bytes>;
 
@@ -265,7 +272,6 @@ mod tests {
         table: Table,
         start: &[u8],
         end: &[u8],
-        direction: Direction,
         most: usize,
     ) -> Vec<(Bytes, Bytes)> {
         let mut rows = Vec::new();
@@ -273,7 +279,7 @@ mod tests {
             rows.push((Bytes::copy_from_slice(key), value));
             if rows.len() < most { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
-        store.scan(table, start, end, direction, visit).expect("it is whole");
+        store.scan(table, start, end, visit).expect("it is whole");
         rows
     }
 
@@ -283,7 +289,7 @@ mod tests {
                 .into_iter()
                 .chain((0..80).step_by(7).map(|main| recent(main, 1)))
                 .collect();
-        for table in [Table::Meta, Table::Revisions, Table::CurrentVersions] {
+        for table in [Table::Meta, Table::Revisions] {
             for (start, end) in bounds.iter().flat_map(|start| bounds.iter().map(move |end| (start, end))) {
                 let inside = |key: &Bytes| key >= start && (end.is_empty() || key < end);
                 let mut expected: Vec<(Bytes, Bytes)> = Vec::new();
@@ -291,17 +297,12 @@ mod tests {
                     expected.extend((*at == table && inside(key)).then(|| (key.clone(), value.clone())));
                 }
                 assert_eq!(
-                    scanned(store, table, start, end, Direction::Forward, usize::MAX),
+                    scanned(store, table, start, end, usize::MAX),
                     expected,
                     "{table:?} {start:?} {end:?}"
                 );
-                expected.reverse();
                 expected.truncate(3);
-                assert_eq!(
-                    scanned(store, table, start, end, Direction::Backward, 3),
-                    expected,
-                    "{table:?} {start:?} {end:?}"
-                );
+                assert_eq!(scanned(store, table, start, end, 3), expected, "{table:?} {start:?} {end:?}");
             }
         }
         for ((table, key), value) in model {
@@ -323,20 +324,21 @@ mod tests {
             for (table, key) in [
                 (Table::Revisions, recent(step, 0)),
                 (Table::Revisions, recent(step, 1)),
-                (Table::CurrentVersions, settled),
+                (Table::Meta, settled),
             ] {
                 let value = Bytes::from(vec![7; (step % 5) as usize]);
                 batch.put(table, key.clone(), value.clone());
                 model.insert((table, key), value);
             }
-            let gone = (Table::CurrentVersions, Bytes::from(vec![b'k', b'0' + (step % 4) as u8]));
+            let gone = (Table::Meta, Bytes::from(vec![b'k', b'0' + (step % 4) as u8]));
             batch.delete(gone.0, gone.1.clone());
             model.remove(&gone);
             store.write(&batch);
             if step % 20 == 13 {
                 snapshots.push((store.clone(), model.clone()));
-                store.retire(Table::Revisions, RevisionId { main: Revision(step - 5), sub: 1 });
-                model.retain(|(table, key), _| *table != Table::Revisions || *key >= recent(step - 5, 1));
+                let garbage: Vec<_> = (0..step - 5).map(|main| (Table::Revisions, recent(main, 0))).collect();
+                store.delete(&garbage);
+                model.retain(|row, _| !garbage.contains(row));
             }
         }
         snapshots.push((store, model));
@@ -353,7 +355,7 @@ mod tests {
         store.fail_all_reads();
         let mut visit = |_: &[u8], _| ControlFlow::Continue(());
         assert!(store.get(Table::Meta, b"a").is_err());
-        assert!(snapshot.scan(Table::Meta, b"", b"", Direction::Forward, &mut visit).is_err());
+        assert!(snapshot.scan(Table::Meta, b"", b"", &mut visit).is_err());
         store.repair();
         assert_eq!(snapshot.get(Table::Meta, b"a"), Ok(None));
     }
@@ -382,11 +384,7 @@ mod tests {
         assert!(store.has_rot() && !before.has_rot(), "what a snapshot has in its cache does not change");
         let failing = (3..9).filter(|main| store.get(Table::Revisions, &recent(*main, 0)).is_err());
         assert_eq!(failing.collect::<Vec<_>>(), [5]);
-        assert!(
-            store
-                .scan(Table::Revisions, &[], &[], Direction::Backward, &mut |_, _| ControlFlow::Continue(()))
-                .is_err()
-        );
+        assert!(store.scan(Table::Revisions, &[], &[], &mut |_, _| ControlFlow::Continue(())).is_err());
         let mut batch = WriteBatch::default();
         batch.put(Table::Revisions, key.clone(), Bytes::from_static(b"new"));
         store.write(&batch);

@@ -1,7 +1,7 @@
 //! Rows of [`Table::Meta`]. Each is a frame around one struct encoded with postcard, so that damage is
 //! detected.
 
-use super::{Direction, ReadFailed, StateReader, Table, WriteBatch};
+use super::{ReadFailed, StateReader, Table, WriteBatch};
 use crate::codec;
 use alloc::{format, vec::Vec};
 use bytes::Bytes;
@@ -36,7 +36,7 @@ pub(crate) fn get_all<R: StateReader, K, T: DeserializeOwned>(
     *end.last_mut().expect("a prefix is not empty") += 1;
     let mut rows = Vec::new();
     let mut failed = None;
-    reader.scan(Table::Meta, prefix, &end, Direction::Forward, &mut |key, stored| {
+    reader.scan(Table::Meta, prefix, &end, &mut |key, stored| {
         let name = parse(&key[prefix.len()..]).ok_or_else(|| unreadable(key, "unknown type of row"));
         match name.and_then(|name| Ok((name, decode(key, &stored)?))) {
             Ok(row) => {

@@ -41,7 +41,7 @@ impl FileBytes for &File {
 /// budget for sorting the rows.
 pub(crate) fn save(view: &View<MemoryStore>, piece_bytes: usize) -> File {
     let versions = Versions { cluster: "3.7.0".into(), storage: "3.7.0".into() };
-    let mut walk = BackupWalk::begin(view, versions, piece_bytes);
+    let mut walk = BackupWalk::begin(view, versions);
     let mut file = Vec::new();
     loop {
         let piece = walk.advance(view, piece_bytes).expect("a readable store");
@@ -81,7 +81,7 @@ fn import(file: &File, to: &Destination) -> Result<(MemoryStore, ImportedKeys), 
     let mut store = MemoryStore::default();
     let mut write = |batch| {
         store.write(&batch);
-        Ok(store.clone())
+        Ok(())
     };
     let mut importer = Importer::begin(&state, to, database.newest_revision()?);
     importer.take_all(&database, &mut write)?;
@@ -256,7 +256,7 @@ fn a_snapshot_and_the_changes_after_it_give_the_final_state() {
     let mut store = MemoryStore::default();
     let mut write = |batch| {
         store.write(&batch);
-        Ok(store.clone())
+        Ok(())
     };
     let to = destination();
     let mut importer = Importer::begin(&state, &to, Revision(i64::MAX));
@@ -290,7 +290,7 @@ fn a_compaction_after_the_snapshot_takes_effect_at_the_end() {
     let mut store = MemoryStore::default();
     let mut write = |batch| {
         store.write(&batch);
-        Ok(store.clone())
+        Ok(())
     };
     let (state, to) = (EtcdState::read(&database).expect("a valid state"), destination());
     let mut importer = Importer::begin(&state, &to, Revision(i64::MAX));

@@ -1,90 +1,74 @@
 //! Tests compaction, and hashes of compacted states.
 
-use crate::member::{Member, delete, has_row, limits, put, retired, settings};
+use crate::member::{Member, delete, limits, member_with_keys, put, settings};
+use crate::rows::count;
 use quorate_core::command::{Command, Compact, RequestError};
 use quorate_core::machine::{Machine, MachineEffect, MachineInput};
 use quorate_core::storage::Table;
 use quorate_core::types::Revision;
 
+fn compact(member: &mut Member) -> Revision {
+    let revision = member.machine.view().revision();
+    member.apply(&Command::Compact(Compact { revision, physical: true })).unwrap();
+    revision
+}
+
+fn work(member: &mut Member) {
+    while member.machine.has_background_work() {
+        member.step(MachineInput::BackgroundWork);
+    }
+}
+
 #[test]
-fn rows_are_retired_only_after_their_move_is_synced() {
+fn rows_are_deleted_only_after_their_compaction_is_synced() {
     let mut member = Member::new(2);
     for value in 0..6 {
         member.apply(&Command::Put(put("a", &value.to_string()))).unwrap();
     }
-    member.apply(&Command::Compact(Compact { revision: Revision(6), physical: false })).unwrap();
-    member.compact_all();
-    assert!(
-        member.commits.iter().all(|(_, batch)| !has_row(batch, Table::Meta, "swept")),
-        "rows that are not persisted must not be compacted"
-    );
     member.persist();
-    let before = member.persisted;
-    member.compact_all();
-    assert_eq!(retired(&member.step(MachineInput::Synced(before))), None);
-    let effects = member.persist();
-    assert!(effects.iter().any(|effect| matches!(effect, MachineEffect::SyncState)));
-    assert_eq!(retired(&member.step(MachineInput::Synced(before))), None);
-    let synced = member.persisted;
-    assert_eq!(
-        retired(&member.step(MachineInput::Synced(synced))).map(|below| below.main),
-        Some(Revision(6))
-    );
+    let (before, size) = (member.persisted, member.machine.view().size_bytes());
+    let revision = compact(&mut member);
+    assert!(member.persist().iter().any(|effect| matches!(effect, MachineEffect::SyncState)));
+    member.step(MachineInput::Synced(before));
+    work(&mut member);
+    assert!(member.machine.compaction_finished() < revision);
+    assert_eq!((count(&member.store, Table::Revisions), member.machine.view().size_bytes()), (6, size));
+    member.sync();
+    assert!(member.machine.compaction_finished() < revision);
+    work(&mut member);
+    assert_eq!(member.machine.compaction_finished(), revision);
+    assert_eq!((count(&member.store, Table::Revisions), member.machine.view().size_bytes()), (1, size / 6));
 }
 
 #[test]
-fn compaction_progress_is_written_with_the_moved_rows() {
-    let mut member = Member::new(100);
-    member.apply(&Command::Put(put("a", "1"))).unwrap();
-    member.apply(&Command::Put(put("b", "1"))).unwrap();
-    member.apply(&Command::Compact(Compact { revision: Revision(3), physical: false })).unwrap();
+fn a_compaction_costs_as_much_as_it_frees() {
+    let mut member = member_with_keys(20_000);
+    compact(&mut member);
+    member.compact_all();
+    for name in ["k0000100", "k0019000"] {
+        member.apply(&Command::Put(put(name, "new"))).unwrap();
+    }
+    let revision = compact(&mut member);
     member.persist();
+    member.sync();
     let effects = member.step(MachineInput::BackgroundWork);
-    let batches: Vec<_> = effects
-        .iter()
-        .filter_map(|e| if let MachineEffect::Persist { batch, .. } = e { Some(batch) } else { None })
-        .collect();
-    let [batch] = batches.as_slice() else { panic!("{effects:?}") };
-    let has = |table: Table, name: &str| has_row(batch, table, name);
-    assert!(
-        has(Table::CurrentVersions, "a")
-            && has(Table::Meta, "swept")
-            && has(Table::Meta, "applied")
-            && !has(Table::CurrentVersions, "b")
-    );
+    assert!(!effects.iter().any(|effect| matches!(effect, MachineEffect::Persist { .. })), "no row is moved");
+    assert_eq!(member.machine.compaction_finished(), revision, "one slice of ten leaves is enough");
+    assert_eq!(member.machine.compaction_counts().deleted_versions, 2);
 }
 
 #[test]
-fn a_compaction_is_finished_when_its_rows_are_deleted_durably() {
+fn a_start_repeats_the_last_compaction() {
     let mut member = Member::new(10);
     for name in ["a", "b", "a"] {
         member.apply(&Command::Put(put(name, "1"))).unwrap();
     }
-    member.apply(&Command::Compact(Compact { revision: Revision(4), physical: true })).unwrap();
-    assert!(member.machine.compaction_finished() < Revision(4));
-    member.persist();
-    member.compact_all();
-    member.persist();
-    assert!(member.machine.compaction_finished() < Revision(4));
-    let synced = member.persisted;
-    member.step(MachineInput::Synced(synced));
-    assert_eq!(member.machine.compaction_finished(), Revision(4));
-}
-
-#[test]
-fn compactions_in_an_opened_state_are_finished() {
-    let mut member = Member::new(10);
-    for name in ["a", "b", "a"] {
-        member.apply(&Command::Put(put(name, "1"))).unwrap();
-    }
-    member.apply(&Command::Compact(Compact { revision: Revision(4), physical: true })).unwrap();
-    member.persist();
-    let unfinished = Machine::open(settings(limits(10)), member.store.clone()).unwrap();
-    assert!(unfinished.compaction_finished() < Revision(4));
-    member.compact_all();
+    let revision = compact(&mut member);
     member.persist();
     let opened = Machine::open(settings(limits(10)), member.store.clone()).unwrap();
-    assert_eq!(opened.compaction_finished(), Revision(4));
+    member.compact_all();
+    assert_eq!(opened.compaction_finished(), revision);
+    assert_eq!(opened.view().size_bytes(), member.machine.view().size_bytes());
 }
 
 #[test]
@@ -105,6 +89,7 @@ fn hash_kv_does_not_depend_on_compaction_progress() {
         let altered = if n == 50 { Command::Put(put(&name, "altered")) } else { command };
         other.apply(&altered).unwrap();
         busy.persist();
+        busy.sync();
         busy.step(MachineInput::BackgroundWork);
         assert_eq!(lazy.machine.view().digest(), busy.machine.view().digest());
         for revision in [0, 31, 35] {
@@ -139,11 +124,7 @@ fn hashes_at_the_last_compactions_never_change() {
         before.push(member.machine.view().hash_kv(revision).unwrap());
         let compact = Command::Compact(Compact { revision, physical: true });
         member.apply(&compact).unwrap();
-        member.persist();
         member.compact_all();
-        member.persist();
-        let synced = member.persisted;
-        member.step(MachineInput::Synced(synced));
         assert_eq!(member.machine.compaction_finished(), revision, "compaction {compaction}");
         let view = member.machine.view();
         let from = before.len().saturating_sub(10);

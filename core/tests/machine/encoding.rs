@@ -110,5 +110,5 @@ fn the_progress_rows_of_compaction_never_change() {
     let row = |name: &str| hex(&member.store.get(Table::Meta, name.as_bytes()).unwrap().unwrap());
     insta::assert_snapshot!(row("floor"), @"020000004d0862c40106");
     insta::assert_snapshot!(row("swept"), @"070000003cc456850104ffffffff0f");
-    assert_eq!([Table::Meta as u8, Table::Revisions as u8, Table::CurrentVersions as u8], [0, 1, 2]);
+    assert_eq!([Table::Meta as u8, Table::Revisions as u8, Table::IndexLog as u8], [0, 1, 2]);
 }

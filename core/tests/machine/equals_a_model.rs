@@ -2,6 +2,7 @@
 //! compacted, evicted and replayed.
 
 use crate::backup::check_saved;
+use crate::member::{has_row, limits};
 use crate::model::{Instant, Model};
 use crate::rows::count;
 use bytes::Bytes;
@@ -230,8 +231,8 @@ struct World {
 /// Counts rare events. A run must reach each of them, or it proves little.
 #[derive(Debug, Default)]
 struct Reached {
-    retired: usize,
-    moved: usize,
+    cleaned: usize,
+    checkpoints: usize,
     replayed: usize,
     events: usize,
     compactions: usize,
@@ -242,8 +243,9 @@ fn open(incarnation: u64, chance: &mut Chance, store: &MemoryStore) -> Machine<M
     let limits = MachineLimits {
         cached_bytes: chance.pick([0, 1_000, 100_000]),
         unpersisted_bytes: 50_000,
-        slice_rows: chance.pick([1, 7, 1_000]),
-        ..MachineLimits::default()
+        slice_leaves: chance.pick([1, 7, 1_000]),
+        checkpoint_bytes: chance.pick([0, 5_000, 100_000]),
+        ..limits(1)
     };
     let mut machine = Machine::open(
         MachineSettings { member: MemberId(1), incarnation: Incarnation(incarnation), limits },
@@ -289,8 +291,8 @@ impl World {
             }
         }
         self.finish();
-        let Reached { retired, moved, replayed, events, compactions, saved } = self.reached;
-        let least = [retired, moved, replayed, events, compactions, saved].into_iter().min();
+        let Reached { cleaned, checkpoints, replayed, events, compactions, saved } = self.reached;
+        let least = [cleaned, checkpoints, replayed, events, compactions, saved].into_iter().min();
         assert!(least >= Some(operations / 60_000), "{:?}", self.reached);
     }
 
@@ -357,16 +359,12 @@ impl World {
                 MachineEffect::Publish(view) => self.view = view,
                 MachineEffect::Persist { number, batch, applied } => {
                     assert_eq!(applied, self.machine.applied());
-                    self.reached.moved += batch
-                        .rows
-                        .iter()
-                        .filter(|row| format!("{row:?}").contains("CurrentVersions"))
-                        .count();
+                    self.reached.checkpoints += usize::from(has_row(&batch, Table::Meta, "checkpoint"));
                     self.commits.push_back((number, batch));
                 }
-                MachineEffect::Retire { table, below } => {
-                    self.store.retire(table, below);
-                    self.reached.retired += 1;
+                MachineEffect::Clean(cleaning) => {
+                    self.store.clean(cleaning);
+                    self.reached.cleaned += 1;
                 }
                 MachineEffect::SyncState => self.sync(),
                 MachineEffect::Leases(_) | MachineEffect::Members(_) => {}
@@ -505,7 +503,7 @@ impl World {
         }
     }
 
-    /// Checks that an old view still returns the same, even if rows were retired since.
+    /// Checks that an old view still returns the same, even if rows were cleaned since.
     fn read_old_view(&mut self) {
         if let Some((view, then)) = &self.old {
             let request = self.workload.range(*then);
@@ -617,11 +615,11 @@ impl World {
         self.machine.check();
         self.sync();
         let live = self.model.live_count();
-        let last = self.model.events_from(now.revision).len();
-        // A key deleted at the compact revision keeps its row until the next compaction.
-        let moved = count(&self.store, Table::CurrentVersions);
-        assert!(moved <= live + last, "{moved} moved of {live} live keys");
-        assert_eq!(count(&self.store, Table::Revisions), last, "compacted rows are left");
+        let tombstones =
+            self.model.events_from(now.revision).iter().filter(|change| change.kv.is_none()).count();
+        let rows = count(&self.store, Table::Revisions);
+        // A put at the compact revision stays, even if the same txn has deleted its key.
+        assert!((live..=live + 2 * tombstones).contains(&rows), "{rows} rows for {live} keys");
         assert_eq!(self.view.key_count(), live as u64);
         let mut out = vec![];
         self.machine.flush(&mut out);

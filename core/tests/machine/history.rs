@@ -58,7 +58,7 @@ impl Recorded {
         let mut store = MemoryStore::default();
         let mut write = |batch| {
             store.write(&batch);
-            Ok(store.clone())
+            Ok(())
         };
         let to = destination();
         let mut importer = Importer::begin(&state, &to, target);

@@ -7,8 +7,9 @@ use quorate_core::command::{
 };
 use quorate_core::consensus::{Configuration, Entry, Payload};
 use quorate_core::machine::{Machine, MachineEffect, MachineInput, MachineLimits, MachineSettings};
+use quorate_core::mvcc::CleaningLimits;
 use quorate_core::storage::{MemoryStore, RowOp, Table};
-use quorate_core::types::{BatchNumber, Incarnation, LogId, MemberId, RequestId, RevisionId, Term};
+use quorate_core::types::{BatchNumber, Incarnation, LogId, MemberId, RequestId, Term};
 
 pub(crate) type Effect = MachineEffect<MemoryStore>;
 
@@ -24,14 +25,25 @@ pub(crate) fn settings(limits: MachineLimits) -> MachineSettings {
     MachineSettings { member: MemberId(1), incarnation: Incarnation(1), limits }
 }
 
-pub(crate) fn limits(slice_rows: usize) -> MachineLimits {
-    MachineLimits { cached_bytes: 0, unpersisted_bytes: 1_000, slice_rows, ..MachineLimits::default() }
+pub(crate) fn limits(slice_leaves: usize) -> MachineLimits {
+    let cleaning = CleaningLimits { garbage_bytes: 0, garbage_percent: 0, part_bytes: 1_000 };
+    MachineLimits {
+        cached_bytes: 0,
+        unpersisted_bytes: 1_000,
+        slice_leaves,
+        cleaning,
+        ..MachineLimits::default()
+    }
 }
 
 impl Member {
-    pub(crate) fn new(slice_rows: usize) -> Self {
+    pub(crate) fn new(slice_leaves: usize) -> Self {
+        Self::with(limits(slice_leaves))
+    }
+
+    pub(crate) fn with(limits: MachineLimits) -> Self {
         let store = MemoryStore::default();
-        let mut machine = Machine::open(settings(limits(slice_rows)), store.clone()).unwrap();
+        let mut machine = Machine::open(settings(limits), store.clone()).unwrap();
         let peer_urls =
             [(MemberId(1), vec!["http://a:2380".into()]), (MemberId(2), vec!["http://b:2380".into()])].into();
         let voters = [MemberId(1)].into();
@@ -50,8 +62,10 @@ impl Member {
         self.machine.flush(&mut out);
         self.machine.check();
         for effect in &out {
-            if let MachineEffect::Persist { number, batch, .. } = effect {
-                self.commits.push((*number, batch.clone()));
+            match effect {
+                MachineEffect::Persist { number, batch, .. } => self.commits.push((*number, batch.clone())),
+                MachineEffect::Clean(cleaning) => self.store.clean(cleaning.clone()),
+                _ => {}
             }
         }
         out
@@ -89,9 +103,20 @@ impl Member {
         self.step(MachineInput::Persisted(self.persisted, self.store.clone()))
     }
 
+    pub(crate) fn sync(&mut self) -> Vec<Effect> {
+        self.step(MachineInput::Synced(self.persisted))
+    }
+
+    /// Persists, syncs and does background work until nothing is left to do.
     pub(crate) fn compact_all(&mut self) {
-        while self.machine.has_background_work() {
+        while !self.commits.is_empty() || self.machine.has_background_work() {
             self.step(MachineInput::BackgroundWork);
+            self.persist();
+            self.sync();
+        }
+        self.sync();
+        if self.machine.has_background_work() {
+            self.compact_all();
         }
     }
 }
@@ -100,12 +125,6 @@ pub(crate) fn reply(effects: &[Effect]) -> Option<Result<Reply, RequestError>> {
     effects.iter().find_map(|effect| {
         if let MachineEffect::Reply(_, answer) = effect { Some(answer.clone()) } else { None }
     })
-}
-
-pub(crate) fn retired(effects: &[Effect]) -> Option<RevisionId> {
-    effects
-        .iter()
-        .find_map(|effect| if let MachineEffect::Retire { below, .. } = effect { Some(*below) } else { None })
 }
 
 pub(crate) fn has_row(batch: &quorate_core::storage::WriteBatch, wanted: Table, name: &str) -> bool {

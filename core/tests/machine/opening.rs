@@ -1,17 +1,17 @@
 //! Tests how a machine opens a state store.
 
-use crate::member::{Member, get, limits, put, settings, then};
+use crate::member::{Member, all, get, limits, put, settings, then};
+use crate::rows::count;
 use bytes::Bytes;
-use quorate_core::command::{Command, Compact, Op};
-use quorate_core::machine::Machine;
-use quorate_core::storage::{Direction, MemoryStore, ReadFailed, StateReader, Table};
-use quorate_core::types::{BatchNumber, Revision, RevisionId};
-use std::ops::ControlFlow;
+use quorate_core::command::{Command, Compact, Op, Range, RequestError};
+use quorate_core::machine::{Machine, MachineInput, MachineLimits};
+use quorate_core::storage::{MemoryStore, ReadFailed, StateReader, Table, WriteBatch, revision_key};
+use quorate_core::types::{Revision, RevisionId};
 
 fn write_format(member: &mut Member, format: u32) {
     let mut row = vec![];
     quorate_core::codec::encode(1, &format, &mut row);
-    let mut batch = quorate_core::storage::WriteBatch::default();
+    let mut batch = WriteBatch::default();
     batch.put(Table::Meta, Bytes::from_static(b"format"), row.into());
     member.store.write(&batch);
 }
@@ -20,92 +20,95 @@ fn write_format(member: &mut Member, format: u32) {
 fn a_store_with_a_newer_format_is_not_opened() {
     let mut member = Member::new(10);
     member.persist();
-    write_format(&mut member, 5);
+    write_format(&mut member, 6);
     let error = Machine::open(settings(limits(1)), member.store.clone()).unwrap_err();
     assert!(
-        matches!(&error, ReadFailed::Refused(reason) if reason.starts_with("the state store has format 5")),
+        matches!(&error, ReadFailed::Refused(reason) if reason.starts_with("the state store has format 6")),
         "{error}"
     );
 }
 
-#[test]
-fn a_store_with_the_first_format_is_upgraded() {
-    let mut member = Member::new(10);
-    member.apply(&Command::Put(put("a", "1"))).unwrap();
-    member.persist();
-    let newest = member.store.get(Table::Meta, b"format").unwrap();
-    write_format(&mut member, 1);
-    let machine = Machine::open(settings(limits(1)), member.store.clone()).unwrap();
-    let mut member = Member { machine, store: member.store, commits: vec![], persisted: BatchNumber(0) };
-    assert_eq!(member.machine.view().range(&get("a")).unwrap().kvs.len(), 1);
-    member.apply(&Command::Put(put("a", "2"))).unwrap();
-    member.persist();
-    assert_eq!(member.store.get(Table::Meta, b"format").unwrap(), newest);
+fn open(store: &MemoryStore, checked_bytes: u64) -> Result<Machine<MemoryStore>, ReadFailed> {
+    Machine::open(settings(MachineLimits { checked_bytes, ..limits(10) }), store.clone())
 }
 
-#[test]
-fn a_store_with_a_malformed_row_is_not_opened() {
-    let mut member = Member::new(10);
-    member.apply(&Command::Put(put("a", "1"))).unwrap();
-    member.persist();
-    let mut batch = quorate_core::storage::WriteBatch::default();
-    batch.put(Table::CurrentVersions, Bytes::from_static(b"z"), Bytes::from_static(b"\x00\x0a"));
-    member.store.write(&batch);
-    assert!(Machine::open(settings(limits(1)), member.store.clone()).is_err());
+fn row_key(main: i64) -> Bytes {
+    Bytes::copy_from_slice(&revision_key(RevisionId { main: Revision(main), sub: 0 }))
 }
 
-#[test]
-fn a_store_with_missing_changes_is_not_opened() {
-    let mut member = Member::new(1_000);
-    for name in ["a", "b", "c", "d"] {
-        member.apply(&Command::Put(put(name, "1"))).unwrap();
+/// A member that has written 500 keys with values from `value`, and often writes checkpoints.
+fn filled(value: &str) -> Member {
+    let mut member = Member::with(MachineLimits { checkpoint_bytes: 2_000, ..limits(4) });
+    for number in 0..500 {
+        let puts = [put(&format!("k{number:03}"), &value.repeat(number * 2)), put("hot", value)];
+        member.apply(&Command::Txn(then(puts.map(Op::Put).into()))).unwrap();
+        member.step(MachineInput::BackgroundWork);
+        member.persist();
+        member.sync();
     }
     member
-        .apply(&Command::Txn(then(vec![
-            Op::Put(put("a", "2")),
-            Op::Put(put("e", "2")),
-            Op::Put(put("f", "2")),
-        ])))
-        .unwrap();
-    member.apply(&Command::Compact(Compact { revision: Revision(4), physical: false })).unwrap();
-    member.persist();
-    let uncompacted = member.store.clone();
+}
+
+#[test]
+fn a_start_reads_the_index_log_and_only_a_few_values() {
+    let member = filled("v");
+    let rows = count(&member.store, Table::IndexLog);
+    assert!(rows < 100, "checkpoints must replace the older changes: {rows} rows");
+    member.store.fail_read(1_000);
+    let opened = open(&member.store, 0).unwrap();
+    let reads = 1_000 - member.store.fail_read(0) as usize;
+    assert!(reads < rows + 20, "{reads} rows were read");
+    opened.check();
+    for revision in [2, 250, 501].map(Revision) {
+        let request = Range { range: all(), revision, ..Range::default() };
+        assert_eq!(opened.view().range(&request), member.machine.view().range(&request));
+    }
+}
+
+#[test]
+fn a_store_without_any_one_needed_row_is_not_opened() {
+    let mut member = filled("v");
+    member.apply(&Command::Compact(Compact { revision: Revision(495), physical: false })).unwrap();
     member.compact_all();
+    member.apply(&Command::Put(put("last", "1"))).unwrap();
     member.persist();
-    let open = |store: &MemoryStore| {
-        Machine::open(settings(limits(10)), store.clone())
-            .map(|_| ())
-            .map_err(|error| error.reason().to_owned())
-    };
-    open(&uncompacted).unwrap();
-    open(&member.store).unwrap();
-    let without = |id: RevisionId| {
-        let mut store = member.store.clone();
-        let mut batch = quorate_core::storage::WriteBatch::default();
-        batch.delete(Table::Revisions, Bytes::copy_from_slice(&quorate_core::storage::revision_key(id)));
-        store.write(&batch);
-        store
-    };
-    // Revisions 2 and 3 are compacted, 6 is a txn of three changes.
-    open(&without(RevisionId { main: Revision(3), sub: 0 })).unwrap();
-    for (main, sub, what) in [(4, 0, "between"), (5, 0, "between"), (6, 0, "between"), (6, 1, "between")] {
-        let error = open(&without(RevisionId { main: Revision(main), sub })).unwrap_err();
-        assert!(error.contains(what) && error.contains("missing"), "{main}.{sub}: {error}");
+    for table in [Table::Revisions, Table::IndexLog] {
+        for key in member.store.keys(table).skip(if table == Table::Revisions { 480 } else { 0 }) {
+            let mut store = member.store.clone();
+            store.delete(&[(table, key.clone())]);
+            assert!(matches!(open(&store, u64::MAX), Err(ReadFailed::Damaged(_))), "{table:?} {key:?}");
+        }
     }
-    let mut headless = member.store.clone();
-    headless.retire(Table::Revisions, RevisionId { main: Revision(7), sub: 0 });
-    assert!(open(&headless).unwrap_err().contains("the current revision is 6"));
-    // A store that has the rows which compaction moved, but lacks the row that records the progress of
-    // compaction.
-    let mut moved = uncompacted;
-    let mut batch = quorate_core::storage::WriteBatch::default();
-    member
-        .store
-        .scan(Table::CurrentVersions, &[], &[], Direction::Forward, &mut |key, row| {
-            batch.put(Table::CurrentVersions, Bytes::copy_from_slice(key), row);
-            ControlFlow::Continue(())
-        })
-        .unwrap();
-    moved.write(&batch);
-    assert!(open(&moved).unwrap_err().contains("but the last compaction was at revision"));
+}
+
+#[test]
+fn rows_of_another_store_are_never_served() {
+    let (mut own, other) = (filled("v").store, filled("w").store);
+    let copy = |own: &mut MemoryStore, key: &Bytes| {
+        let mut batch = WriteBatch::default();
+        batch.put(Table::Revisions, key.clone(), other.get(Table::Revisions, key).unwrap().unwrap());
+        own.write(&batch);
+    };
+    // The second value is compressed.
+    for (main, key) in [(12, "k010"), (402, "k400")] {
+        copy(&mut own, &row_key(main));
+        let view = open(&own, 0).unwrap().view();
+        assert_eq!(view.range(&get(key)), Err(RequestError::StorageFailed));
+        assert_eq!(view.range(&Range { range: all(), ..Range::default() }), Err(RequestError::StorageFailed));
+        assert_eq!(view.events(Revision(main - 1), 1, 1), Err(RequestError::StorageFailed));
+        assert!(open(&own, u64::MAX).is_err());
+    }
+    other.keys(Table::Revisions).for_each(|key| copy(&mut own, key));
+    assert!(open(&own, 0).is_err(), "a whole table of another store is found at the start");
+}
+
+#[test]
+fn long_values_are_stored_compressed_but_count_in_full() {
+    let (mut member, value) = (Member::new(10), "pod ".repeat(2_500));
+    member.apply(&Command::Txn(then(vec![Op::Put(put("a", &value)), Op::Put(put("b", "short"))]))).unwrap();
+    member.persist();
+    assert!(member.store.bytes() < 1_000, "{} bytes", member.store.bytes());
+    let view = open(&member.store, u64::MAX).unwrap().view();
+    assert_eq!(["a", "b"].map(|key| view.range(&get(key)).unwrap().kvs[0].value()), [value, "short".into()]);
+    assert!(view.size_bytes() > 10_000);
 }

@@ -296,7 +296,7 @@ impl Cluster {
         };
         let now = Now { monotonic: Monotonic(self.now), wall: WallMs(0) };
         let (log, state) =
-            member::open(settings, member_settings(self.sync), recovered, configuration, machine, 0, now);
+            member::open(settings, member_settings(self.sync), recovered, configuration, machine, now);
         let view = state.view();
         let hub = Hub::new(self.hub, Arc::clone(&view), now);
         process.running = Some(Running { log, state, hub, view });
@@ -380,11 +380,7 @@ impl Cluster {
                         let reader = process.store.clone();
                         self.happen(
                             id,
-                            Event::State(StateInput::Store(StoreDone::Persisted {
-                                number,
-                                reader,
-                                stored_bytes: 0,
-                            })),
+                            Event::State(StateInput::Store(StoreDone::Persisted { number, reader })),
                         );
                     }
                     StoreWork::Sync => {
@@ -409,13 +405,10 @@ impl Cluster {
                         self.happen(id, Event::State(StateInput::Store(StoreDone::Switched)));
                     }
                     StoreWork::DropState { .. } => process.received = MemoryStore::default(),
-                    StoreWork::Retire { table, below } => {
-                        process.store.retire(table, below);
+                    StoreWork::Clean(cleaning) => {
+                        process.store.clean(cleaning);
                         let reader = process.store.clone();
-                        self.happen(
-                            id,
-                            Event::State(StateInput::Store(StoreDone::Retired { reader, stored_bytes: 0 })),
-                        );
+                        self.happen(id, Event::State(StateInput::Store(StoreDone::Cleaned { reader })));
                     }
                 }
             }
@@ -424,7 +417,7 @@ impl Cluster {
 
     fn state_stored(&mut self, id: u64) {
         let reader = self.processes[&id].received.clone();
-        self.happen(id, Event::State(StateInput::Store(StoreDone::StateStored { reader, stored_bytes: 0 })));
+        self.happen(id, Event::State(StateInput::Store(StoreDone::StateStored { reader })));
     }
 
     fn flush_log(&mut self, id: u64) {

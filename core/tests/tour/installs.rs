@@ -66,8 +66,7 @@ impl State {
         let consensus = consensus_settings(id, recovered.incarnation);
         let batch = BatchLimits { persist_delay: Duration::ZERO, ..BatchLimits::default() };
         let settings = MemberSettings { batch, snapshot: LIMITS, ..MemberSettings::default() };
-        let (_, half) =
-            member::open(consensus, settings, recovered, configuration, machine, 0, Now::default());
+        let (_, half) = member::open(consensus, settings, recovered, configuration, machine, Now::default());
         let mut state = Self {
             id,
             half,
@@ -163,19 +162,12 @@ impl State {
     }
 
     fn work(&mut self, work: StoreWork) -> Option<StoreDone<MemoryStore>> {
-        let stored = |store: &MemoryStore| StoreDone::StateStored {
-            reader: store.clone(),
-            stored_bytes: store.bytes(),
-        };
+        let stored = |store: &MemoryStore| StoreDone::StateStored { reader: store.clone() };
         match work {
             StoreWork::Persist { .. } if self.is_stalled => None,
             StoreWork::Persist { number, batch, .. } => {
                 self.store.write(&batch);
-                Some(StoreDone::Persisted {
-                    number,
-                    reader: self.store.clone(),
-                    stored_bytes: self.store.bytes(),
-                })
+                Some(StoreDone::Persisted { number, reader: self.store.clone() })
             }
             StoreWork::BeginState { anew, .. } => {
                 if anew {
@@ -196,7 +188,7 @@ impl State {
                 self.received = MemoryStore::default();
                 None
             }
-            StoreWork::Sync | StoreWork::Retire { .. } => None,
+            StoreWork::Sync | StoreWork::Clean(_) => None,
         }
     }
 

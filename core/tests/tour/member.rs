@@ -66,8 +66,7 @@ impl Member {
         };
         let machine = Machine::open(machine, MemoryStore::default()).unwrap();
         let consensus = consensus_settings(MemberId(1), recovered.incarnation);
-        let (half, _) =
-            member::open(consensus, settings, recovered, configuration, machine, 0, Now::default());
+        let (half, _) = member::open(consensus, settings, recovered, configuration, machine, Now::default());
         let mut member = Self {
             half,
             now: Duration::ZERO,

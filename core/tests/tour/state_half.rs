@@ -68,7 +68,6 @@ impl State {
             recovered,
             Configuration::default(),
             machine,
-            0,
             Now::default(),
         );
         let mut state = Self { half, store, applied, persisted: BatchNumber::default(), reports: Vec::new() };
@@ -104,16 +103,12 @@ impl State {
                 StateEffect::Store(StoreWork::Persist { number, batch, .. }) => {
                     self.store.write(&batch);
                     self.persisted = number;
-                    StoreDone::Persisted {
-                        number,
-                        reader: self.store.clone(),
-                        stored_bytes: self.store.bytes(),
-                    }
+                    StoreDone::Persisted { number, reader: self.store.clone() }
                 }
                 StateEffect::Store(StoreWork::Sync) => StoreDone::Synced(self.persisted),
-                StateEffect::Store(StoreWork::Retire { table, below }) => {
-                    self.store.retire(table, below);
-                    StoreDone::Retired { reader: self.store.clone(), stored_bytes: self.store.bytes() }
+                StateEffect::Store(StoreWork::Clean(cleaning)) => {
+                    self.store.clean(cleaning);
+                    StoreDone::Cleaned { reader: self.store.clone() }
                 }
                 StateEffect::Log(report) => {
                     self.reports.push(report);

@@ -191,7 +191,7 @@ impl Backend for MemberHandle {
 
     fn status(&self) -> Status {
         let view = self.current();
-        let bytes = self.shared.usage.bytes().max(view.live_bytes()) + view.other_bytes();
+        let bytes = view.size_bytes();
         let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
         Status {
             cluster: self.shared.member.cluster,

@@ -4,7 +4,7 @@ use super::handle::PendingReplies;
 use crate::{
     clock::Clock,
     net::transport::{MemberClocks, Traffic},
-    storage::state::{FjallReader, Usage},
+    storage::state::FjallReader,
 };
 use prometheus_client::metrics::counter::Counter;
 use quorate_core::{
@@ -49,7 +49,6 @@ pub struct Member {
 pub struct Shared {
     pub member: Member,
     pub clock: Clock,
-    pub usage: Arc<Usage>,
     /// The last published state.
     pub view: watch::Sender<Arc<View<FjallReader>>>,
     pub leadership: watch::Sender<Leadership>,
@@ -84,12 +83,11 @@ impl fmt::Debug for Shared {
 
 impl Shared {
     #[must_use]
-    pub fn new(member: Member, clock: Clock, usage: Arc<Usage>, view: Arc<View<FjallReader>>) -> Self {
+    pub fn new(member: Member, clock: Clock, view: Arc<View<FjallReader>>) -> Self {
         let status = RaftStatus { member: member.member, ..RaftStatus::default() };
         Self {
             proposals: ByteBudget::new(member.proposals_bytes),
             clock,
-            usage,
             v2_index: watch::Sender::new(view.v2_index()),
             view: watch::Sender::new(view),
             leadership: watch::Sender::new(Leadership::default()),
@@ -162,7 +160,7 @@ impl Shared {
             request_timeout: Duration::from_secs(5),
             election_timeout: Duration::from_secs(1),
         };
-        Arc::new(Self::new(member, Clock, store.usage(), machine.view()))
+        Arc::new(Self::new(member, Clock, machine.view()))
     }
 }
 

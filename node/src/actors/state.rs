@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     fatal,
-    storage::state::{FjallReader, Persister, StateEvent, Usage},
+    storage::state::{FjallReader, Persister, StateEvent},
 };
 use actix::{Actor, AsyncContext, Context, StreamHandler};
 use quorate_core::{
@@ -27,17 +27,15 @@ use std::{
 };
 use tokio::sync::mpsc;
 
-/// Converts a result of the persister into an input, with the current size of the store.
+/// Converts a result of the persister into an input.
 #[must_use]
-pub fn store_done(event: StateEvent, usage: &Usage) -> StateInput<FjallReader> {
+pub fn store_done(event: StateEvent) -> StateInput<FjallReader> {
     StateInput::Store(match event {
-        StateEvent::Persisted(number, reader) => {
-            StoreDone::Persisted { number, reader, stored_bytes: usage.stored_bytes() }
-        }
-        StateEvent::Retired(reader) => StoreDone::Retired { reader, stored_bytes: usage.stored_bytes() },
+        StateEvent::Persisted(number, reader) => StoreDone::Persisted { number, reader },
+        StateEvent::Cleaned(reader) => StoreDone::Cleaned { reader },
         StateEvent::Synced(number) => StoreDone::Synced(number),
         StateEvent::Begun(reader) => StoreDone::StateBegun { reader },
-        StateEvent::Stored(reader, stored_bytes) => StoreDone::StateStored { reader, stored_bytes },
+        StateEvent::Stored(reader) => StoreDone::StateStored { reader },
         StateEvent::NotStored(error) => StoreDone::StateFailed(error),
         StateEvent::Switched => StoreDone::Switched,
         StateEvent::Failed(error) => StoreDone::Failed(format!("the state store failed: {error}")),
@@ -134,7 +132,7 @@ impl StateActor {
                 self.parts.persister.commit(number, batch, after, durable);
             }
             StateEffect::Store(StoreWork::Sync) => self.parts.persister.sync(),
-            StateEffect::Store(StoreWork::Retire { below, .. }) => self.parts.persister.retire(below),
+            StateEffect::Store(StoreWork::Clean(cleaning)) => self.parts.persister.clean(cleaning),
             StateEffect::Store(work) => self.parts.persister.receive(work),
             StateEffect::ReadChunk(read) => {
                 let queue = self.parts.state_queue.clone();
@@ -146,7 +144,10 @@ impl StateActor {
             }
             // If the log half has ended, it has logged the reason, and the process ends.
             StateEffect::Log(report) => drop(self.parts.log_queue.send(LogInput::State(report))),
-            StateEffect::Fatal(reason) => fatal(&reason),
+            StateEffect::Fatal(reason) => {
+                self.parts.persister.mark_suspect();
+                fatal(&reason)
+            }
         }
     }
 }

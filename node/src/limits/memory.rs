@@ -34,17 +34,18 @@ pub const WATCH_RESPONSES: Share = share(32, "watch responses not yet read by cl
 pub const STREAMS: Share = share(48, "open RPCs of clients, including idle ones");
 pub const UNAPPLIED_LOG: Share = share(32, "log entries not yet applied");
 pub const PEER_INBOX: Share = share(16, "received messages of other members, not yet processed");
-pub const SORTING: Share = share(12, "rows of snapshots for clients, while they are sorted");
 pub const UNPERSISTED: Share = share(8, "rows not yet written to the state store");
 pub const BLOCK_CACHE: Share = share(4, "cached blocks of the state store's tables");
-pub const MEMTABLE: Share = share(1, "newest rows of one keyspace of the state store, not yet in a table");
+pub const VALUE_MEMTABLE: Share =
+    share(4, "newest values of the state store, not yet in a file; at most 8 MiB");
+pub const MEMTABLE: Share = share(1, "newest rows of another keyspace of the state store; at most 8 MiB");
 pub const RECENT_ROWS: Share = share(1, "newest rows, for readers and watchers");
 pub const LOG_TAIL: Share = share(1, "newest log entries, for followers that are slightly behind");
 
 /// All shares, with their paths. Their sum is below the whole budget.
 pub const SHARES: &[(&str, &Share)] = quorate_core::named_constants! {
     crate::limits::memory => ANSWERS RECEIVED PROPOSALS WATCH_RESPONSES STREAMS UNAPPLIED_LOG PEER_INBOX
-        SORTING UNPERSISTED BLOCK_CACHE MEMTABLE RECENT_ROWS LOG_TAIL;
+        UNPERSISTED BLOCK_CACHE VALUE_MEMTABLE MEMTABLE RECENT_ROWS LOG_TAIL;
 };
 
 /// The limit from which the budget is derived.

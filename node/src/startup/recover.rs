@@ -3,11 +3,11 @@
 
 use crate::{
     config::identity::{self, Founding},
-    limits::memory::{MemoryBudget, RECENT_ROWS, UNPERSISTED},
+    limits::memory::{MEMTABLE, MemoryBudget, RECENT_ROWS, UNPERSISTED, VALUE_MEMTABLE},
     storage::{
         data_dir::DataDir,
         durable, owner,
-        state::{FjallReader, StateStore},
+        state::{FjallReader, StateStore, memtable_bytes},
         wal,
     },
 };
@@ -17,6 +17,7 @@ use quorate_core::{
     consensus::{Configuration, Entry},
     feature_level::FeatureLevel,
     machine::{Machine, MachineLimits, MachineSettings, stored_applied},
+    mvcc::CleaningLimits,
     start::{self, LogFound, Place, Start, StateFound},
     storage::ReadFailed,
     types::{Incarnation, LogId, LogIndex, SegmentId, StateNumber},
@@ -205,7 +206,7 @@ impl Found {
         Ok(Self { log, state, machine: None, state_number })
     }
 
-    /// Reads all keys if log and state fit each other.
+    /// Reads the index if log and state fit each other.
     fn load_index(&mut self, memory: MemoryBudget) {
         let (Ok(log), Ok(state)) = (&self.log, &self.state) else { return };
         if !StateFound::of(Ok(state.applied), Some(log)).is_usable() {
@@ -406,7 +407,11 @@ fn open_state(directory: &DataDir, path: &Path, memory: MemoryBudget) -> Result<
 }
 
 pub(super) fn machine_limits(memory: MemoryBudget) -> MachineLimits {
+    // Only whole files are deleted, so these limits follow their sizes.
+    let file_bytes = memtable_bytes(memory, VALUE_MEMTABLE);
     MachineLimits {
+        checkpoint_bytes: memtable_bytes(memory, MEMTABLE),
+        cleaning: CleaningLimits { garbage_bytes: file_bytes / 4, ..CleaningLimits::default() },
         cached_bytes: memory.of(RECENT_ROWS),
         unpersisted_bytes: memory.of(UNPERSISTED),
         feature_level: feature_level(),
@@ -419,7 +424,11 @@ fn open_machine(
     store: &StateStore,
     memory: MemoryBudget,
 ) -> Result<Machine<FjallReader>, ReadFailed> {
-    let limits = machine_limits(memory);
+    let mut limits = machine_limits(memory);
+    if store.is_suspect {
+        tracing::info!(target: "quorate", "checking every row, because the state has stopped this member before");
+        limits.checked_bytes = u64::MAX;
+    }
     Machine::open(
         MachineSettings { member: log.identity.member, incarnation: log.incarnation, limits },
         store.reader(),

@@ -149,15 +149,14 @@ impl RunningMember {
         let (durable, slow_syncs) = (Arc::clone(&listener.durable), Arc::clone(&listener.slow_syncs));
         let start_wal = if config.unsafe_no_fsync { Wal::start_unsynced } else { Wal::start };
         let (wal, _) = start_wal(directory.wal(), listener).map_err(|error| error.to_string())?;
-        let (usage, store_queue) = (store.usage(), state_queue.clone());
-        let stored_bytes = usage.stored_bytes();
+        let store_queue = state_queue.clone();
         let persister = Persister::start(store, directory.states(), move |event| {
-            drop(store_queue.send(store_done(event, &usage)))
+            drop(store_queue.send(store_done(event)))
         })
         .map_err(|error| error.to_string())?;
 
         let facts = settings::member(&config, &identity, incarnation);
-        let shared = Arc::new(Shared::new(facts, Clock, persister.usage(), machine.view()));
+        let shared = Arc::new(Shared::new(facts, Clock, machine.view()));
         let (snapshots, compactions) = (SnapshotMetrics::default(), CompactionMetrics::default());
         let mut metrics = Registry::default();
         snapshots.register(&mut metrics);
@@ -200,7 +199,6 @@ impl RunningMember {
             log,
             bootstrap,
             machine,
-            stored_bytes,
             Clock.now(),
         );
         let state_parts = StateParts {

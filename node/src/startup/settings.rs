@@ -4,9 +4,7 @@
 use crate::{
     actors::{Inbound, Member, Shared},
     config::Config,
-    limits::memory::{
-        ANSWERS, LOG_TAIL, PROPOSALS, RECEIVED, SORTING, STREAMS, UNAPPLIED_LOG, WATCH_RESPONSES,
-    },
+    limits::memory::{ANSWERS, LOG_TAIL, PROPOSALS, RECEIVED, STREAMS, UNAPPLIED_LOG, WATCH_RESPONSES},
     net::listen::WorkerContext,
 };
 use prometheus_client::registry::Registry;
@@ -139,7 +137,6 @@ pub(super) fn server_context(
         cors: config.cors.clone(),
         hosts: config.hosts.clone(),
         response_bytes: config.memory.of(ANSWERS),
-        sorting_bytes: config.memory.of(SORTING),
         proposal_bytes: proposals_bytes(config),
         // Each connection may use a quarter of this.
         received_bytes: config.memory.of(RECEIVED).max(8 * config.max_request_bytes),

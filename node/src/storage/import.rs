@@ -244,16 +244,16 @@ struct Store {
 }
 
 impl Store {
-    fn write(&mut self, batch: WriteBatch) -> Result<FjallReader, String> {
+    fn write(&mut self, batch: WriteBatch) -> Result<(), String> {
         let bytes = batch.bytes as u64;
         let stored = self.receiver.store(IMPORTED_STATE, batch);
-        let (reader, _) = stored.map_err(|error| {
+        stored.map_err(|error| {
             let error = format!("cannot write {}: {error}", self.root.display());
             self.error = Some(error.clone());
             error
         })?;
         self.written += bytes;
-        Ok(reader)
+        Ok(())
     }
 }
 
@@ -299,9 +299,9 @@ impl<'a> Import<'a> {
     ) -> Result<(), String> {
         let Self { importer, store, .. } = self;
         let taken = importer.take_all(database, &mut |batch| {
-            let reader = store.write(batch)?;
+            store.write(batch)?;
             progress(store.written);
-            Ok(reader)
+            Ok(())
         });
         taken.map_err(|damage| store.error.take().unwrap_or_else(|| damage.to_string()))
     }

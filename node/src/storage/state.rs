@@ -1,23 +1,23 @@
 //! The state store, in the embedded database fjall. One thread writes the changes of applied entries to it in
-//! the background; readers use snapshots.
+//! the background; each reader sees the store at one moment.
 //!
-//! The tables `Meta` and `CurrentVersions` are one keyspace each. `Revisions` is split into *parts*:
-//! keyspaces that each hold a range of revisions. So a compaction deletes whole keyspaces, without tombstones
-//! and without rewriting rows. A part remains while some of its rows are still needed. So a part may also
-//! have rows that are already compacted: those below the *retired* revision. Readers skip these rows.
+//! There are always the same four keyspaces. `meta` is an ordinary LSM tree. `index-log` and `revisions` are
+//! only appended to, so fjall writes each of their rows into one file and never merges it. Space is freed by
+//! deleting whole files: the [`cleaner`] first copies the rows that are still needed into the keyspace `parts`.
 
+mod cleaner;
 mod journal;
-mod long_key;
 mod mark;
 mod metrics;
+mod parts;
 mod persister;
 mod reader;
 mod receiving;
-mod reclaimer;
-mod retired;
 mod tables;
+mod task;
 #[cfg(test)]
 mod tests;
+mod writer;
 
 pub use mark::is_damaged as has_damaged_mark;
 pub use metrics::StoreMetrics;
@@ -29,7 +29,7 @@ pub use tables::check as check_files;
 use crate::{
     limits::{
         descriptors::Descriptors,
-        memory::{BLOCK_CACHE, MEMTABLE, MemoryBudget},
+        memory::{BLOCK_CACHE, MEMTABLE, MemoryBudget, Share, VALUE_MEMTABLE},
     },
     storage::{
         durable,
@@ -39,37 +39,41 @@ use crate::{
 use bytes::Bytes;
 use fjall::{
     AbstractTree, CompressionType, Database, Keyspace, KeyspaceCreateOptions, PersistMode,
-    compaction::Leveled,
+    compaction::{Fifo, Leveled},
+    config::{CompressionPolicy, FilterPolicy, PartitioningPolicy, PinningPolicy},
 };
 use journal::JournalCheck;
+use lsm_tree::compaction::MoveDown;
 use mark::{Mark, MarkFile};
+use parts::FileLists;
 use quorate_core::{
     storage::{ReadFailed, Table},
-    types::RevisionId,
     wal::Cipher,
 };
 use std::{
-    collections::BTreeMap,
+    cell::RefCell,
     fmt, fs, io,
     path::{Path, PathBuf},
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::Arc,
 };
+use tables::Unchecked;
 
-/// Size of a part of `Revisions`, after which the next part begins.
-const PART_BYTES: u64 = 64 << 20;
-/// When rows are retired, a part of at least this size is closed, so that it can be deleted as a whole later.
-const PART_CLOSED_AT_RETIRE_BYTES: u64 = 1 << 20;
+/// Each memtable becomes a file, which fjall syncs as a whole. The log waits for the disk meanwhile.
+const MEMTABLE_BYTES_MAX: u64 = 8 << 20;
+/// fjall compares all files of the first level with each other whenever it adds one. So they are moved to the
+/// last level, which rewrites nothing, once there are this many.
+const FIRST_LEVEL_FILES_MAX: usize = 64;
+const LAST_LEVEL: u8 = 6;
+/// A keyspace of values with more than this size is compared with its checksums only after the start.
+const CHECKED_AT_START_BYTES: u64 = 64 << 20;
+/// An empty file. It exists if the state half has stopped the member; the next start then checks everything.
+const SUSPECT: &str = "suspect";
 /// Maximum size of all journals of fjall. Opening the store replays them, including rows that are already in
 /// tables. This is the minimum that fjall allows.
 const JOURNAL_BYTES: u64 = 64 << 20;
 /// Size of the tables that fjall merges others into. It syncs each as a whole, and the log waits for the disk
 /// meanwhile: about 2 ms for each MiB on a disk of a cloud machine.
 const TABLE_BYTES: u64 = 16 << 20;
-/// The name of a part is this prefix and its first main revision in 16 hexadecimal digits.
-const PART_PREFIX: &str = "recent-";
 
 /// Background threads of fjall. It must be one. Before a flush, fjall syncs the journal and then writes a
 /// table. With a second thread, a memtable could be sealed in between, and a table could contain batches that
@@ -114,6 +118,12 @@ impl From<fjall::Error> for StateError {
     }
 }
 
+impl From<lsm_tree::Error> for StateError {
+    fn from(error: lsm_tree::Error) -> Self {
+        fjall::Error::from(error).into()
+    }
+}
+
 impl From<StateError> for ReadFailed {
     fn from(error: StateError) -> Self {
         match error {
@@ -127,50 +137,81 @@ fn failed(doing: &str, path: &Path) -> impl FnOnce(io::Error) -> StateError {
     move |error| StateError::Failed(format!("cannot {doing} {}: {error}", path.display()))
 }
 
+fn no_thread(error: io::Error) -> StateError {
+    StateError::Failed(format!("cannot start a thread: {error}; check the limit of processes (ulimit -u)"))
+}
+
 /// Makes the name of a file or directory durable.
 fn sync_name(path: &Path) -> Result<(), StateError> {
     durable::sync_name(path).map_err(failed("sync the directory of", path))
 }
 
-/// Size of the stored rows, without compression and encryption, for the quota check.
-#[derive(Debug, Default)]
-pub struct Usage {
-    revisions: AtomicU64,
-    current_versions: AtomicU64,
-    /// Rows that are queued for the persister.
-    queued: AtomicU64,
-}
-
-impl Usage {
-    /// Size of the rows of all uncompacted revisions, and of the current versions that a compaction has kept.
-    #[must_use]
-    pub fn bytes(&self) -> u64 {
-        self.stored_bytes() + self.queued.load(Ordering::Relaxed)
-    }
-
-    /// As [`Self::bytes`], without queued rows.
-    #[must_use]
-    pub fn stored_bytes(&self) -> u64 {
-        self.revisions.load(Ordering::Relaxed) + self.current_versions.load(Ordering::Relaxed)
-    }
-}
-
-/// All keyspaces at one moment. A new value replaces this when a part is added or deleted.
-#[derive(Clone)]
+/// The keyspaces, in the order of their creation.
 struct Keyspaces {
     meta: Keyspace,
-    current_versions: Keyspace,
-    /// By the first main revision that a part can contain.
-    revisions: BTreeMap<i64, Keyspace>,
-    /// Rows of `Revisions` below this revision are deleted.
-    retired: RevisionId,
+    index_log: Keyspace,
+    revisions: Keyspace,
+    /// Rows that the cleaner has copied from `revisions`, see [`parts`].
+    parts: Keyspace,
     /// Encrypts values. Keys are not encrypted, because fjall sorts by them.
     data_key: Option<Arc<DataKey>>,
 }
 
+/// fjall numbers its keyspaces, and names their directories by these numbers. These hold the values.
+const VALUE_KEYSPACES: [u64; 2] = [3, 4];
+
 impl Keyspaces {
-    fn all(&self) -> impl Iterator<Item = &Keyspace> {
-        [&self.meta, &self.current_versions].into_iter().chain(self.revisions.values())
+    fn open(
+        database: &Database,
+        memory: MemoryBudget,
+        data_key: Option<Arc<DataKey>>,
+    ) -> Result<Self, StateError> {
+        // Options apply only when a keyspace is created.
+        let merged = || {
+            KeyspaceCreateOptions::default()
+                .max_memtable_size(memtable_bytes(memory, MEMTABLE))
+                .compaction_strategy(Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES)))
+        };
+        // The index knows which rows exist, so these need no filter, and nothing of a file stays in memory but
+        // the top of its own index.
+        let appended = |share| {
+            KeyspaceCreateOptions::default()
+                .max_memtable_size(memtable_bytes(memory, share))
+                .compaction_strategy(Arc::new(Fifo::new(u64::MAX, None)))
+                .data_block_compression_policy(CompressionPolicy::disabled())
+                .filter_policy(FilterPolicy::disabled())
+                .index_block_partitioning_policy(PartitioningPolicy::all(true))
+                .index_block_pinning_policy(PinningPolicy::disabled())
+        };
+        let keyspaces = Self {
+            meta: database.keyspace("meta", merged)?,
+            index_log: database.keyspace("index-log", || appended(MEMTABLE))?,
+            revisions: database.keyspace("revisions", || appended(VALUE_MEMTABLE))?,
+            parts: database.keyspace("parts", || appended(VALUE_MEMTABLE))?,
+            data_key,
+        };
+        // fjall syncs the content of a keyspace's directory, but not its entry in the parent directory.
+        sync_name(keyspaces.parts.path())?;
+        Ok(keyspaces)
+    }
+
+    /// The keyspace to which the rows of a table are written.
+    const fn of(&self, table: Table) -> &Keyspace {
+        match table {
+            Table::Meta => &self.meta,
+            Table::Revisions => &self.revisions,
+            Table::IndexLog => &self.index_log,
+        }
+    }
+
+    /// The keyspaces that fjall never merges.
+    const fn appended(&self) -> [&Keyspace; 3] {
+        [&self.index_log, &self.revisions, &self.parts]
+    }
+
+    /// The numbers of the current lists of files of [`Self::appended`]. Each change increments a number.
+    fn list_numbers(&self) -> [u64; 3] {
+        self.appended().map(|keyspace| keyspace.tree.current_version().id())
     }
 
     /// Encrypts a value. The encryption binds it to the key of its row.
@@ -182,14 +223,8 @@ impl Keyspaces {
         sealed.into()
     }
 
-    /// Size of a value without encryption, so that the quota is the same on members with and without
-    /// encryption.
-    fn value_bytes(&self, stored: u64) -> u64 {
-        if self.data_key.is_some() { stored.saturating_sub(OVERHEAD_BYTES as u64) } else { stored }
-    }
-
     /// Decrypts a value. `None`: it is not the value that was stored in this row.
-    fn open(&self, table: Table, key: &[u8], stored: Bytes) -> Option<Bytes> {
+    fn unseal(&self, table: Table, key: &[u8], stored: Bytes) -> Option<Bytes> {
         match &self.data_key {
             Some(data_key) => data_key.open(&place(table, key), &stored).map(Bytes::from),
             None => Some(stored),
@@ -201,25 +236,32 @@ fn place(table: Table, key: &[u8]) -> Vec<u8> {
     [&[table as u8], key].concat()
 }
 
-impl fmt::Debug for Keyspaces {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Keyspaces")
-            .field("parts", &self.revisions.keys())
-            .field("retired", &self.retired)
-            .finish_non_exhaustive()
+/// The size at which a memtable with this share of the budget becomes a file.
+#[must_use]
+pub fn memtable_bytes(memory: MemoryBudget, share: Share) -> u64 {
+    (memory.of(share) as u64).min(MEMTABLE_BYTES_MAX)
+}
+
+/// See [`FIRST_LEVEL_FILES_MAX`].
+fn move_files_down(keyspace: &Keyspace) -> fjall::Result<()> {
+    if keyspace.l0_table_count() >= FIRST_LEVEL_FILES_MAX {
+        keyspace.tree.compact(Arc::new(MoveDown(0, LAST_LEVEL)), 0)?;
     }
+    Ok(())
 }
 
 /// The open store. Only the persister writes to it.
 pub struct StateStore {
     database: Database,
     path: PathBuf,
-    /// Data of this layer: the retired revision, and the sizes of `CurrentVersions` and of each closed part.
-    host: Keyspace,
     marks: MarkFile,
     memory: MemoryBudget,
     keyspaces: Arc<Keyspaces>,
-    usage: Arc<Usage>,
+    files: RefCell<FileLists>,
+    /// Files that were not compared with their checksums yet.
+    unchecked: Vec<Unchecked>,
+    /// Whether the state half has stopped the previous process, so that all rows should be checked.
+    pub is_suspect: bool,
     /// Each reader has a clone, so that the number of readers is known.
     readers: Arc<()>,
     /// A description of the repairs when the store was opened.
@@ -229,32 +271,10 @@ pub struct StateStore {
 impl fmt::Debug for StateStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("StateStore")
-            .field("keyspaces", &self.keyspaces)
+            .field("path", &self.path)
             .field("repaired", &self.repaired)
             .finish_non_exhaustive()
     }
-}
-
-const RETIRED_KEY: &[u8] = b"retired";
-const CURRENT_VERSION_BYTES_KEY: &[u8] = b"settled-bytes";
-
-/// These apply only to new keyspaces.
-fn options(memory: MemoryBudget) -> KeyspaceCreateOptions {
-    KeyspaceCreateOptions::default()
-        .max_memtable_size(memory.of(MEMTABLE) as u64)
-        .compaction_strategy(leveled())
-}
-
-fn leveled() -> Arc<Leveled> {
-    Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES))
-}
-
-fn part_name(first: i64) -> String {
-    format!("{PART_PREFIX}{first:016x}")
-}
-
-fn part_first(name: &str) -> Option<i64> {
-    i64::from_str_radix(name.strip_prefix(PART_PREFIX)?, 16).ok()
 }
 
 fn open_database(path: &Path, memory: MemoryBudget, workers: usize) -> fjall::Result<Database> {
@@ -302,7 +322,8 @@ impl StateStore {
     ) -> Result<Self, StateError> {
         fs::create_dir_all(path).map_err(failed("create", path))?;
         let mut marks = MarkFile::open(path).map_err(failed("open the sync mark in", path))?;
-        let mut repaired = None;
+        let (mut repaired, mut unchecked) = (None, Vec::new());
+        let is_suspect = path.join(SUSPECT).exists();
         let found = version(path)?;
         // fjall reports a newer format like damage. Zero remains after a power failure during the first
         // start.
@@ -321,11 +342,8 @@ impl StateStore {
         }
         if found.as_deref() == Some(FORMAT) {
             create_lock_file(path)?;
-            if let Some(file) =
-                tables::changed_files(path).map_err(failed("read the keyspaces of", path))?.pop()
-            {
-                return Err(StateError::Lost(file));
-            }
+            let checked_bytes = if is_suspect { u64::MAX } else { CHECKED_AT_START_BYTES };
+            unchecked = tables::check_at_start(path, checked_bytes)?;
             match journal::inspect(path, &marks.mark()).map_err(failed("read the journals of", path))? {
                 JournalCheck::Intact => {}
                 JournalCheck::Damaged(what) => return Err(StateError::Lost(what)),
@@ -362,10 +380,23 @@ impl StateStore {
                 )));
             }
         };
-        if let Some(cut) = marks.mark().truncated_after {
-            check_tables(&database, memory, cut)?;
-        }
-        Self::with_database(path, database, marks, memory, data_key, repaired)
+        let keyspaces = Arc::new(Keyspaces::open(&database, memory, data_key)?);
+        check_tables(&keyspaces, &marks.mark())?;
+        let mut store = Self {
+            database,
+            path: path.to_path_buf(),
+            marks,
+            memory,
+            keyspaces,
+            files: RefCell::default(),
+            unchecked,
+            is_suspect,
+            readers: Arc::default(),
+            repaired,
+        };
+        // All data that was found is now on stable storage.
+        store.mark_synced()?;
+        Ok(store)
     }
 
     /// Moves a damaged store aside, and creates an empty one.
@@ -392,56 +423,6 @@ impl StateStore {
         sync_name(path)?;
         let mut store = Self::open(path, memory, data_key)?;
         store.repaired = Some(format!("{what}; {moved}, and an empty state store was created"));
-        Ok(store)
-    }
-
-    fn with_database(
-        path: &Path,
-        database: Database,
-        marks: MarkFile,
-        memory: MemoryBudget,
-        data_key: Option<Arc<DataKey>>,
-        repaired: Option<String>,
-    ) -> Result<Self, StateError> {
-        let options = || options(memory);
-        let host = database.keyspace("host", options)?;
-        let retired = match host.get(RETIRED_KEY)? {
-            Some(key) => quorate_core::storage::parse_revision_key(&key)
-                .ok_or_else(|| StateError::Lost("malformed retired mark".into()))?,
-            None => RevisionId::default(),
-        };
-        let mut revisions = BTreeMap::new();
-        for name in database.list_keyspace_names() {
-            if let Some(first) = part_first(&name) {
-                revisions.insert(first, database.keyspace(&name, options)?);
-            }
-        }
-        let meta = database.keyspace("meta", options)?;
-        let current_versions = database.keyspace("settled", options)?;
-        // fjall syncs the content of a keyspace's directory, but not its entry in the parent directory.
-        sync_name(current_versions.path())?;
-        let usage = Arc::new(Usage::default());
-        let current_version_bytes = host
-            .get(CURRENT_VERSION_BYTES_KEY)?
-            .and_then(|bytes| Some(u64::from_le_bytes(bytes.as_ref().try_into().ok()?)));
-        if current_version_bytes.is_some_and(|bytes| bytes > 0) && current_versions.is_empty()? {
-            return Err(StateError::Lost("rows that a compaction must keep are missing".into()));
-        }
-        usage.current_versions.store(current_version_bytes.unwrap_or(0), Ordering::Relaxed);
-        let keyspaces = Arc::new(Keyspaces { meta, current_versions, revisions, retired, data_key });
-        let mut store = Self {
-            database,
-            path: path.to_path_buf(),
-            host,
-            marks,
-            memory,
-            keyspaces,
-            usage,
-            readers: Arc::default(),
-            repaired,
-        };
-        // All data that was found is now on stable storage.
-        store.mark_synced()?;
         Ok(store)
     }
 
@@ -473,6 +454,7 @@ impl StateStore {
             offset: end.1,
             seqno: self.database.seqno().saturating_sub(1),
             truncated_after: None,
+            lists: self.keyspaces.list_numbers(),
             ..last
         };
         if mark == last {
@@ -481,15 +463,10 @@ impl StateStore {
         self.marks.set(mark).map_err(failed("write the sync mark in", &self.path))
     }
 
-    /// A snapshot of the stored data.
+    /// A reader of the data that is stored now.
     #[must_use]
     pub fn reader(&self) -> FjallReader {
-        FjallReader::new(self.database.snapshot(), Arc::clone(&self.keyspaces), Arc::clone(&self.readers))
-    }
-
-    #[must_use]
-    pub fn usage(&self) -> Arc<Usage> {
-        Arc::clone(&self.usage)
+        FjallReader::new(self)
     }
 }
 
@@ -498,7 +475,7 @@ impl StateStore {
 fn explain(path: &Path, error: &StateError, free_bytes: Option<u64>) -> String {
     let what = format!("{}: {error}", path.display());
     match (error, free_bytes) {
-        (StateError::Poisoned, Some(free)) if free < PART_BYTES => {
+        (StateError::Poisoned, Some(free)) if free < JOURNAL_BYTES => {
             format!(
                 "{what}: No space left on device, only {free} bytes are free; free disk space and \
                  start this member again"
@@ -553,19 +530,29 @@ fn create_lock_file(path: &Path) -> Result<(), StateError> {
     fs::OpenOptions::new().append(true).create(true).open(&lock).map(drop).map_err(failed("create", &lock))
 }
 
-/// Checks the tables after a journal was truncated. A table that contains a truncated batch proves that the
-/// batch had been synced, and that its rows in other tables are lost.
-fn check_tables(database: &Database, memory: MemoryBudget, truncated_after: u64) -> Result<(), StateError> {
-    for name in database.list_keyspace_names() {
-        let keyspace = database.keyspace(&name, || options(memory))?;
+/// Checks that the tables fit the sync mark.
+fn check_tables(keyspaces: &Keyspaces, mark: &Mark) -> Result<(), StateError> {
+    for ((keyspace, found), synced) in
+        keyspaces.appended().into_iter().zip(keyspaces.list_numbers()).zip(mark.lists)
+    {
+        if found < synced {
+            let path = keyspace.path().display();
+            return Err(StateError::Lost(format!(
+                "{path} has the list of tables {found}, but list {synced} was synced"
+            )));
+        }
+    }
+    // A table that contains a truncated batch proves that the batch had been synced, and that its rows in other
+    // tables are lost.
+    let Some(truncated_after) = mark.truncated_after else { return Ok(()) };
+    for keyspace in [&keyspaces.meta, &keyspaces.index_log, &keyspaces.revisions] {
         if let Some(seqno) =
             keyspace.tree.get_highest_persisted_seqno().filter(|seqno| *seqno > truncated_after)
         {
-            let what = format!(
-                "{} contains batch {seqno}, but the journals end at batch {truncated_after}",
-                keyspace.path().display()
-            );
-            return Err(StateError::Lost(what));
+            let path = keyspace.path().display();
+            return Err(StateError::Lost(format!(
+                "{path} contains batch {seqno}, but the journals end at batch {truncated_after}"
+            )));
         }
     }
     Ok(())

@@ -1,11 +1,9 @@
 //! Physical compactions. As in production, the host holds the response back until the state half reports that
-//! the compaction is finished. By then, the compacted rows must be gone from the state store.
+//! the compaction is finished. By then, the compacted versions must be gone from the index.
 
 use crate::checks::invariants::Checker;
 use crate::engine::world::World;
-use crate::member::host::StoreTask;
 use quorate_checker::history::{OpId, Outcome};
-use quorate_core::storage::{Table, parse_revision_key};
 use quorate_core::types::Revision;
 
 /// A compaction that is applied, and the response that waits for its end.
@@ -25,17 +23,10 @@ impl World {
         let done: Vec<Compacting> =
             process.compacting.extract_if(.., |compacting| compacting.revision <= finished).collect();
         let Some(revision) = done.iter().map(|compacting| compacting.revision).max() else { return };
-        let is_retiring = process.tasks.iter().any(|task| matches!(task, StoreTask::Retire(..)));
-        let oldest =
-            host.store.reader().keys(Table::Revisions).next().and_then(|key| parse_revision_key(key));
-        // The sender of a snapshot may have compacted rows without deleting them.
-        if let Some(oldest) = oldest.filter(|oldest| oldest.main < revision)
-            && !is_retiring
-            && !process.has_installed
-        {
+        if let Some(oldest) = process.state.view().uncompacted(revision) {
             self.checks.report(Checker::Retention, || {
                 format!(
-                    "member {member} has finished the physical compaction at {revision}, but still stores \
+                    "member {member} has finished the physical compaction at {revision}, but still has \
                      the change {oldest}"
                 )
             });

@@ -1,7 +1,7 @@
 //! Draws the requests of clients. [`crate::clients::coverage`] counts which parts of the API they reach.
 
 use crate::clients::workload::WorkloadShape;
-use crate::engine::randomness::Rng;
+use crate::engine::randomness::{Purpose, Rng};
 use quorate_checker::history::{
     Compare, DeleteRange, Key, KeyValue, Keys, OpId, Outcome, Put, Range, Relation, Request, Response,
     SortOrder, SortTarget, Target, Txn, Watch,
@@ -179,7 +179,11 @@ impl<'a> RequestDraw<'a> {
             // No two puts of a run have the same value.
             put.value = format!("{}.{}", self.op, self.free.len()).into_bytes();
             if self.rng.permille(100) {
-                put.value.resize(put.value.len() + self.shape.value_bytes as usize, b'.');
+                // A long value compresses to about half of its size.
+                let length = put.value.len() + self.shape.value_bytes as usize;
+                let mut letters = Rng::new(length as u64, Purpose::Parameters, 0);
+                put.value.extend((0..length / 2).map(|_| b'a' + letters.below(26) as u8));
+                put.value.resize(length, b'.');
             }
         }
         match self.rng.below(20) {

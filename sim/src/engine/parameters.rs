@@ -12,6 +12,7 @@ use quorate_core::member::{
     AgreementLimits, BatchLimits, INPUTS_PER_FLUSH, MemberLimits, MemberSettings, PaceLimits, Retention,
     SnapshotLimits, SyncLimits,
 };
+use quorate_core::mvcc::CleaningLimits;
 use quorate_core::wal::WalSettings;
 use quorate_core::watch::HubLimits;
 use std::time::Duration;
@@ -67,7 +68,7 @@ impl Parameters {
         let tiny = schedule.faults.iter().any(|item| item.fault == Fault::Tiny);
         let mut limits = consensus_limits(&mut rng, &mut state_rng);
         let mut hub = hub_limits(&mut rng);
-        let mut machine = machine_limits(&mut rng, &mut state_rng);
+        let mut machine = machine_limits(&mut rng, &mut state_rng, apart(30));
         let wal = WalSettings {
             segment_bytes: rng.between(32 << 10, 256 << 10),
             spare_segments: rng.below(4) as usize,
@@ -245,12 +246,20 @@ fn hub_limits(rng: &mut Rng) -> HubLimits {
     }
 }
 
-fn machine_limits(rng: &mut Rng, state_rng: &mut Rng) -> MachineLimits {
+fn machine_limits(rng: &mut Rng, state_rng: &mut Rng, mut store_rng: Rng) -> MachineLimits {
     let roomy = MachineLimits::default();
     MachineLimits {
         cached_bytes: roomy.cached_bytes,
         unpersisted_bytes: roomy.unpersisted_bytes,
-        slice_rows: rng.between(1, 100) as usize,
+        // The few keys of a run have only a few leaves.
+        slice_leaves: rng.between(1, 100).div_ceil(40) as usize,
+        checkpoint_bytes: store_rng.long_tail(100, 8_000),
+        checked_bytes: *store_rng.pick(&[0, u64::MAX]),
+        cleaning: CleaningLimits {
+            garbage_bytes: *store_rng.pick(&[0, 0, 4 << 10]),
+            garbage_percent: *store_rng.pick(&[0, 10, 40]),
+            part_bytes: store_rng.between(1 << 10, 32 << 10),
+        },
         digest_entries: state_rng.between(4, 64),
         feature_level: FeatureLevel::NEWEST,
     }

@@ -436,7 +436,8 @@ impl World {
                 self.unpark(member);
             }
             if self.members[member].store.has_rot() {
-                // The operator restarts the member, which then reads everything that it has stored.
+                // The operator restarts the member, which then checks everything that it has stored.
+                self.members[member].store.is_suspect = true;
                 self.kill(member, None);
             }
             self.replan_wake(member);

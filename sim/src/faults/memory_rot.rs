@@ -77,7 +77,7 @@ impl World {
         match event {
             DigestEvent::Unreadable(reason) => {
                 self.members[member].unreadable = true;
-                if self.note_failed_read(reason).is_none() {
+                if self.note_failed_read(reason).is_none() && !self.is_rotten_index(member, reason) {
                     self.checks.report(Checker::Digests, || {
                         format!("member {member} cannot read its state without a fault: {reason}")
                     });
@@ -102,6 +102,11 @@ impl World {
                 });
             }
         }
+    }
+
+    /// Whether a read has failed because a bit has flipped in the index, which then differs from the row.
+    pub(crate) fn is_rotten_index(&self, member: usize, reason: &str) -> bool {
+        !self.is_comparable(member) && reason.contains("differs from the index")
     }
 
     /// A member sends its state to another.

@@ -142,7 +142,6 @@ impl World {
                 if self.phase == Phase::Returning && self.recovery.is_returning(member) {
                     self.fault_counters.mattered(FaultClass::SlowReturn);
                 }
-                self.members[member].process.as_mut().expect("runs").has_installed = true;
                 self.members[member].diverged = false;
                 self.members[member].unreadable = false;
                 self.members[member].state_lost = false;

@@ -25,13 +25,14 @@ use quorate_core::member::{
     Body, LocalRequestId, LogEffect, LogHalf, LogInput, PendingReply, Request, StateEffect, StateHalf,
     StateInput,
 };
+use quorate_core::mvcc::Cleaning;
 use quorate_core::mvcc::View;
-use quorate_core::storage::{MemoryStore, Table, WalOp, WriteBatch};
+use quorate_core::storage::{MemoryStore, WalOp, WriteBatch};
 #[expect(clippy::disallowed_types, reason = "only finds the entry of a request")]
 use quorate_core::types::RequestId;
 use quorate_core::types::{
-    BatchNumber, Incarnation, LogId, LogIndex, MemberId, Monotonic, Revision, RevisionId, SegmentId,
-    StateNumber, StreamId, Term, WatchId, WriteNumber,
+    BatchNumber, Incarnation, LogId, LogIndex, MemberId, Monotonic, Revision, SegmentId, StateNumber,
+    StreamId, Term, WatchId, WriteNumber,
 };
 use quorate_core::watch::Hub;
 use std::{
@@ -272,7 +273,7 @@ pub struct DiskWrite {
 pub enum StoreTask {
     Persist(BatchNumber, WriteBatch),
     Sync,
-    Retire(Table, RevisionId),
+    Clean(Cleaning),
     BeginState(StateNumber, bool),
     StoreRows(StateNumber, WriteBatch),
     SyncState(StateNumber),
@@ -359,9 +360,10 @@ pub struct Process {
     pub proposed: u64,
     pub pending: BTreeMap<LocalRequestId, PendingRequest>,
     pub watches: BTreeMap<(StreamId, WatchId), OpId>,
-    /// Physical compactions that are not finished, and whether the process has installed a snapshot.
+    /// Physical compactions that are not finished.
     pub compacting: Vec<Compacting>,
-    pub has_installed: bool,
+    /// The work of a cleaner that has not begun yet.
+    pub cleaning: Option<Cleaning>,
     pub v2_waiting: Vec<crate::clients::v2::Waiting>,
     /// Ranges that are being sent in chunks.
     pub chunked: BTreeMap<OpId, Chunked>,
@@ -421,7 +423,7 @@ impl Process {
             pending: BTreeMap::new(),
             watches: BTreeMap::new(),
             compacting: Vec::new(),
-            has_installed: false,
+            cleaning: None,
             v2_waiting: Vec::new(),
             chunked: BTreeMap::new(),
         }

@@ -453,7 +453,10 @@ impl World {
             }
             StateEffect::Snapshot(event) => self.on_snapshot_event(member, &event),
             StateEffect::Digest(event) => self.on_digest_event(member, &event),
-            StateEffect::Fatal(reason) => self.on_fatal(member, &reason),
+            StateEffect::Fatal(reason) => {
+                self.members[member].store.is_suspect = true;
+                self.on_fatal(member, &reason);
+            }
         }
     }
 
@@ -498,7 +501,7 @@ impl World {
             return self.lose(member, reason);
         }
         let mut down = self.members[member].process.as_ref().expect("runs").down;
-        if self.note_failed_read(reason).is_some() {
+        if self.note_failed_read(reason).is_some() || self.is_rotten_index(member, reason) {
             let host = &mut self.members[member];
             down = Some(host.rng.long_tail(50 * MILLISECOND, 3 * SECOND));
         }

@@ -204,6 +204,11 @@ impl World {
                 incarnation: log.incarnation,
                 limits: MachineLimits {
                     feature_level: self.feature_level(member),
+                    checked_bytes: if host.store.is_suspect {
+                        u64::MAX
+                    } else {
+                        self.parameters.machine.checked_bytes
+                    },
                     ..self.parameters.machine
                 },
             },
@@ -263,9 +268,9 @@ impl World {
         );
         host.earlier = Some(host.store.copied());
         host.log_at_start = needs_copy.then(|| host.disk.clone());
-        let (settings, stored_bytes) = (self.parameters.member.clone(), host.store.bytes());
-        let (log, state) =
-            member::open(consensus, settings, recovered, configuration, machine, stored_bytes, now);
+        let (settings, stored_bytes) = (self.parameters.member.clone(), machine.size_bytes());
+        host.store.is_suspect = false;
+        let (log, state) = member::open(consensus, settings, recovered, configuration, machine, now);
         let view = state.view();
         let hub = Hub::new(self.parameters.hub, Arc::clone(&view), now);
         host.process = Some(Box::new(Process::new(
@@ -379,6 +384,8 @@ impl World {
             || host.state_lost
             || host.store.is_lost()
             || host.store.has_rot()
+            // A checkpoint has stored a flipped bit of the index.
+            || (host.diverged && found == StateFound::Damaged)
             || host.mislaid.state.is_some()
         {
             if host.store.has_rot() {

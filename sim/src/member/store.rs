@@ -4,8 +4,8 @@
 
 use crate::engine::randomness::Rng;
 use bytes::Bytes;
+use quorate_core::mvcc::Cleaning;
 use quorate_core::storage::{MemoryStore, Table, WriteBatch};
-use quorate_core::types::RevisionId;
 
 /// After this many synced batches, the journal is written to the tables and starts again.
 const JOURNAL_BATCHES: usize = 64;
@@ -39,12 +39,20 @@ pub struct SimStore {
     lost: bool,
     /// The state at the sync before the newest one, unless rows were deleted or damaged since.
     earlier: Option<MemoryStore>,
+    /// The next start reads every row, because the state has stopped the member.
+    pub is_suspect: bool,
 }
 
 impl SimStore {
     #[must_use]
     pub fn new() -> Self {
-        Self { states: vec![MemoryStore::default()], journal: 0, lost: false, earlier: None }
+        Self {
+            states: vec![MemoryStore::default()],
+            journal: 0,
+            lost: false,
+            earlier: None,
+            is_suspect: false,
+        }
     }
 
     /// A copy, as if an operator had copied the directory.
@@ -103,11 +111,16 @@ impl SimStore {
     }
 
     /// Deletes rows immediately and durably, also from every state that a crash could fall back to.
-    pub fn retire(&mut self, table: Table, below: RevisionId) {
-        self.earlier = None;
-        for state in &mut self.states {
-            state.retire(table, below);
-        }
+    pub fn delete(&mut self, rows: &[(Table, Bytes)]) {
+        self.earlier.take_if(|_| !rows.is_empty());
+        self.states.iter_mut().for_each(|state| state.delete(rows));
+    }
+
+    /// Deletes garbage. Returns the number of deleted rows.
+    pub fn clean(&mut self, cleaning: Cleaning) -> usize {
+        let garbage = self.newest().garbage(cleaning);
+        self.delete(&garbage);
+        garbage.len()
     }
 
     pub fn crash(&mut self, rng: &mut Rng, may_break: bool) -> StoreCrash {
@@ -136,7 +149,7 @@ impl SimStore {
 
     /// Damages a row. Returns it, or `None` if the store is empty.
     pub fn rot_row(&mut self, rng: &mut Rng) -> Option<(Table, Bytes)> {
-        let tables = [Table::Meta, Table::Revisions, Table::CurrentVersions];
+        let tables = [Table::Meta, Table::Revisions, Table::IndexLog];
         let synced = self.states[0].clone();
         self.earlier = None;
         let filled: Vec<Table> =
@@ -185,21 +198,21 @@ impl SimStore {
 mod tests {
     use super::*;
     use crate::engine::randomness::Purpose;
-    use quorate_core::storage::{Direction, StateReader, revision_key};
-    use quorate_core::types::Revision;
+    use quorate_core::storage::{StateReader, revision_key};
+    use quorate_core::types::{Revision, RevisionId};
     use std::ops::ControlFlow;
 
     fn row(revision: i64) -> Bytes {
         Bytes::copy_from_slice(&revision_key(RevisionId { main: Revision(revision), sub: 0 }))
     }
 
-    fn keys(store: &SimStore, direction: Direction) -> Vec<i64> {
+    fn keys(store: &SimStore) -> Vec<i64> {
         let mut seen = Vec::new();
         let visit = &mut |key: &[u8], _: Bytes| {
             seen.push(quorate_core::storage::parse_revision_key(key).expect("12 bytes").main.0);
             ControlFlow::Continue(())
         };
-        store.reader().scan(Table::Revisions, &row(3), &row(60), direction, visit).expect("never fails");
+        store.reader().scan(Table::Revisions, &row(3), &row(60), visit).expect("never fails");
         seen
     }
 
@@ -224,10 +237,9 @@ mod tests {
             }
             let held = store.reader();
             let StoreCrash::Lost(lost) = store.crash(&mut rng, false) else { panic!("may not break") };
-            let left = keys(&store, Direction::Forward);
+            let left = keys(&store);
             assert_eq!(left, (3..=(last - lost as i64).min(59)).collect::<Vec<_>>());
             assert!(last - lost as i64 >= synced);
-            assert_eq!(keys(&store, Direction::Backward), left.iter().rev().copied().collect::<Vec<_>>());
             assert!(
                 held.get(Table::Revisions, &row(last)).expect("never fails").is_some(),
                 "a snapshot does not change"
@@ -246,18 +258,18 @@ mod tests {
         }
         store.crash(&mut Rng::new(1, Purpose::Store, 0), false);
         assert!(store.lose_newest_sync() && !store.lose_newest_sync());
-        assert_eq!(keys(&store, Direction::Forward), [3, 4, 5]);
+        assert_eq!(keys(&store), [3, 4, 5]);
     }
 
     #[test]
-    fn retired_rows_do_not_return_after_a_crash() {
+    fn deleted_rows_do_not_return_after_a_crash() {
         let mut store = SimStore::new();
         for revision in 3..50 {
             put(&mut store, revision);
         }
-        store.retire(Table::Revisions, RevisionId { main: Revision(20), sub: 0 });
+        store.delete(&(3..20).map(|revision| (Table::Revisions, row(revision))).collect::<Vec<_>>());
         store.crash(&mut Rng::new(1, Purpose::Store, 0), false);
-        assert!(keys(&store, Direction::Forward).iter().all(|revision| *revision >= 20));
+        assert!(keys(&store).iter().all(|revision| *revision >= 20));
     }
 
     #[test]
@@ -273,12 +285,7 @@ mod tests {
         let failing =
             (3..9).filter(|revision| store.reader().get(Table::Revisions, &row(*revision)).is_err());
         assert_eq!(failing.map(row).collect::<Vec<_>>(), vec![key.clone()]);
-        assert!(
-            store
-                .reader()
-                .scan(table, &[], &[], Direction::Backward, &mut |_, _| ControlFlow::Continue(()))
-                .is_err()
-        );
+        assert!(store.reader().scan(table, &[], &[], &mut |_, _| ControlFlow::Continue(())).is_err());
         put(&mut store, quorate_core::storage::parse_revision_key(&key).expect("12 bytes").main.0);
         assert!(!store.has_rot() && store.reader().get(table, &key).is_ok());
     }
@@ -297,10 +304,7 @@ mod tests {
                 JournalRot::Cut(batches) => {
                     cut += 1;
                     assert!(!store.is_lost() && batches > 0);
-                    assert_eq!(
-                        keys(&store, Direction::Forward),
-                        (3..20 - batches as i64).collect::<Vec<_>>()
-                    );
+                    assert_eq!(keys(&store), (3..20 - batches as i64).collect::<Vec<_>>());
                 }
                 JournalRot::WillNotOpen => {
                     lost += 1;

@@ -6,6 +6,7 @@ use crate::engine::world::{Event, World};
 use crate::member::host::StoreTask;
 use crate::member::store::SimStore;
 use quorate_core::member::{StateInput, StoreDone, StoreWork};
+use quorate_core::mvcc::Cleaning;
 use quorate_core::types::BatchNumber;
 
 impl World {
@@ -24,7 +25,7 @@ impl World {
                 StoreTask::Persist(number, batch)
             }
             StoreWork::Sync => StoreTask::Sync,
-            StoreWork::Retire { table, below } => StoreTask::Retire(table, below),
+            StoreWork::Clean(cleaning) => return self.clean_later(member, cleaning),
             StoreWork::BeginState { state, anew } => StoreTask::BeginState(state, anew),
             StoreWork::StoreRows { state, batch } => StoreTask::StoreRows(state, batch),
             StoreWork::SyncState { state } => StoreTask::SyncState(state),
@@ -36,8 +37,30 @@ impl World {
         if matches!(task, StoreTask::Sync | StoreTask::SwitchState(_)) {
             process.sync_begun_at = process.state.applied();
         }
+        if matches!(task, StoreTask::SwitchState(_)) {
+            process.cleaning = None;
+        }
+        let is_write = matches!(task, StoreTask::Persist(..));
         process.tasks.push_back(task);
+        let host = &mut self.members[member];
+        let process = host.process.as_mut().expect("runs");
+        if let Some(cleaning) = process.cleaning.take_if(|_| is_write && host.store_rng.permille(200)) {
+            process.tasks.push_back(StoreTask::Clean(cleaning));
+        }
         self.pump_store(member);
+    }
+
+    /// A real cleaner has its own thread, so later batches often overtake it.
+    fn clean_later(&mut self, member: usize, cleaning: Cleaning) {
+        let host = &mut self.members[member];
+        let process = host.process.as_mut().expect("runs");
+        if host.store_rng.permille(500) {
+            process.cleaning = Some(cleaning);
+        } else {
+            process.cleaning = None;
+            process.tasks.push_back(StoreTask::Clean(cleaning));
+            self.pump_store(member);
+        }
     }
 
     fn pump_store(&mut self, member: usize) {
@@ -48,7 +71,7 @@ impl World {
         let most = match task {
             StoreTask::Persist(..) | StoreTask::StoreRows(..) => 4 * MILLISECOND,
             StoreTask::Sync | StoreTask::SyncState(_) => 40 * MILLISECOND,
-            StoreTask::Retire(..)
+            StoreTask::Clean(_)
             | StoreTask::BeginState(..)
             | StoreTask::SwitchState(_)
             | StoreTask::DropState => 2 * MILLISECOND,
@@ -66,24 +89,19 @@ impl World {
             StoreTask::Persist(number, batch) => {
                 host.store.commit(&batch);
                 process.persisted = number;
-                let (reader, stored_bytes) = (host.store.reader(), host.store.bytes());
-                self.send_to_state_half(
-                    member,
-                    StateInput::Store(StoreDone::Persisted { number, reader, stored_bytes }),
-                );
+                let reader = host.store.reader();
+                self.send_to_state_half(member, StateInput::Store(StoreDone::Persisted { number, reader }));
             }
             StoreTask::Sync => {
                 host.store.sync();
                 let number = process.persisted;
                 self.send_to_state_half(member, StateInput::Store(StoreDone::Synced(number)));
             }
-            StoreTask::Retire(table, below) => {
-                host.store.retire(table, below);
-                let (reader, stored_bytes) = (host.store.reader(), host.store.bytes());
-                self.send_to_state_half(
-                    member,
-                    StateInput::Store(StoreDone::Retired { reader, stored_bytes }),
-                );
+            StoreTask::Clean(cleaning) => {
+                let deleted = host.store.clean(cleaning);
+                self.trace.log(self.now, || format!("member {member} deletes {deleted} rows of garbage"));
+                let reader = host.store.reader();
+                self.send_to_state_half(member, StateInput::Store(StoreDone::Cleaned { reader }));
             }
             StoreTask::BeginState(state, anew) => {
                 if anew || host.receiving.as_ref().is_none_or(|(number, _)| *number != state) {
@@ -96,22 +114,16 @@ impl World {
                 let (number, store) = host.receiving.as_mut().expect("begun before rows come");
                 assert_eq!(*number, state, "rows of another state");
                 store.commit(&batch);
-                let (reader, stored_bytes) = (store.reader(), store.bytes());
-                self.send_to_state_half(
-                    member,
-                    StateInput::Store(StoreDone::StateStored { reader, stored_bytes }),
-                );
+                let reader = store.reader();
+                self.send_to_state_half(member, StateInput::Store(StoreDone::StateStored { reader }));
             }
             StoreTask::SyncState(state) => {
                 let (number, store) = host.receiving.as_mut().expect("begun before it is synced");
                 assert_eq!(*number, state, "another state than the one received");
                 // A received state has only one sync, and no earlier one to fall back to.
                 *store = store.copied();
-                let (reader, stored_bytes) = (store.reader(), store.bytes());
-                self.send_to_state_half(
-                    member,
-                    StateInput::Store(StoreDone::StateStored { reader, stored_bytes }),
-                );
+                let reader = store.reader();
+                self.send_to_state_half(member, StateInput::Store(StoreDone::StateStored { reader }));
             }
             StoreTask::SwitchState(state) => {
                 let (number, store) = host.receiving.take().expect("received before it is switched to");

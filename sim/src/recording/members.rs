@@ -542,11 +542,9 @@ impl Observer<'_> {
                 self.tracker().batches.push_back(applied.index.0);
                 self.note(Kind::Store, &format!("writes its state at index {}", applied.index));
             }
-            StateEffect::Store(StoreWork::Retire { table, below }) => {
+            StateEffect::Store(StoreWork::Clean(_)) => {
                 let synced = self.tracker().state_synced;
-                let text = format!(
-                    "deletes {table:?} rows below {below} for good; its state is synced at index {synced}"
-                );
+                let text = format!("may delete its garbage for good; its state is synced at index {synced}");
                 self.note(Kind::Store, &text);
             }
             StateEffect::Answer(local_id, answer, _) => self.on_answer(*local_id, answer.as_ref().err()),

@@ -11,7 +11,7 @@ use std::{
 /// Offset of the segment's id in the preamble of a WAL segment (`quorate_core::wal`).
 const SEGMENT_ID_AT: u64 = 16;
 /// The state store creates its keyspaces in a fixed order.
-const CURRENT_VERSIONS: &str = "keyspaces/3/tables";
+const PARTS: &str = "keyspaces/4/tables";
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Class {
@@ -21,9 +21,9 @@ pub enum Class {
     OlderSegment,
     /// A journal of the state store.
     Journal,
-    /// A file of the current-version table, with keys that a compaction has kept.
+    /// A file that the cleaner has written, with keys that a compaction has kept.
     KeptTable,
-    /// Any other table of the state store: revisions, metadata, and names of keyspaces.
+    /// Any other table of the state store: revisions, the index log, metadata, and names of keyspaces.
     Table,
     /// The current list of tables of a keyspace in the state store.
     List,
@@ -73,7 +73,7 @@ impl Class {
             _ if newest_segment == Some(path) => Self::NewestSegment,
             _ if is_segment(path) => Self::OlderSegment,
             _ if name.ends_with(".jnl") => Self::Journal,
-            _ if is_in(CURRENT_VERSIONS) => Self::KeptTable,
+            _ if is_in(PARTS) => Self::KeptTable,
             _ if is_in("tables") => Self::Table,
             _ if current_list().is_some_and(|list| list == name) => Self::List,
             "current" => Self::Current,

@@ -17,8 +17,8 @@ use tokio::time::{sleep, timeout};
 
 /// With small budgets, the state store soon writes tables. The budgets differ, so that a table of a victim
 /// has other rows than the table with the same name on another member.
-const VICTIM_MEMORY: &str = "268435456";
-const OTHER_MEMORY: &str = "67108864";
+const VICTIM_MEMORY: &str = "67108864";
+const OTHER_MEMORY: &str = "75497472";
 /// These shorten all waits.
 const FLAGS: [&str; 5] = [
     WHOLE_LOG,
@@ -36,8 +36,8 @@ const MIX: Mix = Mix {
     value_bytes: 0,
 };
 /// Each round writes the large keys with these numbers. The load never overwrites them, so that a lost row
-/// stays visible. The second and third round each leave some keys of the earlier rounds.
-const ROUNDS: [std::ops::Range<u32>; 3] = [0..90, 60..140, 110..190];
+/// stays visible. Each round leaves a few keys of the round before, so the cleaner must copy them.
+const ROUNDS: [std::ops::Range<u32>; 7] = [0..80, 4..80, 8..80, 12..80, 16..80, 20..100, 60..140];
 const LARGE_BYTES: usize = 16 << 10;
 /// Number of acknowledged writes between two steps.
 const WRITES: u64 = 30;
@@ -156,8 +156,15 @@ impl Trial {
                 })?;
             }
             try_join_all(keys.map(|key| self.history.write_key_through(holder, key, LARGE_BYTES))).await?;
-            if round < ROUNDS.len() {
-                self.history.compact_through(holder).await;
+            if round == ROUNDS.len() - 1 {
+                eventually("every member has cleaned its files", async || {
+                    self.history.compact_through(holder).await;
+                    let is_cleaned = |member: &Member| {
+                        Class::KeptTable.files(&member.data_dir).is_ok_and(|files| !files.is_empty())
+                    };
+                    Ok(self.cluster.members.iter().all(is_cleaned))
+                })
+                .await?;
             }
         }
         self.victims

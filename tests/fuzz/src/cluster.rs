@@ -100,7 +100,7 @@ pub fn state(mut data: &[u8]) {
     while let Some((&[table, key, value], rest)) = data.split_first_chunk::<3>() {
         let Some((row, rest)) = rest.split_at_checked(usize::from(key) + usize::from(value)) else { break };
         let (key, value) = row.split_at(usize::from(key));
-        let table = [Table::Meta, Table::Revisions, Table::CurrentVersions][usize::from(table) % 3];
+        let table = [Table::Meta, Table::Revisions, Table::IndexLog][usize::from(table) % 3];
         batch.put(table, Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
         data = rest;
     }
@@ -142,7 +142,7 @@ static SAVED: LazyLock<Vec<u8>> = LazyLock::new(|| {
     machine.flush(&mut Vec::new());
     let view = machine.view();
     let versions = Versions { cluster: "3.7.0".into(), storage: "3.7.0".into() };
-    BackupWalk::begin(&view, versions, usize::MAX).advance(&view, usize::MAX).expect("a store in memory")
+    BackupWalk::begin(&view, versions).advance(&view, usize::MAX).expect("a store in memory")
 });
 
 struct File(Vec<u8>);
@@ -183,7 +183,7 @@ pub fn snapshot(data: &[u8]) {
     let mut store = MemoryStore::default();
     let mut write = |batch| {
         store.write(&batch);
-        Ok(store.clone())
+        Ok(())
     };
     let imported = EtcdState::read(&database).and_then(|state| {
         let mut importer = Importer::begin(&state, &to, database.newest_revision()?);

@@ -27,12 +27,18 @@ async fn serves_or_exits(fixture: &mut Fixture) -> Result<bool> {
 #[tokio::test]
 async fn a_flipped_bit_in_any_file_is_reported_or_harmless() -> Result<()> {
     let mut fixture = Fixture::start(1, &["--snapshot-count=50", SMALL_MEMORY]).await?;
-    // Enough data for tables; newer rows are in the store's journal.
-    fixture.put_many(0, 300, 100).await?;
-    fixture.put_many(0, sized(4, 120), MIB).await?;
-    fixture.put_many(0, 20, 100).await?;
-    // A compaction moves rows into new tables. Moved rows are in no log, only in the store.
+    // A few rows among much garbage, which the cleaner copies after the compaction.
+    for number in 0..8 {
+        fixture.put_many(0, 2, 100).await?;
+        fixture.put(PutRequest { value: load::value(number, MIB), ..message::put("garbage", "") }).await?;
+    }
+    fixture.delete(message::delete("garbage")).await?;
     fixture.compact_all().await?;
+    let parts = fixture.member().data_dir.join("member/state/keyspaces/4/tables");
+    eventually("the cleaner has written a file", async || Ok(!files::list(&parts)?.is_empty())).await?;
+    // Enough data for files of the index log, with a checkpoint, and of values. Newer rows are in the journal.
+    fixture.put_many(0, 12_000, 10).await?;
+    fixture.put_many(0, sized(4, 120), MIB).await?;
     fixture.put_many(0, 60, 100).await?;
     fixture.member().kill()?;
     let (data_dir, good) = (fixture.member().data_dir.clone(), fixture.folder().join("good"));
@@ -40,14 +46,22 @@ async fn a_flipped_bit_in_any_file_is_reported_or_harmless() -> Result<()> {
     // The largest file of each kind, because it contains the most data.
     let mut kinds = BTreeMap::new();
     for path in files::list(&data_dir)? {
-        let kind = path.strip_prefix(&data_dir)?.to_string_lossy().replace(char::is_numeric, "#");
+        let name = path.strip_prefix(&data_dir)?.to_string_lossy();
+        // The tables of each keyspace are a kind of their own.
+        let kind = name.split_once("/tables/").map_or_else(
+            || name.replace(char::is_numeric, "#"),
+            |(keyspace, _)| format!("{keyspace}/tables/"),
+        );
         // Temporary files and lock files contain no data.
         if !kind.ends_with(".tmp") && !kind.to_ascii_lowercase().ends_with("lock") {
             let largest = kinds.entry(kind).or_default();
             *largest = (content(&path)?.len() as u64, path).max(std::mem::take(largest));
         }
     }
-    for needed in ["wal/", "state/#.jnl", "/tables/", "/current", "/v#", "state/version", "state/synced"] {
+    let tables = ["/2/tables/", "/3/tables/", "/4/tables/"];
+    for needed in
+        ["wal/", "state/#.jnl", "/current", "/v#", "state/version", "state/synced"].into_iter().chain(tables)
+    {
         assert!(kinds.keys().any(|kind| kind.contains(needed)), "no file of the kind {needed}: {kinds:?}");
     }
     let mut outcomes = Vec::new();
@@ -62,6 +76,25 @@ async fn a_flipped_bit_in_any_file_is_reported_or_harmless() -> Result<()> {
     }
     assert!(outcomes.contains(&true) && outcomes.contains(&false), "the member served: {outcomes:?}");
     fixture.start_unharmed(0).await
+}
+
+/// The start of such a store reads neither its values nor their checksums.
+#[tokio::test]
+async fn damage_in_a_large_store_is_found_after_the_start_and_repaired() -> Result<()> {
+    let mut fixture = Fixture::start(1, &[]).await?;
+    fixture.put_many(0, 100, MIB).await?;
+    fixture.member().stop().await?;
+    let tables = fixture.member().data_dir.join("member/state/keyspaces/3/tables");
+    // The start reads the values of a few keys, but none from the middle of this file.
+    let table = tables.join("2");
+    files::flip(&table, 4 * MIB as u64, 4)?;
+    fixture.member().spawn()?;
+    fixture.member().wait_failure(&[&table.display().to_string(), "checksum mismatch"]).await?;
+    assert_contains(&fixture.member().log_text()?, &["recovered"]);
+    // The log still has every entry.
+    fixture.start_unharmed(0).await?;
+    assert_contains(&fixture.member().log_text()?, &["the state store is lost"]);
+    Ok(())
 }
 
 #[tokio::test]

@@ -37,8 +37,8 @@ pub struct Losses {
     pub names: u64,
     /// Number of renames to the watched name, undone or not.
     pub renames_seen: u64,
-    /// Number of removed directories, undone or not.
-    pub directories_removed: u64,
+    /// Number of removed tables of fjall, undone or not.
+    pub tables_removed: u64,
 }
 
 impl Losses {
@@ -47,7 +47,7 @@ impl Losses {
         self.lengths += other.lengths;
         self.names += other.names;
         self.renames_seen += other.renames_seen;
-        self.directories_removed += other.directories_removed;
+        self.tables_removed += other.tables_removed;
     }
 
     pub fn any(&self) -> bool {
@@ -358,8 +358,8 @@ pub fn cut_power(disk: &Path, undo: &Path, name: &str, random: &mut impl RngCore
             Kind::Names(changes) => {
                 losses.renames_seen += u64::from(changes.len() == 2 && changes[1].name == name.as_bytes());
                 let is_removal = changes.len() == 1 && changes[0].after == 0;
-                losses.directories_removed +=
-                    u64::from(is_removal && !tree.files.contains_key(&changes[0].before));
+                losses.tables_removed +=
+                    u64::from(is_removal && changes[0].name.iter().all(u8::is_ascii_digit));
                 let is_durable = changes.iter().any(|change| is_durable(&change.directory));
                 if !is_durable && tree.can_undo(changes) && !chance.survives() {
                     losses.names += 1;

@@ -90,7 +90,9 @@ impl RecordedClient {
 
     /// A value that is unique to its operation.
     fn value(&self, op: OpId) -> Vec<u8> {
-        let mut value = format!("{op}:{}", self.number).into_bytes();
+        // A long value is compressed, but only by a quarter.
+        let text = format!("{op}:{}:", self.number);
+        let mut value = crate::load::padded(&text, self.number as usize, self.value_bytes * 3 / 4);
         value.resize(value.len().max(self.value_bytes), b'.');
         value
     }

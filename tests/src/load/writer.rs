@@ -118,8 +118,8 @@ impl Shared {
 /// The put with this number among puts that overwrite `keys` keys below `s/`. The first `keys` numbers write
 /// each key once, unless `keys` is a multiple of 7,919. The value begins with the number.
 pub fn numbered_put(number: usize, keys: usize, value_bytes: usize) -> PutRequest {
-    let mut value = format!("{number}:").into_bytes();
-    value.resize(value_bytes, b'.');
+    let mut value = padded(&format!("{number}:"), number, value_bytes);
+    value.truncate(value_bytes);
     let key = format!("s/{:08}", number * 7_919 % keys);
     PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() }
 }
@@ -133,6 +133,12 @@ pub async fn fill(client: &Client, count: usize, put: impl Fn(usize) -> PutReque
         Ok(())
     };
     super::run(FILL_CLIENTS, Until::Operations(count.div_ceil(each)), write).await.map(drop)
+}
+
+/// `text`, followed by random letters up to a length of `bytes`. As [`value`], it does not compress.
+pub fn padded(text: &str, number: usize, bytes: usize) -> Vec<u8> {
+    let random = value(number, bytes.saturating_sub(text.len()));
+    text.bytes().chain(random.iter().map(|byte| b'A' + (byte & 0x20) + byte % 26)).collect()
 }
 
 /// A value of random bytes that differs from those of neighbouring numbers, so that compression does not

@@ -219,8 +219,7 @@ impl Host {
             limits: MachineLimits::default(),
         };
         let machine = Machine::open(machine, store.clone()).expect("an empty store opens");
-        let (log, state) =
-            member::open(consensus, settings, recovered, configuration, machine, store.bytes(), now);
+        let (log, state) = member::open(consensus, settings, recovered, configuration, machine, now);
         let view = state.view();
         let hub = Hub::new(HubLimits::default(), Arc::clone(&view), now);
         let mut host = Self {
@@ -335,14 +334,14 @@ impl Host {
                 StateEffect::Store(StoreWork::Persist { number, batch, .. }) => {
                     self.store.write(&batch);
                     self.persisted = number;
-                    let (reader, stored_bytes) = (self.store.clone(), self.store.bytes());
-                    self.stored(StoreDone::Persisted { number, reader, stored_bytes });
+                    let reader = self.store.clone();
+                    self.stored(StoreDone::Persisted { number, reader });
                 }
                 StateEffect::Store(StoreWork::Sync) => self.stored(StoreDone::Synced(self.persisted)),
-                StateEffect::Store(StoreWork::Retire { table, below }) => {
-                    self.store.retire(table, below);
-                    let (reader, stored_bytes) = (self.store.clone(), self.store.bytes());
-                    self.stored(StoreDone::Retired { reader, stored_bytes });
+                StateEffect::Store(StoreWork::Clean(cleaning)) => {
+                    self.store.clean(cleaning);
+                    let reader = self.store.clone();
+                    self.stored(StoreDone::Cleaned { reader });
                 }
                 StateEffect::Publish(view) => {
                     self.view = Arc::clone(&view);

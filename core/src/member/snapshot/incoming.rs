@@ -85,7 +85,6 @@ enum Phase<R: StateReader> {
 #[derive(Debug)]
 pub(in super::super) struct Received<R: StateReader> {
     pub machine: Machine<R>,
-    pub stored_bytes: u64,
     pub state: StateNumber,
 }
 
@@ -303,7 +302,6 @@ impl<R: StateReader> Incoming<R> {
         &mut self,
         now: Monotonic,
         reader: R,
-        stored_bytes: u64,
         (applied, replaces): (LogIndex, bool),
         open: impl FnOnce(R) -> Result<Machine<R>, ReadFailed>,
         out: &mut Vec<StateEffect<R>>,
@@ -322,7 +320,7 @@ impl<R: StateReader> Incoming<R> {
                 out.push(StateEffect::Store(StoreWork::SyncState { state }));
             }
             Phase::Storing { last: true } | Phase::Syncing => {
-                self.open(reader, stored_bytes, (applied, replaces), open, out)
+                self.open(reader, (applied, replaces), open, out)
             }
             Phase::Opening { .. } | Phase::Deciding(_) | Phase::Awaiting(..) => {}
         }
@@ -331,7 +329,6 @@ impl<R: StateReader> Incoming<R> {
     fn open(
         &mut self,
         reader: R,
-        stored_bytes: u64,
         (applied, replaces): (LogIndex, bool),
         open: impl FnOnce(R) -> Result<Machine<R>, ReadFailed>,
         out: &mut Vec<StateEffect<R>>,
@@ -342,8 +339,7 @@ impl<R: StateReader> Incoming<R> {
             return self.on_unneeded(out);
         }
         let id = transfer.snapshot.id;
-        let opened = open(reader.clone())
-            .and_then(|machine| Ok((machine.describe(&reader, id, stored_bytes)?, machine)));
+        let opened = open(reader.clone()).and_then(|machine| Ok((machine.describe(&reader, id)?, machine)));
         let machine = match opened {
             Ok((Some(received), machine)) if transfer.snapshot.is_like(received.clone()) => machine,
             Ok(_) => return self.restart("the received state differs from the offered state".into(), out),
@@ -357,7 +353,7 @@ impl<R: StateReader> Incoming<R> {
             state,
             replaces,
         };
-        transfer.phase = Phase::Deciding(Box::new(Received { machine, stored_bytes, state }));
+        transfer.phase = Phase::Deciding(Box::new(Received { machine, state }));
         out.push(StateEffect::Log(ToLogHalf::Installable(Box::new(installable))));
     }
 
@@ -461,7 +457,7 @@ fn send_message<R: StateReader>(to: MemberId, message: SnapshotMessage, out: &mu
 mod tests {
     use super::*;
     use crate::storage::MemoryStore;
-    use crate::types::{Incarnation, Revision, RevisionId, Term};
+    use crate::types::{Incarnation, Revision, Term};
 
     /// A diverged member asks for a state only while it is not busy, and serves no request meanwhile.
     #[test]
@@ -473,7 +469,6 @@ mod tests {
             digest: 0,
             revision: Revision(1),
             compact_revision: Revision(-1),
-            compacted_to: RevisionId::default(),
             configuration: Default::default(),
             bytes: 0,
         };

@@ -119,12 +119,11 @@ impl<R: StateReader> Outgoing<R> {
         to: MemberId,
         first: LogIndex,
         machine: &Machine<R>,
-        stored_bytes: u64,
         out: &mut Vec<StateEffect<R>>,
     ) {
         let usable = self.pin.as_ref().is_some_and(|pin| pin.snapshot.last.index.next() >= first);
         if !usable {
-            match self.pin(now, first, machine, stored_bytes) {
+            match self.pin(now, first, machine) {
                 Ok(true) => {}
                 // The log half will ask again.
                 Ok(false) => return out.push(StateEffect::Log(ToLogHalf::SnapshotEnded(to))),
@@ -143,20 +142,14 @@ impl<R: StateReader> Outgoing<R> {
 
     /// Pins the current state of the store instead of an older one. Members that were receiving the older one
     /// get a new offer. Returns false if the store has not reached `first` yet.
-    fn pin(
-        &mut self,
-        now: Monotonic,
-        first: LogIndex,
-        machine: &Machine<R>,
-        stored_bytes: u64,
-    ) -> Result<bool, ReadFailed> {
+    fn pin(&mut self, now: Monotonic, first: LogIndex, machine: &Machine<R>) -> Result<bool, ReadFailed> {
         let id = SnapshotId {
             sender: machine.member(),
             incarnation: machine.incarnation(),
             number: self.number + 1,
         };
         let reader = machine.reader();
-        let snapshot = machine.describe(&reader, id, stored_bytes)?;
+        let snapshot = machine.describe(&reader, id)?;
         let Some(snapshot) = snapshot.filter(|snapshot| snapshot.last.index.next() >= first) else {
             return Ok(false);
         };
@@ -245,7 +238,6 @@ impl<R: StateReader> Outgoing<R> {
                     snapshot: pin.snapshot.id,
                     run: sending.run.unwrap_or_default(),
                     reader: pin.reader.clone(),
-                    compacted_to: pin.snapshot.compacted_to,
                     after: sending.sent.clone(),
                     bytes: limits.chunk_bytes,
                 }));
@@ -326,7 +318,7 @@ mod tests {
         };
         let machine = Machine::open(settings, MemoryStore::default()).unwrap();
         let (mut outgoing, mut out) = (Outgoing::new(SnapshotLimits::default()), Vec::new());
-        outgoing.begin(Monotonic::default(), MemberId(2), LogIndex(1), &machine, 0, &mut out);
+        outgoing.begin(Monotonic::default(), MemberId(2), LogIndex(1), &machine, &mut out);
         assert!(matches!(out[..], [StateEffect::Log(ToLogHalf::SnapshotEnded(MemberId(2)))]), "{out:?}");
         outgoing.check_invariants();
     }

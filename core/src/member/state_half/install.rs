@@ -34,7 +34,7 @@ impl<R: StateReader> StateHalf<R> {
                 out.push(StateEffect::Log(ToLogHalf::SnapshotEnded(to)))
             }
             ToStateHalf::SendSnapshot { to, first } => {
-                self.outgoing.begin(now, to, first, &self.machine, self.stored_bytes, out)
+                self.outgoing.begin(now, to, first, &self.machine, out)
             }
             ToStateHalf::StopSnapshot(to) => self.outgoing.stop(to, out),
             ToStateHalf::Snapshot { from, message } => match message {
@@ -51,9 +51,7 @@ impl<R: StateReader> StateHalf<R> {
                 SnapshotMessage::Over { snapshot } => self.outgoing.on_over(from, snapshot, out),
                 SnapshotMessage::Gone { snapshot } => self.incoming.on_gone(snapshot, out),
                 SnapshotMessage::Want { .. } if !self.is_undisputed() || self.outgoing.is_sending(from) => {}
-                SnapshotMessage::Want { first } => {
-                    self.outgoing.begin(now, from, first, &self.machine, self.stored_bytes, out)
-                }
+                SnapshotMessage::Want { first } => self.outgoing.begin(now, from, first, &self.machine, out),
                 SnapshotMessage::Lost { .. } => unreachable!("the log half turns this message into `Want`"),
             },
             ToStateHalf::Install { last, write } => {
@@ -74,19 +72,12 @@ impl<R: StateReader> StateHalf<R> {
         }
     }
 
-    pub(super) fn on_stored(
-        &mut self,
-        now: Now,
-        reader: R,
-        stored_bytes: u64,
-        out: &mut Vec<StateEffect<R>>,
-    ) {
+    pub(super) fn on_stored(&mut self, now: Now, reader: R, out: &mut Vec<StateEffect<R>>) {
         let machine = &self.machine;
         let replaces = machine.is_diverged();
         self.incoming.on_stored(
             now.monotonic,
             reader,
-            stored_bytes,
             (machine.applied().index, replaces),
             |reader| machine.open_another(reader),
             out,
@@ -95,7 +86,7 @@ impl<R: StateReader> StateHalf<R> {
 
     /// Replaces the state once the log durably continues after the new one.
     pub(super) fn install_when_durable(&mut self, now: Monotonic, out: &mut Vec<StateEffect<R>>) {
-        let Some(Received { machine, stored_bytes, .. }) = self.incoming.take(self.durable, out) else {
+        let Some(Received { machine, .. }) = self.incoming.take(self.durable, out) else {
             return;
         };
         assert!(self.effects.is_empty(), "{} effects of the old state are left", self.effects.len());
@@ -124,7 +115,6 @@ impl<R: StateReader> StateHalf<R> {
         let wanted = if resumes_repair { self.sync.wanted } else { LogIndex(0) };
         self.sync = SyncProgress { begun_at: last, wanted, ..SyncProgress::default() };
         (self.synced, self.synced_before) = (last, last);
-        self.stored_bytes = stored_bytes;
         self.unreported_bytes = 0;
         self.is_switching = true;
         out.push(StateEffect::Publish(self.machine.view()));

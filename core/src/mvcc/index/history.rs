@@ -26,9 +26,10 @@ impl History {
         self.0.is_empty()
     }
 
-    /// Oldest first.
-    pub fn versions(&self) -> impl Iterator<Item = Version> {
-        self.0.range::<RevisionId>(None, None).flat_map(|(_, run)| Run(&run.0))
+    /// The runs that have a version from `id` on, and at most one before them. Oldest first.
+    pub fn runs_from(&self, id: RevisionId) -> impl Iterator<Item = Run<'_>> {
+        let first = self.run_before(after(id)).map(|(oldest, _)| oldest);
+        self.0.range::<RevisionId>(first, None).map(|(_, run)| Run(&run.0))
     }
 
     /// The newest version up to `id`.

@@ -10,17 +10,23 @@
 //! Long keys and the older runs (groups of packed versions) of a key would make the buffer expensive to copy,
 //! so they are stored outside it, in a shared [`Side`].
 
-use super::Key;
+mod stored;
+
+pub(crate) use stored::{LeafReader, LeafWriter};
+
 use super::bound::Bound;
 use super::history::History;
 use super::version::{PACKED_BYTES_MAX, Run, Version};
+use super::{Key, Marks, Size};
 use crate::mutant::{Mutant, planted};
-use crate::mvcc::tree::{Leaf, Search, Sum};
+use crate::mvcc::store::{after, first_of};
+use crate::mvcc::tree::{Join as _, Leaf, Search, Sum};
 use crate::types::{Revision, RevisionId};
 use alloc::{sync::Arc, vec::Vec};
-use core::{cmp::Ordering, ops::Range};
+use core::{cmp::Ordering, fmt, ops::Range};
 
-const KEYS_MAX: usize = 32;
+/// With this many, a leaf fills a size class of the allocator.
+const KEYS_MAX: usize = 29;
 /// Maximum number of keys per leaf in an index with at most one inner node. It costs little there, and lets
 /// the few keys of a simulation split and merge leaves.
 const SMALL_INDEX_KEYS_MAX: usize = 8;
@@ -44,6 +50,7 @@ pub(crate) struct PackedLeaf {
     bytes: Vec<u8>,
     /// In no order. An element is empty if and only if no slot names it.
     sides: Option<Arc<Vec<Side>>>,
+    marks: Marks,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -140,7 +147,20 @@ impl<'a> KeyRecord<'a> {
 
     /// Versions and tombstones, oldest first.
     pub fn versions(self) -> impl Iterator<Item = Version> + use<'a> {
-        self.side().into_iter().flat_map(|side| side.history.versions()).chain(self.run())
+        self.versions_from(RevisionId::default())
+    }
+
+    /// Versions and tombstones from `id` on, oldest first.
+    pub fn versions_from(self, id: RevisionId) -> impl Iterator<Item = Version> + use<'a> {
+        let older = self.side().into_iter().flat_map(move |side| side.history.runs_from(id));
+        older.chain([self.run()]).flatten().skip_while(move |version| version.id < id)
+    }
+
+    /// The id below which a compaction at `revision` removes all versions. It keeps the version that a read
+    /// at `revision` returns, and all changes from `revision` on, because a watch may start there.
+    pub fn kept_from(self, revision: Revision) -> RevisionId {
+        let changes = first_of(if planted(Mutant::CompactOneTooFar) { revision.next() } else { revision });
+        self.live_at(revision).map_or(changes, |current| current.id.min(changes))
     }
 
     /// Counts the key if it exists at the newest revision.
@@ -198,6 +218,7 @@ impl PackedLeaf {
         self.slots[at] =
             Slot { end: narrow(start), suffix: narrow(suffix.len()), side: 0, size: size_of_newest(version) };
         self.keys += 1;
+        self.marks.note(None, version);
         self.replace(at, start..start, &[suffix, &version.pack()]);
         if is_long {
             self.edit_side(at, |side| side.long_key = Some(key.into()));
@@ -208,6 +229,7 @@ impl PackedLeaf {
     pub fn push(&mut self, at: usize, version: &Version) {
         let newest = self.entry(at).newest();
         assert!(version.id > newest.id, "{} after {}", version.id, newest.id);
+        self.marks.note(Some(&newest), version);
         let (packed, mut replaced) = (version.pack(), self.run_span(at));
         if replaced.len() + packed.len() > RUN_BYTES_MAX {
             let run = self.bytes[replaced.clone()].to_vec();
@@ -243,17 +265,27 @@ impl PackedLeaf {
         self.slots[at].size = size_of_newest(&self.entry(at).newest());
     }
 
-    /// Moves all keys to a new leaf without spare memory. This leaf keeps its buffer for the next keys.
-    pub fn take(&mut self) -> Self {
-        let packed = Self::of(self.records());
-        self.bytes.clear();
-        (self.keys, self.prefix, self.sides) = (0, 0, None);
-        packed
-    }
-
-    /// A leaf that is filled from left to right with [`Self::take`].
-    pub fn for_loading() -> Self {
-        Self { bytes: Vec::with_capacity(u16::MAX.into()), ..Self::default() }
+    /// Removes the versions that a compaction at `revision` has made unreadable, but at most `limit` of them.
+    /// Returns their size.
+    pub fn compact(&mut self, revision: Revision, limit: u64) -> Size {
+        let (mut removed, mut kept) = (Size::default(), Marks::default());
+        for at in (0..self.len()).rev() {
+            let record = self.entry(at);
+            let (end, mut last) = (record.kept_from(revision), None);
+            let mut versions = record.versions().peekable();
+            while let Some(version) = versions.next_if(|next| next.id < end && removed.versions < limit) {
+                removed += Size::of(&version);
+                last = Some(version.id);
+            }
+            // The two oldest versions decide when the key can be compacted again.
+            let mut before = None;
+            versions.take(2).for_each(|version| kept.note(before.replace(version).as_ref(), &version));
+            if let Some(last) = last {
+                self.remove_versions(at, &(RevisionId::default()..after(last)));
+            }
+        }
+        self.marks.compactable = kept.compactable;
+        removed
     }
 
     /// Packs records in key order with the longest possible prefix.
@@ -295,13 +327,14 @@ impl PackedLeaf {
                 size: record.slot().size,
             };
             leaf.keys += 1;
+            leaf.marks = leaf.marks.join(record.leaf.marks);
         }
         sides.shrink_to_fit();
         leaf.sides = (!sides.is_empty()).then(|| Arc::new(sides));
         leaf
     }
 
-    fn records(&self) -> impl DoubleEndedIterator<Item = KeyRecord<'_>> + ExactSizeIterator + Clone {
+    pub fn records(&self) -> impl DoubleEndedIterator<Item = KeyRecord<'_>> + ExactSizeIterator + Clone {
         (0..self.len()).map(|at| self.entry(at))
     }
 
@@ -359,9 +392,16 @@ impl PackedLeaf {
     }
 }
 
+impl fmt::Debug for PackedLeaf {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PackedLeaf").field("keys", &self.keys).finish_non_exhaustive()
+    }
+}
+
 impl Default for PackedLeaf {
     fn default() -> Self {
-        Self { slots: [Slot::default(); KEYS_MAX + 1], keys: 0, prefix: 0, bytes: Vec::new(), sides: None }
+        let slots = [Slot::default(); KEYS_MAX + 1];
+        Self { slots, keys: 0, prefix: 0, bytes: Vec::new(), sides: None, marks: Marks::default() }
     }
 }
 
@@ -377,6 +417,7 @@ impl Clone for PackedLeaf {
 impl Leaf for PackedLeaf {
     type Key = Bound;
     type Entry<'a> = KeyRecord<'a>;
+    type Marks = Marks;
 
     const MAX: usize = KEYS_MAX;
 
@@ -400,6 +441,10 @@ impl Leaf for PackedLeaf {
         let mut sum = Sum::default();
         self.slots[..end].iter().for_each(|slot| sum += slot.measure());
         sum
+    }
+
+    fn marks(&self) -> Marks {
+        self.marks
     }
 
     fn split_off(&mut self, at: usize) -> Self {
@@ -430,6 +475,9 @@ impl Leaf for PackedLeaf {
             assert!((1..=RUN_BYTES_MAX).contains(&record.run().0.len()), "a run of a wrong length");
             assert!(record.side().is_none_or(|side| !side.is_empty()), "a slot names an empty side");
             assert!(record.long_key().is_none_or(|key| key.starts_with(self.prefix())), "a wrong prefix");
+            let (mut marks, mut before) = (self.marks, None);
+            record.versions().for_each(|version| marks.note(before.replace(version).as_ref(), &version));
+            assert_eq!(marks, self.marks, "the marks of a leaf miss a version");
         }
         let used = self.sides.iter().flat_map(|sides| sides.iter()).filter(|side| !side.is_empty()).count();
         assert_eq!(used, self.records().filter_map(KeyRecord::side).count(), "a side without a slot");
@@ -455,7 +503,7 @@ impl Search<[u8]> for PackedLeaf {
 }
 
 /// The length of the common prefix of two keys.
-pub(crate) fn shared_front(a: &[u8], b: &[u8]) -> usize {
+fn shared_front(a: &[u8], b: &[u8]) -> usize {
     let words = a.as_chunks::<8>().0.iter().zip(b.as_chunks::<8>().0).take_while(|(a, b)| a == b).count() * 8;
     words + a[words..].iter().zip(&b[words..]).take_while(|(a, b)| a == b).count()
 }

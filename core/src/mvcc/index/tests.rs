@@ -1,7 +1,6 @@
 //! Compares the packed index with a map of vectors, using keys and numbers at the limits of the layout.
 
 use super::*;
-use crate::mvcc::builder::IndexBuilder;
 use crate::mvcc::store::{after, first_of};
 use crate::mvcc::tree::Sum;
 use crate::types::LeaseId;
@@ -42,6 +41,8 @@ fn version() -> impl Strategy<Value = Version> {
         |(main, sub, length, create, number, lease)| Version {
             id: RevisionId { main: Revision(main), sub },
             length,
+            saved: length / 2,
+            checksum: !sub,
             create: Revision(create),
             number,
             lease: LeaseId(lease),
@@ -58,7 +59,8 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(start, end, version)| Step::PushToEach(start, end, version)),
         8 => any::<(Pick, Pick, Pick)>().prop_map(|(key, from, to)| Step::RemoveVersions(key, from, to)),
         2 => (any::<Pick>(), 1..60_usize).prop_map(|(first, count)| Step::RemoveKeys(first, count)),
-        1 => prop_oneof![key().prop_map(Step::TrimBelow), Just(Step::Reload)],
+        1 => key().prop_map(Step::TrimBelow),
+        2 => Just(Step::Reload),
         1 => Just(Step::Snapshot),
     ]
 }
@@ -145,11 +147,18 @@ impl Both {
                 self.model = self.model.split_off(&key);
             }
             Step::Reload => {
-                let mut builder = IndexBuilder::default();
-                for (key, versions) in self.model.iter().rev() {
-                    versions.iter().for_each(|version| builder.push(key, *version));
+                let (mut writer, mut reader) = (LeafWriter::new(self.index.clone()), LeafReader::default());
+                loop {
+                    let mut piece = Vec::new();
+                    let is_complete = writer.write(3, 200, &mut piece);
+                    reader.read(&piece).expect("a valid piece");
+                    if is_complete {
+                        break;
+                    }
                 }
-                self.index = builder.build();
+                let (index, size) = reader.finish();
+                assert_eq!(size.versions, self.model.values().map(Vec::len).sum::<usize>() as u64);
+                self.index = index;
             }
             Step::Snapshot => {}
         }
@@ -166,7 +175,6 @@ impl Both {
             assert_eq!(record.live(), live(versions));
             for version in versions {
                 assert_eq!(record.version(version.id), Some(*version));
-                assert_eq!(record.has_before(version.id), version.id > versions[0].id);
                 for revision in [Revision(version.id.main.0 - 1), version.id.main] {
                     let expected = versions.iter().rfind(|version| version.id.main <= revision);
                     assert_eq!(record.at(revision).as_ref(), expected);
@@ -214,7 +222,7 @@ proptest! {
 
 fn first_version(main: i64) -> Version {
     let id = first_of(Revision(main));
-    Version { id, length: 330, create: id.main, number: 1, lease: LeaseId(0) }
+    Version { id, length: 330, saved: 0, checksum: 7, create: id.main, number: 1, lease: LeaseId(0) }
 }
 
 #[test]
@@ -250,8 +258,8 @@ fn a_history_of_thousands_of_versions_is_compacted() {
 }
 
 #[test]
-fn a_usual_version_takes_at_most_12_bytes() {
-    assert!(first_version(30_000_000_000).pack().len() <= 12);
+fn a_usual_version_takes_at_most_17_bytes() {
+    assert!(first_version(30_000_000_000).pack().len() <= 17);
     // With its two reference counts, the leaf fills a size class of the allocator.
     assert!(size_of::<PackedLeaf>() + 16 <= 320, "{}", size_of::<PackedLeaf>());
 }

@@ -1,23 +1,28 @@
 //! Versions of keys, and their packed form in the index.
 //!
-//! A packed version is six varints and a byte with their length, about 12 bytes in all. Every number fits;
-//! large ones only take more bytes. A *run* is consecutive packed versions of one key, oldest first. The
-//! lengths allow reading it from both ends.
+//! A packed version is seven varints, a checksum, and a byte with their length, about 17 bytes in all. Every
+//! number fits; large ones only take more bytes. A *run* is consecutive packed versions of one key, oldest
+//! first. The lengths allow reading it from both ends.
 
+use crate::compression::Value;
+use crate::mvcc::row::{KeyValueRef, bytes_field_len};
 use crate::protobuf::take_varint;
 use crate::types::{LeaseId, Revision, RevisionId};
 use core::ops::{Deref, Range};
 
-/// Four varints of 64 bits, two of 32 bits, and the length.
-pub(super) const PACKED_BYTES_MAX: usize = 4 * 10 + 2 * 5 + 1;
+/// Four varints of 64 bits, three of 32 bits, the checksum and the length.
+pub(super) const PACKED_BYTES_MAX: usize = 4 * 10 + 3 * 5 + 4 + 1;
 
 /// One version of a key, or a tombstone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Version {
-    /// `sub` is 0 for a row of the current-version table that an older release wrote without the position.
     pub id: RevisionId,
-    /// Bytes of the encoded key-value.
+    /// Bytes of the encoded key-value with its plain value.
     pub length: u32,
+    /// Bytes by which compression makes the stored key-value shorter. Members may differ in this.
+    pub saved: u32,
+    /// CRC-32C of the plain value.
+    pub checksum: u32,
     pub create: Revision,
     /// 0 for a tombstone, otherwise starting at 1.
     pub number: i64,
@@ -34,6 +39,32 @@ pub(crate) struct Packed {
 pub(super) struct Run<'a>(pub &'a [u8]);
 
 impl Version {
+    /// The version of the key-value with these fields and this value. `sub` is its position in its revision.
+    pub fn of(fields: &KeyValueRef<'_>, value: Value<'_>, sub: u32) -> Self {
+        let others = KeyValueRef { value: &[], ..*fields }.encoded_len();
+        let length_with = |value_bytes| {
+            u32::try_from(others + bytes_field_len(value_bytes)).expect("a key-value has less than 4 GiB")
+        };
+        let length = length_with(value.len());
+        Self {
+            id: RevisionId { main: fields.modified, sub },
+            length,
+            saved: length - length_with(value.stored().len()),
+            checksum: value.checksum(),
+            create: fields.create,
+            number: fields.version,
+            lease: fields.lease,
+        }
+    }
+
+    /// Whether a version that was read from disk is possible after `before` among the versions of a key.
+    #[inline]
+    pub fn may_follow(&self, before: Option<&Self>) -> bool {
+        (1..i64::MAX).contains(&self.id.main.0)
+            && self.length < u32::MAX
+            && before.is_none_or(|before| before.id < self.id)
+    }
+
     pub const fn is_tombstone(&self) -> bool {
         self.number == 0
     }
@@ -47,24 +78,37 @@ impl Version {
         packed.push_varint(self.id.main.0);
         packed.push_varint(self.id.sub.into());
         packed.push_varint(self.length.into());
+        packed.push_varint(self.saved.into());
         packed.push_varint(self.number);
         packed.push_varint(create_base(self.id, self.number).wrapping_sub(self.create.0));
         packed.push_varint(self.lease.0);
+        self.checksum.to_le_bytes().into_iter().for_each(|byte| packed.push(byte));
         packed.push(packed.length);
         packed
     }
 
-    /// Removes a packed version from the front of `bytes`.
+    /// Removes a packed version from the front of `bytes`. `None` if it is malformed.
     #[inline]
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "packed from these types")]
-    pub fn unpack(bytes: &mut &[u8]) -> Self {
-        let mut next = || take_varint(bytes).expect("a packed version is complete").cast_signed();
-        let id = RevisionId { main: Revision(next()), sub: next() as u32 };
-        let (length, number) = (next() as u32, next());
-        let create = Revision(create_base(id, number).wrapping_sub(next()));
-        let lease = LeaseId(next());
-        *bytes = &bytes[1..];
-        Self { id, length, create, number, lease }
+    pub fn unpack(bytes: &mut &[u8]) -> Option<Self> {
+        let before = bytes.len();
+        let mut next = || take_varint(bytes).map(u64::cast_signed);
+        let id = RevisionId { main: Revision(next()?), sub: next()? as u32 };
+        let (length, saved, number) = (next()? as u32, next()? as u32, next()?);
+        let create = Revision(create_base(id, number).wrapping_sub(next()?));
+        let lease = LeaseId(next()?);
+        let ([checksum @ .., packed_bytes], rest) = bytes.split_first_chunk::<5>()?;
+        *bytes = rest;
+        let checksum = u32::from_le_bytes(*checksum);
+        (usize::from(*packed_bytes) + 1 == before - rest.len()).then_some(Self {
+            id,
+            length,
+            saved,
+            checksum,
+            create,
+            number,
+            lease,
+        })
     }
 }
 
@@ -123,7 +167,7 @@ impl Iterator for Run<'_> {
 
     #[inline]
     fn next(&mut self) -> Option<Version> {
-        (!self.0.is_empty()).then(|| Version::unpack(&mut self.0))
+        (!self.0.is_empty()).then(|| Version::unpack(&mut self.0).expect("a run has whole versions"))
     }
 }
 
@@ -133,6 +177,6 @@ impl DoubleEndedIterator for Run<'_> {
         let length = usize::from(*self.0.last()?) + 1;
         let (rest, mut last) = self.0.split_at(self.0.len() - length);
         self.0 = rest;
-        Some(Version::unpack(&mut last))
+        Some(Version::unpack(&mut last).expect("a run has whole versions"))
     }
 }

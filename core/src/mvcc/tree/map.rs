@@ -114,6 +114,7 @@ impl<K: Ord + Clone, V: Clone + Measure<K>> Leaf for Pairs<K, V> {
         = (&'a K, &'a V)
     where
         Self: 'a;
+    type Marks = ();
 
     const MAX: usize = LEAF_MAX;
 

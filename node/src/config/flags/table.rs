@@ -290,7 +290,7 @@ pub const FLAGS: &[Flag] = &[
         "encryption-key-file",
         "",
         "Encrypt the data directory with the first master key in this file. Each line has a name and 32 \
-         bytes in base64. Names of keys and users are not encrypted",
+         bytes in base64. Names of users and v2 paths are not encrypted",
     ),
     switch(
         STORAGE,

@@ -387,6 +387,10 @@ impl SingleMember {
         }
     }
 
+    fn next_event(&self) -> StateEvent {
+        self.events.iter().find(|event| !matches!(event, StateEvent::Cleaned(_))).unwrap()
+    }
+
     fn step(&mut self, input: MachineInput<FjallReader>) {
         let mut effects = Vec::new();
         self.machine.step(input, &mut effects);
@@ -395,7 +399,7 @@ impl SingleMember {
             match effect {
                 MachineEffect::Persist { number, batch, .. } => {
                     self.persister.commit(number, batch, WriteNumber(1), WriteNumber(1));
-                    let StateEvent::Persisted(done, reader) = self.events.recv().unwrap() else {
+                    let StateEvent::Persisted(done, reader) = self.next_event() else {
                         panic!("not persisted")
                     };
                     assert_eq!(done, number);
@@ -403,18 +407,10 @@ impl SingleMember {
                 }
                 MachineEffect::SyncState => {
                     self.persister.sync();
-                    let StateEvent::Synced(number) = self.events.recv().unwrap() else {
-                        panic!("not synced")
-                    };
+                    let StateEvent::Synced(number) = self.next_event() else { panic!("not synced") };
                     self.step(MachineInput::Synced(number));
                 }
-                MachineEffect::Retire { below, .. } => {
-                    self.persister.retire(below);
-                    let StateEvent::Retired(reader) = self.events.recv().unwrap() else {
-                        panic!("not retired")
-                    };
-                    self.step(MachineInput::Retired(reader));
-                }
+                MachineEffect::Clean(cleaning) => self.persister.clean(cleaning),
                 MachineEffect::Fatal(reason) => panic!("{reason}"),
                 MachineEffect::Reply(..)
                 | MachineEffect::Publish(_)
@@ -472,8 +468,7 @@ fn flip(path: &Path, at: usize) {
     fs::write(path, bytes).unwrap();
 }
 
-/// Writes 1,800 keys, moves their rows to the keyspace of current versions, retires the old rows, and
-/// releases the log that contained them.
+/// Writes 1,800 keys, compacts them, and releases the log that contained them.
 fn write_and_compact(root: &Path) -> u32 {
     let mut member = SingleMember::found(root, SMALL);
     for first in (0..1_800).step_by(50) {

@@ -56,11 +56,12 @@ fn limits(budget_bytes: u64) -> Vec<(&'static str, String)> {
         Limits in raft.limits => absent_after append_bytes forward_window inflight_appends inflight_bytes
             kept_bytes kept_bytes_max pending_proposals pending_reads tail_bytes unapplied_bytes
             unapplied_entries;
-        MachineLimits in machine => slice_rows unpersisted_bytes;
+        CleaningLimits in machine.cleaning => garbage_bytes garbage_percent;
+        MachineLimits in machine => checkpoint_bytes slice_leaves unpersisted_bytes;
         Member in member => proposals_bytes;
         MemberLimits in halves.limits => waiting_requests;
         Options in server.options() => receive_timeout received_bytes response_bytes response_timeout
-            sorting_bytes streams;
+            streams;
         PaceLimits in halves.pace => idle_after;
         SnapshotLimits in halves.snapshot => chunk_bytes idle stall window_bytes;
     };

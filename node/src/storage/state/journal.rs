@@ -11,6 +11,10 @@
 //! size.
 
 use super::mark::Mark;
+use nix::{
+    errno::Errno,
+    unistd::{Whence, lseek},
+};
 use std::{
     fs::{self, File},
     io::{self, BufReader, Read, Seek, SeekFrom},
@@ -184,15 +188,19 @@ fn list(store: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     Ok(found)
 }
 
-fn only_zeros(path: &Path, from: u64) -> io::Result<bool> {
-    let mut file = BufReader::with_capacity(BUFFER_BYTES, File::open(path)?);
-    file.seek(SeekFrom::Start(from))?;
-    let mut buffer = vec![0; BUFFER_BYTES];
+fn only_zeros(path: &Path, mut from: u64) -> io::Result<bool> {
+    let (file, mut buffer) = (File::open(path)?, vec![0; BUFFER_BYTES]);
     loop {
-        match file.read(&mut buffer)? {
+        // Most of a new journal is a hole, which need not be read.
+        from = match lseek(&file, i64::try_from(from).map_err(io::Error::other)?, Whence::SeekData) {
+            Ok(data) => data.cast_unsigned(),
+            Err(Errno::ENXIO) => return Ok(true),
+            Err(_) => from,
+        };
+        match file.read_at(&mut buffer, from)? {
             0 => return Ok(true),
             count if buffer[..count].iter().any(|byte| *byte != 0) => return Ok(false),
-            _ => {}
+            count => from += count as u64,
         }
     }
 }

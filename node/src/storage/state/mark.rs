@@ -15,7 +15,7 @@ use std::{
 };
 
 const NAME: &str = "synced";
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 /// Each slot has its own sector.
 const SLOT_BYTES: u64 = 4096;
 const SLOTS: u64 = 2;
@@ -33,6 +33,8 @@ pub(super) struct Mark {
     /// The sequence number of the batch after which the journals are truncated; set before the truncation. No
     /// table may contain a later batch. Reset to `None` once the tables have been checked for that.
     pub truncated_after: Option<u64>,
+    /// The numbers of the lists of tables that are never merged. An older list would lack rows.
+    pub lists: [u64; 3],
 }
 
 /// The open file.
@@ -60,6 +62,12 @@ impl MarkFile {
         for slot in bytes.chunks(usize::try_from(SLOT_BYTES).map_err(io::Error::other)?) {
             match codec::decode::<Mark>(VERSION, slot, slot.len()) {
                 Ok((found, _)) if found.number >= mark.number => mark = found,
+                Err(codec::FrameError::Version { found, .. }) if found < VERSION => {
+                    return Err(io::Error::other(
+                        "the state store is from before the first release; save a snapshot with the program \
+                         that wrote the data, and restore that snapshot",
+                    ));
+                }
                 Err(error @ codec::FrameError::Version { .. }) => {
                     return Err(io::Error::other(format!("{}: {error}", path.display())));
                 }
@@ -108,14 +116,15 @@ pub fn is_damaged(store: &Path) -> io::Result<bool> {
 mod tests {
     use super::*;
 
-    const MARK: Mark = Mark { number: 1, journal: 3, offset: 70_000, seqno: 900, truncated_after: None };
+    const MARK: Mark =
+        Mark { number: 1, journal: 3, offset: 70_000, seqno: 900, truncated_after: None, lists: [4, 5, 6] };
 
     #[test]
     fn the_encoding_of_a_mark_is_stable() {
         let mut bytes = Vec::new();
         codec::encode(VERSION, &MARK, &mut bytes);
         let text: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(text, "09000000a6e888f8010103f0a204840700");
+        assert_eq!(text, "0c0000003b601783020103f0a204840700040506");
     }
 
     #[test]

@@ -1,14 +1,20 @@
-//! Reads from a snapshot of the state store.
+//! Reads the state store as it was at one moment.
+//!
+//! A reader holds the memtables and files of that moment. It does not use a snapshot of fjall, because such a
+//! snapshot also keeps every later memtable in memory.
 
-use super::{Keyspaces, is_damage, long_key};
+use super::{
+    Keyspaces, StateStore, is_damage,
+    parts::{Files, row_key, stored_key},
+};
 use bytes::Bytes;
-use fjall::{Guard, Keyspace, Readable, Snapshot};
-use quorate_core::storage::{Direction, ReadFailed, StateReader, Table, revision_key};
+use fjall::{AbstractTree, Keyspace, SeqNo, UserKey};
+use lsm_tree::{InternalValue, Memtable, Tree};
+use quorate_core::storage::{ReadFailed, StateReader, Table, parse_revision_key, revision_key};
 use std::{
     fmt,
     ops::{Bound, ControlFlow},
-    sync::{Arc, mpsc},
-    thread,
+    sync::Arc,
 };
 
 /// The whole store at one moment. Data that is deleted later stays readable.
@@ -16,15 +22,42 @@ use std::{
 pub struct FjallReader(Arc<Inner>);
 
 struct Inner {
-    snapshot: Snapshot,
+    /// By table.
+    pinned: [Pinned; 3],
+    /// Rows of batches from this one on are not seen.
+    seqno: SeqNo,
+    /// Dropped after `pinned`, so that the persister has the last reference to each file.
+    files: Arc<Files>,
     keyspaces: Arc<Keyspaces>,
     /// Counts this reader, so that the directory is not deleted.
     _reads: Arc<()>,
 }
 
+type Keys = (Bound<UserKey>, Bound<UserKey>);
+type Rows<'a> = Box<dyn Iterator<Item = lsm_tree::Result<InternalValue>> + 'a>;
+type Visit<'a> = &'a mut dyn FnMut(&[u8], Bytes) -> ControlFlow<()>;
+
+/// The memtables and tables of a keyspace.
+struct Pinned {
+    newest: Arc<Memtable>,
+    /// A closure, because fjall does not export the type that it holds.
+    rows: Box<dyn Fn(&Keys) -> Rows<'_> + Send + Sync>,
+}
+
+impl Pinned {
+    fn of(keyspace: &Keyspace, seqno: SeqNo) -> Self {
+        let all = keyspace.tree.get_version_history_lock().latest_version();
+        let newest = Arc::clone(&all.active_memtable);
+        Self {
+            newest,
+            rows: Box::new(move |keys| Box::new(Tree::create_internal_range(all.clone(), keys, seqno, None))),
+        }
+    }
+}
+
 impl fmt::Debug for FjallReader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("FjallReader").field(&self.0.keyspaces).finish()
+        f.debug_struct("FjallReader").field("seqno", &self.0.seqno).finish_non_exhaustive()
     }
 }
 
@@ -36,301 +69,102 @@ fn report(keyspace: &Keyspace, error: &dyn fmt::Display) -> String {
     format!("{directory}: {error}")
 }
 
-fn failed(keyspace: &Keyspace) -> impl Fn(fjall::Error) -> ReadFailed + '_ {
-    move |error| {
-        let reason = report(keyspace, &error);
-        if is_damage(&error) { ReadFailed::Damaged(reason) } else { ReadFailed::Refused(reason) }
-    }
-}
-
-/// A table and its keyspace.
-type Place<'a> = (Table, &'a Keyspace);
-type Visit<'a> = &'a mut dyn FnMut(&[u8], Bytes) -> ControlFlow<()>;
-
 impl FjallReader {
-    pub(super) fn new(snapshot: Snapshot, keyspaces: Arc<Keyspaces>, reads: Arc<()>) -> Self {
-        Self(Arc::new(Inner { snapshot, keyspaces, _reads: reads }))
+    /// No batch may be written meanwhile.
+    pub(super) fn new(store: &StateStore) -> Self {
+        let (keyspaces, seqno) = (Arc::clone(&store.keyspaces), store.database.seqno());
+        let pinned = [Table::Meta, Table::Revisions, Table::IndexLog]
+            .map(|table| Pinned::of(keyspaces.of(table), seqno));
+        // The files are listed second, so each row after the last file is in a pinned memtable.
+        let files = store.files.borrow_mut().update(&keyspaces);
+        Self(Arc::new(Inner { pinned, seqno, files, keyspaces, _reads: Arc::clone(&store.readers) }))
     }
 
-    #[cfg(test)]
-    pub(super) fn parts(&self) -> usize {
-        self.0.keyspaces.revisions.len()
-    }
-
-    fn get_from(&self, (table, keyspace): Place<'_>, key: &[u8]) -> Result<Option<Bytes>, ReadFailed> {
-        let stored = self.0.snapshot.get(keyspace, key).map_err(failed(keyspace))?;
-        stored.map(|stored| self.open((table, keyspace), key, stored.into())).transpose()
-    }
-
-    fn open(&self, (table, keyspace): Place<'_>, key: &[u8], stored: Bytes) -> Result<Bytes, ReadFailed> {
-        self.0.keyspaces.open(table, key, stored).ok_or_else(|| {
-            ReadFailed::Damaged(report(
-                keyspace,
-                &"cannot decrypt a value: the value is damaged, or the file member/key belongs to another \
-                     data directory",
-            ))
-        })
-    }
-
-    /// Visits the rows of one keyspace. Breaks if the visitor does.
-    fn scan_one(
+    /// Visits rows of a table that were read from `keyspace`. Breaks if the visitor does.
+    fn visit(
         &self,
-        place: Place<'_>,
-        start: &[u8],
-        end: &[u8],
-        direction: Direction,
+        (table, keyspace): (Table, &Keyspace),
+        rows: impl IntoIterator<Item = lsm_tree::Result<InternalValue>>,
         visit: Visit<'_>,
     ) -> Result<ControlFlow<()>, ReadFailed> {
-        let end = if end.is_empty() { Bound::Unbounded } else { Bound::Excluded(end) };
-        if let Bound::Excluded(end) = end
-            && end <= start
-        {
-            return Ok(ControlFlow::Continue(()));
-        }
-        let keyspace = place.1;
-        let mut rows = self.0.snapshot.range::<&[u8], _>(keyspace, (Bound::Included(start), end));
-        let mut next = || -> Option<Guard> {
-            match direction {
-                Direction::Forward => rows.next(),
-                Direction::Backward => rows.next_back(),
-            }
-        };
-        while let Some(row) = next() {
-            let (key, value) = row.into_inner().map_err(failed(keyspace))?;
-            if visit(&key, self.open(place, &key, value.into())?).is_break() {
+        for row in rows {
+            let InternalValue { key, value } = row.map_err(fjall::Error::from).map_err(|error| {
+                let reason = report(keyspace, &error);
+                if is_damage(&error) { ReadFailed::Damaged(reason) } else { ReadFailed::Refused(reason) }
+            })?;
+            let key = if table == Table::Revisions { row_key(&key.user_key) } else { &key.user_key };
+            let value = self.0.keyspaces.unseal(table, key, value.into()).ok_or_else(|| {
+                ReadFailed::Damaged(report(
+                    keyspace,
+                    &"cannot decrypt a value: the value is damaged, or the file member/key belongs to another \
+                      data directory",
+                ))
+            })?;
+            if visit(key, value).is_break() {
                 return Ok(ControlFlow::Break(()));
             }
         }
         Ok(ControlFlow::Continue(()))
     }
 
-    fn scan_revisions(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        direction: Direction,
-        visit: Visit<'_>,
-    ) -> Result<(), ReadFailed> {
-        let keyspaces = &self.0.keyspaces;
-        let retired = revision_key(keyspaces.retired);
-        let start = start.max(&retired);
-        let mut parts: Vec<(i64, &Keyspace)> =
-            keyspaces.revisions.iter().map(|(first, part)| (*first, part)).collect();
-        // A part contains the revisions from its first one to the first one of the next part.
-        let overlaps = |at: usize, parts: &[(i64, &Keyspace)]| {
-            let begins_before_end = end.is_empty() || parts[at].0.to_be_bytes().as_slice() < end;
-            let ends_after_start = parts
-                .get(at + 1)
-                .is_none_or(|next| next.0.to_be_bytes().as_slice() > &start[..start.len().min(8)]);
-            begins_before_end && ends_after_start
-        };
-        let chosen: Vec<bool> = (0..parts.len()).map(|at| overlaps(at, &parts)).collect();
-        let mut chosen = chosen.into_iter();
-        parts.retain(|_| chosen.next().unwrap_or(false));
-        if direction == Direction::Backward {
-            parts.reverse();
-        } else if end.is_empty() && parts.len() > 1 {
-            // A full scan, as when a member starts: a second thread does half of the work.
-            return self.scan_ahead(&parts, start, visit);
-        }
-        for (_, part) in parts {
-            if self.scan_one((Table::Revisions, part), start, end, direction, visit)?.is_break() {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    /// Visits the parts in order, while a second thread reads ahead.
-    fn scan_ahead(
-        &self,
-        parts: &[(i64, &Keyspace)],
-        start: &[u8],
-        visit: Visit<'_>,
-    ) -> Result<(), ReadFailed> {
-        thread::scope(|scope| {
-            let (sender, chunks) = mpsc::sync_channel(CHUNKS_AHEAD);
-            let fetch = move || self.fetch(parts, start, &sender);
-            let spawned = thread::Builder::new().name("read-ahead".into()).spawn_scoped(scope, fetch);
-            spawned.map_err(|error| {
-                ReadFailed::Refused(format!(
-                    "cannot start a thread: {error}; check the limit of processes (ulimit -u)"
-                ))
-            })?;
-            for chunk in chunks {
-                let chunk: Chunk = chunk?;
-                let mut from = 0;
-                for (key_end, end) in chunk.rows {
-                    if visit(&chunk.bytes[from..key_end], chunk.bytes.slice(key_end..end)).is_break() {
-                        return Ok(());
-                    }
-                    from = end;
-                }
-            }
-            Ok(())
-        })
-    }
-
-    /// Ends early if the receiver was dropped.
-    fn fetch(
-        &self,
-        parts: &[(i64, &Keyspace)],
-        start: &[u8],
-        chunks: &mpsc::SyncSender<Result<Chunk, ReadFailed>>,
-    ) {
-        let (mut bytes, mut rows) = (Vec::with_capacity(CHUNK_BYTES), Vec::new());
-        let send = |bytes: &mut Vec<u8>, rows: &mut Vec<(usize, usize)>| {
-            let full = std::mem::replace(bytes, Vec::with_capacity(CHUNK_BYTES));
-            chunks.send(Ok(Chunk { bytes: full.into(), rows: std::mem::take(rows) })).is_ok()
-        };
-        for (_, part) in parts {
-            let mut stored = self.0.snapshot.range::<&[u8], _>(*part, start..);
-            let failure = stored.try_for_each(|row| {
-                let (key, value) = row.into_inner().map_err(|error| Some(failed(part)(error)))?;
-                let value = self.open((Table::Revisions, part), &key, value.into()).map_err(Some)?;
-                if bytes.len() + key.len() + value.len() > CHUNK_BYTES
-                    && !rows.is_empty()
-                    && !send(&mut bytes, &mut rows)
-                {
-                    return Err(None);
-                }
-                bytes.extend_from_slice(&key);
-                let key_end = bytes.len();
-                bytes.extend_from_slice(&value);
-                rows.push((key_end, bytes.len()));
-                Ok(())
-            });
-            match failure {
-                Ok(()) => {}
-                Err(Some(failed)) => return drop(chunks.send(Err(failed))),
-                Err(None) => return,
-            }
-        }
-        send(&mut bytes, &mut rows);
-    }
-
-    fn scan_current_versions(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        direction: Direction,
-        visit: Visit<'_>,
-    ) -> Result<(), ReadFailed> {
-        let stored_start = long_key::group_start(start);
-        let stored_end = if end.len() >= long_key::LONG { long_key::group_end(end) } else { end.to_vec() };
-        let mut group = Group { prefix: Vec::new(), rows: Vec::new(), start, end, direction };
-        let mut malformed = false;
-        let flow = self.scan_one(
-            (Table::CurrentVersions, &self.0.keyspaces.current_versions),
-            stored_start,
-            &stored_end,
-            direction,
-            &mut |key, value| {
-                if !long_key::is_long(key) {
-                    group.visit(visit)?;
-                    return visit(key, value);
-                }
-                if group.prefix != key[..long_key::LONG] {
-                    group.visit(visit)?;
-                    group.prefix = key[..long_key::LONG].to_vec();
-                }
-                let Some(row) = long_key::parse(&value) else {
-                    malformed = true;
-                    return ControlFlow::Break(());
-                };
-                group.rows.push(row);
-                ControlFlow::Continue(())
-            },
-        )?;
-        if malformed {
-            return Err(ReadFailed::Damaged("malformed row of a long key".into()));
-        }
-        if flow.is_continue() {
-            let _ = group.visit(visit);
-        }
-        Ok(())
-    }
-}
-
-/// Size of a chunk that is read ahead. A larger row has a chunk of its own.
-const CHUNK_BYTES: usize = 64 << 10;
-/// Maximum number of chunks that are read ahead.
-const CHUNKS_AHEAD: usize = 16;
-
-/// Consecutive rows.
-struct Chunk {
-    bytes: Bytes,
-    /// The end of the key and the end of the value of each row.
-    rows: Vec<(usize, usize)>,
-}
-
-/// Rows of long keys with the same first bytes, which are collected and sorted before they are visited.
-struct Group<'a> {
-    prefix: Vec<u8>,
-    rows: Vec<(Bytes, Bytes)>,
-    start: &'a [u8],
-    end: &'a [u8],
-    direction: Direction,
-}
-
-impl Group<'_> {
-    fn visit(&mut self, visit: Visit<'_>) -> ControlFlow<()> {
-        let mut rows = std::mem::take(&mut self.rows);
-        rows.retain(|(key, _)| &key[..] >= self.start && (self.end.is_empty() || &key[..] < self.end));
-        rows.sort();
-        if self.direction == Direction::Backward {
-            rows.reverse();
-        }
-        rows.into_iter().try_for_each(|(key, value)| visit(&key, value))
+    fn scan_pinned(&self, table: Table, keys: &Keys, visit: Visit<'_>) -> Result<(), ReadFailed> {
+        let rows = (self.0.pinned[table as usize].rows)(keys);
+        self.visit((table, self.0.keyspaces.of(table)), rows, visit).map(drop)
     }
 }
 
 impl StateReader for FjallReader {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, ReadFailed> {
-        let keyspaces = &self.0.keyspaces;
-        match table {
-            Table::Meta => self.get_from((table, &keyspaces.meta), key),
-            Table::Revisions => {
-                if key < revision_key(keyspaces.retired).as_slice() {
-                    return Ok(None);
-                }
-                let Some(main) = key.get(..8).and_then(|main| main.try_into().ok()).map(i64::from_be_bytes)
-                else {
-                    return Ok(None);
-                };
-                match keyspaces.revisions.range(..=main).next_back() {
-                    Some((_, part)) => self.get_from((table, part), key),
-                    None => Ok(None),
-                }
-            }
-            Table::CurrentVersions if key.len() >= long_key::LONG => {
-                let Some(stored) =
-                    self.get_from((table, &keyspaces.current_versions), &long_key::stored_key(key))?
-                else {
-                    return Ok(None);
-                };
-                let (_, value) = long_key::parse(&stored)
-                    .ok_or_else(|| ReadFailed::Damaged("malformed row of a long key".into()))?;
-                Ok(Some(value))
-            }
-            Table::CurrentVersions => self.get_from((table, &keyspaces.current_versions), key),
+        let Inner { pinned, seqno, files, keyspaces, .. } = &*self.0;
+        let mut found = None;
+        let keep: Visit<'_> = &mut |_, value| {
+            found = Some(value);
+            ControlFlow::Break(())
+        };
+        let id = parse_revision_key(key).filter(|_| table == Table::Revisions);
+        if let Some(file) =
+            id.and_then(|id| files.parts.get(files.parts.partition_point(|file| file.part.last < id)))
+        {
+            // The hash is only for filters, which these files lack.
+            let row = file.table.get(&stored_key(file.number, key), SeqNo::MAX, 0).transpose();
+            let _ = self.visit((table, file.keyspace(keyspaces)), row, keep)?;
+        } else if let Some(row) = id.and_then(|_| pinned[table as usize].newest.get(key, *seqno)) {
+            let _ = self.visit((table, &keyspaces.revisions), [Ok(row)], keep)?;
+        } else {
+            self.scan_pinned(table, &(Bound::Included(key.into()), Bound::Included(key.into())), keep)?;
         }
+        Ok(found)
     }
 
-    fn scan(
-        &self,
-        table: Table,
-        start: &[u8],
-        end: &[u8],
-        direction: Direction,
-        visit: Visit<'_>,
-    ) -> Result<(), ReadFailed> {
-        match table {
-            Table::Meta => {
-                self.scan_one((table, &self.0.keyspaces.meta), start, end, direction, visit).map(|_| ())
-            }
-            Table::Revisions => self.scan_revisions(start, end, direction, visit),
-            Table::CurrentVersions => self.scan_current_versions(start, end, direction, visit),
+    fn scan(&self, table: Table, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), ReadFailed> {
+        let is_before_end = |key: &[u8]| end.is_empty() || key < end;
+        if !is_before_end(start) {
+            return Ok(());
         }
+        let bound = |number| {
+            if end.is_empty() {
+                Bound::Unbounded
+            } else {
+                Bound::Excluded(UserKey::from(stored_key(number, end)))
+            }
+        };
+        let mut from = Bound::Included(UserKey::from(start));
+        let parts = if table == Table::Revisions { &self.0.files.parts[..] } else { &[] };
+        for file in &parts[parts.partition_point(|file| revision_key(file.part.last)[..] < *start)..] {
+            if !is_before_end(&revision_key(file.part.first)) {
+                return Ok(());
+            }
+            let rows = file
+                .table
+                .range((Bound::Included(stored_key(file.number, start).into()), bound(file.number)));
+            let last = revision_key(file.part.last);
+            if self.visit((table, file.keyspace(&self.0.keyspaces)), rows, visit)?.is_break()
+                || !is_before_end(&last)
+            {
+                return Ok(());
+            }
+            from = Bound::Excluded(last.into());
+        }
+        self.scan_pinned(table, &(from, bound(None)), visit)
     }
 }

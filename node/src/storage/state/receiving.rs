@@ -1,7 +1,7 @@
 //! A snapshot from another member: it is received into a new state directory, which then replaces the current
 //! one.
 
-use super::{FjallReader, StateError, StateStore, Usage, failed, persister::StateWriter, sync_name};
+use super::{FjallReader, StateError, StateStore, failed, sync_name, writer::StateWriter};
 use crate::{
     limits::memory::MemoryBudget,
     storage::{
@@ -16,7 +16,7 @@ use quorate_core::{
 use std::{
     fmt, fs, io,
     path::{Path, PathBuf},
-    sync::{Arc, atomic::Ordering},
+    sync::Arc,
 };
 
 /// The state directories that the persister uses, apart from the current one.
@@ -70,39 +70,33 @@ impl Receiver {
         }
     }
 
-    /// Writes rows into a directory that [`Self::begin`] has opened. Returns a reader, and the number of
-    /// bytes that the directory stores after the write.
+    /// Writes rows into a directory that [`Self::begin`] has opened. Returns a reader that has them.
     ///
     /// # Errors
     /// The disk fails.
-    pub fn store(&mut self, state: StateNumber, batch: WriteBatch) -> Result<(FjallReader, u64), StateError> {
+    pub fn store(&mut self, state: StateNumber, batch: WriteBatch) -> Result<FjallReader, StateError> {
         let writer = self.writer(state)?;
         writer.write(BatchNumber::default(), batch)?;
-        Ok((writer.store.reader(), writer.store.usage.stored_bytes()))
+        Ok(writer.store.reader())
     }
 
     /// Syncs the rows and the directory entries.
     ///
     /// # Errors
     /// The disk fails.
-    pub fn sync(&mut self, state: StateNumber) -> Result<(FjallReader, u64), StateError> {
+    pub fn sync(&mut self, state: StateNumber) -> Result<FjallReader, StateError> {
         let path = self.directories.path(state);
         let writer = self.writer(state)?;
         writer.sync()?;
         sync_name(&path)?;
-        Ok((writer.store.reader(), writer.store.usage.stored_bytes()))
+        Ok(writer.store.reader())
     }
 
-    /// Makes the received state the current one. The shared usage counters take its values.
+    /// Makes the received state the current one.
     pub(super) fn switch(&mut self, state: StateNumber, current: &mut StateWriter) -> Result<(), StateError> {
         self.writer(state)?;
         let Some((_, received)) = self.receiving.take() else { return Ok(()) };
         let before = std::mem::replace(current, received);
-        let usage: Arc<Usage> = before.store.usage();
-        let received = &current.store.usage;
-        usage.revisions.store(received.revisions.load(Ordering::Relaxed), Ordering::Relaxed);
-        usage.current_versions.store(received.current_versions.load(Ordering::Relaxed), Ordering::Relaxed);
-        current.store.usage = usage;
         self.obsolete.push((before.store.path.clone(), Arc::clone(&before.store.readers)));
         Ok(())
     }

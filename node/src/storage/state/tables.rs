@@ -11,10 +11,12 @@
 //! The section has, for each level, its runs, and for each run its tables: number u64, 0, checksum u128,
 //! sequence number u64. All numbers are little-endian, and all checksums are XXH3 of a whole file.
 
+use super::{StateError, VALUE_KEYSPACES, failed, task::Stop};
 use std::{
     fs::{self, File},
     io::{self, Read},
     path::{Path, PathBuf},
+    time::Instant,
 };
 use xxhash_rust::xxh3::Xxh3;
 
@@ -34,25 +36,64 @@ pub fn check(store: &Path, progress: &dyn Fn(usize)) -> io::Result<Vec<String>> 
     Ok(damaged)
 }
 
-/// Returns the lists and tables that were changed. fjall reads lists without a check, and then panics or
-/// hides rows. It also accepts any well-formed table under the right name, such as that of another member.
-/// Missing files are not reported: fjall notices them itself, and they are harmless in a keyspace that was
-/// being deleted.
-pub(super) fn changed_files(store: &Path) -> io::Result<Vec<String>> {
-    let mut damaged = Vec::new();
-    let mut check = |path: &Path, checksum| -> io::Result<bool> {
-        Ok(path.try_exists()? && is_intact(path, checksum, &|_| {}, &mut damaged)?)
-    };
-    for (keyspace, current) in keyspaces(store)? {
-        if let Some((list, checksum)) = current_list(&keyspace, &current)
-            && check(&list, checksum)?
-        {
-            for (table, checksum) in read_list(&list).unwrap_or_default() {
-                check(&keyspace.join("tables").join(table.to_string()), checksum)?;
+/// A table with the checksum that it must have.
+pub(super) type Unchecked = (PathBuf, u128);
+
+/// Returns an error for a list or a table that was changed. fjall reads lists without a check, and then panics
+/// or hides rows. It also accepts any well-formed table under the right name, such as that of another member.
+/// Missing files are not reported, because fjall notices them itself.
+///
+/// The tables of a keyspace of values are returned instead if they have more than `checked_bytes`. Until
+/// [`check_later`] has read them, the comparison of each row with the index keeps wrong data from clients.
+pub(super) fn check_at_start(store: &Path, checked_bytes: u64) -> Result<Vec<Unchecked>, StateError> {
+    let mut unchecked = Vec::new();
+    for (keyspace, current) in keyspaces(store).map_err(failed("read the keyspaces of", store))? {
+        let Some((list, checksum)) = current_list(&keyspace, &current) else { continue };
+        require_unchanged(&list, checksum)?;
+        let path = |(table, checksum): (u64, _)| (keyspace.join("tables").join(table.to_string()), checksum);
+        let tables: Vec<Unchecked> = read_list(&list).unwrap_or_default().into_iter().map(path).collect();
+        let bytes: u64 = tables.iter().flat_map(|(table, _)| table.metadata()).map(|file| file.len()).sum();
+        let may_wait =
+            bytes > checked_bytes && VALUE_KEYSPACES.iter().any(|id| keyspace.ends_with(id.to_string()));
+        for (table, checksum) in tables {
+            // fjall reads the end of each table when it opens the store.
+            if may_wait && sfa::Reader::new(&table).is_ok() {
+                unchecked.push((table, checksum));
+            } else {
+                require_unchanged(&table, checksum)?;
             }
         }
     }
-    Ok(damaged)
+    Ok(unchecked)
+}
+
+/// Checks tables while the member serves. It uses the disk for at most a quarter of the time.
+pub(super) fn check_later(tables: Vec<Unchecked>, stop: &Stop) -> Result<(), StateError> {
+    for (table, checksum) in tables {
+        let begun = Instant::now();
+        match require_unchanged(&table, checksum) {
+            Err(StateError::Failed(error)) => {
+                tracing::warn!(target: "quorate", error, "could not compare a table with its checksum");
+            }
+            checked => checked?,
+        }
+        if stop.wait(begun.elapsed() * 3) {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// A missing file counts as unchanged.
+fn require_unchanged(path: &Path, checksum: u128) -> Result<(), StateError> {
+    match checksum_of(path, &|_| {}).map_err(failed("read", path))? {
+        Some(found) if found != checksum => Err(StateError::Lost(mismatch(path))),
+        _ => Ok(()),
+    }
+}
+
+fn mismatch(path: &Path) -> String {
+    format!("{} is damaged (checksum mismatch)", path.display())
 }
 
 /// The directories of all keyspaces, each with the content of its file `current`.
@@ -113,28 +154,31 @@ fn is_intact(
     progress: &dyn Fn(usize),
     damaged: &mut Vec<String>,
 ) -> io::Result<bool> {
+    let found = checksum_of(path, progress)?;
+    match found {
+        None => damaged.push(format!("{} is missing", path.display())),
+        Some(found) if found != checksum => damaged.push(mismatch(path)),
+        Some(_) => {}
+    }
+    Ok(found == Some(checksum))
+}
+
+/// `None` if the file is missing.
+fn checksum_of(path: &Path, progress: &dyn Fn(usize)) -> io::Result<Option<u128>> {
     let mut file = match File::open(path) {
-        Err(error) if is_absent(&error) => {
-            damaged.push(format!("{} is missing", path.display()));
-            return Ok(false);
-        }
+        Err(error) if is_absent(&error) => return Ok(None),
         opened => opened?,
     };
     let (mut hash, mut buffer) = (Xxh3::new(), vec![0; BUFFER_BYTES]);
     loop {
         match file.read(&mut buffer)? {
-            0 => break,
+            0 => return Ok(Some(hash.digest128())),
             count => {
                 hash.update(&buffer[..count]);
                 progress(count);
             }
         }
     }
-    let is_intact = hash.digest128() == checksum;
-    if !is_intact {
-        damaged.push(format!("{} is damaged (checksum mismatch)", path.display()));
-    }
-    Ok(is_intact)
 }
 
 /// The tables of a list with their checksums.
@@ -224,7 +268,7 @@ mod tests {
         let [(root, own), (_other_root, other)] = [b"a", b"b"].map(|key| {
             let root = tempfile::tempdir().unwrap();
             let store = StateStore::open(root.path(), MemoryBudget::default(), None).unwrap();
-            let keyspace = &store.keyspaces.current_versions;
+            let keyspace = &store.keyspaces.meta;
             keyspace.insert(&key[..], &key[..]).unwrap();
             keyspace.rotate_memtable_and_wait().unwrap();
             (root, keyspace.path().join("tables/0"))

@@ -1,18 +1,15 @@
+mod cleaning;
+
 use super::*;
 use crate::storage::{data_dir::StateDirectories, encryption::tests::data_key};
 use bytes::Bytes;
-use persister::StateWriter;
 use quorate_core::{
     member::StoreWork,
-    storage::{Direction, StateReader, Table, WriteBatch, revision_key},
-    types::{BatchNumber, Revision, StateNumber, WriteNumber},
+    storage::{StateReader, Table, WriteBatch, revision_key},
+    types::{BatchNumber, Revision, RevisionId, StateNumber, WriteNumber},
 };
 use rand_core::{RngCore, SeedableRng};
-use std::{
-    ops::ControlFlow,
-    sync::mpsc,
-    time::{Duration, Instant},
-};
+use std::{ops::ControlFlow, sync::mpsc};
 
 struct Host {
     persister: Persister,
@@ -71,10 +68,10 @@ fn id(main: i64) -> RevisionId {
     RevisionId { main: Revision(main), sub: 0 }
 }
 
-fn keys(reader: &FjallReader, table: Table, start: &[u8], end: &[u8], direction: Direction) -> Vec<Vec<u8>> {
+fn keys(reader: &FjallReader, table: Table, start: &[u8], end: &[u8]) -> Vec<Vec<u8>> {
     let mut found = Vec::new();
     reader
-        .scan(table, start, end, direction, &mut |key, _| {
+        .scan(table, start, end, &mut |key, _| {
             found.push(key.to_vec());
             ControlFlow::Continue(())
         })
@@ -89,15 +86,15 @@ fn synced_rows_are_there_after_reopening() {
     host.commit(&[
         (Table::Meta, b"applied", Some(b"1")),
         (Table::Revisions, &revision_key(id(2)), Some(b"row")),
-        (Table::CurrentVersions, b"k", Some(b"v")),
+        (Table::Meta, b"k", Some(b"v")),
     ]);
     assert_eq!(host.sync(), BatchNumber(1));
     host.persister.close();
     let reader = StateStore::open(directory.path(), MemoryBudget::default(), data_key()).unwrap().reader();
     assert_eq!(reader.get(Table::Meta, b"applied").unwrap().unwrap(), "1");
     assert_eq!(reader.get(Table::Revisions, &revision_key(id(2))).unwrap().unwrap(), "row");
-    assert_eq!(reader.get(Table::CurrentVersions, b"k").unwrap().unwrap(), "v");
-    assert_eq!(reader.get(Table::CurrentVersions, b"x").unwrap(), None);
+    assert_eq!(reader.get(Table::Meta, b"k").unwrap().unwrap(), "v");
+    assert_eq!(reader.get(Table::Meta, b"x").unwrap(), None);
 }
 
 #[test]
@@ -115,184 +112,36 @@ fn the_last_change_of_a_key_in_a_batch_counts() {
     let directory = tempfile::tempdir().unwrap();
     let mut host = Host::open(directory.path());
     let reader = host.commit(&[
-        (Table::CurrentVersions, b"a", Some(b"1")),
-        (Table::CurrentVersions, b"a", None),
-        (Table::CurrentVersions, b"b", None),
-        (Table::CurrentVersions, b"b", Some(b"2")),
+        (Table::Meta, b"a", Some(b"1")),
+        (Table::Meta, b"a", None),
+        (Table::Meta, b"b", None),
+        (Table::Meta, b"b", Some(b"2")),
     ]);
-    assert_eq!(keys(&reader, Table::CurrentVersions, b"", b"", Direction::Forward), [b"b".to_vec()]);
+    assert_eq!(keys(&reader, Table::Meta, b"", b""), [b"b".to_vec()]);
 }
 
 #[test]
-fn scans_respect_their_direction_and_bounds() {
+fn scans_respect_their_bounds() {
     let directory = tempfile::tempdir().unwrap();
     let mut host = Host::open(directory.path());
     let reader = host.commit(&[
-        (Table::CurrentVersions, b"a", Some(b"1")),
-        (Table::CurrentVersions, b"b", Some(b"1")),
-        (Table::CurrentVersions, b"c", Some(b"1")),
-        (Table::CurrentVersions, b"d", Some(b"1")),
+        (Table::Meta, b"a", Some(b"1")),
+        (Table::Meta, b"b", Some(b"1")),
+        (Table::Meta, b"c", Some(b"1")),
+        (Table::Meta, b"d", Some(b"1")),
     ]);
     let letters = |keys: Vec<Vec<u8>>| String::from_utf8(keys.concat()).unwrap();
-    assert_eq!(letters(keys(&reader, Table::CurrentVersions, b"b", b"d", Direction::Forward)), "bc");
-    assert_eq!(letters(keys(&reader, Table::CurrentVersions, b"b", b"", Direction::Backward)), "dcb");
-    assert_eq!(letters(keys(&reader, Table::CurrentVersions, b"c", b"b", Direction::Forward)), "");
+    assert_eq!(letters(keys(&reader, Table::Meta, b"b", b"d")), "bc");
+    assert_eq!(letters(keys(&reader, Table::Meta, b"b", b"")), "bcd");
+    assert_eq!(letters(keys(&reader, Table::Meta, b"c", b"b")), "");
     let mut first = None;
     reader
-        .scan(Table::CurrentVersions, b"", b"", Direction::Forward, &mut |key, _| {
+        .scan(Table::Meta, b"", b"", &mut |key, _| {
             first = Some(key.to_vec());
             ControlFlow::Break(())
         })
         .unwrap();
     assert_eq!(first.unwrap(), b"a");
-}
-
-#[test]
-fn keys_above_the_limit_of_fjall_keep_their_order() {
-    let directory = tempfile::tempdir().unwrap();
-    let mut host = Host::open(directory.path());
-    let long = |tail: &str| [&vec![b'k'; 70_000][..], tail.as_bytes()].concat();
-    let (a, b, c) = (long("a"), long("b"), long("c"));
-    let reader = host.commit(&[
-        (Table::CurrentVersions, &c, Some(b"3")),
-        (Table::CurrentVersions, &a, Some(b"1")),
-        (Table::CurrentVersions, &b, Some(b"2")),
-        (Table::CurrentVersions, b"k", Some(b"0")),
-        (Table::CurrentVersions, b"l", Some(b"4")),
-    ]);
-    assert_eq!(reader.get(Table::CurrentVersions, &b).unwrap().unwrap(), "2");
-    let all = [b"k".to_vec(), a.clone(), b.clone(), c.clone(), b"l".to_vec()];
-    assert_eq!(keys(&reader, Table::CurrentVersions, b"", b"", Direction::Forward), all);
-    let mut reversed = all.to_vec();
-    reversed.reverse();
-    assert_eq!(keys(&reader, Table::CurrentVersions, b"", b"", Direction::Backward), reversed);
-    assert_eq!(keys(&reader, Table::CurrentVersions, &b, &c, Direction::Forward), std::slice::from_ref(&b));
-    let reader = host.commit(&[(Table::CurrentVersions, &b, None)]);
-    assert_eq!(reader.get(Table::CurrentVersions, &b).unwrap(), None);
-    assert_eq!(keys(&reader, Table::CurrentVersions, &a, b"l", Direction::Forward), [a, c]);
-}
-
-#[test]
-fn a_scan_with_read_ahead_visits_the_same_rows() {
-    let directory = tempfile::tempdir().unwrap();
-    let mut host = Host::open(directory.path());
-    let mut reader = None;
-    for main in 1..=600_i64 {
-        // The rows have many sizes, some larger than a chunk. They are in several parts, because a retirement
-        // closes a part above a megabyte.
-        let value =
-            vec![
-                main.to_le_bytes()[0];
-                usize::try_from(main * 7_919 % 9_973 + main / 200 * 70_000 * i64::from(main % 50 == 0))
-                    .unwrap()
-            ];
-        reader = Some(host.commit(&[(Table::Revisions, &revision_key(id(main)), Some(&value))]));
-        if main % 250 == 0 {
-            host.persister.retire(id(main / 250));
-        }
-    }
-    let reader = reader.unwrap();
-    let scan = |end: &[u8], limit: usize| {
-        let mut rows: Vec<(Vec<u8>, Bytes)> = Vec::new();
-        let visit = &mut |key: &[u8], value: Bytes| {
-            rows.push((key.to_vec(), value));
-            if rows.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        };
-        reader.scan(Table::Revisions, &revision_key(id(3)), end, Direction::Forward, visit).unwrap();
-        rows
-    };
-    assert!(reader.parts() > 1, "only a scan of several parts reads ahead");
-    let plain = scan(&revision_key(id(1_000)), usize::MAX);
-    assert_eq!(plain.len(), 598);
-    assert_eq!(scan(b"", usize::MAX), plain);
-    assert_eq!(scan(b"", 20), plain[..20], "the visitor can end the scan");
-}
-
-#[test]
-fn retired_rows_remain_visible_to_earlier_readers() {
-    let directory = tempfile::tempdir().unwrap();
-    let mut host = Host::open(directory.path());
-    let mut before = None;
-    let big = vec![7; 2 << 20];
-    // Each row is large enough that the next retirement closes its part.
-    for main in 1..=6 {
-        before = Some(host.commit(&[(Table::Revisions, &revision_key(id(main)), Some(&big))]));
-        if main % 2 == 0 {
-            host.persister.retire(id(main - 1));
-        }
-    }
-    let before = before.unwrap();
-    host.persister.retire(id(5));
-    let after = host.commit(&[(Table::Meta, b"x", Some(b""))]);
-    let mains = |reader: &FjallReader| keys(reader, Table::Revisions, b"", b"", Direction::Forward).len();
-    assert_eq!(mains(&after), 2, "revisions 5 and 6");
-    assert_eq!(after.get(Table::Revisions, &revision_key(id(4))).unwrap(), None);
-    assert!(after.get(Table::Revisions, &revision_key(id(5))).unwrap().is_some());
-    assert_eq!(mains(&before), 4, "revisions 3 to 6 were stored when the reader was created");
-    assert!(before.get(Table::Revisions, &revision_key(id(3))).unwrap().is_some());
-    drop((before, after));
-    host.persister.close();
-    let store = StateStore::open(directory.path(), MemoryBudget::default(), data_key()).unwrap();
-    assert_eq!(mains(&store.reader()), 2);
-    assert!(
-        !store.keyspaces.revisions.contains_key(&1),
-        "the first part is deleted, not hidden: {:?}",
-        store.keyspaces
-    );
-}
-
-#[test]
-fn readers_never_delete_the_files_of_a_retired_part() {
-    let directory = tempfile::tempdir().unwrap();
-    let store = StateStore::open(directory.path(), MemoryBudget::default(), data_key()).unwrap();
-    let mut writer = StateWriter::new(store).unwrap();
-    // Each row is large enough that the next retirement closes its part.
-    let write = |writer: &mut StateWriter, main| {
-        let mut batch = WriteBatch::default();
-        let key = Bytes::copy_from_slice(&revision_key(id(main)));
-        batch.put(Table::Revisions, key, Bytes::from(vec![7; 2 << 20]));
-        writer.write(BatchNumber::default(), batch).unwrap();
-        writer.retire(id(main)).unwrap();
-    };
-    write(&mut writer, 1);
-    let (reader, part) = (writer.store.reader(), writer.store.keyspaces.revisions[&1].path().to_path_buf());
-    write(&mut writer, 2);
-    let mut now = Instant::now();
-    let mut sweep = |writer: &mut StateWriter| {
-        now += Duration::from_secs(1);
-        writer.retired.sweep(&writer.store.keyspaces, now);
-    };
-    sweep(&mut writer);
-    assert!(part.exists(), "the reader may read it");
-    drop(reader);
-    assert!(part.exists(), "the reader's thread would wait for the disk");
-    sweep(&mut writer);
-    assert!(!part.exists() && writer.retired.is_empty());
-}
-
-#[test]
-fn usage_shrinks_when_rows_are_retired() {
-    let directory = tempfile::tempdir().unwrap();
-    let mut host = Host::open(directory.path());
-    let usage = host.persister.usage();
-    let row = vec![1; 8 << 10];
-    for main in 1..=10 {
-        host.commit(&[
-            (Table::Revisions, &revision_key(id(main)), Some(&row)),
-            (Table::CurrentVersions, b"same", Some(&row)),
-        ]);
-    }
-    let (revisions, current_versions) = (10 * (12 + row.len() as u64), 4 + row.len() as u64);
-    assert_eq!(usage.bytes(), revisions + current_versions);
-    host.persister.retire(id(10));
-    host.sync();
-    assert_eq!(usage.bytes(), 12 + row.len() as u64 + current_versions);
-    host.commit(&[(Table::CurrentVersions, b"same", None)]);
-    assert_eq!(usage.bytes(), 12 + row.len() as u64);
-    host.persister.close();
-    let mut reopened = Host::open(directory.path());
-    reopened.commit(&[]);
-    assert_eq!(reopened.persister.usage().bytes(), 12 + row.len() as u64);
 }
 
 /// Writes ten batches larger than a page without a sync, as a power failure can damage them.
@@ -301,7 +150,7 @@ fn written(directory: &Path) -> PathBuf {
     for number in 1..=10_u8 {
         host.commit(&[
             (Table::Meta, b"applied", Some(&[number])),
-            (Table::CurrentVersions, &[number], Some(&[number; 20_000])),
+            (Table::Meta, &[number], Some(&[number; 20_000])),
         ]);
     }
     host.persister.abandon();
@@ -341,7 +190,7 @@ fn a_batch_with_a_missing_page_is_truncated() {
     assert!(store.repaired.as_ref().unwrap().contains("truncated at byte"), "{:?}", store.repaired);
     let reader = store.reader();
     assert_eq!(reader.get(Table::Meta, b"applied").unwrap().unwrap()[..], [9]);
-    assert_eq!(reader.get(Table::CurrentVersions, &[10]).unwrap(), None);
+    assert_eq!(reader.get(Table::Meta, &[10]).unwrap(), None);
     drop((reader, store));
     let mut host = Host::open(directory.path());
     let reader = host.commit(&[(Table::Meta, b"applied", Some(b"again"))]);
@@ -369,14 +218,11 @@ fn synced(directory: &Path) -> PathBuf {
     for number in 1..=10_u8 {
         host.commit(&[
             (Table::Meta, b"applied", Some(&[number])),
-            (Table::CurrentVersions, &[number], Some(&[number; 20_000])),
+            (Table::Meta, &[number], Some(&[number; 20_000])),
         ]);
     }
     host.sync();
-    host.commit(&[
-        (Table::Meta, b"applied", Some(&[11])),
-        (Table::CurrentVersions, &[11], Some(&[11; 20_000])),
-    ]);
+    host.commit(&[(Table::Meta, b"applied", Some(&[11])), (Table::Meta, &[11], Some(&[11; 20_000]))]);
     host.persister.abandon();
     journal_of(directory)
 }
@@ -485,22 +331,15 @@ fn a_missing_newest_journal_is_an_error() {
 fn a_table_with_a_truncated_batch_is_an_error() {
     let directory = tempfile::tempdir().unwrap();
     let mut host = Host::open(directory.path());
-    host.commit(&[(Table::Meta, b"swept", Some(b"1"))]);
-    host.commit(&[
-        (Table::Meta, b"swept", Some(b"2")),
-        (Table::CurrentVersions, b"moved", Some(&[2; 20_000])),
-    ]);
+    host.commit(&[(Table::Meta, b"applied", Some(b"1"))]);
+    host.commit(&[(Table::Meta, b"applied", Some(b"2")), (Table::IndexLog, b"12345678", Some(&[2; 20_000]))]);
     host.persister.abandon();
     let database = open_database(directory.path(), MemoryBudget::default(), WORKERS).unwrap();
-    database
-        .keyspace("meta", || options(MemoryBudget::default()))
-        .unwrap()
-        .rotate_memtable_and_wait()
-        .unwrap();
+    database.keyspace("meta", KeyspaceCreateOptions::default).unwrap().rotate_memtable_and_wait().unwrap();
     drop(database);
     let journal = journal_of(directory.path());
     let mut bytes = fs::read(&journal).unwrap();
-    let at = find_last(&bytes, b"moved");
+    let at = find_last(&bytes, b"12345678");
     bytes[at] ^= 4;
     fs::write(&journal, &bytes).unwrap();
     for _ in 0..2 {
@@ -509,12 +348,30 @@ fn a_table_with_a_truncated_batch_is_an_error() {
 }
 
 #[test]
-fn a_missing_table_of_current_versions_is_an_error() {
+fn a_missing_keyspace_of_values_is_an_error() {
     let directory = tempfile::tempdir().unwrap();
-    let store = StateStore::open(directory.path(), MemoryBudget::default(), data_key()).unwrap();
-    store.host.insert(CURRENT_VERSION_BYTES_KEY, 7_u64.to_le_bytes()).unwrap();
+    let mut store = StateStore::open(directory.path(), MemoryBudget::default(), data_key()).unwrap();
+    let Keyspaces { revisions, parts, .. } = &*store.keyspaces;
+    assert_eq!([revisions.id(), parts.id()], VALUE_KEYSPACES);
+    revisions.insert(revision_key(id(2)), "row").unwrap();
+    revisions.rotate_memtable_and_wait().unwrap();
+    let path = revisions.path().to_path_buf();
+    store.sync().unwrap();
     drop(store);
-    assert!(open_error(directory.path()).contains("that a compaction must keep"));
+    fs::remove_dir_all(path).unwrap();
+    assert!(open_error(directory.path()).contains("but list 1 was synced"));
+}
+
+#[test]
+fn rows_of_the_revision_table_can_only_be_appended() {
+    let directory = tempfile::tempdir().unwrap();
+    for (main, is_accepted) in [(5, true), (5, false), (4, false), (6, true)] {
+        let store = StateStore::open(directory.path(), MemoryBudget::default(), data_key()).unwrap();
+        let mut batch = WriteBatch::default();
+        batch.put(Table::Revisions, revision_key(id(main)).to_vec().into(), "row".into());
+        let written = writer::StateWriter::new(store).unwrap().write(BatchNumber(1), batch);
+        assert_eq!(written.is_ok(), is_accepted, "revision {main}");
+    }
 }
 
 #[test]
@@ -544,7 +401,7 @@ fn a_background_error_on_a_full_disk_names_the_free_space() {
     assert_eq!(explain(path, &StateError::Poisoned, Some(1_000)), full);
     let unknown =
         "/somewhere/state: state store: a background write failed; earlier log lines have the reason";
-    assert_eq!(explain(path, &StateError::Poisoned, Some(PART_BYTES)), unknown);
+    assert_eq!(explain(path, &StateError::Poisoned, Some(JOURNAL_BYTES)), unknown);
     assert_eq!(explain(path, &StateError::Poisoned, None), unknown);
     assert_eq!(
         explain(path, &StateError::Failed("a reason".into()), Some(0)),
@@ -598,11 +455,11 @@ fn a_used_store_without_its_version_is_lost_and_not_created() {
 fn a_store_without_its_lock_file_keeps_its_rows() {
     let directory = tempfile::tempdir().unwrap();
     let mut host = Host::open(directory.path());
-    drop(host.commit(&[(Table::CurrentVersions, b"k", Some(b"v"))]));
+    drop(host.commit(&[(Table::Meta, b"k", Some(b"v"))]));
     host.persister.close();
     fs::remove_file(directory.path().join("lock")).unwrap();
     let store = StateStore::open(directory.path(), MemoryBudget::default(), data_key()).unwrap();
-    assert_eq!(store.reader().get(Table::CurrentVersions, b"k").unwrap().unwrap()[..], *b"v");
+    assert_eq!(store.reader().get(Table::Meta, b"k").unwrap().unwrap()[..], *b"v");
 }
 
 #[test]
@@ -619,12 +476,12 @@ fn a_damaged_block_is_an_error_that_names_its_directory() {
         .collect();
     let revisions = revision_key(id(2));
     let mut batch: Vec<Row<'_>> =
-        rows.iter().map(|(key, value)| (Table::CurrentVersions, &key[..], Some(&value[..]))).collect();
+        rows.iter().map(|(key, value)| (Table::Meta, &key[..], Some(&value[..]))).collect();
     batch.push((Table::Revisions, &revisions, Some(&rows[0].1)));
     host.commit(&batch);
     host.persister.close();
     let store = StateStore::open(directory.path(), MemoryBudget::default(), data_key()).unwrap();
-    let part = store.keyspaces.revisions.values().next().unwrap();
+    let part = &store.keyspaces.revisions;
     let reader_of = |keyspace: &Keyspace, key: &[u8]| {
         let value = keyspace.get(key).unwrap().unwrap();
         keyspace.rotate_memtable_and_wait().unwrap();
@@ -643,24 +500,17 @@ fn a_damaged_block_is_an_error_that_names_its_directory() {
         assert_eq!(flipped, 1);
         reader
     };
-    let reader = reader_of(&store.keyspaces.current_versions, &[50]);
-    let place = store.keyspaces.current_versions.path().display().to_string();
-    let error = reader.get(Table::CurrentVersions, &[50]).unwrap_err();
+    let reader = reader_of(&store.keyspaces.meta, &[50]);
+    let place = store.keyspaces.meta.path().display().to_string();
+    let error = reader.get(Table::Meta, &[50]).unwrap_err();
     assert!(error.reason().contains(&place), "{error}");
-    for direction in [Direction::Forward, Direction::Backward] {
-        let error = reader
-            .scan(Table::CurrentVersions, b"", b"", direction, &mut |key, value| {
-                assert_eq!(value, rows[usize::from(key[0])].1);
-                ControlFlow::Continue(())
-            })
-            .unwrap_err();
-        assert!(error.reason().contains(&place), "{error}");
-    }
-    assert_eq!(
-        reader.get(Table::CurrentVersions, &[0]).unwrap().unwrap(),
-        rows[0].1,
-        "other blocks are valid"
-    );
+    let check = &mut |key: &[u8], value: Bytes| {
+        assert_eq!(value, rows[usize::from(key[0])].1);
+        ControlFlow::Continue(())
+    };
+    let error = reader.scan(Table::Meta, b"", b"", check).unwrap_err();
+    assert!(error.reason().contains(&place), "{error}");
+    assert_eq!(reader.get(Table::Meta, &[0]).unwrap().unwrap(), rows[0].1, "other blocks are valid");
     let reader = reader_of(part, &revisions);
     let error = reader.get(Table::Revisions, &revisions).unwrap_err();
     assert!(error.reason().contains(&part.path().display().to_string()), "{error}");
@@ -675,8 +525,8 @@ impl Host {
 
     fn store_row(&self, state: StateNumber, key: &'static [u8]) -> FjallReader {
         let mut batch = WriteBatch::default();
-        batch.put(Table::CurrentVersions, Bytes::from_static(key), Bytes::from_static(b"received"));
-        let StateEvent::Stored(reader, _) = self.receive(StoreWork::StoreRows { state, batch }) else {
+        batch.put(Table::Meta, Bytes::from_static(key), Bytes::from_static(b"received"));
+        let StateEvent::Stored(reader) = self.receive(StoreWork::StoreRows { state, batch }) else {
             panic!("not stored")
         };
         reader
@@ -690,35 +540,32 @@ fn a_received_snapshot_replaces_the_current_state() {
     let next = temporary.path().join("state-1");
     let state = StateNumber(1);
     let mut host = Host::open(&path);
-    let reading = host.commit(&[(Table::CurrentVersions, b"old", Some(b"old"))]);
-    let usage = host.persister.usage();
+    let reading = host.commit(&[(Table::Meta, b"old", Some(b"old"))]);
     assert!(matches!(host.receive(StoreWork::BeginState { state, anew: false }), StateEvent::Begun(_)));
     drop(host.store_row(state, b"given up"));
     assert!(matches!(
         host.receive(StoreWork::BeginState { state, anew: true }),
-        StateEvent::Begun(reader) if reader.get(Table::CurrentVersions, b"given up").unwrap().is_none()
+        StateEvent::Begun(reader) if reader.get(Table::Meta, b"given up").unwrap().is_none()
     ));
     drop(host.store_row(state, b"k"));
-    assert_eq!(usage.stored_bytes(), 6, "a snapshot counts only when it is the current state");
-    assert!(matches!(host.receive(StoreWork::SyncState { state }), StateEvent::Stored(_, 9)));
+    assert!(matches!(host.receive(StoreWork::SyncState { state }), StateEvent::Stored(_)));
     assert!(matches!(host.receive(StoreWork::SwitchState { state }), StateEvent::Switched));
-    assert_eq!(usage.stored_bytes(), 9);
-    let reader = host.commit(&[(Table::CurrentVersions, b"new", Some(b"new"))]);
-    assert_eq!(reader.get(Table::CurrentVersions, b"k").unwrap().unwrap()[..], *b"received");
-    assert!(reader.get(Table::CurrentVersions, b"old").unwrap().is_none());
+    let reader = host.commit(&[(Table::Meta, b"new", Some(b"new"))]);
+    assert_eq!(reader.get(Table::Meta, b"k").unwrap().unwrap()[..], *b"received");
+    assert!(reader.get(Table::Meta, b"old").unwrap().is_none());
     assert_eq!(
-        reading.get(Table::CurrentVersions, b"old").unwrap().unwrap()[..],
+        reading.get(Table::Meta, b"old").unwrap().unwrap()[..],
         *b"old",
         "existing readers see the previous state"
     );
     assert!(path.exists());
     drop(reading);
-    host.commit(&[(Table::CurrentVersions, b"newer", Some(b"newer"))]);
+    host.commit(&[(Table::Meta, b"newer", Some(b"newer"))]);
     assert!(!path.exists() && next.exists());
     drop(reader);
     host.persister.close();
     let store = StateStore::open(&next, MemoryBudget::default(), data_key()).unwrap();
-    assert_eq!(store.reader().get(Table::CurrentVersions, b"newer").unwrap().unwrap()[..], *b"newer");
+    assert_eq!(store.reader().get(Table::Meta, b"newer").unwrap().unwrap()[..], *b"newer");
 }
 
 #[test]
@@ -735,8 +582,8 @@ fn a_failed_snapshot_leaves_the_current_state_unchanged() {
     assert!(matches!(host.receive(StoreWork::BeginState { state, anew: true }), StateEvent::Begun(_)));
     drop(host.store_row(state, b"k"));
     host.persister.receive(StoreWork::DropState { state });
-    let reader = host.commit(&[(Table::CurrentVersions, b"k", Some(b"v"))]);
-    assert_eq!(reader.get(Table::CurrentVersions, b"k").unwrap().unwrap()[..], *b"v");
+    let reader = host.commit(&[(Table::Meta, b"k", Some(b"v"))]);
+    assert_eq!(reader.get(Table::Meta, b"k").unwrap().unwrap()[..], *b"v");
     assert!(!temporary.path().join("state-1").exists());
 }
 
@@ -755,112 +602,4 @@ fn a_newer_format_is_rejected_and_not_treated_as_damage() {
             "{error}"
         );
     }
-}
-
-/// Rows of 64 KiB that do not compress, one for each number.
-fn random_rows(table: Table, numbers: std::ops::Range<i64>) -> WriteBatch {
-    let (mut batch, mut rng) = (WriteBatch::default(), rand_chacha::ChaCha8Rng::seed_from_u64(0));
-    for number in numbers {
-        let mut value = vec![0; 64 << 10];
-        rng.fill_bytes(&mut value);
-        batch.put(table, Bytes::copy_from_slice(&revision_key(id(number))), value.into());
-    }
-    batch
-}
-
-#[test]
-fn an_idle_store_frees_the_space_of_deleted_rows() {
-    let directory = tempfile::tempdir().unwrap();
-    let store = StateStore::open(directory.path(), MemoryBudget::default(), data_key()).unwrap();
-    let (table, mut writer) = (store.keyspaces.current_versions.clone(), StateWriter::new(store).unwrap());
-    writer.write(BatchNumber(1), random_rows(Table::CurrentVersions, 0..512)).unwrap();
-    table.rotate_memtable_and_wait().unwrap();
-    let (mut deletes, before) = (WriteBatch::default(), writer.store.reader());
-    (16..512)
-        .for_each(|number| deletes.delete(Table::CurrentVersions, revision_key(id(number)).to_vec().into()));
-    writer.write(BatchNumber(2), deletes).unwrap();
-    writer.retire(id(1)).unwrap();
-    let rows =
-        |reader: &FjallReader| keys(reader, Table::CurrentVersions, &[], &[], Direction::Forward).len();
-    let (mut now, mut published) = (Instant::now(), writer.store.reader());
-    let mut step = |published: &mut FjallReader| {
-        now += Duration::from_secs(1);
-        if writer.free_space(now).unwrap() {
-            *published = writer.store.reader();
-        }
-    };
-    (0..10).for_each(|_| step(&mut published));
-    assert_eq!(rows(&before), 512);
-    drop(before);
-    let deadline = Instant::now() + Duration::from_secs(120);
-    while crate::storage::disk_bytes(table.path()) > 4 << 20 {
-        assert!(Instant::now() < deadline, "the space of the deleted rows is still in use");
-        step(&mut published);
-        std::thread::park_timeout(Duration::from_millis(1));
-    }
-    assert_eq!(rows(&published), 16);
-}
-
-/// Compactions continue while the levels are merged. No deleted or replaced row may come back.
-#[test]
-fn merges_beside_writes_keep_the_newest_rows() {
-    let directory = tempfile::tempdir().unwrap();
-    let memory = MemoryBudget::of_process(Some(64 << 20));
-    let mut writer =
-        StateWriter::new(StateStore::open(directory.path(), memory, data_key()).unwrap()).unwrap();
-    let (mut model, mut rng) = (BTreeMap::new(), rand_chacha::ChaCha8Rng::seed_from_u64(1));
-    let (mut now, mut merges) = (Instant::now(), 0);
-    for round in 1..=600 {
-        let mut batch = WriteBatch::default();
-        for _ in 0..16 {
-            let key = Bytes::copy_from_slice(&(rng.next_u32() % 2_000).to_be_bytes());
-            // The store grows and shrinks in turns.
-            if round % 300 < 120 || rng.next_u32() % 16 == 0 {
-                let mut value = vec![0; 64 << 10];
-                rng.fill_bytes(&mut value);
-                model.insert(key.to_vec(), value.clone());
-                batch.put(Table::CurrentVersions, key, value.into());
-            } else {
-                model.remove(key.as_ref());
-                batch.delete(Table::CurrentVersions, key);
-            }
-        }
-        writer.write(BatchNumber(round), batch).unwrap();
-        // Pauses until the next merge has begun, or none is needed.
-        while round % 20 == 0 && !writer.reclaimer.is_idle() {
-            now += Duration::from_secs(60);
-            writer.free_space(now).unwrap();
-            if writer.reclaimer.merge.is_some() {
-                merges += 1;
-                break;
-            }
-            std::thread::park_timeout(Duration::from_millis(1));
-        }
-    }
-    let reader = writer.store.reader();
-    assert!(keys(&reader, Table::CurrentVersions, &[], &[], Direction::Forward).iter().eq(model.keys()));
-    for (key, value) in model {
-        assert!(reader.get(Table::CurrentVersions, &key).unwrap().unwrap() == value, "{key:?}");
-    }
-    assert!(merges > 0, "the test has caused no merge");
-}
-
-#[test]
-fn the_sizes_of_closed_parts_survive_a_restart() {
-    let directory = tempfile::tempdir().unwrap();
-    let open = || {
-        let store = StateStore::open(directory.path(), MemoryBudget::default(), data_key()).unwrap();
-        StateWriter::new(store).unwrap()
-    };
-    let mut writer = open();
-    for (part, first) in (1..).zip([2, 34, 66]) {
-        writer.write(BatchNumber(part), random_rows(Table::Revisions, first..first + 32)).unwrap();
-        // Closes the newest part.
-        writer.retire(id(4 * part.cast_signed())).unwrap();
-    }
-    assert!(writer.store.host.contains_key(part_name(34)).unwrap());
-    let bytes = writer.store.usage.bytes();
-    assert_eq!(bytes, (98 - 12) * (12 + (64 << 10)));
-    drop(writer);
-    assert_eq!(open().store.usage.bytes(), bytes);
 }

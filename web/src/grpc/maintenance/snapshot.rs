@@ -3,7 +3,7 @@
 use crate::{
     api_error::ApiError,
     backend::Backend,
-    limits::{SnapshotPermit, permit::ResponsePermit},
+    limits::permit::ResponsePermit,
     proto::etcdserverpb::SnapshotResponse,
     service::{Call, Service},
 };
@@ -20,7 +20,7 @@ use quorate_core::{
 };
 use sha2::{Digest as _, Sha256};
 use std::{sync::Arc, time::Instant};
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, watch};
 use tonic::Status;
 
 /// Bytes of the file that are read from the state store at once.
@@ -43,8 +43,7 @@ impl<B: Backend> Service<B> {
         // This reads the whole index, so it runs on a blocking thread.
         let versions = &self.server.options().versions;
         let versions = Versions { cluster: versions.cluster.clone(), storage: versions.storage.clone() };
-        let sorting_bytes = permit.sorting_bytes();
-        let begin = move |view: &View<B::Reader>| Ok(BackupWalk::begin(view, versions, sorting_bytes));
+        let begin = move |view: &View<B::Reader>| Ok(BackupWalk::begin(view, versions));
         let walk = self.read(Arc::clone(&view), u64::MAX, begin).await?;
         let sender = SnapshotSender {
             service: self.clone(),
@@ -63,7 +62,7 @@ impl<B: Backend> Service<B> {
     }
 }
 
-/// A snapshot that is being sent. One piece of the file is in memory, and the rows that are being sorted.
+/// A snapshot that is being sent. One piece of the file is in memory.
 struct SnapshotSender<B: Backend> {
     service: Service<B>,
     call: Call,
@@ -81,7 +80,7 @@ struct SnapshotSender<B: Backend> {
     /// Whether the process is stopping.
     stopping: watch::Receiver<bool>,
     begun: Instant,
-    _snapshot_permit: SnapshotPermit,
+    _snapshot_permit: OwnedSemaphorePermit,
 }
 
 impl<B: Backend> SnapshotSender<B> {

@@ -1,0 +1,62 @@
+//! Builds the key-values of a machine from the state store, without reading all values.
+
+use super::tables::{self, Tables};
+use crate::lease::table::LeaseTable;
+use crate::mutant::{Mutant, planted};
+use crate::mvcc::index_log::IndexLog;
+use crate::mvcc::scrub::Scrub;
+use crate::mvcc::stop::Stop;
+use crate::mvcc::store::Store;
+use crate::storage::{ReadFailed, StateReader};
+
+/// The number of keys whose values are read from a store that is too large to read completely.
+const SAMPLES: u64 = 8;
+/// Rows between two reports of progress.
+const PROGRESS_ROWS: usize = 4_096;
+
+/// Reads the index and the leases, and repeats the last compaction.
+pub(super) fn open_store<R: StateReader>(
+    reader: R,
+    tables: &Tables,
+) -> Result<(Store<R>, IndexLog), ReadFailed> {
+    let revisions = (tables.applied.revision, tables.imported_through);
+    let (mut index_log, index, size) = IndexLog::load(&reader, tables.checkpoint, revisions)?;
+    let leases = LeaseTable::of(tables::read_leases(&reader)?);
+    let mut store = Store::new(reader);
+    (store.index, store.size, store.leases) = (index, size, leases);
+    (store.revision, store.imported_through) = revisions;
+    store.compact_revision = tables.compact_revision;
+    if !planted(Mutant::SkipCompactionAtStart) {
+        index_log.note_removed(store.compact(tables.compact_revision, usize::MAX, u64::MAX));
+    }
+    store.resume()?;
+    Ok((store, index_log))
+}
+
+/// Compares every row with the index. Calls `progress` with the bytes that were read since the last call.
+pub(super) fn check_rows<R: StateReader>(
+    store: &Store<R>,
+    progress: &mut dyn FnMut(usize),
+) -> Result<(), ReadFailed> {
+    let mut scrub = match Scrub::new(store.clone(), store.revision) {
+        Ok(scrub) => scrub,
+        Err(Stop::Failed(failed)) => return Err(failed),
+        Err(Stop::Rejected(_)) => {
+            return Err(ReadFailed::Damaged("the compact revision is above the newest revision".into()));
+        }
+    };
+    loop {
+        let is_done = scrub.advance(PROGRESS_ROWS)?.is_some();
+        progress(core::mem::take(&mut scrub.bytes));
+        if is_done {
+            return Ok(());
+        }
+    }
+}
+
+/// Compares a few rows with the index. This detects a revision table that is missing or of another store.
+pub(super) fn check_samples<R: StateReader>(store: &Store<R>) -> Result<(), ReadFailed> {
+    let last = store.index.sum().entries.saturating_sub(1);
+    let mut samples = (0..SAMPLES).filter_map(|sample| store.index.nth(last * sample / (SAMPLES - 1)));
+    samples.try_for_each(|record| store.row(record, &record.newest()).map(drop))
+}

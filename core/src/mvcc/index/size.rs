@@ -1,0 +1,41 @@
+//! The size of the rows that the index refers to.
+
+use super::Version;
+use core::ops::{AddAssign, SubAssign};
+
+/// Bytes of a row besides its key-value: its revision and its kind.
+const ROW_BYTES: u64 = 13;
+
+/// Totals over versions, tombstones included.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Size {
+    pub versions: u64,
+    /// Bytes of the rows without compression. These count against the quota.
+    pub plain_bytes: u64,
+    /// Bytes of the rows as they are stored.
+    pub stored_bytes: u64,
+}
+
+impl Size {
+    #[inline]
+    pub fn of(version: &Version) -> Self {
+        let plain_bytes = ROW_BYTES + u64::from(version.length);
+        Self { versions: 1, plain_bytes, stored_bytes: plain_bytes.saturating_sub(version.saved.into()) }
+    }
+}
+
+impl AddAssign for Size {
+    fn add_assign(&mut self, other: Self) {
+        self.versions += other.versions;
+        self.plain_bytes += other.plain_bytes;
+        self.stored_bytes += other.stored_bytes;
+    }
+}
+
+impl SubAssign for Size {
+    fn sub_assign(&mut self, part: Self) {
+        self.versions -= part.versions;
+        self.plain_bytes -= part.plain_bytes;
+        self.stored_bytes -= part.stored_bytes;
+    }
+}

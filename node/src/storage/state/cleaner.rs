@@ -1,0 +1,111 @@
+//! Deletes the garbage that [`Cleaning::plan`] has chosen. Writes continue meanwhile.
+//!
+//! A crash at any point loses nothing: a new file is synced before the files that it replaces are deleted, and
+//! the next run deletes what is left of them.
+
+use super::{
+    Keyspaces, StateError, move_files_down,
+    parts::{Files, PartFile, row_key, stored_key},
+    task::Stop,
+};
+use crate::storage::{encryption::OVERHEAD_BYTES, wal::free_bytes};
+use fjall::{AbstractTree, Keyspace};
+use lsm_tree::Table;
+use quorate_core::{
+    mvcc::{Cleaning, Part, Rewrite},
+    storage::revision_key,
+};
+use std::time::{Duration, Instant};
+
+/// Bytes that fjall adds to a row, on average.
+const ROW_OVERHEAD_BYTES: u64 = 8;
+/// Free space that a copy leaves for the log and for fjall's journal.
+const RESERVED_BYTES: u64 = 16 << 20;
+/// The least pause after each step, because the disk also serves the log.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// Cleans once.
+///
+/// # Errors
+/// Needed rows are damaged. Other failures are only logged, because the next compaction tries again.
+pub(super) fn clean(keyspaces: &Keyspaces, cleaning: Cleaning, stop: &Stop) -> Result<(), StateError> {
+    match try_clean(keyspaces, cleaning, stop) {
+        Err(StateError::Failed(error)) => {
+            tracing::warn!(target: "quorate", error, "could not free the disk space of compacted revisions");
+            Ok(())
+        }
+        cleaned => cleaned,
+    }
+}
+
+fn try_clean(keyspaces: &Keyspaces, cleaning: Cleaning, stop: &Stop) -> Result<(), StateError> {
+    let Files { mut parts, replaced, mut index_log } = Files::list(keyspaces);
+    let last_number = parts.iter().chain(&replaced).filter_map(|file| file.number).max();
+    replaced.into_iter().try_for_each(|file| delete(file.keyspace(keyspaces), &file.table))?;
+    // The newest file of a keyspace stays: from it fjall knows which batches of its journal are in files.
+    index_log.pop();
+    parts.pop();
+
+    let needed = cleaning.index_log_from.to_be_bytes();
+    let overhead_bytes =
+        ROW_OVERHEAD_BYTES + keyspaces.data_key.as_ref().map_or(0, |_| OVERHEAD_BYTES as u64);
+    let rewrites = cleaning.plan(&parts.iter().map(|file| file.part).collect::<Vec<Part>>(), overhead_bytes);
+    for table in index_log.into_iter().take_while(|table| table.metadata.key_range.max()[..] < needed[..]) {
+        delete(&keyspaces.index_log, &table)?;
+        if stop.wait(PAUSE) {
+            return Ok(());
+        }
+    }
+    // A file stays on disk while it is in this list.
+    let mut parts: Vec<Option<PartFile>> = parts.into_iter().map(Some).collect();
+    for (number, rewrite) in (last_number.map_or(0, |last| last + 1)..).zip(rewrites) {
+        let begun = Instant::now();
+        let files: Vec<PartFile> = parts[rewrite.parts.clone()].iter_mut().filter_map(Option::take).collect();
+        if !rewrite.kept.is_empty() {
+            if free_bytes(keyspaces.parts.path()).is_ok_and(|free| free < rewrite.kept_bytes + RESERVED_BYTES)
+            {
+                continue;
+            }
+            copy(keyspaces, &files, &rewrite, number)?;
+        }
+        files.into_iter().try_for_each(|file| delete(file.keyspace(keyspaces), &file.table))?;
+        if stop.wait(begun.elapsed().min(PAUSE * 10).max(PAUSE)) {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Writes the kept rows of `files` into a new, synced file with this number. It bypasses fjall's journal.
+fn copy(keyspaces: &Keyspaces, files: &[PartFile], rewrite: &Rewrite, number: u64) -> Result<(), StateError> {
+    let mut new = keyspaces.parts.start_ingestion()?;
+    let mut kept = rewrite.kept.iter().peekable();
+    for file in files {
+        let is_here = |id: &&_| **id <= file.part.last;
+        if !kept.peek().is_some_and(is_here) {
+            continue;
+        }
+        let in_file = |error: lsm_tree::Error| match error.into() {
+            StateError::Lost(what) => StateError::Lost(format!("{}: {what}", file.table.path.display())),
+            other => other,
+        };
+        for row in file.table.scan().map_err(in_file)? {
+            let row = row.map_err(in_file)?;
+            let key = row_key(&row.key.user_key);
+            if kept.next_if(|id| revision_key(**id) == key).is_some() {
+                new.write(stored_key(Some(number), key), row.value)?;
+            }
+        }
+        if let Some(id) = kept.next_if(is_here) {
+            return Err(StateError::Lost(format!("{} lacks revision {id}", file.table.path.display())));
+        }
+    }
+    new.finish()?;
+    Ok(move_files_down(&keyspaces.parts)?)
+}
+
+/// Removes a table from its keyspace. Its file is deleted after its last reader.
+fn delete(keyspace: &Keyspace, table: &Table) -> Result<(), StateError> {
+    let keys = &table.metadata.key_range;
+    Ok(keyspace.tree.drop_range(keys.min().clone()..=keys.max().clone())?)
+}

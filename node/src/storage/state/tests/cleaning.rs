@@ -1,0 +1,212 @@
+//! Runs a state machine on a real store, and looks at its files.
+
+use super::super::{parts::Files, writer::StateWriter};
+use super::*;
+use crate::storage::disk_bytes;
+use quorate_core::{
+    command::{Command, Compact, KeyRange, Put, Range, encode_command},
+    entry::{Entry, Payload},
+    machine::{Machine, MachineEffect, MachineInput, MachineLimits, MachineSettings},
+    mvcc::CleaningLimits,
+    types::{Incarnation, LogId, MemberId, RequestId, Term},
+};
+use std::{collections::BTreeMap, thread, time::Duration};
+
+const VALUE_BYTES: usize = 4 << 10;
+/// Each file gets this many puts.
+const FILE_PUTS: u32 = 32;
+
+struct Member {
+    machine: Machine<FjallReader>,
+    writer: StateWriter,
+    random: rand_chacha::ChaCha8Rng,
+    values: BTreeMap<Bytes, Bytes>,
+}
+
+impl Member {
+    fn open(path: &Path) -> Self {
+        let store = StateStore::open(path, MemoryBudget::default(), data_key()).unwrap();
+        let cleaning = CleaningLimits { garbage_bytes: 0, garbage_percent: 40, part_bytes: 256 << 10 };
+        let limits =
+            MachineLimits { cached_bytes: 0, checkpoint_bytes: 2_000, cleaning, ..MachineLimits::default() };
+        let settings = MachineSettings { member: MemberId(1), incarnation: Incarnation(1), limits };
+        let machine = Machine::open(settings, store.reader()).unwrap();
+        let random = SeedableRng::seed_from_u64(machine.applied().index.0);
+        Self { machine, writer: StateWriter::new(store).unwrap(), random, values: BTreeMap::new() }
+    }
+
+    fn reopen(self) -> Self {
+        let Self { machine, writer, values, .. } = self;
+        let path = writer.store.path.clone();
+        drop((machine, writer));
+        Self { values, ..Self::open(&path) }
+    }
+
+    fn step(&mut self, input: MachineInput<FjallReader>) {
+        let mut effects = Vec::new();
+        self.machine.step(input, &mut effects);
+        self.machine.flush(&mut effects);
+        for effect in effects {
+            match effect {
+                MachineEffect::Persist { number, batch, .. } => {
+                    self.writer.write(number, batch).unwrap();
+                    self.step(MachineInput::Persisted(number, self.writer.store.reader()));
+                }
+                MachineEffect::SyncState => {
+                    let number = self.writer.sync().unwrap();
+                    self.step(MachineInput::Synced(number));
+                }
+                MachineEffect::Clean(cleaning) => self.writer.clean(cleaning),
+                MachineEffect::Fatal(reason) => panic!("{reason}"),
+                _ => {}
+            }
+        }
+    }
+
+    fn apply(&mut self, command: &Command) {
+        let id = LogId { term: Term(1), index: self.machine.applied().index.next() };
+        let request = RequestId { member: MemberId(2), incarnation: Incarnation(1), sequence: 1 };
+        let payload = Payload::Command { request, command: encode_command(command) };
+        self.step(MachineInput::Apply([Entry { id, payload }].into()));
+    }
+
+    /// Writes one file with puts to random keys among `keys`.
+    fn write_file(&mut self, keys: u32) {
+        for _ in 0..FILE_PUTS {
+            let (key, mut value) =
+                (Bytes::from(format!("k{}", self.random.next_u32() % keys)), vec![0; VALUE_BYTES]);
+            self.random.fill_bytes(&mut value);
+            self.values.insert(key.clone(), value.clone().into());
+            self.apply(&Command::Put(Put { key, value: value.into(), ..Put::default() }));
+        }
+        for keyspace in [&self.writer.store.keyspaces.revisions, &self.writer.store.keyspaces.index_log] {
+            keyspace.rotate_memtable_and_wait().unwrap();
+        }
+    }
+
+    /// Compacts everything, and starts the cleaner.
+    fn compact(&mut self) {
+        self.apply(&Command::Compact(Compact { revision: self.machine.revision(), physical: false }));
+        while self.machine.has_background_work() {
+            self.step(MachineInput::BackgroundWork);
+        }
+        self.tend();
+    }
+
+    fn tend(&mut self) {
+        if self.writer.tend().unwrap() {
+            self.step(MachineInput::Cleaned(self.writer.store.reader()));
+        }
+    }
+
+    fn wait_until(&mut self, is_done: impl Fn(&Self) -> bool) {
+        for _ in 0..60_000 {
+            self.tend();
+            if is_done(self) {
+                return;
+            }
+            thread::sleep(Duration::from_millis(2));
+        }
+        panic!("the cleaner has not finished");
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        self.writer.store.keyspaces.appended().map(|keyspace| disk_bytes(keyspace.path())).iter().sum()
+    }
+
+    /// Reads all values by key, and all rows by revision.
+    fn check(&self) {
+        let view = self.machine.view();
+        let all =
+            view.range(&Range { range: KeyRange { key: "k".into(), end: "l".into() }, ..Range::default() });
+        assert!(all.unwrap().kvs.iter().map(|kv| (kv.key(), kv.value())).eq(self.values.clone()));
+        view.hash_kv(Revision(view.revision().0 - 1).max(view.compact_revision())).unwrap();
+    }
+}
+
+#[test]
+fn files_stay_few_and_small_through_compactions_and_restarts() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut member = Member::open(directory.path());
+    for round in 1..=90 {
+        member.write_file(200);
+        // Most runs of the cleaner overlap with the next writes, and a restart interrupts some.
+        if round % 3 == 0 {
+            member.compact();
+        }
+        if round % 21 == 0 {
+            member = member.reopen();
+        }
+        member.check();
+    }
+    member.wait_until(|member| member.writer.is_idle());
+    let (files, live_bytes) = (Files::list(&member.writer.store.keyspaces), 200 * VALUE_BYTES as u64);
+    assert!(member.disk_bytes() < 5 * live_bytes / 2, "{} bytes for {live_bytes}", member.disk_bytes());
+    assert!(files.parts.len() < 25 && files.index_log.len() < 10 && files.replaced.is_empty());
+    member.reopen().check();
+}
+
+#[test]
+fn a_reader_keeps_its_files_and_never_deletes_them() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut member = Member::open(directory.path());
+    (0..8).for_each(|_| member.write_file(1));
+    member.tend();
+    let (view, before) = (member.machine.view(), member.disk_bytes());
+    member.compact();
+    member.wait_until(|member| Files::list(&member.writer.store.keyspaces).parts.len() == 1);
+    assert_eq!(view.events(Revision(1), usize::MAX, usize::MAX).unwrap().len(), 8 * FILE_PUTS as usize);
+    drop(view);
+    assert!(member.disk_bytes() > before * 3 / 4, "the reader's thread would wait for the disk");
+    member.wait_until(|member| member.disk_bytes() < before / 4);
+    member.check();
+}
+
+#[test]
+fn a_copy_replaces_its_files_even_if_a_crash_has_kept_them() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut member = Member::open(directory.path());
+    (0..4).for_each(|_| member.write_file(1_000));
+    let keyspaces = Arc::clone(&member.writer.store.keyspaces);
+    let mut copy = keyspaces.parts.start_ingestion().unwrap();
+    for row in keyspaces.revisions.iter().take(2 * FILE_PUTS as usize) {
+        let (key, value) = row.into_inner().unwrap();
+        copy.write(parts::stored_key(Some(0), &key), value).unwrap();
+    }
+    copy.finish().unwrap();
+    assert_eq!(Files::list(&keyspaces).replaced.len(), 2);
+    drop(keyspaces);
+    let mut member = member.reopen();
+    member.check();
+    member.compact();
+    member.wait_until(|member| member.writer.is_idle());
+    assert_eq!(member.writer.store.keyspaces.revisions.table_count(), 2);
+    member.check();
+}
+
+#[test]
+fn a_large_keyspace_is_checked_after_the_start() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut member = Member::open(directory.path());
+    (0..2).for_each(|_| member.write_file(1_000));
+    let table = member.writer.store.keyspaces.revisions.path().join("tables/0");
+    drop(member);
+    let mut bytes = fs::read(&table).unwrap();
+    bytes[20_000] ^= 1;
+    fs::write(&table, bytes).unwrap();
+    let unchecked = tables::check_at_start(directory.path(), 0).unwrap();
+    let mut checker = task::Task::start("checker", |stop| tables::check_later(unchecked, stop)).ok();
+    let error = loop {
+        match task::Task::reap(&mut checker) {
+            Ok(()) => assert!(checker.is_some(), "the damage was not found"),
+            Err(error) => break error,
+        }
+        thread::yield_now();
+    };
+    assert!(matches!(&error, StateError::Lost(what) if what.contains(table.to_str().unwrap())), "{error}");
+    fs::write(&table, []).unwrap();
+    assert!(
+        tables::check_at_start(directory.path(), 0).is_err(),
+        "fjall cannot open a table without its end"
+    );
+}
