@@ -16,6 +16,12 @@ const HEADERS: [&str; 4] = [
     "access-control-allow-headers",
 ];
 
+const CHEAP_PASSWORDS: &str = "--bcrypt-cost=4";
+/// On a busy machine, a sync can outlast the default election timeout. The election would then fail a case.
+const RARE_ELECTIONS: &str = "--election-timeout=5000";
+/// etcdctl's own limits are too short for a busy machine: it has 2 s for a login, which etcd writes to disk.
+const ETCDCTL_LIMITS: [&str; 3] = ["--dial-timeout=60s", "--command-timeout=60s", "--keepalive-timeout=60s"];
+
 /// A cluster whose first member leads.
 #[derive(Debug)]
 pub struct Subject {
@@ -28,7 +34,8 @@ pub struct Subject {
 
 impl Subject {
     pub async fn start(server: Server, size: usize, target: usize) -> Result<Self> {
-        let cluster = Cluster::start(server, size, &["--bcrypt-cost=4"]).await?;
+        let flags: &[&str] = if size > 1 { &[CHEAP_PASSWORDS, RARE_ELECTIONS] } else { &[CHEAP_PASSWORDS] };
+        let cluster = Cluster::start(server, size, flags).await?;
         let ids = try_join_all(cluster.members.iter().map(Member::id)).await?;
         Ok(Self { cluster, target, ids })
     }
@@ -83,7 +90,8 @@ impl Subject {
         (self.target + 1) % self.ids.len()
     }
 
-    /// A client of each member, logged in as root if authentication is enabled.
+    /// A client of each member, logged in as root if authentication is enabled. Use them only after
+    /// [`Self::settle`]: a member of etcd rejects a new token until it has applied the login.
     async fn administrators(&self) -> Result<Vec<Client>> {
         let clients = self.cluster.members.iter().map(|member| member.client.clone());
         match self.client().token("root", "secret").await {
@@ -96,8 +104,9 @@ impl Subject {
     }
 
     /// Makes the first member the leader, and waits until all members know it and have applied all committed
-    /// entries. Later responses then depend only on the roles of the members. Returns the revision.
-    async fn settle(&self) -> Result<i64> {
+    /// entries. Later responses then depend only on the roles of the members. Returns the revision, and
+    /// [`Self::administrators`] that their members have accepted.
+    async fn settle(&self) -> Result<(i64, Vec<Client>)> {
         let clients = eventually("root logs in", async || self.administrators().await.map(Some)).await?;
         eventually("the members agree", async || {
             let statuses = try_join_all(clients.iter().map(Client::status)).await?;
@@ -113,7 +122,7 @@ impl Subject {
                 |status: &StatusResponse| (status.leader, status.raft_index, status.raft_applied_index);
             let agree = statuses.iter().all(|status| state(status) == (self.ids[0], raft_index, raft_index));
             ensure!(agree, "{statuses:?}");
-            Ok(header.as_ref().map(|header| header.revision))
+            Ok(header.as_ref().map(|header| (header.revision, clients.clone())))
         })
         .await
     }
@@ -148,6 +157,7 @@ impl Subject {
             command.args(["-c", r#"printf %s "$0" | "$@""#, input]).arg(&etcdctl);
         }
         command.env_clear().args(["--endpoints", &self.cluster.members[member].client.address]);
+        command.args(ETCDCTL_LIMITS);
         Process::spawn(
             command.args(self.fill_in(arguments, |id| format!("{id:x}")).await?.split_whitespace()),
         )

@@ -15,18 +15,18 @@ impl Subject {
     pub(super) async fn watch(&self, arguments: &str, meanwhile: &str) -> Result<String> {
         let mut watch = self.spawn(self.target, arguments, "").await?;
         let mut output = wait_printed(&watch, |output| !output.is_empty()).await?;
-        let revision = self.settle().await?;
+        let (revision, administrators) = self.settle().await?;
         if !meanwhile.is_empty() {
             output = self.etcdctl(self.elsewhere(), meanwhile, "").await? + &output;
             ensure!(output.starts_with("exit status: 0"), "{meanwhile}: {output}");
             // Otherwise this event might share a response with the last one.
-            if self.settle().await? > revision {
+            if self.settle().await?.0 > revision {
                 wait_printed(&watch, |now| !output.ends_with(now)).await?;
             }
         }
         let key = arguments.split(' ').skip_while(|word| *word != "watch").nth(1).context("no key")?;
         let last = format!("last-after-{revision}.");
-        self.administrators().await?[self.elsewhere()].set(key, &last).await?;
+        administrators[self.elsewhere()].set(key, &last).await?;
         let encoded = BASE64_STANDARD.encode(&last);
         let end = |output: &str| output.find(&last).or_else(|| output.find(&encoded));
         let output = wait_printed(&watch, |output| end(output).is_some()).await?;
