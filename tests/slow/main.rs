@@ -5,6 +5,7 @@ mod check;
 mod flag_change;
 mod heavy_requests;
 mod hostile;
+mod leaks;
 mod leases;
 mod membership;
 mod power;

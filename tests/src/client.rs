@@ -185,6 +185,11 @@ impl Client {
         Ok(self.kv().compact(CompactionRequest { revision, physical: false }).await?.into_inner())
     }
 
+    /// Compacts, and waits until this member has finished the compaction.
+    pub async fn compact_physically(&self, revision: i64) -> Result<CompactionResponse, Status> {
+        Ok(self.kv().compact(CompactionRequest { revision, physical: true }).await?.into_inner())
+    }
+
     /// Writes a value and returns its revision.
     pub async fn set(&self, key: &str, value: &str) -> Result<i64, Status> {
         Ok(self.put(message::put(key, value)).await?.header.unwrap_or_default().revision)

@@ -25,6 +25,7 @@ pub mod programs;
 pub mod random;
 pub mod secured;
 pub mod statistics;
+pub mod usage;
 pub mod users;
 pub mod wait;
 pub mod watcher;

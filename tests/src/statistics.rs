@@ -42,6 +42,14 @@ pub fn median(mut values: Vec<f64>) -> f64 {
     f64::midpoint(values[(values.len() - 1) / 2], values[values.len() / 2])
 }
 
+/// The mean of the middle half of the values. Unlike a mean it ignores outliers, and unlike a median it does
+/// not jump if the values have two levels.
+pub fn interquartile_mean(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    let middle = &values[values.len() / 4..values.len() - values.len() / 4];
+    middle.iter().sum::<f64>() / middle.len() as f64
+}
+
 /// For an even number of values, the median is the lower of the two middle ones.
 pub fn median_and_most(times: &mut [Duration]) -> Option<(Duration, Duration)> {
     times.sort_unstable();
