@@ -7,6 +7,7 @@ mod heavy_requests;
 mod hostile;
 mod leaks;
 mod leases;
+mod long_life;
 mod membership;
 mod power;
 mod scenarios;
