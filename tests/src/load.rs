@@ -7,7 +7,7 @@
 pub mod connection;
 mod writer;
 
-pub use writer::{Writer, fill, numbered_put, padded, value};
+pub use writer::{Writer, fill, numbered_put, padded, text_value, value};
 
 use crate::{
     statistics::Latencies,
@@ -50,7 +50,7 @@ pub enum Until {
 
 /// Starts operations while `go_on` accepts the next number, and passes each result to `record` with the time
 /// at which the operation was due. Ends early if `record` returns an error.
-async fn drive(
+pub async fn drive(
     pace: Pace,
     go_on: impl Fn(usize) -> bool,
     operation: impl AsyncFn(usize, usize) -> Result<()>,

@@ -1,6 +1,8 @@
 //! Memory, disk space and start time of one member with a million keys.
 
-use super::{Contestant, Options, QUOTA, Section, Session, report::Footprint, settle};
+use super::{
+    Contestant, Options, QUOTA, Section, Session, disk::Disk, report::Footprint, settle, start_after_kill,
+};
 use harness::{
     load::{
         Until,
@@ -9,7 +11,6 @@ use harness::{
     },
     prelude::*,
 };
-use std::{os::unix::fs::MetadataExt as _, path::Path};
 
 pub const ID: &str = "footprint";
 const KEY_BYTES: usize = 64;
@@ -45,6 +46,7 @@ async fn measure(session: &Session<'_>, contestant: &Contestant) -> Result<Footp
         tokio::time::sleep(short).await;
         cluster.members[0].resident_bytes().map(mib)
     };
+    let disk = Disk::open()?;
     let mut cluster = contestant.start(1, &QUOTA).await?;
     let idle_mib = resident_mib(&cluster).await?;
     fill(&cluster, keys, 500, |number| {
@@ -54,13 +56,9 @@ async fn measure(session: &Session<'_>, contestant: &Contestant) -> Result<Footp
     })
     .await?;
     let loaded_mib = resident_mib(&cluster).await?;
-    let disk_loaded_mib = mib(disk_bytes(&cluster.members[0].data_dir));
+    let disk_loaded_mib = mib(disk.used_bytes()?);
 
-    cluster.members[0].kill()?;
-    let start = Instant::now();
-    cluster.start_all().await?;
-    cluster.revision().await?;
-    let start_s = start.elapsed().as_secs_f64();
+    let start_s = start_after_kill(&mut cluster).await?.as_secs_f64();
     let restarted_mib = resident_mib(&cluster).await?;
 
     let mut deleted = 0;
@@ -73,7 +71,7 @@ async fn measure(session: &Session<'_>, contestant: &Contestant) -> Result<Footp
         bail!("{deleted} of {keys} keys were deleted, not {DELETED_FOLDERS} %");
     }
     tokio::time::sleep(long).await;
-    let disk_compacted_mib = mib(disk_bytes(&cluster.members[0].data_dir));
+    let disk_compacted_mib = mib(disk.used_bytes()?);
     Ok(Footprint { idle_mib, loaded_mib, restarted_mib, disk_loaded_mib, disk_compacted_mib, start_s })
 }
 
@@ -100,11 +98,4 @@ pub async fn fill(
 
 pub fn mib(bytes: u64) -> f64 {
     bytes as f64 / f64::from(1 << 20)
-}
-
-/// Allocated blocks, as `du` counts them. The member may delete files meanwhile.
-fn disk_bytes(path: &Path) -> u64 {
-    let below =
-        std::fs::read_dir(path).into_iter().flatten().flatten().map(|entry| disk_bytes(&entry.path()));
-    path.metadata().map_or(0, |file| file.blocks() * 512) + below.sum::<u64>()
 }

@@ -1,6 +1,8 @@
 //! One member with five times as much data as it has memory, beside one with few keys.
 
-use super::{Contestant, Options, Section, Session, cpu, footprint::mib, report::Large, settle};
+use super::{
+    Contestant, Options, Section, Session, cpu, footprint::mib, report::Large, settle, start_after_kill,
+};
 use harness::{
     load::{
         Until,
@@ -39,7 +41,7 @@ pub async fn run(session: &mut Session<'_>) -> Result<()> {
 async fn measure(session: &Session<'_>, contestant: &Contestant) -> Result<Large> {
     let (few, many, memory, rounds, time) = match session.options.smoke {
         true => (100, 1_000, None, 1, Duration::from_millis(20)),
-        false => (10_000, 10_000_000, Some(MEMORY_BYTES), ROUNDS, session.options.seconds),
+        false => (10_000, 10_000_000, Some(MEMORY_BYTES), ROUNDS, session.options.run_time()),
     };
     let filled = async |keys: usize| {
         let limited = contestant.start_within(1, &QUOTA, memory).await?;
@@ -72,10 +74,7 @@ async fn measure(session: &Session<'_>, contestant: &Contestant) -> Result<Large
     let get_us = cpu_us(&large.cluster, CLIENTS, Until::Elapsed(time), read).await?;
     let resident_mib = mib(large.cluster.members[0].resident_bytes()?);
 
-    large.cluster.members[0].kill()?;
-    let start = Instant::now();
-    large.cluster.start_all().await?;
-    let start_s = start.elapsed().as_secs_f64();
+    let start_s = start_after_kill(&mut large.cluster).await?.as_secs_f64();
     let count = RangeRequest { count_only: true, ..message::range("/", "0") };
     let found = large.cluster.range(count).await?.count;
     if usize::try_from(found)? != many {

@@ -1,9 +1,11 @@
-//! Measures etcd and Quorate in turns, and writes one report: [`speed`], [`footprint`], [`large`] and
-//! [`never_stops`]. docs/testing/benchmark.md describes the method.
+//! Measures etcd and Quorate in turns, and writes one report: [`kubernetes`], [`speed`], [`footprint`],
+//! [`large`] and [`never_stops`]. docs/testing/benchmark.md describes the method.
 
 mod console;
+mod disk;
 mod etcd_tool;
 mod footprint;
+mod kubernetes;
 mod large;
 mod maintenance;
 mod memory_limit;
@@ -15,7 +17,10 @@ mod speed;
 mod v2;
 mod zookeeper;
 
-use harness::prelude::*;
+use harness::{
+    load::connection::{Connection, RANGE},
+    prelude::*,
+};
 use indicatif::{ProgressBar, ProgressStyle};
 use memory_limit::MemoryLimit;
 use report::{Outcome, Report, Row};
@@ -26,6 +31,9 @@ const SPEED_ROUNDS: usize = 3;
 const QUOTA: [&str; 2] = ["--quota-backend-bytes", "8589934592"];
 /// A cluster is idle if it uses less than a tenth of a processor in one such period.
 const IDLE_PERIOD: Duration = Duration::from_millis(50);
+/// Time limit of a start with much data, and the pause between two attempts to read from the member.
+const START_LIMIT: Duration = Duration::from_secs(900);
+const START_PAUSE: Duration = Duration::from_millis(5);
 
 /// Measures etcd and Quorate in turns: rates, latency, CPU, memory, disk, and pauses during maintenance and
 /// failures. Writes one report as Markdown, JSON and HTML.
@@ -44,23 +52,26 @@ pub struct Options {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "speed,footprint,never-stops",
-        default_value_if("smoke", "true", "speed,footprint,large,never-stops,little-memory")
+        default_value = "kubernetes,speed,footprint,never-stops",
+        default_value_if("smoke", "true", "kubernetes,speed,footprint,large,never-stops,little-memory")
     )]
     sections: Vec<Section>,
     /// Measure only these rows, such as put-100,backup. "put" selects all rows that begin with "put-". With
     /// --v2 and --secure: parts of the rows' names.
     #[arg(long, value_delimiter = ',', value_name = "ROWS")]
     only: Vec<String>,
-    /// Cluster sizes of the speed rows.
-    #[arg(long, value_delimiter = ',', default_value = "1,3")]
-    members: Vec<usize>,
+    /// Cluster sizes [default: 1,3 for speed rows, 1 for kubernetes]
+    #[arg(long, value_delimiter = ',')]
+    members: Option<Vec<usize>>,
+    /// Limit the memory of each member in the section "kubernetes", including its page cache. Needs root.
+    #[arg(long, value_name = "MIB")]
+    memory_mib: Option<u32>,
     /// Number of rounds, each with one run for each server [default: 3 for speed rows, else 1]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: Option<u16>,
-    /// Duration of one run of a speed row.
-    #[arg(long, default_value = "2", value_parser = seconds)]
-    seconds: Duration,
+    /// Duration of one run [default: 2 for speed rows, 60 or 660 for the loads of kubernetes]
+    #[arg(long, value_parser = seconds)]
+    seconds: Option<Duration>,
     /// Duration of the never-stops events that have no end of their own, such as stalled watches.
     #[arg(long, default_value = "5", value_parser = seconds, value_name = "SECONDS")]
     event_seconds: Duration,
@@ -98,6 +109,7 @@ enum Other {
 
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 enum Section {
+    Kubernetes,
     Speed,
     Footprint,
     Large,
@@ -114,6 +126,16 @@ impl Options {
         self.rounds.map_or(if self.smoke { 1 } else { default }, usize::from)
     }
 
+    /// The cluster sizes of speed rows.
+    fn sizes(&self) -> &[usize] {
+        self.members.as_deref().unwrap_or(&[1, 3])
+    }
+
+    /// The duration of one run of a speed row.
+    fn run_time(&self) -> Duration {
+        self.seconds.unwrap_or(Duration::from_secs(2))
+    }
+
     fn selects(&self, section: Section, id: &str) -> bool {
         self.sections.contains(&section)
             && (self.only.is_empty() || self.only.iter().any(|given| names(given, id)))
@@ -124,7 +146,8 @@ impl Options {
     }
 
     fn check_rows(&self) -> Result<()> {
-        let ids: Vec<_> = speed::ids().chain([footprint::ID, large::ID]).chain(never_stops::ids()).collect();
+        let ids = kubernetes::ids().chain(speed::ids()).chain([footprint::ID, large::ID]);
+        let ids: Vec<_> = ids.chain(never_stops::ids()).collect();
         match self.only.iter().find(|given| !ids.iter().any(|id| names(given, id))) {
             Some(unknown) if !self.v2 && !self.secure => {
                 bail!("--only: there is no row {unknown:?}; the rows are {}", ids.join(", "))
@@ -207,11 +230,13 @@ async fn measure(options: &Options, output: PathBuf) -> Result<Report> {
         secure::run(&mut session).await?;
     } else {
         session.expect(
-            speed::runs(options)
+            kubernetes::runs(options)
+                + speed::runs(options)
                 + footprint::runs(options)
                 + large::runs(options)
                 + never_stops::runs(options),
         );
+        kubernetes::run(&mut session).await?;
         speed::run(&mut session).await?;
         footprint::run(&mut session).await?;
         large::run(&mut session).await?;
@@ -365,6 +390,37 @@ impl Session<'_> {
 /// Total CPU time of all running members.
 fn cpu(cluster: &Cluster) -> Duration {
     cluster.members.iter().filter_map(|member| member.cpu().ok()).sum()
+}
+
+/// CPU time of the load generator, which runs on the calling thread.
+fn own_cpu() -> Result<Duration> {
+    Ok(nix::time::ClockId::CLOCK_THREAD_CPUTIME_ID.now()?.into())
+}
+
+/// Kills all members and starts them again. Returns the time until the first one serves a linearizable read.
+async fn start_after_kill(cluster: &mut Cluster) -> Result<Duration> {
+    cluster.kill_all()?;
+    let start = Instant::now();
+    cluster.members.iter_mut().try_for_each(Member::spawn)?;
+    let read =
+        async || Connection::open(&cluster.address).await?.call(RANGE, &message::range("none", "")).await;
+    // The pauses of `eventually` grow, and would add up to a tenth to the result.
+    let serve = async {
+        while read().await.is_err() {
+            for member in &cluster.members {
+                ensure!(
+                    !member.has_ended()?,
+                    "{} has ended at its start; {}",
+                    member.name,
+                    member.last_lines()
+                );
+            }
+            tokio::time::sleep(START_PAUSE).await;
+        }
+        Ok(start.elapsed())
+    };
+    let served = tokio::time::timeout(START_LIMIT, serve).await;
+    served.with_context(|| format!("no read is served {START_LIMIT:?} after the start"))?
 }
 
 /// Waits until the cluster has finished its background work, which would disturb the next run.

@@ -4,6 +4,7 @@
 use harness::prelude::*;
 use std::{
     fs,
+    io::Write as _,
     path::{Path, PathBuf},
     sync::atomic::{AtomicU32, Ordering},
 };
@@ -25,9 +26,16 @@ impl MemoryLimit {
             format!("quorate-tests-{}-{}", std::process::id(), CREATED.fetch_add(1, Ordering::Relaxed));
         let limit = Self(Path::new(root).join(name));
         let folder = limit.0.display();
+        // Only the kernel may create the file: in an ordinary folder, the limit would have no effect.
         fs::create_dir(&limit.0)
-            .and_then(|()| fs::write(limit.0.join(file), bytes.to_string()))
-            .map_err(|error| anyhow!("cannot create the control group {folder}: {error}; run as root"))?;
+            .and_then(|()| fs::File::options().write(true).open(limit.0.join(file)))
+            .and_then(|mut file| file.write_all(bytes.to_string().as_bytes()))
+            .map_err(|error| {
+                anyhow!(
+                    "cannot limit memory with the control group {folder}: {error}; run as root, on a kernel \
+                     with the memory controller"
+                )
+            })?;
         let enter = format!(r#"echo $$ > {folder}/cgroup.procs && exec "$0" "$@""#);
         member.wrapper = vec!["/bin/sh".into(), "-c".into(), enter];
         Ok(limit)

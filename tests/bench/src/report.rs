@@ -23,6 +23,7 @@ pub struct Report {
     /// The machine and the programs, as sentences.
     pub setting: Vec<String>,
     pub servers: Vec<String>,
+    pub kubernetes: Vec<Row<Vec<Measure>>>,
     pub speed: Vec<Row<Figures>>,
     pub footprint: Vec<Row<Footprint>>,
     pub large: Vec<Row<Large>>,
@@ -44,6 +45,25 @@ pub struct Outcome<T> {
     pub server: String,
     pub runs: Vec<T>,
     pub failure: Option<String>,
+}
+
+/// One figure of a run of the section `kubernetes`, whose cases have different figures.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Measure {
+    name: String,
+    value: f64,
+    /// The bound for Quorate as text, usually for its ratio to etcd; empty if there is none.
+    pub required: String,
+}
+
+impl Measure {
+    pub fn new(name: &str, value: f64) -> Self {
+        Self { name: name.into(), value, required: String::new() }
+    }
+
+    pub fn required(self, bound: &str) -> Self {
+        Self { required: bound.into(), ..self }
+    }
 }
 
 /// One run of a speed row. CPU times are for one operation.
@@ -148,7 +168,9 @@ pub struct Spread {
 }
 
 impl Spread {
-    fn of(values: Vec<f64>) -> Option<Self> {
+    /// Ignores missing figures and ratios to zero, which are not finite.
+    fn of(mut values: Vec<f64>) -> Option<Self> {
+        values.retain(|value| value.is_finite());
         let (least, most) =
             (values.iter().copied().reduce(f64::min)?, values.iter().copied().reduce(f64::max)?);
         Some(Self { least, most, runs: values.len(), median: median(values) })
@@ -199,7 +221,7 @@ impl<T> Row<T> {
 
     /// A value for each server, then the ratio of Quorate to each other server. Ratios are computed within
     /// each round, because other load on the machine affects all runs of a round.
-    fn compare(&self, figure: Figure<T>) -> Vec<String> {
+    fn compare(&self, figure: impl Fn(&T) -> f64 + Copy) -> Vec<String> {
         let (ours, others) = self.outcomes.split_last().expect("Quorate is always measured");
         let ratio = |other: &Outcome<T>| {
             let ratios = ours.runs.iter().zip(&other.runs).map(|(ours, other)| figure(ours) / figure(other));
@@ -234,7 +256,7 @@ pub fn number(value: f64) -> String {
 
 #[derive(Debug)]
 pub struct Table {
-    pub title: &'static str,
+    pub title: String,
     pub explanation: &'static str,
     pub head: Vec<String>,
     pub rows: Vec<Vec<String>>,
@@ -302,7 +324,7 @@ impl Report {
         let mut all = Self::default();
         for path in paths {
             let read = || anyhow::Ok(serde_json::from_slice(&fs::read(path)?)?);
-            let Self { mut setting, servers, speed, footprint, large, never_stops } =
+            let Self { mut setting, servers, kubernetes, speed, footprint, large, never_stops } =
                 read().map_err(|error| anyhow!("--merge {}: {error}", path.display()))?;
             if !all.servers.is_empty() && all.servers != servers {
                 let (path, expected) = (path.display(), &all.servers);
@@ -311,6 +333,7 @@ impl Report {
             all.servers = servers;
             setting.retain(|sentence| !all.setting.contains(sentence));
             all.setting.extend(setting);
+            add(&mut all.kubernetes, kubernetes);
             add(&mut all.speed, speed);
             add(&mut all.footprint, footprint);
             add(&mut all.large, large);
@@ -321,12 +344,14 @@ impl Report {
 
     /// The numbers of rows in which Quorate has worked and failed.
     pub fn count(&self) -> (usize, usize) {
-        fn failed<T>(rows: &[Row<T>]) -> usize {
-            rows.iter().filter_map(|row| row.outcomes.last()?.failure.as_ref()).count()
+        fn failed<T>(rows: &[Row<T>]) -> Vec<bool> {
+            rows.iter().map(|row| row.outcomes.last().is_some_and(|ours| ours.failure.is_some())).collect()
         }
-        let failed =
-            failed(&self.speed) + failed(&self.footprint) + failed(&self.large) + failed(&self.never_stops);
-        (self.speed.len() + self.footprint.len() + self.large.len() + self.never_stops.len() - failed, failed)
+        let Self { kubernetes, speed, footprint, large, never_stops, .. } = self;
+        let rows = [failed(kubernetes), failed(speed), failed(footprint), failed(large), failed(never_stops)]
+            .concat();
+        let failed = rows.iter().filter(|failed| **failed).count();
+        (rows.len() - failed, failed)
     }
 
     pub fn save(&self, path: &Path) -> Result<()> {
@@ -349,8 +374,8 @@ impl Report {
             self.pauses(),
             self.events(),
         ];
-        let tables: String =
-            tables.iter().filter(|table| !table.rows.is_empty()).map(Table::markdown).collect();
+        let tables = self.kubernetes_cases().chain(tables).filter(|table| !table.rows.is_empty());
+        let tables: String = tables.map(|table| table.markdown()).collect();
         format!("{}\n{tables}", self.setting.join(" "))
     }
 
@@ -380,7 +405,7 @@ impl Report {
             [vec![row.name.clone(), row.members.to_string()], cells(row).concat()].concat()
         };
         Table {
-            title: "",
+            title: "".into(),
             explanation: "",
             head: [vec!["work".into(), "members".into()], heads.concat()].concat(),
             rows: self.speed.iter().map(row).collect(),
@@ -389,9 +414,33 @@ impl Report {
         }
     }
 
+    /// One table for each case.
+    pub fn kubernetes_cases(&self) -> impl Iterator<Item = Table> {
+        self.kubernetes.iter().map(|row| {
+            let line = |Measure { name, required, .. }: &Measure| {
+                let figure = |run: &Vec<Measure>| {
+                    run.iter().find(|measure| measure.name == *name).map_or(f64::NAN, |measure| measure.value)
+                };
+                [vec![name.clone()], row.compare(figure), vec![required.clone()]].concat()
+            };
+            // If all servers have failed, one line shows that.
+            let none = vec![Measure::new("all", f64::NAN)];
+            let fullest = row.outcomes.iter().flat_map(|outcome| &outcome.runs).max_by_key(|run| run.len());
+            Table {
+                title: format!("Kubernetes: {}", row.title()),
+                explanation: "docs/testing/benchmark.md describes this case and its figures.",
+                head: [vec!["measure".into()], self.compared_heads("", "ratio"), vec!["required".into()]]
+                    .concat(),
+                rows: fullest.unwrap_or(&none).iter().map(line).collect(),
+                is_numeric: true,
+                failures: row.failures().collect(),
+            }
+        })
+    }
+
     pub fn rates(&self) -> Table {
         Table {
-            title: "Rate and CPU",
+            title: "Rate and CPU".into(),
             explanation: "Operations per second, and CPU time of all members for one operation. Medians of \
                 the rounds; ± is half the distance between the best and the worst round.",
             failures: self.speed.iter().flat_map(Row::failures).collect(),
@@ -412,7 +461,7 @@ impl Report {
             Spread::of(times.collect()).map(|time| number(time.median))
         };
         Table {
-            title: "Latency",
+            title: "Latency".into(),
             explanation: "Median and 99th percentile at the rates above. The last column is the CPU time of \
                 the load generator for one operation on Quorate.",
             ..self.speed_table([self.heads(" p50 / p99 ms"), vec!["generator µs".into()]], |row| {
@@ -425,7 +474,7 @@ impl Report {
         let rows =
             |row| FOOTPRINTS.map(|(name, figure)| [vec![name.into()], Row::compare(row, figure)].concat());
         Table {
-            title: "Memory, disk and start",
+            title: "Memory, disk and start".into(),
             explanation: "One member with 1,000,000 keys of 64 B and random values of 256 B. The disk \
                 includes the WAL. The deletes remove 61 % of the keys, and a compaction follows them.",
             head: [vec!["measure".into()], self.compared_heads("", "ratio")].concat(),
@@ -438,7 +487,7 @@ impl Report {
     pub fn large_stores(&self) -> Table {
         let rows = |row| LARGE.map(|(name, figure)| [vec![name.into()], Row::compare(row, figure)].concat());
         Table {
-            title: "More data than memory",
+            title: "More data than memory".into(),
             explanation: "One member with 2 GB of memory, and 10,000,000 keys of 32 B with values of 1 KB. The \
                 puts of 100 clients replace keys all over the store.",
             head: [vec!["measure".into()], self.compared_heads("", "ratio")].concat(),
@@ -464,7 +513,7 @@ impl Report {
             .map(|unit| self.event_heads(unit))
             .concat();
         Table {
-            title: "Never stops",
+            title: "Never stops".into(),
             explanation: "Three members receive 2,000 writes per second. The gap is the longest time between \
                 two acknowledgements: the median of the runs, with the extremes. The slowest write and the \
                 number of failed writes are of all runs. A write fails if it has no success within 5 s, \
@@ -480,7 +529,7 @@ impl Report {
         let note = |outcome: &Outcome<Pause>| Some(outcome.runs.last()?.note.clone());
         let rows = self.never_stops.iter().map(|row| [vec![row.name.clone()], row.cells(note)].concat());
         Table {
-            title: "The events themselves",
+            title: "The events themselves".into(),
             explanation: "A server can avoid pauses by working slowly, so this is its progress in the \
                 last run.",
             head: [vec!["event".into()], self.event_heads("")].concat(),

@@ -74,7 +74,7 @@ fn name(user: usize) -> String {
 pub async fn run(session: &mut Session<'_>) -> Result<()> {
     let options = session.options;
     let rounds = options.rounds(super::SPEED_ROUNDS);
-    let sizes: &[usize] = if options.smoke { &[1] } else { &options.members };
+    let sizes: &[usize] = if options.smoke { &[1] } else { options.sizes() };
     let (total, logins, time) =
         if options.smoke { (10_000, SHORT_LOGINS, SHORT_RUN) } else { (100_000, LOGINS, RUN) };
     let rows: Vec<_> = ROWS.iter().filter(|(_, name, _)| options.selects_name(name)).collect();

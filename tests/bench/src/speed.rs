@@ -1,6 +1,6 @@
 //! The speed rows: rate, latency and CPU time of clients that send as fast as the server responds.
 
-use super::{Options, QUOTA, SPEED_ROUNDS, Section, Session, cpu, report::Figures, settle};
+use super::{Options, QUOTA, SPEED_ROUNDS, Section, Session, cpu, own_cpu, report::Figures, settle};
 use bytes::{Buf as _, Bytes};
 use futures::future::{try_join, try_join_all};
 use harness::{
@@ -12,7 +12,6 @@ use harness::{
     prelude::*,
     statistics::Latencies,
 };
-use nix::time::ClockId;
 use prost::Message;
 use quorate_web::proto::{
     etcdserverpb::{
@@ -98,13 +97,13 @@ fn selected(options: &Options, size: usize) -> impl Iterator<Item = &'static Wor
 
 /// Number of runs of each contestant.
 pub fn runs(options: &Options) -> usize {
-    options.members.iter().flat_map(|size| selected(options, *size)).count() * options.rounds(SPEED_ROUNDS)
+    options.sizes().iter().flat_map(|size| selected(options, *size)).count() * options.rounds(SPEED_ROUNDS)
 }
 
 pub async fn run(session: &mut Session<'_>) -> Result<()> {
     let options = session.options;
-    let time = if options.smoke { RUN_SMOKE } else { options.seconds };
-    for &size in &options.members {
+    let time = if options.smoke { RUN_SMOKE } else { options.run_time() };
+    for &size in options.sizes() {
         let mut clusters: Vec<Option<Cluster>> = session.contestants.iter().map(|_| None).collect();
         for workload in selected(options, size) {
             let mut row = session.row(workload.id, workload.name, size);
@@ -165,7 +164,6 @@ impl Workload {
         // Warms up connections and caches.
         clients.run(time / 10).await?;
         settle().await;
-        let own_cpu = || ClockId::CLOCK_THREAD_CPUTIME_ID.now().map(Duration::from);
         let (server_before, own_before, start) = (cpu(cluster), own_cpu()?, Instant::now());
         let latencies = clients.run(time).await?;
         let (elapsed, own) = (start.elapsed(), own_cpu()? - own_before);

@@ -34,7 +34,7 @@ pub async fn run(session: &mut Session<'_>) -> Result<()> {
     let options = session.options;
     let rounds = if options.smoke { 1 } else { options.rounds(super::SPEED_ROUNDS) * RUNS_PER_ROUND };
     let rows: Vec<_> = ROWS.iter().filter(|row| options.selects_name(row.name)).collect();
-    let sizes: &[usize] = if options.smoke { &[1] } else { &options.members };
+    let sizes: &[usize] = if options.smoke { &[1] } else { options.sizes() };
     session.expect(sizes.len() * rows.len() * rounds);
     for &size in sizes {
         let flags = |server| if server == Server::EtcdV2 { &["--enable-v2=true"][..] } else { &[] };

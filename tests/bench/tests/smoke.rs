@@ -10,6 +10,9 @@ fn every_row_of_the_benchmark_works() -> Result<()> {
         .env("QUORATE", programs::quorate()?)
         .args(["--smoke", "--output"])
         .arg(folder.path().join("report"));
-    assert_contains(&programs::output(&mut bench)?, &["put 256 B, 1 client", "kill -9 of the leader"]);
+    assert_contains(
+        &programs::output(&mut bench)?,
+        &["nodes-100000-random", "older / newest", "put 256 B, 1 client", "kill -9 of the leader"],
+    );
     Ok(())
 }

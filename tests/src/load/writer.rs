@@ -5,7 +5,7 @@ use super::{
     connection::{Connection, PUT},
     lock,
 };
-use crate::{client::Client, message, wait::PATIENCE};
+use crate::{client::Client, message, random::Random, wait::PATIENCE};
 use anyhow::{Result, bail};
 use bytes::Bytes;
 use quorate_web::proto::etcdserverpb::PutRequest;
@@ -24,6 +24,8 @@ use tokio::time::{sleep, timeout};
 const FILL_CLIENTS: usize = 8;
 const FILL_OPS_MAX: usize = 100;
 const FILL_BYTES_MAX: usize = 1 << 20;
+/// Values are parts of a pool of this size, so making one costs nothing.
+const POOL_BYTES: usize = 4 << 20;
 /// Pause before a failed write is sent again, as in etcd's Go client.
 const RETRY_PAUSE: Duration = Duration::from_millis(25);
 /// Pause before a member is dialled again.
@@ -144,12 +146,36 @@ pub fn padded(text: &str, number: usize, bytes: usize) -> Vec<u8> {
 /// A value of random bytes that differs from those of neighbouring numbers, so that compression does not
 /// shrink it. `bytes` is less than 4 MiB.
 pub fn value(number: usize, bytes: usize) -> Bytes {
-    const POOL_BYTES: usize = 4 << 20;
     static POOL: LazyLock<Vec<u8>> = LazyLock::new(|| {
         let mut pool = vec![0; POOL_BYTES];
         ChaCha8Rng::seed_from_u64(0).fill_bytes(&mut pool);
         pool
     });
+    part(&POOL, number, bytes)
+}
+
+/// Like [`value`], but text that LZ4 shrinks like a pod of Kubernetes: to about 0.3 at 10 kB. Its words keep
+/// changing, so compressing several values together gains almost nothing more.
+pub fn text_value(number: usize, bytes: usize) -> Bytes {
+    static POOL: LazyLock<Vec<u8>> = LazyLock::new(|| {
+        let (mut pool, mut random) = (Vec::new(), Random::new(0, 0));
+        let letter = |random: &mut Random| b'a' + random.below(26) as u8;
+        let word = |random: &mut Random| [(); 20].map(|()| letter(random));
+        let mut words = [(); 4].map(|()| word(&mut random));
+        while pool.len() < POOL_BYTES {
+            let chosen = random.below(words.len() as u64) as usize;
+            if random.one_in(12) {
+                words[chosen] = word(&mut random);
+            }
+            pool.extend_from_slice(&words[chosen]);
+            pool.extend_from_slice(&[b':', b' ', letter(&mut random), letter(&mut random), b'\n']);
+        }
+        pool
+    });
+    part(&POOL, number, bytes)
+}
+
+fn part(pool: &'static [u8], number: usize, bytes: usize) -> Bytes {
     let first = number * (bytes + 1) % (POOL_BYTES - bytes);
-    Bytes::from_static(&POOL[first..first + bytes])
+    Bytes::from_static(&pool[first..first + bytes])
 }

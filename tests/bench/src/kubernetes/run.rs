@@ -1,0 +1,274 @@
+//! One run of a [`Plan`] on one server, and its figures.
+
+use super::{
+    Plan, Values,
+    objects::{self, Objects},
+    watchers::Watchers,
+};
+use crate::{
+    Contestant, Session, cpu,
+    disk::{Disk, listed_bytes},
+    footprint::mib,
+    own_cpu,
+    report::{Measure, number},
+    settle, start_after_kill,
+};
+use harness::{prelude::*, process::memory_bytes, statistics::Latencies};
+use std::cell::{Cell, RefCell};
+use tokio::time::{sleep, sleep_until, timeout};
+
+/// A run ends before the disk has less free space, so that it cannot harm other programs.
+const FREE_BYTES_MIN: u64 = 500_000_000;
+/// The period of samples of disk and memory, and the number of samples for each line of progress.
+const SAMPLE_PERIOD: Duration = Duration::from_secs(1);
+const SAMPLES_PER_LINE: usize = 10;
+/// Time limit for the background work after the fill.
+const SETTLE_LIMIT: Duration = Duration::from_secs(60);
+/// Time limit for the requests that are pending at the end of the load.
+const OVERTIME: Duration = Duration::from_secs(600);
+
+/// Fills new members, runs the load, and kills and starts the members.
+///
+/// # Errors
+/// The disk is too small, a member ends, a watcher misses an event, or a pod is lost. Failed requests are
+/// only counted.
+pub async fn measure(
+    session: &Session<'_>,
+    contestant: &Contestant,
+    size: usize,
+    plan: &Plan,
+) -> Result<Vec<Measure>> {
+    let disk = Disk::open()?;
+    ensure_room(&disk, contestant, size, plan)?;
+    let mut limited = super::start(session.options, contestant, size).await?;
+    let cluster = &limited.cluster;
+    let run = Run {
+        session,
+        plan,
+        cluster,
+        disk: &disk,
+        objects: Objects::connect(cluster, plan).await?,
+        phase: RefCell::default(),
+        peak: Cell::default(),
+        failed: Cell::default(),
+    };
+    let mut measures = tokio::select! {
+        result = Box::pin(run.fill_and_load()) => match result {
+            Ok(measures) => measures,
+            // The end of a member explains the error of a client.
+            Err(error) => {
+                sleep(SAMPLE_PERIOD).await;
+                return run.sample().and(Err(error));
+            }
+        },
+        Err(error) = run.observe(contestant.name) => return Err(error),
+    };
+    drop(run);
+
+    let start_s = start_after_kill(&mut limited.cluster).await?.as_secs_f64();
+    measures.push(Measure::new("start after kill -9, s", start_s).required("at most 0.5"));
+    let pods = &plan.kinds[0];
+    let count = RangeRequest { count_only: true, ..pods.page(pods.prefix().into(), 0) };
+    let found = limited.cluster.range(count).await?.count;
+    ensure!(usize::try_from(found)? == pods.keys, "{found} of {} pods exist after the restart", pods.keys);
+    if matches!(plan.pace, Pace::PerSecond(_)) {
+        // The required ratios are for the highest rate.
+        measures.iter_mut().for_each(|measure| measure.required.clear());
+    }
+    Ok(measures)
+}
+
+fn ensure_room(disk: &Disk, contestant: &Contestant, size: usize, plan: &Plan) -> Result<()> {
+    let compresses = plan.values == Values::Pods && contestant.server == Server::Quorate;
+    // Both factors leave room for logs, and for space that a server has not freed yet.
+    let needed = plan.stored_bytes() * if compresses { 0.5 } else { 1.25 } * size as f64;
+    let free = disk.free_bytes()?.saturating_sub(FREE_BYTES_MIN) as f64;
+    ensure!(
+        needed <= free,
+        "this case needs about {:.1} GB of disk, but {} has room for {:.1} GB; free some space, set TMPDIR to a \
+         larger disk, or shorten the history with --seconds",
+        needed / 1e9,
+        std::env::temp_dir().display(),
+        free / 1e9,
+    );
+    Ok(())
+}
+
+/// The disk of all members, and the anonymous memory of the largest one.
+#[derive(Clone, Copy, Default)]
+struct Sample {
+    disk_mib: f64,
+    memory_mib: f64,
+}
+
+struct Run<'a> {
+    session: &'a Session<'a>,
+    plan: &'a Plan,
+    cluster: &'a Cluster,
+    disk: &'a Disk,
+    objects: Objects<'a>,
+    /// The text for the lines of progress.
+    phase: RefCell<String>,
+    peak: Cell<Sample>,
+    failed: Cell<u32>,
+}
+
+impl Run<'_> {
+    /// Also updates the peak. Fails if a member has ended or the disk is almost full.
+    fn sample(&self) -> Result<Sample> {
+        ensure!(
+            self.disk.free_bytes()? >= FREE_BYTES_MIN,
+            "the disk is almost full; set TMPDIR to a larger one"
+        );
+        let mut now = Sample { disk_mib: mib(self.disk.used_bytes()?), memory_mib: 0.0 };
+        for member in &self.cluster.members {
+            let anonymous = memory_bytes(&format!("/proc/{}/status", member.pid()?), "RssAnon:");
+            // The status of a process that has ended has no memory.
+            let bytes = anonymous.map_err(|_| {
+                let (name, peak) = (&member.name, self.peak.get().memory_mib);
+                anyhow!("{name} has ended, after a peak of {peak:.0} MiB of memory; {}", member.last_lines())
+            })?;
+            now.memory_mib = now.memory_mib.max(mib(bytes));
+        }
+        let Sample { disk_mib, memory_mib } = self.peak.get();
+        self.peak
+            .set(Sample { disk_mib: disk_mib.max(now.disk_mib), memory_mib: memory_mib.max(now.memory_mib) });
+        Ok(now)
+    }
+
+    /// Takes samples and shows the progress. Returns only with an error.
+    async fn observe(&self, server: &str) -> Result<()> {
+        loop {
+            let (before, start) = (self.objects.written.get(), Instant::now());
+            for _ in 0..SAMPLES_PER_LINE {
+                sleep(SAMPLE_PERIOD).await;
+                self.sample()?;
+            }
+            let (written, Sample { disk_mib, memory_mib }) = (self.objects.written.get(), self.sample()?);
+            self.session.show(&format!(
+                "{server}, {}: {written} keys written, {:.0}/s, {} failed, disk {} MiB, memory {} MiB",
+                self.phase.borrow(),
+                (written - before) as f64 / start.elapsed().as_secs_f64(),
+                self.failed.get(),
+                number(disk_mib),
+                number(memory_mib),
+            ));
+        }
+    }
+
+    /// Counts a failed request, and prints the first one. In a smoke run, no request may fail.
+    fn count(&self, result: Result<()>) -> Result<()> {
+        let Err(error) = result else { return Ok(()) };
+        if self.session.options.smoke {
+            return Err(error);
+        }
+        if self.failed.replace(self.failed.get() + 1) == 0 {
+            self.session.progress.suspend(|| eprintln!("the first failed request: {error:#}"));
+        }
+        Ok(())
+    }
+
+    async fn fill_and_load(&self) -> Result<Vec<Measure>> {
+        let keys: usize = self.plan.kinds.iter().map(|kind| kind.keys).sum();
+        self.phase.replace(format!("fill of {keys} keys"));
+        self.objects.fill().await?;
+        settle(self.cluster, if self.session.options.smoke { Duration::ZERO } else { SETTLE_LIMIT }).await;
+        self.phase.replace(format!("load for {:?}", self.plan.duration));
+        let (revision, addresses) = (self.cluster.revision().await?, self.cluster.addresses());
+        let watchers = Watchers::new(&self.plan.watches, revision);
+        let load = timeout(self.plan.duration + OVERTIME, Box::pin(self.load(&watchers, revision)));
+        tokio::select! {
+            result = load => result.with_context(|| format!("requests are pending {OVERTIME:?} after the load"))?,
+            Err(error) = watchers.follow(&addresses) => Err(error),
+        }
+    }
+
+    async fn load(&self, watchers: &Watchers<'_>, revision: i64) -> Result<Vec<Measure>> {
+        let (device_before, written_before) = (self.disk.written_bytes()?, self.objects.written.get());
+        self.peak.take();
+        let (server_before, own_before, start) = (cpu(self.cluster), own_cpu()?, Instant::now());
+        let latencies = RefCell::new(Latencies::default());
+        let write = async {
+            let go_on = |number| number == 0 || start.elapsed() < self.plan.duration;
+            let record = |due: Instant, result| {
+                latencies.borrow_mut().record(due.elapsed());
+                self.count(result)
+            };
+            load::drive(self.plan.pace, go_on, async |_, number| self.objects.write(number).await, record)
+                .await?;
+            let (elapsed, end) = (start.elapsed(), self.sample()?);
+            let listed = self.cluster.members.iter().map(|member| listed_bytes(&member.data_dir)).sum();
+            watchers.catch_up(self.cluster).await?;
+            Ok((elapsed, end, listed, start.elapsed() - elapsed))
+        };
+        let ((elapsed, end, listed, lag), (), list) =
+            tokio::try_join!(write, self.compact(start, revision), self.list(start))?;
+        let (server, own) = (cpu(self.cluster).saturating_sub(server_before), own_cpu()? - own_before);
+        let whole_s = start.elapsed().as_secs_f64();
+        let device = self.disk.written_bytes()?.zip(device_before).map(|(after, before)| after - before);
+
+        let writes = (self.objects.written.get() - written_before) as f64;
+        ensure!(writes > 0.0, "no write succeeded");
+        let (rate, latencies, peak) = (writes / elapsed.as_secs_f64(), latencies.take(), self.peak.get());
+        let share = match self.plan.pace {
+            Pace::PerSecond(planned) => Some(rate * 100.0 / f64::from(planned)),
+            Pace::Clients(..) => None,
+        };
+        let per_write_us = |time: Duration| time.as_secs_f64() * 1e6 / writes;
+        let required = |name, value, ratio| Some(Measure::new(name, value).required(ratio));
+        let plain = |name, value| Some(Measure::new(name, value));
+        let measures = [
+            share.and_then(|share| plain("share of the load that was served, %", share)),
+            required("writes per second", rate, "at least 1.5"),
+            plain("failed requests", f64::from(self.failed.get())),
+            required("server CPU for a write, µs", per_write_us(server), "at most 0.6"),
+            plain("generator CPU for a write, µs", per_write_us(own)),
+            plain("cores that the servers used", server.as_secs_f64() / whole_s),
+            plain("cores that the generator used", own.as_secs_f64() / whole_s),
+            device.and_then(|bytes| {
+                required(
+                    "bytes that the device wrote for a write, kB",
+                    bytes as f64 / 1e3 / writes,
+                    "at most 0.5",
+                )
+            }),
+            required("disk at the end, MiB", end.disk_mib, "at most 0.6"),
+            plain("disk at the end that du shows, MiB", mib(listed)),
+            plain("disk at its peak, MiB", peak.disk_mib),
+            required("anonymous memory at the end, MiB", end.memory_mib, "at most 1.0"),
+            plain("anonymous memory at its peak, MiB", peak.memory_mib),
+            plain("p99, ms", latencies.percentile_ms(99.0)),
+            required("longest request, ms", latencies.percentile_ms(100.0), "at most 1.0"),
+            plain("watchers behind the last write, s", lag.as_secs_f64()),
+            list.and_then(|time| plain("list of all pods in pages, s", time.as_secs_f64())),
+        ];
+        Ok(measures.into_iter().flatten().collect())
+    }
+
+    /// Compacts after each period of the load, up to the revision of one period before.
+    async fn compact(&self, start: Instant, mut earlier: i64) -> Result<()> {
+        let times = (1..).map(|count| self.plan.period * count);
+        for time in times.take_while(|time| *time < self.plan.duration) {
+            sleep_until((start + time).into()).await;
+            let compact = async {
+                let now = self.cluster.revision().await?;
+                self.cluster.compact(std::mem::replace(&mut earlier, now)).await?;
+                Ok(())
+            };
+            self.count(compact.await)?;
+        }
+        Ok(())
+    }
+
+    /// In the middle of a busy hour, lists the pods as an API server does at its start. Returns the duration.
+    async fn list(&self, start: Instant) -> Result<Option<Duration>> {
+        if matches!(self.plan.pace, Pace::Clients(..)) {
+            return Ok(None);
+        }
+        sleep_until((start + self.plan.duration / 2).into()).await;
+        let begun = Instant::now();
+        let result = objects::list(&self.cluster.address, &self.plan.kinds[0]).await;
+        let time = result.is_ok().then(|| begun.elapsed());
+        self.count(result.context("the list of all pods failed")).map(|()| time)
+    }
+}
