@@ -10,7 +10,7 @@ mod tests;
 
 pub use cipher::Cipher;
 pub use planner::Planner;
-pub use record::{WAL_VERSION, segment_file_name};
+pub use record::{RECORDS_START, WAL_VERSION, is_blank, segment_file_name};
 pub use recovery::Recovery;
 
 use crate::command::{BumpRevision, Command, encode_command};
@@ -256,7 +256,7 @@ impl core::error::Error for WalDamage {}
 #[derive(Clone, Copy, Debug)]
 pub struct WalSettings {
     /// Below 4 GiB. A record that is larger than this gets a segment of its own size. Commands have at most
-    /// [`crate::command::COMMAND_BYTES`].
+    /// [`crate::command::COMMAND_BYTES`]. The first segment of a log has at most 1 MiB.
     pub segment_bytes: u64,
     /// Maximum number of old segments kept for reuse.
     pub spare_segments: usize,

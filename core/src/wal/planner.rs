@@ -17,6 +17,9 @@ use rand_core::{RngCore, SeedableRng};
 
 /// Maximum number of segments removed per write, because each one costs a directory sync.
 const RETIRED_PER_WRITE: usize = 8;
+/// Maximum size of the first segment. A start reads the newest segment to its end, so a small one lets a
+/// member with little data start fast. Recovery accepts this length because it is a power of two.
+const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
 /// Typical size of a write, for the first allocation of the buffer.
 const WRITE_BYTES: usize = 4 << 10;
 
@@ -485,7 +488,8 @@ impl Planner {
         let length = match self.spares.pop_front() {
             Some(capacity) if capacity >= needed => capacity,
             _ => {
-                let length = self.settings.segment_bytes.max(needed.next_multiple_of(4 << 10));
+                let most = if self.tag.segment == SegmentId(1) { FIRST_SEGMENT_BYTES } else { u64::MAX };
+                let length = self.settings.segment_bytes.min(most).max(needed.next_multiple_of(4 << 10));
                 self.ops.push(WalOp::Create { segment: self.tag.segment, length });
                 if !planted(Mutant::CreateWithoutDirectorySync) {
                     self.ops.push(WalOp::SyncDirectory);

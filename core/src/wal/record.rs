@@ -31,8 +31,8 @@ const ENCRYPTED: u8 = 2;
 pub(super) const SECTOR: usize = 512;
 /// The unit that a disk or file system loses.
 const BLOCK: usize = 4 << 10;
-/// The offset of the first record in a segment.
-pub(super) const RECORDS_START: usize = BLOCK + SECTOR;
+/// The offset of the first record in a segment. The bytes before it are the two copies of the preamble.
+pub const RECORDS_START: usize = BLOCK + SECTOR;
 pub(super) const HEADER: usize = 48;
 /// The offset of the version in a header.
 const VERSION_AT: usize = 12;
@@ -131,6 +131,13 @@ pub(super) fn read_preamble(segment: SegmentId, bytes: &[u8]) -> Preamble {
         None if copies.iter().all(|copy| matches!(copy, PreambleCopy::Foreign)) => Preamble::Foreign,
         None => Preamble::Blank,
     }
+}
+
+/// Whether a file has no preamble of this segment, as a spare file. `front` is the beginning of the file, up
+/// to [`RECORDS_START`].
+#[must_use]
+pub fn is_blank(segment: SegmentId, front: &[u8]) -> bool {
+    read_preamble(segment, front) == Preamble::Blank
 }
 
 enum PreambleCopy {

@@ -116,17 +116,13 @@ impl Recovery {
     /// # Errors
     /// If the log cannot be used, as soon as that is certain.
     pub fn segment(&mut self, segment: SegmentId, bytes: &Bytes) -> Result<(), WalDamage> {
-        if let Some(previous) = self.fed.replace(segment)
-            && segment != previous.next()
-        {
-            return Err(WalDamage::Missing { segment: previous.next() });
-        }
+        self.check_order(segment)?;
         let mut bytes = bytes.clone();
         let tag = match read_preamble(segment, &bytes) {
             Preamble::Newer(version) => return Err(WalDamage::Newer { segment, offset: 0, version }),
             Preamble::Foreign => return Err(WalDamage::Foreign { segment }),
             Preamble::Blank => {
-                self.check_length(segment, &bytes)?;
+                self.check_length(segment, bytes.len() as u64)?;
                 // Spare files come after the log. A blank file before it is an error, unless nothing was ever
                 // synced.
                 if self.identity.is_none() && holds_mark(&bytes) {
@@ -147,7 +143,7 @@ impl Recovery {
             }
             Preamble::Whole(tag) => tag,
         };
-        self.check_length(segment, &bytes)?;
+        self.check_length(segment, bytes.len() as u64)?;
         self.void_blanks(segment);
         self.log.segments.push_back(Segment::new(segment, bytes.len() as u64, None));
         let (offset, what) = if self.ignores_rest() {
@@ -161,11 +157,37 @@ impl Recovery {
         Ok(())
     }
 
+    /// As [`Self::segment`] for a file that [`super::is_blank`], without its content.
+    ///
+    /// # Errors
+    /// As [`Self::segment`].
+    ///
+    /// # Panics
+    /// If [`Self::identity`] is not known yet. The content of such a file tells an unfinished first start
+    /// from a damaged log.
+    pub fn blank(&mut self, segment: SegmentId, length: u64) -> Result<(), WalDamage> {
+        assert!(self.identity.is_some(), "the blank file {segment} comes before the log");
+        self.check_order(segment)?;
+        self.check_length(segment, length)?;
+        self.spares.push_back(length);
+        Ok(())
+    }
+
+    fn check_order(&mut self, segment: SegmentId) -> Result<(), WalDamage> {
+        match self.fed.replace(segment) {
+            Some(previous) if segment != previous.next() => {
+                Err(WalDamage::Missing { segment: previous.next() })
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// A file has its full length before it becomes a segment. A shorter one was cut, and its missing records
     /// leave no other trace. A shorter length is accepted if it is a power of two and at least
-    /// `SEGMENT_BYTES_MIN`, because the file may have been created with other settings.
-    fn check_length(&self, segment: SegmentId, bytes: &Bytes) -> Result<(), WalDamage> {
-        let (length, usual) = (bytes.len() as u64, self.settings.segment_bytes);
+    /// `SEGMENT_BYTES_MIN`, because the file may be the first segment, or have been created with other
+    /// settings.
+    fn check_length(&self, segment: SegmentId, length: u64) -> Result<(), WalDamage> {
+        let usual = self.settings.segment_bytes;
         if length >= usual || (length >= SEGMENT_BYTES_MIN && length.is_power_of_two()) {
             return Ok(());
         }

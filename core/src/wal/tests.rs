@@ -56,7 +56,12 @@ impl Disk {
         let mut recovery =
             Recovery::new(applied, SETTINGS, [seed; 32]).decrypted_by(encrypted::cipher(self.is_encrypted));
         for (segment, bytes) in &self.files {
-            recovery.segment(*segment, &Bytes::copy_from_slice(bytes))?;
+            // Like a host, so that all tests of damage also cover files of which only the preamble is read.
+            if recovery.identity().is_some() && is_blank(*segment, &bytes[..RECORDS_START.min(bytes.len())]) {
+                recovery.blank(*segment, bytes.len() as u64)?;
+            } else {
+                recovery.segment(*segment, &Bytes::copy_from_slice(bytes))?;
+            }
         }
         recovery.finish()
     }

@@ -22,13 +22,15 @@ use quorate_core::{
     storage::ReadFailed,
     types::{Incarnation, LogId, LogIndex, SegmentId, StateNumber},
     wal::{
-        Cipher, Identity, Planner, Recovered, WalDamage, WalSettings, bootstrap_entries, segment_file_name,
+        Cipher, Identity, Planner, RECORDS_START, Recovered, WalDamage, WalSettings, bootstrap_entries,
+        is_blank, segment_file_name,
     },
 };
 use rand_chacha::ChaCha20Rng;
 use rand_core::{RngCore, SeedableRng};
 use std::{
-    fmt, fs, io,
+    fmt, fs,
+    io::{self, Read as _},
     path::{Path, PathBuf},
     sync::{Arc, mpsc},
     thread,
@@ -167,7 +169,8 @@ pub(super) struct Found {
 
 impl Found {
     /// Reads the log, and opens the state store. If the store is empty or lost, the entries of the log
-    /// through `applied` are not kept in memory. `read` is called with the size of each segment.
+    /// through `applied` are not kept in memory. `read` is called with the size of each segment that is not
+    /// spare.
     pub fn read(
         directory: &DataDir,
         segments: &[(SegmentId, PathBuf)],
@@ -484,18 +487,37 @@ fn seed() -> [u8; 32] {
     seed
 }
 
+/// A file of the log, as far as it was read.
+enum Content {
+    Whole(Bytes),
+    /// A file without a preamble, usually a spare one. Only its beginning was read.
+    Blank {
+        length: u64,
+    },
+}
+
+impl Content {
+    fn read(segment: SegmentId, path: &Path) -> io::Result<Self> {
+        let file = fs::File::open(path)?;
+        let mut bytes = Vec::new();
+        (&file).take(RECORDS_START as u64).read_to_end(&mut bytes)?;
+        if is_blank(segment, &bytes) {
+            return Ok(Self::Blank { length: file.metadata()?.len() });
+        }
+        (&file).read_to_end(&mut bytes)?;
+        Ok(Self::Whole(bytes.into()))
+    }
+}
+
 /// Reads the segments on a thread: the first while the state store opens, then each while the previous one is
 /// processed.
-fn read_ahead(segments: &[(SegmentId, PathBuf)]) -> Result<mpsc::Receiver<Result<Bytes, String>>, String> {
-    let paths: Vec<PathBuf> = segments.iter().map(|(_, path)| path.clone()).collect();
+fn read_ahead(segments: &[(SegmentId, PathBuf)]) -> Result<mpsc::Receiver<io::Result<Content>>, String> {
+    let segments = segments.to_vec();
     let (sender, contents) = mpsc::sync_channel(0);
     let read = move || {
-        for path in paths {
-            let read = fs::read(&path)
-                .map(Bytes::from)
-                .map_err(|error| format!("cannot read {}: {error}", path.display()));
+        for (segment, path) in segments {
             // After an error, the receiver is dropped and reads no more.
-            if sender.send(read).is_err() {
+            if sender.send(Content::read(segment, &path)).is_err() {
                 return;
             }
         }
@@ -538,7 +560,7 @@ impl fmt::Display for LogError {
 
 fn read_log(
     segments: &[(SegmentId, PathBuf)],
-    contents: &mpsc::Receiver<Result<Bytes, String>>,
+    contents: &mpsc::Receiver<io::Result<Content>>,
     applied: LogIndex,
     cipher: Option<Arc<dyn Cipher>>,
     read: &dyn Fn(usize),
@@ -549,10 +571,16 @@ fn read_log(
     let mut recovery =
         quorate_core::wal::Recovery::new(applied, WalSettings::default(), seed()).decrypted_by(cipher);
     for (segment, path) in segments {
-        let bytes = contents
-            .recv()
-            .unwrap_or_else(|_| Err(format!("{} was not read", path.display())))
-            .map_err(LogError::Unreadable)?;
+        let unreadable = |error| LogError::Unreadable(format!("cannot read {}: {error}", path.display()));
+        let content = contents.recv().unwrap_or_else(|error| Err(io::Error::other(error)));
+        let bytes = match content.map_err(unreadable)? {
+            Content::Whole(bytes) => bytes,
+            Content::Blank { length } if recovery.identity().is_some() => {
+                recovery.blank(*segment, length).map_err(LogError::Damaged)?;
+                continue;
+            }
+            Content::Blank { .. } => fs::read(path).map_err(unreadable)?.into(),
+        };
         recovery.segment(*segment, &bytes).map_err(LogError::Damaged)?;
         read(bytes.len());
     }

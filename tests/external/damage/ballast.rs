@@ -5,7 +5,7 @@ use super::class::Class;
 use harness::prelude::*;
 
 const VALUE_BYTES: usize = 1 << 20;
-/// A WAL segment has 32 MiB, and a journal 64 MB.
+/// A journal has 64 MB.
 const WRITES_MAX: usize = 200;
 
 /// Does nothing if damage to the files of this class matters without ballast.

@@ -166,7 +166,8 @@ async fn a_member_that_reaches_a_file_size_limit_exits_without_data_loss() -> Re
     fixture.member().wrapper = after_shell(SMALL_FILES);
     fixture.start_unharmed(0).await?;
     fixture.put_many(0, 100, 256 << 10).await.expect_err("the writes exceed the limit");
-    let parts = ["cannot write the log any more", &segment.display().to_string(), "File too large"];
+    let folder = segment.parent().context("no folder")?.display().to_string();
+    let parts = ["cannot write the log any more", &folder, "File too large"];
     fixture.member().wait_failure(&parts).await?;
     fixture.member().wrapper.clear();
     fixture.start_unharmed(0).await

@@ -101,6 +101,16 @@ fn large_record_gets_its_own_segment() {
 }
 
 #[test]
+fn only_the_first_segment_is_small() {
+    let settings = WalSettings { segment_bytes: 2 << 20, ..SETTINGS };
+    let mut planner = Planner::bootstrap(identity(), founders(), settings, [7; 32]).planner;
+    let mut disk = Disk::default();
+    planner.append(&Record::Entry(entry(1, 3, 1 << 20)));
+    write(&mut planner, &mut disk);
+    assert_eq!(disk.files.values().map(Vec::len).collect::<Vec<_>>(), [1 << 20, 2 << 20]);
+}
+
+#[test]
 fn next_segment_is_prepared_once() {
     let (mut planner, mut disk) = started();
     assert_eq!(planner.prepare(), Some((SegmentId(2), SETTINGS.segment_bytes)));

@@ -681,3 +681,21 @@ fn a_member_continues_alone_only_once() {
     let recovery = recover(&open(home.path()), &flags("one"), MemoryBudget::default()).unwrap();
     assert_eq!(recovery.identity, alone);
 }
+
+#[test]
+fn a_start_reads_one_mebibyte_of_a_new_log_and_no_spare_segment() {
+    let home = tempfile::tempdir().unwrap();
+    SingleMember::found(home.path(), WalSettings::default()).apply_founders();
+    let directory = DataDir::open(home.path(), None).unwrap();
+    let spare = fs::File::create(directory.wal().join(segment_file_name(SegmentId(2)))).unwrap();
+    spare.set_len(WalSettings::default().segment_bytes).unwrap();
+    let segments = crate::storage::wal::list(directory.wal()).unwrap().segments;
+    let bytes = std::cell::Cell::new(0);
+    let count = |more| bytes.set(bytes.get() + more);
+    let read =
+        || read_log(&segments, &read_ahead(&segments).unwrap(), LogIndex(0), cipher(&directory), &count);
+    assert!(read().is_ok());
+    assert_eq!(bytes.get(), 1 << 20);
+    spare.set_len(70_000).unwrap();
+    assert!(matches!(read(), Err(LogError::Damaged(_))), "a truncated spare segment is damage");
+}
