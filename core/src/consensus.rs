@@ -412,8 +412,8 @@ impl Consensus {
     /// The part of the log kept only for other members. Takes time in proportion to the number of segments.
     #[must_use]
     pub fn kept_for_others(&self) -> KeptForOthers {
-        let Shared { state_synced, released, settings, durability, .. } = &self.shared;
-        let unneeded = LogIndex(state_synced.0.saturating_sub(settings.limits.retained_entries));
+        let Shared { state_synced, released, durability, .. } = &self.shared;
+        let unneeded = self.shared.before_retained(*state_synced);
         let entries = unneeded.0.saturating_sub(released.0);
         if entries == 0 {
             return KeptForOthers::default();

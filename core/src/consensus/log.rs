@@ -293,12 +293,11 @@ impl Shared {
     pub(super) fn release_log(&mut self) {
         let limits = self.settings.limits;
         let synced = if planted(Mutant::ReleaseLogBeforeSync) { self.applied } else { self.state_synced };
-        let unneeded = LogIndex(synced.0.saturating_sub(limits.retained_entries));
+        let unneeded = self.before_retained(synced);
         let kept_bytes =
             self.state_bytes.clamp(limits.kept_bytes, limits.kept_bytes.max(limits.kept_bytes_max));
         let surplus = self.durability.planner().surplus(unneeded, kept_bytes);
-        let through =
-            unneeded.min(LogIndex(self.replicated.0.saturating_sub(limits.retained_entries)).max(surplus));
+        let through = unneeded.min(self.before_retained(self.replicated).max(surplus));
         let damaged = self.log_check.damaged().min(synced);
         let through =
             if damaged > through && !planted(Mutant::KeepDamagedSegment) { damaged } else { through };
@@ -307,6 +306,13 @@ impl Shared {
             self.durability.planner_mut().release(self.released);
             self.log.compact(self.durability.planner().first());
         }
+    }
+
+    /// The last entry that may be released if the entries through `index` are only kept as a precaution.
+    pub(super) fn before_retained(&self, index: LogIndex) -> LogIndex {
+        let limits = &self.settings.limits;
+        let by_bytes = self.durability.planner().surplus(index, limits.retained_bytes);
+        LogIndex(index.0.saturating_sub(limits.retained_entries)).max(by_bytes)
     }
 
     pub(super) fn evict(&mut self) {

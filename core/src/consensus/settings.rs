@@ -51,6 +51,9 @@ pub struct Limits {
     /// Entries kept in the WAL even if no member needs them and the state store is synced beyond them
     /// (`--snapshot-catchup-entries`).
     pub retained_entries: u64,
+    /// Size of the segments kept only for `retained_entries`; above it the oldest are removed. A start reads
+    /// the whole WAL, and 5,000 large entries have gigabytes.
+    pub retained_bytes: u64,
     /// Size of the segments kept only for other members; above it the oldest are removed. If the state store
     /// is larger than this, the size of the state store is the limit instead. The limit must grow, because
     /// the log after a snapshot must be kept while a member receives that snapshot. It need not grow further,
@@ -78,6 +81,7 @@ impl Default for Limits {
             forward_window: 65_536,
             unapplied_bytes: 256 << 20,
             retained_entries: 5_000,
+            retained_bytes: 32 << 20,
             kept_bytes: 256 << 20,
             kept_bytes_max: 4 << 30,
             absent_after: Duration::from_secs(10),

@@ -35,13 +35,14 @@ use core::time::Duration;
 pub struct SyncLimits {
     /// Entries applied since the last sync began (`--snapshot-count`).
     pub entries: u64,
-    /// Bytes written since the last sync began.
+    /// Size of the rows written since the last sync began, or of the entries applied since then. The WAL
+    /// keeps the entries of the last two syncs, and a start reads them.
     pub bytes: usize,
 }
 
 impl Default for SyncLimits {
     fn default() -> Self {
-        Self { entries: 10_000, bytes: 128 << 20 }
+        Self { entries: 10_000, bytes: 32 << 20 }
     }
 }
 
@@ -139,7 +140,9 @@ impl Default for Held {
 #[derive(Debug, Default)]
 struct SyncProgress {
     begun_at: LogIndex,
-    bytes: usize,
+    row_bytes: usize,
+    /// An entry may write no rows, for example a transaction whose compare fails.
+    entry_bytes: usize,
     under_way: bool,
     /// Sync through this index regardless of the limits, because the log up to there must be removed.
     wanted: LogIndex,
@@ -250,7 +253,9 @@ impl<R: StateReader> StateHalf<R> {
     pub fn flush(&mut self, now: Now, out: &mut Vec<StateEffect<R>>) {
         while self.may_apply() {
             let Some(entries) = self.committed.pop_front() else { break };
-            self.unreported_bytes += entries.iter().map(Entry::bytes).sum::<usize>();
+            let bytes: usize = entries.iter().map(Entry::bytes).sum();
+            self.unreported_bytes += bytes;
+            self.sync.entry_bytes += bytes;
             self.machine.step(MachineInput::Apply(entries), &mut self.effects);
         }
         let (first, is_large) = (out.len(), self.unreported_bytes >= self.batch_limits.report_bytes);
@@ -478,7 +483,7 @@ impl<R: StateReader> StateHalf<R> {
                 batch.absorb(more);
                 (number, applied) = (later, reached);
             }
-            self.sync.bytes += batch.bytes;
+            self.sync.row_bytes += batch.bytes;
             self.unsynced.push_back((number, applied.index));
             out.push(StateEffect::Store(StoreWork::Persist { number, batch, applied, after }));
         }
@@ -488,10 +493,16 @@ impl<R: StateReader> StateHalf<R> {
         let Some((_, newest)) = self.unsynced.back() else { return };
         let entries = newest.0.saturating_sub(self.sync.begun_at.0);
         let is_wanted = self.synced_before < self.sync.wanted;
-        let due =
-            is_wanted || entries >= self.sync_limits.entries || self.sync.bytes >= self.sync_limits.bytes;
+        let bytes = self.sync.row_bytes.max(self.sync.entry_bytes);
+        let due = is_wanted || entries >= self.sync_limits.entries || bytes >= self.sync_limits.bytes;
         if due && !self.sync.under_way {
-            self.sync = SyncProgress { begun_at: *newest, bytes: 0, under_way: true, ..self.sync };
+            self.sync = SyncProgress {
+                begun_at: *newest,
+                row_bytes: 0,
+                entry_bytes: 0,
+                under_way: true,
+                ..self.sync
+            };
             out.push(StateEffect::Store(StoreWork::Sync));
         }
     }

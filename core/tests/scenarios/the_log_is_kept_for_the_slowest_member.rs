@@ -53,3 +53,21 @@ fn the_log_is_kept_for_the_slowest_member() {
         "no member needs more than the retained entries"
     );
 }
+
+#[test]
+fn retained_entries_are_limited_in_bytes() {
+    let first_entry = |retained_bytes| {
+        let limits = Limits { retained_entries: 1_000, retained_bytes, ..Limits::default() };
+        let mut world = World::with(1, Options { limits, segment_bytes: 2 << 10, ..Options::default() });
+        world.elect(1);
+        for _ in 0..60 {
+            world.propose(1);
+            world.settle();
+            world.wake(1);
+            world.sync_state(1);
+        }
+        world.consensus(1).status().first.0
+    };
+    let [all, some, none] = [1 << 20, 16 << 10, 0].map(first_entry);
+    assert!(all == 1 && all < some && some < none, "the logs begin at {all}, {some} and {none}");
+}

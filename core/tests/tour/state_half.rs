@@ -26,6 +26,7 @@ struct State {
     store: MemoryStore,
     applied: u64,
     persisted: BatchNumber,
+    syncs: usize,
     /// All messages to the log half.
     reports: Vec<ToLogHalf>,
 }
@@ -70,7 +71,8 @@ impl State {
             machine,
             Now::default(),
         );
-        let mut state = Self { half, store, applied, persisted: BatchNumber::default(), reports: Vec::new() };
+        let mut state =
+            Self { half, store, applied, persisted: BatchNumber::default(), syncs: 0, reports: Vec::new() };
         state.step(StateInput::Log(ToStateHalf::Durable { log: LogIndex(1_000), write: WriteNumber(1) }));
         state
     }
@@ -105,7 +107,10 @@ impl State {
                     self.persisted = number;
                     StoreDone::Persisted { number, reader: self.store.clone() }
                 }
-                StateEffect::Store(StoreWork::Sync) => StoreDone::Synced(self.persisted),
+                StateEffect::Store(StoreWork::Sync) => {
+                    self.syncs += 1;
+                    StoreDone::Synced(self.persisted)
+                }
                 StateEffect::Store(StoreWork::Clean(cleaning)) => {
                     self.store.clean(cleaning);
                     StoreDone::Cleaned { reader: self.store.clone() }
@@ -221,4 +226,16 @@ fn large_applied_entries_are_reported_before_their_replies() {
     let place = |wanted: fn(&StateEffect<MemoryStore>) -> bool| effects.iter().position(wanted).unwrap();
     let reported = place(|effect| matches!(effect, StateEffect::Log(ToLogHalf::Applied { .. })));
     assert!(reported < place(|effect| matches!(effect, StateEffect::Answer(..))));
+}
+
+#[test]
+fn large_entries_without_rows_cause_a_sync() {
+    let mut state = State::new();
+    let value = vec![0; member::SyncLimits::default().bytes / 4].into();
+    let without_its_lease = Command::Put(Put { key: "k".into(), value, lease: LeaseId(7), ..Put::default() });
+    let syncs = [(); 4].map(|()| {
+        state.apply(&without_its_lease);
+        state.syncs
+    });
+    assert_eq!(syncs, [0, 0, 0, 1]);
 }

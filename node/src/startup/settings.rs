@@ -21,6 +21,8 @@ use tokio::sync::{mpsc, watch};
 
 /// A request times out after this and two election timeouts.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Size of the log that each of `--snapshot-catchup-entries` may keep, so that a higher flag keeps more.
+const RETAINED_ENTRY_BYTES: u64 = 4 << 10;
 
 /// Threads that serve clients: one per processor.
 pub(super) fn workers() -> usize {
@@ -70,6 +72,8 @@ pub(super) fn consensus(
             tail_bytes: config.memory.of(LOG_TAIL),
             unapplied_bytes: config.memory.of(UNAPPLIED_LOG),
             retained_entries: config.snapshot_catchup_entries,
+            retained_bytes: (config.snapshot_catchup_entries.saturating_mul(RETAINED_ENTRY_BYTES))
+                .max(Limits::default().retained_bytes),
             check_log_every: config.corrupt_check_time,
             ..Limits::default()
         },

@@ -224,6 +224,7 @@ fn consensus_limits(rng: &mut Rng, state_rng: &mut Rng) -> Limits {
         forward_window: *state_rng.pick(&[4, 16, roomy.forward_window]),
         unapplied_bytes: roomy.unapplied_bytes,
         retained_entries: rng.between(0, 200),
+        retained_bytes: roomy.retained_bytes,
         kept_bytes: roomy.kept_bytes,
         kept_bytes_max: roomy.kept_bytes_max,
         absent_after: Duration::from_millis(rng.between(500, 6_000)),

@@ -99,8 +99,8 @@ async fn damage_in_a_large_store_is_found_after_the_start_and_repaired() -> Resu
 
 #[tokio::test]
 async fn a_missing_wal_segment_is_reported_by_name() -> Result<()> {
-    let mut fixture = Fixture::start(1, &[]).await?;
-    fixture.put_many(0, 140, MIB).await?;
+    let mut fixture = Fixture::start(1, &[harness::history::WHOLE_LOG]).await?;
+    fixture.put_many(0, 40, MIB).await?;
     fixture.member().kill()?;
     let (all, aside) = (segments(&fixture.member().data_dir)?, fixture.path("aside"));
     let [_, second, _, ..] = &all[..] else { bail!("too few segments: {all:?}") };

@@ -276,7 +276,8 @@ pub const FLAGS: &[Flag] = &[
         STORAGE,
         "snapshot-catchup-entries",
         "5000",
-        "Log entries kept for slow followers. A follower that is further behind receives a snapshot",
+        "Log entries kept for slow followers; fewer if they are large. A follower that is further behind \
+         receives a snapshot",
     ),
     time(
         STORAGE,

@@ -54,8 +54,8 @@ fn limits(budget_bytes: u64) -> Vec<(&'static str, String)> {
             stream_bytes stream_watches;
         LeaseLimits in halves.leases => calls checkpoint_leases loaded_at_once pending_expiries;
         Limits in raft.limits => absent_after append_bytes forward_window inflight_appends inflight_bytes
-            kept_bytes kept_bytes_max pending_proposals pending_reads tail_bytes unapplied_bytes
-            unapplied_entries;
+            kept_bytes kept_bytes_max pending_proposals pending_reads retained_bytes tail_bytes
+            unapplied_bytes unapplied_entries;
         CleaningLimits in machine.cleaning => garbage_bytes garbage_percent;
         MachineLimits in machine => checkpoint_bytes slice_leaves unpersisted_bytes;
         Member in member => proposals_bytes;
@@ -64,6 +64,7 @@ fn limits(budget_bytes: u64) -> Vec<(&'static str, String)> {
             streams;
         PaceLimits in halves.pace => idle_after;
         SnapshotLimits in halves.snapshot => chunk_bytes idle stall window_bytes;
+        SyncLimits in halves.sync => bytes;
     };
     let all = [quorate_core::limit::CONSTANTS, quorate_web::LIMIT_CONSTANTS, CONSTANTS, &fields].concat();
     let sizes =
