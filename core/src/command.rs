@@ -187,8 +187,20 @@ pub struct BumpRevision {
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum AlarmKind {
+    /// Raised by an operator, or by a member at `--quota-backend-bytes`. Only an operator disarms it.
     NoSpace,
     Corrupt,
+    /// Raised by a member whose disk is nearly full, and cleared by this member once there is room. Clients
+    /// see it as `NoSpace`. A member has at most one of the two, and `NoSpace` replaces this one.
+    DiskFull,
+}
+
+impl AlarmKind {
+    /// The kind as clients see it, and by which it rejects commands.
+    #[must_use]
+    pub const fn public(self) -> Self {
+        if matches!(self, Self::DiskFull) { Self::NoSpace } else { self }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]

@@ -204,6 +204,7 @@ impl Consensus {
             applied,
             state_synced: LogIndex::default(),
             state_bytes: 0,
+            short_log_bytes: None,
             replicated: LogIndex::default(),
             released: LogIndex::default(),
             commit_recorded: commit,
@@ -231,6 +232,13 @@ impl Consensus {
     /// Sets the size of the state store: up to that much log may be kept for other members.
     pub fn note_state_bytes(&mut self, bytes: u64) {
         self.shared.state_bytes = bytes;
+    }
+
+    /// With `Some`, the disk is nearly full: the log is only kept for members that need it, and at most this
+    /// many bytes of it.
+    pub fn shorten_log(&mut self, kept_bytes: Option<u64>) {
+        self.shared.short_log_bytes = kept_bytes;
+        self.shared.durability.planner_mut().save_space(kept_bytes.is_some());
     }
 
     /// Marks the state of a starting member as lost. Without its state, the member cannot tell from its log

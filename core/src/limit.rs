@@ -92,6 +92,7 @@ pub const CONSTANTS: &[(&str, &dyn Debug)] = named_constants! {
     crate::machine::compaction_hashes => KEPT_MAX PENDING_MAX;
     crate::member::agreement => KEPT_MAX;
     crate::member::auto_compaction => SEEN_MAX;
+    crate::member::disk => EXHAUSTED_BYTES RESERVE_BYTES RESERVE_BYTES_MIN;
     crate::member::next_deadline => LOOKED_AT_PER_MS;
     crate::member::pace => IDLE_SLICES;
     crate::member::v2_expiry => PAUSE;

@@ -127,6 +127,10 @@ pub fn stored_applied<R: StateReader>(reader: &R) -> Result<Option<LogId>, ReadF
     if is_empty { Ok(None) } else { Ok(Some(tables::Tables::load(reader)?.applied.applied)) }
 }
 
+fn is_full<R: StateReader>(applier: &Applier<R>) -> bool {
+    applier.is_raised(AlarmKind::NoSpace) || applier.is_raised(AlarmKind::DiskFull)
+}
+
 fn reached<R: StateReader>(Applier { store, index_log, .. }: &Applier<R>) -> Reached {
     let horizon =
         Horizon { compact_revision: store.compact_revision, index_log_from: index_log.checkpoint.first };
@@ -155,7 +159,7 @@ impl<R: StateReader> Machine<R> {
             limits: settings.limits,
             view: Arc::new(applier.snapshot(hashes.kept())),
             hashes,
-            is_full: applier.is_raised(AlarmKind::NoSpace),
+            is_full: is_full(&applier),
             behind: WriteBehind::new(reached),
             compactor: Compactor::new(reached.horizon),
             dirty: false,
@@ -292,7 +296,7 @@ impl<R: StateReader> Machine<R> {
             }
         }
         self.dirty |= self.applier.applied != self.flushed;
-        let was_full = core::mem::replace(&mut self.is_full, self.applier.is_raised(AlarmKind::NoSpace));
+        let was_full = core::mem::replace(&mut self.is_full, is_full(&self.applier));
         if self.is_full && !was_full {
             self.compactor.clean_again();
         }

@@ -34,6 +34,7 @@
 
 pub(crate) mod agreement;
 pub(crate) mod auto_compaction;
+pub(crate) mod disk;
 mod display;
 mod io;
 mod log_half;
@@ -48,9 +49,10 @@ pub(crate) mod v2_expiry;
 
 pub use agreement::{AgreementLimits, DigestEvent};
 pub use auto_compaction::Retention;
+pub use disk::{DISK_INTERVAL, DiskSpace, FileSystem, Headroom};
 pub use io::{
-    LogEffect, LogInput, MemberEvent, PendingReply, StateEffect, StateInput, StoreDone, StoreWork, ToLogHalf,
-    ToStateHalf, WalDone, WalWork,
+    LogEffect, LogInput, MemberEvent, PendingReply, SpaceAlarms, StateEffect, StateInput, StoreDone,
+    StoreWork, ToLogHalf, ToStateHalf, WalDone, WalWork,
 };
 pub use log_half::LogHalf;
 pub use pace::PaceLimits;
@@ -74,7 +76,8 @@ pub const INPUTS_PER_FLUSH: usize = 1_024;
 /// Settings of a member, beside those of its consensus actor.
 #[derive(Clone, Debug)]
 pub struct MemberSettings {
-    /// Size of the state store above which commands that grow it are rejected; `None`: unlimited.
+    /// Size of the state store above which commands that grow it are rejected. `None`: only the disk
+    /// limits the size.
     pub quota_bytes: Option<u64>,
     /// Maximum time for a request; a later deadline is cut to it.
     pub request_timeout: Duration,

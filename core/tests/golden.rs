@@ -445,6 +445,7 @@ fn commands() -> Vec<Command> {
         Command::Compact(Compact { revision: Revision(1_000), physical: true }),
         Command::Alarm(AlarmChange { alarm, active: true }),
         Command::Alarm(AlarmChange { alarm: Alarm { kind: AlarmKind::NoSpace, ..alarm }, active: false }),
+        Command::Alarm(AlarmChange { alarm: Alarm { kind: AlarmKind::DiskFull, ..alarm }, active: true }),
         Command::Publish(MemberAttributes {
             member: MemberId(0xb),
             name: "n1".into(),

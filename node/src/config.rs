@@ -158,7 +158,7 @@ pub struct Config {
     /// Interval of the corruption checks, which compare all keys with the other members and read the log.
     pub corrupt_check_time: Duration,
     pub retention: Retention,
-    /// `None`: unlimited.
+    /// `None`: only the disk limits the size of the data.
     pub quota_bytes: Option<u64>,
     pub max_request_bytes: usize,
     pub memory: MemoryBudget,
@@ -196,8 +196,6 @@ pub struct Config {
 
 /// The value of `--distributed-tracing-sampling-rate` that samples all requests.
 pub const MILLION: u32 = 1_000_000;
-/// The value for which `--quota-backend-bytes=0` stands.
-pub const QUOTA_DEFAULT_BYTES: u64 = 2 << 30;
 /// Upper bound of `--election-timeout`, as in etcd.
 const ELECTION_TIMEOUT_MAX_MS: u64 = 50_000;
 const CORRUPT_CHECK_TIME: Duration = Duration::from_secs(3_600);
@@ -321,10 +319,7 @@ impl Config {
                 .filter(|time| !time.is_zero())
                 .unwrap_or(CORRUPT_CHECK_TIME),
             retention: retention(given)?,
-            quota_bytes: match quota {
-                0 => Some(QUOTA_DEFAULT_BYTES),
-                bytes => u64::try_from(bytes).ok(),
-            },
+            quota_bytes: u64::try_from(quota).ok().filter(|bytes| *bytes > 0),
             max_request_bytes: number(given, "max-request-bytes")?,
             memory: memory(given)?,
             max_txn_ops: number(given, "max-txn-ops")?,

@@ -6,6 +6,7 @@ pub mod durable;
 pub mod encryption;
 pub mod import;
 pub mod owner;
+pub mod space;
 pub mod state;
 pub mod wal;
 

@@ -140,7 +140,8 @@ async fn status_reports_version_leader_and_sizes() -> Result<()> {
         (header.revision, status.leader, status.raft_term),
         (revision, header.member_id, header.raft_term)
     );
-    assert_eq!((status.is_learner, status.db_size_quota, status.errors.len()), (false, 2 << 30, 0));
+    assert_eq!((status.is_learner, status.errors.len()), (false, 0));
+    assert!(status.db_size_quota > status.db_size, "{status:?}");
     assert!(status.downgrade_info.as_ref().is_none_or(|downgrade| !downgrade.enabled));
     assert!(status.raft_index >= status.raft_applied_index && status.raft_applied_index > 0, "{status:?}");
     assert!(status.db_size >= status.db_size_in_use && status.db_size_in_use > 0, "{status:?}");

@@ -128,14 +128,16 @@ fn alarms<R: StateReader>(view: &View<R>) -> Vec<Row> {
         put_number(number_tag(2), alarm_number(alarm.kind), &mut key);
         (key, Vec::new())
     };
-    let mut rows: Vec<Row> = view.alarms().iter().map(row).collect();
+    // A restored cluster has other disks, and no member that would clear the alarm for this one.
+    let lasting = view.alarms().iter().filter(|alarm| alarm.kind != AlarmKind::DiskFull);
+    let mut rows: Vec<Row> = lasting.map(row).collect();
     rows.sort_unstable();
     rows
 }
 
 pub(super) const fn alarm_number(kind: AlarmKind) -> i64 {
     match kind {
-        AlarmKind::NoSpace => 1,
+        AlarmKind::NoSpace | AlarmKind::DiskFull => 1,
         AlarmKind::Corrupt => 2,
     }
 }

@@ -161,8 +161,11 @@ pub enum ToStateHalf {
     Install { last: LogId, write: WriteNumber },
     /// The received state is not needed.
     NotInstalled,
-    /// The log through that entry is corrupt: sync the state beyond it, so that the segment can be removed.
+    /// Sync the state beyond that entry, so that the log through it can be removed: it is corrupt, or the
+    /// disk is nearly full.
     SyncThrough(LogIndex),
+    /// Whether new rows must stay in memory, because the disk has no room for them.
+    HoldRows(bool),
     /// Another member's digest of its state.
     Digest { from: MemberId, message: DigestMessage },
 }

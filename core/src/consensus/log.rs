@@ -296,6 +296,7 @@ impl Shared {
         let unneeded = self.before_retained(synced);
         let kept_bytes =
             self.state_bytes.clamp(limits.kept_bytes, limits.kept_bytes.max(limits.kept_bytes_max));
+        let kept_bytes = kept_bytes.min(self.short_log_bytes.unwrap_or(u64::MAX));
         let surplus = self.durability.planner().surplus(unneeded, kept_bytes);
         let through = unneeded.min(self.before_retained(self.replicated).max(surplus));
         let damaged = self.log_check.damaged().min(synced);
@@ -311,7 +312,8 @@ impl Shared {
     /// The last entry that may be released if the entries through `index` are only kept as a precaution.
     pub(super) fn before_retained(&self, index: LogIndex) -> LogIndex {
         let limits = &self.settings.limits;
-        let by_bytes = self.durability.planner().surplus(index, limits.retained_bytes);
+        let bytes = if self.short_log_bytes.is_some() { 0 } else { limits.retained_bytes };
+        let by_bytes = self.durability.planner().surplus(index, bytes);
         LogIndex(index.0.saturating_sub(limits.retained_entries)).max(by_bytes)
     }
 

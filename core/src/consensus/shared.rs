@@ -47,6 +47,8 @@ pub(super) struct Shared {
     pub(super) state_synced: LogIndex,
     /// Approximate size of the state store in bytes.
     pub(super) state_bytes: u64,
+    /// See [`super::Consensus::shorten_log`].
+    pub(super) short_log_bytes: Option<u64>,
     /// All members that the leader hears from have the log through this index.
     pub(super) replicated: LogIndex,
     pub(super) released: LogIndex,

@@ -336,7 +336,7 @@ impl<R: StateReader> Applier<R> {
 
     /// Whether any member has raised an alarm of this kind.
     pub(super) fn is_raised(&self, kind: AlarmKind) -> bool {
-        self.alarms.iter().any(|alarm| alarm.kind == kind)
+        self.alarms.iter().any(|alarm| alarm.kind.public() == kind)
     }
 
     /// Raised alarms reject commands that would make things worse (etcd API, alarms): with a corrupt member
@@ -398,7 +398,14 @@ impl<R: StateReader> Applier<R> {
     }
 
     fn change_alarm(&mut self, AlarmChange { alarm, active }: AlarmChange) -> Reply {
-        let changed = if active { self.alarms.insert(alarm) } else { self.alarms.remove(&alarm) };
+        let active = active && (alarm.kind != AlarmKind::DiskFull || !self.removed.contains(&alarm.member));
+        let of_kind = |kind| Alarm { kind, ..alarm };
+        let replaces = alarm.kind == AlarmKind::NoSpace && self.alarms.remove(&of_kind(AlarmKind::DiskFull));
+        let changed = if active {
+            !self.alarms.contains(&of_kind(alarm.kind.public())) && self.alarms.insert(alarm)
+        } else {
+            self.alarms.remove(&alarm) || replaces
+        };
         if changed {
             self.write_small(|state, batch| tables::write_alarms(&state.alarms, batch));
         }
@@ -487,6 +494,13 @@ impl<R: StateReader> Applier<R> {
         if self.confirmed.keys().any(|id| !members.contains_key(id)) {
             Arc::make_mut(&mut self.confirmed).retain(|id, _| members.contains_key(id));
             self.write_small(|state, batch| tables::write_confirmed(&state.confirmed, batch));
+        }
+        // A removed member can no longer clear the alarm for its disk.
+        let is_stale =
+            |alarm: &Alarm| alarm.kind == AlarmKind::DiskFull && !members.contains_key(&alarm.member);
+        if self.alarms.iter().any(is_stale) {
+            self.alarms.retain(|alarm| !is_stale(alarm));
+            self.write_small(|state, batch| tables::write_alarms(&state.alarms, batch));
         }
         let promotes =
             |before: &Configuration| configuration.voters.intersection(&before.learners).next().is_some();

@@ -37,6 +37,9 @@ impl Display for LogInput {
             Self::PeerClosed(peer) => write!(f, "connection from n{peer} closed"),
             Self::Banned(reason) => write!(f, "banned: {reason}"),
             Self::Removed => write!(f, "a peer reports that this member was removed"),
+            Self::Disk(space) => {
+                write!(f, "free: {} bytes, for the wal {}", space.state.free_bytes, space.wal.free_bytes)
+            }
             Self::Wal(done) => write!(f, "wal: {done}"),
             Self::State(report) => write!(f, "state: {report}"),
             Self::Wake => write!(f, "wake"),
@@ -97,6 +100,9 @@ impl Display for MemberEvent {
             Self::QuotaExceeded { stored_bytes, quota_bytes } => {
                 write!(f, "quota exceeded: {stored_bytes} of {quota_bytes} bytes")
             }
+            Self::DiskAlarm { active: true, .. } => write!(f, "the disk is nearly full"),
+            Self::DiskAlarm { active: false, .. } => write!(f, "the disk has room again"),
+            Self::DiskExhausted(is_exhausted) => write!(f, "disk exhausted: {is_exhausted}"),
             Self::FeatureLevelReached(level) => write!(f, "feature level {level} reached"),
         }
     }
@@ -124,6 +130,7 @@ impl Display for ToStateHalf {
             Self::Install { last, .. } => write!(f, "install through {last}"),
             Self::NotInstalled => write!(f, "not installed"),
             Self::SyncThrough(index) => write!(f, "sync through {index}"),
+            Self::HoldRows(holds) => write!(f, "hold rows: {holds}"),
             Self::Digest { from, message } => write!(f, "from n{from}: {message}"),
         }
     }
@@ -132,8 +139,12 @@ impl Display for ToStateHalf {
 impl Display for ToLogHalf {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Applied { index, no_space, .. } => {
-                write!(f, "applied {index}{}", if *no_space { " NOSPACE" } else { "" })
+            Self::Applied { index, alarms, .. } => {
+                write!(
+                    f,
+                    "applied {index}{}",
+                    if alarms.own_quota || alarms.own_disk { " NOSPACE" } else { "" }
+                )
             }
             Self::Leases(changes) => {
                 write!(f, "leases:")?;

@@ -2,6 +2,7 @@
 //! loses nothing.
 
 use super::agreement::DigestEvent;
+use super::disk::{DiskSpace, Headroom};
 use super::request::{Answer, Request};
 use super::snapshot::{ChunkRead, ReadChunk, SnapshotEvent};
 use crate::command::RequestError;
@@ -35,6 +36,8 @@ pub enum LogInput {
     Banned(String),
     /// Another member reports that this member was removed, according to the state that it has applied.
     Removed,
+    /// A measurement of the free space, every [`super::DISK_INTERVAL`].
+    Disk(DiskSpace),
     Wal(WalDone),
     State(ToLogHalf),
     /// [`super::LogHalf::deadline`] may have passed. Waking too early is harmless.
@@ -109,6 +112,13 @@ pub enum MemberEvent {
         stored_bytes: u64,
         quota_bytes: u64,
     },
+    /// This member raises the NOSPACE alarm because its disk is nearly full, or clears that alarm.
+    DiskAlarm {
+        active: bool,
+        headroom: Headroom,
+    },
+    /// Whether the disk is so full that this member keeps new rows in memory.
+    DiskExhausted(bool),
     /// The cluster uses this feature level from now on.
     FeatureLevelReached(FeatureLevel),
 }
@@ -206,8 +216,7 @@ pub enum ToLogHalf {
         compacted: Revision,
         /// The size that counts against the quota, see [`View::size_bytes`].
         stored_bytes: u64,
-        /// Whether this member's NOSPACE alarm is raised.
-        no_space: bool,
+        alarms: SpaceAlarms,
     },
     /// Changes of leases since the last such message, in order. Comes before the `Applied` that covers them.
     Leases(Vec<LeaseChange>),
@@ -232,4 +241,15 @@ pub enum ToLogHalf {
     FeatureLevel { cluster: FeatureLevel, due: Option<LevelAnnouncement> },
     /// A snapshot was received completely and is synced. The answer is `Install` or `NotInstalled`.
     Installable(Box<Installable>),
+}
+
+/// The raised NOSPACE alarms, as one member sees them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct SpaceAlarms {
+    /// This member has [`crate::command::AlarmKind::NoSpace`].
+    pub own_quota: bool,
+    /// This member has [`crate::command::AlarmKind::DiskFull`].
+    pub own_disk: bool,
+    /// Any member has [`crate::command::AlarmKind::DiskFull`].
+    pub any_disk: bool,
 }

@@ -3,6 +3,7 @@
 
 mod alarms;
 mod deadlines;
+mod disk;
 mod feature_level;
 mod leases;
 mod state_messages;
@@ -11,7 +12,8 @@ use self::feature_level::Upgrade;
 use self::leases::Leases;
 use super::MemberSettings;
 use super::auto_compaction::AutoCompaction;
-use super::io::{LogEffect, LogInput, MemberEvent, ToStateHalf, WalDone, WalWork};
+use super::disk::DiskGuard;
+use super::io::{LogEffect, LogInput, MemberEvent, SpaceAlarms, ToStateHalf, WalDone, WalWork};
 use super::next_deadline::NextDeadline;
 use super::reads::Reads;
 use super::request::{Answer, Body, Request};
@@ -72,8 +74,10 @@ pub struct LogHalf {
     applied: LogIndex,
     revision: Revision,
     compacted: Revision,
-    stored_bytes: u64,
-    no_space: bool,
+    alarms: SpaceAlarms,
+    disk: DiskGuard,
+    /// From when on this member, as a follower, raises the alarm for its disk. See [`disk::SNAPSHOT_TIME`].
+    may_raise_at: Monotonic,
     /// The request that raises the NOSPACE alarm, if one is pending.
     raising: Option<RequestId>,
     upgrade: Upgrade,
@@ -129,8 +133,9 @@ impl LogHalf {
             applied,
             revision: Revision::default(),
             compacted: Revision::default(),
-            stored_bytes: 0,
-            no_space: false,
+            alarms: SpaceAlarms::default(),
+            disk: DiskGuard::new(),
+            may_raise_at: Monotonic::NEVER,
             raising: None,
             upgrade: Upgrade::default(),
             is_stopping: false,
@@ -193,6 +198,7 @@ impl LogHalf {
             LogInput::Banned(reason) if self.fresh_to.is_some() => out.push(LogEffect::Fatal(reason)),
             LogInput::Banned(reason) => out.push(LogEffect::Event(MemberEvent::BanIgnored(reason))),
             LogInput::Removed => self.is_removed = true,
+            LogInput::Disk(space) => self.on_disk(now, space, out),
             LogInput::Wal(done) => self.on_wal(now, done, out),
             LogInput::State(message) => self.on_state_half(now, message, out),
             LogInput::Wake => {
@@ -275,6 +281,7 @@ impl LogHalf {
         match body {
             Body::Propose(prepared) => match self.check_quota(now, &prepared, out) {
                 Ok(()) => {
+                    self.disk.add(prepared.command.len());
                     let proposal = Proposal { request: self.next_request(), command: prepared.command };
                     self.propose(now, proposal, waiter, out);
                 }
@@ -310,17 +317,20 @@ impl LogHalf {
         }
     }
 
-    /// Rejects commands that would grow the store beyond its quota, and raises the NOSPACE alarm. Commands
-    /// that free space always pass.
+    /// Rejects commands that would grow the store beyond its quota or its disk, and raises the NOSPACE
+    /// alarm. Commands that free space always pass.
     fn check_quota(
         &mut self,
         now: Now,
         prepared: &Prepared,
         out: &mut Vec<LogEffect>,
     ) -> Result<(), RequestError> {
+        if prepared.growth_bytes == 0 {
+            return Ok(());
+        }
+        self.check_disk(now, prepared.command.len(), out)?;
         let Some(quota_bytes) = self.settings.quota_bytes else { return Ok(()) };
-        let fits = prepared.growth_bytes == 0
-            || self.stored_bytes.saturating_add(prepared.growth_bytes) <= quota_bytes;
+        let fits = self.disk.stored_bytes.saturating_add(prepared.growth_bytes) <= quota_bytes;
         let leads = self.consensus.status().leader == Some(self.member);
         if fits || (planted(Mutant::QuotaOnlyOnLeader) && !leads) {
             return Ok(());
@@ -428,7 +438,9 @@ impl LogHalf {
         if !self.is_open && !planted(Mutant::RunBeforeIncarnationDurable) {
             return;
         }
-        self.step_consensus(now, ConsensusInput::Receive(envelope), out);
+        if self.admit_to_disk(now, &envelope) {
+            self.step_consensus(now, ConsensusInput::Receive(envelope), out);
+        }
     }
 
     // The disk.
@@ -616,6 +628,7 @@ impl LogHalf {
         self.on_role_for_leases(now, (role == Role::Leader).then_some(term));
         out.push(LogEffect::Event(MemberEvent::RoleChanged { term, role, leader }));
         let Some(leader) = leader else { return };
+        self.may_raise_at = self.may_raise_at.min(now.monotonic + disk::SNAPSHOT_TIME);
         let own = self.member;
         self.transfers.retain(|transfer| {
             let done = transfer.target.map_or(leader != own, |target| target == leader);

@@ -6,7 +6,9 @@ mod install;
 
 use super::MemberSettings;
 use super::agreement::Agreement;
-use super::io::{PendingReply, StateEffect, StateInput, StoreDone, StoreWork, ToLogHalf, ToStateHalf};
+use super::io::{
+    PendingReply, SpaceAlarms, StateEffect, StateInput, StoreDone, StoreWork, ToLogHalf, ToStateHalf,
+};
 use super::next_deadline::NextDeadline;
 use super::pace::Pace;
 use super::request::Answer;
@@ -91,6 +93,8 @@ pub struct StateHalf<R: StateReader> {
     /// Batches that wait until their entries are durable in this member's WAL, and then a little longer.
     /// Bounded by the machine's `unpersisted_bytes`.
     held: Held,
+    /// See [`ToStateHalf::HoldRows`].
+    is_disk_exhausted: bool,
     /// Batches handed to the host and not yet synced.
     unsynced: VecDeque<(BatchNumber, LogIndex)>,
     /// The index through which this member's log is durable, and the write that made it so.
@@ -100,8 +104,8 @@ pub struct StateHalf<R: StateReader> {
     synced: LogIndex,
     synced_before: LogIndex,
     sync: SyncProgress,
-    /// Last report to the log half: the applied index, and whether the NOSPACE alarm is raised.
-    reported: Option<(LogIndex, bool)>,
+    /// Last report to the log half: the applied index, and the NOSPACE alarms.
+    reported: Option<(LogIndex, SpaceAlarms)>,
     /// The log half waits for a report about this index.
     awaited: Option<LogIndex>,
     /// Size of the entries applied since the last report.
@@ -166,6 +170,7 @@ impl<R: StateReader> StateHalf<R> {
             reads: BTreeMap::new(),
             due: NextDeadline::default(),
             held: Held::default(),
+            is_disk_exhausted: false,
             unsynced: VecDeque::new(),
             durable: (LogIndex::default(), WriteNumber::default()),
             synced: LogIndex::default(),
@@ -357,6 +362,7 @@ impl<R: StateReader> StateHalf<R> {
                 self.install_when_durable(now.monotonic, out);
             }
             ToStateHalf::SyncThrough(index) => self.sync.wanted = self.sync.wanted.max(index),
+            ToStateHalf::HoldRows(holds) => self.is_disk_exhausted = holds,
             ToStateHalf::Digest { from, message } => self.on_digest(now.monotonic, from, message, out),
             message => self.on_snapshot_message(now, message, out),
         }
@@ -459,7 +465,8 @@ impl<R: StateReader> StateHalf<R> {
         let (durable, after) = self.durable;
         let held = &mut self.held;
         let may_leave = |applied: LogId| after > WriteNumber(0) && applied.index <= durable;
-        if !held.batches.front().is_some_and(|(_, _, applied)| may_leave(*applied)) {
+        if self.is_disk_exhausted || !held.batches.front().is_some_and(|(_, _, applied)| may_leave(*applied))
+        {
             held.leave_at = Monotonic::NEVER;
             return;
         }
@@ -516,10 +523,10 @@ impl<R: StateReader> StateHalf<R> {
             return;
         }
         self.report_at = self.report_at.min(now + self.batch_limits.report_delay);
-        let (index, no_space) = reached;
+        let (index, alarms) = reached;
         let few = self.unreported_bytes < self.batch_limits.report_bytes;
-        let waits = self.reported.is_some_and(|(last, alarm)| {
-            alarm == no_space && few && index.0 < last.0 + self.batch_limits.report_entries
+        let waits = self.reported.is_some_and(|(last, before)| {
+            before == alarms && few && index.0 < last.0 + self.batch_limits.report_entries
         });
         let is_awaited = self.awaited.is_some_and(|awaited| awaited <= index);
         if !waits || is_awaited || now >= self.report_at {
@@ -551,26 +558,31 @@ impl<R: StateReader> StateHalf<R> {
         }
     }
 
-    /// The applied and published index, and whether this member's NOSPACE alarm is raised.
-    fn reached(&self) -> (LogIndex, bool) {
+    /// The applied and published index, and the NOSPACE alarms.
+    fn reached(&self) -> (LogIndex, SpaceAlarms) {
         let view = self.machine.view();
-        let alarm = Alarm { member: self.machine.member(), kind: AlarmKind::NoSpace };
-        (view.applied().index, view.alarms().contains(&alarm))
+        let is_own = |kind| view.alarms().contains(&Alarm { member: self.machine.member(), kind });
+        let alarms = SpaceAlarms {
+            own_quota: is_own(AlarmKind::NoSpace),
+            own_disk: is_own(AlarmKind::DiskFull),
+            any_disk: view.alarms().iter().any(|alarm| alarm.kind == AlarmKind::DiskFull),
+        };
+        (view.applied().index, alarms)
     }
 
     fn report(&mut self, out: &mut Vec<StateEffect<R>>) {
-        let (index, no_space) = self.reached();
+        let (index, alarms) = self.reached();
         self.report_at = Monotonic::NEVER;
         self.awaited.take_if(|awaited| *awaited <= index);
         self.unreported_bytes = 0;
-        self.reported = Some((index, no_space));
+        self.reported = Some((index, alarms));
         let view = self.machine.view();
         out.push(StateEffect::Log(ToLogHalf::Applied {
             index,
             revision: view.revision(),
             compacted: view.compact_revision(),
             stored_bytes: self.machine.size_bytes(),
-            no_space,
+            alarms,
         }));
     }
 

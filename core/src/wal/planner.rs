@@ -59,6 +59,8 @@ pub struct Planner {
     released: LogIndex,
     /// Files through this segment are not reused: a damaged one may be too short or have a foreign preamble.
     damaged: Option<SegmentId>,
+    /// See [`Self::save_space`].
+    saves_space: bool,
 }
 
 /// The state that each segment header repeats, as of the last record.
@@ -230,6 +232,7 @@ impl Planner {
             recorded: LogPosition::default(),
             released: LogIndex(0),
             damaged: None,
+            saves_space: false,
         }
     }
 
@@ -292,9 +295,23 @@ impl Planner {
 
     /// Records the position of the last sync if no record has it yet. To be called at the pace of heartbeats.
     pub fn idle(&mut self) {
-        if self.recorded < self.significant && self.significant <= self.durable && self.buffer.is_empty() {
+        let lacks_mark = self.recorded < self.significant && self.significant <= self.durable;
+        // Only a write removes files.
+        let frees_space = self.saves_space
+            && (self.log.releasable(self.released) > 0 || self.spares.len() > self.spares_max());
+        if (lacks_mark || frees_space) && self.buffer.is_empty() {
             self.append(&Record::Idle);
         }
+    }
+
+    /// On a nearly full disk, keeps only the spare segment that is needed next, and removes files even if
+    /// there is nothing to write.
+    pub fn save_space(&mut self, saves_space: bool) {
+        self.saves_space = saves_space;
+    }
+
+    fn spares_max(&self) -> usize {
+        self.settings.spare_segments.min(if self.saves_space { 1 } else { usize::MAX })
     }
 
     /// Ends the current write. Returns its number and its operations, usually one `WriteAt` and one `Sync`,
@@ -514,10 +531,15 @@ impl Planner {
     /// Removes or recycles released segments. This runs after the syncs of the write, because the header that
     /// replaces the removed data must be durable first.
     fn retire(&mut self) {
+        while self.saves_space && self.spares.len() > self.spares_max() {
+            let segment = SegmentId(self.tag.segment.0 + self.spares.len() as u64);
+            self.spares.pop_back();
+            self.ops.extend([WalOp::Remove { segment }, WalOp::SyncDirectory]);
+        }
         for _ in 0..self.log.releasable(self.released).min(RETIRED_PER_WRITE) {
             let Some(old) = self.log.pop() else { break };
             let is_reusable = old.length == self.settings.segment_bytes && Some(old.id) > self.damaged;
-            if is_reusable && self.spares.len() < self.settings.spare_segments {
+            if is_reusable && self.spares.len() < self.spares_max() {
                 self.spares.push_back(old.length);
                 let to = SegmentId(self.tag.segment.0 + self.spares.len() as u64);
                 self.ops.push(WalOp::Recycle { from: old.id, to });

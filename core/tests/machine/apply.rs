@@ -46,6 +46,38 @@ fn a_gap_in_the_log_stops_the_member_and_old_entries_are_skipped() {
 }
 
 #[test]
+fn clearing_the_alarm_for_a_disk_keeps_the_alarm_of_an_operator() {
+    use AlarmKind::{DiskFull, NoSpace};
+    let left = |changes: &[(AlarmKind, bool)]| {
+        let mut member = Member::new(10);
+        for &(kind, active) in changes {
+            let alarm = Alarm { member: MemberId(1), kind };
+            member.apply(&Command::Alarm(AlarmChange { alarm, active })).unwrap();
+        }
+        let kinds: Vec<_> = member.machine.view().alarms().iter().map(|alarm| alarm.kind).collect();
+        assert_eq!(member.apply(&Command::Put(put("a", "1"))).is_ok(), kinds.is_empty());
+        kinds
+    };
+    assert_eq!(left(&[(DiskFull, true)]), [DiskFull]);
+    assert_eq!(left(&[(DiskFull, true), (DiskFull, false)]), []);
+    assert_eq!(left(&[(DiskFull, true), (NoSpace, false)]), [], "an operator disarms both kinds");
+    assert_eq!(left(&[(NoSpace, true), (DiskFull, true)]), [NoSpace]);
+    assert_eq!(left(&[(DiskFull, true), (NoSpace, true), (DiskFull, false)]), [NoSpace]);
+}
+
+#[test]
+fn the_alarm_for_a_disk_ends_when_its_member_is_removed() {
+    let mut member = Member::new(10);
+    let alarm = Alarm { member: MemberId(2), kind: AlarmKind::DiskFull };
+    member.apply(&Command::Alarm(AlarmChange { alarm, active: true })).unwrap();
+    let mut configuration = member.machine.configuration().unwrap().clone();
+    configuration.learners.clear();
+    configuration.peer_urls.remove(&MemberId(2));
+    member.apply_payload(Payload::Configuration { request: None, configuration });
+    assert_eq!(member.machine.view().alarms(), []);
+}
+
+#[test]
 fn the_alarm_nospace_rejects_puts_but_not_deletes() {
     let mut member = Member::new(10);
     member.apply(&Command::Put(put("a", "1"))).unwrap();

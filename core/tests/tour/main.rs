@@ -1,6 +1,6 @@
 //! Tests the two halves of a member. The tour traces single requests through all actors of three members; the
-//! pages in docs/design quote each trace, and `design` checks that they are equal. `member` and `leases` test
-//! the log half, `state_half` and `installs` the state half.
+//! pages in docs/design quote each trace, and `design` checks that they are equal. `member`, `disk` and
+//! `leases` test the log half, `state_half` and `installs` the state half.
 
 mod a_diverged_state_is_replaced;
 mod a_lost_leader_leaves_an_unknown_outcome;
@@ -11,6 +11,7 @@ mod a_restart_with_a_torn_tail;
 mod a_watch_catches_up_from_disk;
 mod cluster;
 mod design;
+mod disk;
 mod installs;
 mod leases;
 mod member;

@@ -149,7 +149,7 @@ pub(crate) fn errors(effects: &[LogEffect]) -> Vec<(LocalRequestId, RequestError
     effects.iter().filter_map(error).collect()
 }
 
-fn forwards(effects: &[LogEffect]) -> usize {
+pub(crate) fn forwards(effects: &[LogEffect]) -> usize {
     let is_forward = |effect: &&LogEffect| {
         matches!(
             effect,
@@ -287,7 +287,7 @@ fn a_put_over_the_quota_is_rejected_and_raises_the_alarm_once() {
         revision: Revision(0),
         compacted: Revision(0),
         stored_bytes: 990,
-        no_space: false,
+        alarms: member::SpaceAlarms::default(),
     }));
     member.take_effects();
     let local_ids = [member.request(put(), None), member.request(put(), None)];

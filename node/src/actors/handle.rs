@@ -192,6 +192,7 @@ impl Backend for MemberHandle {
     fn status(&self) -> Status {
         let view = self.current();
         let bytes = view.size_bytes();
+        let fits_disk = || self.shared.disk.borrow().quota_bytes(bytes);
         let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
         Status {
             cluster: self.shared.member.cluster,
@@ -199,7 +200,7 @@ impl Backend for MemberHandle {
             db_bytes: signed(bytes),
             // A compaction frees space at once, so the size in use equals the total size.
             db_bytes_in_use: signed(bytes),
-            quota_bytes: self.shared.member.quota_bytes.map_or(0, signed),
+            quota_bytes: signed(self.shared.member.quota_bytes.unwrap_or_else(fits_disk)),
         }
     }
 

@@ -16,7 +16,9 @@ use crate::{
 use actix::{Actor, AsyncContext, Context, StreamHandler};
 use quorate_core::{
     consensus::{Configuration, Role},
-    member::{INPUTS_PER_FLUSH, LogEffect, LogHalf, LogInput, MemberEvent, StateInput, WalDone, WalWork},
+    member::{
+        Headroom, INPUTS_PER_FLUSH, LogEffect, LogHalf, LogInput, MemberEvent, StateInput, WalDone, WalWork,
+    },
     types::{MemberId, SegmentId, WriteNumber},
     wal::segment_file_name,
 };
@@ -190,6 +192,16 @@ impl LogActor {
                 "all members support this feature level: from now on, members cannot return to a release \
                  without it"
             ),
+            MemberEvent::DiskAlarm { active, headroom } => log_disk_alarm(active, headroom),
+            MemberEvent::DiskExhausted(true) => tracing::error!(
+                target: "quorate",
+                "the disk of the data directory is full; this member keeps changes in its write-ahead log \
+                 and in memory, and compactions cannot free space; enlarge the disk or delete other files"
+            ),
+            MemberEvent::DiskExhausted(false) => tracing::info!(
+                target: "quorate",
+                "the disk of the data directory is no longer full; writing to the state store again"
+            ),
             MemberEvent::QuotaExceeded { stored_bytes, quota_bytes } => {
                 tracing::warn!(
                     target: "quorate", stored_bytes, quota_bytes,
@@ -215,6 +227,21 @@ impl LogActor {
                 "raft leadership changed"
             );
         }
+    }
+}
+
+fn log_disk_alarm(active: bool, Headroom { free_bytes, reserve_bytes }: Headroom) {
+    if active {
+        tracing::warn!(
+            target: "quorate", free_bytes, reserve_bytes,
+            "the disk of the data directory or of --wal-dir is nearly full; raising the NOSPACE alarm until \
+             there is room; enlarge the disk, or delete keys and compact"
+        );
+    } else {
+        tracing::info!(
+            target: "quorate", free_bytes, reserve_bytes,
+            "the disk has room again; clearing the NOSPACE alarm"
+        );
     }
 }
 

@@ -10,6 +10,7 @@ use prometheus_client::metrics::counter::Counter;
 use quorate_core::{
     command::RaftStatus,
     consensus::Configuration,
+    member::DiskSpace,
     mvcc::View,
     types::{ClusterId, Incarnation, MemberId, Revision, Term},
 };
@@ -34,7 +35,7 @@ pub struct Member {
     pub cluster: ClusterId,
     pub member: MemberId,
     pub incarnation: Incarnation,
-    /// Only for status responses; `None`: unlimited.
+    /// Only for status responses; `None`: the quota follows from [`Shared::disk`].
     pub quota_bytes: Option<u64>,
     pub max_request_bytes: usize,
     /// Maximum size of the pending proposals of all workers. Above this, requests are rejected with "too many
@@ -49,6 +50,8 @@ pub struct Member {
 pub struct Shared {
     pub member: Member,
     pub clock: Clock,
+    /// The newest measurement of the free space.
+    pub disk: watch::Sender<DiskSpace>,
     /// The last published state.
     pub view: watch::Sender<Arc<View<FjallReader>>>,
     pub leadership: watch::Sender<Leadership>,
@@ -88,6 +91,7 @@ impl Shared {
         Self {
             proposals: ByteBudget::new(member.proposals_bytes),
             clock,
+            disk: watch::Sender::new(DiskSpace::UNLIMITED),
             v2_index: watch::Sender::new(view.v2_index()),
             view: watch::Sender::new(view),
             leadership: watch::Sender::new(Leadership::default()),

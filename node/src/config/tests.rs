@@ -24,7 +24,7 @@ fn the_configuration_needs_no_flags() {
     assert_eq!(config.listen_client_urls, [Url::parse("http://localhost:2379").unwrap()]);
     assert_eq!(config.listen_peer_urls, [Url::parse("http://localhost:2380").unwrap()]);
     assert_eq!(config.initial_cluster.unwrap()["default"], [Url::parse("http://localhost:2380").unwrap()]);
-    assert_eq!(config.quota_bytes, Some(QUOTA_DEFAULT_BYTES));
+    assert_eq!(config.quota_bytes, None);
     assert_eq!(config.election_timeout, Duration::from_secs(1));
     assert!(config.warnings.is_empty());
 }

@@ -9,8 +9,8 @@ use super::{
 };
 use crate::{
     actors::{
-        CompactionMetrics, Inbound, LogActor, LogParts, MemberHandle, Shared, SnapshotMetrics, StateActor,
-        StateParts, WalReporter, store_done,
+        CompactionMetrics, Inbound, LogActor, LogParts, LogQueue, MemberHandle, Shared, SnapshotMetrics,
+        StateActor, StateParts, WalReporter, store_done,
     },
     clock::Clock,
     config::{Config, FeatureGates},
@@ -20,7 +20,7 @@ use crate::{
         tls::Acceptor,
         transport::Transport,
     },
-    storage::{data_dir::DataDir, state::Persister, wal::Wal},
+    storage::{data_dir::DataDir, space, state::Persister, wal::Wal},
     telemetry::{
         audit_file::AuditFile, client_events, logging, process_metrics::ProcessMetrics,
         slow_syncs::SlowSyncs, spans::Spans, threads,
@@ -157,6 +157,7 @@ impl RunningMember {
 
         let facts = settings::member(&config, &identity, incarnation);
         let shared = Arc::new(Shared::new(facts, Clock, machine.view()));
+        watch_disk(&directory, Arc::clone(&shared), log_queue.clone())?;
         let (snapshots, compactions) = (SnapshotMetrics::default(), CompactionMetrics::default());
         let mut metrics = Registry::default();
         snapshots.register(&mut metrics);
@@ -395,6 +396,16 @@ impl RunningMember {
             ),
         }
     }
+}
+
+fn watch_disk(directory: &DataDir, shared: Arc<Shared>, log: LogQueue) -> Result<(), String> {
+    let report = move |space| {
+        shared.disk.send_replace(space);
+        // If the log half has ended, the process is ending.
+        let _ = log.send(LogInput::Disk(space));
+    };
+    space::watch(&directory.root().join("member"), directory.wal(), report)
+        .map_err(|error| format!("cannot start a thread: {error}; check the limit of processes (ulimit -u)"))
 }
 
 fn register_metrics(metrics: &mut Registry, wal: &Wal, persister: &Persister, shared: &Shared) {

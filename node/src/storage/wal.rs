@@ -530,8 +530,7 @@ fn sync_directory(directory: &Path) -> Result<(), WalError> {
 
 /// The free space of the file system that is available to this user.
 pub(crate) fn free_bytes(directory: &Path) -> io::Result<u64> {
-    let found = nix::sys::statvfs::statvfs(directory)?;
-    Ok(found.blocks_available() * found.fragment_size())
+    Ok(super::space::file_system(directory)?.free_bytes)
 }
 
 #[cfg(test)]

@@ -489,6 +489,8 @@ impl World {
             MemberEvent::BanIgnored(_)
             | MemberEvent::HandingOver { .. }
             | MemberEvent::Compacting(_)
+            | MemberEvent::DiskAlarm { .. }
+            | MemberEvent::DiskExhausted(_)
             | MemberEvent::FeatureLevelReached(_) => {}
         }
     }

@@ -1,10 +1,11 @@
 //! Members on small disks, which only root can mount.
 
-use harness::{fixture::Fixture, namespace::Namespace, prelude::*};
-use std::path::Path;
+use harness::{fixture::Fixture, load::Until, namespace::Namespace, prelude::*, random::Random};
+use std::{cell::Cell, path::Path};
 
 const MIB: usize = 1 << 20;
 const NO_SPACE: &str = "No space left on device";
+const FULL: &str = "etcdserver: mvcc: database space exceeded";
 /// Size of a disk in MiB that no test fills.
 const ROOMY: u64 = 1_024;
 
@@ -17,43 +18,125 @@ fn small_disk(fixture: &mut Fixture, member: usize, mebibytes: u64) -> Result<(N
     Ok((disk, folder))
 }
 
-/// Writes until the member exits. It must keep every acknowledged value, with and without new space.
-async fn fill_disk(mut fixture: Fixture, mebibytes: u64) -> Result<()> {
-    let (disk, folder) = small_disk(&mut fixture, 0, mebibytes)?;
+/// Overwrites 100 keys with values that do not compress, until a put is rejected. Returns the number of puts.
+async fn fill(client: &Client) -> Result<usize> {
+    let mut random = Random::new(1, 0);
+    let value: bytes::Bytes = (0..MIB / 16).flat_map(|_| random.below(u64::MAX).to_le_bytes()).collect();
+    let accepted = Cell::new(0);
+    let put = async |_, number: usize| {
+        let key = format!("fill {}", number % 100).into();
+        match client.put(PutRequest { key, value: value.clone(), ..PutRequest::default() }).await {
+            Ok(_) => accepted.set(accepted.get() + 1),
+            // A busy machine may cause an election.
+            Err(status) if status.code() == Code::Unavailable && status.message().starts_with("etcd") => {}
+            Err(status) => bail!(status),
+        }
+        Ok(())
+    };
+    let error = load::run(8, Until::Operations(10_000), put).await.err().context("the disk never fills")?;
+    ensure!(format!("{error:?}").contains(FULL), error);
+    wait_alarm(client, true).await?;
+    Ok(accepted.get())
+}
+
+async fn wait_alarm(client: &Client, is_raised: bool) -> Result<()> {
+    let has_changed = async || Ok(client.status().await?.errors.concat().contains("NOSPACE") == is_raised);
+    eventually("the NOSPACE alarm changes", has_changed).await
+}
+
+/// Deletes the keys of [`fill`] through the first member, and waits until the alarm is cleared.
+async fn make_room(fixture: &Fixture) -> Result<()> {
+    let client = fixture.reconnected();
+    client.delete(message::delete("fill", "film")).await?;
+    fixture.compact_all().await?;
+    wait_alarm(&client, false).await
+}
+
+#[tokio::test]
+async fn a_member_rejects_puts_on_a_full_disk_until_a_compaction() -> Result<()> {
+    let mut fixture = Fixture::prepare(1, &[])?;
+    let _disk = small_disk(&mut fixture, 0, 700)?;
     fixture.start_unharmed(0).await?;
-    fixture.put_many(0, 1_000, MIB / 2).await.expect_err("the writes exceed the disk");
-    assert!(fixture.keys() > 1, "the first large write filled the disk");
-    fixture.member().wait_failure(&[&folder, NO_SPACE, "this member stops"]).await?;
-    // The disk is still full: the member serves every value, unless it exits with an error again.
-    fixture.member().spawn()?;
-    fixture.member().wait_ready_or_end().await?;
-    match fixture.check_kept(0).await {
-        Ok(()) => fixture.member().kill()?,
-        Err(error) if error.is::<Status>() => drop(fixture.member().wait_failure(&["this member"]).await?),
-        Err(lost) => return Err(lost),
+    let quota = fixture.status().await?.db_size_quota;
+    assert!((350 << 20..470 << 20).contains(&quota), "the quota is {quota}");
+    fixture.grant(7, 600).await?;
+    let puts = fill(&fixture).await?;
+    assert!(puts > 200, "only {puts} puts of half a mebibyte fit");
+    make_room(&fixture).await?;
+    fixture.check_unharmed(&[0]).await?;
+    // The alarm of an earlier process is cleared, too.
+    fill(&fixture).await?;
+    fixture.revoke(7).await?;
+    fixture.member().restart().await?;
+    make_room(&fixture).await?;
+    fixture.check_unharmed(&[0]).await
+}
+
+#[tokio::test]
+async fn the_follower_with_the_smallest_disk_stops_the_puts() -> Result<()> {
+    let mut fixture = Fixture::prepare(3, &[])?;
+    let _disk = small_disk(&mut fixture, 2, 600)?;
+    fixture.start_all().await?;
+    fixture.move_leader(0).await?;
+    fixture.check_unharmed(&[2]).await?;
+    fill(&fixture).await?;
+    make_room(&fixture).await?;
+    wait_alarm(&fixture.members[1].client, false).await?;
+    wait_alarm(&fixture.members[2].client, false).await?;
+    fixture.check_unharmed(&[0, 1, 2]).await
+}
+
+#[tokio::test]
+async fn a_member_survives_another_program_that_fills_the_disk() -> Result<()> {
+    let mut fixture = Fixture::prepare(1, &["--quota-backend-bytes=8589934592"])?;
+    let (disk, folder) = small_disk(&mut fixture, 0, 300)?;
+    fixture.start_unharmed(0).await?;
+    let leave = |bytes: usize| {
+        let script = r#"head -c $(($(df --output=avail -B1 "$0" | tail -1) - $1)) /dev/zero >> "$0/other""#;
+        disk.run(&["sh", "-c", script, &folder, &bytes.to_string()])
+    };
+    fixture.put_many(0, 2, MIB).await?;
+    leave(50 * MIB)?;
+    wait_alarm(&fixture, true).await?;
+    assert_rejected(fixture.set("a", "").await, Code::ResourceExhausted, FULL);
+    let url = format!("http://{}/v2/keys/a?value=1", fixture.address);
+    assert!(!fixture.agent.put(&url).send("")?.status().is_success(), "a v2 write was accepted");
+    assert_eq!([fixture.get_page("/health")?.0, fixture.get_page("/readyz")?.0], [503, 200]);
+    assert_eq!(fixture.status().await?.db_size_quota, 8 << 30);
+    leave(2 * MIB)?;
+    fixture.member().wait_logged(&["the disk of the data directory is full"]).await?;
+    leave(0)?;
+    for _ in 0..200 {
+        fixture.delete(message::delete("a", "")).await?;
     }
-    disk.resize(Path::new(&folder), ROOMY)?;
-    fixture.start_unharmed(0).await
+    disk.run(&["rm", &format!("{folder}/other")])?;
+    wait_alarm(&fixture, false).await?;
+    fixture.restart_unharmed(0).await
 }
 
 #[tokio::test]
-async fn a_member_on_a_full_disk_exits_without_data_loss() -> Result<()> {
-    fill_disk(Fixture::prepare(1, &[])?, 160).await
-}
-
-#[tokio::test]
-async fn a_full_disk_of_the_state_store_is_reported_by_name() -> Result<()> {
+async fn a_separate_disk_of_the_state_store_is_guarded() -> Result<()> {
     let mut fixture = Fixture::prepare(1, &[])?;
     let wal = fixture.path("roomy");
     fixture.member().set("--wal-dir", &wal);
-    fill_disk(fixture, 96).await
+    let (disk, folder) = small_disk(&mut fixture, 0, 200)?;
+    fixture.start_unharmed(0).await?;
+    fill(&fixture).await?;
+    disk.resize(Path::new(&folder), ROOMY)?;
+    wait_alarm(&fixture, false).await?;
+    fixture.check_unharmed(&[0]).await
 }
 
 #[tokio::test]
-async fn a_disk_too_small_for_the_first_wal_segment_is_reported_by_name() -> Result<()> {
+async fn a_wal_disk_without_room_for_a_segment_raises_the_alarm() -> Result<()> {
     let mut fixture = Fixture::prepare(1, &[])?;
     let (_disk, folder) = small_disk(&mut fixture, 0, 16)?;
-    fixture.member().start_failing(&[&folder, NO_SPACE]).await.map(drop)
+    let data = fixture.path("roomy");
+    fixture.member().set("--data-dir", &data);
+    fixture.member().set("--wal-dir", &format!("{folder}/wal"));
+    fixture.member().start().await?;
+    assert_eq!(fill(&fixture).await?, 0);
+    Ok(())
 }
 
 #[tokio::test]

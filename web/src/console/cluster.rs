@@ -74,6 +74,11 @@ fn alarm(alarm: &Alarm) -> Value {
             "Delete keys, run `etcdctl compact` with the newest revision, and then `etcdctl alarm disarm`. \
              Or restart the members with a higher `--quota-backend-bytes`, and then disarm the alarm.",
         ),
+        AlarmKind::DiskFull => (
+            "The disk of this member is nearly full. The cluster serves reads and deletes, but no puts.",
+            "Enlarge the disk, or delete keys and run `etcdctl compact` with the newest revision. The member \
+             clears the alarm once its disk has room.",
+        ),
         AlarmKind::Corrupt => (
             "The states of the members differ, and no majority agrees on one. The cluster serves no writes.",
             "Compare the members with `etcdctl endpoint hashkv --cluster`. Replace each damaged member, or \

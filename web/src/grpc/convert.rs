@@ -317,7 +317,7 @@ pub fn member(member: Member) -> pb::Member {
 #[must_use]
 pub fn alarm(alarm: &Alarm) -> AlarmMember {
     let kind = match alarm.kind {
-        AlarmKind::NoSpace => AlarmType::Nospace,
+        AlarmKind::NoSpace | AlarmKind::DiskFull => AlarmType::Nospace,
         AlarmKind::Corrupt => AlarmType::Corrupt,
     };
     AlarmMember { member_id: alarm.member.0, alarm: kind.into() }

@@ -65,7 +65,8 @@ impl<B: Backend> Service<B> {
             AlarmAction::Get => {
                 self.require_user(call)?;
                 let view = self.view(Consistency::Linearizable, call).await?;
-                let alarms = view.alarms().iter().filter(|alarm| kind.is_none_or(|kind| alarm.kind == kind));
+                let alarms =
+                    view.alarms().iter().filter(|alarm| kind.is_none_or(|kind| alarm.kind.public() == kind));
                 return Ok(pb::AlarmResponse {
                     header: self.header(view.revision()),
                     alarms: alarms.map(convert::alarm).collect(),

@@ -67,7 +67,7 @@ async fn unhealthy<B: Backend>(
 
 pub(crate) const fn alarm_name(kind: AlarmKind) -> &'static str {
     match kind {
-        AlarmKind::NoSpace => "NOSPACE",
+        AlarmKind::NoSpace | AlarmKind::DiskFull => "NOSPACE",
         AlarmKind::Corrupt => "CORRUPT",
     }
 }

@@ -88,7 +88,7 @@ fn current_values<B: Backend>(service: &Service<B>) -> Registry {
     gauge("etcd_server_proposals_pending", "Pending proposals", to_i64(raft.proposals_pending));
     gauge(
         "etcd_server_quota_backend_bytes",
-        "Maximum size of the data in bytes (--quota-backend-bytes)",
+        "Maximum size of the data in bytes: --quota-backend-bytes, or the size that fits the disk",
         status.quota_bytes,
     );
     gauge(

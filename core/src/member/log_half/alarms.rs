@@ -10,9 +10,9 @@ impl LogHalf {
     /// Raises NOSPACE, unless it is raised already. If the request fails, the next rejected write tries
     /// again.
     pub(super) fn raise_no_space(&mut self, now: Now, quota_bytes: u64, out: &mut Vec<LogEffect>) {
-        if !self.no_space && self.raising.is_none() {
+        if !self.alarms.own_quota && self.raising.is_none() {
             out.push(LogEffect::Event(MemberEvent::QuotaExceeded {
-                stored_bytes: self.stored_bytes,
+                stored_bytes: self.disk.stored_bytes,
                 quota_bytes,
             }));
             let request = self.next_request();

@@ -9,11 +9,11 @@ use alloc::vec::Vec;
 impl LogHalf {
     pub(super) fn on_state_half(&mut self, now: Now, message: ToLogHalf, out: &mut Vec<LogEffect>) {
         match message {
-            ToLogHalf::Applied { index, revision, compacted, stored_bytes, no_space } => {
+            ToLogHalf::Applied { index, revision, compacted, stored_bytes, alarms } => {
                 self.applied = index;
                 (self.revision, self.compacted) = (revision, compacted);
-                self.stored_bytes = stored_bytes;
-                self.no_space = no_space;
+                self.disk.stored_bytes = stored_bytes;
+                self.alarms = alarms;
                 self.consensus.note_state_bytes(stored_bytes);
                 self.step_consensus(now, ConsensusInput::Applied(index), out);
                 self.on_applied_for_leases(now);

@@ -66,6 +66,7 @@ impl<R: StateReader> StateHalf<R> {
             | ToStateHalf::ReportApplied { .. }
             | ToStateHalf::Durable { .. }
             | ToStateHalf::SyncThrough(_)
+            | ToStateHalf::HoldRows(_)
             | ToStateHalf::Digest { .. } => {
                 unreachable!("not a snapshot message")
             }

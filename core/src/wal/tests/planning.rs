@@ -188,6 +188,24 @@ fn surplus_spare_segments_are_removed() {
 }
 
 #[test]
+fn an_idle_log_that_saves_space_keeps_one_spare_segment() {
+    let (mut planner, mut disk) = started();
+    for index in 3..9 {
+        planner.append(&Record::Entry(entry(1, index, 3_000)));
+        planner.release(LogIndex(if index == 8 { 5 } else { 0 }));
+        write(&mut planner, &mut disk);
+    }
+    planner.release(LogIndex(8));
+    planner.save_space(true);
+    planner.idle();
+    write(&mut planner, &mut disk);
+    assert_eq!(disk.files.len(), 2, "{:?}", disk.files.keys());
+    assert_eq!(disk.recover().unwrap().entries, [entry(1, 8, 3_000)]);
+    planner.idle();
+    assert_eq!(planner.seal(), None);
+}
+
+#[test]
 fn segments_are_removed_after_the_sync() {
     let (mut planner, mut disk) = started();
     planner.append(&Record::Entry(entry(1, 3, 3_000)));

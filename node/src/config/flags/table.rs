@@ -250,8 +250,8 @@ pub const FLAGS: &[Flag] = &[
         STORAGE,
         "quota-backend-bytes",
         "0",
-        "Maximum size of the data in bytes, above which writes are rejected; 0 is 2 GiB, a negative number \
-         is unlimited",
+        "Maximum size of the data in bytes, above which writes are rejected; with 0 or a negative \
+         number, only the free space of the disk limits the size",
     ),
     served(
         STORAGE,

@@ -1,0 +1,94 @@
+//! Tests what the log half of a follower does on a disk that fills.
+
+use crate::member::{Member, errors, forwards, put};
+use quorate_core::command::{Command, DeleteRange, KeyRange, Put, RequestError, encode_command};
+use quorate_core::consensus::{Chunk, Entry, Message, Payload, RaftMessage, SnapshotId, SnapshotMessage};
+use quorate_core::member::{
+    DiskSpace, FileSystem, LogEffect, LogInput, MemberSettings, SpaceAlarms, ToLogHalf, ToStateHalf,
+};
+use quorate_core::types::{Incarnation, LogId, LogIndex, MemberId, RequestId, Revision, Term};
+use std::time::Duration;
+
+/// Lets seconds pass with this free space on a disk of 600 MiB, whose reserve is 200 MiB.
+fn live(member: &mut Member, seconds: u64, free_mebibytes: u64) -> Vec<LogEffect> {
+    let disk = FileSystem { total_bytes: 600 << 20, free_bytes: free_mebibytes << 20 };
+    for _ in 0..seconds {
+        member.now += Duration::from_secs(1);
+        member.receive_heartbeat();
+        member.step(LogInput::Disk(DiskSpace { state: disk, wal: disk }));
+    }
+    member.take_effects()
+}
+
+fn apply(member: &mut Member, alarms: SpaceAlarms) {
+    let (index, revision, compacted) = (LogIndex(3), Revision(0), Revision(0));
+    member.step(LogInput::State(ToLogHalf::Applied { index, revision, compacted, stored_bytes: 0, alarms }));
+}
+
+fn rejects_puts(member: &mut Member) -> bool {
+    let local_id = member.request(put(), None);
+    errors(&member.take_effects()) == [(local_id, RequestError::NoSpace)]
+}
+
+#[test]
+fn a_follower_raises_and_clears_the_alarm_without_a_request() {
+    let mut member = Member::following(MemberSettings::default());
+    assert_eq!(forwards(&live(&mut member, 3, 200)), 0);
+    assert_eq!(forwards(&live(&mut member, 1, 199)), 1);
+    assert!(rejects_puts(&mut member), "before the alarm is applied");
+    apply(&mut member, SpaceAlarms { own_disk: true, any_disk: true, own_quota: false });
+    assert_eq!(forwards(&live(&mut member, 2, 240)), 0);
+    assert_eq!(forwards(&live(&mut member, 2, 260)), 1);
+}
+
+#[test]
+fn the_full_disk_of_another_member_keeps_puts_out_of_the_log() {
+    let mut member = Member::following(MemberSettings::default());
+    apply(&mut member, SpaceAlarms { any_disk: true, ..SpaceAlarms::default() });
+    assert_eq!(forwards(&live(&mut member, 3, 500)), 0, "only its owner clears the alarm");
+    assert!(rejects_puts(&mut member));
+}
+
+#[test]
+fn a_follower_raises_no_alarm_while_it_receives_a_snapshot() {
+    let mut member = Member::following(MemberSettings::default());
+    live(&mut member, 3, 500);
+    let snapshot = SnapshotId { sender: MemberId(2), incarnation: Incarnation(1), number: 1 };
+    let chunk = Chunk { body: "rows".into(), checksum: 0 };
+    member.receive(Message::Snapshot(SnapshotMessage::Chunk { snapshot, run: 1, chunk }));
+    assert_eq!([(); 2].map(|()| forwards(&live(&mut member, 1, 100))), [0, 1]);
+}
+
+#[test]
+fn a_nearly_full_follower_drops_large_puts_but_no_deletes() {
+    let large = || vec![1; 100 << 10].into();
+    let put = Command::Put(Put { key: large(), ..Put::default() });
+    let range = KeyRange { key: large(), end: "".into() };
+    let delete = Command::DeleteRange(DeleteRange { range, prev_kv: false });
+    let appends = |command: &Command, free_mebibytes| {
+        let mut member = Member::following(MemberSettings::default());
+        live(&mut member, 1, free_mebibytes);
+        let request = RequestId { member: MemberId(2), incarnation: Incarnation(1), sequence: 1 };
+        let id = LogId { term: Term(2), index: LogIndex(4) };
+        let entries =
+            vec![Entry { id, payload: Payload::Command { request, command: encode_command(command) } }];
+        let previous = member.half.consensus().last();
+        member.receive(Message::Raft(RaftMessage::Append {
+            previous,
+            entries,
+            commit: LogIndex(0),
+            round: 0,
+        }));
+        member.half.consensus().last() == id
+    };
+    assert_eq!([appends(&put, 65), appends(&put, 63), appends(&delete, 63)], [true, false, true]);
+}
+
+#[test]
+fn rows_are_held_while_the_disk_is_exhausted() {
+    let mut member = Member::following(MemberSettings::default());
+    for (free_mebibytes, holds) in [(3, true), (4, false)] {
+        let effects = live(&mut member, 1, free_mebibytes);
+        assert!(effects.contains(&LogEffect::State(ToStateHalf::HoldRows(holds))), "{effects:?}");
+    }
+}
