@@ -3,19 +3,21 @@
 //! `cargo run --release -p quorate-core --example apply_speed`
 
 use bytes::Bytes;
-use quorate_core::command::{Command, DeleteRange, KeyRange, Put, Range, encode_command};
+use quorate_core::command::{
+    Command, DeleteRange, KeyRange, LeaseGrant, LeaseRevoke, Put, Range, encode_command,
+};
 use quorate_core::consensus::{Entry, Payload};
 use quorate_core::machine::{Machine, MachineEffect, MachineInput, MachineLimits, MachineSettings};
 use quorate_core::storage::MemoryStore;
-use quorate_core::types::{Incarnation, LogId, LogIndex, MemberId, RequestId, Revision, Term};
+use quorate_core::types::{Incarnation, LeaseId, LogId, LogIndex, MemberId, RequestId, Revision, Term};
 use std::{env, fs, hint::black_box, process, sync::Arc, thread};
 
 const KEYS: u64 = 1_000_000;
 const DELETED_KEYS: u64 = 400_000;
-/// Puts between two readings of the clock.
-const TIMED_PUTS: u64 = 4_096;
+/// Commands between two readings of the clock.
+const TIMED_COMMANDS: usize = 4_096;
 
-const MEASUREMENTS: [(&str, fn()); 7] = [
+const MEASUREMENTS: [(&str, fn()); 12] = [
     ("memory", || memory(numbered_key)),
     ("memory-hashed", || memory(hashed_key)),
     ("put-few", || put(10_000)),
@@ -23,6 +25,11 @@ const MEASUREMENTS: [(&str, fn()); 7] = [
     ("range", range),
     ("delete", delete),
     ("load", load),
+    ("events-unleased", || events(KEYS, None)),
+    ("events", || events(KEYS, Some(1_000))),
+    ("events-own-leases", || events(KEYS, Some(1))),
+    ("events-one-lease", || events(DELETED_KEYS, Some(DELETED_KEYS))),
+    ("load-events", load_events),
 ];
 
 fn main() {
@@ -105,10 +112,43 @@ fn delete() {
     println!("delete of {DELETED_KEYS} keys: {} ms, peak {} MiB", spent / 1_000_000, grown >> 20);
 }
 
+/// Keys like the events of Kubernetes, of which `per_lease` successive ones share a lease.
+fn events(keys: u64, per_lease: Option<u64>) {
+    let mut host = Host::new(0);
+    let leases = per_lease.map_or(0, |per_lease| keys / per_lease);
+    host.grant(leases);
+    let before = status_bytes("VmRSS:");
+    let spent = host.run((0..keys).map(|number| event(number, per_lease)), 64);
+    let tenths = (status_bytes("VmRSS:") - before) * 10 / keys;
+    print!(
+        "{keys} events, {leases} leases: {}.{} bytes a key, put {} ns",
+        tenths / 10,
+        tenths % 10,
+        spent / keys
+    );
+    if leases > 0 {
+        let revokes = (0..leases).map(|number| Command::LeaseRevoke(LeaseRevoke { lease: lease(number) }));
+        print!(", revoke {} ns a key", host.run(revokes, 1) / keys);
+        assert_eq!(host.machine.view().key_count(), 0);
+    }
+    println!();
+}
+
 fn load() {
+    load_after(|host| host.put(shuffled(KEYS, 1).map(numbered_key), 1_024));
+}
+
+fn load_events() {
+    load_after(|host| {
+        host.grant(KEYS / 1_000);
+        host.run((0..KEYS).map(|number| event(number, Some(1_000))), 1_024)
+    });
+}
+
+fn load_after(fill: impl FnOnce(&mut Host) -> u64) {
     let mut host = Host::new(0);
     host.stored = Some(MemoryStore::default());
-    host.put(shuffled(KEYS, 1).map(numbered_key), 1_024);
+    fill(&mut host);
     let stored = host.stored.clone().expect("the rows were stored");
     // Resets the peak. The first machine stays, so that the second one cannot reuse its memory.
     fs::write("/proc/self/clear_refs", "5").expect("Linux");
@@ -133,13 +173,23 @@ impl Host {
         Self { machine: open(cached_bytes, empty.clone()), index: 0, stored: None, empty }
     }
 
-    /// Returns the CPU time in nanoseconds, without the time to encode the commands.
     fn put(&mut self, keys: impl Iterator<Item = Bytes>, batch: usize) -> u64 {
-        let value = Bytes::from(vec![7; 256]);
-        let (mut keys, mut spent) = (keys.peekable(), 0);
-        while keys.peek().is_some() {
-            let put = |key| self.entry(&Command::Put(Put { key, value: value.clone(), ..Put::default() }));
-            let entries: Vec<Entry> = keys.by_ref().take(TIMED_PUTS as usize).map(put).collect();
+        self.run(keys.map(|key| put_of(key, LeaseId(0))), batch)
+    }
+
+    fn grant(&mut self, leases: u64) {
+        self.run(
+            (0..leases).map(|number| Command::LeaseGrant(LeaseGrant { lease: lease(number), ttl_s: 3_600 })),
+            64,
+        );
+    }
+
+    /// Returns the CPU time in nanoseconds, without the time to encode the commands.
+    fn run(&mut self, commands: impl Iterator<Item = Command>, batch: usize) -> u64 {
+        let (mut commands, mut spent) = (commands.peekable(), 0);
+        while commands.peek().is_some() {
+            let timed = commands.by_ref().take(TIMED_COMMANDS);
+            let entries: Vec<Entry> = timed.map(|command| self.entry(&command)).collect();
             let batches: Vec<Arc<[Entry]>> = entries.chunks(batch).map(Arc::from).collect();
             spent += cpu_ns(|| batches.iter().for_each(|entries| self.apply(Arc::clone(entries))));
         }
@@ -171,6 +221,23 @@ fn open(cached_bytes: usize, stored: MemoryStore) -> Machine<MemoryStore> {
     let limits = MachineLimits { cached_bytes, ..MachineLimits::default() };
     Machine::open(MachineSettings { member: MemberId(1), incarnation: Incarnation(1), limits }, stored)
         .expect("an intact store")
+}
+
+fn put_of(key: Bytes, lease: LeaseId) -> Command {
+    Command::Put(Put { key, value: Bytes::from_static(&[7; 256]), lease, ..Put::default() })
+}
+
+/// Successive events are far apart in key order.
+fn event(number: u64, per_lease: Option<u64>) -> Command {
+    let pod = mix(number) % 100_000;
+    let key =
+        format!("/registry/events/team-{}/pod-{:010x}.{:016x}", pod % 500, mix(pod) >> 24, number << 20);
+    put_of(key.into(), per_lease.map_or(LeaseId(0), |per_lease| lease(number / per_lease)))
+}
+
+/// An id of 63 bits, like those that a member generates.
+fn lease(number: u64) -> LeaseId {
+    LeaseId((1 << 62) + number.cast_signed())
 }
 
 /// Neighbours share most of their bytes.

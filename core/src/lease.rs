@@ -26,8 +26,10 @@
 //! A new leader does nothing with leases before it has applied an entry of its own term, because only then is
 //! its table of leases complete.
 
+mod attached;
 pub(crate) mod clock;
 pub(crate) mod table;
+mod zones;
 
 pub use clock::{LeaseClockCounts, LeaseLimits};
 pub(crate) use table::LEASE_BYTES;

@@ -334,6 +334,8 @@ mutants! {
     ForgetLeaseKeys,
     /// A deleted key stays attached to its lease.
     DeleteKeepsLeaseKey,
+    /// After a zone is split, leases still list the old zone for the keys of the new one.
+    SplitZoneKeepsNumbers,
     /// A keepalive leaves the checkpoint in the log, so the next leader ends the lease too early.
     KeepAliveKeepsCheckpoint,
 

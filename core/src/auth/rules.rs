@@ -3,7 +3,7 @@
 use super::{Account, Auth, AuthError, AuthRevision, Interval, UserId};
 use crate::command::walk::{Branches, Visitor, walk};
 use crate::command::{Command, DeleteRange, KeyRange, Op, Put, Txn};
-use crate::lease::table::LeaseTable;
+use crate::lease::table::LeaseKeys;
 use crate::mutant::{Mutant, planted};
 use crate::types::LeaseId;
 use alloc::{vec, vec::Vec};
@@ -71,10 +71,10 @@ impl Auth {
         &self,
         caller: Caller,
         lease: LeaseId,
-        leases: &LeaseTable,
+        leases: LeaseKeys<'_>,
     ) -> Result<Option<&Account>, AuthError> {
         match self.account(caller)? {
-            Some(account) if !account.grants.is_root && leases.key_count(lease, b"", None) > 0 => {
+            Some(account) if !account.grants.is_root && leases.count(lease, b"", None) > 0 => {
                 self.account_for_keys(caller)
             }
             account => Ok(account),
@@ -124,7 +124,12 @@ impl Auth {
     }
 
     /// Checks both branches of a txn. Otherwise the result would reveal keys that the caller may not read.
-    pub(crate) fn check_txn(&self, caller: Caller, txn: &Txn, leases: &LeaseTable) -> Result<(), AuthError> {
+    pub(crate) fn check_txn(
+        &self,
+        caller: Caller,
+        txn: &Txn,
+        leases: LeaseKeys<'_>,
+    ) -> Result<(), AuthError> {
         match self.account_for_keys(caller)? {
             Some(account) if !account.grants.is_root => walk(txn, &mut TxnCheck { account, leases }),
             _ => Ok(()),
@@ -136,7 +141,7 @@ impl Auth {
         &self,
         caller: Caller,
         lease: LeaseId,
-        leases: &LeaseTable,
+        leases: LeaseKeys<'_>,
     ) -> Result<(), AuthError> {
         permit(self.account_for_lease(caller, lease, leases)?, |account| {
             account.may_write_keys_of(lease, leases) || planted(Mutant::RevokeWithoutPermission)
@@ -148,12 +153,10 @@ impl Auth {
         &self,
         caller: Caller,
         lease: LeaseId,
-        leases: &LeaseTable,
+        leases: LeaseKeys<'_>,
     ) -> Result<(), AuthError> {
         let account = self.account_for_lease(caller, lease, leases)?;
-        permit(account, |account| {
-            account.grants.may_read_all(|start, end| leases.key_count(lease, start, end))
-        })
+        permit(account, |account| account.grants.may_read_all(|start, end| leases.count(lease, start, end)))
     }
 
     /// Checks a command before it is proposed, and again when it is applied. The commands without a check
@@ -162,7 +165,7 @@ impl Auth {
         &self,
         caller: Caller,
         command: &Command,
-        leases: &LeaseTable,
+        leases: LeaseKeys<'_>,
     ) -> Result<(), AuthError> {
         match command {
             Command::Put(put) => {
@@ -198,7 +201,7 @@ fn one(key: Bytes) -> KeyRange {
 }
 
 impl Account {
-    fn may_put(&self, put: &Put, leases: &LeaseTable) -> bool {
+    fn may_put(&self, put: &Put, leases: LeaseKeys<'_>) -> bool {
         let key = one(put.key.clone());
         self.grants.may_write(&key)
             && (!put.prev_kv || self.grants.may_read(&key) || planted(Mutant::PreviousValueWithoutRead))
@@ -209,14 +212,14 @@ impl Account {
         self.grants.may_write(&delete.range) && (!delete.prev_kv || self.grants.may_read(&delete.range))
     }
 
-    fn may_write_keys_of(&self, lease: LeaseId, leases: &LeaseTable) -> bool {
-        self.grants.may_write_all(|start, end| leases.key_count(lease, start, end))
+    fn may_write_keys_of(&self, lease: LeaseId, leases: LeaseKeys<'_>) -> bool {
+        self.grants.may_write_all(|start, end| leases.count(lease, start, end))
     }
 }
 
 struct TxnCheck<'a> {
     account: &'a Account,
-    leases: &'a LeaseTable,
+    leases: LeaseKeys<'a>,
 }
 
 impl Visitor<'_> for TxnCheck<'_> {

@@ -3,7 +3,7 @@
 use super::{PAGE_ENTRIES_MAX, PAGE_KEY_BYTES, Scope};
 use crate::auth::Caller;
 use crate::command::RequestError;
-use crate::mvcc::index::{Key, Version};
+use crate::mvcc::index::{KeyRecord, Version};
 use crate::mvcc::{View, row::KeyValueRef};
 use crate::storage::StateReader;
 use crate::types::{LeaseId, Revision};
@@ -64,18 +64,17 @@ impl<R: StateReader> View<R> {
     pub fn lease_page(&self, caller: Caller, from: LeaseId) -> Result<LeasePage, RequestError> {
         self.check_not_diverged()?;
         self.auth().check_user(caller)?;
-        let (table, is_root) = (&self.store.leases, self.auth().check_root(caller).is_ok());
+        let (attached, is_root) = (self.store.lease_keys(), self.auth().check_root(caller).is_ok());
         let (mut leases, mut key_bytes) = (Vec::new(), 0);
-        for (id, lease) in table.iter_from(from) {
-            let key_count = table.key_count(id, b"", None);
+        for (id, lease) in self.store.leases.iter_from(from) {
+            let key_count = attached.count(id, b"", None);
             if !is_root && (key_count == 0 || self.check_may_see_keys(caller, id).is_err()) {
                 continue;
             }
             if leases.len() == PAGE_ENTRIES_MAX || key_bytes >= PAGE_KEY_BYTES {
                 return Ok(LeasePage { leases, next: Some(id) });
             }
-            let keys = first_keys(table.keys(id).map(|key| (key, ())), &mut key_bytes);
-            let keys = keys.map(|(key, ())| key).collect();
+            let keys = first_keys(attached.of(id), &mut key_bytes).map(|(key, _)| key).collect();
             leases.push(LeaseSummary { id, ttl_s: lease.ttl_s, key_count, keys });
         }
         Ok(LeasePage { leases, next: None })
@@ -85,10 +84,14 @@ impl<R: StateReader> View<R> {
     /// proportion to the keys with a lease.
     #[must_use]
     pub fn lock_queues(&self, scope: &Scope) -> LockQueues {
-        let mut by_name: BTreeMap<&[u8], Vec<&Key>> = BTreeMap::new();
-        for (lease, key) in self.store.leases.attached().filter(|(_, key)| scope.contains(key)) {
-            if let Some(name) = queue_name(key, lease) {
-                by_name.entry(name).or_default().push(key);
+        let mut by_name: BTreeMap<Vec<u8>, Vec<KeyRecord<'_>>> = BTreeMap::new();
+        let mut buffer = Vec::new();
+        for (lease, record) in self.store.lease_keys().all() {
+            let key = record.key_in(&mut buffer);
+            if scope.contains(key)
+                && let Some(name) = queue_name(key, lease)
+            {
+                by_name.entry(name.to_vec()).or_default().push(record);
             }
             // Keep one extra name to detect that the page is truncated.
             if by_name.len() > PAGE_ENTRIES_MAX + 1 {
@@ -96,31 +99,29 @@ impl<R: StateReader> View<R> {
             }
         }
         let (mut queues, mut key_bytes) = (Vec::new(), 0);
-        for (name, keys) in by_name {
+        for (name, mut keys) in by_name {
             if queues.len() == PAGE_ENTRIES_MAX || key_bytes >= PAGE_KEY_BYTES {
                 return LockQueues { queues, is_cut: true };
             }
-            let mut keys: Vec<_> =
-                keys.into_iter().filter_map(|key| Some((key, self.store.index.get(key)?.newest()))).collect();
-            keys.sort_unstable_by_key(|(_, version)| version.create);
+            keys.sort_by_cached_key(|record| (record.newest().create, record.newest().lease));
             let key_count = keys.len();
-            let keys =
-                first_keys(keys.into_iter(), &mut key_bytes).map(|(key, version)| queued(key, &version));
-            queues.push(LockQueue { name: Bytes::copy_from_slice(name), key_count, keys: keys.collect() });
+            let keys = first_keys(keys.into_iter(), &mut key_bytes)
+                .map(|(key, record)| queued(key, &record.newest()));
+            queues.push(LockQueue { name: name.into(), key_count, keys: keys.collect() });
         }
         LockQueues { queues, is_cut: false }
     }
 }
 
 /// Copies the first keys that fit into a page, which already has `key_bytes`.
-fn first_keys<'a, T>(
-    keys: impl Iterator<Item = (&'a Key, T)>,
+fn first_keys<'a>(
+    keys: impl Iterator<Item = KeyRecord<'a>>,
     key_bytes: &mut usize,
-) -> impl Iterator<Item = (Bytes, T)> {
-    keys.take(KEYS_SHOWN_MAX).map_while(|(key, more)| {
+) -> impl Iterator<Item = (Bytes, KeyRecord<'a>)> {
+    keys.take(KEYS_SHOWN_MAX).map_while(|record| {
         let fits = *key_bytes < PAGE_KEY_BYTES;
-        *key_bytes += key.len();
-        fits.then(|| (Bytes::copy_from_slice(key), more))
+        *key_bytes += record.key_len();
+        fits.then(|| (Bytes::copy_from_slice(&record.key()), record))
     })
 }
 

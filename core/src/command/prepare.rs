@@ -108,7 +108,7 @@ impl<R: StateReader> View<R> {
     /// Returns an error if the caller lacks permission for a command. Call it before proposing. The command
     /// is checked again when it is applied, on the state that all members share.
     pub fn check_may(&self, caller: Caller, command: &Command) -> Result<(), RequestError> {
-        Ok(self.auth().check_command(caller, command, &self.store.leases)?)
+        Ok(self.auth().check_command(caller, command, self.store.lease_keys())?)
     }
 
     /// Returns an error for a command that would visit more keys than allowed (see

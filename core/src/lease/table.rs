@@ -1,7 +1,8 @@
 //! Leases and the keys attached to them. This is replicated state, equal on every member at the same log
 //! index.
 
-use crate::mvcc::index::{Index, Key};
+use super::attached::Attachments;
+use crate::mvcc::index::{Index, Key, KeyRecord};
 use crate::mvcc::tree::{Measure, Sum, Tree};
 use crate::types::{LeaseId, LogIndex};
 use alloc::vec::Vec;
@@ -31,19 +32,16 @@ pub enum LeaseChange {
     Ended(LeaseId),
 }
 
-impl Measure<LeaseId> for Lease {
-    fn measure(&self, _: &LeaseId) -> Sum {
-        Sum { count: 1, entries: 1, bytes: 0 }
-    }
+#[derive(Clone, Copy, Debug)]
+struct LeaseEntry {
+    lease: Lease,
+    /// Bytes of the attached keys.
+    key_bytes: u64,
 }
 
-/// Marks a key as attached to a lease.
-#[derive(Clone, Copy, Debug)]
-struct Attached;
-
-impl Measure<(LeaseId, Key)> for Attached {
-    fn measure(&self, (_, key): &(LeaseId, Key)) -> Sum {
-        Sum { count: 1, entries: 1, bytes: key.len() as u64 }
+impl Measure<LeaseId> for LeaseEntry {
+    fn measure(&self, _: &LeaseId) -> Sum {
+        Sum { count: 1, entries: 1, bytes: 0 }
     }
 }
 
@@ -58,44 +56,39 @@ pub struct LeaseCounts {
 /// Immutable once cloned, like the index, so readers can keep it.
 ///
 /// Invariant: a key is attached to a lease if and only if its newest version names the lease and the lease
-/// exists. So attachments are not stored, but recomputed from the rows.
+/// exists. So attachments are not stored, but recomputed from the index.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LeaseTable {
-    leases: Tree<LeaseId, Lease>,
-    /// Ordered by lease, then by key. A revoked lease's keys are deleted in this order.
-    attached: Tree<(LeaseId, Key), Attached>,
+    leases: Tree<LeaseId, LeaseEntry>,
+    attached: Attachments,
     pub counts: LeaseCounts,
 }
 
 impl LeaseTable {
     /// Takes leases ordered by id. [`Self::attach_all`] adds their keys.
     pub fn of(leases: Vec<(LeaseId, Lease)>) -> Self {
-        Self { leases: Tree::from_sorted(leases), attached: Tree::default(), counts: LeaseCounts::default() }
+        let leases = leases.into_iter().map(|(id, lease)| (id, LeaseEntry { lease, key_bytes: 0 }));
+        Self { leases: Tree::from_sorted(leases), ..Self::default() }
     }
 
-    /// Attaches the keys that name a lease in the index. If a key names a lease that does not exist, the
-    /// store is corrupt, and that key is returned as the error.
+    /// Attaches the keys that name a lease, in one pass over the index. If a key names a lease that does not
+    /// exist, the store is corrupt, and that key is returned as the error.
     pub fn attach_all(&mut self, index: &Index) -> Result<(), Key> {
-        let mut attached = Vec::new();
         // Without leases there are no attached keys.
-        let keys = if self.leases.first().is_none() { None } else { Some(index.records()) };
-        for record in keys.into_iter().flatten() {
-            let Some(lease) = record.live().map(|version| version.lease).filter(|lease| *lease != LeaseId(0))
-            else {
-                continue;
-            };
-            if self.get(lease).is_none() {
-                return Err(record.key());
-            }
-            attached.push(((lease, record.key()), Attached));
+        if self.leases.is_empty() {
+            return Ok(());
         }
-        attached.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
-        self.attached = Tree::from_sorted(attached);
+        let ids: Vec<LeaseId> = self.iter().map(|(id, _)| id).collect();
+        let (attached, key_bytes) = Attachments::load(index, &ids)?;
+        let leases = self.iter().zip(key_bytes);
+        self.leases =
+            Tree::from_sorted(leases.map(|((id, lease), key_bytes)| (id, LeaseEntry { lease, key_bytes })));
+        self.attached = attached;
         Ok(())
     }
 
     pub fn get(&self, lease: LeaseId) -> Option<Lease> {
-        self.leases.get(&lease).copied()
+        self.leases.get(&lease).map(|entry| entry.lease)
     }
 
     pub fn contains(&self, lease: LeaseId) -> bool {
@@ -109,7 +102,7 @@ impl LeaseTable {
 
     /// The leases from one id on, ordered by id.
     pub fn iter_from(&self, first: LeaseId) -> impl Iterator<Item = (LeaseId, Lease)> {
-        self.leases.range(Some(&first), None).map(|(id, lease)| (*id, *lease))
+        self.leases.range(Some(&first), None).map(|(id, entry)| (*id, entry.lease))
     }
 
     pub fn len(&self) -> u64 {
@@ -122,74 +115,91 @@ impl LeaseTable {
     }
 
     pub fn set(&mut self, id: LeaseId, lease: Lease) {
-        self.leases.insert(id, lease);
+        self.leases.insert(id, LeaseEntry { lease, key_bytes: self.key_bytes(id) });
     }
 
     /// Removes a lease. Its keys must be deleted already.
     pub fn remove(&mut self, id: LeaseId) {
-        debug_assert!(self.keys(id).next().is_none(), "lease {id} still has keys");
+        debug_assert!(self.key_bytes(id) == 0, "lease {id} still has keys");
         self.leases.remove(&id);
-    }
-
-    /// The keys of a lease, ascending.
-    pub fn keys(&self, lease: LeaseId) -> impl Iterator<Item = &Key> {
-        let start = (lease, Key::default());
-        self.attached
-            .range(Some(&start), None)
-            .take_while(move |((of, _), _)| *of == lease)
-            .map(|((_, key), _)| key)
-    }
-
-    /// All attached keys, ordered by lease.
-    pub fn attached(&self) -> impl Iterator<Item = (LeaseId, &Key)> {
-        self.attached.range::<(LeaseId, Key)>(None, None).map(|((lease, key), _)| (*lease, key))
     }
 
     /// Bytes of the keys of a lease. Takes logarithmic time.
     pub fn key_bytes(&self, lease: LeaseId) -> u64 {
-        let end = lease.0.checked_add(1).map(|next| (LeaseId(next), Key::default()));
-        self.attached.measure(Some(&(lease, Key::default())), end.as_ref()).bytes
+        self.leases.get(&lease).map_or(0, |entry| entry.key_bytes)
     }
 
-    /// The number of a lease's keys in `[start, end)`, or from `start` on. Takes logarithmic time.
-    pub fn key_count(&self, lease: LeaseId, start: &[u8], end: Option<&[u8]>) -> u64 {
-        let end = match end {
-            Some(end) => Some((lease, Key::from(end))),
-            None => lease.0.checked_add(1).map(|next| (LeaseId(next), Key::default())),
-        };
-        self.attached.measure(Some(&(lease, Key::from(start))), end.as_ref()).count
+    /// The attached keys. `index` must be the index of the same store.
+    pub fn keys<'a>(&'a self, index: &'a Index) -> LeaseKeys<'a> {
+        LeaseKeys { attached: &self.attached, index }
     }
 
-    pub fn attach(&mut self, lease: LeaseId, key: Key) {
-        self.attached.insert((lease, key), Attached);
+    /// Moves a key to the lease `to`, after the index got the key's new version. `from` is the lease of the
+    /// previous version, or `None` if the key did not exist. The id 0 is no lease.
+    pub fn move_key(&mut self, index: &Index, key: &[u8], from: Option<LeaseId>, to: LeaseId) {
+        if from == Some(to) {
+            return;
+        }
+        if let Some(from) = from.filter(|from| *from != LeaseId(0)) {
+            self.detach(from, index.share_key(key));
+        }
+        if to != LeaseId(0) {
+            self.leases.update(&to, |entry| entry.key_bytes += key.len() as u64);
+            self.attached.attach(index, to, index.share_key(key));
+        }
+        if from.is_none() {
+            self.attached.note_created(index, key);
+        }
     }
 
+    /// Detaches a key that is being deleted.
     pub fn detach(&mut self, lease: LeaseId, key: Key) {
-        self.attached.remove(&(lease, key));
+        self.leases
+            .update(&lease, |entry| entry.key_bytes = entry.key_bytes.saturating_sub(key.len() as u64));
+        self.attached.detach(lease, key);
+    }
+
+    #[cfg(test)]
+    pub(super) const fn attachments(&self) -> &Attachments {
+        &self.attached
     }
 
     /// Panics unless exactly the keys that name a lease in the index are attached to it. Visits everything.
     pub fn check_invariants(&self, index: &Index) {
         self.leases.check_invariants();
-        self.attached.check_invariants();
-        let mut attached = 0;
-        for record in index.records() {
-            let Some(lease) = record.live().map(|version| version.lease).filter(|lease| *lease != LeaseId(0))
-            else {
-                continue;
-            };
-            let key = record.key();
-            assert!(self.contains(lease), "{key:?} has lease {lease}, which does not exist");
-            assert!(
-                self.attached.get(&(lease, key.clone())).is_some(),
-                "{key:?} is not attached to lease {lease}"
-            );
-            attached += 1;
+        self.attached.check_invariants(index);
+        let keys = self.keys(index);
+        for (lease, record) in keys.all() {
+            assert!(self.contains(lease), "{:?} has lease {lease}, which does not exist", record.key());
         }
-        assert!(
-            self.attached.sum().count == attached,
-            "{} keys are attached, {attached} have a lease",
-            self.attached.sum().count
-        );
+        for (lease, _) in self.iter() {
+            let bytes: u64 = keys.of(lease).map(|record| record.key_len() as u64).sum();
+            assert_eq!(self.key_bytes(lease), bytes, "lease {lease} has a wrong sum of key bytes");
+        }
+    }
+}
+
+/// Finds the keys that are attached to leases.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LeaseKeys<'a> {
+    attached: &'a Attachments,
+    index: &'a Index,
+}
+
+impl<'a> LeaseKeys<'a> {
+    /// The keys of a lease, ascending. Takes time in proportion to the keys that are consumed.
+    pub fn of(self, lease: LeaseId) -> impl Iterator<Item = KeyRecord<'a>> {
+        self.attached.keys(self.index, lease)
+    }
+
+    /// All attached keys with their leases, in key order.
+    pub fn all(self) -> impl Iterator<Item = (LeaseId, KeyRecord<'a>)> {
+        self.attached.all(self.index)
+    }
+
+    /// The number of a lease's keys in `[start, end)`, or from `start` on. Takes logarithmic time.
+    pub fn count(self, lease: LeaseId, start: &[u8], end: Option<&[u8]>) -> u64 {
+        let below = |end| self.attached.count_below(self.index, lease, end);
+        below(end).saturating_sub(if start.is_empty() { 0 } else { below(Some(start)) })
     }
 }

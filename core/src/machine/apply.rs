@@ -252,7 +252,9 @@ impl<R: StateReader> Applier<R> {
     ) -> Result<Reply, Stop> {
         self.check_alarms(command)?;
         if !planted(Mutant::NoPermissionCheckInApply) {
-            self.auth.check_command(header.caller, command, &self.store.leases).map_err(ApplyError::from)?;
+            self.auth
+                .check_command(header.caller, command, self.store.lease_keys())
+                .map_err(ApplyError::from)?;
         }
         match command {
             Command::Put(put) => {

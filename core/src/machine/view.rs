@@ -162,17 +162,17 @@ impl<R: StateReader> View<R> {
 
     /// Returns an error if the caller may not renew a lease.
     pub fn check_may_keep(&self, caller: Caller, lease: LeaseId) -> Result<(), RequestError> {
-        Ok(self.auth.check_lease(caller, lease, &self.store.leases)?)
+        Ok(self.auth.check_lease(caller, lease, self.store.lease_keys())?)
     }
 
     /// Returns an error if the caller may not list the keys of a lease.
     pub fn check_may_see_keys(&self, caller: Caller, lease: LeaseId) -> Result<(), RequestError> {
-        Ok(self.auth.check_lease_keys(caller, lease, &self.store.leases)?)
+        Ok(self.auth.check_lease_keys(caller, lease, self.store.lease_keys())?)
     }
 
     /// Returns an error if the caller may not read everything that a read-only txn asks for.
     pub fn check_may_read(&self, caller: Caller, txn: &Txn) -> Result<(), RequestError> {
-        Ok(self.auth.check_txn(caller, txn, &self.store.leases)?)
+        Ok(self.auth.check_txn(caller, txn, self.store.lease_keys())?)
     }
 
     // The v2 tree.
@@ -300,7 +300,8 @@ impl<R: StateReader> View<R> {
 
     /// The keys attached to a lease, ascending.
     pub fn lease_keys(&self, id: LeaseId) -> impl Iterator<Item = Bytes> {
-        self.store.leases.keys(id).map(|key| Bytes::copy_from_slice(key))
+        let mut key = Vec::new();
+        self.store.lease_keys().of(id).map(move |record| Bytes::copy_from_slice(record.key_in(&mut key)))
     }
 
     /// Bytes of the keys attached to a lease, for memory budgets. Takes logarithmic time.

@@ -7,7 +7,7 @@ use super::tree::{Measure, Sum, Tree};
 use super::{EncodedKeyValue, Event, EventKind, OpCounts};
 use crate::command::{ApplyError, KeyRange};
 use crate::compression::Value;
-use crate::lease::table::LeaseTable;
+use crate::lease::table::{LeaseKeys, LeaseTable};
 use crate::mutant::{Mutant, planted};
 use crate::storage::{Direction, ReadFailed, StateReader, Table, parse_revision_key, revision_key};
 use crate::types::{LeaseId, Revision, RevisionId};
@@ -170,20 +170,17 @@ impl<R: StateReader> Store<R> {
         self.advance_to(id);
         let (written, from, to) = self.index.push(key, |previous| {
             let (version, row) = next(previous);
-            (version, ((version, row), previous.map_or(LeaseId(0), |previous| previous.lease), version.lease))
+            (version, ((version, row), previous.map(|previous| previous.lease), version.lease))
         });
         self.size += Size::of(&written.0);
         self.cached.append([(id, written.1.clone())]);
-        if from != to {
-            let key = self.index.share_key(key);
-            if from != LeaseId(0) {
-                self.leases.detach(from, key.clone());
-            }
-            if to != LeaseId(0) {
-                self.leases.attach(to, key);
-            }
-        }
+        self.leases.move_key(&self.index, key, from, to);
         written
+    }
+
+    /// The keys that are attached to leases.
+    pub fn lease_keys(&self) -> LeaseKeys<'_> {
+        self.leases.keys(&self.index)
     }
 
     fn advance_to(&mut self, id: RevisionId) {

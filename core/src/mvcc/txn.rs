@@ -2,6 +2,7 @@
 //! ops of these branches are checked, and then run in order within one revision.
 
 use super::EncodedKeyValue;
+use super::index::KeyRecord;
 use super::read::range;
 use super::stop::Stop;
 use super::store::{KeyBounds, Store, Written};
@@ -218,7 +219,7 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
 
     /// Ends an existing lease and deletes its keys in ascending order.
     pub fn end_lease(&mut self, lease: LeaseId) {
-        let mut keys: Vec<_> = self.store.leases.keys(lease).cloned().collect();
+        let mut keys: Vec<_> = self.store.lease_keys().of(lease).map(KeyRecord::key).collect();
         if planted(Mutant::UnstableDeleteOrder) && self.store.cached_bytes().is_multiple_of(2) {
             keys.reverse();
         }

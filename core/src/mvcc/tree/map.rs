@@ -64,7 +64,6 @@ impl<K: Ord + Clone, V: Clone + Measure<K>> Tree<K, V> {
     }
 
     /// Changes a value in place if the key exists.
-    #[cfg(feature = "memory-store")]
     pub fn update<Q: Ord + ?Sized, T>(&mut self, key: &Q, change: impl FnOnce(&mut V) -> T) -> Option<T>
     where
         K: Borrow<Q>,
