@@ -9,7 +9,7 @@ use quorate_core::command::{Command, Compact, DeleteRange, KeyRange, Op, Put, Tx
 use quorate_core::consensus::{Configuration, Entry, Payload};
 use quorate_core::machine::{Machine, MachineLimits, MachineSettings};
 use quorate_core::machine::{MachineEffect, MachineInput};
-use quorate_core::mvcc::{EncodedKeyValue, EventKind, KeyValue, View};
+use quorate_core::mvcc::{CleaningLimits, EncodedKeyValue, EventKind, KeyValue, View};
 use quorate_core::storage::{MemoryStore, Table, WriteBatch};
 use quorate_core::types::{
     BatchNumber, Incarnation, LogId, LogIndex, MemberId, Now, RequestId, Revision, StreamId, Term, WatchId,
@@ -85,7 +85,8 @@ impl World {
         let limits = MachineLimits {
             cached_bytes: 200,
             unpersisted_bytes: 10_000,
-            slice_leaves: 5,
+            slice_leaves: 1,
+            cleaning: CleaningLimits { garbage_bytes: 0, ..CleaningLimits::default() },
             ..MachineLimits::default()
         };
         let settings = MachineSettings { member: MemberId(1), incarnation: Incarnation(1), limits };

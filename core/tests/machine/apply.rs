@@ -153,7 +153,7 @@ fn published_member_names_survive_a_restart() {
 fn apply_pauses_when_too_much_is_unpersisted() {
     let mut member = Member::new(10);
     assert!(!member.machine.is_congested());
-    member.apply(&Command::Put(put("a", &"x".repeat(2_000)))).unwrap();
+    member.apply(&Command::Put(put(&"x".repeat(2_000), ""))).unwrap();
     assert!(member.machine.is_congested());
     member.persist();
     assert!(!member.machine.is_congested());
@@ -180,7 +180,7 @@ fn a_flush_publishes_then_replies_then_persists() {
     reply 1:1:1 put@2
     reply 1:1:2 put@3
     reply 1:1:3 put@4
-    persist batch 1 of 6 rows to 1/3
+    persist batch 1 of 7 rows to 1/3
     ");
     assert!(member.step(MachineInput::BackgroundWork).is_empty());
 }

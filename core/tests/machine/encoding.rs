@@ -1,12 +1,13 @@
 //! Tests the stored bytes of commands and small rows.
 
-use crate::member::{Member, delete, get, hex, key, put, then};
+use crate::member::{Member, delete, get, hex, key, limits, put, then};
 use bytes::Bytes;
 use quorate_core::command::{
     Alarm, AlarmChange, AlarmKind, Command, Compact, Compare, CompareResult, CompareTarget, DeleteRange,
     MemberAttributes, Op, Put, Txn, decode_command, encode_command,
 };
-use quorate_core::storage::{StateReader, Table};
+use quorate_core::machine::MachineLimits;
+use quorate_core::storage::{RowOp, StateReader, Table};
 use quorate_core::types::{LeaseId, MemberId, Revision};
 
 /// A command of each kind, with its bytes from the first release, which had no header.
@@ -89,18 +90,17 @@ fn the_small_rows_never_change() {
         rows += &format!("{name} {}\n", hex(&row));
     }
     insta::assert_snapshot!(rows, @r"
-format 02000000ba7859250104
-applied 180000002f96db6c010103049eabcdd8efe48fa4de01e1eeebf6ce8ed6ef8001
+format 02000000b9fb32d70105
+applied 17000000c99a195a01010304a5a492c0ce84a8e8bb01b1bbd3879dd5949242
 configuration 27000000e02899f10101010001020201010d687474703a2f2f613a3233383002010d687474703a2f2f623a32333830
 members 150000002c5d4ab801010101016e010d687474703a2f2f613a32333739
 alarms 040000007568aad101010101
 ");
 }
 
-/// The row is called "floor", because the first release used that word for the compact revision.
 #[test]
-fn the_progress_rows_of_compaction_never_change() {
-    let mut member = Member::new(10);
+fn the_rows_of_compactions_and_checkpoints_never_change() {
+    let mut member = Member::with(MachineLimits { checkpoint_bytes: 0, ..limits(10) });
     member.apply(&Command::Put(put("a", "1"))).unwrap();
     member.apply(&Command::Put(put("a", "2"))).unwrap();
     member.apply(&Command::Compact(Compact { revision: Revision(3), physical: false })).unwrap();
@@ -108,7 +108,18 @@ fn the_progress_rows_of_compaction_never_change() {
     member.compact_all();
     member.persist();
     let row = |name: &str| hex(&member.store.get(Table::Meta, name.as_bytes()).unwrap().unwrap());
-    insta::assert_snapshot!(row("floor"), @"020000004d0862c40106");
-    insta::assert_snapshot!(row("swept"), @"070000003cc456850104ffffffff0f");
+    insta::assert_snapshot!(row("compacted"), @"020000004d0862c40106");
+    let log = |key: &[u8]| {
+        format!("{} {}", hex(key), hex(&member.store.get(Table::IndexLog, key).unwrap().unwrap()))
+    };
+    let mut rows: Vec<String> = member.store.keys(Table::IndexLog).map(|key| log(key)).collect();
+    rows.push(row("checkpoint"));
+    member.apply(&Command::Put(put("b", &"long ".repeat(200)))).unwrap();
+    for row in &member.commits[0].1.rows {
+        if let RowOp::Put { table: Table::Revisions | Table::IndexLog, key, value } = row {
+            rows.push(format!("{} {}", hex(key), hex(value)));
+        }
+    }
+    insta::assert_snapshot!(rows.join("\n"));
     assert_eq!([Table::Meta as u8, Table::Revisions as u8, Table::IndexLog as u8], [0, 1, 2]);
 }

@@ -33,7 +33,7 @@ fn rejects_puts(member: &mut Member) -> bool {
 #[test]
 fn a_follower_raises_and_clears_the_alarm_without_a_request() {
     let mut member = Member::following(MemberSettings::default());
-    assert_eq!(forwards(&live(&mut member, 3, 200)), 0);
+    assert_eq!(forwards(&live(&mut member, 3, 201)), 0);
     assert_eq!(forwards(&live(&mut member, 1, 199)), 1);
     assert!(rejects_puts(&mut member), "before the alarm is applied");
     apply(&mut member, SpaceAlarms { own_disk: true, any_disk: true, own_quota: false });

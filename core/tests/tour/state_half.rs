@@ -213,8 +213,9 @@ fn a_member_with_a_diverged_state_does_no_background_work() {
 fn large_applied_entries_are_reported_before_their_replies() {
     let mut state = State::new();
     let request = RequestId { member: MemberId(1), incarnation: Incarnation(1), sequence: 1 };
-    let value = Bytes::from(vec![b'v'; BatchLimits::default().report_bytes]);
-    let put = Command::Put(Put { key: "k".into(), value, ..Put::default() });
+    // Unlike a value, a key is not compressed.
+    let key = Bytes::from(vec![b'k'; BatchLimits::default().report_bytes]);
+    let put = Command::Put(Put { key, ..Put::default() });
     let payload = Payload::Command { request, command: encode_command(&put) };
     let entry = Entry { id: LogId { term: Term(1), index: LogIndex(1) }, payload };
     let (local_id, timeline) = (LocalRequestId(1), Timeline::default());
@@ -231,8 +232,8 @@ fn large_applied_entries_are_reported_before_their_replies() {
 #[test]
 fn large_entries_without_rows_cause_a_sync() {
     let mut state = State::new();
-    let value = vec![0; member::SyncLimits::default().bytes / 4].into();
-    let without_its_lease = Command::Put(Put { key: "k".into(), value, lease: LeaseId(7), ..Put::default() });
+    let key = vec![0; member::SyncLimits::default().bytes / 4].into();
+    let without_its_lease = Command::Put(Put { key, lease: LeaseId(7), ..Put::default() });
     let syncs = [(); 4].map(|()| {
         state.apply(&without_its_lease);
         state.syncs
