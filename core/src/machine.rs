@@ -103,7 +103,7 @@ pub struct Machine<R: StateReader> {
     behind: WriteBehind,
     compactor: Compactor,
     hashes: CompactionHashes,
-    /// Whether a NOSPACE alarm was raised after the last applied entries.
+    /// Whether the disk of a member is nearly full. Then cleaning is urgent, and checkpoints wait.
     is_full: bool,
     view: Arc<View<R>>,
     /// Whether readers would see a change since the last flush.
@@ -127,10 +127,6 @@ pub fn stored_applied<R: StateReader>(reader: &R) -> Result<Option<LogId>, ReadF
     if is_empty { Ok(None) } else { Ok(Some(tables::Tables::load(reader)?.applied.applied)) }
 }
 
-fn is_full<R: StateReader>(applier: &Applier<R>) -> bool {
-    applier.is_raised(AlarmKind::NoSpace) || applier.is_raised(AlarmKind::DiskFull)
-}
-
 fn reached<R: StateReader>(Applier { store, index_log, .. }: &Applier<R>) -> Reached {
     let horizon =
         Horizon { compact_revision: store.compact_revision, index_log_from: index_log.checkpoint.first };
@@ -144,11 +140,7 @@ impl<R: StateReader> Machine<R> {
         tables.levels.check(settings.limits.feature_level).map_err(ReadFailed::Refused)?;
         let v2 = SpaceWriter::open(&reader)?;
         let (store, index_log) = opening::open_store(reader, &tables)?;
-        let checked = if store.size.plain_bytes <= settings.limits.checked_bytes {
-            opening::check_rows(&store, &mut |_| {})
-        } else {
-            opening::check_samples(&store)
-        };
+        let checked = opening::check_some(&store, settings.limits.checked_bytes);
         if !planted(Mutant::OpenWithMissingRows) {
             checked?;
         }
@@ -159,7 +151,7 @@ impl<R: StateReader> Machine<R> {
             limits: settings.limits,
             view: Arc::new(applier.snapshot(hashes.kept())),
             hashes,
-            is_full: is_full(&applier),
+            is_full: applier.is_raised(AlarmKind::DiskFull),
             behind: WriteBehind::new(reached),
             compactor: Compactor::new(reached.horizon),
             dirty: false,
@@ -254,7 +246,7 @@ impl<R: StateReader> Machine<R> {
     }
 
     fn may_checkpoint(&self) -> bool {
-        self.applier.index_log.has_work(self.limits.checkpoint_bytes) && !self.is_congested()
+        self.applier.index_log.has_work(self.limits.checkpoint_bytes) && !self.is_congested() && !self.is_full
     }
 
     /// Whether the host should pause applying until the next [`MachineInput::Persisted`].
@@ -296,7 +288,7 @@ impl<R: StateReader> Machine<R> {
             }
         }
         self.dirty |= self.applier.applied != self.flushed;
-        let was_full = core::mem::replace(&mut self.is_full, is_full(&self.applier));
+        let was_full = core::mem::replace(&mut self.is_full, self.applier.is_raised(AlarmKind::DiskFull));
         if self.is_full && !was_full {
             self.compactor.clean_again();
         }

@@ -211,6 +211,7 @@ mod tests {
     enum LaterField {
         Time(Option<WallMs>),
         Caller(UserId),
+        TaggedValues,
         Reason(String),
     }
 

@@ -86,7 +86,7 @@ impl Compactor {
         (removed, Some(self.synced).filter(|_| !self.is_due))
     }
 
-    /// The newest compact revision that is synced, and whose versions are removed from the index.
+    /// The newest compact revision that is synced and has no version left to remove.
     pub fn finished<R: StateReader>(&self, store: &Store<R>) -> Revision {
         let unfinished = store.index.marks().compactable;
         self.synced.compact_revision.min(match () {

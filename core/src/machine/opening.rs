@@ -8,6 +8,7 @@ use crate::mvcc::scrub::Scrub;
 use crate::mvcc::stop::Stop;
 use crate::mvcc::store::Store;
 use crate::storage::{ReadFailed, StateReader};
+use core::ops::ControlFlow;
 
 /// The number of keys whose values are read from a store that is too large to read completely.
 const SAMPLES: u64 = 8;
@@ -33,10 +34,11 @@ pub(super) fn open_store<R: StateReader>(
     Ok((store, index_log))
 }
 
-/// Compares every row with the index. Calls `progress` with the bytes that were read since the last call.
+/// Compares every row with the index. Calls `progress` with the bytes that were read since the last call, and
+/// stops early if that breaks.
 pub(super) fn check_rows<R: StateReader>(
     store: &Store<R>,
-    progress: &mut dyn FnMut(usize),
+    progress: &mut dyn FnMut(usize) -> ControlFlow<()>,
 ) -> Result<(), ReadFailed> {
     let mut scrub = match Scrub::new(store.clone(), store.revision) {
         Ok(scrub) => scrub,
@@ -47,15 +49,23 @@ pub(super) fn check_rows<R: StateReader>(
     };
     loop {
         let is_done = scrub.advance(PROGRESS_ROWS)?.is_some();
-        progress(core::mem::take(&mut scrub.bytes));
-        if is_done {
+        if progress(core::mem::take(&mut scrub.bytes)).is_break() || is_done {
             return Ok(());
         }
     }
 }
 
-/// Compares a few rows with the index. This detects a revision table that is missing or of another store.
-pub(super) fn check_samples<R: StateReader>(store: &Store<R>) -> Result<(), ReadFailed> {
+/// Compares all rows of a small store with the index, and a few of a large one. These few detect a revision
+/// table that is missing or of another store.
+pub(super) fn check_some<R: StateReader>(store: &Store<R>, checked_bytes: u64) -> Result<(), ReadFailed> {
+    if store.size.plain_bytes <= checked_bytes {
+        // A small store may still have much garbage.
+        let mut read_bytes = 0;
+        check_rows(store, &mut |bytes| {
+            read_bytes += bytes as u64;
+            if read_bytes / 2 > checked_bytes { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+    }
     let last = store.index.sum().entries.saturating_sub(1);
     let mut samples = (0..SAMPLES).filter_map(|sample| store.index.nth(last * sample / (SAMPLES - 1)));
     samples.try_for_each(|record| store.row(record, &record.newest()).map(drop))

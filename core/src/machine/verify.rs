@@ -8,6 +8,7 @@ use crate::storage::{ReadFailed, StateReader};
 use crate::types::{LogId, MemberId, Revision};
 use crate::v2::SpaceWriter;
 use alloc::collections::BTreeMap;
+use core::ops::ControlFlow;
 
 /// The contents of an intact state store.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -36,7 +37,10 @@ pub fn verify<R: StateReader>(
     let tables = Tables::load(reader)?;
     SpaceWriter::open(reader)?;
     let (store, _) = open_store(reader.clone(), &tables)?;
-    check_rows(&store, progress)?;
+    check_rows(&store, &mut |bytes| {
+        progress(bytes);
+        ControlFlow::Continue(())
+    })?;
     Ok(StoreSummary {
         applied: tables.applied.applied,
         revision: store.revision,

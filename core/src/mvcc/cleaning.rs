@@ -20,7 +20,7 @@ const SMALL_PART_SHARE: u64 = 4;
 /// the disk meanwhile.
 const DELETED_PARTS_MAX: u64 = 4;
 /// When the disk is nearly full, only this fraction of the usual garbage is tolerated.
-const URGENT_SHARE: u64 = 8;
+const URGENT_SHARE: u64 = 16;
 
 /// How much garbage is tolerated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

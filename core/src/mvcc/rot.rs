@@ -20,7 +20,7 @@ impl<R: StateReader> Store<R> {
             return false;
         };
         let flip = |row: &mut Row| {
-            let mut stored = row.stored().to_vec();
+            let mut stored = row.clone().into_stored().to_vec();
             if let Some(last) = stored.last_mut() {
                 *last ^= 1;
             }

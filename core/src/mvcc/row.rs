@@ -129,10 +129,6 @@ impl Row {
         self.0[0] == KIND_DELETE
     }
 
-    pub const fn stored(&self) -> &Bytes {
-        &self.0
-    }
-
     pub fn into_stored(self) -> Bytes {
         self.0
     }

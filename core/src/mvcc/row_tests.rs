@@ -51,17 +51,17 @@ fn a_negative_lease_takes_ten_bytes() {
 #[test]
 fn the_stored_rows_never_change() {
     let row = Row::put(&fields(&example()), Value::Plain(b"bar"));
-    insta::assert_snapshot!(hex(row.stored()), @"000a03666f6f100218ac0220052a0362617230b424");
-    insta::assert_snapshot!(hex(Row::delete(b"foo", Revision(300)).stored()), @"010a03666f6f18ac02");
+    insta::assert_snapshot!(hex(&row.into_stored()), @"000a03666f6f100218ac0220052a0362617230b424");
+    insta::assert_snapshot!(hex(&Row::delete(b"foo", Revision(300)).into_stored()), @"010a03666f6f18ac02");
 }
 
 #[test]
 fn a_row_of_unknown_kind_or_truncated_is_not_parsed() {
     assert!(Row::parse(Bytes::new()).is_none());
     assert!(Row::parse(Bytes::from_static(b"\x03\x0a\x01k")).is_none());
-    let whole = Row::put(&fields(&example()), Value::Plain(b"bar"));
-    assert!(Row::parse(whole.stored().slice(..5)).is_none());
-    assert!(Row::parse(whole.stored().clone()).is_some());
+    let whole = Row::put(&fields(&example()), Value::Plain(b"bar")).into_stored();
+    assert!(Row::parse(whole.slice(..5)).is_none());
+    assert!(Row::parse(whole).is_some());
 }
 
 #[test]

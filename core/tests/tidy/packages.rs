@@ -4,8 +4,17 @@ use crate::{assert_none, root};
 use std::process::Command;
 
 /// Dependencies allowed in `core`: data structures and arithmetic, no I/O.
-const CORE_DEPENDENCIES: [&str; 8] =
-    ["arrayvec", "bytes", "crc32c", "postcard", "rand_chacha", "rand_core", "serde", "serde_bytes"];
+const CORE_DEPENDENCIES: [&str; 9] = [
+    "arrayvec",
+    "bytes",
+    "crc32c",
+    "lz4_flex",
+    "postcard",
+    "rand_chacha",
+    "rand_core",
+    "serde",
+    "serde_bytes",
+];
 
 /// Each package with the packages that it must not depend on, directly or indirectly. The checker of
 /// histories stays independent of the product, and the product is built without the simulator.

@@ -9,7 +9,7 @@ use quorate_core::member::{
 use quorate_core::types::{Incarnation, LogId, LogIndex, MemberId, RequestId, Revision, Term};
 use std::time::Duration;
 
-/// Lets seconds pass with this free space on a disk of 600 MiB, whose reserve is 200 MiB.
+/// Lets seconds pass with this free space on a disk of 600 MiB with a reserve of 200 MiB.
 fn live(member: &mut Member, seconds: u64, free_mebibytes: u64) -> Vec<LogEffect> {
     let disk = FileSystem { total_bytes: 600 << 20, free_bytes: free_mebibytes << 20 };
     for _ in 0..seconds {

@@ -14,7 +14,7 @@ use std::{
     path::Path,
 };
 
-/// The kernel counts in units of this size, whatever the device uses.
+/// The kernel counts in units of this size on every device.
 const SECTOR_BYTES: u64 = 512;
 
 /// The file system of the temporary directory, in which each cluster has its folder.

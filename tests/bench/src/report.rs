@@ -47,7 +47,7 @@ pub struct Outcome<T> {
     pub failure: Option<String>,
 }
 
-/// One figure of a run of the section `kubernetes`, whose cases have different figures.
+/// One figure of a run of the section `kubernetes`. Its cases have different figures.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Measure {
     name: String,

@@ -32,7 +32,7 @@ async fn a_flipped_bit_in_any_file_is_reported_or_harmless() -> Result<()> {
         fixture.put_many(0, 2, 100).await?;
         fixture.put(PutRequest { value: load::value(number, MIB), ..message::put("garbage", "") }).await?;
     }
-    fixture.delete(message::delete("garbage")).await?;
+    fixture.delete(message::delete("garbage", "")).await?;
     fixture.compact_all().await?;
     let parts = fixture.member().data_dir.join("member/state/keyspaces/4/tables");
     eventually("the cleaner has written a file", async || Ok(!files::list(&parts)?.is_empty())).await?;

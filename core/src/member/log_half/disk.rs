@@ -9,9 +9,9 @@ use crate::types::Now;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// A follower raises no alarm for this time after it has found its first leader, and after each message with
-/// a snapshot. While a member needs a snapshot, puts do not reach its disk, and it could not apply the alarm
-/// to clear it later.
+/// A follower raises no alarm for this time after it has found its first leader, after each message with a
+/// snapshot, and after each dropped append. Meanwhile puts do not reach its disk, and it could not apply the
+/// alarm to clear it later.
 pub(super) const SNAPSHOT_TIME: Duration = Duration::from_secs(2);
 /// Size of the puts in one append that a follower accepts on a nearly full disk. The last puts before the
 /// alarm must pass, because the deletes come after them.
@@ -58,6 +58,7 @@ impl LogHalf {
                 if self.disk.is_critical()
                     && entries.iter().map(put_bytes).sum::<usize>() > LAST_PUTS_BYTES =>
             {
+                self.may_raise_at = now.monotonic + SNAPSHOT_TIME;
                 return false;
             }
             Message::Snapshot(SnapshotMessage::Offer(_) | SnapshotMessage::Chunk { .. }) => {

@@ -15,12 +15,17 @@ use quorate_core::{
     mvcc::{Cleaning, Part, Rewrite},
     storage::revision_key,
 };
-use std::time::{Duration, Instant};
+use std::{
+    path::PathBuf,
+    time::{Duration, Instant},
+};
 
 /// Bytes that fjall adds to a row, on average.
 const ROW_OVERHEAD_BYTES: u64 = 8;
 /// Free space that a copy leaves for the log and for fjall's journal.
 const RESERVED_BYTES: u64 = 16 << 20;
+/// With less free space, a copy waits until readers have released the files of the earlier copies.
+const ROOMY_BYTES: u64 = 1 << 30;
 /// The least pause after each step, because the disk also serves the log.
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -58,15 +63,24 @@ fn try_clean(keyspaces: &Keyspaces, cleaning: Cleaning, stop: &Stop) -> Result<(
     }
     // A file stays on disk while it is in this list.
     let mut parts: Vec<Option<PartFile>> = parts.into_iter().map(Some).collect();
+    let mut kept_by_readers: Vec<PathBuf> = Vec::new();
+    let has_less_than = |bytes| free_bytes(keyspaces.parts.path()).is_ok_and(|free| free < bytes);
     for (number, rewrite) in (last_number.map_or(0, |last| last + 1)..).zip(rewrites) {
-        let begun = Instant::now();
         let files: Vec<PartFile> = parts[rewrite.parts.clone()].iter_mut().filter_map(Option::take).collect();
-        if !rewrite.kept.is_empty() {
-            if free_bytes(keyspaces.parts.path()).is_ok_and(|free| free < rewrite.kept_bytes + RESERVED_BYTES)
-            {
+        let needs_copy = !rewrite.kept.is_empty();
+        while needs_copy && !kept_by_readers.is_empty() && has_less_than(ROOMY_BYTES) {
+            if stop.wait(PAUSE) {
+                return Ok(());
+            }
+            kept_by_readers.retain(|path| path.exists());
+        }
+        let begun = Instant::now();
+        if needs_copy {
+            if has_less_than(rewrite.kept_bytes + RESERVED_BYTES) {
                 continue;
             }
             copy(keyspaces, &files, &rewrite, number)?;
+            kept_by_readers.extend(files.iter().map(|file| file.table.path.to_path_buf()));
         }
         files.into_iter().try_for_each(|file| delete(file.keyspace(keyspaces), &file.table))?;
         if stop.wait(begun.elapsed().min(PAUSE * 10).max(PAUSE)) {

@@ -363,6 +363,16 @@ fn a_missing_keyspace_of_values_is_an_error() {
 }
 
 #[test]
+fn a_memtable_that_is_full_after_a_restart_blocks_no_write() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = StateStore::open_copy(directory.path(), MemoryBudget::default(), data_key()).unwrap();
+    store.keyspaces.revisions.insert(revision_key(id(2)), vec![7; 9 << 20]).unwrap();
+    drop(store);
+    let reader = Host::open(directory.path()).commit(&[(Table::Meta, b"applied", Some(b"1"))]);
+    assert!(reader.get(Table::Meta, b"applied").unwrap().is_some());
+}
+
+#[test]
 fn rows_of_the_revision_table_can_only_be_appended() {
     let directory = tempfile::tempdir().unwrap();
     for (main, is_accepted) in [(5, true), (5, false), (4, false), (6, true)] {

@@ -47,7 +47,10 @@ impl StateWriter {
     pub fn write(&mut self, number: BatchNumber, rows: WriteBatch) -> Result<BatchNumber, StateError> {
         let keyspaces = &self.store.keyspaces;
         let (mut batch, mut meta) = (self.store.database.batch(), Vec::new());
+        let mut written = [None; 3];
         for row in rows.rows {
+            let (RowOp::Put { table, .. } | RowOp::Delete { table, .. }) = row;
+            written[table as usize] = Some(keyspaces.of(table));
             match row {
                 RowOp::Put { table: Table::Meta, key, value } => meta.push((key, Some(value))),
                 RowOp::Delete { table: Table::Meta, key } => meta.push((key, None)),
@@ -75,7 +78,8 @@ impl StateWriter {
         batch.commit()?;
         self.written = number;
         move_files_down(&keyspaces.revisions)?;
-        while [&keyspaces.meta, &keyspaces.index_log, &keyspaces.revisions].into_iter().any(awaits_flush) {
+        // fjall flushes a full memtable only after a write to it. After a restart, another one may be full.
+        while written.into_iter().flatten().any(awaits_flush) {
             // This returns an error if fjall's thread has failed.
             self.store.database.persist(PersistMode::Buffer)?;
             thread::sleep(FLUSH_PAUSE);

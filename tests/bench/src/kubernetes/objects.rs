@@ -192,7 +192,7 @@ impl<'a> Objects<'a> {
         let expected = revisions[key].replace(PENDING);
         let outcome = self.put_if(self.put(kind, key, kind.keys + count), expected, number).await;
         revisions[key].set(outcome.as_ref().map_or(expected, |(_, revision)| *revision));
-        // This is possible only after a failed write, whose outcome was unknown.
+        // This is possible only after a failed write with an unknown outcome.
         ensure!(outcome?.0, "{} does not have the mod revision {expected}", kind.key(key));
         Ok(())
     }
