@@ -19,7 +19,7 @@ use rand_core::{RngCore, SeedableRng};
 const RETIRED_PER_WRITE: usize = 8;
 /// Maximum size of the first segment. A start reads the newest segment to its end, so a small one lets a
 /// member with little data start fast. Recovery accepts this length because it is a power of two.
-const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
+pub(super) const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
 /// Typical size of a write, for the first allocation of the buffer.
 const WRITE_BYTES: usize = 4 << 10;
 

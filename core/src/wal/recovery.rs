@@ -18,6 +18,7 @@
 //! because no byte changes.
 
 use super::log::{Segment, SegmentedLog};
+use super::planner::FIRST_SEGMENT_BYTES;
 use super::planner::{HardState, InitialState, Planner, Resume};
 use super::record::{
     LogPosition, Preamble, RECORDS_START, ReadRecord, SegmentTag, holds_mark, preamble, read, read_preamble,
@@ -184,10 +185,10 @@ impl Recovery {
 
     /// A file has its full length before it becomes a segment. A shorter one was cut, and its missing records
     /// leave no other trace. A shorter length is accepted if it is a power of two and at least
-    /// `SEGMENT_BYTES_MIN`, because the file may be the first segment, or have been created with other
-    /// settings.
+    /// `SEGMENT_BYTES_MIN`, because the file may have been created with other settings.
     fn check_length(&self, segment: SegmentId, length: u64) -> Result<(), WalDamage> {
-        let usual = self.settings.segment_bytes;
+        let most = if segment == SegmentId(1) { FIRST_SEGMENT_BYTES } else { u64::MAX };
+        let usual = self.settings.segment_bytes.min(most);
         if length >= usual || (length >= SEGMENT_BYTES_MIN && length.is_power_of_two()) {
             return Ok(());
         }

@@ -80,7 +80,7 @@ async fn a_flipped_bit_in_any_file_is_reported_or_harmless() -> Result<()> {
 
 /// The start of such a store reads neither its values nor their checksums.
 #[tokio::test]
-async fn damage_in_a_large_store_is_found_after_the_start_and_repaired() -> Result<()> {
+async fn damage_in_a_large_store_is_found_after_the_start() -> Result<()> {
     let mut fixture = Fixture::start(1, &[]).await?;
     fixture.put_many(0, 100, MIB).await?;
     fixture.member().stop().await?;
@@ -91,10 +91,10 @@ async fn damage_in_a_large_store_is_found_after_the_start_and_repaired() -> Resu
     fixture.member().spawn()?;
     fixture.member().wait_failure(&[&table.display().to_string(), "checksum mismatch"]).await?;
     assert_contains(&fixture.member().log_text()?, &["recovered"]);
-    // The log still has every entry.
-    fixture.start_unharmed(0).await?;
-    assert_contains(&fixture.member().log_text()?, &["the state store is lost"]);
-    Ok(())
+    // The next start checks everything before it serves.
+    fixture.member().start_failing(&["cannot start this member", "is lost", "checksum mismatch"]).await?;
+    files::flip(&table, 4 * MIB as u64, 4)?;
+    fixture.start_unharmed(0).await
 }
 
 #[tokio::test]

@@ -139,8 +139,12 @@ pub async fn fill(client: &Client, count: usize, put: impl Fn(usize) -> PutReque
 
 /// `text`, followed by random letters up to a length of `bytes`. As [`value`], it does not compress.
 pub fn padded(text: &str, number: usize, bytes: usize) -> Vec<u8> {
-    let random = value(number, bytes.saturating_sub(text.len()));
-    text.bytes().chain(random.iter().map(|byte| b'A' + (byte & 0x20) + byte % 26)).collect()
+    // Compression does not look back this far, so a longer value may repeat.
+    let length = bytes.saturating_sub(text.len());
+    let random = value(number, length.min(POOL_BYTES / 2));
+    text.bytes()
+        .chain(random.iter().cycle().take(length).map(|byte| b'A' + (byte & 0x20) + byte % 26))
+        .collect()
 }
 
 /// A value of random bytes that differs from those of neighbouring numbers, so that compression does not
