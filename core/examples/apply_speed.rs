@@ -149,7 +149,7 @@ fn load_after(fill: impl FnOnce(&mut Host) -> u64) {
     let mut host = Host::new(0);
     host.stored = Some(MemoryStore::default());
     fill(&mut host);
-    let stored = host.stored.clone().expect("the rows were stored");
+    let stored = host.stored.take().expect("the rows were stored");
     // Resets the peak. The first machine stays, so that the second one cannot reuse its memory.
     fs::write("/proc/self/clear_refs", "5").expect("Linux");
     let (before, mut loaded) = (status_bytes("VmRSS:"), None);

@@ -9,8 +9,10 @@ use std::{
 
 /// When this is dropped, it asks the thread to end and waits for that.
 pub(super) struct Task {
-    running: Option<(mpsc::Sender<()>, JoinHandle<Result<(), StateError>>)>,
+    running: Option<(mpsc::Sender<()>, Thread)>,
 }
+
+type Thread = JoinHandle<Result<(), StateError>>;
 
 /// Tells a task whether it should end.
 pub(super) struct Stop(mpsc::Receiver<()>);

@@ -47,10 +47,11 @@ impl LeafWriter {
             };
             for at in (first..leaf.len()).filter(|_| !planted(Mutant::CheckpointWithoutOlderRuns)) {
                 let Some(side) = leaf.entry(at).side() else { continue };
-                for run in side.history.runs_from(from) {
-                    let Some(newest) = run.rev().next().filter(|newest| newest.id >= from) else { continue };
+                for mut run in side.history.runs_from(from) {
+                    let whole = run.0;
+                    let Some(newest) = run.next_back().filter(|newest| newest.id >= from) else { continue };
                     out.push(narrow(at + 1));
-                    put_string(run.0, out);
+                    put_string(whole, out);
                     if out.len() >= bytes {
                         self.unfinished = Some((Arc::clone(&leaf), at, after(newest.id)));
                         return false;
