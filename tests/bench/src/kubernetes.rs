@@ -1,6 +1,6 @@
 //! The load of large Kubernetes clusters: large values, watches with previous values, and compactions.
 //!
-//! A [`Plan`] describes a load, [`objects`] writes its keys, [`watchers`] checks their events, and [`run`]
+//! A [`Plan`] describes a load, [`objects`] writes its keys, [`watchers`] checks their events, and [`run()`]
 //! measures the members meanwhile. [`pages`] is a case of its own, without a load.
 
 mod objects;
