@@ -13,16 +13,22 @@ const SLICES: &str = "etcd_debugging_mvcc_db_compaction_pause_duration_milliseco
 /// Counts the versions of keys that compactions have deleted since the start of the process.
 const DELETED: &str = "etcd_debugging_mvcc_db_compaction_keys_total";
 /// Gives etcd slices of the size that Quorate has. Quorate ignores the flag.
-const SMALL_SLICES: &str = "--compaction-batch-limit=250";
+const SMALL_SLICES: &str = "--compaction-batch-limit=2000";
 /// On a busy machine, a compaction may end before the test acts. The test then tries another one.
 const ROUNDS_MAX: usize = 10;
-/// Keys and versions of [`write_history`]. Their compaction has 40 slices.
+/// Keys and versions of [`write_history`]. Their compaction has 5 slices.
 const KEYS: usize = 100;
 const VERSIONS: usize = 10_000;
 
 /// Overwrites keys below `s/` many times, and returns the newest revision.
 pub(super) async fn write_history(client: &Client) -> Result<i64> {
     load::fill(client, VERSIONS, |number| numbered_put(number, KEYS, 8)).await?;
+    Ok(client.revision().await?)
+}
+
+/// As [`write_history`], for tests that act during the compaction. It has 30 slices.
+async fn write_long_history(client: &Client) -> Result<i64> {
+    load::fill(client, 6 * VERSIONS, |number| numbered_put(number, KEYS, 8)).await?;
     Ok(client.revision().await?)
 }
 
@@ -101,7 +107,7 @@ async fn killing_a_member_during_compaction_loses_no_revision() -> Result<()> {
     const RESUME_LIMIT: Duration = Duration::from_secs(5);
     let mut cluster = start(1, &[SMALL_SLICES]).await?;
     for _ in 0..ROUNDS_MAX {
-        write_history(&cluster).await?;
+        write_long_history(&cluster).await?;
         let revision = cluster.delete(delete("s/00000000", "")).await?.header.unwrap_or_default().revision;
         cluster.compact(revision).await?;
         cluster.members[0].restart().await?;
@@ -141,7 +147,7 @@ async fn compaction_does_not_block_writes() -> Result<()> {
     let cluster = start(1, &[SMALL_SLICES]).await?;
     let slices = || anyhow::Ok(cluster.metric(SLICES)? as u64);
     for _ in 0..ROUNDS_MAX {
-        let (revision, client) = (write_history(&cluster).await?, Client::clone(&cluster));
+        let (revision, client) = (write_long_history(&cluster).await?, Client::clone(&cluster));
         let (first, begun) = (slices()?, Instant::now());
         let compaction = tokio::spawn(async move { compact_physically(&client, revision).await });
         let (mut slices_after_writes, mut longest) = (BTreeSet::new(), Duration::ZERO);

@@ -116,8 +116,17 @@ impl Fixture {
     pub async fn check_kept(&self, member: usize) -> Result<()> {
         let (client, name) = (self.members[member].client.reconnected(), &self.members[member].name);
         let expected: Vec<_> = self.acknowledged.borrow().clone().into_iter().collect();
-        let largest = expected.iter().map(|(_, value)| value.len()).max().context("nothing was written")?;
-        for page in expected.chunks((PAGE_BYTES / largest.max(1)).max(1)) {
+        ensure!(!expected.is_empty(), "nothing was written");
+        let mut page_bytes = 0;
+        let pages = expected.chunk_by(|(_, value), (_, next)| {
+            page_bytes += value.len();
+            let fits = page_bytes + next.len() <= PAGE_BYTES;
+            if !fits {
+                page_bytes = 0;
+            }
+            fits
+        });
+        for page in pages.collect::<Vec<_>>() {
             let [first, last] = [0, page.len() - 1].map(|at| String::from_utf8_lossy(&page[at].0));
             let range = message::range(&first, &format!("{last}\0"));
             let response = through_elections(async || client.range(range.clone()).await).await?;
