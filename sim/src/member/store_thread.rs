@@ -50,7 +50,7 @@ impl World {
         self.pump_store(member);
     }
 
-    /// A real cleaner has its own thread, so later batches often overtake it.
+    /// A real cleaner has its own thread, so later batches often overtake it, and it may overtake a sync.
     fn clean_later(&mut self, member: usize, cleaning: Cleaning) {
         let host = &mut self.members[member];
         let process = host.process.as_mut().expect("runs");
@@ -58,7 +58,10 @@ impl World {
             process.cleaning = Some(cleaning);
         } else {
             process.cleaning = None;
-            process.tasks.push_back(StoreTask::Clean(cleaning));
+            // The first task may have begun. It then begins again, which only makes it slower.
+            let can_pass = |task: &StoreTask| matches!(task, StoreTask::Persist(..) | StoreTask::Sync);
+            let at = process.tasks.iter().rposition(|task| !can_pass(task)).map_or(0, |last| last + 1);
+            process.tasks.insert(at, StoreTask::Clean(cleaning));
             self.pump_store(member);
         }
     }
