@@ -68,7 +68,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Appends the plain value to `out`. `None` if it cannot be decompressed.
+    /// Appends the plain value to `out`. `None` if it cannot be decompressed, or differs from its checksum.
     pub fn append_to(self, out: &mut Vec<u8>) -> Option<()> {
         let Self::Compressed(Compressed(bytes)) = self else {
             out.extend_from_slice(self.stored());
@@ -77,7 +77,7 @@ impl<'a> Value<'a> {
         let start = out.len();
         out.resize(start + self.len(), 0);
         let length = lz4_flex::block::decompress_into(&bytes[HEADER_BYTES..], &mut out[start..]).ok()?;
-        (length == self.len()).then_some(())
+        (length == self.len() && crc32c::crc32c(&out[start..]) == self.checksum()).then_some(())
     }
 }
 
@@ -104,9 +104,8 @@ pub(crate) fn compress(value: &[u8]) -> Option<Bytes> {
     let checksum = crc32c::crc32c(value);
     let tagged = [&[TAG_COMPRESSED][..], &length.to_le_bytes(), &checksum.to_le_bytes(), &block].concat();
     // Members store the value without decompressing it, so an error here would damage it on all of them.
-    let mut plain = Vec::new();
-    Value::of_tagged(&tagged)?.append_to(&mut plain)?;
-    (plain == value).then(|| tagged.into())
+    Value::of_tagged(&tagged)?.append_to(&mut Vec::new())?;
+    Some(tagged.into())
 }
 
 /// Returns the tagged form of a value that stays plain.
@@ -144,6 +143,13 @@ mod tests {
         let mut random = [0; 10_000];
         ChaCha20Rng::seed_from_u64(1).fill_bytes(&mut random);
         assert_eq!([compress(&random), compress(&[0; COMPRESSED_FROM_BYTES - 1])], [None, None]);
+    }
+
+    #[test]
+    fn a_value_that_differs_from_its_checksum_is_not_returned() {
+        let mut tagged = compress(&[0; 1_000]).unwrap().to_vec();
+        *tagged.last_mut().unwrap() ^= 1;
+        assert_eq!(Value::of_tagged(&tagged).unwrap().append_to(&mut Vec::new()), None);
     }
 
     #[test]

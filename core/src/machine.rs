@@ -140,10 +140,7 @@ impl<R: StateReader> Machine<R> {
         tables.levels.check(settings.limits.feature_level).map_err(ReadFailed::Refused)?;
         let v2 = SpaceWriter::open(&reader)?;
         let (store, index_log) = opening::open_store(reader, &tables)?;
-        let checked = opening::check_some(&store, settings.limits.checked_bytes);
-        if !planted(Mutant::OpenWithMissingRows) {
-            checked?;
-        }
+        opening::check_some(&store, settings.limits.checked_bytes)?;
         let own_requests = (settings.member, settings.incarnation);
         let applier = Applier::new(own_requests, (store, index_log), tables, v2, settings.limits);
         let (hashes, reached) = (CompactionHashes::default(), reached(&applier));

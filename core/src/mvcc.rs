@@ -59,7 +59,7 @@ pub(crate) mod txn;
 pub use crate::machine::View;
 pub use chunks::{RangeChunks, RangeSize};
 pub use cleaning::{Cleaning, CleaningLimits, Part, Rewrite};
-pub use row::{EncodedKeyValue, KeyValue};
+pub use row::{EncodedKeyValue, KeyValue, StoredKeyValue};
 
 use crate::types::{Revision, RevisionId};
 
@@ -69,7 +69,7 @@ pub struct Event {
     pub id: RevisionId,
     pub kind: EventKind,
     /// A delete has only the key and the mod revision, as in etcd.
-    pub kv: EncodedKeyValue,
+    pub kv: StoredKeyValue,
     pub key: bytes::Bytes,
 }
 

@@ -46,14 +46,19 @@ pub(crate) fn put_varint(mut number: u64, out: &mut Vec<u8>) {
 }
 
 /// Removes a number from the front of `bytes`; `None` if it is malformed.
-#[inline]
+#[inline(always)]
 pub(crate) fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..70).step_by(7) {
-        let (&byte, rest) = bytes.split_first()?;
+    let (&first, mut rest) = bytes.split_first()?;
+    if first < 0x80 {
         *bytes = rest;
+        return Some(first.into());
+    }
+    let mut number = u64::from(first & 0x7f);
+    for shift in [7, 14, 21, 28, 35, 42, 49, 56, 63] {
+        let byte = *rest.split_off_first()?;
         number |= u64::from(byte & 0x7f) << shift;
         if byte < 0x80 {
+            *bytes = rest;
             return Some(number);
         }
     }

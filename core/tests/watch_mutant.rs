@@ -23,8 +23,12 @@ impl History for OnePut {
     }
     fn events(&self, after: Revision, _limit: usize, _: usize) -> Result<Vec<Event>, RequestError> {
         let id = RevisionId { main: Revision(2), sub: 0 };
-        let event =
-            Event { id, kind: EventKind::Put, kv: EncodedKeyValue::default(), key: Bytes::from_static(b"a") };
+        let event = Event {
+            id,
+            kind: EventKind::Put,
+            kv: EncodedKeyValue::default().into(),
+            key: Bytes::from_static(b"a"),
+        };
         Ok(Vec::from_iter((after < id.main).then_some(event)))
     }
     fn at(&self, _key: &[u8], _revision: Revision) -> Result<Option<EncodedKeyValue>, RequestError> {

@@ -19,8 +19,9 @@ use trial::Trial;
 /// Number of cases of the whole table that run at the same time.
 const CASES_AT_ONCE: usize = 2;
 /// Number of rollbacks of a directory, of which one must lose writes. On a busy machine, the member with
-/// these writes may return before the damaged one leads.
-const ROLLBACKS_MAX: usize = 4;
+/// these writes may return before the damaged one leads. That member may also notice the loss and stop, so
+/// that the case fails before its history is checked.
+const ROLLBACKS_MAX: usize = 6;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Case {
@@ -100,8 +101,9 @@ async fn the_selected_kinds_of_damage_lose_no_write() -> Result<()> {
 async fn the_check_finds_the_writes_that_a_rolled_back_directory_loses() {
     let case = Case { class: Class::NewestSegment, kind: Kind::RollBack, moment: Moment::AtRest };
     for _ in 0..ROLLBACKS_MAX {
-        if let Err(error) = Trial::run(case, true).await {
-            return assert_contains(&format!("{error:#}"), &[VIOLATION]);
+        match Trial::run(case, true).await.map_err(|error| format!("{error:#}")) {
+            Err(error) if error.contains(VIOLATION) => return,
+            ended => println!("the history was not found wrong: {ended:?}"),
         }
     }
     panic!("no lost write was found");

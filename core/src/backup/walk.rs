@@ -137,13 +137,13 @@ impl BackupWalk {
     ) -> Result<Stage, RequestError> {
         let (mut next, mut taken) = (None, 0);
         let tree = &mut self.tree;
-        let visit = |Scanned { id, event, .. }| {
-            let Some(event) = event else { return ControlFlow::Continue(()) };
-            let is_tombstone = event.kind == EventKind::Delete;
+        let visit = |Scanned { id, change, .. }| {
+            let Some((kind, kv)) = change else { return ControlFlow::Continue(()) };
+            let is_tombstone = kind == EventKind::Delete;
             let EncodedKeyValue(kv) = if is_tombstone {
-                KeyValueRef { key: &event.key, ..KeyValueRef::default() }.encode()
+                KeyValueRef { key: kv.fields().key, ..KeyValueRef::default() }.encode()
             } else {
-                event.kv
+                kv
             };
             tree.push(&change_key(id, is_tombstone), Value::Bytes(&kv), out);
             taken += kv.len();

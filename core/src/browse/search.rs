@@ -152,7 +152,7 @@ impl<R: StateReader> Search<'_, R> {
 
     fn revisions(&mut self, from: RevisionId) -> Next {
         let (store, mut next) = (self.store, None);
-        store.scan(from, |Scanned { id, bytes, event }| {
+        store.scan(from, |Scanned { id, bytes, change }| {
             if id.main > self.revision {
                 return ControlFlow::Break(());
             }
@@ -161,8 +161,8 @@ impl<R: StateReader> Search<'_, R> {
                 return ControlFlow::Break(());
             }
             self.work += ROW_WORK_BYTES + bytes;
-            if let Some(put) = event.filter(|event| event.kind == EventKind::Put) {
-                self.visit(&put.kv.fields());
+            if let Some((EventKind::Put, kv)) = change {
+                self.visit(&kv.fields());
             }
             ControlFlow::Continue(())
         })?;

@@ -105,6 +105,13 @@ impl Attachments {
         }
     }
 
+    pub fn detach_all(&mut self, lease: LeaseId) {
+        let starts = self.chunks.range(Some(&(lease, Key::default())), None).map(|(start, _)| start.clone());
+        for start in starts.take_while(|(of, _)| *of == lease).collect::<Vec<_>>() {
+            self.chunks.remove(&start);
+        }
+    }
+
     /// Keeps the zone of a new key within its bound. If the key has a lease, it must be attached already.
     pub fn note_created(&mut self, index: &Index, key: &[u8]) {
         let Some((start, zone)) = self.zones.containing(key) else { return };

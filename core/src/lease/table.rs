@@ -118,9 +118,9 @@ impl LeaseTable {
         self.leases.insert(id, LeaseEntry { lease, key_bytes: self.key_bytes(id) });
     }
 
-    /// Removes a lease. Its keys must be deleted already.
+    /// Removes a lease. The caller must delete its keys next.
     pub fn remove(&mut self, id: LeaseId) {
-        debug_assert!(self.key_bytes(id) == 0, "lease {id} still has keys");
+        self.attached.detach_all(id);
         self.leases.remove(&id);
     }
 
@@ -140,7 +140,7 @@ impl LeaseTable {
         if from == Some(to) {
             return;
         }
-        if let Some(from) = from.filter(|from| *from != LeaseId(0)) {
+        if let Some(from) = from.filter(|from| *from != LeaseId(0) && self.contains(*from)) {
             self.detach(from, index.share_key(key));
         }
         if to != LeaseId(0) {

@@ -67,7 +67,7 @@ pub(super) fn capacity(index: &Index) -> u64 {
 
 /// The lease of a key that exists and has one.
 pub(super) fn lease_of(record: KeyRecord<'_>) -> Option<LeaseId> {
-    record.live().map(|version| version.lease).filter(|lease| *lease != LeaseId(0))
+    Some(record.lease()).filter(|lease| *lease != LeaseId(0))
 }
 
 /// The keys with a lease in `[start, end)`, ascending.

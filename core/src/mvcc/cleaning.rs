@@ -16,6 +16,8 @@ use core::ops::Range;
 
 /// A part below this fraction of [`CleaningLimits::part_bytes`] is joined with its neighbours.
 const SMALL_PART_SHARE: u64 = 4;
+/// A part of which at most this fraction remains is cheap to clean. Every cleaning takes it.
+const CHEAP_PART_SHARE: u64 = 4;
 /// One rewrite deletes at most about this many times [`CleaningLimits::part_bytes`], because the log waits for
 /// the disk meanwhile.
 const DELETED_PARTS_MAX: u64 = 4;
@@ -27,7 +29,7 @@ const URGENT_SHARE: u64 = 16;
 pub struct CleaningLimits {
     /// Nothing is cleaned until the garbage has this size ...
     pub garbage_bytes: u64,
-    /// ... and this percentage of the revision table. Cleaning then lowers it to three quarters of that.
+    /// ... and this percentage of the revision table. Cleaning then lowers it to at most three quarters of that.
     pub garbage_percent: u64,
     /// The size up to which the remaining rows of neighbouring parts are joined.
     pub part_bytes: u64,
@@ -127,7 +129,8 @@ impl Cleaning {
         order.sort_by_key(|at| (kept[*at] << 16) / parts[*at].bytes);
         let (all_kept, mut is_chosen) = (kept.iter().sum::<u64>(), vec![false; parts.len()]);
         for at in order {
-            if kept[at] > 0 && (all - all_kept) * 400 <= all * garbage_percent * 3 {
+            let is_cheap = kept[at] <= parts[at].bytes / CHEAP_PART_SHARE;
+            if !is_cheap && (all - all_kept) * 400 <= all * garbage_percent * 3 {
                 break;
             }
             is_chosen[at] = true;
@@ -242,6 +245,11 @@ mod tests {
     #[test]
     fn only_the_emptiest_parts_are_copied() {
         assert_eq!(plan(&[10, 1, 2, 7, 0, 8, 5], LIMITS), [(4..5, 0), (1..3, 3)]);
+    }
+
+    #[test]
+    fn cheap_parts_are_cleaned_although_their_garbage_would_be_tolerated() {
+        assert_eq!(plan(&[0, 0, 0, 10, 2, 10, 10], LIMITS), [(0..3, 0), (4..5, 2)]);
     }
 
     #[test]

@@ -34,6 +34,10 @@ const ROW_BYTES: usize = 256 << 10;
 /// A checkpoint is due when the backlog has this fraction of the last checkpoint's size. A start needs much
 /// longer for a byte of changes than for a byte of leaves.
 const BACKLOG_SHARE: u64 = 8;
+/// A checkpoint is written in small rows while it stays this many times ahead of the backlog. At full speed, it
+/// would occupy the disk for seconds.
+const LEAD_FACTOR: u64 = 32;
+const SMALL_ROW_SHARE: usize = 8;
 /// A version that a compaction has removed counts as this much backlog, because a start removes it again.
 const REMOVED_VERSION_BYTES: u64 = 16;
 
@@ -112,7 +116,9 @@ impl IndexLog {
             (self.backlog_bytes, self.checkpoint_bytes) = (0, 0);
             (self.next_row, LeafWriter::new(index.clone()))
         });
-        let mut piece = Vec::new();
+        let is_ahead = self.checkpoint_bytes > self.backlog_bytes * LEAD_FACTOR;
+        let (leaves, mut piece) =
+            (if is_ahead { leaves.div_ceil(SMALL_ROW_SHARE) } else { leaves }, Vec::new());
         let is_complete = writer.write(leaves, ROW_BYTES, &mut piece);
         self.checkpoint_bytes += self.append(LEAVES, &piece, batch);
         self.writing = (!is_complete).then_some((first, writer));
@@ -151,12 +157,16 @@ impl IndexLog {
             log.backlog_bytes += changes.len() as u64;
             replay.add(&changes).map_err(|why| damaged(checkpoint.first, &why))?;
         }
-        log.read(reader, &[], |log, kind, body| {
+        let read = log.read(reader, &[], |log, kind, body| {
             log.backlog_bytes += body.len() as u64;
             if kind == CHANGES { replay.add(body) } else { Ok(()) }
-        })?;
+        });
+        if planted(Mutant::OpenWithMissingRows) {
+            return Ok((log, replay.index, replay.size));
+        }
+        read?;
         let last = replay.last.main;
-        if last > revision || (last.max(imported) < revision && !planted(Mutant::OpenWithMissingRows)) {
+        if last > revision || last.max(imported) < revision {
             let why = format!("the changes end at revision {last}, but the state is at revision {revision}");
             return Err(damaged(log.next_row, &why));
         }

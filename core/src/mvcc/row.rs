@@ -25,6 +25,16 @@ pub struct KeyValue {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct EncodedKeyValue(pub Bytes);
 
+/// One version of a key whose value may still be compressed. So a reader that skips it does not pay for it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct StoredKeyValue(Stored);
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Stored {
+    Plain(EncodedKeyValue),
+    Compressed { row: Row, plain_bytes: usize },
+}
+
 /// A row of [`crate::storage::Table::Revisions`]: one byte for the kind, then the key-value. A delete has
 /// only key and mod revision.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -137,22 +147,15 @@ impl Row {
         self.0.len()
     }
 
-    /// The key-value with its plain value. `None` if the value cannot be decompressed.
-    pub fn into_kv(self) -> Option<EncodedKeyValue> {
-        let (fields, value @ Value::Compressed(_)) = self.parts() else {
+    pub fn into_kv(self) -> StoredKeyValue {
+        if self.0[0] != KIND_COMPRESSED_PUT {
             let mut bytes = self.0;
             bytes.advance(1);
-            return Some(EncodedKeyValue(bytes));
-        };
-        let mut out = Vec::with_capacity(fields.encoded_len() + bytes_field_len(value.len()));
-        fields.encode_front(&mut out);
-        out.push(VALUE);
-        put_varint(value.len() as u64, &mut out);
-        value.append_to(&mut out)?;
-        if !planted(Mutant::DecompressWithoutLease) {
-            put_number(LEASE, fields.lease.0, &mut out);
+            return EncodedKeyValue(bytes).into();
         }
-        Some(EncodedKeyValue(out.into()))
+        let (fields, value) = self.parts();
+        let plain_bytes = fields.encoded_len() + bytes_field_len(value.len());
+        StoredKeyValue(Stored::Compressed { row: self, plain_bytes })
     }
 
     /// The fields with an empty value, and the value as it is stored.
@@ -166,6 +169,57 @@ impl Row {
 
     pub fn key(&self) -> &[u8] {
         self.parts().0.key
+    }
+}
+
+impl StoredKeyValue {
+    /// The key-value with its plain value. `None` if the value is damaged.
+    #[must_use]
+    pub fn into_plain(self) -> Option<EncodedKeyValue> {
+        let (row, plain_bytes) = match self.0 {
+            Stored::Plain(kv) => return Some(kv),
+            Stored::Compressed { row, plain_bytes } => (row, plain_bytes),
+        };
+        let (fields, value) = row.parts();
+        let mut out = Vec::with_capacity(plain_bytes);
+        fields.encode_front(&mut out);
+        out.push(VALUE);
+        put_varint(value.len() as u64, &mut out);
+        value.append_to(&mut out)?;
+        if !planted(Mutant::DecompressWithoutLease) {
+            put_number(LEASE, fields.lease.0, &mut out);
+        }
+        Some(EncodedKeyValue(out.into()))
+    }
+
+    /// The length of [`Self::into_plain`].
+    #[must_use]
+    pub const fn plain_bytes(&self) -> usize {
+        match &self.0 {
+            Stored::Plain(kv) => kv.0.len(),
+            Stored::Compressed { plain_bytes, .. } => *plain_bytes,
+        }
+    }
+
+    /// The key, sharing memory.
+    pub(crate) fn key(&self) -> Bytes {
+        match &self.0 {
+            Stored::Plain(kv) => kv.key(),
+            Stored::Compressed { row, .. } => row.0.slice_ref(row.key()),
+        }
+    }
+
+    pub(crate) fn create_revision(&self) -> Revision {
+        match &self.0 {
+            Stored::Plain(kv) => kv.create_revision(),
+            Stored::Compressed { row, .. } => row.parts().0.create,
+        }
+    }
+}
+
+impl From<EncodedKeyValue> for StoredKeyValue {
+    fn from(kv: EncodedKeyValue) -> Self {
+        Self(Stored::Plain(kv))
     }
 }
 

@@ -1,11 +1,11 @@
 //! Reads every row back and compares it with the index, in slices. The result is the hash of
 //! [`super::hash_kv`], computed from the rows.
 
+use super::KvHash;
 use super::hash_kv::{HashWalk, folded, part_of};
 use super::index::Version;
 use super::stop::Stop;
 use super::store::{Scanned, Store};
-use super::{Event, KvHash};
 use crate::compression::Value;
 use crate::storage::{ReadFailed, StateReader};
 use crate::types::{Revision, RevisionId};
@@ -66,19 +66,20 @@ impl<R: StateReader> Scrub<R> {
         limit: usize,
     ) -> Result<Option<RevisionId>, ReadFailed> {
         let (compacted, mut visited, mut next) = (store.compact_revision, 0, None);
-        let is_current = |event: &Event| {
-            let current = store.index.get(&event.key).and_then(|record| record.live_at(compacted));
-            current.is_some_and(|current| current.id == event.id)
+        let is_current = |id, key: &[u8]| {
+            let current = store.index.get(key).and_then(|record| record.live_at(compacted));
+            current.is_some_and(|current| current.id == id)
         };
-        store.scan(from, |Scanned { id, bytes, event }| {
+        store.scan(from, |Scanned { id, bytes, change }| {
             if id.main > self.revision() || visited >= limit {
                 next = Some(id).filter(|id| id.main <= self.revision());
                 return ControlFlow::Break(());
             }
             visited += 1 + bytes / ROW_BYTES;
             self.bytes += bytes;
-            if let Some(event) = event.filter(|event| id.main != compacted || is_current(event)) {
-                let fields = event.kv.fields();
+            if let Some(fields) = change.as_ref().map(|(_, kv)| kv.fields())
+                && (id.main != compacted || is_current(id, fields.key))
+            {
                 let version = Version::of(&fields, Value::Plain(fields.value), id.sub);
                 self.sum = self.sum.wrapping_add(part_of(fields.key, &version));
                 self.versions += 1;

@@ -65,7 +65,7 @@ pub(crate) struct Scanned {
     /// The bytes that were read or decompressed for it.
     pub bytes: usize,
     /// `None` for garbage.
-    pub event: Option<Event>,
+    pub change: Option<(EventKind, EncodedKeyValue)>,
 }
 
 impl<R: StateReader> Store<R> {
@@ -264,19 +264,19 @@ impl<R: StateReader> Store<R> {
     pub fn row(&self, record: KeyRecord<'_>, version: &Version) -> Result<EncodedKeyValue, ReadFailed> {
         let id = version.id;
         if let Some(row) = (id >= self.cached_from).then(|| self.cached.get(&id)).flatten() {
-            return row.clone().into_kv().ok_or_else(|| damaged(id));
+            return plain(id, row.clone());
         }
         let stored = self.reader.get(Table::Revisions, &revision_key(id))?;
         let stored =
             stored.ok_or_else(|| ReadFailed::Damaged(format!("the row of revision {id} is missing")))?;
-        checked(Row::parse(stored).ok_or_else(|| damaged(id))?, record, version)
+        plain(id, checked(Row::parse(stored).ok_or_else(|| damaged(id))?, record, version)?)
     }
 
     /// The key-values of found versions.
     pub fn rows(&self, found: &[Found<'_>]) -> Result<Vec<EncodedKeyValue>, ReadFailed> {
         let mut scanned = self.revision_rows_by_scan(found)?.into_iter();
         let row = |(record, version): &Found<'_>| match scanned.next().flatten() {
-            Some(row) => checked(row, *record, version),
+            Some(row) => plain(version.id, checked(row, *record, version)?),
             None => self.row(*record, version),
         };
         found.iter().map(row).collect()
@@ -332,19 +332,19 @@ impl<R: StateReader> Store<R> {
         let first_cached =
             if self.cached_from.sub == 0 { self.cached_from.main } else { self.cached_from.main.next() };
         let start = start.max(first_cached.min(self.complete_from));
-        self.scan_complete_from(first_of(start), start, |Scanned { id, event, .. }| {
-            let Some(event) = event else { return ControlFlow::Continue(()) };
+        self.scan_complete_from(first_of(start), start, |id, _, event| {
+            let Some(event) = event else { return Ok(ControlFlow::Continue(())) };
             if (events.len() >= limit || sum >= bytes)
                 && events.last().is_some_and(|last| last.id.main != id.main)
             {
-                return ControlFlow::Break(());
+                return Ok(ControlFlow::Break(()));
             }
             let is_lost = event.kind == EventKind::Delete && id.main == self.compact_revision;
             if !(is_lost && planted(Mutant::LoseDeleteAtCompaction)) {
-                sum += event.kv.0.len();
+                sum += event.kv.plain_bytes();
                 events.push(event);
             }
-            ControlFlow::Continue(())
+            Ok(ControlFlow::Continue(()))
         })?;
         Ok(events)
     }
@@ -354,18 +354,26 @@ impl<R: StateReader> Store<R> {
     pub fn scan(
         &self,
         start: RevisionId,
-        visit: impl FnMut(Scanned) -> ControlFlow<()>,
+        mut visit: impl FnMut(Scanned) -> ControlFlow<()>,
     ) -> Result<(), ReadFailed> {
-        self.scan_complete_from(start, self.compact_revision, visit)
+        self.scan_complete_from(start, self.compact_revision, |id, bytes, event| {
+            let Some(Event { kind, kv, .. }) = event else {
+                return Ok(visit(Scanned { id, bytes, change: None }));
+            };
+            let kv = kv.into_plain().ok_or_else(|| damaged(id))?;
+            Ok(visit(Scanned { id, bytes: kv.0.len(), change: Some((kind, kv)) }))
+        })
     }
 
-    /// As [`Self::scan`], but no row from the revision `complete` on is garbage.
+    /// Visits the id, the stored size and the event of each row from `start` on. Garbage has no event. No row
+    /// from the revision `complete` on is garbage.
     fn scan_complete_from(
         &self,
         start: RevisionId,
         complete: Revision,
-        mut visit: impl FnMut(Scanned) -> ControlFlow<()>,
+        mut visit: impl FnMut(RevisionId, usize, Option<Event>) -> Result<ControlFlow<()>, ReadFailed>,
     ) -> Result<(), ReadFailed> {
+        let mut visit = |id, row: Row| visit(id, row.len(), self.event(id, row, complete)?);
         // Negative revisions have no changes, but their encoded keys would sort last.
         let start = start.max(first_of(Revision(0)));
         if start < self.cached_from {
@@ -375,10 +383,7 @@ impl<R: StateReader> Store<R> {
                 let row = parse_revision_key(key).zip(Row::parse(Bytes::copy_from_slice(&stored)));
                 let malformed =
                     || ReadFailed::Damaged(format!("malformed row {key:?} in the table of revisions"));
-                flow = row
-                    .ok_or_else(malformed)
-                    .and_then(|(id, row)| self.scanned(id, row, complete))
-                    .map(&mut visit);
+                flow = row.ok_or_else(malformed).and_then(|(id, row)| visit(id, row));
                 *flow.as_ref().unwrap_or(&ControlFlow::Break(()))
             })?;
             if flow?.is_break() {
@@ -386,28 +391,27 @@ impl<R: StateReader> Store<R> {
             }
         }
         for (id, row) in self.cached.range(Some(&start), None) {
-            if visit(self.scanned(*id, row.clone(), complete)?).is_break() {
+            if visit(*id, row.clone())?.is_break() {
                 break;
             }
         }
         Ok(())
     }
 
-    fn scanned(&self, id: RevisionId, row: Row, complete: Revision) -> Result<Scanned, ReadFailed> {
+    fn event(&self, id: RevisionId, mut row: Row, complete: Revision) -> Result<Option<Event>, ReadFailed> {
         if id.main < complete {
             let current = self.index.get(row.key()).and_then(|record| record.live_at(self.compact_revision));
             if current.is_none_or(|current| current.id != id) {
-                return Ok(Scanned { id, bytes: row.len(), event: None });
+                return Ok(None);
             }
         }
         let kind = if row.is_delete() { EventKind::Delete } else { EventKind::Put };
-        let kv = if id < self.cached_from {
+        if id < self.cached_from {
             let record = self.index.get(row.key()).ok_or_else(|| damaged(id))?;
-            checked(row, record, &record.version(id).ok_or_else(|| damaged(id))?)?
-        } else {
-            row.into_kv().ok_or_else(|| damaged(id))?
-        };
-        Ok(Scanned { id, bytes: kv.0.len(), event: Some(Event { id, kind, key: kv.key(), kv }) })
+            row = checked(row, record, &record.version(id).ok_or_else(|| damaged(id))?)?;
+        }
+        let kv = row.into_kv();
+        Ok(Some(Event { id, kind, key: kv.key(), kv }))
     }
 
     /// Panics if the index contradicts itself or the cached rows. Visits everything.
@@ -452,18 +456,22 @@ pub(crate) fn tombstone(id: RevisionId, key: &[u8]) -> Written {
     (Version::of(&fields, Value::Plain(&[]), id.sub), Row::delete(key, id.main))
 }
 
-/// Compares a row from the disk with its version in the index, and returns its key-value. So a file of another
-/// store is never served, although its own checksums are right.
-fn checked(row: Row, record: KeyRecord<'_>, version: &Version) -> Result<EncodedKeyValue, ReadFailed> {
-    let mut kv = row.into_kv().ok_or_else(|| damaged(version.id))?;
+/// Compares a row from the disk with its version in the index. So a file of another store is never served,
+/// although its own checksums are right. A compressed value is compared with its checksum when it is decompressed.
+fn checked(row: Row, record: KeyRecord<'_>, version: &Version) -> Result<Row, ReadFailed> {
+    let (stored, value) = row.parts();
     // An import removes a missing lease only in the index, because a row never changes.
-    if version.lease == LeaseId(0) && kv.lease() != LeaseId(0) {
-        kv = KeyValueRef { lease: LeaseId(0), ..kv.fields() }.encode();
+    let fields =
+        if version.lease == LeaseId(0) { KeyValueRef { lease: LeaseId(0), ..stored } } else { stored };
+    let found = Version { saved: version.saved, ..Version::of(&fields, value, version.id.sub) };
+    if found != *version || record.cmp_key(fields.key).is_ne() {
+        return Err(damaged(version.id));
     }
-    let fields = kv.fields();
-    let found =
-        Version { saved: version.saved, ..Version::of(&fields, Value::Plain(fields.value), version.id.sub) };
-    if found == *version && record.cmp_key(fields.key).is_eq() { Ok(kv) } else { Err(damaged(version.id)) }
+    Ok(if fields.lease == stored.lease { row } else { Row::put(&fields, value) })
+}
+
+fn plain(id: RevisionId, row: Row) -> Result<EncodedKeyValue, ReadFailed> {
+    row.into_kv().into_plain().ok_or_else(|| damaged(id))
 }
 
 fn damaged(id: RevisionId) -> ReadFailed {

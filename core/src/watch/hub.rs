@@ -63,8 +63,20 @@ struct Slice {
 
 impl Slice {
     fn of(events: &[Event]) -> Self {
-        Self { events: events.len(), bytes: events.iter().map(|event| event.kv.0.len()).sum() }
+        Self { events: events.len(), bytes: events.iter().map(|event| event.kv.plain_bytes()).sum() }
     }
+}
+
+/// The key-values of the events that a watch wants, by index of the event. The others stay empty.
+fn decompress(matched: &[Matched<'_>], events: &[Event]) -> Result<Vec<EncodedKeyValue>, RequestError> {
+    let mut current =
+        alloc::vec![EncodedKeyValue::default(); if matched.is_empty() { 0 } else { events.len() }];
+    for &place in matched.iter().flat_map(|set| &set.places) {
+        if current[place].0.is_empty() {
+            current[place] = events[place].kv.clone().into_plain().ok_or(RequestError::StorageFailed)?;
+        }
+    }
+    Ok(current)
 }
 
 /// The previous key-values that watches requested, by index of the event.
@@ -602,6 +614,7 @@ impl<H: History> WatchHub<H> {
             through = through.and(delivered.through);
             matched = group.matched(events);
         }
+        let current = decompress(&matched, events)?;
         let store_revision = through.map(|_| self.view.revision());
         let mut victims: Vec<(WatcherId, Revision)> = Vec::new();
         for set in &matched {
@@ -614,7 +627,7 @@ impl<H: History> WatchHub<H> {
                 }
                 let most = out.undrained.stream_limit(&self.limits);
                 let chunks = shared.entry(first).or_insert_with(|| {
-                    self.chunks(&set.places[first..], set.needs.prev_kv, events, &previous, most)
+                    self.chunks(&set.places[first..], set.needs.prev_kv, events, (&current, &previous), most)
                 });
                 let stream = self.streams.get_mut(&member.0).expect("the stream of a member");
                 if let Some(next_revision) =
@@ -672,13 +685,13 @@ impl<H: History> WatchHub<H> {
         places: &[usize],
         prev_kv: bool,
         events: &[Event],
-        previous: &BTreeMap<usize, EncodedKeyValue>,
+        (current, previous): (&[EncodedKeyValue], &BTreeMap<usize, EncodedKeyValue>),
         bytes: usize,
     ) -> Vec<EventChunk> {
         let event_at = |&place: &usize| {
-            let Event { id, kind, kv, .. } = &events[place];
+            let Event { id, kind, .. } = &events[place];
             let prev_kv = if prev_kv { previous.get(&place).cloned() } else { None };
-            (id.main, WatchEvent { kind: *kind, kv: kv.clone(), prev_kv })
+            (id.main, WatchEvent { kind: *kind, kv: current[place].clone(), prev_kv })
         };
         let limits = ChunkLimits { revisions: self.limits.catch_up_revisions.max(1), bytes };
         chunks(places.iter().map(event_at).collect(), limits)

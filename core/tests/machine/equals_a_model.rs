@@ -531,7 +531,7 @@ impl World {
         let bytes = self.chance().pick([1, 100, usize::MAX]);
         let events = self.view.events(Revision(start - 1), limit, bytes).unwrap();
         let changes = self.model.events_from(start);
-        let size = |events: &[Event]| events.iter().map(|event| event.kv.0.len()).sum::<usize>();
+        let size = |events: &[Event]| events.iter().map(|event| event.kv.plain_bytes()).sum::<usize>();
         let full = events.len() >= limit || size(&events) >= bytes;
         let before_last = events
             .iter()
@@ -559,7 +559,10 @@ impl World {
                 }
                 .encode()
             };
-            assert_eq!(event.kv, change.kv.as_ref().map_or_else(tombstone, KeyValue::encode));
+            assert_eq!(
+                event.kv.clone().into_plain(),
+                Some(change.kv.as_ref().map_or_else(tombstone, KeyValue::encode))
+            );
         }
         self.reached.events += events.len();
     }

@@ -64,7 +64,7 @@ fn events_own_their_bytes() {
     assert_eq!(events.len(), 2);
     for Event { key, kv, .. } in events {
         drop(key);
-        assert!(kv.0.is_unique(), "the event shares its bytes with the store");
+        assert!(kv.into_plain().unwrap().0.is_unique(), "the event shares its bytes with the store");
     }
     assert!(
         view.at(b"a", Revision(2)).unwrap().unwrap().0.is_unique(),

@@ -33,7 +33,7 @@ impl Recorded {
         let view = member.machine.view();
         let newest = self.states.last_key_value().map_or(Revision(1), |(revision, _)| *revision);
         for event in view.events(newest, usize::MAX, usize::MAX).expect("readable events") {
-            let kv = event.kv.decode().expect("a valid key-value");
+            let kv = event.kv.clone().into_plain().and_then(|kv| kv.decode()).expect("a valid key-value");
             self.changes.push((event.id.main, change_row(event.id, &kv, event.kind == EventKind::Delete)));
         }
         let kvs = view.range(&everything(Revision(0))).expect("readable").kvs;

@@ -157,7 +157,7 @@ fn a_slice_cut_for_previous_values_loses_no_event() {
         log.put("a", &format!("{number}{value}"));
     }
     // The events fit into one slice, but not their previous key-values.
-    let whole: usize = log.all().iter().map(|event| event.kv.0.len()).sum();
+    let whole: usize = log.all().iter().map(|event| event.kv.plain_bytes()).sum();
     let mut world = World::on(log, HubLimits { slice_bytes: whole - 300, ..roomy() });
     for start in [2, 9, 15, 20] {
         world.create(from(start, WatchRequest { prev_kv: true, ..key("a") }));
@@ -172,7 +172,7 @@ fn a_slice_cut_for_previous_values_loses_no_event() {
             .all()
             .into_iter()
             .filter(|event| event.id.main.0 >= start)
-            .map(|event| event.kv)
+            .filter_map(|event| event.kv.into_plain())
             .collect();
         assert_eq!(values, expected, "the watch from {start}");
     }

@@ -55,7 +55,7 @@ impl Log {
             let id = RevisionId { main: self.revision, sub: u32::try_from(sub).expect("few changes") };
             let kind = if value.is_some() { EventKind::Put } else { EventKind::Delete };
             let kv = EncodedKeyValue(format!("{key}={}@{}", value.unwrap_or_default(), self.revision).into());
-            events.push(Event { id, kind, kv, key: Bytes::copy_from_slice(key.as_bytes()) });
+            events.push(Event { id, kind, kv: kv.into(), key: Bytes::copy_from_slice(key.as_bytes()) });
         }
         self.revision
     }
@@ -120,7 +120,7 @@ impl History for Log {
             if full && found.last().is_some_and(|last| last.id.main != event.id.main) {
                 break;
             }
-            sum += event.kv.0.len();
+            sum += event.kv.plain_bytes();
             found.push(event.clone());
         }
         self.greatest_read.fetch_max(found.len(), Ordering::Relaxed);
@@ -139,7 +139,9 @@ impl History for Log {
         }
         let events = self.events.lock().expect("no panic while locked");
         let newest = events.iter().rev().find(|event| event.key == key && event.id.main <= revision);
-        Ok(newest.filter(|event| event.kind == EventKind::Put).map(|event| event.kv.clone()))
+        Ok(newest
+            .filter(|event| event.kind == EventKind::Put)
+            .and_then(|event| event.kv.clone().into_plain()))
     }
 }
 

@@ -1,8 +1,9 @@
-//! Runs a watch hub on each worker, for the watch streams of that worker.
+//! Runs a watch hub for the watch streams of each worker. A hub has a thread of its own, because it waits for the
+//! disk when it reads history and previous values.
 
 use super::{queues::batches, shared::Shared, timer::Timer};
 use crate::storage::state::FjallReader;
-use actix::{Actor, AsyncContext, Context, StreamHandler};
+use actix::{Actor, ArbiterHandle, AsyncContext, Context, StreamHandler};
 use quorate_core::{
     mvcc::View,
     types::{Monotonic, StreamId},
@@ -47,8 +48,8 @@ pub struct HubActor {
     timer: Timer,
 }
 
-/// Pauses after each turn for as long as the turn took. So reading history uses at most half of the worker's
-/// time, however often the hub is woken.
+/// Pauses after each turn for as long as the turn took. So reading history uses at most half of a
+/// processor, however often the hub is woken.
 #[derive(Debug, Default)]
 struct Pace {
     rests_until: Monotonic,
@@ -71,11 +72,11 @@ impl fmt::Debug for HubActor {
 }
 
 impl HubActor {
-    /// Starts a hub on the thread of the calling worker.
+    /// Starts a hub on a thread.
     #[must_use]
-    pub fn start_here(shared: Arc<Shared>, limits: HubLimits) -> HubHandle {
+    pub fn start_on(thread: &ArbiterHandle, shared: Arc<Shared>, limits: HubLimits) -> HubHandle {
         let (sender, queue) = mpsc::channel(HUB_REQUESTS);
-        Self {
+        Self::start_in_arbiter(thread, move |_| Self {
             hub: None,
             limits,
             shared,
@@ -87,8 +88,7 @@ impl HubActor {
             behind: 0,
             pace: Pace::default(),
             timer: Timer::default(),
-        }
-        .start();
+        });
         HubHandle(sender)
     }
 
@@ -231,8 +231,11 @@ mod tests {
     #[actix_rt::test]
     async fn the_queue_of_a_watch_hub_is_bounded() {
         let directory = tempfile::tempdir().unwrap();
-        let HubHandle(hub) =
-            HubActor::start_here(Shared::of_a_new_member(directory.path()), HubLimits::default());
+        let HubHandle(hub) = HubActor::start_on(
+            &actix::Arbiter::current(),
+            Shared::of_a_new_member(directory.path()),
+            HubLimits::default(),
+        );
         // The hub runs on this thread, so it takes no request before the next await.
         let accepted =
             (0..).take_while(|number| hub.try_send(HubRequest::Close(StreamId(*number))).is_ok()).count();
@@ -246,7 +249,8 @@ mod tests {
         let shared = Shared::of_a_new_member(directory.path());
         let holders = || Arc::strong_count(&shared.view.borrow());
         let unwatched = holders();
-        let HubHandle(hub) = HubActor::start_here(Arc::clone(&shared), HubLimits::default());
+        let HubHandle(hub) =
+            HubActor::start_on(&actix::Arbiter::current(), Arc::clone(&shared), HubLimits::default());
         for stream in [StreamId(1), StreamId(2)] {
             assert_eq!(holders(), unwatched);
             let (responses, mut receiver) = responses(&WatchMetrics::default());
@@ -264,7 +268,8 @@ mod tests {
     async fn streams_are_informed_when_their_buffer_is_full() {
         let directory = tempfile::tempdir().unwrap();
         // The responses to two requests fill the stream.
-        let HubHandle(hub) = HubActor::start_here(
+        let HubHandle(hub) = HubActor::start_on(
+            &actix::Arbiter::current(),
             Shared::of_a_new_member(directory.path()),
             HubLimits { stream_bytes: 100, ..HubLimits::default() },
         );

@@ -277,7 +277,8 @@ impl WorkerContext {
             static OWN: OnceCell<MemberHandle> = const { OnceCell::new() };
         }
         let start = || {
-            let hub = HubActor::start_here(Arc::clone(&self.shared), self.hub_limits);
+            let thread = threads::arbiter_without_sockets("watch-hub").handle();
+            let hub = HubActor::start_on(&thread, Arc::clone(&self.shared), self.hub_limits);
             MemberHandle::start_here(Arc::clone(&self.shared), hub, self.inbox.clone())
         };
         OWN.with(|own| own.get_or_init(start).clone())

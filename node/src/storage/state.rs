@@ -166,28 +166,27 @@ impl Keyspaces {
         memory: MemoryBudget,
         data_key: Option<Arc<DataKey>>,
     ) -> Result<Self, StateError> {
-        // Options apply only when a keyspace is created.
         let merged = || {
             KeyspaceCreateOptions::default()
-                .max_memtable_size(memtable_bytes(memory, MEMTABLE))
                 .compaction_strategy(Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES)))
         };
         // The index knows which rows exist, so these need no filter, and nothing of a file stays in memory but
         // the top of its own index.
-        let appended = |share| {
+        let appended = || {
             KeyspaceCreateOptions::default()
-                .max_memtable_size(memtable_bytes(memory, share))
                 .compaction_strategy(Arc::new(Fifo::new(u64::MAX, None)))
                 .data_block_compression_policy(CompressionPolicy::disabled())
                 .filter_policy(FilterPolicy::disabled())
                 .index_block_partitioning_policy(PartitioningPolicy::all(true))
                 .index_block_pinning_policy(PinningPolicy::disabled())
         };
+        let open =
+            |name, share, options| open_keyspace(database, name, memtable_bytes(memory, share), options);
         let keyspaces = Self {
-            meta: database.keyspace("meta", merged)?,
-            index_log: database.keyspace("index-log", || appended(MEMTABLE))?,
-            revisions: database.keyspace("revisions", || appended(VALUE_MEMTABLE))?,
-            parts: database.keyspace("parts", || appended(VALUE_MEMTABLE))?,
+            meta: open("meta", MEMTABLE, merged())?,
+            index_log: open("index-log", MEMTABLE, appended())?,
+            revisions: open("revisions", VALUE_MEMTABLE, appended())?,
+            parts: open("parts", VALUE_MEMTABLE, appended())?,
             data_key,
         };
         // fjall syncs the content of a keyspace's directory, but not its entry in the parent directory.
@@ -240,6 +239,29 @@ fn place(table: Table, key: &[u8]) -> Vec<u8> {
 #[must_use]
 pub fn memtable_bytes(memory: MemoryBudget, share: Share) -> u64 {
     (memory.of(share) as u64).min(MEMTABLE_BYTES_MAX)
+}
+
+/// Opens a keyspace. The size of its memtables and the options apply only if it is created.
+fn open_keyspace(
+    database: &Database,
+    name: &str,
+    memtable_bytes: u64,
+    options: KeyspaceCreateOptions,
+) -> fjall::Result<Keyspace> {
+    let found =
+        database.list_keyspace_names().into_iter().find(|found| found.split('/').next() == Some(name));
+    let name = match found {
+        Some(found) => found.to_string(),
+        None if memtable_bytes < MEMTABLE_BYTES_MAX => format!("{name}/{memtable_bytes}"),
+        None => name.to_owned(),
+    };
+    database.keyspace(&name, || options.max_memtable_size(memtable_bytes))
+}
+
+/// The size of memtables with which a keyspace was created. fjall does not tell it, so it is part of the name,
+/// unless it is the largest.
+fn created_memtable_bytes(keyspace: &Keyspace) -> u64 {
+    keyspace.name().split_once('/').and_then(|(_, bytes)| bytes.parse().ok()).unwrap_or(MEMTABLE_BYTES_MAX)
 }
 
 /// See [`FIRST_LEVEL_FILES_MAX`].

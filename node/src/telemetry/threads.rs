@@ -32,6 +32,15 @@ pub fn arbiter(name: &'static str) -> Arbiter {
     })
 }
 
+/// Starts a thread for actors that use no sockets. It needs no file descriptors.
+#[must_use]
+pub fn arbiter_without_sockets(name: &'static str) -> Arbiter {
+    Arbiter::with_tokio_rt(move || {
+        name_current(name);
+        Builder::new_current_thread().enable_time().build().expect("a Tokio runtime")
+    })
+}
+
 /// A runtime for the thread of this name. Its threads for blocking calls have the same name with `-io`.
 fn runtime(name: &str) -> Runtime {
     let mut runtime = Builder::new_current_thread();

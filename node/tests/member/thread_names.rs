@@ -7,8 +7,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-const NAMES: [&str; 7] =
-    ["quorate", "log-half", "state-half", "wal", "persister", "client-worker", "acceptor"];
+const NAMES: [&str; 8] =
+    ["quorate", "log-half", "state-half", "wal", "persister", "client-worker", "watch-hub", "acceptor"];
 
 fn thread_names(pid: u32) -> BTreeSet<String> {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();

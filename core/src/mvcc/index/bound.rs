@@ -14,6 +14,15 @@ pub(crate) enum Bound {
     Shared(Key),
 }
 
+impl Bound {
+    /// Joins two parts of a key without an allocation. `None` if the key is too long.
+    pub(super) fn inline(front: &[u8], back: &[u8]) -> Option<Self> {
+        let mut key = ArrayVec::new();
+        key.try_extend_from_slice(front).ok()?;
+        key.try_extend_from_slice(back).ok().map(|()| Self::Inline(key))
+    }
+}
+
 impl From<Key> for Bound {
     fn from(key: Key) -> Self {
         ArrayVec::try_from(&*key).map_or(Self::Shared(key), Self::Inline)

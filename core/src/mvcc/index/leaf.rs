@@ -21,7 +21,7 @@ use super::{Key, Marks, Size};
 use crate::mutant::{Mutant, planted};
 use crate::mvcc::store::{after, first_of};
 use crate::mvcc::tree::{Join as _, Leaf, Search, Sum};
-use crate::types::{Revision, RevisionId};
+use crate::types::{LeaseId, Revision, RevisionId};
 use alloc::{sync::Arc, vec::Vec};
 use core::{cmp::Ordering, fmt, ops::Range};
 
@@ -123,6 +123,12 @@ impl<'a> KeyRecord<'a> {
     #[inline]
     pub fn live(self) -> Option<Version> {
         (self.slot().size > 0).then(|| self.newest())
+    }
+
+    /// The lease of the newest version. 0 if it has none, or is a tombstone.
+    #[inline]
+    pub fn lease(self) -> LeaseId {
+        Run(&self.leaf.bytes[..usize::from(self.slot().end)]).newest_lease()
     }
 
     /// The newest version or tombstone at `revision`.
@@ -434,7 +440,8 @@ impl Leaf for PackedLeaf {
     }
 
     fn key(&self, at: usize) -> Bound {
-        self.entry(at).key().into()
+        let record = self.entry(at);
+        Bound::inline(self.prefix(), record.suffix()).unwrap_or_else(|| record.key().into())
     }
 
     fn sum(&self, end: usize) -> Sum {
@@ -472,6 +479,7 @@ impl Leaf for PackedLeaf {
         assert_eq!(self.start(self.len()), self.bytes.len(), "the last record must end the buffer");
         for record in self.records() {
             assert_eq!(record.slot().size, size_of_newest(&record.newest()), "a wrong size in a slot");
+            assert_eq!(record.lease(), record.newest().lease, "the lease reads differently from its end");
             assert!((1..=RUN_BYTES_MAX).contains(&record.run().0.len()), "a run of a wrong length");
             assert!(record.side().is_none_or(|side| !side.is_empty()), "a slot names an empty side");
             assert!(record.long_key().is_none_or(|key| key.starts_with(self.prefix())), "a wrong prefix");

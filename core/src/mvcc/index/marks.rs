@@ -24,6 +24,7 @@ impl Default for Marks {
 }
 
 impl Join for Marks {
+    #[inline]
     fn join(self, other: Self) -> Self {
         Self {
             written: self.written.max(other.written),

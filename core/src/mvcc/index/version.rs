@@ -88,16 +88,18 @@ impl Version {
     }
 
     /// Removes a packed version from the front of `bytes`. `None` if it is malformed.
-    #[inline]
-    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "packed from these types")]
+    #[inline(always)]
+    #[expect(clippy::cast_possible_truncation, reason = "packed from these types")]
     pub fn unpack(bytes: &mut &[u8]) -> Option<Self> {
-        let before = bytes.len();
-        let mut next = || take_varint(bytes).map(u64::cast_signed);
-        let id = RevisionId { main: Revision(next()?), sub: next()? as u32 };
-        let (length, saved, number) = (next()? as u32, next()? as u32, next()?);
-        let create = Revision(create_base(id, number).wrapping_sub(next()?));
-        let lease = LeaseId(next()?);
-        let ([checksum @ .., packed_bytes], rest) = bytes.split_first_chunk::<5>()?;
+        // A start unpacks every version. With a closure, the position would not stay in a register.
+        let (before, mut rest) = (bytes.len(), *bytes);
+        let main = Revision(take_varint(&mut rest)?.cast_signed());
+        let id = RevisionId { main, sub: take_varint(&mut rest)? as u32 };
+        let (length, saved) = (take_varint(&mut rest)? as u32, take_varint(&mut rest)? as u32);
+        let number = take_varint(&mut rest)?.cast_signed();
+        let create = Revision(create_base(id, number).wrapping_sub(take_varint(&mut rest)?.cast_signed()));
+        let lease = LeaseId(take_varint(&mut rest)?.cast_signed());
+        let ([checksum @ .., packed_bytes], rest) = rest.split_first_chunk::<5>()?;
         *bytes = rest;
         let checksum = u32::from_le_bytes(*checksum);
         (usize::from(*packed_bytes) + 1 == before - rest.len()).then_some(Self {
@@ -146,6 +148,15 @@ impl Run<'_> {
     /// The newest version up to `id`.
     pub fn through(self, id: RevisionId) -> Option<Version> {
         self.rev().find(|version| version.id <= id)
+    }
+
+    /// Reads only the last varint, backwards. The end of a lease does this for about 50 keys to find one.
+    #[inline]
+    pub fn newest_lease(self) -> LeaseId {
+        let (varints, _) = self.0.split_last_chunk::<5>().expect("a run has a version");
+        let (&last, before) = varints.split_last().expect("a version has a lease");
+        let lower = before.iter().rev().take_while(|byte| **byte >= 0x80);
+        LeaseId(lower.fold(i64::from(last), |lease, byte| lease << 7 | i64::from(byte & 0x7f)))
     }
 
     /// The bytes that the versions with these ids take.

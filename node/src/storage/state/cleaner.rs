@@ -4,7 +4,7 @@
 //! the next run deletes what is left of them.
 
 use super::{
-    Keyspaces, StateError, move_files_down,
+    Keyspaces, StateError, failed, move_files_down,
     parts::{Files, PartFile, row_key, stored_key},
     task::Stop,
 };
@@ -64,11 +64,12 @@ fn try_clean(keyspaces: &Keyspaces, cleaning: Cleaning, stop: &Stop) -> Result<(
     // A file stays on disk while it is in this list.
     let mut parts: Vec<Option<PartFile>> = parts.into_iter().map(Some).collect();
     let mut kept_by_readers: Vec<PathBuf> = Vec::new();
-    let has_less_than = |bytes| free_bytes(keyspaces.parts.path()).is_ok_and(|free| free < bytes);
+    let folder = keyspaces.parts.path();
+    let free_bytes = || free_bytes(folder).map_err(failed("measure the free space of", folder));
     for (number, rewrite) in (last_number.map_or(0, |last| last + 1)..).zip(rewrites) {
         let files: Vec<PartFile> = parts[rewrite.parts.clone()].iter_mut().filter_map(Option::take).collect();
         let needs_copy = !rewrite.kept.is_empty();
-        while needs_copy && !kept_by_readers.is_empty() && has_less_than(ROOMY_BYTES) {
+        while needs_copy && !kept_by_readers.is_empty() && free_bytes()? < ROOMY_BYTES {
             if stop.wait(PAUSE) {
                 return Ok(());
             }
@@ -76,14 +77,14 @@ fn try_clean(keyspaces: &Keyspaces, cleaning: Cleaning, stop: &Stop) -> Result<(
         }
         let begun = Instant::now();
         if needs_copy {
-            if has_less_than(rewrite.kept_bytes + RESERVED_BYTES) {
+            if free_bytes()? < rewrite.kept_bytes + RESERVED_BYTES {
                 continue;
             }
             copy(keyspaces, &files, &rewrite, number)?;
             kept_by_readers.extend(files.iter().map(|file| file.table.path.to_path_buf()));
         }
         files.into_iter().try_for_each(|file| delete(file.keyspace(keyspaces), &file.table))?;
-        if stop.wait(begun.elapsed().min(PAUSE * 10).max(PAUSE)) {
+        if stop.wait(begun.elapsed().clamp(PAUSE, PAUSE * 10)) {
             break;
         }
     }

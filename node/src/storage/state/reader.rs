@@ -14,8 +14,14 @@ use quorate_core::storage::{ReadFailed, StateReader, Table, parse_revision_key, 
 use std::{
     fmt,
     ops::{Bound, ControlFlow},
-    sync::Arc,
+    sync::{Arc, mpsc},
+    thread,
 };
+
+/// More than a chunk of a snapshot, whose scan would end before it needs the rows.
+const READ_AHEAD_FROM_BYTES: usize = 8 << 20;
+/// A row of the index log has at most about 256 KiB.
+const READ_AHEAD_ROWS: usize = 32;
 
 /// The whole store at one moment. Data that is deleted later stays readable.
 #[derive(Clone)]
@@ -111,6 +117,30 @@ impl FjallReader {
         let rows = (self.0.pinned[table as usize].rows)(keys);
         self.visit((table, self.0.keyspaces.of(table)), rows, visit).map(drop)
     }
+
+    /// As [`Self::scan_pinned`] for the index log. After its first rows, another thread reads ahead, because a
+    /// start spends a tenth of its time on reading them.
+    fn scan_index_log(&self, keys: &Keys, visit: Visit<'_>) -> Result<(), ReadFailed> {
+        let (mut bytes, mut rest) = (0, None);
+        self.scan_pinned(Table::IndexLog, keys, &mut |key, row| {
+            bytes += row.len();
+            visit(key, row)?;
+            rest = (bytes > READ_AHEAD_FROM_BYTES).then(|| (Bound::Excluded(key.into()), keys.1.clone()));
+            if rest.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+        let Some(rest) = &rest else { return Ok(()) };
+        thread::scope(|scope| {
+            let (sender, rows) = mpsc::sync_channel(READ_AHEAD_ROWS);
+            let read = move || {
+                let mut rows = (self.0.pinned[Table::IndexLog as usize].rows)(rest);
+                rows.try_for_each(|row| sender.send(row).ok())
+            };
+            match thread::Builder::new().name("index-read".into()).spawn_scoped(scope, read) {
+                Ok(_) => self.visit((Table::IndexLog, &self.0.keyspaces.index_log), rows, visit).map(drop),
+                Err(_) => self.scan_pinned(Table::IndexLog, rest, visit),
+            }
+        })
+    }
 }
 
 impl StateReader for FjallReader {
@@ -165,6 +195,11 @@ impl StateReader for FjallReader {
             }
             from = Bound::Excluded(last.into());
         }
-        self.scan_pinned(table, &(from, bound(None)), visit)
+        let keys = (from, bound(None));
+        if table == Table::IndexLog {
+            self.scan_index_log(&keys, visit)
+        } else {
+            self.scan_pinned(table, &keys, visit)
+        }
     }
 }

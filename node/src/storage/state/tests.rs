@@ -326,6 +326,37 @@ fn a_missing_newest_journal_is_an_error() {
     assert!(open_error(directory.path()).contains("1.jnl is missing"));
 }
 
+#[test]
+fn many_small_writes_to_a_full_memtable_do_not_block_fjalls_thread() {
+    let directory = tempfile::tempdir().unwrap();
+    let small = MemoryBudget::of_process(Some(64 << 20));
+    drop(StateStore::open(directory.path(), small, data_key()).unwrap());
+    // The memtables keep their size when the budget grows.
+    let store = StateStore::open(directory.path(), MemoryBudget::default(), data_key()).unwrap();
+    let keyspace = store.keyspaces.index_log.clone();
+    let mut writer = writer::StateWriter::new(store).unwrap();
+    let full = usize::try_from(memtable_bytes(small, MEMTABLE)).unwrap();
+    let slow_flush = keyspace.tree.get_flush_lock();
+    let (written, progress) = mpsc::channel();
+    let writing = std::thread::spawn(move || {
+        for (number, bytes) in (0u64..3_000).zip([full, full].into_iter().chain(std::iter::repeat(1))) {
+            let mut batch = WriteBatch::default();
+            batch.put(Table::IndexLog, Bytes::copy_from_slice(&number.to_be_bytes()), vec![0; bytes].into());
+            writer.write(BatchNumber(number), batch).unwrap();
+            while number == 0 && writer.store.keyspaces.index_log.sealed_memtable_count() == 0 {
+                std::thread::yield_now();
+            }
+            written.send(()).unwrap();
+        }
+    });
+    // A busy machine can only make this count lower.
+    let pause = std::time::Duration::from_millis(200);
+    let writes = std::iter::from_fn(|| progress.recv_timeout(pause).ok()).count();
+    assert!(writes <= 2, "{writes} writes have queued requests");
+    drop(slow_flush);
+    writing.join().unwrap();
+}
+
 /// fjall syncs its journal before it writes a table, without moving the sync mark.
 #[test]
 fn a_table_with_a_truncated_batch_is_an_error() {

@@ -1,7 +1,7 @@
 //! Writes to one state store, and runs the tasks that check and clean its files.
 
 use super::{
-    MEMTABLE_BYTES_MAX, StateError, StateStore, cleaner, move_files_down, parts, tables, task::Task,
+    StateError, StateStore, cleaner, created_memtable_bytes, move_files_down, parts, tables, task::Task,
 };
 use bytes::Bytes;
 use fjall::{AbstractTree, Keyspace, PersistMode};
@@ -130,9 +130,11 @@ fn follows(table: Table, last: &[u8], key: &[u8]) -> bool {
     key > last && key.len() == if table == Table::Revisions { parts::KEY_BYTES } else { size_of::<u64>() }
 }
 
+/// Whether the next write must wait for fjall's thread. Each write to a full memtable queues a request for that
+/// thread, which also sends requests to itself. With 1,000 requests in the queue, it would wait forever.
 fn awaits_flush(keyspace: &Keyspace) -> bool {
     keyspace.sealed_memtable_count() >= FULL_MEMTABLES_MAX
-        || keyspace.tree.active_memtable().size() > MEMTABLE_BYTES_MAX
+        || keyspace.tree.active_memtable().size() > created_memtable_bytes(keyspace)
 }
 
 /// A key with its new value; `None` deletes it.

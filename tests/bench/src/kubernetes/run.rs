@@ -51,6 +51,7 @@ pub async fn measure(
         phase: RefCell::default(),
         peak: Cell::default(),
         failed: Cell::default(),
+        recent: RefCell::default(),
     };
     let mut measures = tokio::select! {
         result = Box::pin(run.fill_and_load()) => match result {
@@ -111,6 +112,8 @@ struct Run<'a> {
     phase: RefCell<String>,
     peak: Cell<Sample>,
     failed: Cell<u32>,
+    /// The latencies since the last line of progress.
+    recent: RefCell<Latencies>,
 }
 
 impl Run<'_> {
@@ -146,9 +149,10 @@ impl Run<'_> {
             }
             let (written, Sample { disk_mib, memory_mib }) = (self.objects.written.get(), self.sample()?);
             self.session.show(&format!(
-                "{server}, {}: {written} keys written, {:.0}/s, {} failed, disk {} MiB, memory {} MiB",
+                "{server}, {}: {written} keys written, {:.0}/s, p99 {:.0} ms, {} failed, disk {} MiB, memory {} MiB",
                 self.phase.borrow(),
                 (written - before) as f64 / start.elapsed().as_secs_f64(),
+                self.recent.take().percentile_ms(99.0),
                 self.failed.get(),
                 number(disk_mib),
                 number(memory_mib),
@@ -192,6 +196,7 @@ impl Run<'_> {
             let go_on = |number| number == 0 || start.elapsed() < self.plan.duration;
             let record = |due: Instant, result| {
                 latencies.borrow_mut().record(due.elapsed());
+                self.recent.borrow_mut().record(due.elapsed());
                 self.count(result)
             };
             load::drive(self.plan.pace, go_on, async |_, number| self.objects.write(number).await, record)

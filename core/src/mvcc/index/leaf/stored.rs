@@ -2,11 +2,13 @@
 //! neither sorts nor packs keys.
 //!
 //! ```text
-//!   a leaf       0, number of keys, prefix, and for each key: suffix, newest run
+//!   a leaf       0, number of keys, length of the prefix, for each key: lengths of suffix and newest run,
+//!                the buffer, for each long key: suffix
 //!   older run    1 + position of its key in the previous leaf, run
 //! ```
 //!
-//! Each byte string follows its length as a varint. The older runs of a key follow its leaf, oldest first.
+//! The numbers have one byte each. The suffix of a long key and an older run follow their length as a varint.
+//! The older runs of a key follow its leaf, oldest first.
 
 use super::{KEYS_MAX, PackedLeaf, RUN_BYTES_MAX, SHORT_KEY_BYTES_MAX, Slot, narrow, size_of_newest};
 use crate::mutant::{Mutant, planted};
@@ -16,9 +18,11 @@ use crate::mvcc::tree::{Leaf as _, Leaves};
 use crate::protobuf::{put_varint, take_varint};
 use crate::types::RevisionId;
 use alloc::{sync::Arc, vec::Vec};
-use arrayvec::ArrayVec;
 
 const LEAF: u8 = 0;
+/// Added to the length of the run of a long key.
+const LONG_KEY: u8 = 0x80;
+const _: () = assert!(RUN_BYTES_MAX < LONG_KEY as usize);
 
 /// Writes the leaves of one index in pieces, and releases each leaf when it is written.
 #[derive(Debug)]
@@ -68,11 +72,14 @@ impl LeafWriter {
 }
 
 fn write_leaf(leaf: &PackedLeaf, out: &mut Vec<u8>) {
-    out.extend([LEAF, leaf.keys]);
-    put_string(leaf.prefix(), out);
+    out.extend([LEAF, leaf.keys, leaf.prefix]);
     for record in leaf.records() {
+        let run_bytes: u8 = narrow(record.run().0.len());
+        out.extend([record.slot().suffix, run_bytes + record.long_key().map_or(0, |_| LONG_KEY)]);
+    }
+    out.extend_from_slice(&leaf.bytes);
+    for record in leaf.records().filter(|record| record.long_key().is_some()) {
         put_string(record.suffix(), out);
-        put_string(record.run().0, out);
     }
 }
 
@@ -93,6 +100,8 @@ pub(crate) struct LeafReader {
     size: Size,
     /// The position of the key that the last older run belonged to, and the newest version of that run.
     older: Option<(usize, Version)>,
+    /// A buffer for comparisons.
+    key: Vec<u8>,
 }
 
 impl LeafReader {
@@ -112,33 +121,41 @@ impl LeafReader {
     }
 
     fn read_leaf(&mut self, piece: &mut &[u8]) -> Option<()> {
-        let (keys, prefix) = (*piece.split_off_first()?, take_string(piece)?);
-        let mut records = ArrayVec::<_, KEYS_MAX>::new();
-        for _ in 0..keys {
-            records.try_push((take_string(piece)?, take_string(piece)?)).ok()?;
-        }
-        let in_buffer = |suffix: &[u8]| prefix.len() + suffix.len() <= SHORT_KEY_BYTES_MAX;
-        let record_bytes =
-            records.iter().map(|(suffix, run)| usize::from(in_buffer(suffix)) * suffix.len() + run.len());
-        let bytes = Vec::with_capacity(prefix.len() + record_bytes.sum::<usize>());
-        let mut leaf = PackedLeaf { prefix: prefix.len().try_into().ok()?, bytes, ..PackedLeaf::default() };
-        leaf.bytes.extend_from_slice(prefix);
-        for (at, (suffix, run)) in records.iter().enumerate() {
+        let (&[keys, prefix], rest) = piece.split_first_chunk()?;
+        *piece = rest;
+        let lengths = piece.split_off(..2 * usize::from(keys)).filter(|_| usize::from(keys) <= KEYS_MAX)?;
+        let (lengths, _) = lengths.as_chunks::<2>();
+        let mut leaf = PackedLeaf { keys, prefix, ..PackedLeaf::default() };
+        let (mut end, mut before, mut has_long_keys, mut is_sorted) =
+            (usize::from(prefix), None, false, true);
+        for (at, &[suffix_bytes, run_bytes]) in lengths.iter().enumerate() {
+            prefix.checked_add(suffix_bytes)?;
+            let (suffix, rest) = piece.get(end..)?.split_at_checked(suffix_bytes.into())?;
+            let run = rest.get(..usize::from(run_bytes & !LONG_KEY))?;
             let newest = note_run(&mut leaf, None, run, &mut self.size)?;
-            let short = if in_buffer(suffix) { *suffix } else { &[] };
-            leaf.bytes.extend_from_slice(short);
-            leaf.bytes.extend_from_slice(run);
-            let (end, size) = (narrow(leaf.bytes.len()), size_of_newest(&newest));
-            leaf.slots[at] = Slot { end, suffix: narrow(short.len()), side: 0, size };
-            leaf.keys += 1;
-            if !in_buffer(suffix) {
-                leaf.edit_side(at, |side| side.long_key = Some([prefix, suffix].concat().into()));
+            end += suffix.len() + run.len();
+            leaf.slots[at] =
+                Slot { end: narrow(end), suffix: suffix_bytes, side: 0, size: size_of_newest(&newest) };
+            has_long_keys |= run_bytes >= LONG_KEY;
+            // Suffixes are short, so this loop is faster than a call.
+            is_sorted &= before.replace(suffix).is_none_or(|before: &[u8]| before.iter().lt(suffix));
+        }
+        leaf.bytes = piece.split_off(..end)?.to_vec();
+        if has_long_keys {
+            for (at, &[suffix_bytes, _]) in
+                lengths.iter().enumerate().filter(|(_, [_, run])| *run >= LONG_KEY)
+            {
+                let key = [leaf.prefix(), take_string(piece)?].concat();
+                if suffix_bytes > 0 || key.len() <= SHORT_KEY_BYTES_MAX {
+                    return None;
+                }
+                leaf.edit_side(at, |side| side.long_key = Some(key.into()));
             }
+            is_sorted = leaf.records().is_sorted_by(|one, next| one.suffix() < next.suffix());
         }
         let first = leaf.records().next()?;
         let previous = self.leaves.last().and_then(|previous| previous.records().next_back());
-        let is_sorted = records.is_sorted_by(|(one, _), (next, _)| one < next)
-            && previous.is_none_or(|previous| previous.key_bytes().lt(first.key_bytes()));
+        is_sorted &= previous.is_none_or(|previous| first.cmp_key(previous.key_in(&mut self.key)).is_gt());
         self.older = None;
         self.leaves.push(Arc::new(leaf));
         is_sorted.then_some(())
@@ -158,7 +175,7 @@ impl LeafReader {
 
 /// Adds the versions of a run to the marks of its leaf and to `size`. Returns the newest version, or `None` if
 /// the run is malformed or does not follow `before`.
-#[inline]
+#[inline(always)]
 fn note_run(
     leaf: &mut PackedLeaf,
     mut before: Option<Version>,
