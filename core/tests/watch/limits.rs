@@ -108,7 +108,7 @@ fn a_slice_ends_with_the_revision_that_reaches_its_byte_limit() {
     for _ in 0..6 {
         log.put("a", &value);
     }
-    let size = log.all()[0].kv.0.len();
+    let size = log.all()[0].kv.plain_bytes();
     // Two revisions and one more byte, so that the third revision completes the slice.
     let mut world = World::on(log, HubLimits { slice_bytes: 2 * size + 1, ..roomy() });
     world.create(from(2, key("a")));

@@ -152,6 +152,14 @@ impl Both {
                     let mut piece = Vec::new();
                     let is_complete = writer.write(3, 200, &mut piece);
                     reader.read(&piece).expect("a valid piece");
+                    // A damaged piece is rejected, or gives a valid index.
+                    for at in (0..piece.len()).step_by(piece.len() / 8 + 1) {
+                        let (mut damaged, mut other) = (piece.clone(), LeafReader::default());
+                        damaged[at] ^= 1 << (piece.len() % 8);
+                        if other.read(&damaged).is_some() {
+                            other.finish().0.check_invariants();
+                        }
+                    }
                     if is_complete {
                         break;
                     }

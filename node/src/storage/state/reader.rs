@@ -18,7 +18,7 @@ use std::{
     thread,
 };
 
-/// More than a chunk of a snapshot, whose scan would end before it needs the rows.
+/// More than a chunk of a snapshot: that scan ends early, and would waste the rows.
 const READ_AHEAD_FROM_BYTES: usize = 8 << 20;
 /// A row of the index log has at most about 256 KiB.
 const READ_AHEAD_ROWS: usize = 32;

@@ -327,6 +327,26 @@ fn a_missing_newest_journal_is_an_error() {
 }
 
 #[test]
+fn a_long_scan_of_the_index_log_visits_each_row_once_and_can_stop_anywhere() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut host = Host::open(directory.path());
+    let (numbers, row) =
+        ((0u64..80).map(|number| number.to_be_bytes().to_vec()).collect::<Vec<_>>(), vec![7; 256 << 10]);
+    let readers = numbers.iter().map(|key| host.commit(&[(Table::IndexLog, key, Some(&row))]));
+    let reader = readers.reduce(|_, newer| newer).unwrap();
+    assert_eq!(keys(&reader, Table::IndexLog, &numbers[1], &numbers[79]), numbers[1..79]);
+    for last in [0, 31, 32, 33, 34, 79] {
+        let mut visited = 0;
+        let visit = &mut |key: &[u8], _| {
+            visited += 1;
+            if key == numbers[last] { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        };
+        reader.scan(Table::IndexLog, &[], &[], visit).unwrap();
+        assert_eq!(visited, last + 1);
+    }
+}
+
+#[test]
 fn many_small_writes_to_a_full_memtable_do_not_block_fjalls_thread() {
     let directory = tempfile::tempdir().unwrap();
     let small = MemoryBudget::of_process(Some(64 << 20));
