@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 /// Shorter values are not compressed: they rarely shrink by much.
-pub(crate) const COMPRESSED_FROM_BYTES: usize = 512;
+pub(crate) const COMPRESSED_FROM_BYTES: usize = 384;
 /// A value is compressed only if that saves this fraction of it.
 const SAVED_SHARE: usize = 8;
 const HEADER_BYTES: usize = 8;

@@ -100,6 +100,8 @@ impl IndexLog {
 
     /// Whether a checkpoint is incomplete or due. None is due before the backlog exceeds `least_bytes`.
     pub fn has_work(&self, least_bytes: u64) -> bool {
+        // An index of medium size starts quickly in any case, so it may save half of its checkpoints.
+        let least_bytes = (self.checkpoint_bytes / 2).clamp(least_bytes, least_bytes.saturating_mul(2));
         self.writing.is_some() || self.backlog_bytes > least_bytes.max(self.checkpoint_bytes / BACKLOG_SHARE)
     }
 
