@@ -104,8 +104,9 @@ pub(crate) fn compress(value: &[u8]) -> Option<Bytes> {
     let checksum = crc32c::crc32c(value);
     let tagged = [&[TAG_COMPRESSED][..], &length.to_le_bytes(), &checksum.to_le_bytes(), &block].concat();
     // Members store the value without decompressing it, so an error here would damage it on all of them.
-    Value::of_tagged(&tagged)?.append_to(&mut Vec::new())?;
-    Some(tagged.into())
+    let mut plain = Vec::new();
+    Value::of_tagged(&tagged)?.append_to(&mut plain)?;
+    (plain == value).then(|| tagged.into())
 }
 
 /// Returns the tagged form of a value that stays plain.

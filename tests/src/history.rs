@@ -257,13 +257,16 @@ impl History {
     pub async fn check(mut self, cluster: &mut Cluster) -> Result<Checked> {
         self.operating.take().expect("the load runs").stop().await?.ensure_success()?;
         let running: Vec<usize> = cluster.running().map(|(index, _)| index).collect();
-        for &member in &running {
-            eventually("a member returns all keys", async || Ok(self.read_through(member).await)).await?;
-        }
-        eventually("all watchers have the newest revision", async || Ok(self.recorder.watchers_are_done()))
-            .await?;
+        let finished = self.finish(&running).await;
         let records = self.recorder.take_records();
         self.watching = None;
+        if let Err(error) = finished {
+            // A violation explains more than its consequences do.
+            if let Verdict::Broken(violation) = quorate_checker::check(&records, None, Budget::default()) {
+                bail!("{VIOLATION}: {violation}\nafterwards: {error:#}");
+            }
+            return Err(error);
+        }
         cluster.kill_all()?;
         let mut witness = None;
         if cluster.is_quorate() {
@@ -282,5 +285,14 @@ impl History {
             Verdict::Undecided(undecided) => bail!("the checker could not decide: {undecided}"),
         }
         Ok(checked)
+    }
+
+    /// Reads the final state through these members, and waits until the watchers have it.
+    async fn finish(&self, members: &[usize]) -> Result<()> {
+        for &member in members {
+            eventually("a member returns all keys", async || Ok(self.read_through(member).await)).await?;
+        }
+        eventually("all watchers have the newest revision", async || Ok(self.recorder.watchers_are_done()))
+            .await
     }
 }

@@ -106,8 +106,7 @@ impl Attachments {
     }
 
     pub fn detach_all(&mut self, lease: LeaseId) {
-        let starts = self.chunks.range(Some(&(lease, Key::default())), None).map(|(start, _)| start.clone());
-        for start in starts.take_while(|(of, _)| *of == lease).collect::<Vec<_>>() {
+        for start in self.chunks_of(lease).map(|(start, _)| start.clone()).collect::<Vec<_>>() {
             self.chunks.remove(&start);
         }
     }
@@ -135,8 +134,11 @@ impl Attachments {
 
     /// The list of a lease.
     fn list(&self, lease: LeaseId) -> impl Iterator<Item = ZoneNumber> {
-        let chunks = self.chunks.range(Some(&(lease, Key::default())), None);
-        chunks.take_while(move |((of, _), _)| *of == lease).flat_map(|(_, chunk)| chunk.0.iter().copied())
+        self.chunks_of(lease).flat_map(|(_, chunk)| chunk.0.iter().copied())
+    }
+
+    fn chunks_of(&self, lease: LeaseId) -> impl Iterator<Item = (&ChunkStart, &Chunk)> {
+        self.chunks.range(Some(&(lease, Key::default())), None).take_while(move |((of, _), _)| *of == lease)
     }
 
     /// The keys of a lease, ascending. Scans at most one zone for each key.

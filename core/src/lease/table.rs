@@ -118,7 +118,7 @@ impl LeaseTable {
         self.leases.insert(id, LeaseEntry { lease, key_bytes: self.key_bytes(id) });
     }
 
-    /// Removes a lease. The caller must delete its keys next.
+    /// Removes a lease whose keys are deleted, and detaches all of them at once.
     pub fn remove(&mut self, id: LeaseId) {
         self.attached.detach_all(id);
         self.leases.remove(&id);
@@ -140,7 +140,7 @@ impl LeaseTable {
         if from == Some(to) {
             return;
         }
-        if let Some(from) = from.filter(|from| *from != LeaseId(0) && self.contains(*from)) {
+        if let Some(from) = from.filter(|from| *from != LeaseId(0)) {
             self.detach(from, index.share_key(key));
         }
         if to != LeaseId(0) {

@@ -225,6 +225,17 @@ impl<R: StateReader> View<R> {
         self.store.size.plain_bytes + self.other_bytes()
     }
 
+    /// The disk space that a delete of all keys needs, before a compaction frees any. Takes constant time.
+    #[must_use]
+    pub fn deletion_bytes(&self) -> u64 {
+        // A deleted key is in the revision table, in the index log, in the journal of each, and in a checkpoint.
+        const COPIES: u64 = 5;
+        const COPY_OVERHEAD_BYTES: u64 = 40;
+        let keys = self.store.size.key_bytes + self.store.index.sum().count * COPY_OVERHEAD_BYTES;
+        // Other rows get a tombstone each, and are then merged.
+        COPIES * keys + 2 * self.other_bytes()
+    }
+
     /// The oldest version that a compaction at `revision` must still remove. Visits the whole index.
     #[cfg(feature = "memory-store")]
     #[must_use]

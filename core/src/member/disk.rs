@@ -17,8 +17,6 @@ pub const DISK_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) const RESERVE_BYTES: u64 = 256 << 20;
 /// The reserve of the smallest disks, on which it is otherwise a third: the next segment of the WAL must fit.
 pub(crate) const RESERVE_BYTES_MIN: u64 = 40 << 20;
-/// The reserve grows by one byte for this many stored bytes, because deleting keys writes a row for each.
-const STORED_PER_RESERVED: u64 = 16;
 /// The part of the reserve that a follower keeps for compactions while it catches up.
 const CRITICAL_BYTES: u64 = 64 << 20;
 /// With less free space, a write of the state store may fail, which ends the process.
@@ -41,8 +39,9 @@ impl FileSystem {
     /// Stands for a file system that does not report its size.
     pub const UNLIMITED: Self = Self { total_bytes: u64::MAX, free_bytes: u64::MAX };
 
-    fn reserve(self, stored_bytes: u64) -> u64 {
-        (RESERVE_BYTES + stored_bytes / STORED_PER_RESERVED).min(self.total_bytes / 3).max(RESERVE_BYTES_MIN)
+    /// The reserve of an empty store.
+    fn least_reserve(self) -> u64 {
+        (self.total_bytes / 3).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES)
     }
 }
 
@@ -57,19 +56,20 @@ impl DiskSpace {
     /// The space before the first measurement.
     pub const UNLIMITED: Self = Self { state: FileSystem::UNLIMITED, wal: FileSystem::UNLIMITED };
 
-    /// The size at which a store of `stored_bytes` reaches the reserve, if new data does not compress.
+    /// The size at which a store of `stored_bytes` reaches the reserve, if new values do not compress.
+    /// `deletion_bytes` as in [`crate::mvcc::View::deletion_bytes`].
     #[must_use]
-    pub fn quota_bytes(self, stored_bytes: u64) -> u64 {
-        let [state, wal] = self.headrooms(stored_bytes, 0);
+    pub fn quota_bytes(self, stored_bytes: u64, deletion_bytes: u64) -> u64 {
+        let [state, wal] = self.headrooms(deletion_bytes, 0);
         // The WAL does not grow with the store, so its disk only matters once it is full.
         let room = if wal.is_low() { 0 } else { state.free_bytes.saturating_sub(state.reserve_bytes) };
         stored_bytes.saturating_add(room)
     }
 
-    fn headrooms(self, stored_bytes: u64, unwritten_bytes: u64) -> [Headroom; 2] {
-        [(self.state, stored_bytes), (self.wal, 0)].map(|(disk, stored_bytes)| Headroom {
+    fn headrooms(self, deletion_bytes: u64, unwritten_bytes: u64) -> [Headroom; 2] {
+        [(self.state, deletion_bytes), (self.wal, 0)].map(|(disk, deletion_bytes)| Headroom {
             free_bytes: disk.free_bytes.saturating_sub(unwritten_bytes),
-            reserve_bytes: disk.reserve(stored_bytes),
+            reserve_bytes: disk.least_reserve() + deletion_bytes,
         })
     }
 }
@@ -87,8 +87,8 @@ impl Headroom {
     }
 
     /// The margin above the reserve keeps the next few writes from raising the alarm again.
-    const fn has_room(self) -> bool {
-        self.free_bytes >= self.reserve_bytes + self.reserve_bytes / 4
+    fn has_room(self) -> bool {
+        self.free_bytes >= self.reserve_bytes + self.reserve_bytes.min(RESERVE_BYTES) / 4
     }
 }
 
@@ -98,6 +98,8 @@ pub(super) struct DiskGuard {
     space: DiskSpace,
     /// Size of the state store, without compression.
     pub stored_bytes: u64,
+    /// The part of the reserve that a delete of all keys needs.
+    pub deletion_bytes: u64,
     /// Size of the entries that arrived before the newest measurement and after the one before it, and of
     /// those that arrived since.
     arrived: [u64; 2],
@@ -119,6 +121,7 @@ impl DiskGuard {
         Self {
             space: DiskSpace::UNLIMITED,
             stored_bytes: 0,
+            deletion_bytes: 0,
             arrived: [0; 2],
             room_since: None,
             proposed: None,
@@ -139,7 +142,7 @@ impl DiskGuard {
 
     fn headrooms(&self, more_bytes: usize) -> [Headroom; 2] {
         let arrived = self.arrived[0] + self.arrived[1] + more_bytes as u64;
-        self.space.headrooms(self.stored_bytes, COPIES * arrived)
+        self.space.headrooms(self.deletion_bytes, COPIES * arrived)
     }
 
     /// The headroom of the fuller file system, after a further entry of `more_bytes`.
@@ -207,16 +210,16 @@ mod tests {
     }
 
     #[test]
-    fn the_reserve_fits_the_disk_and_grows_with_the_store() {
-        let reserves = [(16, 0), (600, 0), (600, 1_600), (LARGE, 0), (LARGE, 1_600)]
-            .map(|(total, stored)| disk(total, 0).reserve(stored * MIB) / MIB);
-        assert_eq!(reserves, [40, 200, 200, 256, 356]);
+    fn the_reserve_fits_the_disk_and_has_room_to_delete_all_keys() {
+        let reserves = [(16, 0), (600, 0), (600, 100), (LARGE, 0), (LARGE, 1_600)]
+            .map(|(total, deletion)| shared(total, 0).headrooms(deletion * MIB, 0)[0].reserve_bytes / MIB);
+        assert_eq!(reserves, [40, 200, 300, 256, 1_856]);
     }
 
     #[test]
     fn the_quota_is_the_store_and_the_space_above_the_reserve() {
-        let quota = |space: DiskSpace| space.quota_bytes(160 * MIB) / MIB;
-        assert_eq!([quota(shared(600, 300)), quota(shared(600, 100))], [260, 160]);
+        let quota = |space: DiskSpace| space.quota_bytes(160 * MIB, 10 * MIB) / MIB;
+        assert_eq!([quota(shared(600, 300)), quota(shared(600, 100))], [250, 160]);
         let apart = |free| DiskSpace { state: disk(LARGE, 1_266), wal: disk(600, free) };
         assert_eq!([quota(apart(200)), quota(apart(199))], [1_160, 160]);
     }

@@ -216,6 +216,8 @@ pub enum ToLogHalf {
         compacted: Revision,
         /// The size that counts against the quota, see [`View::size_bytes`].
         stored_bytes: u64,
+        /// See [`View::deletion_bytes`].
+        deletion_bytes: u64,
         alarms: SpaceAlarms,
     },
     /// Changes of leases since the last such message, in order. Comes before the `Applied` that covers them.

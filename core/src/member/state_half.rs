@@ -582,6 +582,7 @@ impl<R: StateReader> StateHalf<R> {
             revision: view.revision(),
             compacted: view.compact_revision(),
             stored_bytes: self.machine.size_bytes(),
+            deletion_bytes: view.deletion_bytes(),
             alarms,
         }));
     }

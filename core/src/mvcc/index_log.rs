@@ -217,10 +217,13 @@ impl Replay {
         while !changes.is_empty() {
             let (key, version) = take_change(&mut changes).ok_or("malformed change")?;
             let (id, last, imported) = (version.id, self.last, self.imported);
+            let mut existed = None;
             if id <= last {
                 let replaced =
                     self.index.get(key).map(|record| record.newest()).filter(|newest| newest.id == id);
-                self.size -= Size::of(&replaced.ok_or_else(|| format!("change {id} follows change {last}"))?);
+                let replaced = replaced.ok_or_else(|| format!("change {id} follows change {last}"))?;
+                self.size -= Size::of(&replaced);
+                existed = Some(replaced.live().is_some());
                 self.index.remove_versions(key, id..after(id));
             } else {
                 let follows = id == after(last) || id == first_of(last.main.next());
@@ -231,8 +234,8 @@ impl Replay {
                 }
                 self.last = id;
             }
-            self.size += Size::of(&version);
-            self.index.push(key, |_| (version, ()));
+            let before = self.index.push(key, |before| (version, before.is_some()));
+            self.size.push(key, existed.unwrap_or(before), &version);
         }
         Ok(())
     }

@@ -147,11 +147,17 @@ impl Row {
         self.0.len()
     }
 
+    /// The key-value of a row whose value is not compressed.
+    #[inline]
+    pub fn into_uncompressed(mut self) -> EncodedKeyValue {
+        debug_assert_ne!(self.0[0], KIND_COMPRESSED_PUT);
+        self.0.advance(1);
+        EncodedKeyValue(self.0)
+    }
+
     pub fn into_kv(self) -> StoredKeyValue {
         if self.0[0] != KIND_COMPRESSED_PUT {
-            let mut bytes = self.0;
-            bytes.advance(1);
-            return EncodedKeyValue(bytes).into();
+            return self.into_uncompressed().into();
         }
         let (fields, value) = self.parts();
         let plain_bytes = fields.encoded_len() + bytes_field_len(value.len());

@@ -66,10 +66,6 @@ impl<R: StateReader> Scrub<R> {
         limit: usize,
     ) -> Result<Option<RevisionId>, ReadFailed> {
         let (compacted, mut visited, mut next) = (store.compact_revision, 0, None);
-        let is_current = |id, key: &[u8]| {
-            let current = store.index.get(key).and_then(|record| record.live_at(compacted));
-            current.is_some_and(|current| current.id == id)
-        };
         store.scan(from, |Scanned { id, bytes, change }| {
             if id.main > self.revision() || visited >= limit {
                 next = Some(id).filter(|id| id.main <= self.revision());
@@ -78,7 +74,7 @@ impl<R: StateReader> Scrub<R> {
             visited += 1 + bytes / ROW_BYTES;
             self.bytes += bytes;
             if let Some(fields) = change.as_ref().map(|(_, kv)| kv.fields())
-                && (id.main != compacted || is_current(id, fields.key))
+                && (id.main != compacted || store.is_read_at_compaction(id, fields.key))
             {
                 let version = Version::of(&fields, Value::Plain(fields.value), id.sub);
                 self.sum = self.sum.wrapping_add(part_of(fields.key, &version));

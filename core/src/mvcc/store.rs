@@ -125,17 +125,19 @@ impl<R: StateReader> Store<R> {
         } else {
             None
         };
-        self.add(id, key, |previous| {
+        let (written, from) = self.add(id, key, |previous| {
             let (create, version) =
                 previous.or(deleted).map_or((id.main, 1), |before| (before.create, before.number + 1));
             let fields = KeyValueRef { key, create, modified: id.main, version, value: &[], lease };
             (Version::of(&fields, value, id.sub), Row::put(&fields, value))
-        })
+        });
+        self.leases.move_key(&self.index, key, from, lease);
+        written
     }
 
-    /// Adds a tombstone to an existing key.
+    /// Adds a tombstone to an existing key. If the key has a lease, the caller must remove that lease next.
     pub fn delete(&mut self, id: RevisionId, key: &[u8]) -> Written {
-        self.add(id, key, |_| tombstone(id, key))
+        self.add(id, key, |_| tombstone(id, key)).0
     }
 
     /// Adds a tombstone to each existing key of an interval, in ascending order and with ids from `first` on.
@@ -155,7 +157,7 @@ impl<R: StateReader> Store<R> {
                 self.leases.detach(before.lease, key.into());
             }
             let (version, row) = tombstone(id, key);
-            self.size += Size::of(&version);
+            self.size.push(key, true, &version);
             rows.push((version, row));
             id.sub += 1;
             version
@@ -164,18 +166,22 @@ impl<R: StateReader> Store<R> {
         count
     }
 
-    /// Adds the version and the row that `next` computes from the key's live version, and moves the key to
-    /// the lease of the new version.
-    fn add(&mut self, id: RevisionId, key: &[u8], next: impl FnOnce(Option<Version>) -> Written) -> Written {
+    /// Adds the version and the row that `next` computes from the key's live version. Also returns the lease of
+    /// that version, if there is one.
+    fn add(
+        &mut self,
+        id: RevisionId,
+        key: &[u8],
+        next: impl FnOnce(Option<Version>) -> Written,
+    ) -> (Written, Option<LeaseId>) {
         self.advance_to(id);
-        let (written, from, to) = self.index.push(key, |previous| {
+        let (written, lease) = self.index.push(key, |previous| {
             let (version, row) = next(previous);
-            (version, ((version, row), previous.map(|previous| previous.lease), version.lease))
+            (version, ((version, row), previous.map(|previous| previous.lease)))
         });
-        self.size += Size::of(&written.0);
+        self.size.push(key, lease.is_some(), &written.0);
         self.cached.append([(id, written.1.clone())]);
-        self.leases.move_key(&self.index, key, from, to);
-        written
+        (written, lease)
     }
 
     /// The keys that are attached to leases.
@@ -264,7 +270,12 @@ impl<R: StateReader> Store<R> {
     pub fn row(&self, record: KeyRecord<'_>, version: &Version) -> Result<EncodedKeyValue, ReadFailed> {
         let id = version.id;
         if let Some(row) = (id >= self.cached_from).then(|| self.cached.get(&id)).flatten() {
-            return plain(id, row.clone());
+            // A look at the row itself would wait for the memory, once for each key of a range.
+            return if version.saved == 0 {
+                Ok(row.clone().into_uncompressed())
+            } else {
+                plain(id, row.clone())
+            };
         }
         let stored = self.reader.get(Table::Revisions, &revision_key(id))?;
         let stored =
@@ -399,11 +410,8 @@ impl<R: StateReader> Store<R> {
     }
 
     fn event(&self, id: RevisionId, mut row: Row, complete: Revision) -> Result<Option<Event>, ReadFailed> {
-        if id.main < complete {
-            let current = self.index.get(row.key()).and_then(|record| record.live_at(self.compact_revision));
-            if current.is_none_or(|current| current.id != id) {
-                return Ok(None);
-            }
+        if id.main < complete && !self.is_read_at_compaction(id, row.key()) {
+            return Ok(None);
         }
         let kind = if row.is_delete() { EventKind::Delete } else { EventKind::Put };
         if id < self.cached_from {
@@ -412,6 +420,12 @@ impl<R: StateReader> Store<R> {
         }
         let kv = row.into_kv();
         Ok(Some(Event { id, kind, key: kv.key(), kv }))
+    }
+
+    /// Whether a read of `key` at the compact revision returns the version `id`.
+    pub fn is_read_at_compaction(&self, id: RevisionId, key: &[u8]) -> bool {
+        let read = self.index.get(key).and_then(|record| record.live_at(self.compact_revision));
+        read.is_some_and(|read| read.id == id)
     }
 
     /// Panics if the index contradicts itself or the cached rows. Visits everything.
@@ -424,6 +438,7 @@ impl<R: StateReader> Store<R> {
         let mut size = Size::default();
         for record in self.index.records() {
             record.versions().for_each(|version| size += Size::of(&version));
+            size.key_bytes += record.existing_key_bytes();
             record.check_invariants(self.compact_revision);
             assert!(
                 record.newest().id.main <= self.revision,

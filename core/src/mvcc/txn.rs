@@ -223,11 +223,11 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
         if planted(Mutant::UnstableDeleteOrder) && self.store.cached_bytes().is_multiple_of(2) {
             keys.reverse();
         }
-        self.store.leases.remove(lease);
         for key in keys {
             let id = self.take_id();
             self.rows.push(self.store.delete(id, &key));
         }
+        self.store.leases.remove(lease);
     }
 
     /// Runs a txn along a path that was already checked. As in etcd, only the outermost reply has a revision.

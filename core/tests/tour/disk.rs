@@ -22,7 +22,14 @@ fn live(member: &mut Member, seconds: u64, free_mebibytes: u64) -> Vec<LogEffect
 
 fn apply(member: &mut Member, alarms: SpaceAlarms) {
     let (index, revision, compacted) = (LogIndex(3), Revision(0), Revision(0));
-    member.step(LogInput::State(ToLogHalf::Applied { index, revision, compacted, stored_bytes: 0, alarms }));
+    member.step(LogInput::State(ToLogHalf::Applied {
+        index,
+        revision,
+        compacted,
+        stored_bytes: 0,
+        deletion_bytes: 0,
+        alarms,
+    }));
 }
 
 fn rejects_puts(member: &mut Member) -> bool {

@@ -81,6 +81,7 @@ fn applied(member: &mut Member, changes: Vec<LeaseChange>, index: u64) {
         revision: Revision(0),
         compacted: Revision(0),
         stored_bytes: 0,
+        deletion_bytes: 0,
         alarms: quorate_core::member::SpaceAlarms::default(),
     }));
 }

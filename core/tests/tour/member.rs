@@ -287,6 +287,7 @@ fn a_put_over_the_quota_is_rejected_and_raises_the_alarm_once() {
         revision: Revision(0),
         compacted: Revision(0),
         stored_bytes: 990,
+        deletion_bytes: 0,
         alarms: member::SpaceAlarms::default(),
     }));
     member.take_effects();

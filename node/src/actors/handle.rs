@@ -192,7 +192,7 @@ impl Backend for MemberHandle {
     fn status(&self) -> Status {
         let view = self.current();
         let bytes = view.size_bytes();
-        let fits_disk = || self.shared.disk.borrow().quota_bytes(bytes);
+        let fits_disk = || self.shared.disk.borrow().quota_bytes(bytes, view.deletion_bytes());
         let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
         Status {
             cluster: self.shared.member.cluster,

@@ -72,6 +72,27 @@ async fn a_member_rejects_puts_on_a_full_disk_until_a_compaction() -> Result<()>
     fixture.check_unharmed(&[0]).await
 }
 
+/// A delete writes each key again, so for small values it needs more space than the data takes.
+#[tokio::test]
+async fn a_disk_that_is_full_of_keys_has_room_to_delete_all_of_them() -> Result<()> {
+    let mut fixture = Fixture::prepare(1, &[])?;
+    let _disk = small_disk(&mut fixture, 0, 256)?;
+    fixture.start_unharmed(0).await?;
+    let put = async |_, batch: usize| {
+        let key = |number| format!("fill {}", Random::new(batch as u64, number).below(u64::MAX)).repeat(8);
+        let puts: Vec<_> = (0..100).map(|number| message::op(message::put(&key(number), "v"))).collect();
+        fixture.kv().txn(message::all(puts)).await?;
+        Ok(())
+    };
+    for _ in 0..2 {
+        let error =
+            load::run(2, Until::Operations(10_000), put).await.err().context("the disk never fills")?;
+        ensure!(format!("{error:?}").contains(FULL), error);
+        make_room(&fixture).await?;
+    }
+    fixture.check_unharmed(&[0]).await
+}
+
 #[tokio::test]
 async fn the_follower_with_the_smallest_disk_stops_the_puts() -> Result<()> {
     let mut fixture = Fixture::prepare(3, &[])?;

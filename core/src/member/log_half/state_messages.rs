@@ -9,10 +9,10 @@ use alloc::vec::Vec;
 impl LogHalf {
     pub(super) fn on_state_half(&mut self, now: Now, message: ToLogHalf, out: &mut Vec<LogEffect>) {
         match message {
-            ToLogHalf::Applied { index, revision, compacted, stored_bytes, alarms } => {
+            ToLogHalf::Applied { index, revision, compacted, stored_bytes, deletion_bytes, alarms } => {
                 self.applied = index;
                 (self.revision, self.compacted) = (revision, compacted);
-                self.disk.stored_bytes = stored_bytes;
+                (self.disk.stored_bytes, self.disk.deletion_bytes) = (stored_bytes, deletion_bytes);
                 self.alarms = alarms;
                 self.consensus.note_state_bytes(stored_bytes);
                 self.step_consensus(now, ConsensusInput::Applied(index), out);

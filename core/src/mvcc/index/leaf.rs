@@ -108,6 +108,11 @@ impl<'a> KeyRecord<'a> {
         usize::from(self.leaf.prefix) + self.suffix().len()
     }
 
+    /// The length of the key, or 0 if the key is deleted.
+    pub fn existing_key_bytes(self) -> u64 {
+        self.measure().count * self.key_len() as u64
+    }
+
     pub fn cmp_key(self, other: &[u8]) -> Ordering {
         let prefix = self.leaf.prefix();
         other.strip_prefix(prefix).map_or_else(|| prefix.cmp(other), |rest| self.suffix().cmp(rest))

@@ -14,13 +14,24 @@ pub(crate) struct Size {
     pub plain_bytes: u64,
     /// Bytes of the rows as they are stored.
     pub stored_bytes: u64,
+    /// Bytes of the keys that exist now, each counted once.
+    pub key_bytes: u64,
 }
 
 impl Size {
     #[inline]
     pub fn of(version: &Version) -> Self {
         let plain_bytes = ROW_BYTES + u64::from(version.length);
-        Self { versions: 1, plain_bytes, stored_bytes: plain_bytes.saturating_sub(version.saved.into()) }
+        let stored_bytes = plain_bytes.saturating_sub(version.saved.into());
+        Self { versions: 1, plain_bytes, stored_bytes, key_bytes: 0 }
+    }
+
+    /// Adds the newest version of a key. `existed` tells whether the key existed before.
+    #[inline]
+    pub fn push(&mut self, key: &[u8], existed: bool, version: &Version) {
+        *self += Self::of(version);
+        self.key_bytes += key.len() as u64 * u64::from(version.live().is_some());
+        self.key_bytes -= key.len() as u64 * u64::from(existed);
     }
 }
 
@@ -29,6 +40,7 @@ impl AddAssign for Size {
         self.versions += other.versions;
         self.plain_bytes += other.plain_bytes;
         self.stored_bytes += other.stored_bytes;
+        self.key_bytes += other.key_bytes;
     }
 }
 
@@ -37,5 +49,6 @@ impl SubAssign for Size {
         self.versions -= part.versions;
         self.plain_bytes -= part.plain_bytes;
         self.stored_bytes -= part.stored_bytes;
+        self.key_bytes -= part.key_bytes;
     }
 }

@@ -69,7 +69,7 @@ impl Version {
         self.number == 0
     }
 
-    pub(super) fn live(self) -> Option<Self> {
+    pub fn live(self) -> Option<Self> {
         (!self.is_tombstone()).then_some(self)
     }
 

@@ -10,7 +10,9 @@
 //! The numbers have one byte each. The suffix of a long key and an older run follow their length as a varint.
 //! The older runs of a key follow its leaf, oldest first.
 
-use super::{KEYS_MAX, PackedLeaf, RUN_BYTES_MAX, SHORT_KEY_BYTES_MAX, Slot, narrow, size_of_newest};
+use super::{
+    KEYS_MAX, KeyRecord, PackedLeaf, RUN_BYTES_MAX, SHORT_KEY_BYTES_MAX, Slot, narrow, size_of_newest,
+};
 use crate::mutant::{Mutant, planted};
 use crate::mvcc::index::{Index, Size, Version};
 use crate::mvcc::store::after;
@@ -83,6 +85,18 @@ fn write_leaf(leaf: &PackedLeaf, out: &mut Vec<u8>) {
     }
 }
 
+/// Reads the keys that are too long for the buffer of their leaf.
+fn read_long_keys(leaf: &mut PackedLeaf, lengths: &[[u8; 2]], piece: &mut &[u8]) -> Option<()> {
+    for (at, &[suffix_bytes, _]) in lengths.iter().enumerate().filter(|(_, [_, run])| *run >= LONG_KEY) {
+        let key = [leaf.prefix(), take_string(piece)?].concat();
+        if suffix_bytes > 0 || key.len() <= SHORT_KEY_BYTES_MAX {
+            return None;
+        }
+        leaf.edit_side(at, |side| side.long_key = Some(key.into()));
+    }
+    Some(())
+}
+
 fn put_string(bytes: &[u8], out: &mut Vec<u8>) {
     put_varint(bytes.len() as u64, out);
     out.extend_from_slice(bytes);
@@ -142,20 +156,13 @@ impl LeafReader {
         }
         leaf.bytes = piece.split_off(..end)?.to_vec();
         if has_long_keys {
-            for (at, &[suffix_bytes, _]) in
-                lengths.iter().enumerate().filter(|(_, [_, run])| *run >= LONG_KEY)
-            {
-                let key = [leaf.prefix(), take_string(piece)?].concat();
-                if suffix_bytes > 0 || key.len() <= SHORT_KEY_BYTES_MAX {
-                    return None;
-                }
-                leaf.edit_side(at, |side| side.long_key = Some(key.into()));
-            }
+            read_long_keys(&mut leaf, lengths, piece)?;
             is_sorted = leaf.records().is_sorted_by(|one, next| one.suffix() < next.suffix());
         }
         let first = leaf.records().next()?;
         let previous = self.leaves.last().and_then(|previous| previous.records().next_back());
         is_sorted &= previous.is_none_or(|previous| first.cmp_key(previous.key_in(&mut self.key)).is_gt());
+        self.size.key_bytes += leaf.records().map(KeyRecord::existing_key_bytes).sum::<u64>();
         self.older = None;
         self.leaves.push(Arc::new(leaf));
         is_sorted.then_some(())
