@@ -76,7 +76,7 @@ async fn a_member_rejects_puts_on_a_full_disk_until_a_compaction() -> Result<()>
 #[tokio::test]
 async fn a_disk_that_is_full_of_keys_has_room_to_delete_all_of_them() -> Result<()> {
     let mut fixture = Fixture::prepare(1, &[])?;
-    let _disk = small_disk(&mut fixture, 0, 256)?;
+    let _disk = small_disk(&mut fixture, 0, 400)?;
     fixture.start_unharmed(0).await?;
     let put = async |_, batch: usize| {
         let key = |number| format!("fill {}", Random::new(batch as u64, number).below(u64::MAX)).repeat(8);
