@@ -46,3 +46,20 @@ pub mod types;
 pub mod v2;
 pub mod wal;
 pub mod watch;
+
+/// Makes the compiler generate the generic actors for the store in memory once, in this crate. Otherwise each test
+/// program generates them again.
+#[cfg(all(feature = "memory-store", not(test)))]
+#[doc(hidden)]
+#[inline(never)]
+#[must_use]
+pub fn generic_actors() -> [*const (); 5] {
+    use {machine::Machine, member::StateHalf, storage::MemoryStore, watch::Hub};
+    [
+        Machine::<MemoryStore>::open as _,
+        StateHalf::<MemoryStore>::step as _,
+        StateHalf::<MemoryStore>::flush as _,
+        Hub::<MemoryStore>::step as _,
+        Hub::<MemoryStore>::flush as _,
+    ]
+}
