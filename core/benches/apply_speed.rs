@@ -1,6 +1,6 @@
 //! Measures the CPU time and the memory of the state machine, with keys of 64 bytes and values of 256 bytes.
 //! Each measurement runs in a process of its own. Arguments select measurements. Linux only.
-//! `cargo run --release -p quorate-core --example apply_speed`
+//! `cargo bench -p quorate-core --bench apply_speed`
 
 use bytes::Bytes;
 use quorate_core::command::{
@@ -33,7 +33,7 @@ const MEASUREMENTS: [(&str, fn()); 12] = [
 ];
 
 fn main() {
-    let names: Vec<String> = env::args().skip(1).collect();
+    let names: Vec<String> = env::args().skip(1).filter(|argument| argument != "--bench").collect();
     for (name, measure) in MEASUREMENTS {
         if names == [name] {
             measure();
