@@ -18,7 +18,8 @@ pub use interval::Interval;
 pub(crate) use rows::{read, write_changed};
 pub use rules::Caller;
 
-use crate::command::KeyRange;
+use crate::command::{Command, KeyRange};
+use crate::mvcc::hash::RunningHash;
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     string::String,
@@ -41,6 +42,15 @@ pub struct AuthRevision(pub u64);
 /// id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct UserId(pub u64);
+
+impl UserId {
+    /// The id of a user of a snapshot or of etcd, which know only names. It is above all auth revisions.
+    fn imported(name: &str) -> Self {
+        let mut hash = RunningHash::default();
+        hash.bytes(name.as_bytes());
+        Self((hash.value() >> 65) as u64 | 1 << 63)
+    }
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum PermissionKind {
@@ -118,6 +128,7 @@ pub struct Auth {
     is_enabled: bool,
     revision: AuthRevision,
     /// The secret that signs tokens, known only to the members. Enabling authentication replaces it.
+    /// It is empty after an import, until [`crate::command::ImportStep::Begin`].
     token_key: Bytes,
     names: BTreeMap<String, UserId>,
     accounts: BTreeMap<UserId, Arc<Account>>,
@@ -191,29 +202,66 @@ impl Auth {
         self.roles.iter().map(|(name, permissions)| (name.as_str(), permissions.as_slice()))
     }
 
-    /// Creates users and roles from a backup. Backups have no user ids, so users get new ones.
-    pub(crate) fn restored(
+    /// Creates users and roles from a snapshot or from etcd's database.
+    pub(crate) fn imported(
         is_enabled: bool,
         revision: AuthRevision,
-        token_key: Bytes,
-        roles: Vec<(String, Vec<Permission>)>,
-        users: Vec<(String, User)>,
+        roles: impl IntoIterator<Item = (String, Vec<Permission>)>,
+        users: impl IntoIterator<Item = (String, User)>,
     ) -> Self {
-        let mut auth = Self {
-            is_enabled,
-            revision: revision.max(AuthRevision(users.len() as u64 + 1)),
-            token_key,
-            ..Self::default()
-        };
+        let mut auth = Self { is_enabled, revision, ..Self::default() };
         // Roles come first, because the permissions of users depend on them.
         for (name, mut permissions) in roles {
             permissions.sort_by(|a, b| change::order(&a.range, &b.range));
             auth.set_role(&name, permissions);
         }
-        for (id, (name, user)) in (1..).zip(users) {
-            auth.insert(name, User { id: UserId(id), password_since: auth.revision, ..user });
+        for (name, user) in users {
+            let id = UserId::imported(&name);
+            auth.insert(name, User { id, password_since: revision, ..user });
         }
         auth
+    }
+
+    /// The same users and roles, as they would be after an import.
+    pub(crate) fn as_imported(&self) -> Self {
+        let roles = self.roles().map(|(name, permissions)| (name.into(), permissions.to_vec()));
+        let users = self.users().map(|(name, user)| (name.into(), user.clone()));
+        Self {
+            token_key: self.token_key.clone(),
+            ..Self::imported(self.is_enabled, self.revision, roles, users)
+        }
+    }
+
+    /// The caller of the next command in etcd's log. `name` and `revision` are from its header.
+    /// If the command changes users or roles, this applies it.
+    pub fn replay_etcd(&mut self, name: &str, revision: AuthRevision, command: &Command) -> Caller {
+        let is_old = revision < self.revision;
+        let caller = match command {
+            // With --client-cert-auth, etcd logs the name in the certificate even then.
+            _ if !self.is_enabled => Caller::Anonymous,
+            // etcd applies every grant that reaches its log.
+            Command::LeaseGrant(_) => Caller::User(UserId::imported(ROOT)),
+            Command::Put(_) | Command::DeleteRange(_) | Command::Txn(_) if is_old => Caller::Anonymous,
+            _ => Caller::User(UserId::imported(name)),
+        };
+        if let Command::Auth(change) = command
+            && self.check_root(caller).and_then(|()| self.change(change)).is_ok()
+        {
+            *self = self.as_imported();
+        }
+        caller
+    }
+
+    pub(crate) fn set_token_key(&mut self, token_key: &Bytes) {
+        self.token_key = token_key.clone();
+    }
+
+    /// Adds everything but the secrets. Each member of etcd 3.4 has hashed the passwords with its own salt.
+    pub(crate) fn hash_into(&self, hash: &mut RunningHash) {
+        hash.encoded(&(self.is_enabled, self.revision, &self.roles));
+        for (name, user) in self.users() {
+            hash.encoded(&(name, user.id, user.password_since, user.password_hash.is_some(), &user.roles));
+        }
     }
 
     /// Bytes that users and roles count against the quota.

@@ -16,6 +16,7 @@
 
 mod buckets;
 mod etcd_log;
+mod etcd_snapshot;
 mod etcd_state;
 mod hash;
 mod history;
@@ -27,9 +28,10 @@ mod summary;
 mod tree;
 mod walk;
 
-pub use etcd_log::{EtcdEntry, EtcdLog, MemberChange, member_change};
+pub use etcd_log::{EtcdEntry, EtcdLog};
+pub use etcd_snapshot::{EtcdSnapshot, MemberChange, MemberChangeKind};
 pub use etcd_state::EtcdState;
-pub use history::{Base, HistoryRecord, base_for, change_row, first_kept};
+pub use history::{Base, Confirmation, HistoryRecord, bases_for, change_row, first_kept};
 pub use import::{Destination, ImportedKeys, Importer};
 pub use key_hash::KeyHash;
 pub use page::PAGE_BYTES;
@@ -48,5 +50,19 @@ pub const BLOCK_BYTES: usize = 512;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Versions {
     pub cluster: String,
+    /// Empty for releases before 3.6.
     pub storage: String,
+}
+
+impl Versions {
+    /// The versions for a release of etcd such as `3.6`. `None` if it is not one of 3.4 to 3.7.
+    #[must_use]
+    pub fn of_release(release: &str) -> Option<Self> {
+        let cluster = alloc::format!("{release}.0");
+        match release {
+            "3.4" | "3.5" => Some(Self { cluster, storage: String::new() }),
+            "3.6" | "3.7" => Some(Self { storage: cluster.clone(), cluster }),
+            _ => None,
+        }
+    }
 }

@@ -40,6 +40,34 @@ pub enum Command {
     AnnounceLevel(LevelAnnouncement),
     /// The first change of a cluster that one member continues alone.
     BumpRevision(BumpRevision),
+    Import(ImportStep),
+}
+
+/// A step of a cluster that has started from files, see [`crate::machine::ImportCheck`]. It has no effect once
+/// the members have compared their content.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ImportStep {
+    /// The result of a v2 request in etcd's log.
+    V2Nodes(v2::NodeChanges),
+    /// Sets the key for tokens, and makes each member hash its content. Only the first one counts.
+    Begin {
+        token_key: Bytes,
+    },
+    Report {
+        member: MemberId,
+        hash: u128,
+    },
+}
+
+/// Leaves out keys and values.
+impl fmt::Debug for ImportStep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::V2Nodes(nodes) => write!(f, "change {} v2 nodes", nodes.len()),
+            Self::Begin { .. } => write!(f, "hash the content"),
+            Self::Report { member, hash } => write!(f, "member {member} has the content {hash:032x}"),
+        }
+    }
 }
 
 /// A key or a range of keys (etcd API, KV: key ranges).

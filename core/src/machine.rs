@@ -7,6 +7,7 @@ pub(crate) mod compaction_hashes;
 mod compactor;
 mod divergence;
 mod effect;
+mod import_check;
 pub(crate) mod imported;
 mod leases;
 mod opening;
@@ -20,6 +21,7 @@ pub use compactor::CompactionCounts;
 #[cfg(feature = "memory-store")]
 pub use divergence::MemoryRot;
 pub use effect::{MachineEffect, MachineInput};
+pub use import_check::ImportCheck;
 pub use transfer::{Receiving, note_receiving, receiving};
 pub use verify::{StoreSummary, verify};
 pub use view::View;

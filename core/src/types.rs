@@ -77,6 +77,20 @@ pub struct RequestId {
     pub sequence: u64,
 }
 
+impl RequestId {
+    /// Marks an entry of etcd's log. No member has the id 0. `v2_index` is the index of etcd's v2 store after
+    /// the entry, which changes of the members raise too; 0 if that store is not imported.
+    #[must_use]
+    pub const fn of_etcd(v2_index: u64) -> Self {
+        Self { member: MemberId(0), incarnation: Incarnation(0), sequence: v2_index }
+    }
+
+    /// The argument of [`Self::of_etcd`]. `None` for all other requests.
+    pub(crate) fn v2_index_of_etcd(self) -> Option<u64> {
+        (self == Self::of_etcd(self.sequence)).then_some(self.sequence)
+    }
+}
+
 /// Identifies one attempt at a linearizable read. Retries get a new id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct ReadId {

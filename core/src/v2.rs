@@ -18,6 +18,7 @@
 mod auth;
 mod counts;
 mod error;
+mod etcd_store;
 pub(crate) mod event;
 #[cfg(any(test, feature = "memory-store"))]
 pub mod model;
@@ -29,10 +30,11 @@ mod space;
 
 pub use auth::{
     Access, Auth, AuthChange, AuthError, Caller, Changed, GUEST, Guarded, GuardedChange, Names, Permissions,
-    ROOT, RoleChange, User, UserChange,
+    ROOT, RoleChange, User, UserChange, encoded as encoded_auth,
 };
 pub use counts::Counts;
 pub use error::{Error, ErrorCode};
+pub use etcd_store::{EtcdStore, NodeChanges};
 pub use event::{Action, Event, HISTORY_EVENTS, NodeImage, WatchPoint};
 pub(crate) use node::NODE_BYTES;
 pub use node::Node;

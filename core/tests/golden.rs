@@ -8,8 +8,8 @@ use quorate_core::auth::{AuthChange, Permission, PermissionKind};
 use quorate_core::codec::{self, FRAME_HEADER, FrameError};
 use quorate_core::command::{
     Alarm, AlarmChange, AlarmKind, BumpRevision, Checkpointed, Command, Compact, Compare, CompareResult,
-    CompareTarget, ConfirmedLog, DeleteRange, KeyRange, LEASE_TTL_MAX_S, LeaseCheckpoint, LeaseExpire,
-    LeaseGrant, LeaseRevoke, MemberAttributes, Op, Put, Range, SortOrder, SortTarget, Txn,
+    CompareTarget, ConfirmedLog, DeleteRange, ImportStep, KeyRange, LEASE_TTL_MAX_S, LeaseCheckpoint,
+    LeaseExpire, LeaseGrant, LeaseRevoke, MemberAttributes, Op, Put, Range, SortOrder, SortTarget, Txn,
 };
 use quorate_core::consensus::{
     ChangeError, Configuration, DigestMessage, DigestOf, Entry, Envelope, ForwardError, ForwardMessage,
@@ -181,6 +181,7 @@ fn command_number(command: &Command) -> u8 {
         Command::ConfirmLog(_) => 13,
         Command::AnnounceLevel(_) => 14,
         Command::BumpRevision(_) => 15,
+        Command::Import(_) => 16,
     }
 }
 
@@ -497,6 +498,9 @@ fn commands() -> Vec<Command> {
         guarded(root, v2::GuardedChange::Auth(v2::AuthChange::DeleteRole("r".into()))),
         Command::ConfirmLog(ConfirmedLog { member: MemberId(0xb), last: id(3, 300) }),
         Command::BumpRevision(BumpRevision { revisions: 1_000 }),
+        Command::Import(ImportStep::V2Nodes(vec![(v2::NodePath::beside(&["auth"]), None)])),
+        Command::Import(ImportStep::Begin { token_key: "key".into() }),
+        Command::Import(ImportStep::Report { member: MemberId(0xb), hash: 7 }),
     ]
 }
 
@@ -616,7 +620,7 @@ fn a_new_field_needs_a_new_version_and_old_bytes_stay_readable() {
 
 #[test]
 fn every_command_in_the_log_keeps_its_bytes() {
-    assert_all_shown(&commands(), command_number, 16);
+    assert_all_shown(&commands(), command_number, 17);
     insta::assert_snapshot!(page(&commands()));
 }
 

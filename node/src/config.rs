@@ -673,7 +673,7 @@ fn bump_amount(given: &Given) -> Result<i64, Invalid> {
 fn retention(given: &Given) -> Result<Retention, Invalid> {
     const NAME: &str = "auto-compaction-retention";
     let by_time = match given.text("auto-compaction-mode") {
-        "periodic" => true,
+        "periodic" | "" => true,
         "revision" => false,
         other => {
             return Err(format!(
@@ -684,6 +684,7 @@ fn retention(given: &Given) -> Result<Retention, Invalid> {
     };
     let text = given.text(NAME);
     let retention = match text.parse::<u32>() {
+        _ if text.is_empty() => Retention::All,
         Ok(0) => Retention::All,
         Ok(hours) if by_time => Retention::Time(Duration::from_secs(u64::from(hours) * 3_600)),
         Ok(count) => Retention::Revisions { count: u64::from(count), every: REVISION_COMPACTION_INTERVAL },
@@ -696,6 +697,11 @@ fn retention(given: &Given) -> Result<Retention, Invalid> {
                 )
                 .into());
             }
+        },
+        // etcd takes the nanoseconds of a duration as a number of revisions.
+        Err(_) if let Some(time) = parse_duration(text) => match u64::try_from(time.as_nanos()) {
+            Ok(count @ 1..) => Retention::Revisions { count, every: REVISION_COMPACTION_INTERVAL },
+            _ => Retention::All,
         },
         Err(_) => {
             return Err(format!(

@@ -3,6 +3,7 @@
 
 mod discovery;
 mod etcd_data;
+pub mod export;
 pub mod inspect;
 pub mod join;
 mod peers;
@@ -200,7 +201,7 @@ fn warn_of_ignored_flags(config: &Config, flags: &Flags<'_>, recovered: &Recover
 }
 
 /// As [`survivors::continue_alone`]. If the operator leaves `--force-new-cluster` set, the next start changes
-/// nothing while the member is still alone.
+/// nothing while the member is still alone, except that it bumps the revision again.
 fn leave_others(
     recovered: &mut RecoveredMember,
     peer_urls: Option<Vec<String>>,
@@ -213,7 +214,7 @@ fn leave_others(
 }
 
 /// Does to the data directory of a stopped member what `--force-new-cluster` does at a start. Returns the
-/// ids of the new cluster and of its member; `None` if the member is alone already.
+/// ids of the new cluster and of its member; `None` if the member is alone already, and `bump_revision` is 0.
 ///
 /// # Errors
 /// The member does not start with this data, or the disk fails. The text contains the next step.

@@ -158,6 +158,13 @@ groups:
         annotations:
           summary: "the backup lacks the changes of the last {{ $value | humanizeDuration }}"
           runbook_url: DOCS/guides/alerts.md#quoratebackupbehind
+      - alert: quorateBackupMissing
+        expr: absent(quorate_backup_snapshot_timestamp_seconds)
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus gets no metrics of a backup"
+          runbook_url: DOCS/guides/alerts.md#quoratebackupmissing
       - alert: quorateBackupFails
         expr: quorate_backup_failing > 0
         for: 15m

@@ -15,6 +15,7 @@ mod hostile;
 mod migrate;
 mod partitions;
 mod recovery;
+mod switch;
 mod tls;
 mod tracing;
 mod v2;

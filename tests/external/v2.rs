@@ -5,6 +5,7 @@ mod auth;
 mod discovery;
 mod draw;
 mod etcdctl;
+mod import;
 mod metrics;
 mod mistakes;
 mod pair;

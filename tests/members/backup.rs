@@ -1,11 +1,14 @@
 //! A backup of a cluster under load, and its restore. `slow` and `external` have more claims about backups.
 
 use harness::{
-    backup::{restore, save},
-    content,
+    authority::Authority,
+    backup::{Backup, NO_VERIFICATION, restore, save},
+    content, files,
     prelude::*,
+    secured::prepare_peers,
     users::{self, FAST_LOGINS, PASSWORD},
 };
+use std::{fs, process::Command};
 
 #[tokio::test]
 async fn a_snapshot_saved_under_load_restores_a_cluster_of_three() -> Result<()> {
@@ -46,4 +49,138 @@ async fn a_snapshot_saved_under_load_restores_a_cluster_of_three() -> Result<()>
     })
     .await
     .map(drop)
+}
+
+#[tokio::test]
+async fn clusters_from_one_snapshot_do_not_share_the_key_for_tokens() -> Result<()> {
+    let source = Cluster::start(Server::Quorate, 1, &[FAST_LOGINS]).await?;
+    users::enable(&source).await?;
+    let snapshot = save(&source, &["--user", &format!("root:{PASSWORD}")])?;
+    let (mut member, mut tokens) = (source.new_member("restored")?, Vec::<String>::new());
+    for _ in 0..2 {
+        restore(&member.binary, &snapshot, &member)?;
+        member.start().await?;
+        for token in &tokens {
+            assert_rejected(
+                member.client.with_token(token).get("k").await,
+                Code::Unauthenticated,
+                "etcdserver: invalid auth token",
+            );
+        }
+        tokens.push(member.client.token("root", PASSWORD).await?);
+        member.kill()?;
+        fs::remove_dir_all(&member.data_dir)?;
+    }
+    Ok(())
+}
+
+/// A change of users does not raise the revision, so both snapshots give the same cluster ID.
+#[tokio::test]
+async fn a_member_from_another_snapshot_serves_nobody_and_keeps_its_data() -> Result<()> {
+    let source = Cluster::start(Server::Quorate, 1, &[FAST_LOGINS]).await?;
+    let mut cluster = Cluster::prepare(Server::Quorate, 3, &[])?;
+    for (at, member) in cluster.members.iter().enumerate() {
+        if at == 2 {
+            users::add(&source, "wanted", &[]).await?;
+        }
+        restore(&member.binary, &save(&source, &[])?, member)?;
+    }
+    cluster.members[1..].iter_mut().try_for_each(Member::spawn)?;
+    for member in &cluster.members[1..] {
+        member.wait_logged(&["these members have started from other data"]).await?;
+        assert!(!member.log_text()?.contains("ready to serve"));
+    }
+    cluster.members[0].spawn()?;
+    cluster.members[2].wait_failure(&["has started from other data than a majority"]).await?;
+    cluster.members[0].wait_ready().await?;
+    let rescued = export(&cluster, 2).await?.1;
+    assert_eq!(content::read(&rescued.client).await?, content::read(&source).await?);
+    Ok(())
+}
+
+/// Starts a new member from the data directory of a stopped one. Also returns the output of the export.
+async fn export(cluster: &Cluster, stopped: usize) -> Result<(String, Member)> {
+    let (snapshot, from) = (cluster.path("exported"), &cluster.members[stopped]);
+    let keys = from.option("--encryption-key-file").map(|file| format!("--encryption-key-file={file}"));
+    let mut command = Command::new(programs::quorate()?);
+    command.args(["snapshot", "save", &snapshot, "--data-dir"]).arg(&from.data_dir).args(keys);
+    let output = Process::spawn(&mut command)?.wait_success().await?;
+    let mut member = cluster.new_member(&format!("from-{}", from.name))?;
+    restore(&member.binary, &snapshot, &member)?;
+    member.start().await?;
+    Ok((output, member))
+}
+
+#[tokio::test]
+async fn a_snapshot_is_saved_from_a_data_directory_with_or_without_its_log() -> Result<()> {
+    let mut cluster = Cluster::start(Server::Quorate, 1, &[FAST_LOGINS]).await?;
+    let expected = content::fill(&cluster).await?;
+    cluster.kill_all()?;
+    let (output, whole) = export(&cluster, 0).await?;
+    assert!(!output.contains("missing"), "{output}");
+    assert_eq!(content::read(&whole.client).await?, expected);
+    // A restored member has everything in its state store.
+    cluster.members[0] = whole;
+    cluster.kill_all()?;
+    files::segments(&cluster.members[0].data_dir)?
+        .iter()
+        .try_for_each(|segment| fs::write(segment, "torn"))?;
+    let (output, rescued) = export(&cluster, 0).await?;
+    assert_contains(&output, &["are missing, because the log cannot be used"]);
+    assert_eq!(content::read(&rescued.client).await?, expected);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_backup_notices_that_authentication_is_enabled() -> Result<()> {
+    let cluster = Cluster::start(Server::Quorate, 1, &[FAST_LOGINS]).await?;
+    users::add(&cluster, "root", &["root"]).await?;
+    let mut backup = Backup::new(cluster.path("backup"));
+    backup.start(&cluster, &[NO_VERIFICATION, "--user", &format!("root:{PASSWORD}")])?;
+    backup.wait_saved(1).await?;
+    cluster.auth().auth_enable(AuthEnableRequest {}).await?;
+    eventually("a second snapshot is saved", async || Ok(backup.status()?[0]["snapshots"] == 2)).await?;
+    let choices = backup.restore(&cluster, "1").await.expect_err("revision 1 has two contents").to_string();
+    let points: Vec<_> = choices.split(' ').filter(|word| word.starts_with("1@")).collect();
+    assert_eq!(points.len(), 2, "{choices}");
+    for (point, is_open) in points.into_iter().zip([true, false]) {
+        assert_eq!(backup.restore(&cluster, point).await?.client.get("k").await.is_ok(), is_open);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_single_backup_takes_no_data_from_a_member_without_a_quorum() -> Result<()> {
+    let mut cluster = Cluster::start(Server::Quorate, 3, &[]).await?;
+    cluster.members[1..].iter_mut().try_for_each(|member| member.kill())?;
+    let once = ["--endpoints", &cluster.address, "backup", "--once", "--to", &cluster.path("backup")];
+    assert!(programs::run_quorate(&once).is_err());
+    assert!(Backup::new(cluster.path("backup")).status()?.is_empty());
+    Ok(())
+}
+
+#[tokio::test]
+async fn recover_counts_members_that_reject_it_as_running() -> Result<()> {
+    let authority = Authority::new()?;
+    let mut cluster = prepare_peers(Server::Quorate, 3, &authority, &[FAST_LOGINS])?;
+    cluster.start_all().await?;
+    users::enable(&cluster).await?;
+    let member = &mut cluster.members[0];
+    member.stop().await?;
+    let keys = member.option("--encryption-key-file").map(|file| format!("--encryption-key-file={file}"));
+    let mut recover = Command::new(programs::quorate()?);
+    recover.args(["recover", "--yes"]).arg(&member.data_dir).args(keys);
+    Process::spawn(&mut recover)?.wait_failure(&["port is open", "--accept majority-alive"]).await.map(drop)
+}
+
+#[tokio::test]
+async fn a_cluster_of_one_gets_the_bump_of_its_revision() -> Result<()> {
+    let mut cluster = Cluster::start(Server::Quorate, 1, &[]).await?;
+    let member = &mut cluster.members[0];
+    member
+        .arguments
+        .extend(["--force-new-cluster", "--force-new-cluster-bump-amount=1000"].map(String::from));
+    member.restart().await?;
+    assert_eq!(member.client.revision().await?, 1_001);
+    Ok(())
 }

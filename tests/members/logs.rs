@@ -84,7 +84,7 @@ async fn a_finished_compaction_is_logged() -> Result<()> {
     let cluster = Cluster::start(Server::Quorate, 1, &[]).await?;
     cluster.set("a", "1").await?;
     cluster.compact(cluster.set("a", "2").await?).await?;
-    cluster.members[0].wait_logged(&["finished compaction"]).await.map(drop)
+    cluster.members[0].wait_logged(&["finished scheduled compaction"]).await.map(drop)
 }
 
 #[tokio::test]
@@ -100,7 +100,7 @@ async fn the_log_level_changes_while_a_member_runs() -> Result<()> {
     assert_eq!(level()?, json!({ "Level": "debug" }));
     cluster.members[0].wait_logged(&["changed the log level"]).await?;
     cluster.compact(cluster.set("a", "1").await?).await?;
-    cluster.members[0].wait_logged(&[r#""level":"info""#, "finished compaction"]).await?;
+    cluster.members[0].wait_logged(&[r#""level":"info""#, "finished scheduled compaction"]).await?;
     let mut rejected = set("loud")?;
     assert_eq!(rejected.status(), 400);
     assert_contains(&rejected.body_mut().read_to_string()?, &["takes debug, info, warn"]);

@@ -5,3 +5,4 @@ mod check_perf;
 mod examples;
 mod kubernetes;
 mod rust_client;
+mod switch;

@@ -45,7 +45,7 @@ async fn a_changed_byte_in_a_snapshot_is_detected() -> Result<()> {
     let restored = cluster.new_member("restored")?;
     let status = programs::run_quorate(&["snapshot", "status", &snapshot]).map(drop);
     for result in [status, restore(&restored.binary, &snapshot, &restored)] {
-        assert_contains(&result.expect_err("the file is damaged").to_string(), &["SHA-256 mismatch"]);
+        assert_contains(&result.expect_err("the file is damaged").to_string(), &["expected sha256"]);
     }
     assert!(!restored.data_dir.exists(), "a failed restore has left a data directory");
     Ok(())

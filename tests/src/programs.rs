@@ -51,6 +51,15 @@ pub fn etcd_v2_tool(name: &str) -> Result<PathBuf> {
     peer(&format!("v2/usr/bin/{name}"), &["v2"])
 }
 
+/// Path of the program `etcd` of a release such as `3.5.16`, or `3.4` for that of Debian 12.
+pub fn etcd_release(release: &str) -> Result<PathBuf> {
+    match release {
+        "3.4" => etcd_v2_tool("etcd"),
+        "3.7.1" => etcd_tool("etcd"),
+        _ => peer(&format!("{release}/etcd"), &[release]),
+    }
+}
+
 fn peer(path: &str, arguments: &[&str]) -> Result<PathBuf> {
     let program = workspace().join("target/peers").join(path);
     if !program.is_file() {

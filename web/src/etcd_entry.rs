@@ -8,18 +8,29 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use prost::Message;
 use quorate_core::{
-    auth::AuthChange,
+    auth::{AuthChange, AuthRevision},
     command::{
         Alarm, AlarmChange, AlarmKind, Command, Compact, KeyRange, LeaseGrant, LeaseRevoke, MemberAttributes,
     },
     types::{LeaseId, MemberId, Revision},
+    v2::{Change, Compare, Condition, Delete, Write},
 };
 
-/// A request with the user that made it, if authentication was on.
+/// The cost of hashes of passwords that etcd 3.4 logs in the clear: its default.
+const BCRYPT_COST: u32 = 10;
+
+/// The content of an entry.
 #[derive(Clone, PartialEq, Debug)]
-pub struct LoggedRequest {
-    pub user: Option<String>,
-    pub command: Command,
+pub enum Logged {
+    /// The entry changes nothing.
+    Nothing,
+    V2(V2Request),
+    /// `user` is empty for a request without credentials.
+    Command {
+        user: String,
+        auth_revision: AuthRevision,
+        command: Command,
+    },
 }
 
 /// etcd's `InternalRaftRequest`. Requests that change nothing or are not supported are kept as undecoded
@@ -46,6 +57,10 @@ struct InternalRequest {
     alarm: Option<pb::AlarmRequest>,
     #[prost(bytes = "bytes", optional, tag = "11")]
     lease_checkpoint: Option<Bytes>,
+    #[prost(bytes = "bytes", optional, tag = "1000")]
+    auth_enable: Option<Bytes>,
+    #[prost(bytes = "bytes", optional, tag = "1011")]
+    auth_disable: Option<Bytes>,
     #[prost(bytes = "bytes", optional, tag = "1012")]
     authenticate: Option<Bytes>,
     #[prost(bytes = "bytes", optional, tag = "1013")]
@@ -84,18 +99,85 @@ struct InternalRequest {
     downgrade: Option<Bytes>,
 }
 
-/// A request of etcd's v2 API, with which etcd 3.5 publishes the attributes of its members. No other request
-/// has the field `method`.
+/// A request of etcd's v2 API. etcd 3.4 and 3.5 also publish the attributes of their members with it. No other
+/// request has the field `method`.
 #[derive(Clone, PartialEq, Message)]
-struct V2Request {
-    #[prost(bytes = "bytes", optional, tag = "2")]
-    method: Option<Bytes>,
+pub struct V2Request {
+    #[prost(string, tag = "2")]
+    pub method: String,
+    #[prost(bytes = "bytes", tag = "3")]
+    path: Bytes,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub value: Bytes,
+    #[prost(bool, tag = "5")]
+    is_directory: bool,
+    #[prost(bytes = "bytes", tag = "6")]
+    previous_value: Bytes,
+    #[prost(uint64, tag = "7")]
+    previous_index: u64,
+    #[prost(bool, optional, tag = "8")]
+    must_exist: Option<bool>,
+    /// Nanoseconds since 1970; 0: never.
+    #[prost(int64, tag = "9")]
+    pub expiration: i64,
+    #[prost(bool, tag = "12")]
+    recursive: bool,
+    /// The time of the leader in nanoseconds since 1970, for the method `SYNC`.
+    #[prost(int64, tag = "15")]
+    pub time: i64,
+    #[prost(bool, tag = "17")]
+    refresh: bool,
+}
+
+impl V2Request {
+    /// The path in etcd's whole store.
+    #[must_use]
+    pub fn path(&self) -> String {
+        as_in_json(&self.path)
+    }
+
+    /// The change without its expiry. `None` unless the request writes or deletes.
+    #[must_use]
+    pub fn change(&self) -> Option<Change> {
+        let compare = Compare {
+            value: (!self.previous_value.is_empty()).then(|| as_in_json(&self.previous_value).into()),
+            modified: (self.previous_index > 0).then_some(self.previous_index),
+        };
+        let compare = (compare.value.is_some() || compare.modified.is_some()).then_some(compare);
+        let condition = match (self.method.as_str(), self.must_exist, compare) {
+            ("DELETE", _, compare) => {
+                return Some(Change::Delete(Delete {
+                    directory: self.is_directory,
+                    recursive: self.recursive,
+                    compare,
+                }));
+            }
+            ("POST", ..) => Condition::CreateInOrder,
+            ("PUT", Some(false), _) => Condition::Create,
+            ("PUT", _, Some(compare)) => Condition::CompareAndSwap(compare),
+            ("PUT", Some(true), None) => Condition::Update,
+            ("PUT", None, None) => Condition::Set,
+            _ => return None,
+        };
+        let (value, is_directory, refresh) =
+            (as_in_json(&self.value).into(), self.is_directory, self.refresh);
+        Some(Change::Write(Write { value, is_directory, ttl_s: None, refresh, condition }))
+    }
+}
+
+/// Replaces each byte that is not UTF-8, as etcd does in its responses and in the snapshots of its v2 store.
+fn as_in_json(text: &[u8]) -> String {
+    text.utf8_chunks()
+        .map(|chunk| chunk.valid().to_owned() + &"\u{fffd}".repeat(chunk.invalid().len()))
+        .collect()
 }
 
 #[derive(Clone, PartialEq, Message)]
 struct Header {
     #[prost(string, tag = "2")]
     username: String,
+    #[prost(uint64, tag = "3")]
+    auth_revision: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -114,16 +196,18 @@ struct Attributes {
     client_urls: Vec<String>,
 }
 
-/// The command of a logged request; `None` if it changed nothing.
+/// Decodes an entry that does not change the members.
 ///
 /// # Errors
-/// A request that is not supported here, such as the one that enables authentication.
-pub fn logged_request(data: &[u8]) -> Result<Option<LoggedRequest>, String> {
+/// A request that is malformed or unknown.
+pub fn logged_request(data: &[u8]) -> Result<Logged, String> {
     if data.is_empty() {
-        return Ok(None);
+        return Ok(Logged::Nothing);
     }
-    if V2Request::decode(data).is_ok_and(|request| request.method.is_some()) {
-        return Ok(None);
+    if let Ok(request) = V2Request::decode(data)
+        && !request.method.is_empty()
+    {
+        return Ok(Logged::V2(request));
     }
     let request = InternalRequest::decode(data).map_err(|error| format!("malformed request: {error}"))?;
     let changes_nothing = [
@@ -140,11 +224,12 @@ pub fn logged_request(data: &[u8]) -> Result<Option<LoggedRequest>, String> {
         &request.downgrade,
     ];
     if changes_nothing.iter().any(|part| part.is_some()) {
-        return Ok(None);
+        return Ok(Logged::Nothing);
     }
-    let user = request.header.as_ref().map(|header| header.username.clone()).filter(|name| !name.is_empty());
+    let Header { username: user, auth_revision } = request.header.clone().unwrap_or_default();
+    let logged = |command| Logged::Command { user, auth_revision: AuthRevision(auth_revision), command };
     if let Some(change) = auth_change(&request) {
-        return Ok(Some(LoggedRequest { user, command: Command::Auth(change?) }));
+        return Ok(logged(Command::Auth(change?)));
     }
     let put = request.put.map(|put| Ok(Some(Command::Put(convert::put(put)))));
     let delete =
@@ -178,7 +263,7 @@ pub fn logged_request(data: &[u8]) -> Result<Option<LoggedRequest>, String> {
     let command = command
         .or_else(attributes)
         .unwrap_or_else(|| Err("a request of this kind cannot be imported".into()))?;
-    Ok(command.map(|command| LoggedRequest { user, command }))
+    Ok(command.map_or(Logged::Nothing, logged))
 }
 
 /// Converts a change of users or roles. If etcd 3.5 was killed, such changes may be only in its log.
@@ -186,11 +271,12 @@ fn auth_change(request: &InternalRequest) -> Option<Result<AuthChange, String>> 
     let request = request.clone();
     let add_user = request.user_add.map(|add| {
         let has_password = !add.options.is_some_and(|options| options.no_password);
-        let password_hash = has_password.then(|| password_hash(&add.hashed_password)).transpose()?;
+        let password_hash =
+            has_password.then(|| password_hash(&add.hashed_password, &add.password)).transpose()?;
         Ok(AuthChange::AddUser { name: add.name, password_hash })
     });
     let change_password = request.user_change_password.map(|change| {
-        let password_hash = Some(password_hash(&change.hashed_password)?);
+        let password_hash = Some(password_hash(&change.hashed_password, &change.password)?);
         Ok(AuthChange::ChangePassword { name: change.name, password_hash })
     });
     let grant_permission = request.role_grant_permission.map(|grant| {
@@ -198,6 +284,9 @@ fn auth_change(request: &InternalRequest) -> Option<Result<AuthChange, String>> 
         Ok(AuthChange::GrantPermission { role: grant.name, permission })
     });
     let others = [
+        // The cluster draws the key for tokens after the import.
+        request.auth_enable.map(|_| AuthChange::Enable { token_key: Bytes::new() }),
+        request.auth_disable.map(|_| AuthChange::Disable),
         request.user_delete.map(|delete| AuthChange::DeleteUser { name: delete.name }),
         request.user_grant_role.map(|grant| AuthChange::GrantRole { user: grant.user, role: grant.role }),
         request
@@ -214,10 +303,14 @@ fn auth_change(request: &InternalRequest) -> Option<Result<AuthChange, String>> 
     add_user.or(change_password).or(grant_permission).or(others)
 }
 
-/// The bcrypt hash, which etcd logs in base64.
-fn password_hash(logged: &str) -> Result<String, String> {
+/// The bcrypt hash, which etcd logs in base64. etcd 3.4 logs the password instead.
+fn password_hash(logged: &str, password: &str) -> Result<String, String> {
+    if logged.is_empty() {
+        return bcrypt::hash(password, BCRYPT_COST)
+            .map_err(|error| format!("cannot hash a password: {error}"));
+    }
     let hash = STANDARD.decode(logged).ok().and_then(|hash| String::from_utf8(hash).ok());
-    hash.filter(|hash| !hash.is_empty()).ok_or_else(|| "a user without a password hash".into())
+    hash.ok_or_else(|| "malformed hash of a password".into())
 }
 
 fn alarm_change(request: &pb::AlarmRequest) -> Option<AlarmChange> {

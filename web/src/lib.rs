@@ -28,7 +28,7 @@ pub mod url;
 mod v2;
 
 pub use audit::AuditLog;
-pub use auth::tokens::{JsonTokens, SignMethod};
+pub use auth::tokens::{JsonTokens, SignMethod, TOKEN_KEY_BYTES};
 pub use console::{
     CONSOLE_ENDPOINTS,
     json::HexId,
@@ -55,6 +55,10 @@ pub use options::{
 };
 pub use server_context::ServerContext;
 pub use spans::{FindSync, SpanSource};
+
+/// The key in the metadata of a request for a snapshot that names the release of etcd that will restore it,
+/// such as `3.6`.
+pub const ETCD_RELEASE: &str = "quorate-etcd-release";
 
 use crate::{backend::Backend, http::gateway, service::Service};
 use actix_web::web::ServiceConfig;

@@ -51,6 +51,8 @@ pub(crate) struct Call {
     pub connection: Option<Connection>,
     /// The token in the request's metadata.
     pub token: Option<Bytes>,
+    /// The value of [`crate::ETCD_RELEASE`] in the request's metadata.
+    pub etcd_release: Option<Bytes>,
     pub audit_entry: AuditEntry,
     /// The span of the operation, which ends with the call.
     pub span: RequestSpan,
@@ -111,7 +113,8 @@ impl Call {
         let context =
             Context { deadline, require_leader, source, request_bytes: 0, caller: Caller::Anonymous };
         let (audit_entry, span) = (AuditEntry::default(), RequestSpan::default());
-        Ok(Self { context, connection, token, audit_entry, span })
+        let etcd_release = metadata(crate::ETCD_RELEASE).map(Bytes::copy_from_slice);
+        Ok(Self { context, connection, token, etcd_release, audit_entry, span })
     }
 
     /// `None` for a Unix socket.

@@ -187,7 +187,8 @@ impl Auth {
             | Command::V2Guarded(_)
             | Command::LeaseExpire(_)
             | Command::LeaseCheckpoint(_)
-            | Command::BumpRevision(_) => Ok(()),
+            | Command::BumpRevision(_)
+            | Command::Import(_) => Ok(()),
         }
     }
 }

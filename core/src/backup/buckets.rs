@@ -257,9 +257,11 @@ fn meta<R: StateReader>(view: &View<R>, versions: &Versions) -> Vec<Row> {
     let mut rows: Vec<Row> = vec![
         ("confState".into(), voters.into_bytes()),
         ("consistent_index".into(), applied.index.0.to_be_bytes().to_vec()),
-        ("storageVersion".into(), versions.storage.clone().into_bytes()),
         ("term".into(), applied.term.0.to_be_bytes().to_vec()),
     ];
+    if !versions.storage.is_empty() {
+        rows.push(("storageVersion".into(), versions.storage.clone().into_bytes()));
+    }
     if view.compact_revision() > Revision(0) {
         let compacted = change_key(RevisionId { main: view.compact_revision(), sub: 0 }, false);
         rows.extend([

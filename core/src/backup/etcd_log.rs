@@ -1,5 +1,5 @@
-//! Reads the write-ahead log of an etcd member. The log has the member's ids and the entries that its
-//! database lacks.
+//! Reads the write-ahead log of an etcd member. The log has the member's ids, its vote, and the entries that
+//! its database or its v2 store lacks.
 //!
 //! ```text
 //!  record  length u64 | protobuf {type 1, crc 2, data 3} | padding to a multiple of 8
@@ -27,31 +27,6 @@ pub struct EtcdEntry {
     pub data: Bytes,
 }
 
-/// etcd's `ConfChange`.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct MemberChange {
-    /// 0 adds a voter or promotes a learner, 1 removes, 2 updates, 3 adds a learner.
-    pub kind: i64,
-    pub member: MemberId,
-    /// The member as JSON.
-    pub context: Vec<u8>,
-}
-
-/// Decodes an entry that changes the members. Returns `None` if it is malformed.
-#[must_use]
-pub fn member_change(data: &[u8]) -> Option<MemberChange> {
-    let mut change = MemberChange { kind: 0, member: MemberId(0), context: Vec::new() };
-    for (field, value) in fields(data)? {
-        match field {
-            2 => change.kind = value.number()?,
-            3 => change.member = MemberId(value.number()?.cast_unsigned()),
-            4 => change.context = value.bytes()?.to_vec(),
-            _ => {}
-        }
-    }
-    Some(change)
-}
-
 /// The log read so far. Its files must be read in order.
 #[derive(Debug)]
 pub struct EtcdLog {
@@ -59,7 +34,11 @@ pub struct EtcdLog {
     applied: LogIndex,
     checksum: Option<u32>,
     pub identity: Option<(ClusterId, MemberId)>,
-    /// The entries that the database lacks, without gaps.
+    /// The newest term that the member has seen, and its vote in this term.
+    pub term: Term,
+    pub vote: Option<MemberId>,
+    /// The entries up to the end of the log, without gaps. They include all that the database lacks. The other
+    /// ones have no data, unless they change the members or the v2 store.
     pub entries: Vec<EtcdEntry>,
     /// Describes an interrupted write at the end of the log, for the operator.
     pub torn: Option<String>,
@@ -68,7 +47,15 @@ pub struct EtcdLog {
 impl EtcdLog {
     #[must_use]
     pub const fn new(applied: LogIndex) -> Self {
-        Self { applied, checksum: None, identity: None, entries: Vec::new(), torn: None }
+        Self {
+            applied,
+            checksum: None,
+            identity: None,
+            term: Term(0),
+            vote: None,
+            entries: Vec::new(),
+            torn: None,
+        }
     }
 
     /// Reads a whole file. Only the last file may end with an interrupted write.
@@ -129,30 +116,68 @@ impl EtcdLog {
         }
         self.checksum = Some(running);
         match kind {
-            1 => self.identity = Some(identity(data).ok_or("malformed ids of the member")?),
+            1 => {
+                let [member, cluster] = first_numbers(data).ok_or("malformed ids of the member")?;
+                self.identity = Some((ClusterId(cluster), MemberId(member)));
+            }
             2 => self.add(entry(data).ok_or("malformed entry")?)?,
-            // Other records are ignored. The commit index in the hard state can be older than acknowledged
-            // entries, and the database already contains the data of the snapshots.
+            // The commit index in this record is ignored, because it can be older than acknowledged entries.
+            3 => {
+                let [term, vote] = first_numbers(data).ok_or("malformed vote")?;
+                (self.term, self.vote) = (Term(term), (vote != 0).then_some(MemberId(vote)));
+            }
+            5 => {
+                let [index, term] = first_numbers(data).ok_or("malformed record of a snapshot")?;
+                self.discard_conflict(LogId { term: Term(term), index: LogIndex(index) });
+            }
             _ => {}
         }
         Ok(())
     }
 
     /// Adds an entry. It replaces an earlier entry with the same index and all entries after that.
-    fn add(&mut self, entry: EtcdEntry) -> Result<(), String> {
-        if entry.id.index <= self.applied {
+    fn add(&mut self, mut entry: EtcdEntry) -> Result<(), String> {
+        let index = entry.id.index;
+        self.entries.truncate(self.entries.partition_point(|kept| kept.id.index < index));
+        let last = self.entries.last().map_or(LogIndex(0), |last| last.id.index);
+        let next = last.max(self.applied).0.saturating_add(1);
+        if index.0 > next {
+            return Err(format!("entry {index} follows, but entry {next} is missing"));
+        }
+        if last.0.saturating_add(1) != index.0 {
+            // The member has received a snapshot in place of the missing entries.
             self.entries.clear();
-            return Ok(());
         }
-        let position = usize::try_from(entry.id.index.0 - self.applied.0 - 1).unwrap_or(usize::MAX);
-        if position > self.entries.len() {
-            let next = self.applied.0 + self.entries.len() as u64 + 1;
-            return Err(format!("entry {} follows, but entry {next} is missing", entry.id.index));
+        if index <= self.applied && !entry.is_member_change && !is_for_v2_store(&entry.data) {
+            entry.data = Bytes::new();
         }
-        self.entries.truncate(position);
         self.entries.push(entry);
         Ok(())
     }
+
+    /// Discards the entries if an applied snapshot has replaced them (Raft §7).
+    fn discard_conflict(&mut self, snapshot: LogId) {
+        let conflicts = |entry: &EtcdEntry| entry.id.index == snapshot.index && entry.id != snapshot;
+        if snapshot.index <= self.applied && self.entries.iter().any(conflicts) {
+            self.entries.clear();
+        }
+    }
+}
+
+/// Whether a request is one of the v2 API, or publishes the name of a member.
+fn is_for_v2_store(request: &[u8]) -> bool {
+    fields(request).is_some_and(|fields| fields.iter().any(|(field, _)| matches!(field, 2 | 1301)))
+}
+
+/// The fields 1 and 2 of a message.
+fn first_numbers(message: &[u8]) -> Option<[u64; 2]> {
+    let mut numbers = [0; 2];
+    for (field, value) in fields(message)? {
+        if let 1 | 2 = field {
+            numbers[usize::from(field == 2)] = value.number()?.cast_unsigned();
+        }
+    }
+    Some(numbers)
 }
 
 fn has_empty_sector(file: &[u8], start: usize, end: usize) -> bool {
@@ -165,18 +190,6 @@ fn has_empty_sector(file: &[u8], start: usize, end: usize) -> bool {
         at = next;
     }
     false
-}
-
-fn identity(data: &[u8]) -> Option<(ClusterId, MemberId)> {
-    let (mut cluster, mut member) = (ClusterId(0), MemberId(0));
-    for (field, value) in fields(data)? {
-        match field {
-            1 => member = MemberId(value.number()?.cast_unsigned()),
-            2 => cluster = ClusterId(value.number()?.cast_unsigned()),
-            _ => {}
-        }
-    }
-    Some((cluster, member))
 }
 
 fn entry(data: &[u8]) -> Option<EtcdEntry> {
@@ -252,9 +265,20 @@ mod tests {
         second.0.resize(4_096, 0);
         let log = read(&[&first.0, &second.0], 2).unwrap();
         assert_eq!(log.identity, Some((ClusterId(7), MemberId(5))));
-        assert_eq!(ids(&log), [(1, 3), (2, 4)]);
+        assert_eq!(ids(&log), [(1, 1), (1, 2), (1, 3), (2, 4)]);
+        assert_eq!(log.entries.iter().filter(|entry| entry.data.is_empty()).count(), 2);
         assert!(read(&[&second.0], 2).unwrap_err().what.contains("entry 3 is missing"));
         assert!(read(&[&second.0, &first.0], 3).unwrap_err().what.contains("does not continue"));
+    }
+
+    #[test]
+    fn a_snapshot_discards_conflicting_entries_but_not_the_vote() {
+        let mut writer = Writer::new(0);
+        (1..=5).for_each(|index| writer.entry(1, index, b"never committed"));
+        writer.record(3, &[8, 3, 16, 9, 24, 4]);
+        writer.record(5, &[8, 4, 16, 2]);
+        let log = read(&[&writer.0], 4).unwrap();
+        assert_eq!((ids(&log), log.term, log.vote), (vec![], Term(3), Some(MemberId(9))));
     }
 
     #[test]

@@ -3,11 +3,13 @@
 use super::buckets::{Bucket, alarm_number, permission_number};
 use super::import::parse_change_key;
 use super::reader::{Database, FileBytes, FileDamage};
-use crate::auth::{AuthRevision, Caller, Permission, PermissionKind, User, UserId};
+use crate::auth::{Auth, AuthRevision, Permission, PermissionKind, User, UserId};
 use crate::command::{Alarm, AlarmKind, KeyRange};
 use crate::lease::Lease;
+use crate::mvcc::hash::RunningHash;
 use crate::protobuf::{Field, fields};
 use crate::types::{LeaseId, LogId, LogIndex, MemberId, Revision, Term};
+use crate::v2::{self, NodeChanges, SpaceWriter};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     format,
@@ -25,6 +27,8 @@ pub struct EtcdState {
     pub compact_revision: Revision,
     /// The storage version of etcd. Empty for databases of etcd 3.5.
     pub storage_version: String,
+    /// The oldest release of etcd in the cluster, such as `3.5.0`. Empty in a young or restored database.
+    pub cluster_version: String,
     /// The members as JSON, by id.
     pub members: BTreeMap<MemberId, Vec<u8>>,
     pub removed: BTreeSet<MemberId>,
@@ -48,6 +52,7 @@ impl EtcdState {
             applied: LogId::default(),
             compact_revision: Revision(-1),
             storage_version: String::new(),
+            cluster_version: String::new(),
             members: BTreeMap::new(),
             removed: BTreeSet::new(),
             alarms: BTreeSet::new(),
@@ -71,10 +76,52 @@ impl EtcdState {
         Ok(state)
     }
 
-    /// The number of changes of users and roles.
+    /// Whether authentication is enabled, and the number of changes of users and roles. Enabling it does not
+    /// count as a change.
     #[must_use]
-    pub const fn auth_revision(&self) -> AuthRevision {
-        self.auth_revision
+    pub const fn auth_status(&self) -> (bool, AuthRevision) {
+        (self.is_auth_enabled, self.auth_revision)
+    }
+
+    /// The users and roles as they are imported.
+    #[must_use]
+    pub fn auth(&self) -> Auth {
+        Auth::imported(self.is_auth_enabled, self.auth_revision, self.roles.clone(), self.users.clone())
+    }
+
+    /// A hash of the content that changes without a new revision, except leases: users, roles, alarms and the
+    /// v2 tree.
+    #[must_use]
+    pub fn unversioned_hash(&self) -> u64 {
+        let mut hash = RunningHash::default();
+        self.auth().hash_into(&mut hash);
+        hash.encoded(&(&self.alarms, &self.own));
+        (hash.value() >> 64) as u64
+    }
+
+    /// Whether the v2 store has the true members, as in etcd 3.4 and 3.5. Their bucket `members` can be wrong.
+    #[must_use]
+    pub fn has_members_in_v2_store(&self) -> bool {
+        let Some(minor) = self.cluster_version.split('.').nth(1) else {
+            return self.storage_version.is_empty();
+        };
+        minor.parse().is_ok_and(|minor: u32| minor < 6)
+    }
+
+    /// Whether the database has a v2 tree, because it is from a snapshot of Quorate.
+    #[must_use]
+    pub const fn has_v2_tree(&self) -> bool {
+        !self.own.is_empty()
+    }
+
+    /// Replaces the v2 tree. `index` is that of its last change.
+    pub fn replace_v2_tree(&mut self, index: u64, nodes: &NodeChanges) {
+        self.own = v2::stored_rows(SpaceWriter::imported(index, nodes).space(), None).collect();
+    }
+
+    /// Lets each lease begin with its whole time to live.
+    pub fn forget_lease_checkpoints(&mut self) {
+        self.leases.values_mut().for_each(|lease| lease.remaining_s = None);
     }
 
     #[must_use]
@@ -85,23 +132,6 @@ impl EtcdState {
     /// Adds a lease that was granted after the snapshot.
     pub fn grant(&mut self, lease: LeaseId, ttl_s: i64) {
         self.leases.insert(lease, Lease { ttl_s, granted: LogIndex(0), remaining_s: None });
-    }
-
-    /// The hashes of all passwords. Only members that start from the same file know them.
-    #[must_use]
-    pub fn secret(&self) -> Vec<u8> {
-        self.users
-            .iter()
-            .filter_map(|(_, user)| user.password_hash.as_ref())
-            .flat_map(|hash| hash.bytes())
-            .collect()
-    }
-
-    /// The caller for a user name in the imported state.
-    #[must_use]
-    pub fn caller(&self, name: &str) -> Caller {
-        let position = self.users.iter().position(|(known, _)| known == name);
-        Caller::User(position.map_or(UserId(0), |position| UserId(position as u64 + 1)))
     }
 
     /// Takes users, roles and their revision from another state.
@@ -129,6 +159,7 @@ impl EtcdState {
             (Bucket::Meta, b"consistent_index") => self.applied.index = LogIndex(long(value)?),
             (Bucket::Meta, b"term") => self.applied.term = Term(long(value)?),
             (Bucket::Meta, b"storageVersion") => self.storage_version = text(value)?,
+            (Bucket::Cluster, b"clusterVersion") => self.cluster_version = text(value)?,
             // If the two rows differ, a compaction was interrupted. The import completes it.
             (Bucket::Meta, b"scheduledCompactRev" | b"finishedCompactRev") => {
                 self.compact_revision = self.compact_revision.max(parse_change_key(value)?.0.main);

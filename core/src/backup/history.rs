@@ -13,13 +13,13 @@ use super::buckets::change_key;
 use crate::codec::{self, FRAME_HEADER, FrameError};
 use crate::mvcc::KeyValue;
 use crate::mvcc::row::KeyValueRef;
-use crate::types::{LeaseId, Revision, RevisionId, WallMs};
+use crate::types::{ClusterId, LeaseId, Revision, RevisionId, WallMs};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// The version of a record's frame.
-const FORMAT: u8 = 1;
+const FORMAT: u8 = 2;
 /// Maximum length of a record. One revision can delete every key.
 const RECORD_BYTES_MAX: usize = 1 << 30;
 
@@ -36,8 +36,15 @@ pub enum HistoryRecord {
     },
     /// A lease that an earlier change names. Its TTL is 0 if it had ended before the backup asked for it.
     Lease { lease: LeaseId, ttl_s: i64 },
-    /// The revision of the previous changes was still the newest at this time.
-    Unchanged { time: WallMs },
+    /// All changes up to this moment come before this record.
+    Current(Confirmation),
+}
+
+/// A moment at which the cluster had this revision, and the users, roles and alarms of the newest snapshot.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub struct Confirmation {
+    pub time: WallMs,
+    pub revision: Revision,
 }
 
 impl HistoryRecord {
@@ -78,14 +85,21 @@ pub fn change_row(id: RevisionId, change: &KeyValue, is_delete: bool) -> (Bytes,
 }
 
 /// A snapshot within an unbroken history.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Base {
+    pub cluster: ClusterId,
     pub revision: Revision,
     /// -1 if the cluster had never been compacted.
     pub compact_revision: Revision,
     pub time: WallMs,
     /// The time of its last successful trial restore.
     pub verified: Option<WallMs>,
+    /// A hash of what the cluster has told about its users, roles and alarms just before the snapshot.
+    pub status: u64,
+    /// [`super::EtcdState::unversioned_hash`]
+    pub unversioned: u64,
+    /// The last moment at which the cluster certainly had the `status` of the previous snapshot.
+    pub previous_until: Confirmation,
 }
 
 impl Base {
@@ -96,13 +110,27 @@ impl Base {
     }
 }
 
-/// Selects the snapshot from which a revision can be restored with the fewest changes. Users and roles come
-/// from the snapshot, so a snapshot from before the revision is preferred to one from after it.
+/// The snapshots from which a revision can be restored, one for each content that the cluster may have had at
+/// this revision, or at this `time`. Users, roles, alarms and v2 keys come from the snapshot, so one from
+/// before the revision is preferred. `bases` are ordered by revision and time.
 #[must_use]
-pub fn base_for(bases: &[Base], target: Revision) -> Option<usize> {
-    let older = (0..bases.len()).filter(|at| bases[*at].revision <= target);
-    let newer = (0..bases.len()).filter(|at| bases[*at].revision > target && bases[*at].first() <= target);
-    older.max_by_key(|at| bases[*at].revision).or_else(|| newer.min_by_key(|at| bases[*at].revision))
+pub fn bases_for(bases: &[Base], revision: Revision, time: Option<WallMs>) -> Vec<usize> {
+    let is_before = |base: &Base| base.revision <= revision && time.is_none_or(|time| base.time <= time);
+    let Some(last) = bases.iter().rposition(is_before) else {
+        return bases.iter().position(|base| base.first() <= revision).into_iter().collect();
+    };
+    let earlier = bases.iter().rposition(|base| base.revision < revision).unwrap_or(0);
+    let mut found: Vec<usize> = (if time.is_some() { last } else { earlier }..=last).collect();
+    if let Some(next) = bases.get(last + 1).filter(|next| next.status != bases[last].status) {
+        let until = next.previous_until;
+        let is_uncertain = time.map_or(revision > until.revision, |time| time > until.time);
+        found.extend((is_uncertain && next.first() <= revision).then_some(last + 1));
+    }
+    // Of snapshots with equal content, the last one needs the fewest changes.
+    let is_repeated = |at: usize| {
+        found.iter().any(|later| *later > at && bases[*later].unversioned == bases[at].unversioned)
+    };
+    found.iter().copied().filter(|at| !is_repeated(*at)).collect()
 }
 
 /// The first of the snapshots that must be kept so that every time since `cutoff` can be restored. The newest
@@ -125,16 +153,40 @@ mod tests {
             compact_revision: Revision(compacted),
             time: WallMs(time),
             verified: is_verified.then_some(WallMs(time)),
+            ..Base::default()
         }
     }
 
     #[test]
     fn the_nearest_older_snapshot_is_restored_before_a_newer_one() {
         let bases = [base(10, 5, 0, false), base(20, 15, 0, false), base(30, 15, 0, false)];
-        let chosen: Vec<_> =
-            [4, 5, 9, 10, 19, 20, 99].iter().map(|target| base_for(&bases, Revision(*target))).collect();
+        let chosen: Vec<_> = [4, 5, 9, 10, 19, 20, 99]
+            .iter()
+            .map(|target| bases_for(&bases, Revision(*target), None).pop())
+            .collect();
         assert_eq!(chosen, [None, Some(0), Some(0), Some(0), Some(0), Some(1), Some(2)]);
-        assert_eq!(base_for(&bases[1..], Revision(17)), Some(0));
+        assert_eq!(bases_for(&bases[1..], Revision(17), None), [0]);
+    }
+
+    #[test]
+    fn a_moment_with_unknown_users_has_several_snapshots() {
+        let with_users = |users, until_time, until_revision, base| Base {
+            status: users,
+            unversioned: users,
+            previous_until: Confirmation { time: WallMs(until_time), revision: Revision(until_revision) },
+            ..base
+        };
+        let bases = [
+            base(10, -1, 100, false),
+            with_users(1, 190, 15, base(20, -1, 200, false)),
+            with_users(2, 290, 20, base(20, -1, 300, false)),
+        ];
+        let at = |revision, time: Option<u64>| bases_for(&bases, Revision(revision), time.map(WallMs));
+        assert_eq!(
+            [15, 16, 20, 21].map(|revision| at(revision, None)),
+            [&[0][..], &[0, 1], &[0, 1, 2], &[2]]
+        );
+        assert_eq!([290, 295, 300].map(|time| at(20, Some(time))), [&[1][..], &[1, 2], &[2]]);
     }
 
     #[test]

@@ -59,8 +59,6 @@ pub struct Destination {
     pub bump_revision: i64,
     /// Marks all revisions through the newest one as compacted.
     pub mark_compacted: bool,
-    /// Signs the tokens of logged-in users. All members must have the same key.
-    pub token_key: Bytes,
 }
 
 /// Writes a batch to the state store.
@@ -194,15 +192,7 @@ impl Importer {
         for (key, row) in &state.own {
             batch.put(Table::Meta, key.clone(), row.clone());
         }
-        let token_key = if state.is_auth_enabled { to.token_key.clone() } else { Bytes::new() };
-        let auth = Auth::restored(
-            state.is_auth_enabled,
-            state.auth_revision,
-            token_key,
-            state.roles.clone(),
-            state.users.clone(),
-        );
-        write_changed(&Auth::default(), &auth, batch);
+        write_changed(&Auth::default(), &state.auth(), batch);
         imported::write(
             &Imported {
                 applied: to.applied,

@@ -234,6 +234,7 @@ mod tests {
         ConfirmLog(crate::command::ConfirmedLog),
         AnnounceLevel(crate::feature_level::LevelAnnouncement),
         BumpRevision(crate::command::BumpRevision),
+        Import(crate::command::ImportStep),
         SetNode { path: String },
     }
 

@@ -53,7 +53,8 @@ pub fn validate(command: &Command, txn_ops_max: usize) -> Result<(), RequestErro
         | Command::V2(_)
         | Command::V2Guarded(_)
         | Command::Auth(_)
-        | Command::BumpRevision(_) => Ok(()),
+        | Command::BumpRevision(_)
+        | Command::Import(_) => Ok(()),
     }
 }
 
@@ -165,7 +166,8 @@ pub fn growth_bytes(command: &Command) -> u64 {
         | Command::ConfirmLog(_)
         | Command::AnnounceLevel(_)
         | Command::Auth(_)
-        | Command::BumpRevision(_) => 0,
+        | Command::BumpRevision(_)
+        | Command::Import(_) => 0,
     }
 }
 

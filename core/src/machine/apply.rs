@@ -6,7 +6,7 @@
 //! reading the state store, is never converted to either of them.
 
 use super::view::{View, members, v2_fresh_index};
-use super::{ApplyObserver, MachineLimits, tables};
+use super::{ApplyObserver, ImportCheck, MachineLimits, tables};
 use crate::auth::{self, Auth, AuthChange};
 use crate::command::{
     Alarm, AlarmChange, AlarmKind, ApplyError, BumpRevision, Command, Compact, ConfirmedLog, Header,
@@ -74,13 +74,15 @@ pub(super) struct Applier<R: StateReader> {
     attributes: Arc<BTreeMap<MemberId, MemberAttributes>>,
     /// See [`ConfirmedLog`].
     confirmed: Arc<BTreeMap<MemberId, LogId>>,
-    alarms: BTreeSet<Alarm>,
+    pub alarms: BTreeSet<Alarm>,
     removed: Arc<BTreeSet<MemberId>>,
-    founders: u64,
+    pub founders: u64,
     /// Whether a member was removed or published its name since the last flush.
     pub has_new_history: bool,
     pub v2: SpaceWriter,
-    auth: Arc<Auth>,
+    pub auth: Arc<Auth>,
+    /// `None` unless the state is from files and was not compared yet.
+    pub import_check: Option<ImportCheck>,
     /// Rows since the last flush.
     pub batch: WriteBatch,
     /// Changes to leases since the last flush.
@@ -126,6 +128,7 @@ impl<R: StateReader> Applier<R> {
             has_new_history: false,
             v2,
             auth: Arc::new(tables.auth),
+            import_check: tables.import_check,
             batch,
             lease_changes: Vec::new(),
             compaction: None,
@@ -168,6 +171,7 @@ impl<R: StateReader> Applier<R> {
             founders: self.founders,
             v2: self.v2.space().clone(),
             auth: Arc::clone(&self.auth),
+            import_check: self.import_check.clone(),
             digest: self.digest,
             is_diverged: self.is_diverged,
             levels: self.levels.clone(),
@@ -196,13 +200,16 @@ impl<R: StateReader> Applier<R> {
         if entry.id.index != self.applied.index.next() {
             return Err(Fatal(format!("log entry {} does not follow entry {}", entry.id, self.applied)));
         }
+        if let Some(v2_index) = entry.payload.request().and_then(RequestId::v2_index_of_etcd) {
+            self.note_entry_of_etcd(v2_index);
+        }
         let reply = self.apply_payload(entry)?;
         self.levels
             .check(self.supported_level)
             .map_err(|error| Fatal(format!("entry {}: {error}", entry.id)))?;
         self.applied = entry.id;
         self.digest.word(entry.id.index.0);
-        if entry.id.index.0.is_multiple_of(self.digest_entries) {
+        if entry.id.index.0.is_multiple_of(self.digest_entries) && self.import_check.is_none() {
             self.marks.push((entry.id.index, self.digest.value()));
         }
         self.check_invariants();
@@ -223,6 +230,9 @@ impl<R: StateReader> Applier<R> {
                 let (command, header, values) =
                     decode_stored(command).map_err(|error| Fatal(format!("entry {}: {error}", entry.id)))?;
                 self.values = values;
+                if let Command::Import(step) = &command {
+                    self.apply_import_step(step)?;
+                }
                 let needs_reply = (request.member, request.incarnation) == self.own_requests;
                 #[cfg(feature = "mutants")]
                 if planted(Mutant::CompareStaleState) && self.stale.is_none() {
@@ -282,6 +292,7 @@ impl<R: StateReader> Applier<R> {
             Command::LeaseCheckpoint(checkpoint) => Ok(self.checkpoint_leases(checkpoint, id)),
             Command::Auth(change) => Ok(self.change_auth(change)?),
             Command::BumpRevision(bump) => Ok(self.bump_revision(*bump)?),
+            Command::Import(_) => Ok(Reply::Published),
         }
     }
 
@@ -473,9 +484,14 @@ impl<R: StateReader> Applier<R> {
     fn change_auth(&mut self, change: &AuthChange) -> Result<Reply, ApplyError> {
         let before = Arc::clone(&self.auth);
         Arc::make_mut(&mut self.auth).change(change)?;
-        if !planted(Mutant::ForgetUsers) {
-            self.write_small(|state, batch| auth::write_changed(&before, &state.auth, batch));
+        if self.import_check.is_some() {
+            // Another member may have found the result of this entry in its database.
+            self.auth = Arc::new(self.auth.as_imported());
         }
+        if !planted(Mutant::ForgetUsers) {
+            auth::write_changed(&before, &self.auth, &mut self.batch);
+        }
+        self.auth.hash_into(&mut self.digest);
         Ok(Reply::AuthChanged { revision: self.store.revision })
     }
 

@@ -1,5 +1,6 @@
 //! Writes the rows other than key-values for a state that was imported from etcd.
 
+use super::ImportCheck;
 use super::tables::{self, Applied};
 use crate::command::{Alarm, MemberAttributes};
 use crate::entry::Configuration;
@@ -27,12 +28,9 @@ pub(crate) struct Imported<'a> {
 
 /// Writes the last rows of an imported state.
 pub(crate) fn write(state: &Imported<'_>, batch: &mut WriteBatch) {
-    // States imported from different files get different digests, so members detect the mistake.
-    let mut chain = RunningHash::default();
-    chain.word(state.applied.index.0);
-    chain.word(state.revision.0.cast_unsigned());
     tables::write_format(batch);
-    Applied { applied: state.applied, revision: state.revision, chain }.write(batch);
+    Applied { applied: state.applied, revision: state.revision, chain: RunningHash::default() }.write(batch);
+    tables::write_import_check(Some(&ImportCheck::default()), batch);
     if state.compact_revision.0 > 0 {
         tables::write_compact_revision(state.compact_revision, batch);
     }

@@ -7,7 +7,7 @@ use crate::lease::{Lease, LeaseChange};
 use crate::mutant::{Mutant, planted};
 use crate::mvcc::stop::Stop;
 use crate::storage::StateReader;
-use crate::types::{LeaseId, LogId, Term};
+use crate::types::{LeaseId, LogId, LogIndex, Term};
 
 impl<R: StateReader> Applier<R> {
     pub(super) fn grant_lease(&mut self, grant: LeaseGrant, at: LogId) -> Result<Reply, ApplyError> {
@@ -15,7 +15,9 @@ impl<R: StateReader> Applier<R> {
         if self.store.leases.contains(id) {
             return Err(ApplyError::LeaseExists);
         }
-        self.set_lease(id, Lease { ttl_s, granted: at.index, remaining_s: None });
+        // Imported leases have the index 0, also on members that have found this one in their database.
+        let granted = if self.import_check.is_some() { LogIndex(0) } else { at.index };
+        self.set_lease(id, Lease { ttl_s, granted, remaining_s: None });
         self.store.leases.counts.granted += 1;
         Ok(Reply::LeaseGranted { revision: self.store.revision, lease: id, ttl_s })
     }

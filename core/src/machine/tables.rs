@@ -1,6 +1,7 @@
 //! The small rows of the state store, for everything but key-values. They are written in the same batches as
 //! key-values.
 
+use super::ImportCheck;
 use crate::auth::{self, Auth};
 use crate::command::{Alarm, MemberAttributes};
 use crate::consensus::{Position, SnapshotId};
@@ -49,6 +50,8 @@ const LEASE: &[u8] = b"lease/";
 /// Only present in a state that was imported or whose revision was bumped: the revision up to which changes
 /// may be missing.
 const IMPORTED: &[u8] = b"imported";
+/// Only present in a state from files that was not compared with those of the other members yet.
+const IMPORT_CHECK: &[u8] = b"import-check";
 /// Only present in a state that has diverged.
 const DIVERGED: &[u8] = b"diverged";
 /// Only present while a snapshot is being received: its id and the last row received.
@@ -88,6 +91,7 @@ pub(super) struct Tables {
     pub is_diverged: bool,
     pub levels: FeatureLevels,
     pub auth: Auth,
+    pub import_check: Option<ImportCheck>,
 }
 
 impl Tables {
@@ -122,6 +126,7 @@ impl Tables {
             is_diverged: rows::get(reader, DIVERGED)?.unwrap_or_default(),
             levels: rows::get(reader, LEVELS)?.unwrap_or_default(),
             auth: auth::read(reader)?,
+            import_check: rows::get(reader, IMPORT_CHECK)?,
         })
     }
 }
@@ -137,6 +142,12 @@ pub(super) fn write_checkpoint(checkpoint: Checkpoint, batch: &mut WriteBatch) {
 }
 pub(super) fn write_imported(through: Revision, batch: &mut WriteBatch) {
     write(IMPORTED, &through, batch);
+}
+pub(super) fn write_import_check(check: Option<&ImportCheck>, batch: &mut WriteBatch) {
+    match check {
+        Some(check) => write(IMPORT_CHECK, check, batch),
+        None => rows::delete(Bytes::from_static(IMPORT_CHECK), batch),
+    }
 }
 pub(super) fn write_configuration(configuration: &Configuration, batch: &mut WriteBatch) {
     if planted(Mutant::ForgetOutgoingVoters) {

@@ -1,5 +1,6 @@
 //! An immutable view of the whole state, for readers.
 
+use super::ImportCheck;
 use crate::auth::{Auth, Caller};
 use crate::command::{
     Alarm, Command, Member, MemberAttributes, Range, RangeReply, RequestError, Txn, TxnReply,
@@ -44,6 +45,7 @@ pub struct View<R: StateReader> {
     pub(super) levels: FeatureLevels,
     pub(super) v2: Space,
     pub(super) auth: Arc<Auth>,
+    pub(super) import_check: Option<ImportCheck>,
 }
 
 /// The index of the v2 tree before its first change. As in etcd, adding each founding member and publishing
@@ -173,6 +175,13 @@ impl<R: StateReader> View<R> {
     /// Returns an error if the caller may not read everything that a read-only txn asks for.
     pub fn check_may_read(&self, caller: Caller, txn: &Txn) -> Result<(), RequestError> {
         Ok(self.auth.check_txn(caller, txn, self.store.lease_keys())?)
+    }
+
+    /// `Some` if the state is from files, and a quorum has not reported the same content yet. Clients must not
+    /// be served from such a state.
+    #[must_use]
+    pub const fn import_check(&self) -> Option<&ImportCheck> {
+        self.import_check.as_ref()
     }
 
     // The v2 tree.
@@ -418,6 +427,31 @@ impl<R: StateReader> View<R> {
         let Some(version) = record.live_at(revision) else { return Ok(None) };
         let kv = self.store.row(record, &version).map_err(unreadable)?;
         Ok(Some(EncodedKeyValue(Bytes::copy_from_slice(&kv.0))))
+    }
+
+    /// As [`Self::at`] for the revision before each event, with all reads at once. Stops at the end of a revision
+    /// after `bytes` of key-values, so the result may be shorter than `events`.
+    pub fn before(
+        &self,
+        events: &[&Event],
+        bytes: usize,
+    ) -> Result<Vec<Option<EncodedKeyValue>>, RequestError> {
+        self.check_not_diverged()?;
+        let (mut found, mut sum, mut last) = (Vec::new(), 0, Revision::default());
+        for event in events {
+            if core::mem::replace(&mut last, event.id.main) != last && sum >= bytes.max(1) {
+                break;
+            }
+            let revision = Revision(last.0 - 1);
+            let record = self.store.index.get(&event.key).filter(|_| revision >= self.store.compact_revision);
+            let version = record.and_then(|record| record.live_at(revision));
+            sum += version.map_or(0, |version| version.length as usize);
+            found.push(record.zip(version));
+        }
+        let existing: Vec<_> = found.iter().flatten().copied().collect();
+        let mut rows = self.store.rows(&existing).map_err(unreadable)?.into_iter();
+        let own = |kv: EncodedKeyValue| EncodedKeyValue(Bytes::copy_from_slice(&kv.0));
+        Ok(found.iter().map(|found| found.and_then(|_| rows.next()).map(own)).collect())
     }
 
     /// A hash over the key-values readable at the compact revision and every later change up to `revision` (0

@@ -49,7 +49,8 @@ pub(crate) fn cost<R: StateReader>(store: &Store<R>, command: &Command, older: O
         | Command::Alarm(_)
         | Command::Publish(_)
         | Command::ConfirmLog(_)
-        | Command::AnnounceLevel(_) => 0,
+        | Command::AnnounceLevel(_)
+        | Command::Import(_) => 0,
         Command::V2(_) | Command::V2Guarded(_) | Command::Auth(_) | Command::BumpRevision(_) => 0,
     }
 }

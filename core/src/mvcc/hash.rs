@@ -39,6 +39,11 @@ impl RunningHash {
         }
     }
 
+    /// Adds the encoding of a value.
+    pub(crate) fn encoded(&mut self, value: &impl Serialize) {
+        self.bytes(&postcard::to_allocvec(value).expect("serialization to memory"));
+    }
+
     /// The hash of all input so far. More input may follow.
     #[must_use]
     pub fn value(mut self) -> u128 {

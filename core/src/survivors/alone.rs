@@ -35,7 +35,7 @@ impl fmt::Display for AloneError {
 impl core::error::Error for AloneError {}
 
 /// Makes a member the only one of a new cluster, with the next write to its log. Returns `false` if the
-/// member is alone already, so that repeating this step changes nothing. Without `peer_urls`, the member
+/// member is alone already and `bump_revision` is 0: then nothing changes. Without `peer_urls`, the member
 /// keeps its own. See [`Recovered::leave_others`].
 ///
 /// # Errors
@@ -57,7 +57,7 @@ pub fn continue_alone<R: StateReader>(
     if peer_urls.is_empty() && !planted(Mutant::ContinueWithoutAddress) {
         return Err(AloneError::NoPeerUrls);
     }
-    if is_alone && own_urls.as_ref() == Some(&peer_urls) {
+    if is_alone && bump_revision == 0 && own_urls.as_ref() == Some(&peer_urls) {
         return Ok(false);
     }
     log.leave_others(peer_urls, bump_revision, state.feature_level());

@@ -216,6 +216,7 @@ impl Auth<'_> {
     }
 }
 
-fn encoded<T: Serialize>(value: &T) -> Bytes {
+/// The value of the node of a [`User`], of the [`Permissions`] of a role, or of the switch `enabled`.
+pub fn encoded<T: Serialize>(value: &T) -> Bytes {
     codec::encoded(VERSION, value)
 }

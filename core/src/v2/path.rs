@@ -48,7 +48,8 @@ impl NodePath {
 
     /// A path outside of the root that clients can access. Client paths are empty or begin with a slash, so
     /// no request, listing or watch reaches it.
-    pub(super) fn beside(names: &[&str]) -> Self {
+    #[must_use]
+    pub fn beside(names: &[&str]) -> Self {
         Self(names.join("/"))
     }
 

@@ -46,6 +46,14 @@ pub(super) fn delete_node(key: &[u8], batch: &mut WriteBatch) {
     rows::delete(node_key(key), batch);
 }
 
+/// The keys of the nodes that a batch puts or deletes.
+pub(super) fn node_keys(batch: &WriteBatch) -> impl Iterator<Item = &[u8]> {
+    batch
+        .rows
+        .iter()
+        .filter_map(|(RowOp::Put { key, .. } | RowOp::Delete { key, .. })| key.strip_prefix(NODE))
+}
+
 /// The rows of a tree after the key `after`, in key order. A tree that was never changed has none.
 pub(crate) fn stored<'a>(
     space: &'a Space,

@@ -3,12 +3,14 @@
 use super::auth::{Access, Auth, Caller};
 use super::counts::Counts;
 use super::error::{Error, ErrorCode};
+use super::etcd_store::NodeChanges;
 use super::event::{Action, Event, HISTORY_BYTES, HISTORY_EVENTS, NodeImage, WatchPoint};
 use super::node::Node;
 use super::path::{NodePath, keys_below};
 use super::request::{Change, Compare, Condition, Delete, EXPIRED_MAX, Request, Write};
 use super::rows;
 use crate::mutant::{Mutant, planted};
+use crate::mvcc::hash::RunningHash;
 use crate::mvcc::tree::{Measure as _, Sum, Tree};
 use crate::storage::{ReadFailed, StateReader, WriteBatch};
 use crate::types::WallMs;
@@ -70,6 +72,11 @@ impl Space {
 
     pub(super) fn node(&self, path: &NodePath) -> Option<&Node> {
         self.nodes.get(&path.key()[..])
+    }
+
+    /// Adds all nodes.
+    pub(crate) fn hash_into(&self, hash: &mut RunningHash) {
+        self.nodes.range::<[u8]>(None, None).for_each(|node| hash.encoded(&node));
     }
 
     /// Bytes of all nodes. Takes constant time.
@@ -178,7 +185,8 @@ impl Space {
         from: &mut u64,
         fresh: u64,
     ) -> Result<Option<Arc<Event>>, Error> {
-        let oldest = self.history.first().map_or(0, |(index, _)| *index);
+        // An imported tree has no events.
+        let oldest = self.history.first().map_or(self.index + 1, |(index, _)| *index);
         if *from < oldest && oldest > fresh + 1 {
             let cause = format!("the requested history has been cleared [{oldest}/{from}]");
             return Err(Error { code: ErrorCode::EventIndexCleared, cause, index: self.index(fresh) });
@@ -213,7 +221,7 @@ impl Space {
 /// The tree that apply changes.
 #[derive(Debug, Default)]
 pub struct SpaceWriter {
-    space: Space,
+    pub(super) space: Space,
     /// Nodes that expire, ordered by time.
     expiries: BTreeSet<(WallMs, Bytes)>,
 }
@@ -240,6 +248,32 @@ impl SpaceWriter {
             .filter_map(|(key, node)| Some((node.expires?, key.clone())))
             .collect();
         Ok(Self { space, expiries })
+    }
+
+    /// A tree without events. `index` is that of the last change.
+    pub(crate) fn imported(index: u64, nodes: &NodeChanges) -> Self {
+        let (mut tree, mut batch) = (Self::default(), WriteBatch::default());
+        tree.import(nodes, &mut batch);
+        tree.import_index(index, &mut batch);
+        tree
+    }
+
+    /// Puts and deletes nodes as etcd has, without events.
+    pub(crate) fn import(&mut self, nodes: &NodeChanges, batch: &mut WriteBatch) {
+        for (path, node) in nodes {
+            match node {
+                Some(node) => self.put(path.key(), node.clone(), batch),
+                None => self.remove_node(&path.key(), batch),
+            }
+        }
+    }
+
+    /// Raises the index to that of etcd's store.
+    pub(crate) fn import_index(&mut self, index: u64, batch: &mut WriteBatch) {
+        if index > self.space.index && self.space.history.last().is_none() {
+            self.space.index = index;
+            self.end(batch);
+        }
     }
 
     #[must_use]
@@ -524,14 +558,18 @@ impl SpaceWriter {
         let below: Vec<Bytes> =
             self.space.nodes.range(Some(&from[..]), Some(&end[..])).map(|(key, _)| key.clone()).collect();
         for key in below.iter().chain([&key]) {
-            if let Some(node) = self.space.nodes.remove(&key[..]) {
-                self.forget_expiry(key, &node);
-            }
-            rows::delete_node(key, batch);
+            self.remove_node(key, batch);
         }
         let index = self.space.index + 1;
         let gone = NodeImage { value: None, modified: index, expires: None, ..NodeImage::of(path, node) };
         self.record(action, gone, Some(NodeImage::of(path, node)), false, batch)
+    }
+
+    fn remove_node(&mut self, key: &Bytes, batch: &mut WriteBatch) {
+        if let Some(node) = self.space.nodes.remove(&key[..]) {
+            self.forget_expiry(key, &node);
+        }
+        rows::delete_node(key, batch);
     }
 
     fn put(&mut self, key: Bytes, node: Node, batch: &mut WriteBatch) {

@@ -71,11 +71,10 @@ pub(crate) fn destination() -> Destination {
         removed: [].into(),
         bump_revision: 0,
         mark_compacted: false,
-        token_key: Bytes::from_static(b"key"),
     }
 }
 
-fn import(file: &File, to: &Destination) -> Result<(MemoryStore, ImportedKeys), FileDamage> {
+pub(crate) fn import(file: &File, to: &Destination) -> Result<(MemoryStore, ImportedKeys), FileDamage> {
     let database = Database::open(file)?;
     let state = EtcdState::read(&database)?;
     let mut store = MemoryStore::default();
@@ -205,7 +204,7 @@ fn users_roles_leases_and_alarms_are_restored() {
     let (before, after) = (member.machine.view(), restored.view());
     assert_eq!(after.alarms(), before.alarms());
     assert_eq!((after.auth().is_enabled(), after.auth().revision()), (true, before.auth().revision()));
-    assert_eq!(after.auth().token_key(), &destination().token_key);
+    assert!(after.auth().token_key().is_empty());
     let users = |view: &View<MemoryStore>| -> Vec<_> {
         view.auth()
             .users()

@@ -330,7 +330,8 @@ impl World {
                 | Command::LeaseExpire(_)
                 | Command::LeaseCheckpoint(_)
                 | Command::Auth(_)
-                | Command::BumpRevision(_) => unreachable!("not drawn"),
+                | Command::BumpRevision(_)
+                | Command::Import(_) => unreachable!("not drawn"),
             };
             self.expected.push_back((sequence, reply));
             self.reached.compactions += usize::from(matches!(command, Command::Compact(_)));

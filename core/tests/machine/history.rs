@@ -3,7 +3,7 @@
 use crate::backup::{File, destination, everything, save};
 use crate::member::{Member, delete, limits, put, settings};
 use bytes::Bytes;
-use quorate_core::backup::{Base, Database, EtcdState, Importer, base_for, change_row};
+use quorate_core::backup::{Base, Database, EtcdState, Importer, bases_for, change_row};
 use quorate_core::command::{Command, Compact, LeaseGrant, LeaseRevoke, Op, Put, Txn};
 use quorate_core::machine::Machine;
 use quorate_core::mvcc::{EncodedKeyValue, EventKind};
@@ -47,12 +47,12 @@ impl Recorded {
             revision: view.revision(),
             compact_revision: view.compact_revision(),
             time: WallMs(0),
-            verified: None,
+            ..Base::default()
         });
     }
 
     fn restore(&self, target: Revision) -> Machine<MemoryStore> {
-        let base = base_for(&self.bases, target).expect("a snapshot for every revision");
+        let base = bases_for(&self.bases, target, None).pop().expect("a snapshot for every revision");
         let database = Database::open(&self.snapshots[base]).expect("a valid file");
         let mut state = EtcdState::read(&database).expect("a valid state");
         let mut store = MemoryStore::default();

@@ -13,6 +13,7 @@ mod equals_a_model;
 mod events;
 mod failed_reads;
 mod history;
+mod import_check;
 mod leases;
 mod member;
 mod model;

@@ -92,7 +92,7 @@ impl CompactionMetrics {
         let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         tracing::info!(
             target: "quorate", compact_revision = newest.0, took_ms,
-            "finished compaction"
+            "finished scheduled compaction"
         );
     }
 }

@@ -4,7 +4,7 @@
 //!  watch of all keys ── changes ──> recorder ── every --sync-interval ──> changes-N
 //!  TTLs of new leases ─────────────────┘
 //!  a member's snapshot ── first, at --base-interval, when changes outgrow it, ──> snapshot-N
-//!                         when users change
+//!                         when users or alarms change
 //!  trial restore at --verify-interval: its hash must be equal to HashKV of the cluster
 //! ```
 //!
@@ -13,13 +13,14 @@
 //! does not have the revision, the cluster was restored from other data. The backup then begins a new history
 //! with a new snapshot.
 
+mod cluster;
 mod metrics;
 mod recorder;
 mod snapshots;
 mod verification;
 
 use super::{
-    client::Client,
+    client::{Channel, Client},
     output::{Outcome, print_line, report},
     requests::every_key,
     watch::watch_member,
@@ -34,11 +35,12 @@ use crate::{
 };
 use clap::Args;
 use metrics::{Progress, Task};
-use quorate_core::types::{Revision, WallMs};
+use quorate_core::{
+    backup::Confirmation,
+    types::{ClusterId, Revision, WallMs},
+};
 use quorate_web::proto::{
-    etcdserverpb::{
-        AuthStatusRequest, LeaseTimeToLiveRequest, auth_client::AuthClient, lease_client::LeaseClient,
-    },
+    etcdserverpb::{LeaseTimeToLiveRequest, lease_client::LeaseClient},
     mvccpb::Event,
 };
 use recorder::{Recorder, Stop};
@@ -58,13 +60,10 @@ use tonic::{Code, Status};
 /// First and longest pause before another attempt.
 const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// Interval at which the newest revision of the cluster is compared with the last saved one.
+/// Interval at which the revision, the users and the alarms of the cluster are compared with the saved ones.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Number of times, within one [`CHECK_INTERVAL`], to check whether the newest revision is saved.
 const CHECK_ATTEMPTS: u32 = 20;
-/// Users and roles are checked only once in this many checks: they rarely change, and each request for their
-/// status adds an entry to the cluster's log.
-const CHECKS_PER_AUTH_STATUS: u32 = 15;
 /// TTLs that are requested at the same time.
 const LEASE_REQUESTS: usize = 32;
 /// Time that a stopping backup waits for TTLs.
@@ -78,6 +77,10 @@ pub struct Options {
     /// Save one snapshot, verify it, and exit
     #[arg(long)]
     once: bool,
+    /// ID of the cluster to back up, in hexadecimal (default: the one in the backup). Needed after a restore,
+    /// which creates a new cluster
+    #[arg(long, value_name = "ID", value_parser = |text: &str| u64::from_str_radix(text, 16).map(ClusterId))]
+    cluster_id: Option<ClusterId>,
     /// Maximum time until a change is on stable storage
     #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = duration)]
     sync_interval: Duration,
@@ -108,20 +111,19 @@ struct Backup<'a> {
     progress: RefCell<Progress>,
     /// The position in `--endpoints` of the member that sent the last snapshot.
     source: Cell<usize>,
+    /// `None` until the first answer, in a new backup.
+    cluster: Cell<Option<ClusterId>>,
 }
 
 pub async fn run(client: &Client, options: Options) -> Outcome {
     keep_files_private();
     let directory = BackupDir::open(&options.to)?;
     let histories = History::all(directory.root())?;
-    let mut recorder = Recorder::default();
-    if !options.once
-        && let Some(history) = histories.last()
-    {
-        recorder = Recorder::resume(history)?;
-    }
-    let mut progress = Progress::of(&histories);
-    progress.saved_auth_revision = recorder.history().as_ref().and_then(snapshots::auth_revision);
+    let saved = histories.iter().flat_map(|history| &history.bases).next_back().map(|base| base.cluster);
+    let cluster = options.cluster_id.or(saved);
+    let continued = histories.last().filter(|_| !options.once && cluster == saved);
+    let recorder = continued.map(Recorder::resume).transpose()?.unwrap_or_default();
+    let progress = Progress::of(&histories);
     let backup = Backup {
         client,
         options: &options,
@@ -129,7 +131,9 @@ pub async fn run(client: &Client, options: Options) -> Outcome {
         recorder: recorder.into(),
         progress: progress.into(),
         source: Cell::new(0),
+        cluster: Cell::new(cluster),
     };
+    backup.identify_cluster().await?;
     if options.once {
         let saved = backup.save_once().await;
         if let Err(error) = &saved {
@@ -186,18 +190,19 @@ impl Backup<'_> {
     /// Records changes until something stops the watch.
     async fn follow(&self) -> Result<Stop, Status> {
         if !self.recorder.borrow().has_history() {
-            let revision = self.client.revision().await?;
+            let (_, revision) = self.client.ask(async |member| self.newest_revision(member).await).await?;
             let begun = self
                 .directory
                 .begin_history()
-                .and_then(|history| self.recorder.borrow_mut().begin(history, Revision(revision + 1)));
+                .and_then(|history| self.recorder.borrow_mut().begin(history, revision.next()));
             begun.map_err(Status::data_loss)?;
         }
         let record = |events: &[Event], _: i64| -> ControlFlow<Stop> {
             let now = Clock.now().wall;
             self.recorder.borrow_mut().record(events, now)
         };
-        let watch = async |channel| {
+        let watch = async |channel: Channel| {
+            self.newest_revision(channel.clone()).await?;
             if let ControlFlow::Break(stop) = self.recorder.borrow_mut().prepare_watch() {
                 return Ok(stop);
             }
@@ -258,27 +263,33 @@ impl Backup<'_> {
         }
     }
 
-    /// Measures how current the backup is, and detects changes of users and roles.
+    /// Measures how current the backup is, and detects changes of users, roles and alarms.
     async fn check_cluster(&self) {
         loop {
-            let status = async |channel| AuthClient::new(channel).auth_status(AuthStatusRequest {}).await;
-            if let Ok(status) = self.client.ask(status).await {
-                self.progress.borrow_mut().auth_revision = Some(status.into_inner().auth_revision);
-            }
-            for _ in 0..CHECKS_PER_AUTH_STATUS {
-                self.check_changes().await;
-                self.write_metrics();
-                sleep(CHECK_INTERVAL).await;
-            }
+            self.check_changes().await;
+            self.write_metrics();
+            sleep(CHECK_INTERVAL).await;
         }
     }
 
     /// Waits until the newest revision of the cluster is saved.
     async fn check_changes(&self) {
         let asked = Clock.now().wall;
-        let Ok(revision) = self.client.revision().await.map(Revision) else { return };
+        let seen = match self.client.ask(async |member| self.look(member).await).await {
+            Ok(seen) => seen,
+            Err(status) => {
+                return self
+                    .failed(Task::Checks, &format!("cannot check the cluster: {}", next_step(&status)));
+            }
+        };
+        self.progress.borrow_mut().succeed(Task::Checks);
+        self.progress.borrow_mut().status = Some(seen.status);
         for _ in 0..CHECK_ATTEMPTS {
-            if self.recorder.borrow_mut().confirm(revision, asked) {
+            if self
+                .recorder
+                .borrow_mut()
+                .confirm(Confirmation { time: asked, revision: seen.revision }, seen.status)
+            {
                 self.progress.borrow_mut().current = Some(asked);
                 if self.progress.borrow_mut().succeed(Task::Changes) {
                     say("all changes are saved again");
@@ -294,10 +305,14 @@ impl Backup<'_> {
         // Old data may have filled the disk.
         self.prune()?;
         let history = self.directory.begin_history()?;
-        let saved = self.save_snapshot(&history, Revision(0)).await;
-        let base = saved.inspect_err(|_| {
-            let _ = std::fs::remove_dir(&history.path);
-        })?;
+        let mut saved = self.save_snapshot(&history, Revision(0)).await;
+        for _ in 1..self.client.members().len() {
+            if let Err(error) = &saved {
+                report(format_args!("{error}; trying the next member"));
+                saved = self.save_snapshot(&history, Revision(0)).await;
+            }
+        }
+        let base = saved.inspect_err(|_| drop(history.delete()))?;
         if !self.options.verify_interval.is_zero() {
             self.verify(&history, base, base.revision).await?;
         }

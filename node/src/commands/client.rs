@@ -27,7 +27,7 @@ use tonic::{
 };
 
 /// A member that does not answer within this time is considered lost.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+pub const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// Pause before the next member is asked.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Interval of HTTP/2 pings. etcd disconnects clients that ping more often than every 5 s.

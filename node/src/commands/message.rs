@@ -51,7 +51,7 @@ struct Printer {
 
 impl Printer {
     fn keep(&self, revision: i64) -> Result<(), String> {
-        self.state.as_ref().map_or(Ok(()), |file| replace(file, &revision.to_string()))
+        self.state.as_ref().map_or(Ok(()), |file| replace(file, &revision.to_string(), None))
     }
 
     /// Returns whether enough messages were printed.

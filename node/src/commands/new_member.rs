@@ -5,13 +5,13 @@ use crate::{
     config::{self, identity::Founding},
     storage::{
         data_dir::{self, DataDir},
-        import::{self, LogToContinue, RESTORING, Unfinished},
+        import::{LogToContinue, RESTORING, Unfinished},
         wal::LOST_AND_FOUND,
     },
 };
 use clap::Args;
 use quorate_core::{
-    backup::{Destination, EtcdState},
+    backup::Destination,
     command::MemberAttributes,
     types::{LogId, LogIndex},
     wal::{BOOTSTRAP_TERM, bootstrap_entries},
@@ -86,9 +86,9 @@ impl NewMember {
         })
     }
 
-    /// The new cluster, with the users of `state`.
+    /// The new cluster.
     #[must_use]
-    pub fn destination(&self, state: &EtcdState) -> Destination {
+    pub fn destination(&self) -> Destination {
         let (entries, configuration) = bootstrap_entries(&self.founding.members);
         let names = self.members.keys().filter_map(|name| {
             let member = Founding::new(&self.members, name, &self.token).ok()?.member;
@@ -102,14 +102,13 @@ impl NewMember {
             removed: [].into(),
             bump_revision: 0,
             mark_compacted: false,
-            token_key: import::token_key(state, self.founding.cluster),
         }
     }
 
     /// The log of the new member, which has no entries.
     #[must_use]
     pub const fn log(&self) -> LogToContinue {
-        LogToContinue { identity: self.founding.identity(), entries: Vec::new() }
+        LogToContinue::empty(self.founding.identity())
     }
 
     /// Creates the directory for the unfinished files, without those of earlier attempts.

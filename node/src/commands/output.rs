@@ -5,7 +5,9 @@ use serde::Serialize;
 use std::{
     error::Error,
     fmt::Display,
+    fs::Permissions,
     io::{self, Write as _},
+    os::unix::fs::PermissionsExt as _,
     path::Path,
     process::ExitCode,
 };
@@ -54,11 +56,14 @@ pub fn yaml(value: &impl Serialize) -> Result<String, serde_saphyr::ser::Error> 
     serde_saphyr::to_string(value)
 }
 
-/// Replaces a file atomically, so that readers see the old or the new text.
-pub fn replace(file: &Path, text: &str) -> Result<(), String> {
+/// Replaces a file atomically, so that readers see the old or the new text. `mode` overrides the umask.
+pub fn replace(file: &Path, text: &str, mode: Option<u32>) -> Result<(), String> {
     let mut new = file.to_path_buf().into_os_string();
     new.push(".new");
     std::fs::write(&new, text)
+        .and_then(|()| {
+            mode.map_or(Ok(()), |mode| std::fs::set_permissions(&new, Permissions::from_mode(mode)))
+        })
         .and_then(|()| std::fs::rename(&new, file))
         .map_err(|error| format!("cannot write {}: {error}", file.display()))
 }

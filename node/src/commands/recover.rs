@@ -102,7 +102,7 @@ pub async fn run(connection: &Connection, options: Options) -> Outcome {
     for given in &options.survivors {
         survey.add(given, options.wal_dir.as_deref(), options.encryption_key_file.as_deref())?;
     }
-    survey.ask_members(connection).await;
+    survey.ask_members(connection).await?;
     print(&survey.table())?;
     let survivors = survey.survivors();
     let wanted = options.member.as_ref().map(|wanted| survey.find(wanted)).transpose()?;

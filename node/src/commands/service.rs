@@ -232,7 +232,7 @@ async fn watch_service(client: &Client, watch: Watch) -> Outcome {
 async fn load(watch: &Watch, text: &str) -> Result<(), Box<dyn Error>> {
     match &watch.file {
         None => print(text)?,
-        Some(file) => replace(file, text)?,
+        Some(file) => replace(file, text, None)?,
     }
     if let Some((program, arguments)) = watch.command.split_first() {
         let status = Command::new(program)

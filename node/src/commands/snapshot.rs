@@ -14,16 +14,12 @@ use super::{client::Client, output::Outcome};
 use crate::storage::keep_files_private;
 use clap::Subcommand;
 use format::Format;
-use std::{path::PathBuf, process::ExitCode};
+use std::process::ExitCode;
 
 #[derive(Subcommand, Debug)]
 pub enum Request {
-    /// Save a snapshot of a running member
-    Save {
-        /// File to write
-        #[arg(value_name = "FILE")]
-        file: PathBuf,
-    },
+    /// Save a snapshot of a running member, or of the data directory of a stopped one
+    Save(save::Options),
     /// Verify a snapshot and print a summary
     Status {
         #[command(flatten)]
@@ -52,7 +48,7 @@ pub struct Output {
 pub async fn run(client: &Client, request: Request) -> Outcome {
     keep_files_private();
     match request {
-        Request::Save { file } => save::run(client, &file).await?,
+        Request::Save(options) => save::run(client, &options).await?,
         Request::Status { options, output } => status::run(&options, output.write_out)?,
         Request::Hashkv { options, output } => hashkv::run(&options, output.write_out)?,
         // A restore blocks while it waits for the WAL thread, and the current thread must not block.

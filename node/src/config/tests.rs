@@ -128,6 +128,7 @@ fn auto_compaction_keeps_a_duration_or_a_number_of_revisions() {
     assert_eq!(retention(&["--auto-compaction-retention=0s"]), Retention::All);
     assert_eq!(retention(&["--auto-compaction-retention=2"]), hours(2));
     assert_eq!(retention(&["--auto-compaction-mode=periodic", "--auto-compaction-retention=60m"]), hours(1));
+    assert_eq!(retention(&["--auto-compaction-mode=", "--auto-compaction-retention="]), retention(&[]));
     let by_number = retention(&["--auto-compaction-mode=revision", "--auto-compaction-retention=1000"]);
     assert_eq!(by_number, Retention::Revisions { count: 1_000, every: Duration::from_secs(300) });
     for (wrong, why) in [

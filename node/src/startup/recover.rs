@@ -310,6 +310,9 @@ fn unreadable(directory: &DataDir, error: &io::Error) -> String {
 /// Removes segments that were never finished. A new member moves the files of an interrupted first start
 /// aside.
 fn tidy_log(directory: &DataDir, files: &wal::Listing, founded: bool) -> Result<(), String> {
+    for path in &files.foreign {
+        tracing::warn!(target: "quorate", path = %path.display(), "ignored file in WAL directory");
+    }
     files.remove_unfinished().map_err(|error| error.to_string())?;
     if founded && let Some(aside) = files.move_aside(directory.wal()).map_err(|error| error.to_string())? {
         tracing::warn!(

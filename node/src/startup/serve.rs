@@ -39,7 +39,7 @@ use quorate_core::{
     timeline::Timeline,
 };
 use quorate_web::{
-    FindSync, LogControl, Observations, SpanSource,
+    FindSync, LogControl, Observations, SpanSource, TOKEN_KEY_BYTES,
     backend::{Backend, Consistency, Context},
 };
 use rand_chacha::ChaCha20Rng;
@@ -65,6 +65,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(400);
 const LINGER: Duration = Duration::from_millis(50);
 /// Pause between two attempts to publish the name of this member.
 const PUBLISH_PAUSE: Duration = Duration::from_millis(100);
+/// Interval at which a member repeats the hash of its imported content, while no quorum agrees.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// Connections to `--listen-metrics-urls`.
 const PROBE_CONNECTIONS: usize = 64;
 
@@ -88,7 +90,7 @@ pub(super) async fn serve(
     // Clients are served after the announcement: before, a member list could lack the name and the addresses
     // of this member.
     let early_stop = tokio::select! {
-        () = member.announce() => None,
+        () = async { member.compare_import().await; member.announce().await } => None,
         reason = signals.next() => Some(reason),
     };
     let (server, reason) = match early_stop {
@@ -273,6 +275,39 @@ impl RunningMember {
         actix_rt::spawn(listen::run(server));
         tracing::info!(target: "quorate", addresses = addresses.join(","), "serving metrics");
         Ok(())
+    }
+
+    /// If the state is from files, returns once a quorum has reported the same content. If a quorum has other
+    /// content, the state half ends the process.
+    async fn compare_import(&self) {
+        let member = self.context.shared.member.member;
+        let (mut proposed, mut warned) = (Instant::now(), Vec::new());
+        while let Some(check) = self.backend.current().import_check().cloned() {
+            let differing: Vec<String> = check.differing().map(|other| other.to_string()).collect();
+            if differing != warned {
+                tracing::warn!(
+                    target: "quorate", members = differing.join(","),
+                    "these members have started from other data than this one; clients are served once a \
+                     majority has the same data. Start the other members, or restore all from one snapshot"
+                );
+                warned = differing;
+            }
+            if !check.has_reported(member) || proposed.elapsed() >= REPORT_INTERVAL {
+                let mut token_key = [0; TOKEN_KEY_BYTES];
+                ChaCha20Rng::from_os_rng().fill_bytes(&mut token_key);
+                let command = check.next_command(member, token_key.to_vec().into());
+                proposed = Instant::now();
+                if self
+                    .backend
+                    .propose(command, Context::internal(None), &mut Timeline::default())
+                    .await
+                    .is_ok()
+                {
+                    continue;
+                }
+            }
+            sleep(PUBLISH_PAUSE).await;
+        }
     }
 
     /// Publishes the name and the client URLs of this member, and returns once this member has applied them.

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!  DIR/lock                                       held by the process that writes
-//!  DIR/history-0001/snapshot-REVISION-TIME        etcd's format, with a digest
+//!  DIR/history-0001/made-by-quorate               without this file, a directory is ignored
+//!                   snapshot-REVISION-TIME        etcd's format, with a digest
 //!                   snapshot-REVISION-TIME.json   its revisions, its time, and its last trial restore
 //!                   changes-REVISION              all changes from this revision on, to the next file
 //!  DIR/history-0002/..                            begins after a gap
@@ -25,18 +26,23 @@ use crate::{
 use bytes::Bytes;
 use nix::fcntl::{Flock, FlockArg};
 use quorate_core::{
-    backup::{Base, HistoryRecord, first_kept},
+    backup::{Base, Confirmation, HistoryRecord, first_kept},
     mvcc::EncodedKeyValue,
     types::{LeaseId, Revision, WallMs},
 };
 use std::{
     collections::BTreeSet,
+    fmt,
     fs::{self, File},
     io,
     path::{Path, PathBuf},
 };
 
 const HISTORY: &str = "history-";
+const MARKER: &str = "made-by-quorate";
+const UNFINISHED: &str = "unfinished";
+/// The directory for trial restores.
+const TRIAL: &str = "trial";
 const SNAPSHOT: &str = "snapshot-";
 const CHANGES: &str = "changes-";
 /// The description of a snapshot is beside it, with this extension.
@@ -66,10 +72,25 @@ pub enum Moment {
     Newest,
     Revision(Revision),
     Time(WallMs),
+    Point(Point),
+}
+
+/// A restore point: a revision, and the time of the snapshot that has the rest of the content.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Point {
+    pub revision: Revision,
+    pub snapshot: WallMs,
+}
+
+impl fmt::Display for Point {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}@{}", self.revision, self.snapshot.0)
+    }
 }
 
 impl Moment {
-    /// Parses a revision, a time in the format of RFC 3339, or a duration before now such as `5m ago`.
+    /// Parses a revision, a restore point, a time in the format of RFC 3339, or a duration before now such as
+    /// `5m ago`.
     ///
     /// # Errors
     /// The text has none of these forms.
@@ -79,6 +100,11 @@ impl Moment {
         {
             return Ok(Self::Revision(Revision(revision)));
         }
+        if let Some((Ok(revision), Ok(time))) =
+            text.split_once('@').map(|(at, time)| (at.parse(), time.parse()))
+        {
+            return Ok(Self::Point(Point { revision: Revision(revision), snapshot: WallMs(time) }));
+        }
         let ago = text.strip_suffix("ago").and_then(|text| parse_duration(text.trim()));
         let time = match ago {
             Some(ago) => Clock.now().wall.0.checked_sub(u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)),
@@ -86,8 +112,9 @@ impl Moment {
                 .ok()
                 .and_then(|time| u64::try_from(time.timestamp_millis()).ok()),
         };
-        time.map(|time| Self::Time(WallMs(time)))
-            .ok_or_else(|| r#"expected a revision, a time like 2026-12-24T14:30:00Z, or "5m ago""#.into())
+        time.map(|time| Self::Time(WallMs(time))).ok_or_else(|| {
+            r#"expected a revision, a restore point, a time like 2026-12-24T14:30:00Z, or "5m ago""#.into()
+        })
     }
 }
 
@@ -131,9 +158,17 @@ impl BackupDir {
     /// # Errors
     /// The disk fails.
     pub fn begin_history(&self) -> Result<History, String> {
-        let number = History::all(&self.root)?.last().map_or(1, |last| last.number + 1);
-        let path = self.root.join(format!("{HISTORY}{number:04}"));
+        let first = History::all(&self.root)?.last().map_or(1, |last| last.number + 1);
+        let mut places = (first..).map(|number| (number, self.root.join(format!("{HISTORY}{number:04}"))));
+        let (number, path) =
+            places.find(|(_, path)| !path.is_symlink() && !path.exists()).expect("numbers do not end");
         fs::create_dir(&path).map_err(failed("create", &path))?;
+        let marker = path.join(MARKER);
+        if let Err(error) = File::create(&marker).and_then(|_| durable::sync_name(&marker)) {
+            // Each attempt would leave another directory.
+            let _ = fs::remove_dir(&path);
+            return Err(failed("create", &marker)(error));
+        }
         durable::sync_directory(&self.root).map_err(failed("sync", &self.root))?;
         Ok(History { path, number, bases: Vec::new(), changes: Vec::new() })
     }
@@ -161,7 +196,7 @@ impl BackupDir {
                 ended.is_some_and(|ended| ended <= cutoff) && verified.is_some_and(|kept| place < kept);
             // Changes without a snapshot cannot be restored.
             if is_old || (next.is_some() && history.bases.is_empty()) {
-                fs::remove_dir_all(&history.path).map_err(failed("delete", &history.path))?;
+                history.delete()?;
             } else {
                 history.prune(cutoff)?;
             }
@@ -179,7 +214,7 @@ impl History {
         let mut found = Vec::new();
         for entry in fs::read_dir(root).map_err(failed("read", root))? {
             let path = entry.map_err(failed("read", root))?.path();
-            if let Some(number) = number_in(&path, HISTORY) {
+            if let Some(number) = number_in(&path, HISTORY).filter(|_| path.join(MARKER).is_file()) {
                 found.push(Self::read(path, number.unsigned_abs())?);
             }
         }
@@ -193,7 +228,7 @@ impl History {
             let path = entry.map_err(failed("read", &history.path))?.path();
             if let Some(first) = number_in(&path, CHANGES) {
                 history.changes.push((Revision(first), path));
-            } else if after_prefix(&path, SNAPSHOT).is_some() && path.extension().is_none() {
+            } else if is_snapshot(&path) && path.extension().is_none() {
                 let description = path.with_extension(DESCRIPTION);
                 let text = fs::read(&description).map_err(failed("read", &description))?;
                 let base = serde_json::from_slice(&text);
@@ -215,7 +250,33 @@ impl History {
     /// The file for a snapshot that is being received.
     #[must_use]
     pub fn unfinished_snapshot(&self) -> PathBuf {
-        self.path.join("unfinished")
+        self.path.join(UNFINISHED)
+    }
+
+    /// The directory for a trial restore.
+    #[must_use]
+    pub fn trial(&self) -> import::Unfinished {
+        import::Unfinished::within(&self.path, None, TRIAL)
+    }
+
+    /// Deletes the files of this history, and then its directory unless it has other files.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn delete(&self) -> Result<(), String> {
+        self.trial().remove()?;
+        let files =
+            fs::read_dir(&self.path).map_err(failed("read", &self.path))?.flatten().map(|file| file.path());
+        let is_own = |path: &PathBuf| {
+            is_snapshot(path) || number_in(path, CHANGES).is_some() || path.ends_with(UNFINISHED)
+        };
+        // In this order, each snapshot is deleted before its description.
+        for path in files.filter(is_own).collect::<BTreeSet<_>>().into_iter().chain([self.path.join(MARKER)])
+        {
+            fs::remove_file(&path).map_err(failed("delete", &path))?;
+        }
+        let _ = fs::remove_dir(&self.path);
+        Ok(())
     }
 
     #[must_use]
@@ -284,13 +345,13 @@ impl History {
                         time = at;
                         end.add(revision, rows);
                     }
-                    HistoryRecord::Unchanged { time: at } => time = at,
+                    HistoryRecord::Current(confirmed) => end.confirmed = end.confirmed.max(confirmed),
                     HistoryRecord::Lease { lease, .. } => {
                         end.leases.remove(&lease);
                     }
                 }
             }
-            end.time = end.time.max(time);
+            end.time = end.time.max(time).max(end.confirmed.time);
             if !end.rows.is_empty() {
                 break;
             }
@@ -309,6 +370,8 @@ pub struct End {
     pub revision: Revision,
     /// The revision was the newest at this time.
     pub time: WallMs,
+    /// The last confirmation in the files that were read.
+    pub confirmed: Confirmation,
     /// The last revision with saved changes, which may be older than a snapshot.
     pub changed: Revision,
     /// The rows of these changes. Empty if there are only snapshots.
@@ -332,6 +395,14 @@ fn number_in(path: &Path, prefix: &str) -> Option<i64> {
     after_prefix(path, prefix)?.parse().ok()
 }
 
+/// Whether the file is a snapshot or its description.
+fn is_snapshot(path: &Path) -> bool {
+    let numbers = after_prefix(path, SNAPSHOT).and_then(|rest| rest.split('.').next()?.split_once('-'));
+    let is_number = |text: &str| text.parse::<u64>().is_ok();
+    numbers.is_some_and(|(revision, time)| is_number(revision) && is_number(time))
+        && path.extension().is_none_or(|extension| extension == DESCRIPTION || extension == "tmp")
+}
+
 fn after_prefix<'a>(path: &'a Path, prefix: &str) -> Option<&'a str> {
     path.file_name()?.to_str()?.strip_prefix(prefix)
 }
@@ -347,14 +418,29 @@ mod tests {
         let history = directory.begin_history().unwrap();
         for revision in [Revision(2), Revision(3)] {
             fs::write(history.unfinished_snapshot(), []).unwrap();
-            history
-                .add(&Base { revision, compact_revision: Revision(-1), time: WallMs(1), verified: None })
-                .unwrap();
+            history.add(&Base { revision, time: WallMs(1), ..Base::default() }).unwrap();
         }
         for (verifies, kept) in [(true, 2), (false, 1)] {
             directory.prune(WallMs(9), verifies).unwrap();
             assert_eq!(History::all(root.path()).unwrap()[0].bases.len(), kept);
         }
+    }
+
+    #[test]
+    fn files_of_others_are_never_deleted() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = BackupDir::open(root.path()).unwrap();
+        let first = directory.begin_history().unwrap();
+        let foreign = ["history-0001/snapshot-notes", "history-0002/changes-7", "history-2024/ledger"];
+        for file in foreign.map(|name| root.path().join(name)) {
+            fs::create_dir_all(file.parent().unwrap()).unwrap();
+            fs::write(file, []).unwrap();
+        }
+        fs::write(first.changes_from(Revision(7)), []).unwrap();
+        assert_eq!(directory.begin_history().unwrap().number, 3);
+        directory.prune(WallMs(9), false).unwrap();
+        assert!(foreign.iter().all(|name| root.path().join(name).exists()));
+        assert!(!first.changes_from(Revision(7)).exists());
     }
 
     #[test]

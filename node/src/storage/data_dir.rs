@@ -115,7 +115,8 @@ impl DataDir {
             shadow: None,
         };
         let states = opened.states();
-        make(&root.join("member"))?;
+        // Launchers of etcd take a missing `snap` for lost data.
+        make(&root.join("member/snap"))?;
         if states.numbers().map_err(failed(root, "read"))?.is_empty() {
             make(&states.path(StateNumber(0)))?;
         }
@@ -263,7 +264,6 @@ fn make_with(path: &Path, sync: &mut dyn FnMut(&Path) -> io::Result<()>) -> Resu
 /// Restricts the permissions of existing log segments: the log directory may be readable for other users, and
 /// earlier releases did not restrict its files.
 fn restrict_permissions(wal: &Path) {
-    // The recovery of the log reports unknown files.
     let segments = wal::list(wal).map(|found| found.segments).unwrap_or_default();
     for (_, path) in segments {
         let is_open = fs::metadata(&path).is_ok_and(|found| found.permissions().mode() & 0o077 != 0);
@@ -365,6 +365,14 @@ pub fn has_state(root: &Path) -> bool {
     states.numbers().is_ok_and(|states| !states.is_empty())
 }
 
+/// Whether a member of Quorate has written a state or a log. `wal` is the directory of the log.
+#[must_use]
+pub fn has_own_data(root: &Path, wal: &Path) -> bool {
+    let states = StateDirectories::beside(root.join(STATE), None);
+    let holds_files = |state| fs::read_dir(states.path(state)).is_ok_and(|mut files| files.next().is_some());
+    wal::has_segments(wal) || states.numbers().is_ok_and(|numbers| numbers.into_iter().any(holds_files))
+}
+
 #[must_use]
 pub fn has_log_of_etcd(directory: &Path) -> bool {
     !logs_of_etcd(directory).is_empty()
@@ -373,7 +381,9 @@ pub fn has_log_of_etcd(directory: &Path) -> bool {
 /// Rejects data of etcd. The import runs before the directory is opened, so any such data that is still here
 /// could not be imported.
 fn reject_etcd(root: &Path, wal: Option<&Path>) -> Result<(), DataDirError> {
-    if root.join("member/snap/db").exists() || has_log_of_etcd(&root.join("member/wal")) {
+    let default = root.join("member/wal");
+    let has_database = root.join("member/snap/db").exists() && !has_own_data(root, wal.unwrap_or(&default));
+    if has_database || has_log_of_etcd(&default) {
         return Err(DataDirError::Etcd(root.to_path_buf()));
     }
     match wal {

@@ -8,14 +8,13 @@ use super::{
     wal::{self, Wal, WalError, WalListener},
 };
 use crate::limits::memory::MemoryBudget;
-use bytes::Bytes;
 use quorate_core::{
     backup::{
         BLOCK_BYTES, DIGEST_BYTES, Database, Destination, EtcdState, FileBytes, ImportedKeys, Importer,
     },
     consensus::Entry,
     storage::WriteBatch,
-    types::{ClusterId, LeaseId, Revision, StateNumber, WriteNumber},
+    types::{LeaseId, MemberId, Revision, StateNumber, Term, WriteNumber},
     wal::{Cipher, Identity, Planner, Record, WalSettings},
 };
 use rand_chacha::ChaCha20Rng;
@@ -31,7 +30,7 @@ use std::{
 };
 
 /// The directory, within the final one, in which a restore writes its files.
-pub const RESTORING: &str = "restoring";
+pub const RESTORING: &str = "quorate-restoring";
 /// The number of the imported state. Number 0 belongs to the state of a new log.
 const IMPORTED_STATE: StateNumber = StateNumber(1);
 /// Bytes that are read at a time to compute the digest.
@@ -77,11 +76,19 @@ impl DatabaseFile {
             }
         }
         let stored = self.read(self.bytes - DIGEST_BYTES as u64, DIGEST_BYTES)?;
-        if digest.finalize()[..] == stored {
-            Ok(())
-        } else {
-            Err("SHA-256 mismatch: the file was changed or is incomplete".into())
-        }
+        compare_digests(&stored, &digest.finalize())
+            .map_err(|error| error + ": the file was changed or is incomplete")
+    }
+}
+
+/// # Errors
+/// The digests differ. The text begins as that of `etcdutl`.
+pub fn compare_digests(stored: &[u8], computed: &[u8]) -> Result<(), String> {
+    let show = |digest: &[u8]| format!("{digest:?}").replace(',', "");
+    if stored == computed {
+        Ok(())
+    } else {
+        Err(format!("expected sha256 {}, got {}", show(stored), show(computed)))
     }
 }
 
@@ -104,7 +111,19 @@ impl FileBytes for DatabaseFile {
 #[derive(Debug)]
 pub struct LogToContinue {
     pub identity: Identity,
+    /// The newest term that the member has seen, and its vote in this term. Without them, the members could
+    /// elect a second leader in a term of etcd.
+    pub term: Term,
+    pub vote: Option<MemberId>,
     pub entries: Vec<Entry>,
+}
+
+impl LogToContinue {
+    /// The log of a member of a new cluster.
+    #[must_use]
+    pub const fn empty(identity: Identity) -> Self {
+        Self { identity, term: Term(0), vote: None, entries: Vec::new() }
+    }
 }
 
 /// The directories in which a member's files are written before they get their final names. A failed or
@@ -149,6 +168,16 @@ impl Unfinished {
     /// The disk fails.
     pub fn finish(&self) -> Result<(), String> {
         // The log first: a member does not start from a state without its log.
+        self.move_log()?;
+        rename(&self.root.join("member"), &parent(&self.root).join("member"))?;
+        self.remove()
+    }
+
+    /// Gives the segments of a log with its own directory their final names.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn move_log(&self) -> Result<(), String> {
         if let Some(wal) = &self.wal
             && exists(wal)?
         {
@@ -156,8 +185,7 @@ impl Unfinished {
                 rename(&segment, &parent(wal).join(segment.file_name().unwrap_or_default()))?;
             }
         }
-        rename(&self.root.join("member"), &parent(&self.root).join("member"))?;
-        self.remove()
+        Ok(())
     }
 
     /// Deletes the directories, if they exist.
@@ -196,13 +224,6 @@ pub fn exists(path: &Path) -> Result<bool, String> {
 pub fn rename(from: &Path, to: &Path) -> Result<(), String> {
     durable::rename(from, to)
         .map_err(|error| format!("cannot rename {} to {}: {error}", from.display(), to.display()))
-}
-
-/// The key that signs the tokens of logged-in users. All members that start from the same data derive the
-/// same key, and nobody else can, because the password hashes are part of it.
-#[must_use]
-pub fn token_key(state: &EtcdState, cluster: ClusterId) -> Bytes {
-    Sha256::digest([&state.secret()[..], &cluster.0.to_be_bytes()].concat()).to_vec().into()
 }
 
 /// Rejects a data directory in which `snapshot restore` or `migrate` was interrupted. Otherwise, the member
@@ -380,7 +401,7 @@ pub fn write(
 /// Writes a log that begins behind the imported state.
 fn write_log(
     directory: &DataDir,
-    LogToContinue { identity, entries }: LogToContinue,
+    LogToContinue { identity, term, vote, entries }: LogToContinue,
     to: &Destination,
 ) -> Result<(), String> {
     let mut seed = [0; 32];
@@ -389,7 +410,8 @@ fn write_log(
     let mut log = Planner::bootstrap_encrypted(identity, Vec::new(), WalSettings::default(), seed, cipher);
     log.planner.install(to.applied, IMPORTED_STATE);
     let last = entries.last().map_or(to.applied, |entry| entry.id);
-    log.planner.append(&Record::HardState { term: last.term, vote: None });
+    log.planner
+        .append(&Record::HardState { term: term.max(last.term), vote: vote.filter(|_| term >= last.term) });
     for entry in entries {
         log.planner.append(&Record::Entry(entry));
     }

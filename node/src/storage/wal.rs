@@ -56,7 +56,7 @@ const ALARM_INTERVAL: Duration = Duration::from_secs(60);
 pub const LOST_AND_FOUND: &str = "lost+found";
 /// Prefix of directories with segments that were moved aside.
 const ASIDE: &str = "aside-";
-/// Where etcd's log files are kept after an import, if the log has a directory of its own.
+/// Where etcd's log files are kept after an import, if their directory is not the usual one.
 pub const ETCD_ASIDE: &str = "aside-etcd";
 
 /// A failed operation with its file and the error of the system. It is never retried: after a failed sync,
@@ -181,6 +181,8 @@ pub struct Listing {
     pub segments: Vec<(SegmentId, PathBuf)>,
     /// Segments that were being prepared or deleted when the process ended.
     unfinished: Vec<PathBuf>,
+    /// Files that do not belong to the WAL. They are left alone.
+    pub foreign: Vec<PathBuf>,
 }
 
 /// Whether the directory has segments. It may also have other files.
@@ -193,23 +195,27 @@ pub fn has_segments(directory: &Path) -> bool {
 /// Lists the directory without changing it.
 ///
 /// # Errors
-/// Errors of the file system, and files that do not belong to the WAL.
+/// Errors of the file system, and files that look like segments with a wrong name.
 pub fn list(directory: &Path) -> Result<Listing, WalError> {
-    let mut segments = BTreeMap::new();
-    let mut unfinished = Vec::new();
+    let mut found = Listing::default();
     for file in std::fs::read_dir(directory).map_err(failed("list", directory))? {
         let path = file.map_err(failed("list", directory))?.path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        if name.ends_with(".tmp") {
-            unfinished.push(path);
-        } else if let Some(segment) = parse_name(name) {
-            segments.insert(segment, path);
-        } else if name != LOST_AND_FOUND && !name.starts_with(ASIDE) {
+        let is_numbered = name.split('.').next().is_some_and(|first| u64::from_str_radix(first, 16).is_ok());
+        if let Some(segment) = parse_name(name) {
+            found.segments.push((segment, path));
+        } else if is_numbered && name.ends_with(".tmp") {
+            found.unfinished.push(path);
+        } else if is_numbered && name.ends_with(".wal") {
+            // Without this file, the end of the log might be missing.
             let message = "not a file of the write-ahead log; move the file out of the directory".to_owned();
             return Err(WalError { operation: "open", path, kind: io::ErrorKind::InvalidData, message });
+        } else if name != LOST_AND_FOUND && !name.starts_with(ASIDE) {
+            found.foreign.push(path);
         }
     }
-    Ok(Listing { segments: segments.into_iter().collect(), unfinished })
+    found.segments.sort_unstable();
+    Ok(found)
 }
 
 impl Listing {

@@ -178,7 +178,6 @@ pub fn snapshot(data: &[u8]) {
         removed: [].into(),
         bump_revision: 0,
         mark_compacted: false,
-        token_key: Bytes::new(),
     };
     let mut store = MemoryStore::default();
     let mut write = |batch| {

@@ -25,8 +25,32 @@ async fn write(client: &Client, values: &[&str]) -> Result<()> {
     Ok(())
 }
 
+/// The restore points that an ambiguous moment offers.
+async fn choices(backup: &Backup, cluster: &Cluster, at: &str) -> Vec<String> {
+    let refusal = backup.restore(cluster, at).await.expect_err("the moment is ambiguous").to_string();
+    refusal.split(' ').filter(|word| word.contains('@')).map(str::to_owned).collect()
+}
+
 #[tokio::test]
-async fn a_cluster_with_other_data_begins_a_new_history() -> Result<()> {
+async fn a_time_during_an_outage_of_the_backup_is_refused() -> Result<()> {
+    let (cluster, mut backup) = start().await?;
+    backup.wait_saved(cluster.set("a", "1").await?).await?;
+    backup.process.kill()?;
+    cluster.set("a", "2").await?;
+    // The outage is longer than the error that a time may have.
+    tokio::time::sleep(Duration::from_secs(8)).await;
+    let mut now = std::process::Command::new("date");
+    let during = programs::output(now.args(["--utc", "+%FT%TZ"]))?;
+    backup.start(&cluster, &[NO_VERIFICATION])?;
+    backup.wait_saved(3).await?;
+    let refusal =
+        backup.restore(&cluster, during.trim()).await.expect_err("the revision of that time is unknown");
+    assert_contains(&refusal.to_string(), &["did not follow the cluster", "--at 2"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn another_cluster_is_followed_only_on_request() -> Result<()> {
     let (cluster, mut backup) = start().await?;
     write(&cluster, &["1", "2"]).await?;
     backup.wait_saved(3).await?;
@@ -34,24 +58,32 @@ async fn a_cluster_with_other_data_begins_a_new_history() -> Result<()> {
     let other = Cluster::start(Server::Quorate, 1, &[]).await?;
     write(&other, &["1", "x", "y"]).await?;
     backup.start(&other, &[])?;
+    let refusal = backup.process.wait_logged(&["cluster ID mismatch", "add --cluster-id "]).await?;
+    let id =
+        refusal.split("--cluster-id ").nth(1).and_then(|rest| rest.split(';').next()).context("no ID")?;
+    assert_eq!(backup.wait_saved(3).await?.len(), 1);
+    backup.process.kill()?;
+    backup.start(&other, &["--cluster-id", id])?;
     assert_eq!(backup.wait_saved(4).await?.len(), 2);
-    let restored = backup.restore(&cluster, "3").await?;
+    let restored = backup.restore(&cluster, &choices(&backup, &cluster, "3").await[0]).await?;
     assert_eq!((restored.client.revision().await?, restored.client.value("a").await?), (3, "x".into()));
     Ok(())
 }
 
 #[tokio::test]
 async fn a_backup_without_changes_notices_other_data() -> Result<()> {
-    let mut other = Cluster::start(Server::Quorate, 1, &[]).await?;
-    other.set("a", "new").await?;
-    other.set("b", "new").await?;
-    other.kill_all()?;
     let mut cluster = Cluster::start(Server::Quorate, 1, &[]).await?;
+    cluster.set("a", "new").await?;
+    cluster.set("b", "new").await?;
+    let other = cluster.path("other");
+    cluster.members[0].set("--data-dir", &other);
+    cluster.members[0].restart().await?;
     cluster.set("a", "old").await?;
     let mut backup = Backup::new(cluster.path("backup"));
     backup.start(&cluster, &[NO_VERIFICATION])?;
     backup.wait_saved(2).await?;
-    cluster.members[0].set("--data-dir", &other.path("m1"));
+    let first = cluster.path("m1");
+    cluster.members[0].set("--data-dir", &first);
     cluster.members[0].restart().await?;
     backup.wait_saved(3).await?;
     assert_eq!(backup.restore(&cluster, "3").await?.client.value("a").await?, "new");
@@ -107,7 +139,9 @@ async fn a_restarted_backup_has_the_users_of_each_time() -> Result<()> {
     users::add(&cluster, "late", &[]).await?;
     backup.start(&cluster, &[NO_VERIFICATION])?;
     backup.process.wait_logged(&["saved a snapshot"]).await?;
-    for (at, expected) in [(before[0]["from"].as_str().context("no time")?, &[][..]), ("2", &["late"])] {
+    let points = choices(&backup, &cluster, "2").await;
+    let time = before[0]["from"].as_str().context("no time")?;
+    for (at, expected) in [(time, &[][..]), (&points[0], &[]), (&points[1], &["late"])] {
         let restored = backup.restore(&cluster, at).await?;
         let users = restored.client.auth().user_list(AuthUserListRequest {}).await?.into_inner().users;
         assert_eq!(users, expected, "at {at}");

@@ -41,7 +41,9 @@ async fn restarting_a_follower_does_not_affect_a_clusters_first_leader() -> Resu
         let (leader, follower) = fixture.roles().await?;
         let term = fixture.members[leader].client.status().await?.raft_term;
         fixture.restart_unharmed(follower).await?;
-        fixture.members[follower].wait_logged(&["established a connection with remote peer"]).await?;
+        fixture.members[follower]
+            .wait_logged(&["established TCP streaming connection with remote peer"])
+            .await?;
         fixture.check_unharmed(ALL).await?;
         assert!(!fixture.members[follower].log_text()?.contains(WIPED[0]), "the leader counts as wiped");
         if fixture.members[leader].client.status().await?.raft_term == term {

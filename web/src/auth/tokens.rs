@@ -18,6 +18,9 @@ use std::{
     time::Duration,
 };
 
+/// Size of the key that signs simple tokens.
+pub const TOKEN_KEY_BYTES: usize = 32;
+
 /// Issues and checks tokens for the whole process.
 #[derive(Debug)]
 pub(crate) struct Tokens {

@@ -2,7 +2,7 @@
 
 use crate::{
     api_error::ApiError,
-    auth::passwords::PASSWORD_BYTES_MAX,
+    auth::{passwords::PASSWORD_BYTES_MAX, tokens::TOKEN_KEY_BYTES},
     backend::{Backend, Consistency},
     events::WRONG_LOGIN,
     proto::{
@@ -18,9 +18,6 @@ use quorate_core::{
 };
 use ring::rand::{SecureRandom as _, SystemRandom};
 use std::sync::Arc;
-
-/// Size of the key that signs simple tokens.
-const TOKEN_KEY_BYTES: usize = 32;
 
 impl<B: Backend> Service<B> {
     pub(crate) async fn auth_enable(&self, call: &Call) -> Result<pb::AuthEnableResponse, ApiError> {

@@ -115,7 +115,7 @@ impl<B: Backend> Service<B> {
     async fn leave(&self, waiter: &Waiter, of: &Call) {
         let context = Context { caller: of.context.caller, ..Context::internal(None) };
         let (audit_entry, span) = (AuditEntry::default(), RequestSpan::default());
-        let call = Call { context, connection: None, token: None, audit_entry, span };
+        let call = Call { context, connection: None, token: None, etcd_release: None, audit_entry, span };
         let Some(leave) = waiter.leave() else { return };
         for _ in 0..LEAVE_ATTEMPTS {
             if self.run_internal_txn(leave.clone(), &call).await.is_ok() {

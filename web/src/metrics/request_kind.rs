@@ -54,7 +54,10 @@ impl RequestKind {
             Command::Publish(_) => Self::ClusterMemberAttrSet,
             Command::V2(_) | Command::V2Guarded(_) => Self::V2Write,
             Command::Auth(_) => Self::Auth,
-            Command::ConfirmLog(_) | Command::AnnounceLevel(_) | Command::BumpRevision(_) => Self::Internal,
+            Command::ConfirmLog(_)
+            | Command::AnnounceLevel(_)
+            | Command::BumpRevision(_)
+            | Command::Import(_) => Self::Internal,
             Command::LeaseGrant(_) => Self::LeaseGrant,
             // In etcd, the leader revokes expired leases.
             Command::LeaseRevoke(_) | Command::LeaseExpire(_) => Self::LeaseRevoke,

@@ -88,7 +88,7 @@ impl<R: StateReader> StateHalf<R> {
     }
 
     fn send_digest(&mut self, now: Monotonic, of: DigestOf, digest: u128, out: &mut Vec<StateEffect<R>>) {
-        if self.has_others() {
+        if self.has_others() && self.machine.view().import_check().is_none() {
             out.push(StateEffect::Log(ToLogHalf::Digest(DigestMessage::Is { of, digest })));
             self.handle_digest(now, self.machine.member(), of, digest, out);
         }

@@ -13,6 +13,7 @@ use std::{collections::BTreeMap, path::Path};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Task {
     Changes,
+    Checks,
     Snapshots,
     Verification,
     Metrics,
@@ -30,9 +31,8 @@ pub(super) struct Progress {
     failing: BTreeMap<Task, String>,
     /// Whether the newest snapshot has failed a trial restore.
     pub is_wrong: bool,
-    /// The revisions of users and roles in the cluster, and in the newest snapshot.
-    pub auth_revision: Option<u64>,
-    pub saved_auth_revision: Option<u64>,
+    /// [`quorate_core::backup::Base::status`] at the last check of the cluster.
+    pub status: Option<u64>,
 }
 
 impl Progress {
@@ -55,11 +55,6 @@ impl Progress {
     /// Returns whether the task had failed before.
     pub fn succeed(&mut self, task: Task) -> bool {
         self.failing.remove(&task).is_some()
-    }
-
-    /// Whether users or roles have changed since the newest snapshot.
-    pub fn auth_changed(&self) -> bool {
-        self.auth_revision.zip(self.saved_auth_revision).is_some_and(|(now, saved)| now != saved)
     }
 
     pub fn write(&self, path: &Path) -> Result<(), String> {
@@ -89,7 +84,8 @@ impl Progress {
         );
         let mut text = String::new();
         encode(&mut text, &metrics).map_err(|error| error.to_string())?;
-        replace(path, &text)
+        // The collector usually runs as another user.
+        replace(path, &text, Some(0o644))
     }
 }
 
@@ -107,6 +103,7 @@ mod tests {
         progress.succeed(Task::Changes);
         progress.write(&path).unwrap();
         let text = std::fs::read_to_string(&path).unwrap();
+        assert_eq!(std::os::unix::fs::MetadataExt::mode(&path.metadata().unwrap()) & 0o777, 0o644);
         for line in [
             "quorate_backup_changes_saved_until_timestamp_seconds 0.0",
             "quorate_backup_snapshot_timestamp_seconds 2.5",

@@ -6,7 +6,7 @@ use crate::{
 };
 use bytes::Bytes;
 use quorate_core::{
-    backup::{Base, HistoryRecord},
+    backup::{Base, Confirmation, HistoryRecord},
     types::{LeaseId, Revision, RevisionId, WallMs},
 };
 use quorate_web::proto::mvccpb::Event;
@@ -18,9 +18,6 @@ const WAITING_BYTES: usize = 16 << 20;
 /// Once a file has this size, changes are written to the next file. The size is limited because a starting
 /// backup reads the last file.
 const FILE_BYTES: u64 = 128 << 20;
-/// While the cluster has no new changes, a record at this interval notes that the revision is still the
-/// newest.
-const UNCHANGED_MS: u64 = 10_000;
 
 /// The reason why a watch stopped.
 #[derive(Debug)]
@@ -52,6 +49,7 @@ struct Open {
     rows: Vec<(Bytes, Bytes)>,
     /// The time of the last record.
     time: WallMs,
+    confirmed: Confirmation,
     /// Bytes of changes since the last snapshot.
     bytes: u64,
 }
@@ -76,7 +74,7 @@ impl Recorder {
             return Ok(Self::default());
         }
         let writer = ChangeWriter::create(&history.changes_from(end.changed.next()))?;
-        let open = Open {
+        let mut open = Open {
             first: history.changes.first().map_or(end.changed.next(), |(first, _)| *first),
             bytes: history.change_bytes(base)?,
             history: history.clone(),
@@ -84,7 +82,10 @@ impl Recorder {
             newest: end.changed,
             rows: end.rows,
             time: end.time,
+            confirmed: end.confirmed,
         };
+        // The new file may have replaced the one with this record.
+        open.push(&HistoryRecord::Current(end.confirmed));
         Ok(Self { open: Some(open), unknown_leases: end.leases, known_leases: BTreeSet::new() })
     }
 
@@ -101,7 +102,16 @@ impl Recorder {
         let writer = ChangeWriter::create(&history.changes_from(first))?;
         let newest = Revision(first.0 - 1);
         let (rows, time) = (Vec::new(), WallMs(0));
-        self.open = Some(Open { history, writer, first, newest, rows, time, bytes: 0 });
+        self.open = Some(Open {
+            history,
+            writer,
+            first,
+            newest,
+            rows,
+            time,
+            confirmed: Confirmation::default(),
+            bytes: 0,
+        });
         Ok(())
     }
 
@@ -213,15 +223,27 @@ impl Recorder {
         if open.writer.bytes() >= FILE_BYTES { open.next_file() } else { Ok(()) }
     }
 
-    /// Returns whether all changes up to `revision` are on stable storage. `time` is a moment at which
-    /// `revision` was the newest revision of the cluster.
-    pub fn confirm(&mut self, revision: Revision, time: WallMs) -> bool {
-        let Some(open) = self.open.as_mut().filter(|open| open.newest >= revision) else { return false };
-        if open.newest == revision && time.0 >= open.time.0 + UNCHANGED_MS {
-            open.time = time;
-            open.push(&HistoryRecord::Unchanged { time });
+    /// Returns whether everything up to a moment is on stable storage. `status` is that of the cluster at this
+    /// moment, as in [`Base::status`].
+    pub fn confirm(&mut self, moment: Confirmation, status: u64) -> bool {
+        let has_status = |open: &Open| open.history.bases.last().is_some_and(|base| base.status == status);
+        let Some(open) = self.open.as_mut().filter(|open| open.newest >= moment.revision && has_status(open))
+        else {
+            return false;
+        };
+        if open.confirmed != moment {
+            (open.confirmed, open.time) = (moment, open.time.max(moment.time));
+            open.push(&HistoryRecord::Current(moment));
         }
         self.sync().is_ok()
+    }
+
+    /// The last moment that is certainly saved with the newest snapshot.
+    pub fn confirmed(&self) -> Confirmation {
+        let Some(open) = &self.open else { return Confirmation::default() };
+        let base =
+            open.history.bases.last().map(|base| Confirmation { time: base.time, revision: base.revision });
+        open.confirmed.max(base.unwrap_or_default())
     }
 
     /// Adds a snapshot, and continues in a new file of changes, so that the older files can be deleted
@@ -280,13 +302,16 @@ mod tests {
         assert!(recorder.record(&[put(5, "a"), put(5, "b"), put(6, "c")], WallMs(1)).is_continue());
         assert_eq!(recorder.watch_from(), Revision(6));
         assert!(recorder.record(&[put(6, "c"), put(7, "d")], WallMs(2)).is_continue());
-        assert!(recorder.confirm(Revision(7), WallMs(3)));
-        assert!(!recorder.confirm(Revision(8), WallMs(3)));
+        recorder.add_snapshot(Base::default(), BTreeSet::new()).unwrap();
+        let mut confirm = |revision, status| {
+            recorder.confirm(Confirmation { time: WallMs(3), revision: Revision(revision) }, status)
+        };
+        assert_eq!([confirm(7, 0), confirm(8, 0), confirm(7, 1)], [true, false, false]);
         for other in [put(7, "x"), put(9, "x"), put(6, "c")] {
             let stopped = recorder.record(&[other], WallMs(4));
             assert!(matches!(stopped, ControlFlow::Break(Stop::Gap(_))));
         }
         let end = History::all(root.path()).unwrap()[0].end().unwrap().unwrap();
-        assert_eq!((end.revision, end.time, end.rows.len()), (Revision(7), WallMs(2), 1));
+        assert_eq!((end.revision, end.time, end.rows.len()), (Revision(7), WallMs(3), 1));
     }
 }

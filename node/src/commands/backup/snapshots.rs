@@ -1,17 +1,23 @@
 //! Saves a new snapshot whenever one is due, while the backup continues to record changes.
 
-use super::{Backup, PAUSE, PAUSE_MAX, metrics::Task, say};
+use super::{Backup, PAUSE, PAUSE_MAX, cluster::Seen, metrics::Task, next_step, say};
 use crate::{
     clock::Clock,
-    commands::snapshot::save,
+    commands::{
+        client::{ANSWER_LIMIT, Channel},
+        snapshot::save,
+    },
     storage::{backup::History, import::DatabaseFile},
 };
 use quorate_core::{
     backup::{Base, Database, EtcdState},
-    types::{Revision, WallMs},
+    types::Revision,
 };
 use std::{fs, path::Path};
-use tokio::{task::spawn_blocking, time::sleep};
+use tokio::{
+    task::spawn_blocking,
+    time::{sleep, timeout},
+};
 
 /// Changes of less than this size need no new snapshot.
 const SMALL_BYTES: u64 = 64 << 20;
@@ -52,7 +58,7 @@ impl Backup<'_> {
         let age = Clock.now().wall.0.saturating_sub(newest.time.0);
         u128::from(age) >= self.options.base_interval.as_millis()
             || self.recorder.borrow().bytes() > snapshot_bytes.max(SMALL_BYTES)
-            || self.progress.borrow().auth_changed()
+            || self.progress.borrow().status.is_some_and(|status| status != newest.status)
             || self.progress.borrow().is_wrong
     }
 
@@ -61,16 +67,7 @@ impl Backup<'_> {
         let members = self.client.members();
         let (address, member) = &members[self.source.get() % members.len()];
         let path = history.unfinished_snapshot();
-        let begun = Clock.now().wall;
-        let received =
-            save::receive(self.client, member, &path, &|_, _| {}).await.map_err(|error| error.to_string());
-        let described = match received {
-            Ok(_) => {
-                let path = path.clone();
-                spawn_blocking(move || describe(&path, begun)).await.map_err(|error| error.to_string())?
-            }
-            Err(error) => Err(error),
-        };
+        let described = self.receive_snapshot(member, &path).await;
         let described = described.and_then(|(base, state)| {
             if base.revision < least {
                 return Err(format!(
@@ -96,26 +93,38 @@ impl Backup<'_> {
         let mut progress = self.progress.borrow_mut();
         progress.snapshot = Some(base.time);
         progress.is_wrong = false;
-        progress.saved_auth_revision = Some(state.auth_revision().0);
         // The snapshot may be newer than the last check of the cluster.
-        progress.auth_revision = None;
+        progress.status = None;
         Ok(base)
+    }
+
+    async fn receive_snapshot(&self, member: &Channel, path: &Path) -> Result<(Base, EtcdState), String> {
+        let time = Clock.now().wall;
+        // A member that is cut off from the others would send old data.
+        let seen =
+            timeout(ANSWER_LIMIT, self.client.ask_member(member, async |member| self.look(member).await))
+                .await;
+        let seen = seen.map_err(|_| "the member does not answer, or has no leader")?;
+        let Seen { cluster, status, .. } = seen.map_err(|status| next_step(&status))?;
+        save::receive(self.client, member, None, path, &|_, _| {})
+            .await
+            .map_err(|error| error.to_string())?;
+        let path = path.to_owned();
+        let (base, state) =
+            spawn_blocking(move || describe(&path)).await.map_err(|error| error.to_string())??;
+        Ok((
+            Base { cluster, time, status, previous_until: self.recorder.borrow().confirmed(), ..base },
+            state,
+        ))
     }
 }
 
-/// The revision of users and roles in the newest snapshot, if that can be read.
-pub(super) fn auth_revision(history: &History) -> Option<u64> {
-    let base = history.bases.last()?;
-    let (_, state) = describe(&history.snapshot(base), base.time).ok()?;
-    Some(state.auth_revision().0)
-}
-
 /// Reads the revisions of a snapshot.
-fn describe(path: &Path, time: WallMs) -> Result<(Base, EtcdState), String> {
+fn describe(path: &Path) -> Result<(Base, EtcdState), String> {
     let database = Database::open(DatabaseFile::open(path)?).map_err(|damage| damage.to_string())?;
     let state = EtcdState::read(&database).map_err(|damage| damage.to_string())?;
     let newest = database.newest_revision().map_err(|damage| damage.to_string())?;
     let compact_revision = state.compact_revision;
     let revision = newest.max(compact_revision).max(Revision(1));
-    Ok((Base { revision, compact_revision, time, verified: None }, state))
+    Ok((Base { revision, compact_revision, unversioned: state.unversioned_hash(), ..Base::default() }, state))
 }

@@ -3,8 +3,9 @@
 use super::{Backup, PAUSE, metrics::Task, say};
 use crate::{
     clock::Clock,
+    commands::client::Channel,
     storage::{
-        backup::{History, Moment, Source},
+        backup::{History, Moment, Point, Source},
         import::{self, LogToContinue, Unfinished},
     },
 };
@@ -22,8 +23,6 @@ use std::{path::Path, time::Duration};
 use tokio::{task::spawn_blocking, time::sleep};
 use tonic::Status;
 
-/// The directory for trial restores, within that of the backup.
-const TRIAL: &str = "trial";
 /// The cluster reads all its data for the hash.
 const HASH_LIMIT: Duration = Duration::from_secs(600);
 /// The longest pause after a failure. Each attempt costs a whole restore.
@@ -73,7 +72,8 @@ impl Backup<'_> {
 
     /// The cluster's hash of its keys at a revision, or at the newest one if it is 0.
     async fn hash(&self, revision: Revision) -> Result<HashKvResponse, String> {
-        let ask = async |channel| {
+        let ask = async |channel: Channel| {
+            self.newest_revision(channel.clone()).await?;
             Ok::<_, Status>(
                 MaintenanceClient::new(channel)
                     .hash_kv(HashKvRequest { revision: revision.0 })
@@ -101,10 +101,9 @@ impl Backup<'_> {
                 expected = present;
             }
         }
-        let root = self.directory.root().to_owned();
+        let (root, unfinished) = (self.directory.root().to_owned(), history.trial());
         let tried = spawn_blocking(move || {
-            let unfinished = Unfinished::within(&root, None, TRIAL);
-            let tried = try_restore(&root, &unfinished, revision, &expected);
+            let tried = try_restore(&root, &unfinished, Point { revision, snapshot: base.time }, &expected);
             unfinished.remove()?;
             tried
         });
@@ -123,10 +122,10 @@ impl Backup<'_> {
 fn try_restore(
     root: &Path,
     unfinished: &Unfinished,
-    revision: Revision,
+    point @ Point { revision, .. }: Point,
     expected: &HashKvResponse,
 ) -> Result<(), String> {
-    let source = Source::backup(root, Moment::Revision(revision))?;
+    let source = Source::backup(root, Moment::Point(point))?;
     let directory = unfinished.create(None)?;
     let to = Destination {
         applied: LogId { term: Term(1), index: LogIndex(1) },
@@ -135,10 +134,9 @@ fn try_restore(
         removed: [].into(),
         bump_revision: 0,
         mark_compacted: false,
-        token_key: bytes::Bytes::new(),
     };
     let identity = Identity { cluster: ClusterId(1), member: MEMBER };
-    let log = LogToContinue { identity, entries: Vec::new() };
+    let log = LogToContinue::empty(identity);
     let restored = source.import(&directory, log, &to, &|_| {})?;
     let (_store, reader) = import::open_state(&directory)?;
     #[expect(clippy::disallowed_methods, reason = "a trial restore starts no member")]

@@ -90,7 +90,7 @@ impl Migration {
         for (address, member) in self.client.members() {
             let received = async {
                 self.client.ask_member(member, newest_revision).await?;
-                save::receive(&self.client, member, path, &progress).await
+                save::receive(&self.client, member, None, path, &progress).await
             };
             match received.await {
                 Ok(_) => return Ok(Database::open(DatabaseFile::open(path)?)?),

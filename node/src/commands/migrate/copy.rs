@@ -131,7 +131,7 @@ fn run(
 ) -> Result<(), String> {
     let cannot_read = |error| format!("cannot read the changes in {}: {error}", directory.root().display());
     let base_end = base.newest_revision().map_err(|damage| damage.to_string())?.max(state.compact_revision);
-    let mut import = Import::begin(&directory, &state, &member.destination(&state), Revision(i64::MAX))?;
+    let mut import = Import::begin(&directory, &state, &member.destination(), Revision(i64::MAX))?;
     let mut hash = KeyHash::default();
     take_base(&base, &mut import, &mut hash, progress, is_stopped)?;
     drop(base);
@@ -160,7 +160,7 @@ fn run(
                 let _ = response.send(hash.at(revision, compacted));
             }
             Ok(Request::Finish { state, response }) => {
-                let imported = import.finish(member.log(), &state, &member.destination(&state))?;
+                let imported = import.finish(member.log(), &state, &member.destination())?;
                 let _ = response.send(imported);
                 return Ok(());
             }

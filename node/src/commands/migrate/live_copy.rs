@@ -8,7 +8,7 @@ use super::{
     source::{self, Writes},
 };
 use crate::storage::import::RESTORING;
-use quorate_core::{backup::EtcdState, types::Revision};
+use quorate_core::{auth::AuthRevision, backup::EtcdState, types::Revision};
 use std::{error::Error, time::Duration};
 use tokio::{
     sync::watch,
@@ -78,7 +78,7 @@ impl LiveCopy<'_> {
     /// Copies users and roles again if they have changed. Only a snapshot has the hashes of passwords.
     async fn update_users(&mut self) -> Result<(), Box<dyn Error>> {
         let auth = source::auth(&self.migration.client).await?;
-        if auth.auth_revision != self.state.auth_revision().0 {
+        if (auth.enabled, AuthRevision(auth.auth_revision)) != self.state.auth_status() {
             let path = self.migration.member.data_dir.join(RESTORING).join("second");
             let database = self.migration.snapshot(&path).await?;
             self.state.replace_users(EtcdState::read(&database)?);

@@ -21,9 +21,9 @@ use std::{
     path::Path,
     time::Duration,
 };
-use tokio::time::timeout;
+use tokio::{net::TcpStream, time::timeout};
 
-/// A member that does not answer within this time counts as lost.
+/// A member that accepts no connection within this time counts as lost.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 
 /// Where a report comes from.
@@ -48,6 +48,8 @@ pub struct Survey {
     urls: Vec<String>,
     /// The answers of running members.
     pub(super) answers: BTreeMap<MemberId, (String, StatusResponse)>,
+    /// Other members at whose address a process accepts connections. They may need a certificate or a login.
+    pub(super) listening: BTreeSet<MemberId>,
 }
 
 impl Survey {
@@ -81,33 +83,46 @@ impl Survey {
 
     /// Asks every member whose address is known. So a majority that is alive is noticed, even if the operator
     /// does not mention it.
-    pub async fn ask_members(&mut self, connection: &Connection) {
-        let published = self.members().into_iter().flat_map(|member| member.client_urls);
-        let urls: BTreeSet<String> = self.urls.iter().cloned().chain(published).collect();
-        if urls.is_empty() {
-            return;
-        }
-        let Ok(client) = Client::new(&connection.to(&urls.into_iter().collect::<Vec<_>>())) else { return };
-        let ask = |(url, channel)| {
-            let client = client.clone();
-            async move {
-                let status = client.ask_member(&channel, async |channel| {
-                    MaintenanceClient::new(channel).status(StatusRequest {}).await
-                });
-                let answer = timeout(ANSWER_LIMIT, status).await.ok()?.ok()?.into_inner();
-                let member = MemberId(answer.header.as_ref()?.member_id);
-                Some((member, (url, answer)))
-            }
+    ///
+    /// # Errors
+    /// A URL of the operator accepts connections, but it is unknown which member that is.
+    pub async fn ask_members(&mut self, connection: &Connection) -> Result<(), String> {
+        let members = self.members();
+        let published: BTreeSet<&String> = members.iter().flat_map(|member| &member.client_urls).collect();
+        let urls: BTreeSet<String> = self.urls.iter().chain(published.iter().copied()).cloned().collect();
+        let asked = join_all(urls.into_iter().map(|url| status(connection, url))).await;
+        self.answers = asked.into_iter().flatten().collect();
+        let is_stopped =
+            |member: &MemberReport| self.stopped.iter().any(|one| one.report.member_id == member.id);
+        let listens = async |member: &MemberReport| {
+            let id = MemberId(u64::from_str_radix(&member.id, 16).ok()?);
+            let tried =
+                join_all(member.peer_urls.iter().chain(&member.client_urls).map(|url| accepts(url))).await;
+            (tried.contains(&true) && !self.answers.contains_key(&id)).then_some(id)
         };
-        self.answers =
-            join_all(client.members().to_vec().into_iter().map(ask)).await.into_iter().flatten().collect();
+        let listening = join_all(members.iter().filter(|member| !is_stopped(member)).map(listens)).await;
+        self.listening = listening.into_iter().flatten().collect();
+        for url in self.urls.iter().filter(|url| !published.contains(url)) {
+            if self.answers.values().all(|(answered, _)| answered != url)
+                && status(connection, url.clone()).await.is_none()
+                && accepts(url).await
+            {
+                return Err(format!(
+                    "{url} accepts connections, but does not tell its status: add --cacert, --cert, --key and \
+                     --user as the member needs them, or stop it"
+                ));
+            }
+        }
+        Ok(())
     }
 
-    /// The cluster in which each running member answers.
+    /// The cluster of each running member. One that only accepts connections counts for that of the survivors.
     pub fn running(&self) -> BTreeMap<MemberId, ClusterId> {
         let cluster =
             |status: &StatusResponse| ClusterId(status.header.as_ref().map_or(0, |header| header.cluster_id));
-        self.answers.iter().map(|(member, (_, status))| (*member, cluster(status))).collect()
+        let own = self.survivors().first().map(|survivor| survivor.cluster);
+        let listening = self.listening.iter().filter_map(|member| Some((*member, own?)));
+        self.answers.iter().map(|(member, (_, status))| (*member, cluster(status))).chain(listening).collect()
     }
 
     pub fn survivors(&self) -> Vec<Survivor> {
@@ -136,4 +151,19 @@ impl Survey {
             format!("--member {wanted}: the cluster has no such member, only {}", names.join(", "))
         })
     }
+}
+
+/// The answer of the member at a client URL.
+async fn status(connection: &Connection, url: String) -> Option<(MemberId, (String, StatusResponse))> {
+    let client = Client::new(&connection.to(std::slice::from_ref(&url))).ok()?;
+    let ask = async |channel| MaintenanceClient::new(channel).status(StatusRequest {}).await;
+    let answer =
+        timeout(ANSWER_LIMIT, client.ask_member(&client.members()[0].1, ask)).await.ok()?.ok()?.into_inner();
+    Some((MemberId(answer.header.as_ref()?.member_id), (url, answer)))
+}
+
+/// Whether a process accepts a connection at the address in a URL.
+async fn accepts(url: &str) -> bool {
+    let address = url.split_once("://").map_or(url, |(_, address)| address).trim_end_matches('/');
+    matches!(timeout(ANSWER_LIMIT, TcpStream::connect(address)).await, Ok(Ok(_)))
 }

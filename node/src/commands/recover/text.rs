@@ -81,6 +81,8 @@ impl Survey {
             let revision = status.header.as_ref().map_or(0, |header| header.revision);
             row.extend(["member runs".into(), "-".into(), "-".into()]);
             row.extend([status.raft_index.to_string(), revision.to_string()]);
+        } else if u64::from_str_radix(&member.id, 16).is_ok_and(|id| self.listening.contains(&MemberId(id))) {
+            row.push("port is open".into());
         } else {
             row.push("not inspected".into());
         }

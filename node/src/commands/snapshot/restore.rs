@@ -18,9 +18,9 @@ pub struct Options {
     /// Snapshot file, or directory of `quorate backup`
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Revision or time to restore from a backup directory, such as 4711, 2026-12-24T14:30:00Z or "5m ago"
-    /// (default: the newest)
-    #[arg(long, value_name = "REVISION|TIME", value_parser = Moment::parse)]
+    /// Moment to restore from a backup directory: a revision, a time such as 2026-12-24T14:30:00Z or "5m ago",
+    /// or the restore point that another restore has printed (default: the newest)
+    #[arg(long, value_name = "REVISION|TIME|POINT", value_parser = Moment::parse)]
     at: Option<Moment>,
     #[command(flatten)]
     member: new_member::Flags,
@@ -76,8 +76,9 @@ pub fn run(options: &Options) -> Result<(), Box<dyn Error>> {
     let destination = Destination {
         bump_revision: options.bump_revision,
         mark_compacted: options.mark_compacted,
-        ..member.destination(&source.state)
+        ..member.destination()
     };
+    let point = source.point;
     let bar = ProgressBar::new(source.bytes());
     bar.set_style(ProgressStyle::with_template("restoring {bar:40} {bytes} of {total_bytes}")?);
     let write = || {
@@ -104,6 +105,9 @@ pub fn run(options: &Options) -> Result<(), Box<dyn Error>> {
         member.founding.member,
         member.founding.cluster
     ));
+    if let Some(point) = point {
+        report(format_args!("to restore the same data for other members, use --at {point}"));
+    }
     if unknown_ttls > 0 {
         report(format_args!(
             "the backup lacks the TTL of {unknown_ttls} leases; they expire after {ENDED_LEASE_TTL_S} s \

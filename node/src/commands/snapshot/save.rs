@@ -3,37 +3,97 @@
 use crate::{
     commands::{
         client::{Channel, Client},
-        output::print_line,
+        output::{print_line, report},
     },
-    storage::import,
+    startup::{export::export, inspect::Source},
+    storage::import::{self, DatabaseFile},
 };
-use quorate_web::proto::etcdserverpb::{SnapshotRequest, maintenance_client::MaintenanceClient};
+use clap::Args;
+use quorate_core::backup::{DIGEST_BYTES, Database, EtcdState, Versions};
+use quorate_web::{
+    ETCD_RELEASE,
+    proto::etcdserverpb::{SnapshotRequest, maintenance_client::MaintenanceClient},
+};
 use sha2::{Digest, Sha256};
-use std::{error::Error, fs, io::Write, path::Path};
+use std::{
+    error::Error,
+    fs,
+    io::Write,
+    path::{Path, PathBuf},
+};
 use tokio::task::spawn_blocking;
-use tonic::Status;
+use tonic::{Request, Status};
 
-const DIGEST_BYTES: usize = quorate_core::backup::DIGEST_BYTES;
+/// The releases of etcd for which a snapshot can be written. The last one is the default.
+const RELEASES: [&str; 4] = ["3.4", "3.5", "3.6", "3.7"];
 
-pub async fn run(client: &Client, path: &Path) -> Result<(), Box<dyn Error>> {
-    let [(_, member)] = client.members() else {
-        return Err("a snapshot is the state of one member: give only one address in --endpoints".into());
-    };
-    let mut unfinished = path.as_os_str().to_owned();
+#[derive(Args, Debug)]
+pub struct Options {
+    /// File to write
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Release of etcd that will restore the snapshot. etcd 3.6 rejects snapshots for 3.7, the default
+    #[arg(long, value_name = "RELEASE", value_parser = RELEASES)]
+    etcd_version: Option<String>,
+    /// Read this data directory of a stopped member instead of asking a running one. If its log is damaged, the
+    /// snapshot lacks the last writes
+    #[arg(long, value_name = "DIRECTORY")]
+    data_dir: Option<PathBuf>,
+    /// Directory of the write-ahead log, if the stopped member ran with --wal-dir
+    #[arg(long, value_name = "DIRECTORY", requires = "data_dir")]
+    wal_dir: Option<PathBuf>,
+    /// File with the master keys, if the stopped member ran with --encryption-key-file
+    #[arg(long, value_name = "FILE", requires = "data_dir")]
+    encryption_key_file: Option<PathBuf>,
+}
+
+pub async fn run(client: &Client, options: &Options) -> Result<(), Box<dyn Error>> {
+    let mut unfinished = options.file.as_os_str().to_owned();
     unfinished.push(".part");
     let unfinished = Path::new(&unfinished);
-    let result = receive(client, member, unfinished, &|_, _| {}).await;
+    let result = write(client, options, unfinished).await;
     if result.is_err() {
         // An incomplete file is useless.
         let _ = fs::remove_file(unfinished);
     }
     let version = result?;
-    import::rename(unfinished, path)?;
-    print_line(format_args!("Snapshot saved at {}", path.display()))?;
+    import::rename(unfinished, &options.file)?;
+    print_line(format_args!("Snapshot saved at {}", options.file.display()))?;
     if !version.is_empty() {
         print_line(format_args!("Server version {version}"))?;
     }
     Ok(())
+}
+
+/// Returns the version of the server's storage, if there is one.
+async fn write(client: &Client, options: &Options, path: &Path) -> Result<String, Box<dyn Error>> {
+    let (release, [.., newest]) = (options.etcd_version.as_deref(), RELEASES);
+    let versions = Versions::of_release(release.unwrap_or(newest)).ok_or("unknown release of etcd")?;
+    if let Some(root) = &options.data_dir {
+        let (wal, encryption_key_file) = (options.wal_dir.as_deref(), options.encryption_key_file.as_deref());
+        let exported = export(&Source { root, wal, encryption_key_file }, versions, path)?;
+        if let Some(reason) = exported.without_log {
+            report(format_args!(
+                "writes after revision {} are missing, because the log cannot be used: {reason}",
+                exported.revision
+            ));
+        }
+        return Ok(String::new());
+    }
+    let [(_, member)] = client.members() else {
+        return Err("a snapshot is the state of one member: give only one address in --endpoints".into());
+    };
+    let version = receive(client, member, release, path, &|_, _| {}).await?;
+    if release.is_some() {
+        let found = EtcdState::read(&Database::open(DatabaseFile::open(path)?)?)?.cluster_version;
+        if found != versions.cluster {
+            return Err(format!(
+                "the member has sent a snapshot for etcd {found}: only members of Quorate follow --etcd-version"
+            )
+            .into());
+        }
+    }
+    Ok(version)
 }
 
 /// Writes the file and checks its digest. Returns the version of the storage. `progress` is called with the
@@ -41,12 +101,17 @@ pub async fn run(client: &Client, path: &Path) -> Result<(), Box<dyn Error>> {
 pub async fn receive(
     client: &Client,
     member: &Channel,
+    etcd_release: Option<&str>,
     path: &Path,
     progress: &dyn Fn(u64, u64),
 ) -> Result<String, Box<dyn Error>> {
     let failed = |error: std::io::Error| format!("cannot write {}: {error}", path.display());
     let request = async |channel| {
-        Ok::<_, Status>(MaintenanceClient::new(channel).snapshot(SnapshotRequest {}).await?.into_inner())
+        let mut request = Request::new(SnapshotRequest {});
+        if let Some(release) = etcd_release.and_then(|release| release.parse().ok()) {
+            request.metadata_mut().insert(ETCD_RELEASE, release);
+        }
+        Ok::<_, Status>(MaintenanceClient::new(channel).snapshot(request).await?.into_inner())
     };
     let mut messages = client.ask_member(member, request).await?;
     let mut file = fs::File::create(path).map_err(failed)?;
@@ -63,9 +128,8 @@ pub async fn receive(
         digest.update(&tail[..content]);
         tail.drain(..content);
     }
-    if digest.finalize()[..] != tail[..] {
-        return Err("the member did not send a complete snapshot: SHA-256 mismatch; save it again".into());
-    }
+    import::compare_digests(&tail, &digest.finalize())
+        .map_err(|error| format!("the member did not send a complete snapshot: {error}; save it again"))?;
     // Other tasks of the command continue in the meantime.
     spawn_blocking(move || file.sync_all()).await?.map_err(failed)?;
     Ok(version)

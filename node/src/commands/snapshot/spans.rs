@@ -74,9 +74,9 @@ impl Contents {
                             verified: None,
                         }),
                     },
-                    Ok(Some(HistoryRecord::Unchanged { time })) => {
+                    Ok(Some(HistoryRecord::Current(confirmed))) => {
                         if let Some(last) = found.last_mut() {
-                            last.end = time;
+                            last.end = last.end.max(confirmed.time);
                         }
                     }
                     Ok(Some(HistoryRecord::Lease { .. })) => {}
@@ -172,8 +172,12 @@ mod tests {
 
     #[test]
     fn a_snapshot_is_extended_by_the_changes_that_continue_it() {
-        let base =
-            Base { revision: Revision(10), compact_revision: Revision(4), time: WallMs(10), verified: None };
+        let base = Base {
+            revision: Revision(10),
+            compact_revision: Revision(4),
+            time: WallMs(10),
+            ..Base::default()
+        };
         let range = |changes: &[Span]| {
             let span = span(&base, changes);
             (span.first.0, span.last.0)

@@ -181,7 +181,7 @@ pub(super) async fn dial(
             Ok((stream, peer)) => {
                 tracing::info!(
                     target: "quorate", remote_peer_id = %member, ?channel,
-                    "established a connection with remote peer"
+                    "established TCP streaming connection with remote peer"
                 );
                 backoff = BACKOFF_FIRST;
                 last_logged.clear();

@@ -11,6 +11,8 @@ use tokio::{sync::watch, task::AbortHandle};
 pub(super) struct Peers {
     pub(super) addresses: Addresses,
     dialled: BTreeMap<MemberId, Peer>,
+    /// The members that the log has named last.
+    members: Vec<MemberId>,
 }
 
 #[derive(Debug)]
@@ -31,7 +33,7 @@ impl Drop for Peer {
 
 impl Peers {
     pub(super) fn new(addresses: Addresses) -> Self {
-        Self { addresses, dialled: BTreeMap::new() }
+        Self { addresses, dialled: BTreeMap::new(), members: Vec::new() }
     }
 
     pub(super) fn get(&self, member: MemberId) -> Option<&Peer> {
@@ -39,6 +41,13 @@ impl Peers {
     }
 
     pub(super) fn configure(&mut self, configuration: &Configuration, transport: &Transport) {
+        let before = std::mem::replace(&mut self.members, configuration.members());
+        for (member, urls) in configuration.peer_urls.iter().filter(|(member, _)| !before.contains(member)) {
+            tracing::info!(target: "quorate", added_peer_id = %member, added_peer_peer_urls = urls.join(","), "added member");
+        }
+        for member in before.iter().filter(|member| !configuration.contains(**member)) {
+            tracing::info!(target: "quorate", removed_remote_peer_id = %member, "removed member");
+        }
         self.addresses.configure(configuration);
         self.dial(transport);
     }

@@ -140,13 +140,13 @@ pub(super) fn bytes_after(changes: &[(Revision, PathBuf)], revision: Revision) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::types::WallMs;
+    use quorate_core::{backup::Confirmation, types::WallMs};
 
     #[test]
     fn zeros_are_damage_only_before_another_record() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let mut record = Vec::new();
-        HistoryRecord::Unchanged { time: WallMs(7) }.encode(&mut record);
+        HistoryRecord::Current(Confirmation { time: WallMs(7), revision: Revision(7) }).encode(&mut record);
         let read = |parts: &[&[u8]]| {
             fs::write(file.path(), parts.concat()).unwrap();
             ChangeReader::open(file.path()).unwrap().read()

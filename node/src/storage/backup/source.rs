@@ -1,13 +1,13 @@
 //! Reads a cluster's state at one point in time, from a snapshot file or from a backup directory.
 
-use super::{ChangeReader, History, Moment, changes::bytes_after, failed, show_time};
+use super::{ChangeReader, History, Moment, Point, changes::bytes_after, failed, show_time};
 use crate::storage::{
     data_dir::DataDir,
     import::{DatabaseFile, Import, LogToContinue},
 };
 use bytes::Bytes;
 use quorate_core::{
-    backup::{Base, Database, Destination, EtcdState, HistoryRecord, ImportedKeys, base_for},
+    backup::{Base, Database, Destination, EtcdState, HistoryRecord, ImportedKeys, bases_for},
     types::{LeaseId, Revision, WallMs},
 };
 use std::{
@@ -18,6 +18,9 @@ use std::{
 /// TTL of a lease that had ended before the backup could ask for its TTL. Its keys must not stay for ever.
 pub const ENDED_LEASE_TTL_S: i64 = 60;
 
+/// A time can be restored if the backup had all changes at most this long before it.
+const UNCONFIRMED_MS_MAX: u64 = 5_000;
+
 /// The data of a restore.
 #[derive(Debug)]
 pub struct Source {
@@ -27,6 +30,8 @@ pub struct Source {
     /// The last revision to restore.
     newest: Revision,
     changes: Option<Changes>,
+    /// `None` for a snapshot file.
+    pub point: Option<Point>,
 }
 
 /// Changes after a snapshot.
@@ -65,44 +70,43 @@ impl Source {
         }
         let state = EtcdState::read(&database).map_err(|damage| in_file(&damage))?;
         let newest = database.newest_revision().map_err(|damage| in_file(&damage))?;
-        Ok(Self { database, state, newest, changes: None })
+        Ok(Self { database, state, newest, changes: None, point: None })
     }
 
-    /// Opens the newest history of a backup directory that contains the moment.
+    /// Opens a backup directory at a moment.
     ///
     /// # Errors
-    /// The backup does not contain the moment, or is damaged.
+    /// The backup does not contain the moment, has several contents for it, or is damaged.
     pub fn backup(root: &Path, moment: Moment) -> Result<Self, String> {
         let histories = History::all(root)?;
+        let mut choices = Vec::new();
         for history in histories.iter().rev() {
-            let Some(end) = history.end()? else { continue };
-            let is_before_end = match moment {
-                Moment::Newest => false,
-                Moment::Revision(revision) => revision <= end.revision,
-                Moment::Time(time) => time <= end.time,
-            };
-            if let Some(damage) = end.damage.filter(|_| !is_before_end) {
-                return Err(format!(
-                    "{damage}: changes after revision {0} cannot be read. To restore without them, use --at \
-                     {0}",
-                    end.revision
-                ));
-            }
-            let found = match moment {
-                Moment::Newest => Some(end.revision),
-                _ if !is_before_end => None,
-                Moment::Revision(revision) => Some(revision),
-                Moment::Time(time) => revision_at(history, time)?,
-            };
-            // A later snapshot may have the same revision, but other users and v2 keys.
-            let is_earlier = |base: &&Base| !matches!(moment, Moment::Time(time) if base.time > time);
-            let earlier = &history.bases[..history.bases.iter().take_while(is_earlier).count()];
-            let base = found.and_then(|found| base_for(earlier, found).or(base_for(&history.bases, found)));
-            if let Some((revision, base)) = found.zip(base) {
-                return Self::in_history(history, &history.bases[base], revision);
+            let found = choices_in(history, moment)?;
+            choices.extend(found.into_iter().map(|(base, revision)| (history, base, revision)));
+            // Only a revision can be in several histories.
+            if !choices.is_empty() && !matches!(moment, Moment::Revision(_)) {
+                break;
             }
         }
-        Err(missing(root, moment, &histories))
+        let describe = |(history, base, revision): &(&History, &Base, Revision)| {
+            format!(
+                "\n  --at {}    with the snapshot of {} in {}, from cluster {}",
+                Point { revision: *revision, snapshot: base.time },
+                show_time(base.time),
+                history.path.display(),
+                base.cluster
+            )
+        };
+        match choices[..] {
+            [] => Err(missing(root, moment, &histories)),
+            [(history, base, revision)] => Self::in_history(history, base, revision),
+            _ => Err(format!(
+                "--at is ambiguous: the backup has several contents for this moment, because users, roles, \
+                 alarms or v2 keys have changed, or because it has several histories. Give one of these restore \
+                 points to all members:{}",
+                choices.iter().map(describe).collect::<String>()
+            )),
+        }
     }
 
     fn in_history(history: &History, base: &Base, revision: Revision) -> Result<Self, String> {
@@ -111,7 +115,7 @@ impl Source {
         })?;
         let first = history.changes.iter().rposition(|(first, _)| *first <= base.revision.next());
         let files = history.changes[first.unwrap_or(0)..].iter().map(|(_, path)| path.clone()).collect();
-        source.newest = revision;
+        (source.newest, source.point) = (revision, Some(Point { revision, snapshot: base.time }));
         source.changes = Some(Changes { after: base.revision, time: base.time, files });
         Ok(source)
     }
@@ -222,7 +226,7 @@ impl Replay {
                             wanted.remove(&lease);
                         }
                     }
-                    HistoryRecord::Changes { .. } | HistoryRecord::Unchanged { .. } => {}
+                    HistoryRecord::Changes { .. } | HistoryRecord::Current(_) => {}
                 }
             }
         }
@@ -239,21 +243,59 @@ impl Replay {
     }
 }
 
+/// The snapshots of a history from which a moment can be restored, each with the revision of the moment.
+fn choices_in(history: &History, moment: Moment) -> Result<Vec<(&Base, Revision)>, String> {
+    let bases = &history.bases;
+    if matches!(moment, Moment::Point(point) if bases.iter().all(|base| base.time != point.snapshot)) {
+        return Ok(Vec::new());
+    }
+    let Some(end) = history.end()? else { return Ok(Vec::new()) };
+    let is_before_end = match moment {
+        Moment::Newest => false,
+        Moment::Revision(revision) | Moment::Point(Point { revision, .. }) => revision <= end.revision,
+        Moment::Time(time) => time <= end.time,
+    };
+    if let Some(damage) = end.damage.filter(|_| !is_before_end) {
+        return Err(format!(
+            "{damage}: changes after revision {0} cannot be read. To restore without them, use --at {0}",
+            end.revision
+        ));
+    }
+    let (revision, time) = match moment {
+        Moment::Newest => return Ok(bases.last().map(|base| (base, end.revision)).into_iter().collect()),
+        _ if !is_before_end => return Ok(Vec::new()),
+        Moment::Point(Point { revision, snapshot }) => {
+            let named = bases.iter().filter(|base| base.time == snapshot && base.first() <= revision);
+            return Ok(named.map(|base| (base, revision)).collect());
+        }
+        Moment::Revision(revision) => (Some(revision), None),
+        Moment::Time(time) => (revision_at(history, time)?, Some(time)),
+    };
+    let with = |revision| bases_for(bases, revision, time).into_iter().map(move |at| (&bases[at], revision));
+    Ok(revision.into_iter().flat_map(with).collect())
+}
+
 /// The newest revision at a time. `None` if the history began later.
+///
+/// # Errors
+/// The backup did not follow the cluster at that time, so it knows only when it has received the changes.
 fn revision_at(history: &History, time: WallMs) -> Result<Option<Revision>, String> {
+    let base = history.bases.iter().rfind(|base| base.time <= time);
+    let (mut found, mut confirmations) = (None, Vec::new());
     for (place, (first, path)) in history.changes.iter().enumerate().rev() {
         let next_file = history.changes.get(place + 1).map(|(first, _)| *first);
         let mut reader = ChangeReader::open(path)?;
-        let mut found = None;
+        let (mut last, mut confirmed) = (None, None);
         loop {
             match reader.read() {
                 Ok(Some(HistoryRecord::Changes { revision, time: at, .. })) if at <= time => {
-                    found = Some(revision)
+                    last = Some(revision)
                 }
                 Ok(Some(HistoryRecord::Changes { .. }) | None) => break,
-                Ok(Some(_)) => {}
+                Ok(Some(HistoryRecord::Current(at))) => confirmed = Some(at),
+                Ok(Some(HistoryRecord::Lease { .. })) => {}
                 // After a crash, the next file continues with the next revision, so nothing is lost.
-                Err(_) if next_file == Some(found.map_or(*first, Revision::next)) => break,
+                Err(_) if next_file == Some(last.map_or(*first, Revision::next)) => break,
                 Err(damage) => {
                     return Err(format!(
                         "{damage}: the revision of that time is unknown. Use --at with a revision that \
@@ -262,11 +304,23 @@ fn revision_at(history: &History, time: WallMs) -> Result<Option<Revision>, Stri
                 }
             }
         }
-        if found.is_some() {
-            return Ok(found);
+        found = found.or(last);
+        confirmations.extend(confirmed);
+        if found.is_some() && confirmed.is_some() {
+            break;
         }
     }
-    Ok(history.bases.iter().rfind(|base| base.time <= time).map(|base| base.revision))
+    let Some(revision) = found.max(base.map(|base| base.revision)) else { return Ok(None) };
+    let current = confirmations.iter().filter(|at| at.revision <= revision).map(|at| at.time).max();
+    match current.max(base.map(|base| base.time)) {
+        Some(current) if current.0.saturating_add(UNCONFIRMED_MS_MAX) < time.0 => Err(format!(
+            "the revision of {} is unknown, because the backup did not follow the cluster then. It last had \
+             all changes at {}. Use --at {revision} for the last change that it had received, or a later revision",
+            show_time(time),
+            show_time(current)
+        )),
+        _ => Ok(Some(revision)),
+    }
 }
 
 /// The error for a moment that no history contains.
@@ -275,6 +329,7 @@ fn missing(root: &Path, moment: Moment, histories: &[History]) -> String {
         Moment::Newest => return format!("{} has no complete snapshot", root.display()),
         Moment::Revision(revision) => format!("revision {revision}"),
         Moment::Time(time) => show_time(time),
+        Moment::Point(point) => format!("the restore point {point}"),
     };
     let spans = histories.iter().filter_map(|history| {
         let (base, end) = (history.bases.first()?, history.end().ok()??);

@@ -252,9 +252,14 @@ fn unfinished_segments_are_removed_and_other_files_reported() {
     assert!(found.segments.is_empty() && home.path().join("7.tmp").exists());
     found.remove_unfinished().unwrap();
     assert!(!home.path().join("7.tmp").exists());
-    std::fs::write(home.path().join("notes.txt"), b"?").unwrap();
+    for name in [".nfs0001", "notes.tmp", "._0000000000000001.wal"] {
+        std::fs::write(home.path().join(name), b"?").unwrap();
+    }
+    let found = list(home.path()).unwrap();
+    assert_eq!((found.foreign.len(), found.unfinished.len()), (3, 0));
+    std::fs::write(home.path().join("7.wal"), b"?").unwrap();
     let error = list(home.path()).unwrap_err();
-    assert!(error.to_string().contains("notes.txt"), "{error}");
+    assert!(error.to_string().contains("7.wal"), "{error}");
 }
 
 #[test]

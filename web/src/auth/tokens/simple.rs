@@ -52,10 +52,10 @@ impl SimpleTokens {
         token: &[u8],
         time_of: impl FnOnce(MemberId) -> WallMs,
     ) -> Option<UserId> {
-        let token = BASE64_URL_SAFE_NO_PAD
-            .decode(token)
-            .ok()
-            .filter(|token| token.len() == BODY_BYTES + TAG_BYTES)?;
+        // After an import, the key is empty until the cluster has drawn one.
+        let is_usable =
+            |token: &Vec<u8>| token.len() == BODY_BYTES + TAG_BYTES && !auth.token_key().is_empty();
+        let token = BASE64_URL_SAFE_NO_PAD.decode(token).ok().filter(is_usable)?;
         let (body, tag) = token.split_at(BODY_BYTES);
         // This comparison takes constant time.
         hmac::verify(&key(auth), body, tag).ok()?;

@@ -40,9 +40,14 @@ impl<B: Backend> Service<B> {
             self.server.limits().try_snapshot().ok_or(RequestError::TooManyRequests(Limit::Snapshots))?;
         let view = self.backend.current();
         view.check_not_diverged()?;
+        let own = &self.server.options().versions;
+        let versions = call
+            .etcd_release
+            .as_deref()
+            .and_then(|release| Versions::of_release(str::from_utf8(release).ok()?));
+        let versions = versions
+            .unwrap_or_else(|| Versions { cluster: own.cluster.clone(), storage: own.storage.clone() });
         // This reads the whole index, so it runs on a blocking thread.
-        let versions = &self.server.options().versions;
-        let versions = Versions { cluster: versions.cluster.clone(), storage: versions.storage.clone() };
         let begin = move |view: &View<B::Reader>| Ok(BackupWalk::begin(view, versions));
         let walk = self.read(Arc::clone(&view), u64::MAX, begin).await?;
         let sender = SnapshotSender {

@@ -1,0 +1,81 @@
+//! Reads what etcd keeps about its members outside of its database: a file `member/snap/*.snap`, and the
+//! changes of the members in its log.
+//!
+//! ```text
+//!  file      {crc 1, snapshot 2}
+//!  snapshot  {v2 store 1, metadata 2 {members 1 {voters 1, learners 2}, index 2, term 3}}
+//! ```
+
+use crate::protobuf::{Field, fields};
+use crate::types::{LogId, LogIndex, MemberId, Term};
+use alloc::{collections::BTreeSet, vec::Vec};
+
+/// The state of etcd's Raft and of its v2 store after one entry.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct EtcdSnapshot {
+    pub last: LogId,
+    pub voters: BTreeSet<MemberId>,
+    pub learners: BTreeSet<MemberId>,
+    /// As JSON.
+    pub v2_store: Vec<u8>,
+}
+
+impl EtcdSnapshot {
+    /// `None` if the file is damaged.
+    #[must_use]
+    pub fn decode(file: &[u8]) -> Option<Self> {
+        let snapshot = first(file, 2)?.bytes()?;
+        if first(file, 1)?.number()? != i64::from(crc32c::crc32c(snapshot)) {
+            return None;
+        }
+        let metadata = first(snapshot, 2)?.bytes()?;
+        let members = fields(first(metadata, 1)?.bytes()?)?;
+        let ids = |wanted| {
+            let found = members.iter().filter(|(field, _)| *field == wanted);
+            found.map(|(_, id)| Some(MemberId(id.number()?.cast_unsigned()))).collect::<Option<_>>()
+        };
+        let number = |field| first(metadata, field)?.number().map(i64::cast_unsigned);
+        Some(Self {
+            last: LogId { term: Term(number(3)?), index: LogIndex(number(2)?) },
+            voters: ids(1)?,
+            learners: ids(2)?,
+            v2_store: first(snapshot, 1).and_then(Field::bytes).unwrap_or_default().to_vec(),
+        })
+    }
+}
+
+fn first(message: &[u8], wanted: u64) -> Option<Field<'_>> {
+    fields(message)?.into_iter().find_map(|(field, value)| (field == wanted).then_some(value))
+}
+
+/// etcd's `ConfChange`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct MemberChange {
+    pub kind: MemberChangeKind,
+    pub member: MemberId,
+    /// The member as JSON. Empty for a removal.
+    pub context: Vec<u8>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum MemberChangeKind {
+    /// Adds a voter or a learner, or promotes a learner. The context tells which.
+    Add,
+    Remove,
+    Update,
+}
+
+impl MemberChange {
+    /// `None` if the entry is malformed.
+    #[must_use]
+    pub fn decode(data: &[u8]) -> Option<Self> {
+        let kind = match first(data, 2).map_or(Some(0), Field::number)? {
+            0 | 3 => MemberChangeKind::Add,
+            1 => MemberChangeKind::Remove,
+            2 => MemberChangeKind::Update,
+            _ => return None,
+        };
+        let context = first(data, 4).and_then(Field::bytes).unwrap_or_default().to_vec();
+        Some(Self { kind, member: MemberId(first(data, 3)?.number()?.cast_unsigned()), context })
+    }
+}

@@ -1,0 +1,284 @@
+//! Reads the files of an etcd member, and converts them to a state and a log that continues it.
+//!
+//! ```text
+//!  log        .. ──────────────────┬───────────────────────────┬─────────────────────> end
+//!                          newest file *.snap          entry in the database
+//!  members, v2 store               └─ replayed ───────────────>│ become entries of Quorate
+//!  keys, leases, users                              database ─>│
+//! ```
+//!
+//! The members of a cluster have their databases at different entries. So each entry must be converted in the
+//! same way on all of them, and must have the same effect as it had in etcd.
+
+use super::{
+    members::{Member, Members},
+    places::{Places, list},
+    v2_store::{V2Store, member_id},
+};
+use crate::{
+    startup::inspect::MemberReport,
+    storage::{
+        data_dir,
+        import::{DatabaseFile, LogToContinue},
+    },
+};
+#[expect(clippy::disallowed_types, reason = "entries of etcd have no request id")]
+use quorate_core::types::RequestId;
+use quorate_core::{
+    auth::{Auth, Caller},
+    backup::{Database, Destination, EtcdEntry, EtcdLog, EtcdSnapshot, EtcdState, MemberChange},
+    command::{Command, ImportStep, encode_for},
+    consensus::{Entry, Payload},
+    types::{LogId, LogIndex},
+    wal::{BOOTSTRAP_TERM, Identity},
+};
+use quorate_web::etcd_entry::{Logged, V2Request, logged_request};
+use std::{fs, path::Path};
+
+/// The remedy if etcd's files cannot be imported as they are.
+const STOP_CLEANLY: &str = "nothing was changed. Start etcd once more on this directory, wait until it is \
+     healthy, stop it with SIGTERM, then start this member again";
+
+/// The flags of etcd on which the effect of an entry depends.
+#[derive(Clone, Copy, Debug)]
+pub struct Flags {
+    pub lease_ttl_min_s: i64,
+    pub learners_max: usize,
+}
+
+impl Flags {
+    pub const DEFAULT: Self = Self { lease_ttl_min_s: 2, learners_max: 1 };
+}
+
+/// Everything that an import writes. The keys are still in `database`.
+pub struct Converted {
+    pub database: Database<DatabaseFile>,
+    pub state: EtcdState,
+    pub destination: Destination,
+    pub log: LogToContinue,
+    /// The members at the end of the log.
+    pub members: Vec<MemberReport>,
+    /// Facts that the operator should know.
+    pub notes: Vec<String>,
+}
+
+/// Changes nothing on disk.
+///
+/// # Errors
+/// The files are damaged, incomplete or contradict each other. The text has the next step.
+pub fn convert(places: &Places, flags: Flags) -> Result<Converted, String> {
+    let damaged = |damage| format!("{}: {damage}", places.database().display());
+    let database = Database::open(DatabaseFile::open(&places.database())?).map_err(damaged)?;
+    let mut state = EtcdState::read(&database).map_err(damaged)?;
+    // The checkpoints in the log are skipped, so other members would have other ones.
+    state.forget_lease_checkpoints();
+    let applied = state.applied.index;
+    let mut notes = Vec::new();
+    let snapshot = newest_snapshot(&places.snap, applied, &mut notes)?;
+    let log = read_log(&places.log, snapshot.last.index, applied)?;
+    notes.extend(log.torn.iter().map(|torn| format!("the log of etcd ends as after a crash, with {torn}")));
+    let (cluster, member) = log.identity.ok_or("the write-ahead log does not name the member")?;
+    let after = |index| log.entries.partition_point(|entry| entry.id.index <= index);
+    let (past, rest) =
+        (&log.entries[after(snapshot.last.index)..after(applied)], &log.entries[after(applied)..]);
+
+    let mut replay = Replay::through(&state, &snapshot, past, flags, &mut notes)?;
+    let last = past.last().map_or(snapshot.last, |entry| entry.id);
+    // etcd 3.4 has no term in its database.
+    let term = if last.index == applied { last.term } else { state.applied.term };
+    // The term must be above that of new members. Otherwise, the other members would conclude that this
+    // member has lost its data.
+    let term = if rest.is_empty() { term.max(BOOTSTRAP_TERM.next()) } else { term };
+    let destination = Destination {
+        applied: LogId { term, index: applied },
+        configuration: replay.members.configuration(),
+        attributes: replay.members.attributes(),
+        removed: replay.members.removed.clone(),
+        bump_revision: 0,
+        mark_compacted: false,
+    };
+    if let Some(store) = &replay.v2 {
+        let nodes = store.nodes()?;
+        // A tree in the database is from a snapshot of Quorate. It stays if etcd has no v2 data.
+        if state.has_v2_tree() && nodes.is_empty() {
+            replay.v2 = None;
+        } else {
+            notes.extend((!nodes.is_empty()).then(|| {
+                format!(
+                    "the v2 store has {} keys, directories, users and roles, which are imported too",
+                    nodes.len()
+                )
+            }));
+            state.replace_v2_tree(store.index(), &nodes);
+        }
+    }
+    let entries = rest.iter().map(|entry| replay.convert(entry)).collect::<Result<_, _>>()?;
+    if replay.members.configuration().voters.is_empty() {
+        return Err(format!("the data names no voting member; {STOP_CLEANLY}"));
+    }
+    let log =
+        LogToContinue { identity: Identity { cluster, member }, term: log.term, vote: log.vote, entries };
+    Ok(Converted { database, state, destination, log, members: replay.members.report(), notes })
+}
+
+/// The newest intact file `*.snap` that the database has reached; the state before the first entry if there
+/// is none.
+fn newest_snapshot(
+    directory: &Path,
+    applied: LogIndex,
+    notes: &mut Vec<String>,
+) -> Result<EtcdSnapshot, String> {
+    // etcd names such a file after the last entry that it holds.
+    let is_ahead = |name: &str| name.strip_suffix(".snap.db").is_some_and(|index| index_in(index) > applied);
+    if let Some(received) = list(directory, is_ahead)?.first() {
+        return Err(format!(
+            "{} is a snapshot that etcd has received and not yet applied; {STOP_CLEANLY}",
+            received.display()
+        ));
+    }
+    let is_reached = |name: &str| name.strip_suffix(".snap").is_some_and(|name| index_in(name) <= applied);
+    for path in list(directory, is_reached)?.iter().rev() {
+        match EtcdSnapshot::decode(&read(path)?) {
+            Some(snapshot) if snapshot.last.index <= applied => return Ok(snapshot),
+            _ => notes.push(format!("{} is damaged, and is ignored", path.display())),
+        }
+    }
+    Ok(EtcdSnapshot::default())
+}
+
+/// The hexadecimal number at the end of a name.
+fn index_in(name: &str) -> LogIndex {
+    LogIndex(name.rsplit('-').next().and_then(|index| u64::from_str_radix(index, 16).ok()).unwrap_or(0))
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, String> {
+    fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
+}
+
+/// Reads the log from the last file that may hold the entry that follows `after`.
+fn read_log(directory: &Path, after: LogIndex, applied: LogIndex) -> Result<EtcdLog, String> {
+    let files = data_dir::logs_of_etcd(directory);
+    let first_index =
+        |path: &Path| index_in(path.file_stem().and_then(|name| name.to_str()).unwrap_or_default());
+    let start = files.iter().rposition(|file| first_index(file) <= after.next()).unwrap_or(0);
+    let mut log = EtcdLog::new(applied);
+    for (place, path) in files.iter().enumerate().skip(start) {
+        let is_last = place + 1 == files.len();
+        log.read(&read(path)?, is_last).map_err(|damage| format!("{}: {damage}", path.display()))?;
+    }
+    Ok(log)
+}
+
+/// The part of etcd's state on which the conversion of the next entry depends.
+struct Replay {
+    flags: Flags,
+    members: Members,
+    /// `None` for etcd 3.6 and later.
+    v2: Option<V2Store>,
+    auth: Auth,
+}
+
+impl Replay {
+    /// The state at the entry in the database. `past` are the entries between the snapshot and that entry.
+    fn through(
+        state: &EtcdState,
+        snapshot: &EtcdSnapshot,
+        past: &[EtcdEntry],
+        flags: Flags,
+        notes: &mut Vec<String>,
+    ) -> Result<Self, String> {
+        let is_whole = snapshot.last.index.0 + past.len() as u64 == state.applied.index.0;
+        let listed = Members::of_database(state)?;
+        let has_store = !snapshot.v2_store.is_empty() || snapshot.last.index == LogIndex(0);
+        if !(state.has_members_in_v2_store() && has_store) {
+            if is_whole {
+                let changes = past.iter().filter(|entry| entry.is_member_change).map(member_change);
+                listed.compare_with_raft(snapshot, &changes.collect::<Result<Vec<_>, _>>()?)?;
+            }
+            return Ok(Self { flags, members: listed, v2: None, auth: state.auth() });
+        }
+        if !is_whole {
+            return Err(format!(
+                "the members are unknown, because the log lacks entries between {}, the newest file *.snap, \
+                 and {}, the database; nothing was changed. Start the other members, and replace this one. If \
+                 there is no other, run `quorate snapshot restore --skip-hash-check` with member/snap/db",
+                snapshot.last.index, state.applied.index
+            ));
+        }
+        let store = V2Store::parse(&snapshot.v2_store)?;
+        let mut replay = Self { flags, members: store.members()?, v2: Some(store), auth: Auth::default() };
+        // `member update` makes a learner a voter in the store, but not in Raft.
+        for (id, member) in &mut replay.members.current {
+            member.is_learner |= snapshot.learners.contains(id);
+        }
+        replay.members.compare_with_raft(snapshot, &[])?;
+        past.iter().try_for_each(|entry| replay.convert(entry).map(drop))?;
+        if replay.members.configuration() != listed.configuration() && !listed.current.is_empty() {
+            notes.push(
+                "the list of members in etcd's database is out of date, which is a known fault of etcd 3.4 \
+                 and 3.5. The members are taken from its v2 store and its log"
+                    .into(),
+            );
+        }
+        Ok(Self { auth: state.auth(), ..replay })
+    }
+
+    /// Converts the next entry. A request in it is checked again when the entry is applied.
+    #[expect(clippy::disallowed_types, reason = "entries of etcd have no request id")]
+    fn convert(&mut self, entry: &EtcdEntry) -> Result<Entry, String> {
+        let request = |replay: &Self| RequestId::of_etcd(replay.v2.as_ref().map_or(0, V2Store::index));
+        let mut payload = || -> Result<_, String> {
+            if entry.is_member_change {
+                let changes = self.members.change(&member_change(entry)?, self.flags.learners_max)?;
+                self.count(changes)?;
+                let (request, configuration) = (Some(request(self)), self.members.configuration());
+                return Ok((changes > 0).then_some(Payload::Configuration { request, configuration }));
+            }
+            let command = self.command(&entry.data)?.map(|(caller, command)| encode_for(caller, &command));
+            Ok(command.map(|command| Payload::Command { request: request(self), command }))
+        };
+        let payload = payload()
+            .map_err(|error| format!("entry {} of the log: {error}; {STOP_CLEANLY}", entry.id.index))?;
+        Ok(Entry { id: entry.id, payload: payload.unwrap_or(Payload::Empty) })
+    }
+
+    /// `None` if the entry changes nothing.
+    fn command(&mut self, data: &[u8]) -> Result<Option<(Caller, Command)>, String> {
+        let (caller, mut command) = match logged_request(data)? {
+            Logged::Nothing => return Ok(None),
+            Logged::V2(request) => match self.v2_command(&request)? {
+                Some(command) => (Caller::Anonymous, command),
+                None => return Ok(None),
+            },
+            Logged::Command { user, auth_revision, command } => {
+                (self.auth.replay_etcd(&user, auth_revision, &command), command)
+            }
+        };
+        match &mut command {
+            Command::LeaseGrant(grant) => grant.ttl_s = grant.ttl_s.max(self.flags.lease_ttl_min_s),
+            Command::Publish(attributes) if self.members.publish(attributes) => self.count(1)?,
+            _ => {}
+        }
+        Ok(Some((caller, command)))
+    }
+
+    fn v2_command(&mut self, request: &V2Request) -> Result<Option<Command>, String> {
+        let path = request.path();
+        if let Some(id) = path.strip_prefix("/0/members/").and_then(|rest| rest.strip_suffix("/attributes")) {
+            return Ok(Some(Command::Publish(Member::parse(&request.value)?.attributes(member_id(id)?))));
+        }
+        match &mut self.v2 {
+            Some(store) => Ok(Some(Command::Import(ImportStep::V2Nodes(store.apply(request)?)))),
+            None if path.starts_with("/0/") || request.change().is_none() => Ok(None),
+            None => Err("it changes v2 data, but the v2 store is not in use".into()),
+        }
+    }
+
+    fn count(&mut self, changes: u64) -> Result<(), String> {
+        self.v2.as_mut().map_or(Ok(()), |store| store.count(changes))
+    }
+}
+
+fn member_change(entry: &EtcdEntry) -> Result<MemberChange, String> {
+    MemberChange::decode(&entry.data).ok_or_else(|| "malformed change of the members".into())
+}

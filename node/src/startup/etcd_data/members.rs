@@ -1,0 +1,217 @@
+//! The members of an etcd cluster, as its log changes them.
+
+use crate::startup::inspect::MemberReport;
+use quorate_core::{
+    backup::{EtcdSnapshot, EtcdState, MemberChange, MemberChangeKind},
+    command::MemberAttributes,
+    consensus::Configuration,
+    types::MemberId,
+};
+use serde::Deserialize;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A member, or a part of it, as etcd's database, v2 store and log describe it.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Member {
+    #[serde(rename = "peerURLs")]
+    pub peer_urls: Option<Vec<String>>,
+    pub is_learner: bool,
+    is_promote: bool,
+    pub name: String,
+    #[serde(rename = "clientURLs")]
+    pub client_urls: Vec<String>,
+}
+
+impl Member {
+    pub fn parse(json: &[u8]) -> Result<Self, String> {
+        serde_json::from_slice(json).map_err(|error| format!("malformed description of a member: {error}"))
+    }
+
+    pub fn attributes(&self, member: MemberId) -> MemberAttributes {
+        MemberAttributes { member, name: self.name.clone(), client_urls: self.client_urls.clone() }
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Members {
+    pub current: BTreeMap<MemberId, Member>,
+    pub removed: BTreeSet<MemberId>,
+}
+
+impl Members {
+    pub fn of_database(state: &EtcdState) -> Result<Self, String> {
+        let current = state.members.iter().map(|(id, json)| Ok((*id, Member::parse(json)?)));
+        Ok(Self { current: current.collect::<Result<_, String>>()?, removed: state.removed.clone() })
+    }
+
+    /// Applies a logged change, unless etcd rejects it at this point. Returns the number of changes that it
+    /// makes in etcd's v2 store: 0 if it is rejected.
+    pub fn change(&mut self, change: &MemberChange, learners_max: usize) -> Result<u64, String> {
+        let id = change.member;
+        if change.kind == MemberChangeKind::Remove {
+            return Ok(if self.current.remove(&id).is_some() && self.removed.insert(id) { 2 } else { 0 });
+        }
+        let Member { peer_urls, is_learner, is_promote, .. } = Member::parse(&change.context)?;
+        let others = self.current.iter().filter(|(other, _)| **other != id);
+        let mut taken = others.flat_map(|(_, other)| other.peer_urls.iter().flatten());
+        let is_taken = taken.any(|url| peer_urls.iter().flatten().any(|wanted| wanted == url));
+        let learners = self.current.values().filter(|member| member.is_learner).count();
+        match (change.kind, self.current.get_mut(&id)) {
+            (MemberChangeKind::Add, Some(known)) if is_promote && known.is_learner => {
+                known.is_learner = false
+            }
+            // An update does not tell whether the member is a learner.
+            (MemberChangeKind::Update, Some(known)) if !is_taken => known.peer_urls = peer_urls,
+            (MemberChangeKind::Add, None)
+                if !(is_promote
+                    || is_taken
+                    || self.removed.contains(&id)
+                    || is_learner && learners >= learners_max) =>
+            {
+                self.current.insert(id, Member { peer_urls, is_learner, ..Member::default() });
+            }
+            _ => return Ok(0),
+        }
+        Ok(1)
+    }
+
+    /// Returns whether the member exists.
+    pub fn publish(&mut self, attributes: &MemberAttributes) -> bool {
+        let Some(known) = self.current.get_mut(&attributes.member) else { return false };
+        (known.name, known.client_urls) = (attributes.name.clone(), attributes.client_urls.clone());
+        true
+    }
+
+    /// Compares the members with those that Raft counts: the ones of a snapshot, after the later `changes`.
+    /// etcd may have rejected any addition among them.
+    ///
+    /// # Errors
+    /// The first difference, and the next step.
+    pub fn compare_with_raft(&self, snapshot: &EtcdSnapshot, changes: &[MemberChange]) -> Result<(), String> {
+        let (mut voters, mut certain) = (snapshot.voters.clone(), &snapshot.voters | &snapshot.learners);
+        let mut possible = certain.clone();
+        for MemberChange { kind, member, context } in changes {
+            match kind {
+                MemberChangeKind::Add if Member::parse(context)?.is_promote => drop(voters.insert(*member)),
+                MemberChangeKind::Add => drop(possible.insert(*member)),
+                MemberChangeKind::Remove => drop((certain.remove(member), possible.remove(member))),
+                MemberChangeKind::Update => {}
+            }
+        }
+        let differs = |id: MemberId, listed: &str, counted: &str, step: &str| {
+            Err(format!(
+                "etcd lists member {id} {listed}, but its Raft counts it {counted}; nothing was changed. Start \
+                 etcd once more, {step}, stop it with SIGTERM, then start this member again"
+            ))
+        };
+        for (id, member) in &self.current {
+            if !possible.contains(id) {
+                return differs(*id, "as a member", "as none", &format!("run `etcdctl member remove {id}`"));
+            }
+            if member.is_learner && voters.contains(id) {
+                return differs(
+                    *id,
+                    "as a learner",
+                    "as a voter",
+                    &format!("run `etcdctl member promote {id}`"),
+                );
+            }
+        }
+        let missing = certain.iter().find(|id| !self.current.contains_key(id));
+        missing.map_or(Ok(()), |id| {
+            differs(
+                *id,
+                "nowhere",
+                "as a member",
+                "replace this member with `etcdctl member remove` and `add`",
+            )
+        })
+    }
+
+    pub fn configuration(&self) -> Configuration {
+        let ids = |learners: bool| {
+            self.current
+                .iter()
+                .filter(|(_, member)| member.is_learner == learners)
+                .map(|(id, _)| *id)
+                .collect()
+        };
+        let urls =
+            self.current.iter().map(|(id, member)| (*id, member.peer_urls.clone().unwrap_or_default()));
+        Configuration {
+            voters: ids(false),
+            learners: ids(true),
+            peer_urls: urls.collect(),
+            ..Configuration::default()
+        }
+    }
+
+    pub fn attributes(&self) -> BTreeMap<MemberId, MemberAttributes> {
+        let named = self.current.iter().filter(|(_, member)| !member.name.is_empty());
+        named.map(|(id, member)| (*id, member.attributes(*id))).collect()
+    }
+
+    pub fn report(self) -> Vec<MemberReport> {
+        let report = |(id, member): (MemberId, Member)| MemberReport {
+            id: id.to_string(),
+            name: member.name,
+            peer_urls: member.peer_urls.unwrap_or_default(),
+            client_urls: member.client_urls,
+            is_learner: member.is_learner,
+        };
+        self.current.into_iter().map(report).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use MemberChangeKind::{Add, Remove, Update};
+
+    const LEARNER: &str = r#"{"peerURLs":["http://a:1"],"isLearner":true}"#;
+    const PROMOTION: &str = r#"{"peerURLs":null,"isPromote":true}"#;
+
+    fn change(kind: MemberChangeKind, member: u64, context: &str) -> MemberChange {
+        MemberChange { kind, member: MemberId(member), context: context.into() }
+    }
+
+    #[test]
+    fn changes_that_etcd_rejects_have_no_effect() {
+        let mut members = Members::default();
+        for (kind, member, context, is_applied) in [
+            (Add, 7, LEARNER, true),
+            (Add, 8, r#"{"peerURLs":["http://a:1"]}"#, false),
+            (Add, 8, r#"{"peerURLs":["http://b:1"],"isLearner":true}"#, false),
+            (Add, 8, PROMOTION, false),
+            (Remove, 8, "", false),
+            (Add, 8, r#"{"peerURLs":["http://b:1"]}"#, true),
+            (Update, 7, r#"{"peerURLs":["http://b:1"]}"#, false),
+            (Update, 7, r#"{"peerURLs":["http://a:2"]}"#, true),
+            (Remove, 8, "", true),
+            (Add, 8, r#"{"peerURLs":["http://b:1"]}"#, false),
+            (Add, 7, PROMOTION, true),
+            (Add, 7, PROMOTION, false),
+        ] {
+            let change = change(kind, member, context);
+            assert_eq!(members.change(&change, 1).unwrap() > 0, is_applied, "{change:?}");
+        }
+        let configuration = members.configuration();
+        assert_eq!((configuration.voters, configuration.learners), ([MemberId(7)].into(), [].into()));
+        assert_eq!(configuration.peer_urls[&MemberId(7)], ["http://a:2"]);
+    }
+
+    #[test]
+    fn a_list_that_differs_from_raft_is_refused() {
+        let mut members = Members::default();
+        let (added, none) = (change(Add, 7, LEARNER), EtcdSnapshot::default());
+        members.change(&added, 1).unwrap();
+        let compare =
+            |snapshot, changes: &[_]| members.compare_with_raft(snapshot, changes).err().unwrap_or_default();
+        assert_eq!(compare(&none, &[added.clone(), change(Add, 8, LEARNER)]), "");
+        assert!(compare(&none, &[]).contains("member remove 7"));
+        assert!(compare(&none, &[added.clone(), change(Add, 7, PROMOTION)]).contains("member promote 7"));
+        let other = EtcdSnapshot { voters: [MemberId(9)].into(), ..EtcdSnapshot::default() };
+        assert!(compare(&other, &[added]).contains("member 9 nowhere"));
+    }
+}

@@ -1,0 +1,152 @@
+//! One switch in place: a cluster of etcd grows by learners, is stopped, and continues as Quorate.
+
+use harness::{
+    authority::Authority,
+    message::OPEN,
+    prelude::*,
+    users::{self, FAST_LOGINS},
+};
+use std::sync::{Arc, Mutex};
+
+/// Acknowledged writes between two steps.
+const WRITES: u64 = 30;
+/// Time limit of a write. Without a quorum, etcd responds only much later.
+const WRITE_LIMIT: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Security {
+    Plain,
+    /// Clients have certificates, but authentication is off, as with kubeadm.
+    Certificates,
+    /// The certificate of a client names its user.
+    Users,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Stop {
+    Idle,
+    /// Under writes. The first member misses writes that the other two acknowledge.
+    OneByOne,
+    /// Under writes.
+    Killed,
+}
+
+/// `release` is one of etcd, such as `3.5.16`.
+pub async fn switch(release: &str, security: Security, stop: Stop) -> Result<()> {
+    let authority = Authority::new()?;
+    let mut cluster = grown_by_learners(release, &authority).await?;
+    let clients = clients(&cluster, &authority, security)?;
+    if security == Security::Users {
+        users::enable(&clients[0]).await?;
+    }
+    let members = member_list(&clients[0]).await?;
+    let acknowledged = write_and_stop(&mut cluster, clients, stop).await?;
+
+    for member in &mut cluster.members {
+        member.binary = programs::quorate()?;
+        member.check_data()?;
+    }
+    cluster.start_all().await?;
+    let clients = self::clients(&cluster, &authority, security)?;
+    clients[0].set("after", "1").await?;
+    let expected = clients[0].range(message::range(OPEN, OPEN)).await?.kvs;
+    let lost: Vec<_> = acknowledged.iter().filter(|key| expected.iter().all(|kv| kv.key != **key)).collect();
+    assert!(lost.is_empty(), "acknowledged writes are lost: {lost:?}");
+    for client in &clients {
+        assert_eq!(client.range(message::range(OPEN, OPEN)).await?.kvs, expected);
+        assert_eq!(member_list(client).await?, members);
+    }
+    if security == Security::Users {
+        users::add_role(&clients[0], "late", users::Access::Read, "a", "").await?;
+        assert!(cluster.get("after").await.is_err(), "a client without a login reads");
+    }
+    // With unequal digests, the next comparison would repair a member or raise an alarm.
+    eventually("all members have the same digest", async || {
+        let mut digests = Vec::new();
+        for client in &clients {
+            digests.push(client.maintenance().hash(HashRequest {}).await?.into_inner().hash);
+        }
+        Ok(digests.iter().all(|digest| *digest == digests[0]))
+    })
+    .await?;
+    for member in &cluster.members {
+        let log = member.log_text()?;
+        assert!(!log.contains("CORRUPT") && !log.contains("other data"), "{log}");
+    }
+    Ok(())
+}
+
+/// The members keep their snapshots at different entries. Each has a second client port with TLS.
+async fn grown_by_learners(release: &str, authority: &Authority) -> Result<Cluster> {
+    let trust = format!("--trusted-ca-file={}", authority.ca());
+    let mut cluster = Cluster::prepare(Server::Etcd, 1, &[FAST_LOGINS, "--client-cert-auth", &trust])?;
+    cluster.members[0].binary = programs::etcd_release(release)?;
+    cluster.members[0].arguments.extend(authority.issue("member")?.flags("cert-file", "key-file"));
+    for (at, snapshot_count) in ["100000", "7", "50"].into_iter().enumerate() {
+        if at > 0 {
+            cluster.members.push(cluster.new_member(&format!("m{}", at + 1))?);
+        }
+        let member = &mut cluster.members[at];
+        member.set("--listen-client-urls", &format!("http://{},https://{}", member.client, free_address()?));
+        member.set("--snapshot-count", snapshot_count);
+        if at > 0 {
+            let id = cluster.add(at, true).await?;
+            cluster.members[at].spawn()?;
+            cluster.promote(id).await?;
+        }
+        cluster.start_all().await?;
+    }
+    // etcd rejects this only when it applies the entry.
+    let taken = MemberAddRequest { peer_ur_ls: vec![cluster.members[1].peer_url()], is_learner: true };
+    let rejected =
+        cluster.change_members("", async |leader| leader.members().member_add(taken.clone()).await).await;
+    assert_contains(&rejected.expect_err("the URL is taken").to_string(), &["Peer URLs already exists"]);
+    Ok(cluster)
+}
+
+fn clients(cluster: &Cluster, authority: &Authority, security: Security) -> Result<Vec<Client>> {
+    let shown = authority.issue(if security == Security::Users { "root" } else { "apiserver" })?;
+    let client = |member: &Member| {
+        let urls = member.option("--listen-client-urls").and_then(|urls| urls.split_once("https://"));
+        match security {
+            Security::Plain => Ok(member.client.reconnected()),
+            _ => Client::tls(urls.context("no port with TLS")?.1, authority, Some(&shown)),
+        }
+    };
+    cluster.members.iter().map(client).collect()
+}
+
+async fn member_list(client: &Client) -> Result<Vec<quorate_web::proto::etcdserverpb::Member>> {
+    client.revision().await?;
+    Ok(client.members().member_list(MemberListRequest::default()).await?.into_inner().members)
+}
+
+/// Returns the keys of all acknowledged writes. Each has a lease of its own.
+async fn write_and_stop(cluster: &mut Cluster, clients: Vec<Client>, stop: Stop) -> Result<Vec<String>> {
+    let acknowledged = Arc::new(Mutex::new(Vec::new()));
+    let keys = Arc::clone(&acknowledged);
+    let clients: Vec<_> = clients.iter().map(|client| client.reconnected().with_limit(WRITE_LIMIT)).collect();
+    let load = Load::start(Pace::Clients(6, Duration::from_millis(10)), async move |writer, number| {
+        let (client, key) = (&clients[writer % clients.len()], number.to_string());
+        let lease = client.grant(0, 3_600).await?.id;
+        client.put(PutRequest { lease, ..message::put(&key, "") }).await?;
+        keys.lock().expect("no panic").push(key);
+        Ok(())
+    });
+    load.progress(WRITES).await?;
+    if stop == Stop::Killed {
+        cluster.kill_all()?;
+    }
+    if stop == Stop::OneByOne {
+        cluster.members[0].stop().await?;
+        load.progress(WRITES).await?;
+        for member in &mut cluster.members[1..] {
+            member.stop().await?;
+        }
+    }
+    load.stop().await?;
+    for member in cluster.members.iter_mut().filter(|member| member.is_started()) {
+        member.stop().await?;
+    }
+    Ok(acknowledged.lock().expect("no panic").clone())
+}
