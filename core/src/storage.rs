@@ -114,6 +114,11 @@ impl fmt::Display for ReadFailed {
 pub trait StateReader: Clone + Send + Sync + 'static {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, ReadFailed>;
 
+    /// As [`Self::get`] for each key. A store may wait for several reads at once.
+    fn get_each(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, ReadFailed> {
+        keys.iter().map(|key| self.get(table, key)).collect()
+    }
+
     /// Visits rows with `start <= key < end` in key order until `visit` breaks. An empty `end` means the end
     /// of the table.
     fn scan(

@@ -119,8 +119,8 @@ pub trait History {
     }
     /// As [`View::events`].
     fn events(&self, after: Revision, limit: usize, bytes: usize) -> Result<Vec<Event>, RequestError>;
-    /// As [`View::at`].
-    fn at(&self, key: &[u8], revision: Revision) -> Result<Option<EncodedKeyValue>, RequestError>;
+    /// As [`View::before`].
+    fn before(&self, events: &[&Event], bytes: usize) -> Result<Vec<Option<EncodedKeyValue>>, RequestError>;
     /// As [`View::auth`].
     fn auth(&self) -> &Auth {
         &NO_AUTH
@@ -140,8 +140,8 @@ impl<R: StateReader> History for View<R> {
     fn events(&self, after: Revision, limit: usize, bytes: usize) -> Result<Vec<Event>, RequestError> {
         Self::events(self, after, limit, bytes)
     }
-    fn at(&self, key: &[u8], revision: Revision) -> Result<Option<EncodedKeyValue>, RequestError> {
-        Self::at(self, key, revision)
+    fn before(&self, events: &[&Event], bytes: usize) -> Result<Vec<Option<EncodedKeyValue>>, RequestError> {
+        Self::before(self, events, bytes)
     }
     fn auth(&self) -> &Auth {
         Self::auth(self)

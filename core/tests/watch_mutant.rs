@@ -31,8 +31,8 @@ impl History for OnePut {
         };
         Ok(Vec::from_iter((after < id.main).then_some(event)))
     }
-    fn at(&self, _key: &[u8], _revision: Revision) -> Result<Option<EncodedKeyValue>, RequestError> {
-        Ok(None)
+    fn before(&self, events: &[&Event], _bytes: usize) -> Result<Vec<Option<EncodedKeyValue>>, RequestError> {
+        Ok(vec![None; events.len()])
     }
 }
 

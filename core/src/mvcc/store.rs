@@ -285,7 +285,7 @@ impl<R: StateReader> Store<R> {
 
     /// The key-values of found versions.
     pub fn rows(&self, found: &[Found<'_>]) -> Result<Vec<EncodedKeyValue>, ReadFailed> {
-        let mut scanned = self.revision_rows_by_scan(found)?.into_iter();
+        let mut scanned = self.uncached_rows(found)?.into_iter();
         let row = |(record, version): &Found<'_>| match scanned.next().flatten() {
             Some(row) => plain(version.id, checked(row, *record, version)?),
             None => self.row(*record, version),
@@ -293,10 +293,10 @@ impl<R: StateReader> Store<R> {
         found.iter().map(row).collect()
     }
 
-    /// Reads rows that are not cached but close together in [`Table::Revisions`] with one scan instead of one
-    /// read each. Returns them at the positions that their versions have in `found`, or an empty vector if
-    /// there are none.
-    fn revision_rows_by_scan(&self, found: &[Found<'_>]) -> Result<Vec<Option<Row>>, ReadFailed> {
+    /// Reads the rows that are not cached: with one scan if they are close together in [`Table::Revisions`], and
+    /// else at once. Returns them at the positions that their versions have in `found`, or an empty vector if
+    /// there are few or none.
+    fn uncached_rows(&self, found: &[Found<'_>]) -> Result<Vec<Option<Row>>, ReadFailed> {
         let mut rows = Vec::new();
         if found.len() < SCAN_FROM_ROWS {
             return Ok(rows);
@@ -308,12 +308,14 @@ impl<R: StateReader> Store<R> {
             .filter(|(id, _)| *id < self.cached_from)
             .collect();
         cold.sort_unstable();
+        rows.resize(if cold.is_empty() { 0 } else { found.len() }, None);
+        let mut scattered = Vec::new();
         for run in cold.chunk_by(|(a, _), (b, _)| b.main.0 - a.main.0 <= SCAN_GAP_REVISIONS) {
             let (Some((first, _)), Some((last, _))) = (run.first(), run.last()) else { continue };
             if run.len() < SCAN_FROM_ROWS {
+                scattered.extend(run.iter().map(|(id, at)| (revision_key(*id), *at)));
                 continue;
             }
-            rows.resize(found.len(), None);
             let mut wanted = run.iter().peekable();
             self.reader.scan(
                 Table::Revisions,
@@ -328,6 +330,10 @@ impl<R: StateReader> Store<R> {
                     ControlFlow::Continue(())
                 },
             )?;
+        }
+        let keys: Vec<&[u8]> = scattered.iter().map(|(key, _)| &key[..]).collect();
+        for ((_, at), stored) in scattered.iter().zip(self.reader.get_each(Table::Revisions, &keys)?) {
+            rows[*at] = stored.and_then(Row::parse);
         }
         Ok(rows)
     }

@@ -648,8 +648,6 @@ impl<H: History> WatchHub<H> {
     /// Reads the previous key-values that watches asked for, by index of the event. Stops at the end of a
     /// revision after `slice_bytes`.
     fn read_previous(&self, matched: &[Matched<'_>], events: &[Event]) -> Result<Previous, RequestError> {
-        let mut previous = Previous { versions: BTreeMap::new(), bytes: 0, end: events.len() };
-        let mut last = Revision::default();
         let wanted: BTreeSet<usize> = matched
             .iter()
             .filter(|set| set.needs.prev_kv)
@@ -658,25 +656,16 @@ impl<H: History> WatchHub<H> {
         // A put that creates its key has no previous key-value, even if the same txn deleted the key before.
         let creates =
             |event: &Event| event.kind == EventKind::Put && event.kv.create_revision() == event.id.main;
-        for place in wanted.into_iter().filter(|place| !creates(&events[*place])) {
-            let event = &events[place];
-            if event.id.main != last && previous.bytes >= self.limits.slice_bytes.max(1) {
-                previous.end = events.partition_point(|other| other.id.main < event.id.main);
-                break;
-            }
-            last = event.id.main;
-            match self.view.at(&event.key, Revision(event.id.main.0 - 1)) {
-                Ok(Some(version)) => {
-                    previous.bytes += version.0.len();
-                    previous.versions.insert(place, version);
-                }
-                Ok(None) => {}
-                // For an event at the compact revision the previous key-value is missing, as in etcd.
-                Err(RequestError::Compacted) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(previous)
+        let places: Vec<usize> = wanted.into_iter().filter(|place| !creates(&events[*place])).collect();
+        // For an event at the compact revision the previous key-value is missing, as in etcd.
+        let changes: Vec<&Event> = places.iter().map(|place| &events[*place]).collect();
+        let read = self.view.before(&changes, self.limits.slice_bytes)?;
+        let unread = places.get(read.len()).map(|place| events[*place].id.main);
+        let end =
+            unread.map_or(events.len(), |unread| events.partition_point(|event| event.id.main < unread));
+        let versions: BTreeMap<_, _> =
+            places.into_iter().zip(read).filter_map(|(place, kv)| Some((place, kv?))).collect();
+        Ok(Previous { bytes: versions.values().map(|kv| kv.0.len()).sum(), versions, end })
     }
 
     /// Groups the events at these indexes into responses of about `bytes` at most.

@@ -130,7 +130,27 @@ impl History for Log {
         Ok(found)
     }
 
-    fn at(&self, key: &[u8], revision: Revision) -> Result<Option<EncodedKeyValue>, RequestError> {
+    fn before(&self, events: &[&Event], bytes: usize) -> Result<Vec<Option<EncodedKeyValue>>, RequestError> {
+        let (mut found, mut sum) = (Vec::new(), 0);
+        for changes in events.chunk_by(|one, next| one.id.main == next.id.main) {
+            for event in changes {
+                let kv = match self.at(&event.key, Revision(event.id.main.0 - 1)) {
+                    Err(RequestError::Compacted) => None,
+                    kv => kv?,
+                };
+                sum += kv.as_ref().map_or(0, |kv| kv.0.len());
+                found.push(kv);
+            }
+            if sum >= bytes.max(1) {
+                break;
+            }
+        }
+        Ok(found)
+    }
+}
+
+impl Log {
+    pub fn at(&self, key: &[u8], revision: Revision) -> Result<Option<EncodedKeyValue>, RequestError> {
         if self.is_broken.load(Ordering::Relaxed) {
             return Err(RequestError::StorageFailed);
         }

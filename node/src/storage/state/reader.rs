@@ -16,12 +16,22 @@ use std::{
     ops::{Bound, ControlFlow},
     sync::{Arc, mpsc},
     thread,
+    time::{Duration, Instant},
 };
+use tokio::sync::Semaphore;
 
 /// More than a chunk of a snapshot: that scan ends early, and would waste the rows.
 const READ_AHEAD_FROM_BYTES: usize = 8 << 20;
 /// A row of the index log has at most about 256 KiB.
 const READ_AHEAD_ROWS: usize = 32;
+
+/// A read that takes longer has waited for the disk.
+const CACHED_READ: Duration = Duration::from_micros(50);
+/// A thread of its own is worth this many reads from the disk.
+const READS_PER_THREAD_MIN: usize = 8;
+/// Maximum number of threads for one call of [`StateReader::get_each`], and for all calls together.
+const READ_THREADS_MAX: usize = 8;
+static READ_THREADS: Semaphore = Semaphore::const_new(4 * READ_THREADS_MAX);
 
 /// The whole store at one moment. Data that is deleted later stays readable.
 #[derive(Clone)]
@@ -164,6 +174,39 @@ impl StateReader for FjallReader {
             self.scan_pinned(table, &(Bound::Included(key.into()), Bound::Included(key.into())), keep)?;
         }
         Ok(found)
+    }
+
+    /// Once the reads wait for the disk, threads share the rest. Otherwise, a watch that asks for previous values
+    /// could not keep up with the writes.
+    fn get_each(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, ReadFailed> {
+        let read =
+            |keys: &[&[u8]]| keys.iter().map(|key| self.get(table, key)).collect::<Result<Vec<_>, _>>();
+        let (mut rows, begun) = (Vec::with_capacity(keys.len()), Instant::now());
+        for some in keys.chunks(READS_PER_THREAD_MIN) {
+            rows.extend(read(some)?);
+            if begun.elapsed() / u32::try_from(rows.len()).unwrap_or(u32::MAX) > CACHED_READ {
+                break;
+            }
+        }
+        let rest = &keys[rows.len()..];
+        let mut parts = rest.chunks(rest.len().div_ceil(READ_THREADS_MAX).max(READS_PER_THREAD_MIN));
+        let own = parts.next().unwrap_or_default();
+        thread::scope(|scope| {
+            let start = |part| {
+                let permit = READ_THREADS.try_acquire().ok()?;
+                let builder = thread::Builder::new().name("state-read".into());
+                builder.spawn_scoped(scope, move || (read(part), drop(permit)).0).ok()
+            };
+            let others: Vec<_> = parts.map(|part| (part, start(part))).collect();
+            rows.extend(read(own)?);
+            for (part, thread) in others {
+                let join = |thread: thread::ScopedJoinHandle<'_, _>| {
+                    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+                };
+                rows.extend(thread.map_or_else(|| read(part), join)?);
+            }
+            Ok(rows)
+        })
     }
 
     fn scan(&self, table: Table, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), ReadFailed> {
