@@ -203,7 +203,7 @@ async fn with_little_memory() -> (Local, ServerContext) {
     )
 }
 
-/// A request with a short timeout.
+/// Only for a request that is to time out: on a busy machine, any request may take this long.
 fn with_short_timeout<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.set_timeout(Duration::from_millis(50));
@@ -282,12 +282,12 @@ async fn a_connection_may_use_a_quarter_of_the_response_memory() {
     let mut held =
         client().range_stream(on(&one, Request::new(prefix_range()))).await.expect("served").into_inner();
     held.next().await.expect("a chunk").expect("served");
-    let small = || with_short_timeout(pb::RangeRequest { key: "a".into(), ..Default::default() });
-    let error = client().range(on(&one, small())).await.expect_err("its quarter is held");
+    let small = || pb::RangeRequest { key: "a".into(), ..Default::default() };
+    let error = client().range(on(&one, with_short_timeout(small()))).await.expect_err("its quarter is held");
     assert_eq!(error.code(), Code::DeadlineExceeded);
-    client().range(on(&other, small())).await.expect("there is room for another connection");
+    client().range(on(&other, Request::new(small()))).await.expect("there is room for another connection");
     drop(held);
-    client().range(on(&one, small())).await.expect("there is room again");
+    client().range(on(&one, Request::new(small()))).await.expect("there is room again");
 }
 
 #[tokio::test]

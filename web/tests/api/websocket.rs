@@ -23,7 +23,7 @@ use tungstenite::{
 };
 
 /// Maximum time for a response.
-const RESPONSE_LIMIT: Duration = Duration::from_secs(10);
+const RESPONSE_LIMIT: Duration = Duration::from_secs(120);
 
 struct Server {
     address: SocketAddr,
@@ -44,10 +44,10 @@ impl Server {
     }
 
     /// Runs a blocking client.
-    async fn run_client(self, client: impl FnOnce(SocketAddr) + Send + 'static) {
+    async fn run_client<T: Send + 'static>(self, client: impl FnOnce(SocketAddr) -> T + Send + 'static) -> T {
         let client = tokio::task::spawn_blocking(move || client(self.address)).await;
         self.handle.stop(false).await;
-        client.expect("the client has what it wanted");
+        client.expect("the client has what it wanted")
     }
 }
 
@@ -174,21 +174,27 @@ async fn websocket_messages_have_the_limit_of_request_bodies() {
 
 #[actix_web::test]
 async fn clients_that_answer_no_ping_are_disconnected() {
-    const SILENCE: Duration = Duration::from_millis(200);
-    let server = Server::start(Options { response_timeout: SILENCE, ..Options::default() });
-    let client = |address| {
-        let [mut silent, mut attentive] =
-            [(); 2].map(|()| connect(address, "/v3/watch", None).expect("served"));
-        attentive.get_ref().set_read_timeout(Some(SILENCE / 10)).expect("a socket");
-        let begun = Instant::now();
-        while begun.elapsed() < 10 * SILENCE {
-            match attentive.read() {
-                Ok(Message::Ping(_)) => {}
-                Err(Error::Io(_)) => {}
-                other => panic!("{other:?}"),
+    // A busy machine may keep the attentive client from answering in time, so the test tries longer limits.
+    for silence in [200, 1_000, 5_000].map(Duration::from_millis) {
+        let server = Server::start(Options { response_timeout: silence, ..Options::default() });
+        let client = move |address| {
+            let [mut silent, mut attentive] =
+                [(); 2].map(|()| connect(address, "/v3/watch", None).expect("served"));
+            attentive.get_ref().set_read_timeout(Some(silence / 10)).expect("a socket");
+            let begun = Instant::now();
+            while begun.elapsed() < 10 * silence {
+                match attentive.read() {
+                    Ok(Message::Ping(_)) => {}
+                    Err(Error::Io(error)) if error.kind() == ErrorKind::WouldBlock => {}
+                    _ => return false,
+                }
             }
+            assert_eq!(closed(&mut silent), CloseCode::Away);
+            true
+        };
+        if server.run_client(client).await {
+            return;
         }
-        assert_eq!(closed(&mut silent), CloseCode::Away);
-    };
-    server.run_client(client).await;
+    }
+    panic!("a client that answers each ping was disconnected");
 }

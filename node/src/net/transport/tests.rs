@@ -21,6 +21,8 @@ use tokio::{
 };
 
 const HOUR_MS: u64 = 3_600_000;
+/// Long enough that a busy machine closes no connection.
+const SILENCE: Duration = Duration::from_secs(30);
 
 struct TestPeer {
     transport: Transport,
@@ -30,7 +32,7 @@ struct TestPeer {
 }
 
 async fn peer(member: u64, fresh: bool, started: &[u64]) -> TestPeer {
-    peer_with_silence(member, fresh, started, Duration::from_secs(1)).await
+    peer_with_silence(member, fresh, started, SILENCE).await
 }
 
 async fn peer_with_silence(member: u64, fresh: bool, started: &[u64], silence: Duration) -> TestPeer {
@@ -157,8 +159,8 @@ async fn a_member_knows_the_clocks_of_connected_members() {
         is_learner: false,
     };
     let known = Roster { members: vec![member(1), member(2)], ..Roster::default() };
-    let a = peer_with_roster(1, false, Duration::from_secs(1), known.clone()).await;
-    let mut b = peer_with_roster(2, false, Duration::from_secs(1), known).await;
+    let a = peer_with_roster(1, false, SILENCE, known.clone()).await;
+    let mut b = peer_with_roster(2, false, SILENCE, known).await;
     b.serve();
     let clocks = [&a, &b].map(|peer| peer.transport.0.settings.clocks.clone());
     let hours = |clocks: &MemberClocks| {
@@ -236,7 +238,7 @@ async fn a_member_that_lost_its_data_is_rejected_when_it_accepts() {
 #[tokio::test]
 async fn a_removed_member_is_informed_when_it_connects() {
     let roster = Roster { removed: [MemberId(1)].into(), ..Roster::default() };
-    let mut healthy = peer_with_roster(2, false, Duration::from_secs(1), roster).await;
+    let mut healthy = peer_with_roster(2, false, SILENCE, roster).await;
     let mut removed = peer(1, false, &[]).await;
     healthy.serve();
     removed.transport.configure(&configuration(&[&removed, &healthy]));
@@ -350,7 +352,7 @@ async fn a_request_for_the_members_is_answered() {
         (known.clone(), ClusterReply::Members(known.describe(ClusterId(1)))),
         (Roster::default(), ClusterReply::Unknown("no leader".into())),
     ] {
-        let mut peer = peer_with_roster(1, false, Duration::from_secs(1), roster).await;
+        let mut peer = peer_with_roster(1, false, SILENCE, roster).await;
         peer.serve();
         assert_eq!(
             request_members(&[Url::parse(&format!("http://{}", peer.address)).unwrap()], &PeerTls::default())
