@@ -2,11 +2,12 @@
 
 mod file_size_limit;
 mod metrics_page;
+#[path = "../../../tests/src/ports.rs"]
+mod ports;
 mod thread_names;
 
 use std::{
     io::{BufRead, BufReader},
-    net::TcpListener,
     path::Path,
     process::{Child, Command, Stdio},
 };
@@ -15,8 +16,7 @@ const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
 /// Adds the flags of a member with free ports and its data below `folder`. Returns its address for clients.
 fn add_flags(command: &mut Command, folder: &Path) -> String {
-    let free = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    let [address, peer] = free.map(|listener| listener.local_addr().unwrap().to_string());
+    let [address, peer] = [(); 2].map(|()| ports::free_address().unwrap());
     let (client, peer) = (format!("http://{address}"), format!("http://{peer}"));
     command
         .args(["--data-dir", folder.join("data").to_str().unwrap()])
