@@ -23,7 +23,7 @@ use tungstenite::{
 };
 
 /// Maximum time for a response.
-const RESPONSE_LIMIT: Duration = Duration::from_secs(120);
+const RESPONSE_LIMIT: Duration = Duration::from_secs(10);
 
 struct Server {
     address: SocketAddr,
