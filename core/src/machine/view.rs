@@ -10,6 +10,7 @@ use crate::feature_level::FeatureLevels;
 use crate::lease::{Lease, LeaseCounts};
 use crate::mvcc::cost::{self, Older};
 use crate::mvcc::hash::RunningHash;
+use crate::mvcc::index::Version;
 use crate::mvcc::scrub::hash_kv;
 use crate::mvcc::stop::Stop;
 use crate::mvcc::store::Store;
@@ -416,21 +417,9 @@ impl<R: StateReader> View<R> {
         self.store.events(after.next(), limit, bytes).map_err(unreadable)
     }
 
-    /// The version of a key at a revision. `None` if the key did not exist then or that revision is
-    /// compacted. The result owns its bytes.
-    pub fn at(&self, key: &[u8], revision: Revision) -> Result<Option<EncodedKeyValue>, RequestError> {
-        self.check_not_diverged()?;
-        if revision < self.store.compact_revision {
-            return Ok(None);
-        }
-        let Some(record) = self.store.index.get(key) else { return Ok(None) };
-        let Some(version) = record.live_at(revision) else { return Ok(None) };
-        let kv = self.store.row(record, &version).map_err(unreadable)?;
-        Ok(Some(EncodedKeyValue(Bytes::copy_from_slice(&kv.0))))
-    }
-
-    /// As [`Self::at`] for the revision before each event, with all reads at once. Stops at the end of a revision
-    /// after `bytes` of key-values, so the result may be shorter than `events`.
+    /// The version of each event's key at the revision before the event. `None` if the key did not exist then, or
+    /// that revision is compacted. Each result owns its bytes. Stops at the end of a revision after `bytes` of
+    /// key-values, so the result may be shorter than `events`.
     pub fn before(
         &self,
         events: &[&Event],
@@ -450,8 +439,12 @@ impl<R: StateReader> View<R> {
         }
         let existing: Vec<_> = found.iter().flatten().copied().collect();
         let mut rows = self.store.rows(&existing).map_err(unreadable)?.into_iter();
-        let own = |kv: EncodedKeyValue| EncodedKeyValue(Bytes::copy_from_slice(&kv.0));
-        Ok(found.iter().map(|found| found.and_then(|_| rows.next()).map(own)).collect())
+        // A value that was decompressed has its own allocation already.
+        let mut own = |version: Version| {
+            let kv = rows.next()?;
+            Some(if version.saved > 0 { kv } else { EncodedKeyValue(Bytes::copy_from_slice(&kv.0)) })
+        };
+        Ok(found.iter().map(|found| own(found.as_ref()?.1)).collect())
     }
 
     /// A hash over the key-values readable at the compact revision and every later change up to `revision` (0

@@ -2,7 +2,7 @@
 //! compacted, evicted and replayed.
 
 use crate::backup::check_saved;
-use crate::member::{has_row, limits};
+use crate::member::{has_row, limits, previous};
 use crate::model::{Instant, Model};
 use crate::rows::count;
 use bytes::Bytes;
@@ -426,7 +426,7 @@ impl World {
                         .at(&key, revision)
                         .filter(|_| revision >= now.compacted)
                         .map(KeyValue::encode);
-                    assert_eq!(self.view.at(&key, Revision(revision)), Ok(expected), "{key:?} at {revision}");
+                    assert_eq!(previous(&self.view, &key, revision), Ok(expected), "{key:?} at {revision}");
                 }
                 _ => {
                     let request = self.workload.range(now);

@@ -1,6 +1,6 @@
 //! Tests the events that views return for watches.
 
-use crate::member::{Member, delete, key, put, then};
+use crate::member::{Member, delete, key, previous, put, then};
 use quorate_core::command::{BumpRevision, Command, Compact, DeleteRange, KeyRange, Op};
 use quorate_core::mvcc::{Event, EventKind};
 use quorate_core::types::{Now, Revision, StreamId};
@@ -20,7 +20,7 @@ fn a_watch_from_the_compact_revision_receives_a_delete_there() {
     let events = view.events(Revision(2), 10, usize::MAX).unwrap();
     assert_eq!(events.iter().map(|event| event.id.main.0).collect::<Vec<_>>(), [3, 4]);
     assert_eq!(
-        view.at(b"a", Revision(2)),
+        previous(&view, b"a", 2),
         Ok(None),
         "the previous value of an event at the compact revision is absent"
     );
@@ -67,7 +67,7 @@ fn events_own_their_bytes() {
         assert!(kv.into_plain().unwrap().0.is_unique(), "the event shares its bytes with the store");
     }
     assert!(
-        view.at(b"a", Revision(2)).unwrap().unwrap().0.is_unique(),
+        previous(&view, b"a", 2).unwrap().unwrap().0.is_unique(),
         "the previous value shares its bytes with the store"
     );
 }

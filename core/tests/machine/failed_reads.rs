@@ -1,5 +1,6 @@
 //! Tests failed reads from the state store.
 
+use crate::member::previous;
 use bytes::Bytes;
 use quorate_core::command::{
     Command, Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, Op, Put, Range, RequestError, Txn,
@@ -110,7 +111,7 @@ fn a_failed_read_for_a_client_fails_only_that_request() {
     member.store.fail_all_reads();
     let get = Range { range: key("a"), ..Range::default() };
     assert_eq!(view.range(&get), Err(RequestError::StorageFailed));
-    assert_eq!(view.at(b"a", Revision(2)), Err(RequestError::StorageFailed));
+    assert_eq!(previous(&view, b"a", 2), Err(RequestError::StorageFailed));
     assert_eq!(view.events(Revision(1), 10, 1_000), Err(RequestError::StorageFailed));
     assert_eq!(view.hash_kv(Revision(0)), Err(RequestError::StorageFailed));
     assert_eq!(

@@ -7,9 +7,9 @@ use quorate_core::command::{
 };
 use quorate_core::consensus::{Configuration, Entry, Payload};
 use quorate_core::machine::{Machine, MachineEffect, MachineInput, MachineLimits, MachineSettings};
-use quorate_core::mvcc::CleaningLimits;
-use quorate_core::storage::{MemoryStore, RowOp, Table};
-use quorate_core::types::{BatchNumber, Incarnation, LogId, MemberId, RequestId, Term};
+use quorate_core::mvcc::{CleaningLimits, EncodedKeyValue, Event, EventKind, View};
+use quorate_core::storage::{MemoryStore, RowOp, StateReader, Table};
+use quorate_core::types::{BatchNumber, Incarnation, LogId, MemberId, RequestId, Revision, RevisionId, Term};
 
 pub(crate) type Effect = MachineEffect<MemoryStore>;
 
@@ -57,10 +57,14 @@ impl Member {
     }
 
     pub(crate) fn step(&mut self, input: MachineInput<MemoryStore>) -> Vec<Effect> {
-        let mut out = vec![];
+        let (mut out, is_entry) = (vec![], matches!(input, MachineInput::Apply(_)));
         self.machine.step(input, &mut out);
         self.machine.flush(&mut out);
-        self.machine.check();
+        // A check visits every version, so a long history gets fewer checks.
+        let applied = self.machine.applied().index.0;
+        if applied < 300 || applied.is_multiple_of(16) || !is_entry {
+            self.machine.check();
+        }
         for effect in &out {
             match effect {
                 MachineEffect::Persist { number, batch, .. } => self.commits.push((*number, batch.clone())),
@@ -171,4 +175,15 @@ pub(crate) fn member_with_keys(count: usize) -> Member {
 
 pub(crate) fn all() -> KeyRange {
     KeyRange { key: "\0".into(), end: "\0".into() }
+}
+
+/// The previous value of an event that follows `revision`.
+pub(crate) fn previous(
+    view: &View<impl StateReader>,
+    key: &[u8],
+    revision: i64,
+) -> Result<Option<EncodedKeyValue>, RequestError> {
+    let (id, key) = (RevisionId { main: Revision(revision + 1), sub: 0 }, Bytes::copy_from_slice(key));
+    let event = Event { id, kind: EventKind::Put, key, kv: EncodedKeyValue::default().into() };
+    Ok(view.before(&[&event], usize::MAX)?.remove(0))
 }
