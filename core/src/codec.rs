@@ -75,9 +75,36 @@ pub fn encoded<T: Serialize>(version: u8, body: &T) -> Bytes {
 pub fn encode<T: Serialize>(version: u8, body: &T, out: &mut Vec<u8>) {
     let start = out.len();
     begin(version, out);
-    let taken = core::mem::take(out);
-    *out = postcard::to_extend(body, taken).expect("serialization to memory");
+    append_body(body, out);
     seal(start, out);
+}
+
+/// Appends a body without a frame to `out`.
+pub(crate) fn append_body<T: Serialize>(body: &T, out: &mut Vec<u8>) {
+    postcard::serialize_with_flavor(body, Append(out)).expect("serialization to memory");
+}
+
+/// Copies whole slices. `postcard::to_extend` copies byte by byte.
+struct Append<'a>(&'a mut Vec<u8>);
+
+impl postcard::ser_flavors::Flavor for Append<'_> {
+    type Output = ();
+
+    #[inline]
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.0.push(byte);
+        Ok(())
+    }
+
+    #[inline]
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
+    }
 }
 
 /// A frame with an encoded body, given in two parts.

@@ -14,6 +14,11 @@ use std::{path::Path, sync::Arc};
 /// The schedule of a rare situation must reach it with one of this many sets of random delays.
 const SITUATION_NEIGHBOURS: u64 = 100;
 
+/// The number of runs of a test: `long` if the variable `QUORATE_LONG` is set.
+pub(crate) fn runs(short: u64, long: u64) -> u64 {
+    std::env::var_os("QUORATE_LONG").map_or(short, |_| long)
+}
+
 fn quiet(seed: u64, faults: Vec<ScheduledFault>) -> Schedule {
     Schedule { seed, members: 3, chaos_end_ms: 20_000, faults, ..Schedule::default() }
 }
@@ -26,7 +31,7 @@ fn load(name: &str) -> Schedule {
 
 #[test]
 fn equal_seeds_give_equal_traces_and_histories() {
-    for seed in 0..4 {
+    for seed in 0..runs(1, 4) {
         let schedule = nemesis::schedule(seed);
         let (first, second) =
             (run(&schedule, CheckOptions::default(), None), run(&schedule, CheckOptions::default(), None));
@@ -37,7 +42,7 @@ fn equal_seeds_give_equal_traces_and_histories() {
 
 #[test]
 fn random_faults_cause_no_violation() {
-    for seed in 10..18 {
+    for seed in 10..10 + runs(4, 8) {
         let outcomes = run(&nemesis::schedule(seed), CheckOptions::default(), None);
         assert_eq!(outcomes.violation, None, "cargo run -p sim -- --seed {seed}");
     }
@@ -74,7 +79,7 @@ fn saved_regressions_find_no_violation() {
     let saved = saved().expect("schedules");
     assert!(saved.len() >= 5, "{} regressions", saved.len());
     for (file, schedule) in saved {
-        for number in 0..3 {
+        for number in 0..runs(1, 3) {
             let outcomes = run(&neighbour(&schedule, number), CheckOptions::default(), None);
             assert_eq!(outcomes.violation, None, "{file}, neighbour {number}");
         }
@@ -91,7 +96,7 @@ fn leases_expire_in_time_despite_drift_and_new_leaders() {
         fault: Fault::Kill { member: at as usize % 3, down_ms: 500, at_write: false },
     });
     let faults: Vec<ScheduledFault> = std::iter::once(drift).chain(kills).collect();
-    for seed in 0..5 {
+    for seed in 0..runs(2, 5) {
         let outcomes = run(&quiet(seed, faults.clone()), CheckOptions::default(), None);
         assert_eq!(outcomes.violation, None, "seed {seed}");
         assert!(outcomes.fault_counters.mattered.contains_key(&FaultClass::LeaseDrift), "seed {seed}");
@@ -191,18 +196,13 @@ fn membership_changes_cause_no_violation() {
         .zip(changes)
         .map(|(at, change)| ScheduledFault { at_ms: 3_000 * at, fault: Fault::Reconfigure(change) })
         .collect();
-    // Runs several seeds, because in a single run some changes find no suitable member.
-    let runs: Vec<_> =
-        (0..4).map(|seed| run(&quiet(seed, faults.clone()), CheckOptions::default(), None)).collect();
-    assert!(runs.iter().all(|run| run.violation.is_none()));
-    for class in [FaultClass::Move, FaultClass::Swap, FaultClass::Replace] {
-        assert!(runs.iter().any(|run| run.fault_counters.mattered.contains_key(&class)), "{class}");
-    }
+    let schedules = (0..4).map(|seed| quiet(seed, faults.clone()));
+    check_matter(schedules, &[FaultClass::Move, FaultClass::Swap, FaultClass::Replace]);
 }
 
 #[test]
 fn a_cluster_recovers_after_a_majority_is_lost_for_good() {
-    let runs = (0..6).map(|seed| {
+    let runs = (0..runs(2, 6)).map(|seed| {
         let schedule = Schedule { members: 5, lost_quorum_ms: Some(12_000), ..quiet(seed, Vec::new()) };
         run(&schedule, CheckOptions::default(), None)
     });
@@ -216,7 +216,7 @@ fn a_cluster_recovers_after_a_majority_is_lost_for_good() {
 
 #[test]
 fn users_can_do_what_their_roles_allow_and_nothing_else() {
-    for seed in 0..3 {
+    for seed in 0..runs(1, 3) {
         let outcomes = run(
             &Schedule { authenticates: true, chaos_end_ms: 46_000, ..quiet(seed, Vec::new()) },
             CheckOptions::default(),
@@ -243,12 +243,7 @@ fn a_member_with_a_failed_read_stops_and_restarts() {
     let fault =
         |at: u64| ScheduledFault { at_ms: 2_000 * at, fault: Fault::ReadError { member: 1, reads: 3 } };
     // A member that has all rows in memory reads none.
-    let mattered = (1..10).any(|seed| {
-        let outcomes = run(&quiet(seed, (1..9).map(fault).collect()), CheckOptions::default(), None);
-        assert_eq!(outcomes.violation, None);
-        outcomes.fault_counters.mattered.contains_key(&FaultClass::ReadError)
-    });
-    assert!(mattered);
+    check_matter((1..10).map(|seed| quiet(seed, (1..9).map(fault).collect())), &[FaultClass::ReadError]);
 }
 
 #[test]
@@ -257,14 +252,7 @@ fn members_catch_up_although_reads_of_the_log_fail() {
         at_ms: 4_000 * at,
         fault: Fault::Kill { member: 1, down_ms: 3_000, at_write: false },
     };
-    let runs =
-        [23, 24, 51].map(|seed| run(&quiet(seed, (1..4).map(kill).collect()), CheckOptions::default(), None));
-    for outcomes in &runs {
-        assert_eq!(outcomes.violation, None);
-    }
-    assert!(
-        runs.iter().any(|outcomes| outcomes.fault_counters.mattered.contains_key(&FaultClass::ReadError))
-    );
+    check_matter([23, 24, 51].map(|seed| quiet(seed, (1..4).map(kill).collect())), &[FaultClass::ReadError]);
 }
 
 #[test]
@@ -294,7 +282,7 @@ fn members_that_cannot_open_their_files_keep_their_states() {
         })
     };
     let faults: Vec<ScheduledFault> = faults(6_000).chain(faults(14_000)).collect();
-    for seed in 0..4 {
+    for seed in 0..runs(1, 4) {
         let outcomes =
             run(&Schedule { short_log: true, ..quiet(seed, faults.clone()) }, CheckOptions::default(), None);
         assert_eq!(outcomes.violation, None, "seed {seed}");
@@ -330,30 +318,18 @@ fn a_member_that_joined_later_gets_its_lost_state_back() {
             fault: Fault::Mislay { member: 3, directory: Directory::State, down_ms: 300 },
         },
     ];
-    let runs = (0..4).map(|seed| {
-        run(&Schedule { short_log: true, ..quiet(seed, faults.clone()) }, CheckOptions::default(), None)
-    });
-    let runs: Vec<_> = runs.collect();
-    assert!(
-        runs.iter().all(|run| run.violation.is_none()),
-        "{:?}",
-        runs.iter().find_map(|run| run.violation.clone())
-    );
-    assert!(runs.iter().any(|run| run.fault_counters.mattered.contains_key(&FaultClass::Snapshot)));
+    let schedules = (0..4).map(|seed| Schedule { short_log: true, ..quiet(seed, faults.clone()) });
+    check_matter(schedules, &[FaultClass::Snapshot]);
 }
 
 /// The only member with a state has the shortest log, so it cannot be elected.
 #[test]
 fn members_without_a_state_get_one_although_there_is_no_leader() {
-    let runs = (0..6).map(|seed| {
+    let schedules = (0..6).map(|seed| {
         let fault = Fault::LoseStates { spared: seed as usize % 3, lag_ms: 60, down_ms: 300 };
-        let faults = vec![ScheduledFault { at_ms: 15_000, fault }];
-        let outcomes =
-            run(&Schedule { short_log: true, ..quiet(seed, faults) }, CheckOptions::default(), None);
-        assert_eq!(outcomes.violation, None, "seed {seed}");
-        outcomes.fault_counters.mattered.contains_key(&FaultClass::LoseStates)
+        Schedule { short_log: true, ..quiet(seed, vec![ScheduledFault { at_ms: 15_000, fault }]) }
     });
-    assert!(runs.filter(|mattered| *mattered).count() > 0);
+    check_matter(schedules, &[FaultClass::LoseStates]);
 }
 
 /// If a schedule misses its situation, replace it: `--seeds` prints a seed for each situation that it
@@ -384,12 +360,15 @@ fn rare_situations_are_reached_and_raise_no_false_alarm() {
 #[test]
 fn every_aim_creates_its_situation() {
     use FaultClass::{DeposedRead, LateAcks, LateForwards, OldReplies, RivalChanges, Stutter, TwoVotes};
-    check_matter("aims", &[RivalChanges, TwoVotes, LateAcks, LateForwards, OldReplies, DeposedRead, Stutter]);
+    check_matter(
+        neighbours("aims"),
+        &[RivalChanges, TwoVotes, LateAcks, LateForwards, OldReplies, DeposedRead, Stutter],
+    );
 }
 
 #[test]
 fn members_survive_lost_syncs_and_repair_flipped_bits() {
-    check_matter("disk", &[FaultClass::FsyncError, FaultClass::LoseSync, FaultClass::LogRot]);
+    check_matter(neighbours("disk"), &[FaultClass::FsyncError, FaultClass::LoseSync, FaultClass::LogRot]);
 }
 
 #[test]
@@ -399,16 +378,22 @@ fn writes_and_failovers_are_as_fast_as_promised() {
     assert!(outcomes.elections > 1, "the measurement kills a leader");
 }
 
-/// Each class must matter in the saved schedule or in one of its first neighbours.
-fn check_matter(name: &str, classes: &[FaultClass]) {
-    let (schedule, mut missing) = (load(name), classes.to_vec());
-    for number in 0..8 {
-        let outcomes = run(&neighbour(&schedule, number), CheckOptions::default(), None);
-        assert_eq!(outcomes.violation, None, "neighbour {number}");
+/// A saved schedule and its first neighbours.
+fn neighbours(name: &str) -> impl Iterator<Item = Schedule> {
+    let schedule = load(name);
+    (0..8).map(move |number| neighbour(&schedule, number))
+}
+
+/// Each class must matter in one of the schedules. Only the long form runs the rest of them, too.
+fn check_matter(schedules: impl IntoIterator<Item = Schedule>, classes: &[FaultClass]) {
+    let mut missing = classes.to_vec();
+    for (number, schedule) in (1..).zip(schedules) {
+        let outcomes = run(&schedule, CheckOptions::default(), None);
+        assert_eq!(outcomes.violation, None, "run {number}");
         missing.retain(|class| !outcomes.fault_counters.mattered.contains_key(class));
-        if missing.is_empty() {
-            return;
+        if missing.is_empty() && number >= runs(1, u64::MAX) {
+            break;
         }
     }
-    panic!("{missing:?} never mattered");
+    assert!(missing.is_empty(), "{missing:?} never mattered");
 }

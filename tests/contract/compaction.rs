@@ -103,29 +103,36 @@ async fn physical_compactions_return_the_compacted_revision() -> Result<()> {
 
 #[tokio::test]
 async fn killing_a_member_during_compaction_loses_no_revision() -> Result<()> {
-    /// After this time, the test assumes that the compaction had ended before the kill.
-    const RESUME_LIMIT: Duration = Duration::from_secs(5);
+    let finished = |cluster: &Cluster| {
+        cluster.members[0].log_text().map(|log| log.matches("finished scheduled compaction").count())
+    };
     let mut cluster = start(1, &[SMALL_SLICES]).await?;
     for _ in 0..ROUNDS_MAX {
         write_long_history(&cluster).await?;
         let revision = cluster.delete(delete("s/00000000", "")).await?.header.unwrap_or_default().revision;
+        let (finished_before, full_bytes) = (finished(&cluster)?, cluster.status().await?.db_size_in_use);
         cluster.compact(revision).await?;
-        cluster.members[0].restart().await?;
+        cluster.members[0].kill()?;
+        let is_interrupted = finished(&cluster)? == finished_before;
+        cluster.start_all().await?;
         assert_eq!(cluster.revision().await?, revision);
         let at = |revision| RangeRequest { revision, ..range("s/", "s0") };
         assert_rejected(cluster.range(at(revision - 1)).await, Code::OutOfRange, COMPACTED);
         assert_eq!(cluster.range(at(revision)).await?.kvs.len(), KEYS - 1);
-        let has_deleted = async || Ok(cluster.metric(DELETED)? > 0.0);
-        let has_resumed =
-            eventually_within(RESUME_LIMIT, "the compaction resumes", has_deleted).await.is_ok();
         let hash = cluster.maintenance().hash_kv(HashKvRequest { revision }).await?.into_inner();
         assert_eq!(hash.hash_revision, revision);
         assert_eq!(cluster.set("a", "").await?, revision + 1);
-        if has_resumed {
+        eventually("the compaction has freed the old versions", async || {
+            // etcd counts free pages only at a write.
+            cluster.set("a", "").await?;
+            Ok(cluster.status().await?.db_size_in_use < full_bytes / 4)
+        })
+        .await?;
+        if is_interrupted {
             return Ok(());
         }
     }
-    bail!("none of {ROUNDS_MAX} compactions continued after the restart")
+    bail!("all {ROUNDS_MAX} compactions ended before the kill")
 }
 
 #[tokio::test]

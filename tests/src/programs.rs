@@ -73,7 +73,9 @@ fn peer(path: &str, arguments: &[&str]) -> Result<PathBuf> {
 pub fn go_build(module: &str, package: &str, name: &str) -> Result<PathBuf> {
     let (_lock, program) = (lock(name)?, workspace().join("target/peers").join(name));
     let mut go = Command::new("go");
-    go.current_dir(workspace().join("tests/peers").join(module)).args(["build", "-trimpath", "-o"]);
+    // With the flags of `tests/peers/build`, Go reuses its compiled packages.
+    go.current_dir(workspace().join("tests/peers").join(module));
+    go.args(["build", "-trimpath", "-gcflags=all=-dwarf=false", "-ldflags=-w", "-o"]);
     output(go.arg(&program).arg(package))?;
     Ok(program)
 }

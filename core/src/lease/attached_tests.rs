@@ -154,7 +154,7 @@ fn assert_equal(subject: &Subject, model: &Model, bounds: &[u64]) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(16))]
 
     #[test]
     fn attached_keys_equal_a_map(

@@ -197,7 +197,7 @@ impl Rows {
 
     #[must_use]
     pub fn encode(&self) -> Chunk {
-        let body: Bytes = postcard::to_extend(self, Vec::new()).expect("serialising to memory").into();
+        let body: Bytes = postcard::to_allocvec(self).expect("serialising to memory").into();
         let checksum = crc32c::crc32c(&body);
         Chunk { body, checksum }
     }

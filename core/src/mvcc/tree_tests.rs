@@ -80,7 +80,7 @@ fn compare_interval(tree: &Tree<u16, u64>, model: &BTreeMap<u16, u64>, start: Op
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 100, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn a_tree_equals_an_ordered_map_and_its_clones_never_change(

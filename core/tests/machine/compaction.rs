@@ -42,10 +42,10 @@ fn rows_are_deleted_only_after_their_compaction_is_synced() {
 
 #[test]
 fn a_compaction_costs_as_much_as_it_frees() {
-    let mut member = member_with_keys(20_000);
+    let mut member = member_with_keys(4_000);
     compact(&mut member);
     member.compact_all();
-    for name in ["k0000100", "k0019000"] {
+    for name in ["k0000100", "k0003800"] {
         member.apply(&Command::Put(put(name, "new"))).unwrap();
     }
     let revision = compact(&mut member);

@@ -18,7 +18,7 @@ fn story_of(schedule: &Schedule) -> Story {
 
 #[test]
 fn recording_does_not_change_a_run() {
-    for seed in 0..3 {
+    for seed in 0..crate::tests::runs(1, 3) {
         let schedule = nemesis::schedule(seed);
         let (recorded, recording) = record(&schedule, CheckOptions::default());
         assert_eq!(recorded.hash, run(&schedule, CheckOptions::default(), None).hash, "seed {seed}");

@@ -189,7 +189,7 @@ fn list(store: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 }
 
 fn only_zeros(path: &Path, mut from: u64) -> io::Result<bool> {
-    let (file, mut buffer) = (File::open(path)?, vec![0; BUFFER_BYTES]);
+    let (file, mut buffer, zeros) = (File::open(path)?, vec![0; BUFFER_BYTES], vec![0; BUFFER_BYTES]);
     loop {
         // Most of a new journal is a hole, which need not be read.
         from = match lseek(&file, i64::try_from(from).map_err(io::Error::other)?, Whence::SeekData) {
@@ -199,7 +199,7 @@ fn only_zeros(path: &Path, mut from: u64) -> io::Result<bool> {
         };
         match file.read_at(&mut buffer, from)? {
             0 => return Ok(true),
-            count if buffer[..count].iter().any(|byte| *byte != 0) => return Ok(false),
+            count if buffer[..count] != zeros[..count] => return Ok(false),
             count => from += count as u64,
         }
     }

@@ -171,7 +171,9 @@ fn find_last(bytes: &[u8], key: &[u8]) -> usize {
     let length = 20_000 + data_key().map_or(0, |_| OVERHEAD_BYTES);
     let lengths = [u32::try_from(length).unwrap().to_le_bytes(); 2].concat();
     let needle = [&u16::try_from(key.len()).unwrap().to_le_bytes()[..], &lengths, key].concat();
-    bytes.windows(needle.len()).rposition(|window| window == needle).unwrap() + needle.len() + length - 64
+    // The rest of a journal is zeros.
+    let written = &bytes[..bytes.len().min(1 << 20)];
+    written.windows(needle.len()).rposition(|window| window == needle).unwrap() + needle.len() + length - 64
 }
 
 #[test]
@@ -247,7 +249,7 @@ fn unsynced_batches_are_written_again() {
         "{written:?}"
     );
     assert!(
-        before[usize::try_from(written.end).unwrap()..].iter().all(|byte| *byte == 0)
+        before.ends_with(&vec![0; before.len() - usize::try_from(written.end).unwrap()])
             && fs::read(&journal).unwrap() == before
     );
 }

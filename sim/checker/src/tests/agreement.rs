@@ -120,6 +120,11 @@ fn agree(seeds: std::ops::Range<u64>, settings: impl Fn(u64) -> Settings, tamper
     hold
 }
 
+/// The number of histories of a test.
+fn histories() -> u64 {
+    std::env::var_os("QUORATE_LONG").map_or(600, |_| 3_000)
+}
+
 fn mixed(seed: u64) -> Settings {
     Settings {
         dull_values: seed.is_multiple_of(3),
@@ -131,21 +136,21 @@ fn mixed(seed: u64) -> Settings {
 
 #[test]
 fn valid_histories_pass_the_checker_and_the_search() {
-    assert_eq!(agree(0..2_000, mixed, 0), 2_000);
+    assert_eq!(agree(0..histories(), mixed, 0) as u64, histories());
 }
 
 #[test]
 fn checker_and_search_agree_after_one_change() {
-    let hold = agree(10_000..13_000, mixed, 1);
+    let percent = agree(10_000..10_000 + histories(), mixed, 1) as u64 * 100 / histories();
     assert!(
-        (300..2_700).contains(&hold),
-        "{hold} of 3000 histories are still valid, so the changes prove little"
+        (10..90).contains(&percent),
+        "{percent} % of the histories are still valid, so the changes prove little"
     );
 }
 
 #[test]
 fn checker_and_search_agree_after_three_changes() {
-    agree(20_000..22_000, mixed, 3);
+    agree(20_000..20_000 + histories(), mixed, 3);
 }
 
 #[test]
