@@ -70,7 +70,7 @@ fn replayed_client_steps_give_the_same_log() {
         assert_eq!(replayed.violation, None, "seed {seed}");
         replayed.recorded.witness.entries == drawn.recorded.witness.entries
     };
-    assert_eq!((0..10).filter(is_same).take(2).count(), 2);
+    assert!((0..10).filter(is_same).nth(runs(1, 2) as usize - 1).is_some());
 }
 
 /// See [`crate::campaign::regressions`].
@@ -260,7 +260,7 @@ fn a_member_with_damaged_state_stops_while_others_serve() {
     for rot in [Fault::RowRot { member: 1 }, Fault::JournalRot { member: 1, down_ms: 300 }] {
         let class = rot.class();
         // Some damaged rows are never read again.
-        let mattered = (0..6).filter(|seed| {
+        let mut mattered = (0..6).filter(|seed| {
             let outcomes = run(
                 &quiet(*seed, vec![ScheduledFault { at_ms: 15_000, fault: rot.clone() }]),
                 CheckOptions::default(),
@@ -269,7 +269,7 @@ fn a_member_with_damaged_state_stops_while_others_serve() {
             assert_eq!(outcomes.violation, None, "seed {seed}");
             outcomes.fault_counters.mattered.contains_key(&class)
         });
-        assert_eq!(mattered.take(2).count(), 2, "{class}");
+        assert!(mattered.nth(runs(1, 2) as usize - 1).is_some(), "{class}");
     }
 }
 
@@ -297,14 +297,15 @@ fn a_moved_directory_is_put_back_or_replaced_by_a_snapshot() {
             at_ms: 15_000,
             fault: Fault::Mislay { member: 1, directory, down_ms: 300 },
         }];
-        let mattered = (0..4).any(|seed| {
+        // The state of another member may fit the log as well as the member's own.
+        let may_fit = directory == Directory::OtherState;
+        let mattered = (0..if may_fit { runs(1, 4) } else { 4 }).any(|seed| {
             let schedule = Schedule { short_log: true, ..quiet(seed, faults.clone()) };
             let outcomes = run(&schedule, CheckOptions::default(), None);
             assert_eq!(outcomes.violation, None, "{directory:?}, seed {seed}");
             outcomes.fault_counters.mattered.contains_key(&FaultClass::Mislay)
         });
-        // The state of another member may fit the log as well as the member's own.
-        assert!(mattered || directory == Directory::OtherState, "{directory:?}");
+        assert!(mattered || may_fit, "{directory:?}");
     }
 }
 
