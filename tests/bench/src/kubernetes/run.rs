@@ -95,6 +95,14 @@ fn ensure_room(disk: &Disk, contestant: &Contestant, size: usize, plan: &Plan) -
     Ok(())
 }
 
+/// The time for which the cores of this virtual machine have waited for a real one (`steal` in proc_stat(5)).
+fn stolen_s() -> Result<f64> {
+    const TICKS_PER_SECOND: f64 = 100.0;
+    let times = std::fs::read_to_string("/proc/stat")?;
+    Ok(times.split_whitespace().nth(8).context("/proc/stat has no steal time")?.parse::<f64>()?
+        / TICKS_PER_SECOND)
+}
+
 /// The disk of all members, and the anonymous memory of the largest one.
 #[derive(Clone, Copy, Default)]
 struct Sample {
@@ -190,6 +198,7 @@ impl Run<'_> {
     async fn load(&self, watchers: &Watchers<'_>, revision: i64) -> Result<Vec<Measure>> {
         let (device_before, written_before) = (self.disk.written_bytes()?, self.objects.written.get());
         self.peak.take();
+        let stolen_before = stolen_s()?;
         let (server_before, own_before, start) = (cpu(self.cluster), own_cpu()?, Instant::now());
         let latencies = RefCell::new(Latencies::default());
         let write = async {
@@ -230,6 +239,7 @@ impl Run<'_> {
             plain("generator CPU for a write, µs", per_write_us(own)),
             plain("cores that the servers used", server.as_secs_f64() / whole_s),
             plain("cores that the generator used", own.as_secs_f64() / whole_s),
+            plain("cores that the hypervisor withheld", (stolen_s()? - stolen_before) / whole_s),
             device.and_then(|bytes| {
                 required(
                     "bytes that the device wrote for a write, kB",
