@@ -9,14 +9,16 @@ use super::{
     task::Stop,
 };
 use crate::storage::{encryption::OVERHEAD_BYTES, wal::free_bytes};
-use fjall::{AbstractTree, Keyspace};
+use fjall::{AbstractTree, Keyspace, UserValue};
 use lsm_tree::Table;
 use quorate_core::{
     mvcc::{Cleaning, Part, Rewrite},
     storage::revision_key,
 };
 use std::{
-    path::PathBuf,
+    collections::BTreeSet,
+    fs, io,
+    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
@@ -93,7 +95,30 @@ fn try_clean(keyspaces: &Keyspaces, cleaning: Cleaning, stop: &Stop) -> Result<(
 
 /// Writes the kept rows of `files` into a new, synced file with this number. It bypasses fjall's journal.
 fn copy(keyspaces: &Keyspaces, files: &[PartFile], rewrite: &Rewrite, number: u64) -> Result<(), StateError> {
+    let folder = keyspaces.parts.path().join("tables");
+    let before = list(&folder).map_err(failed("list", &folder))?;
     let mut new = keyspaces.parts.start_ingestion()?;
+    if let Err(error) = read_kept(files, rewrite, |key, row| new.write(stored_key(Some(number), key), row)) {
+        // fjall would keep the unfinished file until the next start. Only the cleaner adds files to this folder.
+        drop(new);
+        list(&folder).unwrap_or_default().difference(&before).for_each(|path| drop(fs::remove_file(path)));
+        return Err(error);
+    }
+    // After a failure here, the file must stay: the list of tables on the disk may name it.
+    new.finish()?;
+    Ok(move_files_down(&keyspaces.parts)?)
+}
+
+fn list(folder: &Path) -> io::Result<BTreeSet<PathBuf>> {
+    fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect()
+}
+
+/// Visits the kept rows of `files` in order.
+fn read_kept(
+    files: &[PartFile],
+    rewrite: &Rewrite,
+    mut visit: impl FnMut(&[u8], UserValue) -> fjall::Result<()>,
+) -> Result<(), StateError> {
     let mut kept = rewrite.kept.iter().peekable();
     for file in files {
         let is_here = |id: &&_| **id <= file.part.last;
@@ -108,15 +133,14 @@ fn copy(keyspaces: &Keyspaces, files: &[PartFile], rewrite: &Rewrite, number: u6
             let row = row.map_err(in_file)?;
             let key = row_key(&row.key.user_key);
             if kept.next_if(|id| revision_key(**id) == key).is_some() {
-                new.write(stored_key(Some(number), key), row.value)?;
+                visit(key, row.value)?;
             }
         }
         if let Some(id) = kept.next_if(is_here) {
             return Err(StateError::Lost(format!("{} lacks revision {id}", file.table.path.display())));
         }
     }
-    new.finish()?;
-    Ok(move_files_down(&keyspaces.parts)?)
+    Ok(())
 }
 
 /// Removes a table from its keyspace. Its file is deleted after its last reader.

@@ -185,6 +185,28 @@ fn a_copy_replaces_its_files_even_if_a_crash_has_kept_them() {
 }
 
 #[test]
+fn a_failed_copy_leaves_no_file_and_is_repeated_later() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut member = Member::open(directory.path());
+    [4, 1, 1].into_iter().for_each(|keys| member.write_file(keys));
+    let keyspaces = Arc::clone(&member.writer.store.keyspaces);
+    let (table, aside) = (keyspaces.revisions.path().join("tables/0"), directory.path().join("aside"));
+    let copies_after_cleaning = |member: &mut Member| {
+        member.compact();
+        member.wait_until(|member| member.writer.is_idle());
+        fs::read_dir(keyspaces.parts.path().join("tables")).unwrap().count()
+    };
+    // A link to itself cannot be opened, and that error is no sign of damage.
+    fs::rename(&table, &aside).unwrap();
+    std::os::unix::fs::symlink(&table, &table).unwrap();
+    assert_eq!(copies_after_cleaning(&mut member), 0);
+    fs::rename(&aside, &table).unwrap();
+    member.write_file(1);
+    assert_eq!(copies_after_cleaning(&mut member), 1);
+    member.check();
+}
+
+#[test]
 fn a_large_keyspace_is_checked_after_the_start() {
     let directory = tempfile::tempdir().unwrap();
     let mut member = Member::open(directory.path());
