@@ -219,7 +219,7 @@ async fn version_returns_server_cluster_and_storage_versions() -> Result<()> {
     let cluster = single().await?;
     wait_for_versions(&cluster).await?;
     let (status, text) = cluster.get_page("/version")?;
-    let versions = json!({ "etcdserver": "3.7.1", "etcdcluster": "3.7.0", "storage": "3.7.0" });
+    let versions = json!({ "etcdserver": "3.7.5", "etcdcluster": "3.7.0", "storage": "3.7.0" });
     assert_eq!((status, serde_json::from_str::<Value>(&text)?), (200, versions));
     Ok(())
 }

@@ -135,7 +135,7 @@ async fn status_reports_version_leader_and_sizes() -> Result<()> {
     let revision = cluster.set("a", "").await?;
     let status = cluster.status().await?;
     let header = status.header.unwrap_or_default();
-    assert_eq!((&status.version[..], &status.storage_version[..]), ("3.7.1", "3.7.0"));
+    assert_eq!((&status.version[..], &status.storage_version[..]), ("3.7.5", "3.7.0"));
     assert_eq!(
         (header.revision, status.leader, status.raft_term),
         (revision, header.member_id, header.raft_term)

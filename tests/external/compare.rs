@@ -1,4 +1,4 @@
-//! Runs the same etcdctl commands and JSON requests against etcd 3.7.1 and Quorate. Output, errors and exit
+//! Runs the same etcdctl commands and JSON requests against etcd 3.7.5 and Quorate. Output, errors and exit
 //! codes must be equal.
 
 mod cases;

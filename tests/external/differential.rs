@@ -1,4 +1,4 @@
-//! Plays random request sequences ("programs") against etcd 3.7.1 and Quorate, and compares every response. A
+//! Plays random request sequences ("programs") against etcd 3.7.5 and Quorate, and compares every response. A
 //! program with a difference is shrunk to the fewest requests that still show it.
 
 mod draw;

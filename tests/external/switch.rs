@@ -19,7 +19,7 @@ async fn etcd_3_5_16_stopped_one_by_one_continues_as_quorate() -> Result<()> {
 
 #[tokio::test]
 async fn a_killed_etcd_3_7_with_client_certificates_continues_as_quorate() -> Result<()> {
-    switch("3.7.1", Security::Certificates, Stop::Killed).await
+    switch("3.7.5", Security::Certificates, Stop::Killed).await
 }
 
 #[tokio::test]

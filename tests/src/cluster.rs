@@ -29,7 +29,7 @@ const WARNINGS_SHOWN: usize = 4;
 /// The server program to run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Server {
-    /// etcd 3.7.1.
+    /// etcd 3.7.5.
     Etcd,
     /// etcd 3.4, for the v2 API.
     EtcdV2,

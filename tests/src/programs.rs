@@ -41,7 +41,7 @@ pub fn run_quorate(arguments: &[&str]) -> Result<String> {
     output(Command::new(quorate()?).env_clear().args(arguments))
 }
 
-/// Path of `etcd`, `etcdctl`, `etcdutl` or `benchmark` 3.7.1. They are built at first use, which needs Go.
+/// Path of `etcd`, `etcdctl` or `etcdutl` 3.7.5, or of `benchmark`. They are built at first use, which needs Go.
 pub fn etcd_tool(name: &str) -> Result<PathBuf> {
     peer(name, &[])
 }
@@ -55,7 +55,7 @@ pub fn etcd_v2_tool(name: &str) -> Result<PathBuf> {
 pub fn etcd_release(release: &str) -> Result<PathBuf> {
     match release {
         "3.4" => etcd_v2_tool("etcd"),
-        "3.7.1" => etcd_tool("etcd"),
+        "3.7.5" => etcd_tool("etcd"),
         _ => peer(&format!("{release}/etcd"), &[release]),
     }
 }

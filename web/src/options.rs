@@ -33,7 +33,7 @@ pub struct Versions {
 
 impl Default for Versions {
     fn default() -> Self {
-        Self { server: "3.7.1".into(), cluster: "3.7.0".into(), storage: "3.7.0".into() }
+        Self { server: "3.7.5".into(), cluster: "3.7.0".into(), storage: "3.7.0".into() }
     }
 }
 

@@ -72,7 +72,7 @@ impl UsageError {
 }
 
 /// The etcd release with which this release is compatible. Clients parse it: only digits and dots.
-pub const ETCD_VERSION: &str = "3.7.1";
+pub const ETCD_VERSION: &str = "3.7.5";
 
 /// The flag of this name. Names with the prefix `experimental-` of etcd 3.5 are also accepted.
 pub(crate) fn find(name: &str) -> Option<&'static Flag> {

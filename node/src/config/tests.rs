@@ -313,7 +313,7 @@ fn log_rotation_reads_the_settings_of_etcd() {
 fn version_prints_the_etcd_version_first() {
     let usage = read(&["-version"]).unwrap_err();
     assert!(usage.is_requested && usage.exit == 0);
-    assert!(usage.message.starts_with("etcd Version: 3.7.1\nQuorate Version: "), "{}", usage.message);
+    assert!(usage.message.starts_with("etcd Version: 3.7.5\nQuorate Version: "), "{}", usage.message);
 }
 
 #[test]

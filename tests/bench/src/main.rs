@@ -38,7 +38,7 @@ const START_PAUSE: Duration = Duration::from_millis(5);
 /// Measures etcd and Quorate in turns: rates, latency, CPU, memory, disk, and pauses during maintenance and
 /// failures. Writes one report as Markdown, JSON and HTML.
 ///
-/// etcd 3.7.1 is built at first use, which needs Go. Quorate is built with the profile `production`, unless
+/// etcd 3.7.5 is built at first use, which needs Go. Quorate is built with the profile `production`, unless
 /// the variable QUORATE names a program.
 #[derive(clap::Parser, Debug)]
 #[command(name = "bench", version, args_conflicts_with_subcommands = true)]

@@ -131,8 +131,8 @@ mod tests {
                 "<address> is healthy: successfully committed proposal: took = <duration>",
             ),
             (
-                "127.0.0.1:2379, 8e9e05c52164694d, 3.7.1, 3.7.0, 20 kB, 16 kB, 20%, 2.1 GB, true",
-                "<address>, <id>, 3.7.1, 3.7.0, <size>, <size>, <size>, <size>, true",
+                "127.0.0.1:2379, 8e9e05c52164694d, 3.7.5, 3.7.0, 20 kB, 16 kB, 20%, 2.1 GB, true",
+                "<address>, <id>, 3.7.5, 3.7.0, <size>, <size>, <size>, <size>, true",
             ),
             ("127.0.0.1:2379, 3245166379", "<address>, <hash>"),
             (

@@ -475,7 +475,7 @@ async fn status_contains_versions_sizes_and_indexes() {
                 revision: 4,
                 raft_term: 2
             }),
-            version: "3.7.1".into(),
+            version: "3.7.5".into(),
             db_size: 20_480,
             leader: MEMBER.0,
             // One entry founded the cluster and one began the leader's term.

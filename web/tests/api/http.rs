@@ -254,7 +254,7 @@ async fn maintenance_and_members_work_in_json() {
     let (_, answer) = post(&local, "/v3/maintenance/status", "{}").await;
     assert_eq!(
         (&answer["version"], &answer["dbSize"], &answer["downgradeInfo"]),
-        (&json!("3.7.1"), &json!("20480"), &json!({}))
+        (&json!("3.7.5"), &json!("20480"), &json!({}))
     );
     let (_, answer) = post(&local, "/v3/maintenance/hashkv", "{}").await;
     assert!(answer["hash"].is_number() && answer["compact_revision"] == "-1", "{answer}");
@@ -457,7 +457,7 @@ async fn unsupported_methods_return_the_allowed_ones() {
 #[actix_web::test]
 async fn versions_metrics_and_variables_are_consistent() {
     let local = Local::new();
-    let versions = r#"{"etcdserver":"3.7.1","etcdcluster":"3.7.0","storage":"3.7.0"}"#;
+    let versions = r#"{"etcdserver":"3.7.5","etcdcluster":"3.7.0","storage":"3.7.0"}"#;
     assert_eq!(get(&local, "/version").await, (200, versions.into()));
     post(&local, "/v3/kv/put", r#"{"key": "Zm9v"}"#).await;
     post(&local, "/v3/lease/grant", r#"{"TTL": "60"}"#).await;
@@ -466,7 +466,7 @@ async fn versions_metrics_and_variables_are_consistent() {
         "# TYPE etcd_server_has_leader gauge",
         "etcd_server_has_leader 1",
         "etcd_server_id{server_id=\"8e9e05c52164694d\"} 1",
-        "etcd_server_version{server_version=\"3.7.1\"} 1",
+        "etcd_server_version{server_version=\"3.7.5\"} 1",
         "etcd_cluster_version{cluster_version=\"3.7\"} 1",
         "etcd_debugging_mvcc_keys_total 1",
         "etcd_debugging_mvcc_current_revision 2",
