@@ -8,6 +8,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={FOLDER}");
     let mut files =
         fs::read_dir(FOLDER)?.map(|entry| Ok(entry?.path())).collect::<std::io::Result<Vec<_>>>()?;
+    // The page lists only the API of etcd.
+    files.retain(|file| !file.ends_with("quorate.proto"));
     files.sort();
     let (mut rpcs, mut fields) = (Vec::new(), Vec::new());
     for file in protox::compile(files, [FOLDER])?.file {

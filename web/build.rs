@@ -5,11 +5,18 @@ use prost::Message;
 use std::{collections::BTreeMap, error::Error, fmt::Write as _, fs, path::PathBuf};
 use tonic_prost_build::{Config, FileDescriptorSet};
 
-const FILES: [&str; 6] =
-    ["auth.proto", "health.proto", "mvcc.proto", "rpc.proto", "v3election.proto", "v3lock.proto"];
+const FILES: [&str; 7] = [
+    "auth.proto",
+    "health.proto",
+    "mvcc.proto",
+    "quorate.proto",
+    "rpc.proto",
+    "v3election.proto",
+    "v3lock.proto",
+];
 
-const PACKAGES: [&str; 6] =
-    [".authpb", ".etcdserverpb", ".grpc.health.v1", ".mvccpb", ".v3electionpb", ".v3lockpb"];
+const PACKAGES: [&str; 7] =
+    [".authpb", ".etcdserverpb", ".grpc.health.v1", ".mvccpb", ".quoratepb", ".v3electionpb", ".v3lockpb"];
 
 fn main() -> Result<(), Box<dyn Error>> {
     for file in FILES {
@@ -64,7 +71,8 @@ fn rpc_table(files: &FileDescriptorSet) -> Result<String, Box<dyn Error>> {
 
 /// All messages that the gateway reads, sorted by name, with their fields.
 fn field_table(files: &FileDescriptorSet) -> Result<String, Box<dyn Error>> {
-    let files = || files.file.iter().filter(|file| file.package() != "grpc.health.v1");
+    let files =
+        || files.file.iter().filter(|file| !["grpc.health.v1", "quoratepb"].contains(&file.package()));
     let name_of = |path: &str| path.rsplit('.').next().unwrap_or_default().to_owned();
     let mut enums = BTreeMap::new();
     let mut messages = BTreeMap::new();

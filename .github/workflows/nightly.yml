@@ -58,6 +58,8 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/tools
+      - if: matrix.stage == 'long'
+        uses: mamba-org/setup-micromamba@v2
       - run: .ci/run ${{ matrix.stage }}
       - if: failure() || cancelled() || matrix.stage == 'benchmark'
         uses: actions/upload-artifact@v4

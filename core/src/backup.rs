@@ -31,7 +31,9 @@ mod walk;
 pub use etcd_log::{EtcdEntry, EtcdLog};
 pub use etcd_snapshot::{EtcdSnapshot, MemberChange, MemberChangeKind};
 pub use etcd_state::EtcdState;
-pub use history::{Base, Confirmation, HistoryRecord, bases_for, change_row, first_kept};
+pub use history::{
+    Base, Confirmation, HistoryRecord, Sample, UNCONFIRMED_MS_MAX, bases_for, change_row, first_kept,
+};
 pub use import::{Destination, ImportedKeys, Importer};
 pub use key_hash::KeyHash;
 pub use page::PAGE_BYTES;

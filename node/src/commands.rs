@@ -66,7 +66,7 @@ enum ClientCommand {
     /// Save, inspect and restore snapshots of a member
     #[command(subcommand)]
     Snapshot(snapshot::Request),
-    /// Copy a running etcd cluster to a new cluster, and switch over
+    /// Copy a running etcd cluster and switch over, or check a switch in place
     Migrate(migrate::Options),
     /// Back up a cluster continuously, so that any moment can be restored
     Backup(backup::Options),

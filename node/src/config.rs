@@ -239,6 +239,17 @@ impl Config {
         has_flags || self.initial_cluster.iter().flat_map(BTreeMap::values).flatten().any(Url::is_secure)
     }
 
+    /// The reasons why the certificates and keys in the flags cannot be used.
+    #[must_use]
+    pub fn unusable_files(&self) -> Vec<String> {
+        let problems = [
+            self.client_tls.check().err().map(|error| format!("cannot serve clients over TLS: {error}")),
+            self.peer_tls.check().err().map(|error| format!("cannot use TLS between members: {error}")),
+            self.token_settings.as_ref().and_then(|tokens| tokens.check().err()),
+        ];
+        problems.into_iter().flatten().collect()
+    }
+
     fn from_given(given: &Given) -> Result<Self, Invalid> {
         let name = given.text("name").to_owned();
         let data_dir = match given.text("data-dir") {
@@ -267,7 +278,7 @@ impl Config {
             &[("new", ClusterState::New), ("existing", ClusterState::Existing)],
         )?;
         let (heartbeat_interval, election_timeout) = timing(given)?;
-        choice(given, "logger", &[("zap", ())])?;
+        choice(given, "logger", &[("zap", ()), ("capnslog", ())])?;
         flag(given, "socket-reuse-address")?;
         choice(given, "v2-deprecation", &V2_DEPRECATION.map(|stage| (stage, ())))?;
         let gates = FeatureGates::parse(given)?;
@@ -276,6 +287,7 @@ impl Config {
         number::<u32>(given, "max-wals")?;
         let quota: i64 = number(given, "quota-backend-bytes")?;
         let unsafe_no_fsync = flag(given, "unsafe-no-fsync")?;
+        let mut replaced = Vec::new();
         let mut config = Self {
             data_dir,
             wal_dir,
@@ -310,7 +322,7 @@ impl Config {
                 .any(|name| given.is_set(name)),
             heartbeat_interval,
             election_timeout,
-            snapshot_count: number(given, "snapshot-count")?,
+            snapshot_count: number_or_default(given, "snapshot-count", 1.., &mut replaced)?,
             snapshot_catchup_entries: number(given, "snapshot-catchup-entries")?,
             unsafe_no_fsync,
             reuse_port: flag(given, "socket-reuse-port")?,
@@ -345,12 +357,12 @@ impl Config {
                 (true, false) => V2Access::Guarded,
                 (true, true) => V2Access::Open,
             },
-            bcrypt_cost: bcrypt_cost(given)?,
+            bcrypt_cost: number_or_default(given, "bcrypt-cost", 4..=31, &mut replaced)?,
             auth_token_ttl: Duration::from_secs(number(given, "auth-token-ttl")?),
             token_settings: None,
             slow_request: duration(given, "warning-unary-request-duration")?,
             slow_apply: duration(given, "warning-apply-duration")?,
-            extensive_metrics: choice(given, "metrics", &[("basic", false), ("extensive", true)])?,
+            extensive_metrics: given.text("metrics") == "extensive",
             cors: cors(given)?,
             hosts: hosts(given),
             listen_metrics_urls,
@@ -361,6 +373,7 @@ impl Config {
                 .warnings
                 .iter()
                 .cloned()
+                .chain(replaced)
                 .chain(gates.warnings())
                 .chain(unsafe_no_fsync.then(|| FSYNC_WARNING.into()))
                 .collect(),
@@ -375,9 +388,6 @@ impl Config {
             return Err(format!("{} has {url}. {NO_UNIX_PEERS}", given.source("listen-peer-urls")).into());
         }
         security::check(&mut config)?;
-        if config.snapshot_count == 0 {
-            return Err(invalid(given, "snapshot-count", "must be at least 1"));
-        }
         if config.max_request_bytes > MAX_REQUEST_BYTES_CEILING {
             return Err(format!(
                 "--max-request-bytes={} is too large: the maximum is {MAX_REQUEST_BYTES_CEILING}",
@@ -533,9 +543,9 @@ fn timing(given: &Given) -> Result<(Duration, Duration), Invalid> {
 }
 
 fn log_settings(given: &Given) -> Result<LogSettings, Invalid> {
-    let level = parse_level(given.text("log-level"))?;
+    let level = parse_level(Some(given.text("log-level")).filter(|name| !name.is_empty()).unwrap_or("info"))?;
     let format = match given.text("log-format") {
-        "json" => LogFormat::Json,
+        "json" | "" => LogFormat::Json,
         "console" => LogFormat::Console,
         other => {
             return Err(format!("unknown log format {other:?} (--log-format takes json, console)").into());
@@ -545,7 +555,8 @@ fn log_settings(given: &Given) -> Result<LogSettings, Invalid> {
         .text("log-outputs")
         .split(',')
         .map(|output| match output {
-            "default" | "stderr" => LogOutput::Stderr,
+            // systemd sends the standard error of a service to its journal.
+            "default" | "stderr" | "systemd/journal" => LogOutput::Stderr,
             "stdout" => LogOutput::Stdout,
             path => LogOutput::File(PathBuf::from(path)),
         })
@@ -644,13 +655,24 @@ fn rotation(given: &Given, name: &str) -> Result<LogRotation, String> {
     Ok(rotation)
 }
 
-fn bcrypt_cost(given: &Given) -> Result<u32, Invalid> {
-    let cost = number(given, "bcrypt-cost")?;
-    if (4..=31).contains(&cost) {
-        Ok(cost)
-    } else {
-        Err(invalid(given, "bcrypt-cost", "must be from 4 to 31"))
+/// As in etcd, the default replaces a number that is out of range.
+fn number_or_default<T: std::str::FromStr + PartialOrd>(
+    given: &Given,
+    name: &'static str,
+    range: impl std::ops::RangeBounds<T>,
+    warnings: &mut Vec<String>,
+) -> Result<T, Invalid> {
+    let (found, defaults) = (number(given, name)?, Given::default());
+    if range.contains(&found) {
+        return Ok(found);
     }
+    warnings.push(format!(
+        "{}={} is out of range: using {}",
+        given.source(name),
+        given.text(name),
+        defaults.text(name)
+    ));
+    number(&defaults, name)
 }
 
 fn number<T: std::str::FromStr>(given: &Given, name: &'static str) -> Result<T, Invalid> {

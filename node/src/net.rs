@@ -1,6 +1,7 @@
 //! Connections: of clients, between members, and TLS for both.
 
 pub mod listen;
+pub mod page;
 pub mod resolve;
 pub mod slots;
 pub mod srv;

@@ -8,6 +8,7 @@ pub mod inspect;
 pub mod join;
 mod peers;
 pub mod recover;
+pub mod rehearsal;
 mod serve;
 mod service_manager;
 mod settings;

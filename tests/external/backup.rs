@@ -3,6 +3,7 @@
 
 mod continuous;
 mod large;
+mod model;
 mod older;
 mod tools;
 

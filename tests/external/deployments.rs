@@ -293,7 +293,8 @@ async fn openshift_starts_the_static_pod_of_a_control_plane() -> Result<()> {
         command: "etcd --logger=zap --log-level=info --snapshot-count=10000 --name=HOST \
                   --initial-cluster=HOST=https://ADDRESS:2380 \
                   --initial-advertise-peer-urls=https://ADDRESS:2380 CERTIFICATES \
-                  --advertise-client-urls=https://ADDRESS:2379 --listen-client-urls=https://0.0.0.0:2379 \
+                  --advertise-client-urls=https://ADDRESS:2379 \
+                  --listen-client-urls=https://0.0.0.0:2379,unixs://ADDRESS:0 --metrics=extensive \
                   --listen-peer-urls=https://0.0.0.0:2380 --listen-metrics-urls=https://0.0.0.0:9978",
         files: &[KUBEADM_PKI],
     }

@@ -17,10 +17,10 @@ use std::process::Command;
 use writers::Writers;
 
 /// The command prints this when it waits for the confirmation of the switch-over.
-const READY: &str = "ready.";
+pub const READY: &str = "ready.";
 
 /// Starts `quorate migrate` for one new member, with the flags of that member.
-fn migrate(source: &Cluster, member: &Member, flags: &[&str]) -> Result<Process> {
+pub fn migrate(source: &Cluster, member: &Member, flags: &[&str]) -> Result<Process> {
     let mut command = Command::new(programs::quorate()?);
     Process::spawn(
         command.args(["migrate", "--from", &source.endpoints()]).args(flags).args(member_flags(member)),
@@ -84,5 +84,24 @@ async fn a_cluster_moves_under_load_and_back() -> Result<()> {
     back.start_all().await?;
     assert_eq!(back.value("written-to-quorate").await?, "1");
     back.set("written-to-etcd", "1").await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn etcd_3_4_is_copied_with_late_users_but_not_silently_without_v2_keys() -> Result<()> {
+    let old = Cluster::start(Server::EtcdV2, 1, &["--enable-v2=true", users::FAST_LOGINS]).await?;
+    let mut new = Cluster::prepare(Server::Quorate, 1, &[])?;
+    content::fill(&old).await?;
+    users::add(&old, "root", &["root"]).await?;
+    old.agent.put(format!("http://{}/v2/keys/_hidden", old.address)).send_form([("value", "v")])?;
+    migrate(&old, &new.members[0], &[])?.wait_failure(&["v2 keys", "--without-v2"]).await?;
+    let mut migration = migrate(&old, &new.members[0], &["--without-v2", "--user=root:secret"])?;
+    migration.wait_logged(&[READY]).await?;
+    let expected = content::read(&old).await?;
+    old.auth().auth_enable(AuthEnableRequest {}).await?;
+    migration.signal(Signal::SIGUSR1)?;
+    migration.wait_success().await?;
+    new.start_all().await?;
+    assert_eq!(content::read(&new.login("root", users::PASSWORD).await?).await?, expected);
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Switches clusters of etcd to Quorate in place. `nightly/switch.rs` has all combinations.
 
 mod cell;
+mod rehearsal;
 
 use cell::{Security, Stop, switch};
 use harness::{content, namespace::Namespace, prelude::*};

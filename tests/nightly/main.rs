@@ -2,6 +2,7 @@
 //! people's programs: `cargo test --test nightly`. They need the same programs as `external`.
 
 mod check_perf;
+mod control_plane;
 mod examples;
 mod kubernetes;
 mod rust_client;

@@ -49,12 +49,14 @@ pub struct Backup {
     /// A command that runs `quorate` where the directory is visible.
     pub wrapper: Vec<String>,
     pub process: Process,
+    /// The flag `--encryption-key-file`, if the backup is encrypted.
+    pub key_flag: Option<String>,
 }
 
 impl Backup {
     /// A backup that does not run yet.
     pub fn new(directory: String) -> Self {
-        Self { directory, wrapper: Vec::new(), process: Process::default() }
+        Self { directory, wrapper: Vec::new(), process: Process::default(), key_flag: None }
     }
 
     fn quorate(&self) -> Result<Command> {
@@ -67,14 +69,15 @@ impl Backup {
     pub fn start(&mut self, source: &Client, flags: &[&str]) -> Result<()> {
         let mut command = self.quorate()?;
         command.args(["--endpoints", &source.address, "--patience=5", "backup", "--to", &self.directory]);
-        self.process = Process::spawn(command.arg("--sync-interval=100ms").args(flags))?;
+        command.arg(format!("--metrics-file={}.prom", self.directory));
+        self.process = Process::spawn(command.arg("--sync-interval=100ms").args(&self.key_flag).args(flags))?;
         Ok(())
     }
 
     /// The output of `quorate snapshot status`: one object for each history without a gap.
     pub fn status(&self) -> Result<Vec<Value>> {
         let arguments = ["snapshot", "status", &self.directory, "-w", "json"];
-        Ok(serde_json::from_str(&programs::output(self.quorate()?.args(arguments))?)?)
+        Ok(serde_json::from_str(&programs::output(self.quorate()?.args(arguments).args(&self.key_flag))?)?)
     }
 
     /// Waits until the newest history ends at a revision, and returns [`Self::status`].
@@ -85,6 +88,18 @@ impl Backup {
         })
         .await
         .with_context(|| self.process.last_lines())
+    }
+
+    /// Waits until the backup reports that it has everything up to now, also the content without revisions.
+    pub async fn wait_current(&self) -> Result<()> {
+        const METRIC: &str = "quorate_backup_changes_saved_until_timestamp_seconds ";
+        let now = std::time::UNIX_EPOCH.elapsed()?.as_secs_f64();
+        let is_current = async || {
+            let metrics = fs::read_to_string(format!("{}.prom", self.directory))?;
+            Ok(metrics.lines().find_map(|line| line.strip_prefix(METRIC)).context(METRIC)?.parse::<f64>()?
+                > now)
+        };
+        eventually("the backup has everything", is_current).await.with_context(|| self.process.last_lines())
     }
 
     /// The newest file of changes in the first history.

@@ -105,7 +105,9 @@ impl Member {
     }
 
     pub fn peer_url(&self) -> String {
-        format!("http://{}", self.peer)
+        let is_secure =
+            self.option("--listen-peer-urls").is_some_and(|url| url == format!("https://{}", self.peer));
+        format!("{}://{}", if is_secure { "https" } else { "http" }, self.peer)
     }
 
     /// The value of a command-line option.

@@ -18,5 +18,6 @@ package!(authpb = "authpb");
 package!(etcdserverpb = "etcdserverpb");
 package!(health = "grpc.health.v1");
 package!(mvccpb = "mvccpb");
+package!(quoratepb = "quoratepb");
 package!(v3electionpb = "v3electionpb");
 package!(v3lockpb = "v3lockpb");

@@ -1,6 +1,7 @@
 //! Reads the contents of an etcd database, except its keys.
 
 use super::buckets::{Bucket, alarm_number, permission_number};
+use super::history::Sample;
 use super::import::parse_change_key;
 use super::reader::{Database, FileBytes, FileDamage};
 use crate::auth::{Auth, AuthRevision, Permission, PermissionKind, User, UserId};
@@ -32,14 +33,14 @@ pub struct EtcdState {
     /// The members as JSON, by id.
     pub members: BTreeMap<MemberId, Vec<u8>>,
     pub removed: BTreeSet<MemberId>,
-    pub(super) alarms: BTreeSet<Alarm>,
+    pub alarms: BTreeSet<Alarm>,
     pub(super) is_auth_enabled: bool,
     pub(super) auth_revision: AuthRevision,
     pub(super) roles: Vec<(String, Vec<Permission>)>,
     pub(super) users: Vec<(String, User)>,
     pub(super) leases: BTreeMap<LeaseId, Lease>,
-    /// The rows of the bucket `quorate`.
-    pub(super) own: Vec<(Bytes, Bytes)>,
+    /// The rows of the bucket `quorate`, which only snapshots of Quorate have.
+    pub v2_rows: BTreeMap<Bytes, Bytes>,
 }
 
 impl EtcdState {
@@ -61,7 +62,7 @@ impl EtcdState {
             roles: Vec::new(),
             users: Vec::new(),
             leases: BTreeMap::new(),
-            own: Vec::new(),
+            v2_rows: BTreeMap::new(),
         };
         for found in database.buckets()? {
             let Some(bucket) = Bucket::named(&found.name).filter(|bucket| *bucket != Bucket::Key) else {
@@ -95,7 +96,7 @@ impl EtcdState {
     pub fn unversioned_hash(&self) -> u64 {
         let mut hash = RunningHash::default();
         self.auth().hash_into(&mut hash);
-        hash.encoded(&(&self.alarms, &self.own));
+        hash.encoded(&(&self.alarms, &self.v2_rows));
         (hash.value() >> 64) as u64
     }
 
@@ -108,15 +109,9 @@ impl EtcdState {
         minor.parse().is_ok_and(|minor: u32| minor < 6)
     }
 
-    /// Whether the database has a v2 tree, because it is from a snapshot of Quorate.
-    #[must_use]
-    pub const fn has_v2_tree(&self) -> bool {
-        !self.own.is_empty()
-    }
-
     /// Replaces the v2 tree. `index` is that of its last change.
     pub fn replace_v2_tree(&mut self, index: u64, nodes: &NodeChanges) {
-        self.own = v2::stored_rows(SpaceWriter::imported(index, nodes).space(), None).collect();
+        self.v2_rows = v2::stored_rows(SpaceWriter::imported(index, nodes).space(), None).collect();
     }
 
     /// Lets each lease begin with its whole time to live.
@@ -124,9 +119,26 @@ impl EtcdState {
         self.leases.values_mut().for_each(|lease| lease.remaining_s = None);
     }
 
+    /// The TTL of each lease, in seconds.
     #[must_use]
-    pub fn leases(&self) -> BTreeSet<LeaseId> {
-        self.leases.keys().copied().collect()
+    pub fn leases(&self) -> BTreeMap<LeaseId, i64> {
+        self.leases.iter().map(|(id, lease)| (*id, lease.ttl_s)).collect()
+    }
+
+    /// Applies the next sample after this state.
+    pub fn apply(&mut self, sample: Sample) {
+        for (lease, ttl_s) in sample.leases {
+            match ttl_s {
+                Some(ttl_s) => self.grant(lease, ttl_s),
+                None => drop(self.leases.remove(&lease)),
+            }
+        }
+        for (key, row) in sample.v2_rows {
+            match row {
+                Some(row) => self.v2_rows.insert(key, row),
+                None => self.v2_rows.remove(&key),
+            };
+        }
     }
 
     /// Adds a lease that was granted after the snapshot.
@@ -142,15 +154,10 @@ impl EtcdState {
         self.users = from.users;
     }
 
-    /// Removes all alarms, including those that stop writes during a migration.
-    pub fn remove_alarms(&mut self) {
-        self.alarms.clear();
-    }
-
     /// Replaces all leases by these ids with their times to live in seconds.
-    pub fn replace_leases(&mut self, leases: impl IntoIterator<Item = (i64, i64)>) {
+    pub fn replace_leases(&mut self, leases: BTreeMap<LeaseId, i64>) {
         self.leases.clear();
-        leases.into_iter().for_each(|(id, ttl_s)| self.grant(LeaseId(id), ttl_s));
+        leases.into_iter().for_each(|(id, ttl_s)| self.grant(id, ttl_s));
     }
 
     fn take(&mut self, bucket: Bucket, key: &[u8], value: &[u8]) -> Option<()> {
@@ -182,7 +189,7 @@ impl EtcdState {
                 self.removed.insert(member_id(key)?);
             }
             (Bucket::Quorate, _) => {
-                self.own.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)))
+                self.v2_rows.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
             }
             _ => {}
         }

@@ -7,21 +7,26 @@
 //! ```
 //!
 //! A change is stored as a row in the same format that snapshots use, so one importer reads both snapshots
-//! and changes.
+//! and changes. Leases and v2 keys change without a revision, so no watch reports them. The backup compares them
+//! at an interval, and stores each difference as a [`Sample`].
 
 use super::buckets::change_key;
 use crate::codec::{self, FRAME_HEADER, FrameError};
 use crate::mvcc::KeyValue;
 use crate::mvcc::row::KeyValueRef;
 use crate::types::{ClusterId, LeaseId, Revision, RevisionId, WallMs};
-use alloc::vec::Vec;
+use alloc::{collections::BTreeSet, vec::Vec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// The version of a record's frame.
-const FORMAT: u8 = 2;
+const FORMAT: u8 = 3;
+/// The last byte of each record. A damaged record that ended with 0 would look like an interrupted write.
+const END: u8 = 0xff;
 /// Maximum length of a record. One revision can delete every key.
 const RECORD_BYTES_MAX: usize = 1 << 30;
+/// A time can be restored if the backup had all changes at most this long before it.
+pub const UNCONFIRMED_MS_MAX: u64 = 5_000;
 
 /// A record of a file with changes. Append-only: the order of the variants is on disk.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -34,10 +39,22 @@ pub enum HistoryRecord {
         /// Keys and values of the bucket `key`.
         rows: Vec<(Bytes, Bytes)>,
     },
-    /// A lease that an earlier change names. Its TTL is 0 if it had ended before the backup asked for it.
-    Lease { lease: LeaseId, ttl_s: i64 },
     /// All changes up to this moment come before this record.
     Current(Confirmation),
+    Sample(Sample),
+    /// The encrypted frame of another record.
+    Sealed(Bytes),
+}
+
+/// How the leases and the v2 tree differ from those of the previous sample, or else of the snapshot.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Sample {
+    /// Describes the snapshot together with all samples up to this one. Time and revision were read last.
+    pub result: Base,
+    /// TTLs in seconds; `None` for a lease that has ended.
+    pub leases: Vec<(LeaseId, Option<i64>)>,
+    /// `None` for a deleted row.
+    pub v2_rows: Vec<(Bytes, Option<Bytes>)>,
 }
 
 /// A moment at which the cluster had this revision, and the users, roles and alarms of the newest snapshot.
@@ -49,7 +66,7 @@ pub struct Confirmation {
 
 impl HistoryRecord {
     pub fn encode(&self, out: &mut Vec<u8>) {
-        codec::encode(FORMAT, self, out);
+        codec::encode(FORMAT, &(self, END), out);
     }
 
     /// Decodes the record at the start of `bytes`, and returns its length.
@@ -58,6 +75,7 @@ impl HistoryRecord {
     /// [`FrameError::Short`] if more bytes are needed.
     pub fn decode(bytes: &[u8]) -> Result<(Self, usize), FrameError> {
         codec::decode(FORMAT, bytes, RECORD_BYTES_MAX)
+            .map(|((record, _), length): ((Self, u8), _)| (record, length))
     }
 
     /// Whether `bytes` are the beginning of a record, as an interrupted write leaves it. A record with a
@@ -66,7 +84,7 @@ impl HistoryRecord {
     pub fn is_cut(bytes: &[u8]) -> bool {
         let body = bytes.get(FRAME_HEADER..).unwrap_or_default();
         matches!(Self::decode(bytes), Err(FrameError::Short { .. }))
-            && postcard::from_bytes::<Self>(body) == Err(postcard::Error::DeserializeUnexpectedEnd)
+            && postcard::from_bytes::<(Self, u8)>(body) == Err(postcard::Error::DeserializeUnexpectedEnd)
     }
 
     /// Length of the smallest part of a file that must be read to learn a record's length.
@@ -84,7 +102,7 @@ pub fn change_row(id: RevisionId, change: &KeyValue, is_delete: bool) -> (Bytes,
     (change_key(id, is_delete).into(), kv.0)
 }
 
-/// A snapshot within an unbroken history.
+/// A snapshot within an unbroken history, or the result of a [`Sample`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Base {
     pub cluster: ClusterId,
@@ -98,7 +116,7 @@ pub struct Base {
     pub status: u64,
     /// [`super::EtcdState::unversioned_hash`]
     pub unversioned: u64,
-    /// The last moment at which the cluster certainly had the `status` of the previous snapshot.
+    /// The last moment at which the cluster certainly had the content of the previous base.
     pub previous_until: Confirmation,
 }
 
@@ -108,11 +126,16 @@ impl Base {
     pub fn first(&self) -> Revision {
         self.compact_revision.max(Revision(1))
     }
+
+    const fn content(&self) -> (u64, u64) {
+        (self.status, self.unversioned)
+    }
 }
 
-/// The snapshots from which a revision can be restored, one for each content that the cluster may have had at
-/// this revision, or at this `time`. Users, roles, alarms and v2 keys come from the snapshot, so one from
-/// before the revision is preferred. `bases` are ordered by revision and time.
+/// The bases from which a revision can be restored, one for each content that the cluster may have had at
+/// this revision, or at this `time`. Users, roles, alarms and v2 keys come from the base, so one from
+/// before the revision is preferred. `bases` are ordered by revision and time. The last of several
+/// results may have compacted the revision.
 #[must_use]
 pub fn bases_for(bases: &[Base], revision: Revision, time: Option<WallMs>) -> Vec<usize> {
     let is_before = |base: &Base| base.revision <= revision && time.is_none_or(|time| base.time <= time);
@@ -121,16 +144,19 @@ pub fn bases_for(bases: &[Base], revision: Revision, time: Option<WallMs>) -> Ve
     };
     let earlier = bases.iter().rposition(|base| base.revision < revision).unwrap_or(0);
     let mut found: Vec<usize> = (if time.is_some() { last } else { earlier }..=last).collect();
-    if let Some(next) = bases.get(last + 1).filter(|next| next.status != bases[last].status) {
+    if let Some(next) = bases.get(last + 1).filter(|next| next.content() != bases[last].content()) {
         let until = next.previous_until;
-        let is_uncertain = time.map_or(revision > until.revision, |time| time > until.time);
-        found.extend((is_uncertain && next.first() <= revision).then_some(last + 1));
+        // v2 keys may change all the time, so those of a recent sample must do.
+        let slack_ms = if next.status == bases[last].status { UNCONFIRMED_MS_MAX } else { 0 };
+        let is_uncertain = time.map_or(revision > until.revision, |time| time.0 > until.time.0 + slack_ms);
+        found.extend(is_uncertain.then_some(last + 1));
     }
-    // Of snapshots with equal content, the last one needs the fewest changes.
-    let is_repeated = |at: usize| {
-        found.iter().any(|later| *later > at && bases[*later].unversioned == bases[at].unversioned)
-    };
-    found.iter().copied().filter(|at| !is_repeated(*at)).collect()
+    // Of bases with equal content, the last one has the newest leases and needs the fewest changes.
+    let mut contents = BTreeSet::new();
+    found.reverse();
+    found.retain(|at| contents.insert(bases[*at].content()));
+    found.reverse();
+    found
 }
 
 /// The first of the snapshots that must be kept so that every time since `cutoff` can be restored. The newest
@@ -187,6 +213,15 @@ mod tests {
             [&[0][..], &[0, 1], &[0, 1, 2], &[2]]
         );
         assert_eq!([290, 295, 300].map(|time| at(20, Some(time))), [&[1][..], &[1, 2], &[2]]);
+    }
+
+    #[test]
+    fn v2_keys_are_uncertain_only_during_an_outage() {
+        let previous_until = Confirmation { time: WallMs(1_000), revision: Revision(10) };
+        let bases =
+            [base(10, -1, 0, false), Base { unversioned: 1, previous_until, ..base(20, 20, 60_000, false) }];
+        let at = |time| bases_for(&bases, Revision(10), Some(WallMs(time)));
+        assert_eq!([2_000, 30_000].map(at), [&[0][..], &[0, 1]]);
     }
 
     #[test]

@@ -189,7 +189,7 @@ impl Importer {
         imported.revision = Revision(imported.revision.0 + to.bump_revision).max(self.compacted);
         let batch = &mut self.batch;
         self.index_log.flush(batch);
-        for (key, row) in &state.own {
+        for (key, row) in &state.v2_rows {
             batch.put(Table::Meta, key.clone(), row.clone());
         }
         write_changed(&Auth::default(), &state.auth(), batch);

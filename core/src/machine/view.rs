@@ -209,10 +209,7 @@ impl<R: StateReader> View<R> {
     }
 
     /// The stored rows of the v2 tree after the key `after`, for a backup.
-    pub(crate) fn v2_rows<'a>(
-        &'a self,
-        after: Option<&'a [u8]>,
-    ) -> impl Iterator<Item = (Bytes, Bytes)> + 'a {
+    pub fn v2_rows<'a>(&'a self, after: Option<&'a [u8]>) -> impl Iterator<Item = (Bytes, Bytes)> + 'a {
         v2::stored_rows(&self.v2, after)
     }
 

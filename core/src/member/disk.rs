@@ -40,7 +40,8 @@ impl FileSystem {
     pub const UNLIMITED: Self = Self { total_bytes: u64::MAX, free_bytes: u64::MAX };
 
     /// The reserve of an empty store.
-    fn least_reserve(self) -> u64 {
+    #[must_use]
+    pub fn least_reserve(self) -> u64 {
         (self.total_bytes / 3).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES)
     }
 }

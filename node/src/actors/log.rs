@@ -221,10 +221,17 @@ impl LogActor {
                 Role::Candidate => Event::Campaigned { term },
                 _ => Event::LeaderChanged { term, leader },
             });
+            // Operators search for the words of etcd.
+            let change = match (before.leader, now.leader) {
+                (None, None) => "no leader",
+                (None, Some(_)) => "elected leader",
+                (Some(_), None) => "lost leader",
+                (Some(_), Some(_)) => "changed leader",
+            };
             tracing::info!(
                 target: "quorate", term = now.term.0, leader = %text(now.leader),
                 previous_leader = %text(before.leader), ?role,
-                "raft leadership changed"
+                "raft leadership changed: {change}"
             );
         }
     }
@@ -311,6 +318,10 @@ impl WalListener for WalReporter {
 
     fn synced(&mut self, took: Duration) {
         self.observations.synced(took);
+        // The limit and the words are those of etcd.
+        if took.as_secs() >= 1 {
+            tracing::warn!(target: "quorate", ?took, "slow fdatasync of the write-ahead log: check the disk");
+        }
         self.slow_syncs.add(took, || Clock.now().monotonic);
     }
 

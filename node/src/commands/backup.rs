@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  watch of all keys ── changes ──> recorder ── every --sync-interval ──> changes-N
-//!  TTLs of new leases ─────────────────┘
+//!  leases and v2 keys ── each second ──┴─────── what has changed ───────> snapshot-N.samples
 //!  a member's snapshot ── first, at --base-interval, when changes outgrow it, ──> snapshot-N
 //!                         when users or alarms change
 //!  trial restore at --verify-interval: its hash must be equal to HashKV of the cluster
@@ -29,7 +29,7 @@ use crate::{
     clock::Clock,
     config::flags::parse_duration,
     storage::{
-        backup::{BackupDir, History},
+        backup::{BackupDir, History, Unversioned},
         keep_files_private,
     },
 };
@@ -39,10 +39,7 @@ use quorate_core::{
     backup::Confirmation,
     types::{ClusterId, Revision, WallMs},
 };
-use quorate_web::proto::{
-    etcdserverpb::{LeaseTimeToLiveRequest, lease_client::LeaseClient},
-    mvccpb::Event,
-};
+use quorate_web::proto::mvccpb::Event;
 use recorder::{Recorder, Stop};
 use std::{
     cell::{Cell, RefCell},
@@ -53,27 +50,32 @@ use std::{
 };
 use tokio::{
     signal::unix::{SignalKind, signal},
-    time::{sleep, timeout},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 use tonic::{Code, Status};
 
 /// First and longest pause before another attempt.
 const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// Interval at which the revision, the users and the alarms of the cluster are compared with the saved ones.
-const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval at which the revision and all content without revisions are compared with the saved ones.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of times, within one [`CHECK_INTERVAL`], to check whether the newest revision is saved.
 const CHECK_ATTEMPTS: u32 = 20;
-/// TTLs that are requested at the same time.
-const LEASE_REQUESTS: usize = 32;
-/// Time that a stopping backup waits for TTLs.
-const LAST_TTLS_LIMIT: Duration = Duration::from_secs(5);
+/// Interval at which the master keys are read again.
+const KEYS_INTERVAL: Duration = Duration::from_secs(5);
+/// Time limit for reading all leases and the v2 tree.
+const SAMPLE_LIMIT: Duration = Duration::from_secs(600);
+/// Time that a stopping backup has to save everything up to the signal.
+const STOP_LIMIT: Duration = Duration::from_secs(5);
 
 #[derive(Args, Debug)]
 pub struct Options {
     /// Directory for the backup. It is created if it does not exist
     #[arg(long, value_name = "DIRECTORY")]
     to: PathBuf,
+    /// Encrypt the backup with the first master key in this file, which has the format of a member's file
+    #[arg(long, value_name = "FILE")]
+    encryption_key_file: Option<PathBuf>,
     /// Save one snapshot, verify it, and exit
     #[arg(long)]
     once: bool,
@@ -113,15 +115,20 @@ struct Backup<'a> {
     source: Cell<usize>,
     /// `None` until the first answer, in a new backup.
     cluster: Cell<Option<ClusterId>>,
+    /// The start of the running watch, once it has shown that the cluster continues the saved changes.
+    following: Cell<Option<Instant>>,
 }
 
 pub async fn run(client: &Client, options: Options) -> Outcome {
     keep_files_private();
-    let directory = BackupDir::open(&options.to)?;
-    let histories = History::all(directory.root())?;
+    let key_file = options.encryption_key_file.as_deref();
+    let directory = BackupDir::open(&options.to, key_file)?;
+    let histories = History::all(directory.root(), key_file)?;
     let saved = histories.iter().flat_map(|history| &history.bases).next_back().map(|base| base.cluster);
     let cluster = options.cluster_id.or(saved);
-    let continued = histories.last().filter(|_| !options.once && cluster == saved);
+    let continued = histories
+        .last()
+        .filter(|last| !options.once && cluster == saved && last.is_encrypted() == key_file.is_some());
     let recorder = continued.map(Recorder::resume).transpose()?.unwrap_or_default();
     let progress = Progress::of(&histories);
     let backup = Backup {
@@ -132,6 +139,7 @@ pub async fn run(client: &Client, options: Options) -> Outcome {
         progress: progress.into(),
         source: Cell::new(0),
         cluster: Cell::new(cluster),
+        following: Cell::new(None),
     };
     backup.identify_cluster().await?;
     if options.once {
@@ -144,18 +152,24 @@ pub async fn run(client: &Client, options: Options) -> Outcome {
         return Ok(ExitCode::SUCCESS);
     }
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let stop = async {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+        if timeout(STOP_LIMIT, backup.saved_until(Clock.now().wall)).await.is_err() {
+            report("stopping, although the last changes of the cluster may not be saved");
+        }
+    };
     tokio::select! {
         () = backup.follow_changes() => {}
         () = backup.sync_changes() => {}
-        () = backup.save_leases() => {}
         () = backup.check_cluster() => {}
         () = backup.save_snapshots() => {}
         () = backup.verify_regularly() => {}
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
+        () = backup.follow_master_keys() => {}
+        () = stop => {}
     }
-    // The next start of the backup requests any TTLs that are still missing.
-    let _ = timeout(LAST_TTLS_LIMIT, backup.ask_for_ttls()).await;
     backup.recorder.borrow_mut().sync()?;
     backup.write_metrics();
     Ok(ExitCode::SUCCESS)
@@ -197,17 +211,22 @@ impl Backup<'_> {
                 .and_then(|history| self.recorder.borrow_mut().begin(history, revision.next()));
             begun.map_err(Status::data_loss)?;
         }
-        let record = |events: &[Event], _: i64| -> ControlFlow<Stop> {
-            let now = Clock.now().wall;
-            self.recorder.borrow_mut().record(events, now)
-        };
         let watch = async |channel: Channel| {
             self.newest_revision(channel.clone()).await?;
             if let ControlFlow::Break(stop) = self.recorder.borrow_mut().prepare_watch() {
                 return Ok(stop);
             }
             let from = self.recorder.borrow().watch_from();
-            watch_member(self.client, channel, &every_key(), from.0, record).await
+            let began = Instant::now();
+            let record = |events: &[Event], reached: i64| {
+                let mut recorder = self.recorder.borrow_mut();
+                recorder.record(events, Clock.now().wall)?;
+                self.following.set((reached >= recorder.newest().0).then_some(began));
+                ControlFlow::Continue(())
+            };
+            let stopped = watch_member(self.client, channel, &every_key(), from.0, record).await;
+            self.following.set(None);
+            stopped
         };
         match self.client.wait(watch).await {
             Err(status) if status.code() == Code::Aborted => Ok(Stop::Gap(status.message().into())),
@@ -233,57 +252,70 @@ impl Backup<'_> {
         }
     }
 
-    async fn save_leases(&self) {
+    /// The operator may change the master key without a restart, as for a member.
+    async fn follow_master_keys(&self) {
         loop {
-            sleep(PAUSE).await;
-            self.ask_for_ttls().await;
-        }
-    }
-
-    /// Requests the TTLs of the leases that the saved changes refer to, until all are known or a request
-    /// fails. The changes themselves contain no TTLs.
-    async fn ask_for_ttls(&self) {
-        let mut answered = LEASE_REQUESTS;
-        while answered == LEASE_REQUESTS {
-            answered = 0;
-            let leases = self.recorder.borrow().unknown_leases(LEASE_REQUESTS);
-            let ttls = leases.into_iter().map(|lease| async move {
-                let ask = async |channel| {
-                    let request = LeaseTimeToLiveRequest { id: lease.0, keys: false };
-                    LeaseClient::new(channel).lease_time_to_live(request).await
-                };
-                // After an error, the next round asks again.
-                let answer = self.client.ask(ask).await.ok()?.into_inner();
-                Some((lease, if answer.ttl < 0 { 0 } else { answer.granted_ttl }))
-            });
-            for (lease, ttl_s) in futures::future::join_all(ttls).await.into_iter().flatten() {
-                self.recorder.borrow_mut().record_lease(lease, ttl_s);
-                answered += 1;
+            sleep(KEYS_INTERVAL).await;
+            match self.directory.follow_master_keys() {
+                Ok(()) => drop(self.progress.borrow_mut().succeed(Task::Keys)),
+                Err(error) => self.failed(Task::Keys, &error),
             }
         }
     }
 
-    /// Measures how current the backup is, and detects changes of users, roles and alarms.
+    async fn saved_until(&self, time: WallMs) {
+        while self.progress.borrow().current < Some(time) {
+            sleep(CHECK_INTERVAL / CHECK_ATTEMPTS).await;
+        }
+    }
+
+    /// Measures how current the backup is, and detects the changes that no watch reports.
     async fn check_cluster(&self) {
+        let (mut known, mut watch) = (Unversioned::default(), None);
         loop {
-            self.check_changes().await;
+            let next = Instant::now() + CHECK_INTERVAL;
+            // During an interruption, the IDs of leases and the v2 index may have been used again.
+            if watch != self.following.get() {
+                (known, watch) = (Unversioned::default(), self.following.get());
+            }
+            if let Err(status) = Box::pin(self.check_changes(&mut known)).await {
+                if matches!(
+                    status.code(),
+                    Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated
+                ) {
+                    self.recorder.borrow_mut().lock_out(Clock.now().wall);
+                }
+                self.failed(Task::Checks, &format!("cannot check the cluster: {}", next_step(&status)));
+            }
             self.write_metrics();
-            sleep(CHECK_INTERVAL).await;
+            sleep_until(next).await;
         }
     }
 
-    /// Waits until the newest revision of the cluster is saved.
-    async fn check_changes(&self) {
-        let asked = Clock.now().wall;
-        let seen = match self.client.ask(async |member| self.look(member).await).await {
-            Ok(seen) => seen,
-            Err(status) => {
-                return self
-                    .failed(Task::Checks, &format!("cannot check the cluster: {}", next_step(&status)));
-            }
-        };
-        self.progress.borrow_mut().succeed(Task::Checks);
+    /// Saves a sample, and waits until the newest revision of the cluster is saved.
+    async fn check_changes(&self, known: &mut Unversioned) -> Result<(), Status> {
+        let (asked, watch) = (Clock.now().wall, self.following.get());
+        let seen = self.client.ask(async |member| self.look(member).await).await?;
         self.progress.borrow_mut().status = Some(seen.status);
+        if watch.is_none() {
+            return Ok(());
+        }
+        let (found, revision) = self
+            .client
+            .ask_within(SAMPLE_LIMIT, async |member| self.unversioned(member, known).await)
+            .await?;
+        if found.v2_index == known.v2_index {
+            known.leases = found.leases;
+        } else {
+            *known = found;
+        }
+        self.progress.borrow_mut().succeed(Task::Checks);
+        let read = Confirmation { time: Clock.now().wall, revision };
+        if watch != self.following.get()
+            || !self.recorder.borrow_mut().sample(known, asked, read, seen.status)
+        {
+            return Ok(());
+        }
         for _ in 0..CHECK_ATTEMPTS {
             if self
                 .recorder
@@ -294,10 +326,11 @@ impl Backup<'_> {
                 if self.progress.borrow_mut().succeed(Task::Changes) {
                     say("all changes are saved again");
                 }
-                return;
+                break;
             }
             sleep(CHECK_INTERVAL / CHECK_ATTEMPTS).await;
         }
+        Ok(())
     }
 
     /// Saves and verifies one snapshot.

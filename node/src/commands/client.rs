@@ -1,14 +1,22 @@
 //! A client of a cluster. If a member does not answer, the next one is asked.
 
+mod unversioned;
+
+pub use unversioned::leases;
+
 use super::{output::report, requests::only};
 use crate::{
     config::discovery::Registry,
-    net::{srv, tls::server_verifier},
+    net::{
+        page, srv,
+        tls::{Connector, KeyPair, TlsSettings, server_verifier},
+    },
 };
 use clap::Args;
+use hyper::{StatusCode, Uri};
 use quorate_web::proto::etcdserverpb::{
-    AuthenticateRequest, RangeRequest, RangeResponse, TxnRequest, TxnResponse, auth_client::AuthClient,
-    kv_client::KvClient,
+    AuthenticateRequest, RangeRequest, RangeResponse, StatusRequest, StatusResponse, TxnRequest, TxnResponse,
+    auth_client::AuthClient, kv_client::KvClient, maintenance_client::MaintenanceClient,
 };
 use std::{
     cell::Cell,
@@ -18,7 +26,10 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::{
+    net::TcpStream,
+    time::{Instant, sleep, timeout},
+};
 use tonic::{
     Code, Request, Status,
     metadata::AsciiMetadataValue,
@@ -63,7 +74,7 @@ pub struct Connection {
     /// Client certificate, in PEM
     #[arg(global = true, help_heading = HEADING)]
     #[arg(long, value_name = "FILE", env = "ETCDCTL_CERT", default_value = "", hide_default_value = true)]
-    cert: String,
+    pub cert: String,
     /// Private key of --cert, in PEM
     #[arg(global = true, help_heading = HEADING)]
     #[arg(long, value_name = "FILE", env = "ETCDCTL_KEY", default_value = "", hide_default_value = true)]
@@ -208,12 +219,46 @@ impl Connection {
         Ok(())
     }
 
+    fn url(&self, address: &str) -> String {
+        // As in etcdctl, certificates select https if the address has no scheme.
+        let has_certificates = !self.cert.is_empty() || !self.cacert.is_empty();
+        let scheme = if has_certificates || self.profile.uses_tls { "https" } else { "http" };
+        if address.contains("://") { address.to_owned() } else { format!("{scheme}://{address}") }
+    }
+
+    /// As [`page::get`], on a new connection to a member.
+    async fn page(&self, address: &str, path: &str) -> Result<(StatusCode, String), Box<dyn Error>> {
+        let url: Uri = self.url(address).parse()?;
+        let (host, is_secure) = (url.host().unwrap_or_default(), url.scheme_str() == Some("https"));
+        let name = host.trim_matches(['[', ']']);
+        let stream =
+            TcpStream::connect((name, url.port_u16().unwrap_or(if is_secure { 443 } else { 80 }))).await?;
+        if !is_secure {
+            return Ok(page::get(stream, host, path).await?);
+        }
+        let file = |path: &String| (!path.is_empty()).then(|| path.into());
+        let settings = TlsSettings {
+            own: file(&self.cert)
+                .zip(file(&self.key))
+                .map(|(cert_file, key_file)| KeyPair { cert_file, key_file }),
+            trusted_ca_file: file(&self.cacert),
+            accepts_any_server: self.insecure_skip_tls_verify,
+            server_name: self.server_name().cloned(),
+            ..TlsSettings::default()
+        };
+        Ok(page::get(Connector::new(&settings)?.connect(name, stream).await?, host, path).await?)
+    }
+
+    /// DNS can be forged, so a certificate must prove the domain and not the host in the SRV record.
+    fn server_name(&self) -> Option<&String> {
+        Some(&self.discovery_srv).filter(|domain| !self.insecure_discovery && !domain.is_empty())
+    }
+
     fn tls(&self) -> Result<ClientTlsConfig, String> {
         let read = |path: &str| fs::read(path).map_err(|error| format!("cannot read {path}: {error}"));
         let mut tls = ClientTlsConfig::new();
-        if !self.insecure_discovery && !self.discovery_srv.is_empty() {
-            // DNS can be forged, so the certificate must prove the domain and not the host in the record.
-            tls = tls.domain_name(&self.discovery_srv);
+        if let Some(name) = self.server_name() {
+            tls = tls.domain_name(name);
         }
         let flags = self.profile.flags;
         match (self.cert.as_str(), self.key.as_str()) {
@@ -263,7 +308,7 @@ impl Interceptor for Token {
 pub type Channel = InterceptedService<transport::Channel, Token>;
 
 /// The innermost cause of an error. The text of the outer errors is too general.
-fn root_cause(error: &dyn Error) -> String {
+pub fn root_cause(error: &dyn Error) -> String {
     let mut last = error;
     while let Some(source) = last.source() {
         last = source;
@@ -289,7 +334,9 @@ struct Members {
     /// The number of the next member to ask. It only increases.
     next: Cell<usize>,
     patience: Duration,
-    profile: Profile,
+    connection: Connection,
+    /// For etcd 3.4: the revision of users at which authentication was seen enabled.
+    enabled_at: Cell<Option<quorate_core::auth::AuthRevision>>,
     /// The time of the last answer from any member.
     last_answer: Cell<Instant>,
     /// The time of the last message about a lost member.
@@ -304,11 +351,7 @@ impl Client {
         let flags = profile.flags;
         let channel = |address: &str| {
             let address = address.trim_end_matches('/');
-            // As in etcdctl, certificates select https if the address has no scheme.
-            let has_certificates = !connection.cert.is_empty() || !connection.cacert.is_empty();
-            let scheme = if has_certificates || profile.uses_tls { "https" } else { "http" };
-            let url =
-                if address.contains("://") { address.to_owned() } else { format!("{scheme}://{address}") };
+            let url = connection.url(address);
             let is_secure = url.starts_with("https:");
             let mut endpoint = Endpoint::from_shared(url)
                 .map_err(|error| format!("{flags}endpoints: invalid address {address:?}: {error}"))?;
@@ -339,7 +382,8 @@ impl Client {
             has_token: Cell::new(false),
             next: Cell::new(0),
             patience: Duration::from_secs(connection.patience),
-            profile,
+            connection: connection.clone(),
+            enabled_at: Cell::new(None),
             last_answer: Cell::new(Instant::now()),
             last_warning: Cell::new(None),
         })))
@@ -386,6 +430,12 @@ impl Client {
         }
     }
 
+    /// The status of one member; `None` if it does not tell it in time.
+    pub async fn status(&self, member: &Channel, limit: Duration) -> Option<StatusResponse> {
+        let ask = async |member| MaintenanceClient::new(member).status(StatusRequest {}).await;
+        Some(timeout(limit, self.ask_member(member, ask)).await.ok()?.ok()?.into_inner())
+    }
+
     /// All members with their addresses.
     pub fn members(&self) -> &[(String, Channel)] {
         &self.0.all
@@ -398,7 +448,7 @@ impl Client {
 
     /// Sends a request until a member answers. It may be executed more than once.
     pub async fn ask<T>(&self, request: impl AsyncFn(Channel) -> Result<T, Status>) -> Result<T, Status> {
-        self.ask_within(self.0.profile.answer_limit, request).await
+        self.ask_within(self.0.connection.profile.answer_limit, request).await
     }
 
     /// As [`Self::ask`], with another time limit for each answer.
@@ -451,7 +501,7 @@ impl Client {
                     } else {
                         &format!("trying {}", all[(number + 1) % all.len()].0)
                     };
-                    if self.0.profile.logs {
+                    if self.0.connection.profile.logs {
                         tracing::warn!(
                             target: "quorate", address, error = cause(&status),
                             "connection lost; {next_step}"

@@ -75,7 +75,6 @@ enum Command {
     },
 }
 
-#[expect(clippy::large_enum_variant, reason = "one process parses its arguments once")]
 #[derive(Subcommand, Debug)]
 enum Snapshot {
     /// Verify a snapshot and print a summary
@@ -209,14 +208,14 @@ fn perform(Arguments { write_out, command, .. }: Arguments) -> Result<(), Box<dy
 /// Quorate imports it at its first start.
 fn require_own(directory: &std::path::Path) -> Result<(), String> {
     let shown = directory.display();
+    if data_dir::has_own_data(directory, &directory.join("member/wal")) {
+        return Ok(());
+    }
     if directory.join("member/snap/db").exists() {
         return Err(format!(
             "{shown} has data of etcd: start `quorate` on it, which imports the data, or use the etcdutl of \
              etcd"
         ));
-    }
-    if data_dir::has_state(directory) {
-        return Ok(());
     }
     Err(format!("{shown} has no data of a member; check --data-dir"))
 }

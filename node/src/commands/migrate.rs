@@ -18,10 +18,10 @@
 //! [`attempt`] begins the copy, and [`live_copy`] takes it through all steps.
 
 mod attempt;
-mod changes;
 mod confirmation;
 mod copy;
 mod fence;
+mod in_place;
 mod input;
 mod inspection;
 mod live_copy;
@@ -51,11 +51,17 @@ const POLL: Duration = Duration::from_millis(100);
 #[derive(Args, Debug)]
 pub struct Options {
     /// Client URLs of the etcd cluster to copy, comma separated
-    #[arg(long, value_name = "URLS", value_delimiter = ',', required = true)]
+    #[arg(long, value_name = "URLS", value_delimiter = ',', required_unless_present = "check")]
     from: Vec<String>,
-    /// Only inspect the source: its size, problems, and the expected time without writes
+    /// Change nothing, and list problems. With --from, check a copy of that cluster. Without --from, check a start
+    /// of Quorate in the place of the etcd that runs on this machine, with its flags and data
     #[arg(long)]
     check: bool,
+    #[command(flatten)]
+    in_place: in_place::Flags,
+    /// Copy a cluster of etcd 3.4 or 3.5 although its v2 keys and v2 users stay behind
+    #[arg(long)]
+    without_v2: bool,
     /// Switch over without confirmation as soon as the copy is up to date
     #[arg(long)]
     yes: bool,
@@ -84,6 +90,9 @@ impl Error for Again {}
 
 pub async fn run(connection: &Connection, options: Options) -> Outcome {
     keep_files_private();
+    if options.from.is_empty() {
+        return Box::pin(in_place::check(connection, options.in_place)).await;
+    }
     let client = Client::new(&connection.to(&options.from))?;
     if options.hold_fence {
         return fence::hold(&client, Duration::from_secs(options.max_pause)).await;
@@ -91,9 +100,12 @@ pub async fn run(connection: &Connection, options: Options) -> Outcome {
     let mut stops =
         [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?];
     let mut confirmation = Confirmation::new()?;
-    let inspection = inspection::inspect(&client).await?;
+    let inspection = inspection::inspect(&client, options.without_v2).await?;
     if options.check {
         print(&inspection.to_string())?;
+        report(
+            "this was the check of a copy. Before a start on etcd's data, run it without --from on each machine",
+        );
         return Ok(ExitCode::SUCCESS);
     }
     report(inspection.to_string().trim_end());

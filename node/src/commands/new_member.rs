@@ -34,9 +34,10 @@ pub struct Flags {
     /// Directory to create for the write-ahead log (default: inside the data directory)
     #[arg(long, value_name = "DIRECTORY")]
     wal_dir: Option<PathBuf>,
-    /// Encrypt the new files with the first master key in this file, as the member with the same flag does
+    /// Encrypt the new files with the first master key in this file, as the member with the same flag does. The
+    /// keys in the file also decrypt an encrypted backup
     #[arg(long, value_name = "FILE")]
-    encryption_key_file: Option<PathBuf>,
+    pub encryption_key_file: Option<PathBuf>,
     /// All members of the new cluster with their peer URLs. Run the command once for each of them
     #[arg(long, value_name = "NAME=URL,..", default_value = "default=http://localhost:2380")]
     initial_cluster: String,

@@ -159,8 +159,20 @@ pub async fn gone(client: &Client, key: &str, created: Option<i64>) {
     }
 }
 
+/// The changes of each revision, as rows of a snapshot's keys.
+pub fn rows_by_revision(events: &[Event]) -> impl Iterator<Item = (Revision, Vec<(Bytes, Bytes)>)> {
+    let revision = |event: &Event| Revision(event.kv.as_ref().map_or(0, |kv| kv.mod_revision));
+    events.chunk_by(move |one, next| revision(one) == revision(next)).map(move |changes| {
+        let main = revision(&changes[0]);
+        (
+            main,
+            (0..).zip(changes).map(|(sub, event)| change_of_event(RevisionId { main, sub }, event)).collect(),
+        )
+    })
+}
+
 /// An event as a row of a snapshot's keys. Its position within the revision is not in the event.
-pub fn change_of_event(id: RevisionId, event: &Event) -> (Bytes, Bytes) {
+fn change_of_event(id: RevisionId, event: &Event) -> (Bytes, Bytes) {
     let kv = event.kv.clone().unwrap_or_default();
     let change = KeyValue {
         key: kv.key,

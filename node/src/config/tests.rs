@@ -17,6 +17,22 @@ pub(super) fn error(arguments: &[&str]) -> String {
 }
 
 #[test]
+fn odd_values_that_etcd_accepts_mean_the_default() {
+    for flag in [
+        "--bcrypt-cost=1",
+        "--debug",
+        "--log-format=",
+        "--log-level=",
+        "--log-outputs=systemd/journal",
+        "--logger=capnslog",
+        "--metrics=",
+        "--snapshot-count=0",
+    ] {
+        assert_eq!(Config { warnings: Vec::new(), ..read(&[flag]).unwrap() }, read(&[]).unwrap(), "{flag}");
+    }
+}
+
+#[test]
 fn the_configuration_needs_no_flags() {
     let config = read(&[]).unwrap();
     assert_eq!(config.name, "default");

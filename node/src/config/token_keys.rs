@@ -38,6 +38,12 @@ impl TokenSettings {
         JsonTokens::new(self.method, self.ttl, private, public)
     }
 
+    /// # Errors
+    /// The reason why the current keys cannot be used.
+    pub fn check(&self) -> Result<(), String> {
+        self.tokens(&self.read()).map(drop).map_err(|error| format!("{error} (--auth-token)"))
+    }
+
     /// Makes `server_context` use the current keys, and after that the changed keys, until the returned
     /// future is dropped. Keys that cannot be used are logged, and the previous keys stay in use.
     ///

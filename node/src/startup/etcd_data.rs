@@ -33,6 +33,10 @@ pub fn take_over(config: &Config) -> Result<(), String> {
         Found::Unusable(reason) => return Err(reason),
         Found::Whole => data_dir::separate_wal(root, config.wal_dir.as_deref())?,
     };
+    // After the import, etcd would no longer start on this directory.
+    if let Some(problem) = config.unusable_files().first() {
+        return Err(format!("the data of etcd was not imported, and is unchanged: {problem}"));
+    }
     tracing::info!(target: "quorate", data_dir = %root.display(), "importing the data of etcd");
     // The lock also keeps out a second start of this member.
     let _lock = lock(&places, FlockArg::LockExclusiveNonblock)?;
@@ -54,9 +58,31 @@ fn lock(places: &Places, how: FlockArg) -> Result<Flock<fs::File>, String> {
     })
 }
 
+fn convert(config: &Config, places: &Places) -> Result<Converted, String> {
+    conversion::convert(
+        places,
+        Flags { lease_ttl_min_s: config.lease_ttl_min_s(), learners_max: config.learners_max },
+    )
+}
+
+/// Converts the files of an etcd that may be running, in memory.
+///
+/// # Errors
+/// As [`take_over`], and if etcd has changed a file in the meantime.
+pub fn convert_running(config: &Config) -> Result<Converted, String> {
+    let places = Places::of(&config.data_dir, config.wal_dir.as_deref());
+    match places.find()? {
+        Found::Whole => data_dir::separate_wal(&config.data_dir, config.wal_dir.as_deref())
+            .and_then(|_| convert(config, &places)),
+        Found::Unusable(reason) => Err(reason),
+        Found::Nothing | Found::Interrupted => {
+            Err(format!("{} has no data of etcd: check --data-dir", config.data_dir.display()))
+        }
+    }
+}
+
 fn import(config: &Config, places: &Places) -> Result<(), String> {
-    let flags = Flags { lease_ttl_min_s: config.lease_ttl_min_s(), learners_max: config.learners_max };
-    let Converted { database, state, destination, log, members, notes } = conversion::convert(places, flags)?;
+    let Converted { database, state, destination, log, members, notes, .. } = convert(config, places)?;
     let directory = places.unfinished().create(config.encryption_key_file.as_deref())?;
     let (identity, replayed) = (log.identity.clone(), log.entries.len());
     let imported = import::write(&directory, log, &database, &state, &destination, &|_| {})?;
@@ -104,7 +130,7 @@ pub fn inspect(source: &Source<'_>, progress: Progress<'_>, report: &mut Report)
 
 fn describe(places: &Places, progress: Progress<'_>, report: &mut Report) -> Result<(), String> {
     progress("database of etcd", 0);
-    let Converted { database, state, destination, log, members, notes } =
+    let Converted { database, state, destination, log, members, notes, .. } =
         conversion::convert(places, Flags::DEFAULT)?;
     let summary =
         database.summarise().map_err(|damage| format!("{}: {damage}", places.database().display()))?;

@@ -3,8 +3,10 @@
 //! ```text
 //!  DIR/lock                                       held by the process that writes
 //!  DIR/history-0001/made-by-quorate               without this file, a directory is ignored
+//!                   data-key                      if the history is encrypted
 //!                   snapshot-REVISION-TIME        etcd's format, with a digest
 //!                   snapshot-REVISION-TIME.json   its revisions, its time, and its last trial restore
+//!                   snapshot-REVISION-TIME.samples   later changes of leases and v2 keys
 //!                   changes-REVISION              all changes from this revision on, to the next file
 //!  DIR/history-0002/..                            begins after a gap
 //! ```
@@ -13,22 +15,27 @@
 //! of users, roles and v2 keys do not raise it.
 
 mod changes;
+mod samples;
 mod source;
 
 pub use changes::{ChangeReader, ChangeWriter};
-pub use source::{ENDED_LEASE_TTL_S, RestoredFrom, Source, changes_in_snapshot};
+pub use samples::{SampleWriter, Unversioned};
+pub use source::{ENDED_LEASE_TTL_S, RestoredFrom, Source};
 
 use crate::{
     clock::Clock,
     config::flags::parse_duration,
-    storage::{durable, import},
+    storage::{
+        durable,
+        encryption::{self, FileKey, Keeper},
+        import,
+    },
 };
 use bytes::Bytes;
 use nix::fcntl::{Flock, FlockArg};
 use quorate_core::{
     backup::{Base, Confirmation, HistoryRecord, first_kept},
-    mvcc::EncodedKeyValue,
-    types::{LeaseId, Revision, WallMs},
+    types::{Revision, WallMs},
 };
 use std::{
     collections::BTreeSet,
@@ -40,6 +47,7 @@ use std::{
 
 const HISTORY: &str = "history-";
 const MARKER: &str = "made-by-quorate";
+const KEY: &str = "data-key";
 const UNFINISHED: &str = "unfinished";
 /// The directory for trial restores.
 const TRIAL: &str = "trial";
@@ -47,11 +55,14 @@ const SNAPSHOT: &str = "snapshot-";
 const CHANGES: &str = "changes-";
 /// The description of a snapshot is beside it, with this extension.
 const DESCRIPTION: &str = "json";
+const SAMPLES: &str = "samples";
 
 /// A backup directory that this process writes to.
 #[derive(Debug)]
 pub struct BackupDir {
     root: PathBuf,
+    /// The file with the master keys.
+    key_file: Option<PathBuf>,
     _lock: Flock<File>,
 }
 
@@ -64,6 +75,8 @@ pub struct History {
     pub bases: Vec<Base>,
     /// Files with changes, by the first revision that each may contain.
     pub changes: Vec<(Revision, PathBuf)>,
+    /// An error matters only when the data is read. So an old history with a lost key can still be deleted.
+    pub key: Result<FileKey, String>,
 }
 
 /// The moment to restore.
@@ -75,7 +88,7 @@ pub enum Moment {
     Point(Point),
 }
 
-/// A restore point: a revision, and the time of the snapshot that has the rest of the content.
+/// A restore point: a revision, and the time of the snapshot or sample that has the rest of the content.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Point {
     pub revision: Revision,
@@ -133,8 +146,8 @@ impl BackupDir {
     /// Creates the directory if it does not exist.
     ///
     /// # Errors
-    /// The disk fails, or another process writes to the directory.
-    pub fn open(root: &Path) -> Result<Self, String> {
+    /// The disk fails, another process writes to the directory, or the key of the newest history is missing.
+    pub fn open(root: &Path, key_file: Option<&Path>) -> Result<Self, String> {
         fs::create_dir_all(root).map_err(failed("create", root))?;
         let path = root.join("lock");
         let file = fs::OpenOptions::new().create(true).append(true).open(&path);
@@ -145,7 +158,24 @@ impl BackupDir {
                 root.display()
             )
         })?;
-        Ok(Self { root: root.to_owned(), _lock: lock })
+        let directory = Self { root: root.to_owned(), key_file: key_file.map(Path::to_owned), _lock: lock };
+        directory.follow_master_keys()?;
+        Ok(directory)
+    }
+
+    /// Encrypts the data keys of all histories with the first master key.
+    ///
+    /// # Errors
+    /// The disk fails, or the key of the newest history is missing.
+    pub fn follow_master_keys(&self) -> Result<(), String> {
+        let key_file = self.key_file.as_deref();
+        key_file.map(encryption::master_keys::read).transpose()?;
+        let histories = History::all(&self.root, key_file)?;
+        histories.last().map(|history| history.key.clone()).transpose()?;
+        for history in histories.iter().filter(|history| history.is_encrypted() && history.key.is_ok()) {
+            Keeper::open(&history.path.join(KEY), key_file, true)?.map(Keeper::check).transpose()?;
+        }
+        Ok(())
     }
 
     #[must_use]
@@ -158,7 +188,7 @@ impl BackupDir {
     /// # Errors
     /// The disk fails.
     pub fn begin_history(&self) -> Result<History, String> {
-        let first = History::all(&self.root)?.last().map_or(1, |last| last.number + 1);
+        let first = History::all(&self.root, None)?.last().map_or(1, |last| last.number + 1);
         let mut places = (first..).map(|number| (number, self.root.join(format!("{HISTORY}{number:04}"))));
         let (number, path) =
             places.find(|(_, path)| !path.is_symlink() && !path.exists()).expect("numbers do not end");
@@ -170,7 +200,11 @@ impl BackupDir {
             return Err(failed("create", &marker)(error));
         }
         durable::sync_directory(&self.root).map_err(failed("sync", &self.root))?;
-        Ok(History { path, number, bases: Vec::new(), changes: Vec::new() })
+        let keeper = Keeper::open(&path.join(KEY), self.key_file.as_deref(), false);
+        let key = keeper.map(|keeper| keeper.map(|keeper| keeper.data_key().into()));
+        let history = History { path, number, bases: Vec::new(), changes: Vec::new(), key };
+        history.key.clone().inspect_err(|_| drop(history.delete()))?;
+        Ok(history)
     }
 
     /// Deletes snapshots and changes that no restore to a time since `cutoff` needs. The newest verified
@@ -180,7 +214,7 @@ impl BackupDir {
     /// # Errors
     /// The disk fails.
     pub fn prune(&self, cutoff: WallMs, verifies: bool) -> Result<(), String> {
-        let mut histories = History::all(&self.root)?;
+        let mut histories = History::all(&self.root, None)?;
         if !verifies {
             for base in histories.iter_mut().flat_map(|history| &mut history.bases) {
                 base.verified = Some(base.time);
@@ -210,20 +244,22 @@ impl History {
     ///
     /// # Errors
     /// The directory cannot be read.
-    pub fn all(root: &Path) -> Result<Vec<Self>, String> {
+    pub fn all(root: &Path, key_file: Option<&Path>) -> Result<Vec<Self>, String> {
         let mut found = Vec::new();
         for entry in fs::read_dir(root).map_err(failed("read", root))? {
             let path = entry.map_err(failed("read", root))?.path();
             if let Some(number) = number_in(&path, HISTORY).filter(|_| path.join(MARKER).is_file()) {
-                found.push(Self::read(path, number.unsigned_abs())?);
+                found.push(Self::read(path, number.unsigned_abs(), key_file)?);
             }
         }
         found.sort_unstable_by_key(|history| history.number);
         Ok(found)
     }
 
-    fn read(path: PathBuf, number: u64) -> Result<Self, String> {
-        let mut history = Self { path, number, bases: Vec::new(), changes: Vec::new() };
+    fn read(path: PathBuf, number: u64, key_file: Option<&Path>) -> Result<Self, String> {
+        let key_file = import::exists(&path.join(KEY))?.then_some(key_file);
+        let key = key_file.map_or(Ok(None), |file| encryption::read_data_key(&path.join(KEY), file));
+        let mut history = Self { path, number, bases: Vec::new(), changes: Vec::new(), key };
         for entry in fs::read_dir(&history.path).map_err(failed("read", &history.path))? {
             let path = entry.map_err(failed("read", &history.path))?.path();
             if let Some(first) = number_in(&path, CHANGES) {
@@ -240,6 +276,27 @@ impl History {
         history.bases.sort_unstable_by_key(|base| (base.revision, base.time));
         history.changes.sort_unstable();
         Ok(history)
+    }
+
+    #[must_use]
+    pub const fn is_encrypted(&self) -> bool {
+        !matches!(self.key, Ok(None))
+    }
+
+    /// Opens a file of this history with changes or samples.
+    ///
+    /// # Errors
+    /// The file or its key cannot be read.
+    pub fn reader(&self, path: &Path) -> Result<ChangeReader, String> {
+        ChangeReader::open(path, self.key.clone()?)
+    }
+
+    /// Creates the file for the changes from a revision on.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn writer(&self, first: Revision) -> Result<ChangeWriter, String> {
+        ChangeWriter::create(&self.changes_from(first), self.key.clone()?)
     }
 
     #[must_use]
@@ -271,10 +328,8 @@ impl History {
             is_snapshot(path) || number_in(path, CHANGES).is_some() || path.ends_with(UNFINISHED)
         };
         // In this order, each snapshot is deleted before its description.
-        for path in files.filter(is_own).collect::<BTreeSet<_>>().into_iter().chain([self.path.join(MARKER)])
-        {
-            fs::remove_file(&path).map_err(failed("delete", &path))?;
-        }
+        let last = [KEY, MARKER].map(|name| self.path.join(name));
+        delete_files(files.filter(is_own).collect::<BTreeSet<_>>().into_iter().chain(last))?;
         let _ = fs::remove_dir(&self.path);
         Ok(())
     }
@@ -290,6 +345,7 @@ impl History {
     /// The disk fails.
     pub fn add(&self, base: &Base) -> Result<(), String> {
         self.describe(base)?;
+        ChangeWriter::create(&self.snapshot(base).with_extension(SAMPLES), None)?;
         import::rename(&self.unfinished_snapshot(), &self.snapshot(base))
     }
 
@@ -307,16 +363,12 @@ impl History {
         let Some(kept) = self.bases.get(first_kept(&self.bases, cutoff)) else { return Ok(()) };
         for base in self.bases.iter().take_while(|base| *base != kept) {
             // The snapshot first: a description without a snapshot is ignored.
-            let snapshot = self.snapshot(base);
-            for path in [snapshot.clone(), snapshot.with_extension(DESCRIPTION)] {
-                fs::remove_file(&path).map_err(failed("delete", &path))?;
-            }
+            delete_files(
+                ["", SAMPLES, DESCRIPTION].map(|extension| self.snapshot(base).with_extension(extension)),
+            )?;
         }
         let needed = kept.revision.next();
-        for pair in self.changes.windows(2).filter(|pair| pair[1].0 <= needed) {
-            fs::remove_file(&pair[0].1).map_err(failed("delete", &pair[0].1))?;
-        }
-        Ok(())
+        delete_files(self.changes.windows(2).filter(|pair| pair[1].0 <= needed).map(|pair| pair[0].1.clone()))
     }
 
     /// The last revision of this history. `None` without data.
@@ -329,7 +381,7 @@ impl History {
         for (place, (_, path)) in self.changes.iter().enumerate().rev() {
             let next = self.changes.get(place + 1).zip(base);
             let is_in_snapshot = next.is_some_and(|((next, _), base)| *next <= base.revision.next());
-            let mut reader = ChangeReader::open(path)?;
+            let mut reader = self.reader(path)?;
             let mut time = WallMs(0);
             loop {
                 let record = match reader.read() {
@@ -343,12 +395,10 @@ impl History {
                 match record {
                     HistoryRecord::Changes { revision, time: at, rows } => {
                         time = at;
-                        end.add(revision, rows);
+                        (end.revision, end.changed, end.rows) = (revision, revision, rows);
                     }
                     HistoryRecord::Current(confirmed) => end.confirmed = end.confirmed.max(confirmed),
-                    HistoryRecord::Lease { lease, .. } => {
-                        end.leases.remove(&lease);
-                    }
+                    HistoryRecord::Sample(_) | HistoryRecord::Sealed(_) => {}
                 }
             }
             end.time = end.time.max(time).max(end.confirmed.time);
@@ -376,18 +426,16 @@ pub struct End {
     pub changed: Revision,
     /// The rows of these changes. Empty if there are only snapshots.
     pub rows: Vec<(Bytes, Bytes)>,
-    /// Leases of the last changes whose TTL was not saved.
-    pub leases: BTreeSet<LeaseId>,
     /// A damaged record that may hide later revisions.
     pub damage: Option<String>,
 }
 
-impl End {
-    fn add(&mut self, revision: Revision, rows: Vec<(Bytes, Bytes)>) {
-        let leases = rows.iter().map(|(_, value)| EncodedKeyValue(value.clone()).lease());
-        self.leases.extend(leases.filter(|lease| *lease != LeaseId(0)));
-        (self.revision, self.changed, self.rows) = (revision, revision, rows);
-    }
+/// Deletes those of the files that exist, in this order.
+fn delete_files(paths: impl IntoIterator<Item = PathBuf>) -> Result<(), String> {
+    paths.into_iter().try_for_each(|path| match fs::remove_file(&path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed("delete", &path)(error)),
+        _ => Ok(()),
+    })
 }
 
 /// The number in a file's name after a prefix.
@@ -395,12 +443,14 @@ fn number_in(path: &Path, prefix: &str) -> Option<i64> {
     after_prefix(path, prefix)?.parse().ok()
 }
 
-/// Whether the file is a snapshot or its description.
+/// Whether the file is a snapshot, its description or its samples.
 fn is_snapshot(path: &Path) -> bool {
     let numbers = after_prefix(path, SNAPSHOT).and_then(|rest| rest.split('.').next()?.split_once('-'));
     let is_number = |text: &str| text.parse::<u64>().is_ok();
     numbers.is_some_and(|(revision, time)| is_number(revision) && is_number(time))
-        && path.extension().is_none_or(|extension| extension == DESCRIPTION || extension == "tmp")
+        && path
+            .extension()
+            .is_none_or(|extension| extension == DESCRIPTION || extension == SAMPLES || extension == "tmp")
 }
 
 fn after_prefix<'a>(path: &'a Path, prefix: &str) -> Option<&'a str> {
@@ -414,7 +464,7 @@ mod tests {
     #[test]
     fn old_snapshots_wait_for_a_verified_one_only_with_verification() {
         let root = tempfile::tempdir().unwrap();
-        let directory = BackupDir::open(root.path()).unwrap();
+        let directory = BackupDir::open(root.path(), None).unwrap();
         let history = directory.begin_history().unwrap();
         for revision in [Revision(2), Revision(3)] {
             fs::write(history.unfinished_snapshot(), []).unwrap();
@@ -422,14 +472,14 @@ mod tests {
         }
         for (verifies, kept) in [(true, 2), (false, 1)] {
             directory.prune(WallMs(9), verifies).unwrap();
-            assert_eq!(History::all(root.path()).unwrap()[0].bases.len(), kept);
+            assert_eq!(History::all(root.path(), None).unwrap()[0].bases.len(), kept);
         }
     }
 
     #[test]
     fn files_of_others_are_never_deleted() {
         let root = tempfile::tempdir().unwrap();
-        let directory = BackupDir::open(root.path()).unwrap();
+        let directory = BackupDir::open(root.path(), None).unwrap();
         let first = directory.begin_history().unwrap();
         let foreign = ["history-0001/snapshot-notes", "history-0002/changes-7", "history-2024/ledger"];
         for file in foreign.map(|name| root.path().join(name)) {

@@ -27,7 +27,8 @@ use std::{
 };
 use tempfile::TempDir;
 
-const LOCK: &str = "LOCK";
+/// Restore scripts move `member` away, and then expect an empty data directory.
+const LOCK: &str = "member/LOCK";
 const STATE: &str = "member/state";
 /// The data key, encrypted with a master key.
 pub const KEY: &str = "member/key";
@@ -99,6 +100,8 @@ impl DataDir {
     pub fn open(root: &Path, wal: Option<&Path>) -> Result<Self, DataDirError> {
         make(root)?;
         reject_etcd(root, wal)?;
+        // Launchers of etcd take a missing `snap` for lost data.
+        make(&root.join("member/snap"))?;
         let lock = lock(root)?;
         warn_of_open_permissions(root);
         // The layout is that of etcd, so that tools and habits of operators remain valid.
@@ -115,8 +118,6 @@ impl DataDir {
             shadow: None,
         };
         let states = opened.states();
-        // Launchers of etcd take a missing `snap` for lost data.
-        make(&root.join("member/snap"))?;
         if states.numbers().map_err(failed(root, "read"))?.is_empty() {
             make(&states.path(StateNumber(0)))?;
         }
@@ -356,13 +357,6 @@ fn resolve(path: &Path) -> PathBuf {
         .ancestors()
         .find_map(|known| Some((fs::canonicalize(known).ok()?, path.strip_prefix(known).ok()?)));
     known.map_or_else(|| path.clone(), |(known, rest)| known.join(rest))
-}
-
-/// Whether a data directory has the state of a member of Quorate.
-#[must_use]
-pub fn has_state(root: &Path) -> bool {
-    let states = StateDirectories::beside(root.join(STATE), None);
-    states.numbers().is_ok_and(|states| !states.is_empty())
 }
 
 /// Whether a member of Quorate has written a state or a log. `wal` is the directory of the log.

@@ -13,8 +13,12 @@
 pub(crate) mod data_key;
 mod keeper;
 pub(crate) mod master_keys;
+pub mod sealed_file;
 #[cfg(test)]
 pub(crate) mod tests;
 
 pub use data_key::{DataKey, OVERHEAD_BYTES};
 pub use keeper::{Keeper, has_damaged_copy, read_data_key, unwrap};
+
+/// The key of files; `None` if they are not encrypted.
+pub type FileKey = Option<std::sync::Arc<DataKey>>;

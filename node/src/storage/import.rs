@@ -4,6 +4,7 @@
 use super::{
     data_dir::DataDir,
     durable::{self, parent},
+    encryption::{FileKey, sealed_file},
     state::{FjallReader, Receiver, StateStore},
     wal::{self, Wal, WalError, WalListener},
 };
@@ -23,7 +24,7 @@ use sha2::{Digest, Sha256};
 use std::{
     collections::BTreeSet,
     fs::{self, File},
-    io::{self, Read},
+    io,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
     sync::{Arc, mpsc},
@@ -40,7 +41,8 @@ const READ_BYTES: usize = 1 << 20;
 #[derive(Debug)]
 pub struct DatabaseFile {
     file: File,
-    bytes: u64,
+    file_bytes: u64,
+    key: FileKey,
 }
 
 impl DatabaseFile {
@@ -52,13 +54,22 @@ impl DatabaseFile {
         if !found.is_file() {
             return Err(format!("{} is not a file", path.display()));
         }
-        Ok(Self { file, bytes: found.len() })
+        Ok(Self { file, file_bytes: found.len(), key: None })
+    }
+
+    /// Opens the database in a file that may be encrypted, without a check of its digest.
+    ///
+    /// # Errors
+    /// The file cannot be read, or is no database. The text names the file.
+    pub fn database(path: &Path, key: FileKey) -> Result<Database<Self>, String> {
+        Database::open(Self { key, ..Self::open(path)? })
+            .map_err(|damage| format!("{}: {damage}", path.display()))
     }
 
     /// Whether the file ends with a digest, as a snapshot does.
     #[must_use]
-    pub const fn has_digest(&self) -> bool {
-        self.bytes % BLOCK_BYTES as u64 == DIGEST_BYTES as u64
+    pub fn has_digest(&self) -> bool {
+        self.bytes() % BLOCK_BYTES as u64 == DIGEST_BYTES as u64
     }
 
     /// Compares the digest at the end with the content.
@@ -66,16 +77,13 @@ impl DatabaseFile {
     /// # Errors
     /// The digest differs, or the file cannot be read.
     pub fn check_digest(&self) -> Result<(), String> {
-        let mut content = (&self.file).take(self.bytes - DIGEST_BYTES as u64);
-        let mut digest = Sha256::new();
-        let mut buffer = vec![0; READ_BYTES];
-        loop {
-            match content.read(&mut buffer).map_err(|error| error.to_string())? {
-                0 => break,
-                read => digest.update(&buffer[..read]),
-            }
+        let (end, mut digest) = (self.bytes() - DIGEST_BYTES as u64, Sha256::new());
+        for offset in (0..end).step_by(READ_BYTES) {
+            digest.update(
+                self.read(offset, READ_BYTES.min(usize::try_from(end - offset).unwrap_or(usize::MAX)))?,
+            );
         }
-        let stored = self.read(self.bytes - DIGEST_BYTES as u64, DIGEST_BYTES)?;
+        let stored = self.read(end, DIGEST_BYTES)?;
         compare_digests(&stored, &digest.finalize())
             .map_err(|error| error + ": the file was changed or is incomplete")
     }
@@ -94,16 +102,20 @@ pub fn compare_digests(stored: &[u8], computed: &[u8]) -> Result<(), String> {
 
 impl FileBytes for DatabaseFile {
     fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, String> {
-        let mut read = vec![0; bytes];
-        self.file.read_exact_at(&mut read, offset).map_err(|error| match error.kind() {
+        let read = if let Some(key) = &self.key {
+            sealed_file::read(key, &self.file, self.file_bytes, offset, bytes)
+        } else {
+            let mut read = vec![0; bytes];
+            self.file.read_exact_at(&mut read, offset).map(|()| read)
+        };
+        read.map_err(|error| match error.kind() {
             io::ErrorKind::UnexpectedEof => "the file is too short".into(),
             _ => error.to_string(),
-        })?;
-        Ok(read)
+        })
     }
 
     fn bytes(&self) -> u64 {
-        self.bytes
+        if self.key.is_some() { sealed_file::plain_bytes(self.file_bytes) } else { self.file_bytes }
     }
 }
 

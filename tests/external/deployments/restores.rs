@@ -172,6 +172,7 @@ async fn openshift_restores_the_recovery_host() -> Result<()> {
         // The data directory is a mount point, so the restore writes below it.
         restore: r#"
             mv /var/lib/etcd/member /var/lib/etcd-backup/
+            test -z "$(ls -A /var/lib/etcd)"
             token=$(cat /proc/sys/kernel/random/uuid)
             test "$(etcdutl snapshot status -wjson /var/lib/etcd-backup/snapshot.db | jq -r .revision)" -gt 1
             etcdutl snapshot restore /var/lib/etcd-backup/snapshot.db --name $ETCD_NAME \

@@ -4,6 +4,7 @@ use harness::{
     authority::Authority,
     message::OPEN,
     prelude::*,
+    secured::{show_to_peers, use_https_for_peers},
     users::{self, FAST_LOGINS},
 };
 use std::sync::{Arc, Mutex};
@@ -16,7 +17,7 @@ const WRITE_LIMIT: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Security {
     Plain,
-    /// Clients have certificates, but authentication is off, as with kubeadm.
+    /// Clients and members have certificates, but authentication is off, as with kubeadm.
     Certificates,
     /// The certificate of a client names its user.
     Users,
@@ -34,7 +35,7 @@ pub enum Stop {
 /// `release` is one of etcd, such as `3.5.16`.
 pub async fn switch(release: &str, security: Security, stop: Stop) -> Result<()> {
     let authority = Authority::new()?;
-    let mut cluster = grown_by_learners(release, &authority).await?;
+    let mut cluster = grown_by_learners(release, &authority, security).await?;
     let clients = clients(&cluster, &authority, security)?;
     if security == Security::Users {
         users::enable(&clients[0]).await?;
@@ -76,8 +77,13 @@ pub async fn switch(release: &str, security: Security, stop: Stop) -> Result<()>
     Ok(())
 }
 
+/// Runs `quorate migrate --check` for a running member of etcd.
+pub fn rehearse(member: &Member, flags: &[&str]) -> Result<String> {
+    programs::run_quorate(&[&["migrate", "--check", "--pid", &member.pid()?.to_string()], flags].concat())
+}
+
 /// The members keep their snapshots at different entries. Each has a second client port with TLS.
-async fn grown_by_learners(release: &str, authority: &Authority) -> Result<Cluster> {
+async fn grown_by_learners(release: &str, authority: &Authority, security: Security) -> Result<Cluster> {
     let trust = format!("--trusted-ca-file={}", authority.ca());
     let mut cluster = Cluster::prepare(Server::Etcd, 1, &[FAST_LOGINS, "--client-cert-auth", &trust])?;
     cluster.members[0].binary = programs::etcd_release(release)?;
@@ -89,7 +95,17 @@ async fn grown_by_learners(release: &str, authority: &Authority) -> Result<Clust
         let member = &mut cluster.members[at];
         member.set("--listen-client-urls", &format!("http://{},https://{}", member.client, free_address()?));
         member.set("--snapshot-count", snapshot_count);
+        if security != Security::Plain {
+            use_https_for_peers(member);
+            show_to_peers(member, &authority.issue(&member.name)?);
+            member.set("--peer-trusted-ca-file", &authority.ca());
+        }
         if at > 0 {
+            // A member of etcd 3.4 exits if it joins earlier.
+            eventually("the cluster has a version", async || {
+                Ok(!cluster.get_page("/version")?.1.contains("not_decided"))
+            })
+            .await?;
             let id = cluster.add(at, true).await?;
             cluster.members[at].spawn()?;
             cluster.promote(id).await?;
@@ -134,6 +150,7 @@ async fn write_and_stop(cluster: &mut Cluster, clients: Vec<Client>, stop: Stop)
         Ok(())
     });
     load.progress(WRITES).await?;
+    cluster.members.iter().try_for_each(|member| rehearse(member, &[]).map(drop))?;
     if stop == Stop::Killed {
         cluster.kill_all()?;
     }

@@ -3,7 +3,8 @@
 use futures::future::try_join_all;
 use harness::{
     backup::{Backup, NO_VERIFICATION, restore},
-    files,
+    content, files,
+    history::sealed_log::MASTER_KEY_LINE,
     prelude::*,
     users,
 };
@@ -147,4 +148,93 @@ async fn a_restarted_backup_has_the_users_of_each_time() -> Result<()> {
         assert_eq!(users, expected, "at {at}");
     }
     Ok(())
+}
+
+/// Writes a v2 key. Its name hides it from listings and watches.
+fn write_v2(client: &Client, value: &str) -> Result<()> {
+    client.agent.put(format!("http://{client}/v2/keys/_hidden")).send_form([("value", value)])?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn each_saved_v2_tree_of_a_revision_has_a_restore_point() -> Result<()> {
+    let (cluster, mut backup) = start().await?;
+    write(&cluster, &["1"]).await?;
+    for value in ["first", "second"] {
+        write_v2(&cluster, &value.repeat(20_000))?;
+        backup.wait_current().await?;
+        backup.process.kill()?;
+        backup.start(&cluster, &[NO_VERIFICATION])?;
+    }
+    backup.process.kill()?;
+    let points = choices(&backup, &cluster, "2").await;
+    assert_eq!(points.len(), 3, "{points:?}");
+    for (point, expected) in points.iter().zip(["Key not found", "firstfirst", "secondsecond"]) {
+        assert_contains(
+            &backup.restore(&cluster, point).await?.client.get_page("/v2/keys/_hidden")?.1,
+            &[expected],
+        );
+    }
+    let samples = files::list(backup.directory.as_ref())?.pop().context("no samples")?;
+    files::flip(&samples, samples.metadata()?.len() / 2, 0)?;
+    let newest = restore(&programs::quorate()?, &backup.directory, &cluster.new_member("newest")?);
+    assert_contains(&newest.expect_err("the samples are damaged").to_string(), &["use --at 2@"]);
+    assert!(backup.status().is_err());
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_encrypted_backup_needs_its_newest_master_key() -> Result<()> {
+    let mut cluster = Cluster::prepare(Server::Quorate, 1, &[users::FAST_LOGINS])?;
+    cluster.encrypt()?;
+    cluster.start_all().await?;
+    content::fill(&cluster).await?;
+    let (keys, second) = (cluster.path("keys"), format!("second {}=\n", "A".repeat(43)));
+    std::fs::write(&keys, MASTER_KEY_LINE)?;
+    let mut backup = Backup {
+        key_flag: Some(format!("--encryption-key-file={keys}")),
+        ..Backup::new(cluster.path("backup"))
+    };
+    backup.start(&cluster, &[])?;
+    backup.process.wait_logged(&["verified a restore"]).await?;
+    backup.process.kill()?;
+    std::fs::write(&keys, second.clone() + MASTER_KEY_LINE)?;
+    backup.start(&cluster, &[])?;
+    write_v2(&cluster, content::LAST_VALUE)?;
+    write(&cluster, &[content::LAST_VALUE]).await?;
+    backup.wait_current().await?;
+    backup.process.kill()?;
+    for file in files::list(backup.directory.as_ref())? {
+        let is_plain = String::from_utf8_lossy(&std::fs::read(&file)?).contains(content::LAST_VALUE);
+        assert!(!is_plain, "{} is not encrypted", file.display());
+    }
+    backup.key_flag = None;
+    backup.start(&cluster, &[])?;
+    backup.process.wait_failure(&["is encrypted", "--encryption-key-file"]).await?;
+
+    let mut restored = cluster.new_member("restored")?;
+    let refusal = restore(&restored.binary, &backup.directory, &restored).expect_err("the key is old");
+    assert_contains(&refusal.to_string(), &[r#"Add the master key "second""#]);
+    std::fs::write(&keys, second)?;
+    restored.set("--encryption-key-file", &keys);
+    restore(&restored.binary, &backup.directory, &restored)?;
+    restored.start().await?;
+    assert_eq!(content::read(&restored.client).await?, content::read(&cluster).await?);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_backup_that_was_locked_out_restores_no_open_cluster() -> Result<()> {
+    let cluster = Cluster::start(Server::Quorate, 1, &[users::FAST_LOGINS]).await?;
+    users::add(&cluster, "root", &["root"]).await?;
+    let mut backup = Backup::new(cluster.path("backup"));
+    backup.start(&cluster, &[NO_VERIFICATION])?;
+    backup.wait_current().await?;
+    cluster.auth().auth_enable(AuthEnableRequest {}).await?;
+    backup.process.wait_logged(&["cannot check the cluster", "use --user"]).await?;
+    backup.process.kill()?;
+    let refusal = restore(&programs::quorate()?, &backup.directory, &cluster.new_member("newest")?);
+    let refusal = refusal.expect_err("the users are unknown").to_string();
+    assert_contains(&refusal, &["Authentication may have been enabled"]);
+    backup.restore(&cluster, refusal.rsplit(' ').next().context("no restore point")?).await.map(drop)
 }

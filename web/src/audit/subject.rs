@@ -5,7 +5,7 @@ use crate::proto::{
     etcdserverpb::{
         self as pb, alarm_request::AlarmAction, downgrade_request::DowngradeAction, request_op::Request,
     },
-    v3electionpb as election, v3lockpb as lock,
+    quoratepb, v3electionpb as election, v3lockpb as lock,
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use quorate_core::auth::Interval;
@@ -275,6 +275,7 @@ describe_requests! {
         subject.about("role", &request.role);
         subject.range(&request.key, &request.range_end);
     };
+    "quoratepb.Backup/V2Rows" quoratepb::V2RowsRequest: READS;
     "v3lockpb.Lock/Lock" lock::LockRequest: CHANGES, |request, subject| subject.key(&request.name);
     "v3lockpb.Lock/Unlock" lock::UnlockRequest: CHANGES, |request, subject| subject.key(&request.key);
     "v3electionpb.Election/Campaign" election::CampaignRequest: CHANGES, |request, subject| {

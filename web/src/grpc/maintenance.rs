@@ -1,6 +1,7 @@
 //! Maintenance: status, alarms, hashes and leadership of this member.
 
 pub(crate) mod snapshot;
+mod v2_rows;
 
 use crate::{
     api_error::ApiError,

@@ -117,6 +117,10 @@ fn method<B: Backend>(service: &Arc<Service<B>>, rpc: RpcId) -> Method {
         "etcdserverpb.Auth/RoleGrantPermission" => unary!(role_grant_permission),
         "etcdserverpb.Auth/RoleRevokePermission" => unary!(role_revoke_permission),
 
+        "quoratepb.Backup/V2Rows" => {
+            rpc!(|service, request, call| Responses::many(service.v2_rows(request, &call)?))
+        }
+
         "v3lockpb.Lock/Lock" => unary!(lock),
         "v3lockpb.Lock/Unlock" => unary!(unlock),
 

@@ -2,17 +2,21 @@
 //! data may have founded another one.
 
 use super::Backup;
-use crate::commands::{
-    client::{ANSWER_LIMIT, Channel, reader},
-    requests::only,
+use crate::{
+    commands::{
+        client::{ANSWER_LIMIT, Channel, leases, reader},
+        output::report,
+        requests::only,
+    },
+    storage::backup::Unversioned,
 };
 use futures::future::join_all;
 use quorate_core::types::{ClusterId, Revision};
-use quorate_web::proto::etcdserverpb::{
-    AuthStatusRequest, StatusRequest, auth_client::AuthClient, maintenance_client::MaintenanceClient,
+use quorate_web::proto::{
+    etcdserverpb::{StatusRequest, maintenance_client::MaintenanceClient},
+    quoratepb::{V2RowsRequest, backup_client::BackupClient},
 };
-use std::collections::BTreeSet;
-use tokio::time::timeout;
+use std::collections::{BTreeMap, BTreeSet};
 use tonic::{Code, Status};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -36,9 +40,7 @@ impl Backup<'_> {
             return Ok(());
         }
         let ask = async |(_, member): &(String, Channel)| {
-            let status = async |member| MaintenanceClient::new(member).status(StatusRequest {}).await;
-            let answer = timeout(ANSWER_LIMIT, self.client.ask_member(member, status)).await.ok()?.ok()?;
-            Some(ClusterId(answer.into_inner().header?.cluster_id))
+            Some(ClusterId(self.client.status(member, ANSWER_LIMIT).await?.header?.cluster_id))
         };
         let found: BTreeSet<_> =
             join_all(self.client.members().iter().map(ask)).await.into_iter().flatten().collect();
@@ -74,13 +76,58 @@ impl Backup<'_> {
     /// As [`Self::newest_revision`], with the users, roles and alarms at this revision or later.
     pub(super) async fn look(&self, member: Channel) -> Result<Seen, Status> {
         let (cluster, revision) = self.newest_revision(member.clone()).await?;
-        let auth = match AuthClient::new(member.clone()).auth_status(AuthStatusRequest {}).await {
-            // etcd 3.4 does not tell.
-            Err(status) if status.code() == Code::Unimplemented => None,
-            auth => Some(auth?.into_inner()).map(|auth| (auth.enabled, auth.auth_revision)),
-        };
+        let auth = self
+            .client
+            .auth_status(member.clone())
+            .await
+            .map(|(is_enabled, revision)| (is_enabled, revision.ok()))?;
         let errors = MaintenanceClient::new(member).status(StatusRequest {}).await?.into_inner().errors;
-        let alarms = ["NOSPACE", "CORRUPT"].map(|alarm| errors.iter().any(|error| error.contains(alarm)));
+        // Builds of etcd differ in their spaces.
+        let alarms: BTreeSet<_> = errors
+            .iter()
+            .filter(|error| error.contains("alarm:"))
+            .map(|alarm| alarm.replace(' ', ""))
+            .collect();
         Ok(Seen { cluster, revision, status: xxh3_64(format!("{auth:?} {alarms:?}").as_bytes()) })
+    }
+
+    /// Reads the leases and the v2 tree, and then the revision. An unchanged tree is returned without its rows.
+    pub(super) async fn unversioned(
+        &self,
+        member: Channel,
+        known: &Unversioned,
+    ) -> Result<(Unversioned, Revision), Status> {
+        self.newest_revision(member.clone()).await?;
+        let leases = leases(&member, &known.leases).await?;
+        let mut found = Unversioned { leases, v2_index: known.v2_index, v2_rows: BTreeMap::new() };
+        let mut backups = BackupClient::new(member.clone()).max_decoding_message_size(usize::MAX);
+        let read = async {
+            let mut pieces =
+                backups.v2_rows(V2RowsRequest { known_index: known.v2_index }).await?.into_inner();
+            while let Some(piece) = pieces.message().await? {
+                found.v2_index = piece.index;
+                found.v2_rows.extend(piece.rows.into_iter().map(|row| (row.key, row.value)));
+            }
+            Ok(())
+        };
+        // etcd lacks this RPC.
+        read.await.or_else(
+            |status: Status| if status.code() == Code::Unimplemented { Ok(()) } else { Err(status) },
+        )?;
+        Ok((found, self.newest_revision(member).await?.1))
+    }
+
+    pub(super) async fn warn_of_missing_content(&self, member: &Channel) {
+        if let Ok(Ok((_, Err(reason)))) =
+            tokio::time::timeout(ANSWER_LIMIT, self.client.auth_status(member.clone())).await
+        {
+            report(format_args!("{reason}. This backup saves them only with each snapshot"));
+        }
+        let version = self.client.status(member, ANSWER_LIMIT).await.map(|status| status.version);
+        if let Some(reason) = self.client.v2_data_of_etcd(version.as_slice()).await {
+            report(format_args!(
+                "{reason}. This backup lacks them: also keep a copy of etcd's data directory"
+            ));
+        }
     }
 }

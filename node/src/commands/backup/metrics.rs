@@ -17,6 +17,7 @@ pub(super) enum Task {
     Snapshots,
     Verification,
     Metrics,
+    Keys,
 }
 
 /// Times are `None` until the first success.

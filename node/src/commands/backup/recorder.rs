@@ -1,16 +1,16 @@
 //! Turns events of the watch into records, and checks that no revision is missing.
 
 use crate::{
-    commands::watch::change_of_event,
-    storage::backup::{ChangeWriter, History, changes_in_snapshot},
+    commands::watch::rows_by_revision,
+    storage::backup::{ChangeWriter, History, SampleWriter, Unversioned},
 };
 use bytes::Bytes;
 use quorate_core::{
     backup::{Base, Confirmation, HistoryRecord},
-    types::{LeaseId, Revision, RevisionId, WallMs},
+    types::{Revision, WallMs},
 };
 use quorate_web::proto::mvccpb::Event;
-use std::{collections::BTreeSet, ops::ControlFlow};
+use std::ops::ControlFlow;
 
 /// If more bytes of changes than this are in memory, they are written before the sync interval ends. If that
 /// write fails, the watch stops.
@@ -32,16 +32,14 @@ pub(super) enum Stop {
 #[derive(Debug, Default)]
 pub(super) struct Recorder {
     open: Option<Open>,
-    /// Leases of saved changes with unknown TTL.
-    unknown_leases: BTreeSet<LeaseId>,
-    /// Leases whose TTL is in the newest snapshot or in a record.
-    known_leases: BTreeSet<LeaseId>,
 }
 
 #[derive(Debug)]
 struct Open {
     history: History,
     writer: ChangeWriter,
+    /// The samples of the newest snapshot.
+    samples: Option<SampleWriter>,
     /// The first revision with saved changes.
     first: Revision,
     newest: Revision,
@@ -66,19 +64,24 @@ impl Recorder {
         }
         if end.rows.is_empty() {
             end.changed = base.revision;
-            end.rows = changes_in_snapshot(&history.snapshot(base), base.revision)?;
+            end.rows = history.last_changes(base)?;
         }
         if end.rows.is_empty() {
             // Without saved changes to compare, the backup cannot check that the cluster still has the same
             // data.
             return Ok(Self::default());
         }
-        let writer = ChangeWriter::create(&history.changes_from(end.changed.next()))?;
+        let Ok(samples) = history.state(base).and_then(|state| SampleWriter::open(history, base, state))
+        else {
+            return Ok(Self::default());
+        };
+        let writer = history.writer(end.changed.next())?;
         let mut open = Open {
             first: history.changes.first().map_or(end.changed.next(), |(first, _)| *first),
             bytes: history.change_bytes(base)?,
             history: history.clone(),
             writer,
+            samples: Some(samples),
             newest: end.changed,
             rows: end.rows,
             time: end.time,
@@ -86,7 +89,7 @@ impl Recorder {
         };
         // The new file may have replaced the one with this record.
         open.push(&HistoryRecord::Current(end.confirmed));
-        Ok(Self { open: Some(open), unknown_leases: end.leases, known_leases: BTreeSet::new() })
+        Ok(Self { open: Some(open) })
     }
 
     pub const fn has_history(&self) -> bool {
@@ -99,12 +102,13 @@ impl Recorder {
 
     /// Begins a history with the changes from a revision on.
     pub fn begin(&mut self, history: History, first: Revision) -> Result<(), String> {
-        let writer = ChangeWriter::create(&history.changes_from(first))?;
+        let writer = history.writer(first)?;
         let newest = Revision(first.0 - 1);
         let (rows, time) = (Vec::new(), WallMs(0));
         self.open = Some(Open {
             history,
             writer,
+            samples: None,
             first,
             newest,
             rows,
@@ -129,9 +133,11 @@ impl Recorder {
         self.open.as_ref().map_or(Revision(0), |open| Revision(open.first.0 - 1))
     }
 
-    /// Bytes of changes since the last snapshot.
+    /// Bytes of changes and samples since the last snapshot.
     pub fn bytes(&self) -> u64 {
-        self.open.as_ref().map_or(0, |open| open.bytes)
+        self.open
+            .as_ref()
+            .map_or(0, |open| open.bytes + open.samples.as_ref().map_or(0, |samples| samples.file.bytes()))
     }
 
     /// The revision at which the next watch starts. The watch repeats the newest saved revision, so that its
@@ -153,7 +159,7 @@ impl Recorder {
         let Some((open, base)) = open.zip(base.filter(|base| base.revision > Revision(1))) else {
             return ControlFlow::Continue(());
         };
-        match changes_in_snapshot(&open.history.snapshot(&base), open.newest) {
+        match open.history.last_changes(&base) {
             Ok(rows) if !rows.is_empty() && base.revision == open.newest => {
                 open.rows = rows;
                 ControlFlow::Continue(())
@@ -168,13 +174,7 @@ impl Recorder {
     /// Records the changes of whole revisions.
     pub fn record(&mut self, events: &[Event], now: WallMs) -> ControlFlow<Stop> {
         let Some(open) = &mut self.open else { return ControlFlow::Continue(()) };
-        let main = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-        for changes in events.chunk_by(|one, next| main(one) == main(next)) {
-            let revision = Revision(changes.first().map_or(0, main));
-            let rows: Vec<_> = (0..)
-                .zip(changes)
-                .map(|(sub, event)| change_of_event(RevisionId { main: revision, sub }, event))
-                .collect();
+        for (revision, rows) in rows_by_revision(events) {
             if revision == open.newest && rows == open.rows {
                 continue;
             }
@@ -186,9 +186,6 @@ impl Recorder {
                 };
                 return ControlFlow::Break(Stop::Gap(reason));
             }
-            let leases = changes.iter().filter_map(|event| event.kv.as_ref()).map(|kv| LeaseId(kv.lease));
-            self.unknown_leases
-                .extend(leases.filter(|lease| *lease != LeaseId(0) && !self.known_leases.contains(lease)));
             open.time = open.time.max(now);
             let record = HistoryRecord::Changes { revision, time: open.time, rows };
             open.push(&record);
@@ -202,23 +199,33 @@ impl Recorder {
         ControlFlow::Continue(())
     }
 
-    pub fn unknown_leases(&self, count: usize) -> Vec<LeaseId> {
-        self.unknown_leases.iter().take(count).copied().collect()
+    /// Records the leases and v2 keys that were read between `asked` and `read`. Returns whether it has.
+    pub fn sample(&mut self, found: &Unversioned, asked: WallMs, read: Confirmation, status: u64) -> bool {
+        let previous_until = self.confirmed();
+        let Some(Open { samples: Some(samples), history, .. }) = &mut self.open else { return false };
+        let may_be_older = history.bases.last().is_some_and(|base| (asked..=read.time).contains(&base.time));
+        if may_be_older || samples.file.waiting_bytes() >= WAITING_BYTES {
+            return false;
+        }
+        samples.compare(found, read, status, previous_until);
+        true
     }
 
-    /// `ttl_s`: 0 if the lease has ended.
-    pub fn record_lease(&mut self, lease: LeaseId, ttl_s: i64) {
-        if self.unknown_leases.remove(&lease)
-            && let Some(open) = &mut self.open
-        {
-            open.push(&HistoryRecord::Lease { lease, ttl_s });
-            self.known_leases.insert(lease);
+    /// As [`SampleWriter::lock_out`].
+    pub fn lock_out(&mut self, time: WallMs) {
+        let previous_until = self.confirmed();
+        if let Some(Open { samples: Some(samples), newest, .. }) = &mut self.open {
+            samples.lock_out(Confirmation { time, revision: *newest }, previous_until);
+            // The regular sync reports an error, and tries again.
+            let _ = self.sync();
         }
     }
 
     /// Writes everything to stable storage.
     pub fn sync(&mut self) -> Result<(), String> {
         let Some(open) = &mut self.open else { return Ok(()) };
+        // A confirmation among the changes also covers the samples.
+        open.samples.as_mut().map_or(Ok(()), |samples| samples.file.sync())?;
         open.writer.sync()?;
         if open.writer.bytes() >= FILE_BYTES { open.next_file() } else { Ok(()) }
     }
@@ -248,12 +255,12 @@ impl Recorder {
 
     /// Adds a snapshot, and continues in a new file of changes, so that the older files can be deleted
     /// together with the previous snapshot.
-    pub fn add_snapshot(&mut self, base: Base, leases: BTreeSet<LeaseId>) -> Result<(), String> {
+    pub fn add_snapshot(&mut self, base: Base, samples: Option<SampleWriter>) -> Result<(), String> {
         self.sync()?;
         let Some(open) = &mut self.open else { return Ok(()) };
         open.history.bases.push(base);
         open.bytes = 0;
-        self.known_leases = leases;
+        open.samples = samples;
         open.next_file()
     }
 }
@@ -270,7 +277,7 @@ impl Open {
         let next = self.history.changes_from(self.newest.next());
         // If the current file has no changes yet, it stays in use.
         if next != self.writer.path() {
-            self.writer = ChangeWriter::create(&next)?;
+            self.writer = self.history.writer(self.newest.next())?;
         }
         Ok(())
     }
@@ -295,14 +302,14 @@ mod tests {
     #[test]
     fn changes_continue_only_if_the_cluster_has_the_saved_ones() {
         let root = tempfile::tempdir().unwrap();
-        let directory = BackupDir::open(root.path()).unwrap();
+        let directory = BackupDir::open(root.path(), None).unwrap();
         let mut recorder = Recorder::default();
         recorder.begin(directory.begin_history().unwrap(), Revision(5)).unwrap();
         assert_eq!(recorder.watch_from(), Revision(5));
         assert!(recorder.record(&[put(5, "a"), put(5, "b"), put(6, "c")], WallMs(1)).is_continue());
         assert_eq!(recorder.watch_from(), Revision(6));
         assert!(recorder.record(&[put(6, "c"), put(7, "d")], WallMs(2)).is_continue());
-        recorder.add_snapshot(Base::default(), BTreeSet::new()).unwrap();
+        recorder.add_snapshot(Base::default(), None).unwrap();
         let mut confirm = |revision, status| {
             recorder.confirm(Confirmation { time: WallMs(3), revision: Revision(revision) }, status)
         };
@@ -311,7 +318,7 @@ mod tests {
             let stopped = recorder.record(&[other], WallMs(4));
             assert!(matches!(stopped, ControlFlow::Break(Stop::Gap(_))));
         }
-        let end = History::all(root.path()).unwrap()[0].end().unwrap().unwrap();
+        let end = History::all(root.path(), None).unwrap()[0].end().unwrap().unwrap();
         assert_eq!((end.revision, end.time, end.rows.len()), (Revision(7), WallMs(3), 1));
     }
 }

@@ -7,10 +7,14 @@ use crate::{
         client::{ANSWER_LIMIT, Channel},
         snapshot::save,
     },
-    storage::{backup::History, import::DatabaseFile},
+    storage::{
+        backup::{History, SampleWriter},
+        encryption::FileKey,
+        import::DatabaseFile,
+    },
 };
 use quorate_core::{
-    backup::{Base, Database, EtcdState},
+    backup::{Base, EtcdState},
     types::Revision,
 };
 use std::{fs, path::Path};
@@ -67,7 +71,7 @@ impl Backup<'_> {
         let members = self.client.members();
         let (address, member) = &members[self.source.get() % members.len()];
         let path = history.unfinished_snapshot();
-        let described = self.receive_snapshot(member, &path).await;
+        let described = self.receive_snapshot(member, &path, history.key.clone()?).await;
         let described = described.and_then(|(base, state)| {
             if base.revision < least {
                 return Err(format!(
@@ -80,6 +84,8 @@ impl Backup<'_> {
             if !self.options.once && current != Some(history.number) {
                 return Err("the changes could not be followed in the meantime".into());
             }
+            // On a full disk, the recorder could not adopt the snapshot.
+            self.recorder.borrow_mut().sync()?;
             history.add(&base)?;
             Ok((base, state))
         });
@@ -89,7 +95,7 @@ impl Backup<'_> {
             self.source.set(self.source.get() + 1);
             format!("{address}: {error}")
         })?;
-        self.recorder.borrow_mut().add_snapshot(base, state.leases())?;
+        self.recorder.borrow_mut().add_snapshot(base, Some(SampleWriter::open(history, &base, state)?))?;
         let mut progress = self.progress.borrow_mut();
         progress.snapshot = Some(base.time);
         progress.is_wrong = false;
@@ -98,7 +104,12 @@ impl Backup<'_> {
         Ok(base)
     }
 
-    async fn receive_snapshot(&self, member: &Channel, path: &Path) -> Result<(Base, EtcdState), String> {
+    async fn receive_snapshot(
+        &self,
+        member: &Channel,
+        path: &Path,
+        key: FileKey,
+    ) -> Result<(Base, EtcdState), String> {
         let time = Clock.now().wall;
         // A member that is cut off from the others would send old data.
         let seen =
@@ -106,12 +117,13 @@ impl Backup<'_> {
                 .await;
         let seen = seen.map_err(|_| "the member does not answer, or has no leader")?;
         let Seen { cluster, status, .. } = seen.map_err(|status| next_step(&status))?;
-        save::receive(self.client, member, None, path, &|_, _| {})
+        save::receive(self.client, member, None, path, key.clone(), &|_, _| {})
             .await
             .map_err(|error| error.to_string())?;
+        self.warn_of_missing_content(member).await;
         let path = path.to_owned();
         let (base, state) =
-            spawn_blocking(move || describe(&path)).await.map_err(|error| error.to_string())??;
+            spawn_blocking(move || describe(&path, key)).await.map_err(|error| error.to_string())??;
         Ok((
             Base { cluster, time, status, previous_until: self.recorder.borrow().confirmed(), ..base },
             state,
@@ -120,8 +132,8 @@ impl Backup<'_> {
 }
 
 /// Reads the revisions of a snapshot.
-fn describe(path: &Path) -> Result<(Base, EtcdState), String> {
-    let database = Database::open(DatabaseFile::open(path)?).map_err(|damage| damage.to_string())?;
+fn describe(path: &Path, key: FileKey) -> Result<(Base, EtcdState), String> {
+    let database = DatabaseFile::database(path, key)?;
     let state = EtcdState::read(&database).map_err(|damage| damage.to_string())?;
     let newest = database.newest_revision().map_err(|damage| damage.to_string())?;
     let compact_revision = state.compact_revision;

@@ -102,8 +102,15 @@ impl Backup<'_> {
             }
         }
         let (root, unfinished) = (self.directory.root().to_owned(), history.trial());
+        let key_file = self.options.encryption_key_file.clone();
         let tried = spawn_blocking(move || {
-            let tried = try_restore(&root, &unfinished, Point { revision, snapshot: base.time }, &expected);
+            let tried = try_restore(
+                &root,
+                key_file.as_deref(),
+                &unfinished,
+                Point { revision, snapshot: base.time },
+                &expected,
+            );
             unfinished.remove()?;
             tried
         });
@@ -121,12 +128,13 @@ impl Backup<'_> {
 /// Restores a revision like `quorate snapshot restore`, opens the state like a member, and compares its hash.
 fn try_restore(
     root: &Path,
+    key_file: Option<&Path>,
     unfinished: &Unfinished,
     point @ Point { revision, .. }: Point,
     expected: &HashKvResponse,
 ) -> Result<(), String> {
-    let source = Source::backup(root, Moment::Point(point))?;
-    let directory = unfinished.create(None)?;
+    let source = Source::backup(root, key_file, Moment::Point(point))?;
+    let directory = unfinished.create(key_file)?;
     let to = Destination {
         applied: LogId { term: Term(1), index: LogIndex(1) },
         configuration: Configuration { voters: [MEMBER].into(), ..Configuration::default() },

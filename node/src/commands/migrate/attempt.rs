@@ -1,16 +1,29 @@
 //! One attempt to migrate: follows the changes of the source, receives a snapshot, and copies both.
 
 use super::{
-    Again, Migration, changes,
+    Again, Migration,
     confirmation::Confirmation,
     copy::{Copier, Parts},
     live_copy::LiveCopy,
 };
 use crate::{
-    commands::{client::newest_revision, requests::every_key, snapshot::save, watch::follow_revisions},
-    storage::{data_dir::DataDir, import::DatabaseFile},
+    commands::{
+        client::newest_revision,
+        requests::every_key,
+        snapshot::save,
+        watch::{follow_revisions, rows_by_revision},
+    },
+    storage::{
+        backup::{ChangeReader, ChangeWriter},
+        data_dir::DataDir,
+        encryption::FileKey,
+        import::DatabaseFile,
+    },
 };
-use quorate_core::backup::{Database, EtcdState};
+use quorate_core::{
+    backup::{Database, EtcdState, HistoryRecord},
+    types::WallMs,
+};
 use quorate_web::proto::mvccpb::Event;
 use std::{error::Error, ops::ControlFlow, path::Path, sync::Arc};
 use tokio::sync::watch;
@@ -23,22 +36,28 @@ impl Migration {
     /// Copies the source and switches over. [`Again`] if the copy must begin again.
     pub(super) async fn attempt(&self, confirmation: &mut Confirmation) -> Result<(), Box<dyn Error>> {
         let directory = self.member.create()?;
-        let cannot_write =
-            |error| format!("cannot write the changes to {}: {error}", self.member.data_dir.display());
-        let (mut writer, changes) =
-            changes::create(&directory.root().join("changes")).map_err(cannot_write)?;
+        let path = directory.root().join("changes");
+        let mut writer = ChangeWriter::create(&path, directory.data_key())?;
+        let changes = ChangeReader::open(&path, directory.data_key())?;
         // The watch begins before the snapshot, so the source can compact its history at any time.
         let from = self.client.revision().await?;
         let (newest, seen) = watch::channel(from);
-        let keep = |events: &[Event]| match writer.add(events) {
-            Ok(_) if writer.bytes() > CHANGES_BYTES_MAX => ControlFlow::Break(Box::<dyn Error>::from(Again(
-                "the source has changed too much since the copy began",
-            ))),
-            Ok(revision) => {
-                revision.map(|revision| newest.send_replace(revision));
-                ControlFlow::Continue(())
+        let keep = |events: &[Event]| {
+            let mut last = *newest.borrow();
+            for (revision, rows) in rows_by_revision(events) {
+                writer.push(&HistoryRecord::Changes { revision, time: WallMs(0), rows });
+                last = revision.0;
             }
-            Err(error) => ControlFlow::Break(cannot_write(error).into()),
+            if let Err(error) = writer.write() {
+                return ControlFlow::Break(Box::<dyn Error>::from(error));
+            }
+            if writer.bytes() > CHANGES_BYTES_MAX {
+                return ControlFlow::Break(
+                    Again("the source has changed too much since the copy began").into(),
+                );
+            }
+            newest.send_replace(last);
+            ControlFlow::Continue(())
         };
         let every_key = every_key();
         tokio::select! {
@@ -56,12 +75,13 @@ impl Migration {
     async fn copy(
         &self,
         directory: DataDir,
-        changes: changes::Reader,
+        changes: ChangeReader,
         seen: watch::Receiver<i64>,
         confirmation: &mut Confirmation,
     ) -> Result<(), Box<dyn Error>> {
         let base_path = directory.root().join("base");
-        let base = self.snapshot(&base_path).await?;
+        let key = directory.data_key();
+        let base = self.snapshot(&base_path, &key).await?;
         let state = EtcdState::read(&base)?;
         let total = base.used_bytes();
         let parts = Parts {
@@ -73,7 +93,7 @@ impl Migration {
             changes,
         };
         let (copier, progress) = Copier::start(parts)?;
-        let mut copy = LiveCopy { migration: self, copier, progress, seen, state };
+        let mut copy = LiveCopy { migration: self, copier, progress, seen, state, key };
         copy.catch_up(total).await?;
         copy.compare().await?;
         let is_ours = copy.confirm(confirmation).await?;
@@ -81,7 +101,11 @@ impl Migration {
     }
 
     /// Saves a snapshot with everything that was acknowledged before.
-    pub(super) async fn snapshot(&self, path: &Path) -> Result<Database<DatabaseFile>, Box<dyn Error>> {
+    pub(super) async fn snapshot(
+        &self,
+        path: &Path,
+        key: &FileKey,
+    ) -> Result<Database<DatabaseFile>, Box<dyn Error>> {
         let progress = |received: u64, left: u64| {
             let (received, total) = (received >> 20, (received + left) >> 20);
             self.bar.set_message(format!("receiving a snapshot: {received} of {total} MiB"));
@@ -90,10 +114,10 @@ impl Migration {
         for (address, member) in self.client.members() {
             let received = async {
                 self.client.ask_member(member, newest_revision).await?;
-                save::receive(&self.client, member, None, path, &progress).await
+                save::receive(&self.client, member, None, path, key.clone(), &progress).await
             };
             match received.await {
-                Ok(_) => return Ok(Database::open(DatabaseFile::open(path)?)?),
+                Ok(_) => return Ok(DatabaseFile::database(path, key.clone())?),
                 Err(error) => failure = format!("cannot receive a snapshot from {address}: {error}"),
             }
             self.say(&failure);

@@ -1,15 +1,15 @@
 //! The thread that writes the data of the new member: first the base snapshot, then the later changes.
 
-use super::changes;
 use crate::{
     commands::new_member::NewMember,
     storage::{
+        backup::ChangeReader,
         data_dir::DataDir,
         import::{DatabaseFile, Import},
     },
 };
 use quorate_core::{
-    backup::{Database, EtcdState, ImportedKeys, KeyHash},
+    backup::{Database, EtcdState, HistoryRecord, ImportedKeys, KeyHash},
     types::Revision,
 };
 use std::{
@@ -52,7 +52,7 @@ pub struct Parts {
     /// Deleted after the import.
     pub base_path: PathBuf,
     pub state: EtcdState,
-    pub changes: changes::Reader,
+    pub changes: ChangeReader,
 }
 
 /// Dropping this ends the thread.
@@ -129,7 +129,6 @@ fn run(
     progress: &watch::Sender<Progress>,
     is_stopped: &AtomicBool,
 ) -> Result<(), String> {
-    let cannot_read = |error| format!("cannot read the changes in {}: {error}", directory.root().display());
     let base_end = base.newest_revision().map_err(|damage| damage.to_string())?.max(state.compact_revision);
     let mut import = Import::begin(&directory, &state, &member.destination(), Revision(i64::MAX))?;
     let mut hash = KeyHash::default();
@@ -143,17 +142,19 @@ fn run(
     let mut synced = Instant::now();
     loop {
         let request = requests.recv_timeout(POLL);
-        while let Some(change) = changes.next().map_err(cannot_read)? {
+        while let Some(HistoryRecord::Changes { revision, rows, .. }) = changes.read()? {
             // The watch began before the snapshot, so the snapshot already contains the first changes.
-            if change.revision <= base_end {
+            if revision <= base_end {
                 continue;
             }
-            if change.revision > copied.next() {
+            if revision > copied.next() {
                 return Err(format!("the source has reported no changes for revision {}", copied.next()));
             }
-            hash.take(&change.key, &change.value)?;
-            import.take(&change.key, &change.value)?;
-            copied = change.revision;
+            for (key, value) in &rows {
+                hash.take(key, value)?;
+                import.take(key, value)?;
+            }
+            copied = revision;
         }
         match request {
             Ok(Request::Hash { revision, compacted, response }) => {

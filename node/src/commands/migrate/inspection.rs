@@ -2,18 +2,16 @@
 
 use super::source::{self, DISARM, Writes};
 use crate::commands::{
-    client::{Channel, Client},
+    client::{ANSWER_LIMIT, Client},
     output::table,
     requests::every_key,
 };
-use quorate_web::proto::etcdserverpb::{RangeRequest, StatusRequest, maintenance_client::MaintenanceClient};
+use quorate_web::proto::etcdserverpb::RangeRequest;
 use std::{error::Error, fmt, time::Duration};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 /// The oldest release of etcd with a compatible database.
-const VERSION_MIN: (u32, u32) = (3, 5);
-/// Time limit for the status of one member.
-const STATUS_LIMIT: Duration = Duration::from_secs(5);
+const VERSION_MIN: (u32, u32) = (3, 4);
 /// The switch-over takes about this time, in addition to the hash of all keys and the leases.
 const SWITCH_OVER: Duration = Duration::from_millis(800);
 
@@ -34,26 +32,33 @@ pub struct Inspection {
 
 /// # Errors
 /// A problem that prevents the migration, with the next step.
-pub async fn inspect(client: &Client) -> Result<Inspection, Box<dyn Error>> {
+pub async fn inspect(client: &Client, without_v2: bool) -> Result<Inspection, Box<dyn Error>> {
     let writes = source::writes(client).await?;
     let (mut versions, mut unreachable, mut bytes) = (Vec::new(), Vec::new(), 0);
     for (address, member) in client.members() {
-        let ask = async |channel: Channel| {
-            Ok(MaintenanceClient::new(channel).status(StatusRequest {}).await?.into_inner())
-        };
-        match timeout(STATUS_LIMIT, client.ask_member(member, ask)).await {
-            Ok(Ok(status)) => {
+        match client.status(member, ANSWER_LIMIT).await {
+            Some(status) => {
                 bytes = bytes.max(status.db_size_in_use);
                 require_version(address, &status.version)?;
                 versions.push(status.version);
             }
-            _ => unreachable.push(address.clone()),
+            None => unreachable.push(address.clone()),
         }
     }
     versions.sort_unstable();
     versions.dedup();
+    if versions.is_empty() {
+        return Err("no member in --from tells its version: try again".into());
+    }
+    if !without_v2 && let Some(reason) = client.v2_data_of_etcd(&versions).await {
+        return Err(format!(
+            "{reason}, which a copy lacks. To keep them, start Quorate on the data directories of etcd instead. \
+             To leave them behind, add --without-v2"
+        )
+        .into());
+    }
     let count = RangeRequest { count_only: true, ..every_key() };
-    let is_auth_enabled = source::auth(client).await?.enabled;
+    let (is_auth_enabled, _) = source::auth(client).await?;
     let counted = client.range(&count).await?;
     let began = Instant::now();
     let (_, leases) = futures::try_join!(source::hash(client), source::leases(client))?;
@@ -75,7 +80,7 @@ fn require_version(address: &str, version: &str) -> Result<(), String> {
     let mut numbers = version.split('.').map_while(|number| number.parse().ok());
     match numbers.next().zip(numbers.next()) {
         Some(found) if found >= VERSION_MIN => Ok(()),
-        _ => Err(format!("{address} runs etcd {version}: upgrade all members to etcd 3.5 or newer first")),
+        _ => Err(format!("{address} runs etcd {version}: upgrade all members to etcd 3.4 or newer first")),
     }
 }
 

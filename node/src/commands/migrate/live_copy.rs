@@ -7,8 +7,8 @@ use super::{
     fence::Fence,
     source::{self, Writes},
 };
-use crate::storage::import::RESTORING;
-use quorate_core::{auth::AuthRevision, backup::EtcdState, types::Revision};
+use crate::storage::{encryption::FileKey, import::RESTORING};
+use quorate_core::{backup::EtcdState, types::Revision};
 use std::{error::Error, time::Duration};
 use tokio::{
     sync::watch,
@@ -30,6 +30,7 @@ pub(super) struct LiveCopy<'a> {
     pub seen: watch::Receiver<i64>,
     /// Everything except the keys, as in the base snapshot.
     pub state: EtcdState,
+    pub key: FileKey,
 }
 
 impl LiveCopy<'_> {
@@ -77,10 +78,9 @@ impl LiveCopy<'_> {
 
     /// Copies users and roles again if they have changed. Only a snapshot has the hashes of passwords.
     async fn update_users(&mut self) -> Result<(), Box<dyn Error>> {
-        let auth = source::auth(&self.migration.client).await?;
-        if (auth.enabled, AuthRevision(auth.auth_revision)) != self.state.auth_status() {
+        if source::auth(&self.migration.client).await? != self.state.auth_status() {
             let path = self.migration.member.data_dir.join(RESTORING).join("second");
-            let database = self.migration.snapshot(&path).await?;
+            let database = self.migration.snapshot(&path, &self.key).await?;
             self.state.replace_users(EtcdState::read(&database)?);
             std::fs::remove_file(path)?;
         }
@@ -169,7 +169,7 @@ impl LiveCopy<'_> {
         self.update_users().await?;
         let mut state = self.state.clone();
         state.replace_leases(leases);
-        state.remove_alarms();
+        state.alarms.clear();
         state.compact_revision = Revision(source.compact_revision);
         self.copier.finish(state).await?;
         Ok(source.revision)

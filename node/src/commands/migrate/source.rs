@@ -1,11 +1,10 @@
 //! Requests to the source cluster.
 
-use crate::commands::client::{Channel, Client, newest_revision};
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use crate::commands::client::{self, Channel, Client, newest_revision};
+use quorate_core::{auth::AuthRevision, types::LeaseId};
 use quorate_web::proto::etcdserverpb::{
-    AlarmMember, AlarmRequest, AlarmType, AuthStatusRequest, AuthStatusResponse, HashKvRequest,
-    LeaseLeasesRequest, LeaseTimeToLiveRequest, StatusRequest, alarm_request::AlarmAction,
-    auth_client::AuthClient, lease_client::LeaseClient, maintenance_client::MaintenanceClient,
+    AlarmMember, AlarmRequest, AlarmType, HashKvRequest, StatusRequest, alarm_request::AlarmAction,
+    maintenance_client::MaintenanceClient,
 };
 use std::collections::BTreeMap;
 use tonic::Status;
@@ -16,8 +15,6 @@ pub const FENCE: u64 = 0;
 pub const MOVED: u64 = u64::from_be_bytes(*b"\0\0\0moved");
 /// Makes a source accept writes again.
 pub const DISARM: &str = "etcdctl alarm disarm";
-/// Number of leases that are read at the same time.
-const LEASES_AT_ONCE: usize = 32;
 
 /// Whether the source accepts writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -112,29 +109,20 @@ pub async fn hash(client: &Client) -> Result<Option<Hash>, Status> {
         .await
 }
 
-/// All leases with their times to live.
-pub async fn leases(client: &Client) -> Result<BTreeMap<i64, i64>, Status> {
+/// All leases with their TTLs in seconds.
+pub async fn leases(client: &Client) -> Result<BTreeMap<LeaseId, i64>, Status> {
     let list = async |member: Channel| {
         newest_revision(member.clone()).await?;
-        Ok(LeaseClient::new(member).lease_leases(LeaseLeasesRequest {}).await?.into_inner().leases)
+        client::leases(&member, &BTreeMap::new()).await
     };
-    let times = client.ask(list).await?.into_iter().map(|lease| async move {
-        let request = LeaseTimeToLiveRequest { id: lease.id, keys: false };
-        let ask = async |member: Channel| {
-            Ok(LeaseClient::new(member).lease_time_to_live(request).await?.into_inner())
-        };
-        Ok::<_, Status>((lease.id, client.ask(ask).await?.granted_ttl))
-    });
-    let times: Vec<_> = stream::iter(times).buffer_unordered(LEASES_AT_ONCE).try_collect().await?;
-    // A lease that was revoked in the meantime has no time.
-    Ok(times.into_iter().filter(|(_, ttl_s)| *ttl_s > 0).collect())
+    client.wait(list).await
 }
 
-/// Whether authentication is enabled, and the revision of users and roles.
-pub async fn auth(client: &Client) -> Result<AuthStatusResponse, Status> {
-    client
-        .ask(async |member: Channel| {
-            Ok(AuthClient::new(member).auth_status(AuthStatusRequest {}).await?.into_inner())
-        })
-        .await
+/// As [`Client::auth_status`], from any member.
+pub async fn auth(client: &Client) -> Result<(bool, AuthRevision), Status> {
+    let ask = async |member| {
+        let (is_enabled, revision) = client.auth_status(member).await?;
+        Ok((is_enabled, revision.map_err(Status::unavailable)?))
+    };
+    client.ask(ask).await
 }

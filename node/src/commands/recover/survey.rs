@@ -12,9 +12,7 @@ use quorate_core::{
     survivors::Survivor,
     types::{ClusterId, MemberId},
 };
-use quorate_web::proto::etcdserverpb::{
-    StatusRequest, StatusResponse, maintenance_client::MaintenanceClient,
-};
+use quorate_web::proto::etcdserverpb::StatusResponse;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
@@ -156,9 +154,7 @@ impl Survey {
 /// The answer of the member at a client URL.
 async fn status(connection: &Connection, url: String) -> Option<(MemberId, (String, StatusResponse))> {
     let client = Client::new(&connection.to(std::slice::from_ref(&url))).ok()?;
-    let ask = async |channel| MaintenanceClient::new(channel).status(StatusRequest {}).await;
-    let answer =
-        timeout(ANSWER_LIMIT, client.ask_member(&client.members()[0].1, ask)).await.ok()?.ok()?.into_inner();
+    let answer = client.status(&client.members()[0].1, ANSWER_LIMIT).await?;
     Some((MemberId(answer.header.as_ref()?.member_id), (url, answer)))
 }
 

@@ -3,10 +3,7 @@
 use super::format::{Cell, Format, show};
 use crate::{commands::output::print, storage::import::DatabaseFile};
 use clap::Args;
-use quorate_core::{
-    backup::{Database, KvSummary},
-    types::Revision,
-};
+use quorate_core::{backup::KvSummary, types::Revision};
 use std::{error::Error, path::PathBuf};
 
 #[derive(Args, Debug)]
@@ -21,8 +18,7 @@ pub struct Options {
 
 pub fn run(options: &Options, format: Format) -> Result<(), Box<dyn Error>> {
     let failed = |error: String| format!("{}: {error}", options.file.display());
-    let database =
-        Database::open(DatabaseFile::open(&options.file)?).map_err(|damage| failed(damage.to_string()))?;
+    let database = DatabaseFile::database(&options.file, None)?;
     let KvSummary { hash, revision, compact_revision } =
         database.hash_kv(Revision(options.rev)).map_err(failed)?;
     let cells = [

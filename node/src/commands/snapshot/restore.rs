@@ -64,11 +64,15 @@ pub fn run(options: &Options) -> Result<(), Box<dyn Error>> {
     let mut member = NewMember::new(&options.member)?;
     let path = options.file.display();
     let source = if options.file.is_dir() {
-        Source::backup(&options.file, options.at.unwrap_or(Moment::Newest))?
+        Source::backup(
+            &options.file,
+            options.member.encryption_key_file.as_deref(),
+            options.at.unwrap_or(Moment::Newest),
+        )?
     } else if options.at.is_some() {
         return Err(format!("--at needs a directory of `quorate backup`, but {path} is a file").into());
     } else {
-        Source::file(&options.file, options.skip_hash_check)?
+        Source::file(&options.file, None, options.skip_hash_check)?
     };
 
     let revision = Revision(source.revision().0.saturating_add(options.bump_revision));
@@ -79,6 +83,15 @@ pub fn run(options: &Options) -> Result<(), Box<dyn Error>> {
         ..member.destination()
     };
     let point = source.point;
+    if let Some(point) =
+        point.filter(|point| source.has_old_users && options.at != Some(Moment::Point(*point)))
+    {
+        return Err(format!(
+            "users, roles or alarms may have changed before this moment, but the backup has not saved them. \
+             Authentication may have been enabled. To restore with the earlier ones, use --at {point}"
+        )
+        .into());
+    }
     let bar = ProgressBar::new(source.bytes());
     bar.set_style(ProgressStyle::with_template("restoring {bar:40} {bytes} of {total_bytes}")?);
     let write = || {

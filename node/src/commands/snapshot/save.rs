@@ -6,10 +6,16 @@ use crate::{
         output::{print_line, report},
     },
     startup::{export::export, inspect::Source},
-    storage::import::{self, DatabaseFile},
+    storage::{
+        encryption::{
+            FileKey,
+            sealed_file::{self, BLOCK_BYTES},
+        },
+        import::{self, DatabaseFile},
+    },
 };
 use clap::Args;
-use quorate_core::backup::{DIGEST_BYTES, Database, EtcdState, Versions};
+use quorate_core::backup::{DIGEST_BYTES, EtcdState, Versions};
 use quorate_web::{
     ETCD_RELEASE,
     proto::etcdserverpb::{SnapshotRequest, maintenance_client::MaintenanceClient},
@@ -83,9 +89,9 @@ async fn write(client: &Client, options: &Options, path: &Path) -> Result<String
     let [(_, member)] = client.members() else {
         return Err("a snapshot is the state of one member: give only one address in --endpoints".into());
     };
-    let version = receive(client, member, release, path, &|_, _| {}).await?;
+    let version = receive(client, member, release, path, None, &|_, _| {}).await?;
     if release.is_some() {
-        let found = EtcdState::read(&Database::open(DatabaseFile::open(path)?)?)?.cluster_version;
+        let found = EtcdState::read(&DatabaseFile::database(path, None)?)?.cluster_version;
         if found != versions.cluster {
             return Err(format!(
                 "the member has sent a snapshot for etcd {found}: only members of Quorate follow --etcd-version"
@@ -103,6 +109,7 @@ pub async fn receive(
     member: &Channel,
     etcd_release: Option<&str>,
     path: &Path,
+    key: FileKey,
     progress: &dyn Fn(u64, u64),
 ) -> Result<String, Box<dyn Error>> {
     let failed = |error: std::io::Error| format!("cannot write {}: {error}", path.display());
@@ -116,19 +123,26 @@ pub async fn receive(
     let mut messages = client.ask_member(member, request).await?;
     let mut file = fs::File::create(path).map_err(failed)?;
     let (mut digest, mut tail, mut version) = (Sha256::new(), Vec::new(), String::new());
-    let mut received = 0;
+    let (mut received, mut written) = (0, 0);
+    let mut write = |plain: &[u8]| {
+        let sealed = key.as_ref().map(|key| sealed_file::seal(key, written, plain));
+        written += plain.len() as u64;
+        file.write_all(sealed.as_deref().unwrap_or(plain)).map_err(failed)
+    };
     while let Some(message) = messages.message().await? {
         received += message.blob.len() as u64;
         progress(received, message.remaining_bytes);
         version = message.version;
-        file.write_all(&message.blob).map_err(failed)?;
         // The last bytes may be the digest.
         tail.extend_from_slice(&message.blob);
-        let content = tail.len().saturating_sub(DIGEST_BYTES);
+        let content = tail.len().saturating_sub(DIGEST_BYTES) / BLOCK_BYTES * BLOCK_BYTES;
+        write(&tail[..content])?;
         digest.update(&tail[..content]);
         tail.drain(..content);
     }
-    import::compare_digests(&tail, &digest.finalize())
+    write(&tail)?;
+    let (content, stored) = tail.split_at(tail.len().saturating_sub(DIGEST_BYTES));
+    import::compare_digests(stored, &digest.chain_update(content).finalize())
         .map_err(|error| format!("the member did not send a complete snapshot: {error}; save it again"))?;
     // Other tasks of the command continue in the meantime.
     spawn_blocking(move || file.sync_all()).await?.map_err(failed)?;

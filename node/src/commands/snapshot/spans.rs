@@ -2,7 +2,7 @@
 
 use crate::{
     commands::output::table,
-    storage::backup::{ChangeReader, History, Source, show_time},
+    storage::backup::{History, Source, show_time},
 };
 use quorate_core::{
     backup::{Base, HistoryRecord},
@@ -32,13 +32,14 @@ pub(super) struct Contents {
 }
 
 impl Contents {
-    pub fn read(root: &Path) -> Result<Self, String> {
+    pub fn read(root: &Path, key_file: Option<&Path>) -> Result<Self, String> {
         let mut contents = Self::default();
-        for history in History::all(root)? {
+        for history in History::all(root, key_file)? {
             let changes = contents.changes(&history)?;
             let mut spans: Vec<Span> = Vec::new();
             for base in &history.bases {
-                if let Err(damage) = Source::file(&history.snapshot(base), false) {
+                contents.damage.extend(history.samples(base, drop).err());
+                if let Err(damage) = Source::file(&history.snapshot(base), history.key.clone()?, false) {
                     contents.damage.push(damage);
                     continue;
                 }
@@ -57,7 +58,7 @@ impl Contents {
     fn changes(&mut self, history: &History) -> Result<Vec<Span>, String> {
         let mut found: Vec<Span> = Vec::new();
         for (place, (first, path)) in history.changes.iter().enumerate() {
-            let mut reader = ChangeReader::open(path)?;
+            let mut reader = history.reader(path)?;
             let damage = loop {
                 match reader.read() {
                     Ok(Some(HistoryRecord::Changes { revision, time, .. })) => match found.last_mut() {
@@ -79,7 +80,7 @@ impl Contents {
                             last.end = last.end.max(confirmed.time);
                         }
                     }
-                    Ok(Some(HistoryRecord::Lease { .. })) => {}
+                    Ok(Some(_)) => {}
                     Ok(None) => break None,
                     Err(damage) => break Some(damage),
                 }

@@ -14,11 +14,14 @@ pub struct Options {
     /// Snapshot file, or directory of `quorate backup`
     #[arg(value_name = "FILE")]
     file: PathBuf,
+    /// File with the master keys, if `quorate backup` ran with --encryption-key-file
+    #[arg(long, value_name = "FILE")]
+    encryption_key_file: Option<PathBuf>,
 }
 
 pub fn run(options: &Options, format: Format) -> Result<(), Box<dyn Error>> {
     if options.file.is_dir() {
-        let contents = Contents::read(&options.file)?;
+        let contents = Contents::read(&options.file, options.encryption_key_file.as_deref())?;
         print(&match format {
             Format::Json => format!("{}\n", contents.json()),
             _ => contents.table(),

@@ -48,7 +48,7 @@ const DOWNGRADE: &str = "there is no older release to return to";
 const PROFILES: &str = "there is no Go runtime to profile; `perf top -p PID` shows the load by thread";
 const LEGACY: &str = "etcd 3.7 has removed or ignores it; accepted for older configurations";
 
-/// All flags of etcd 3.5 to 3.7, and those of Quorate. [`super::find`] also accepts their older names.
+/// All flags of etcd 3.4 to 3.7, and those of Quorate. [`super::find`] also accepts their older names.
 pub const FLAGS: &[Flag] = &[
     served(MEMBER, "name", "default", "Name of this member"),
     served(MEMBER, "data-dir", "", "Data directory [default: the value of --name, followed by .etcd]"),
@@ -534,7 +534,7 @@ pub const FLAGS: &[Flag] = &[
         "",
         "Additional URLs to serve /metrics and health checks on, comma separated",
     ),
-    served(LOGS, "logger", "zap", "Accepted for compatibility: only \"zap\" exists"),
+    served(LOGS, "logger", "zap", "Accepted for compatibility: \"zap\" and \"capnslog\" give the same log"),
     switch(
         TRACING,
         "enable-distributed-tracing",
@@ -588,6 +588,10 @@ pub const FLAGS: &[Flag] = &[
     ignored(ENGINE, "experimental-txn-mode-write-with-shared-buffer", Kind::Boolean, "true"),
     ignored(ENGINE, "experimental-stop-grpc-service-on-defrag", Kind::Boolean, "false"),
     ignored(LEGACY, "experimental-enable-v2v3", Kind::Text, ""),
+    ignored(DOWNGRADE, "next-cluster-version-compatible", Kind::Boolean, "false"),
+    ignored("use --log-level", "debug", Kind::Boolean, "false"),
+    ignored("use --log-level", "log-package-levels", Kind::Text, ""),
+    ignored("use --log-outputs", "log-output", Kind::Text, "default"),
     // Discovery through the v2 API, which etcd 3.6 removed.
     unsupported(
         "discovery",

@@ -83,6 +83,11 @@ impl Files {
     }
 }
 
+/// Reads a chain of at least one certificate.
+pub(crate) fn chain(path: &PathBuf) -> Result<Vec<CertificateDer<'static>>, String> {
+    Files::read([path].into_iter())?.certificates(path)
+}
+
 /// Reads a file of at most [`FILE_BYTES_MAX`].
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();

@@ -1,6 +1,10 @@
 //! Certificates that a member generates itself, for encryption without authentication.
 
-use super::{files::KeyPair, settings::TlsSettings};
+use super::{
+    authorities::unsupported_key,
+    files::{self, KeyPair},
+    settings::TlsSettings,
+};
 use crate::url::{Address, Url};
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose};
 use std::{
@@ -26,7 +30,15 @@ pub fn with_own(
     years: u32,
 ) -> Result<TlsSettings, String> {
     let pair = KeyPair { cert_file: folder.join("cert.pem"), key_file: folder.join("key.pem") };
-    if !(is_good(&pair.cert_file) && pair.key_file.is_file()) {
+    // etcd generates its keys on the curve P-521, in the same place.
+    let is_of_etcd = files::chain(&pair.cert_file).is_ok_and(|chain| unsupported_key(&chain[0]).is_some());
+    if is_of_etcd {
+        for file in [&pair.key_file, &pair.cert_file] {
+            fs::copy(file, file.with_extension("pem.etcd"))
+                .map_err(|error| format!("cannot copy {}: {error}", file.display()))?;
+        }
+    }
+    if is_of_etcd || !(is_good(&pair.cert_file) && pair.key_file.is_file()) {
         make(folder, &pair, urls, years)
             .map_err(|error| format!("cannot generate a certificate in {}: {error}", folder.display()))?;
         tracing::info!(

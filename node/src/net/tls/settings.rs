@@ -2,17 +2,17 @@
 
 use super::{
     authorities::{Authorities, unsupported_key},
-    files::{Files, KeyPair},
+    files::{Files, KeyPair, chain},
     revocations,
-    trust::{Allowed, ClientVerifier, ServerVerifier},
+    trust::{Allowed, ClientVerifier, ServerVerifier, describe},
 };
 use std::{collections::BTreeSet, ops::RangeInclusive, path::PathBuf, sync::Arc};
 use tokio_rustls::rustls::{
     CipherSuite, ClientConfig, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion,
     client::{Resumption, WebPkiServerVerifier, danger::ServerCertVerifier},
     crypto::{CryptoProvider, ring},
-    pki_types::CertificateRevocationListDer,
-    server::{NoServerSessionStorage, WebPkiClientVerifier},
+    pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime},
+    server::{NoServerSessionStorage, WebPkiClientVerifier, danger::ClientCertVerifier},
     sign::{CertifiedKey, SingleCertAndKey},
     version,
 };
@@ -126,22 +126,59 @@ impl TlsSettings {
         self.crl_file.as_ref().map_or(Ok(Vec::new()), |file| files.revoked(file))
     }
 
+    fn client_verifier(
+        &self,
+        files: &Files,
+        provider: &Arc<CryptoProvider>,
+    ) -> Result<Arc<dyn ClientCertVerifier>, String> {
+        if !self.client_cert_auth {
+            return Ok(WebPkiClientVerifier::no_client_auth());
+        }
+        let authorities = self.authorities(files, provider)?;
+        let strict =
+            WebPkiClientVerifier::builder_with_provider(Arc::clone(&authorities.roots), Arc::clone(provider));
+        let strict = strict.with_crls(self.revoked(files)?).allow_unknown_revocation_status().build();
+        let strict = strict.map_err(|error| format!("cannot verify client certificates: {error}"))?;
+        Ok(Arc::new(ClientVerifier { strict, authorities }))
+    }
+
+    /// Reads the files as a start would, if there is a certificate.
+    ///
+    /// # Errors
+    /// A file that cannot be used, with the reason.
+    pub fn check(&self) -> Result<(), String> {
+        if self.own.is_some() { self.server_config(&Files::read(self.files())?).map(drop) } else { Ok(()) }
+    }
+
+    /// Verifies the certificate chain of a client as a handshake would.
+    ///
+    /// # Errors
+    /// The reason for the rejection.
+    pub fn check_client(&self, chain: &[CertificateDer<'_>]) -> Result<(), String> {
+        let Some((own, intermediates)) = chain.split_first().filter(|_| self.client_cert_auth) else {
+            return Ok(());
+        };
+        self.client_verifier(&Files::read(self.files())?, &self.protocol.provider())?
+            .verify_client_cert(own, intermediates, UnixTime::now())
+            .map_err(|error| super::explain(std::io::Error::other(error), None).to_string())?;
+        self.allowed.check(Some(chain))
+    }
+
+    /// A member starts if one trusted authority has a supported key. This requires it of all.
+    ///
+    /// # Errors
+    /// The first authority with an unsupported key.
+    pub fn check_authorities(&self) -> Result<(), String> {
+        let authorities = self.trusted_ca_file.as_ref().map(chain).transpose()?.unwrap_or_default();
+        let objection = |authority| Some(format!("{}: {}", describe(authority), unsupported_key(authority)?));
+        authorities.iter().find_map(objection).map_or(Ok(()), Err)
+    }
+
     pub(super) fn server_config(&self, files: &Files) -> Result<ServerConfig, String> {
         let own = self.own.as_ref().ok_or("no certificate is configured")?;
         let provider = self.protocol.provider();
         self.own_as_client.as_ref().map(|pair| pair.certified(files, &provider)).transpose()?;
-        let verifier = if self.client_cert_auth {
-            let authorities = self.authorities(files, &provider)?;
-            let strict = WebPkiClientVerifier::builder_with_provider(
-                Arc::clone(&authorities.roots),
-                Arc::clone(&provider),
-            );
-            let strict = strict.with_crls(self.revoked(files)?).allow_unknown_revocation_status().build();
-            let strict = strict.map_err(|error| format!("cannot verify client certificates: {error}"))?;
-            Arc::new(ClientVerifier { strict, authorities })
-        } else {
-            WebPkiClientVerifier::no_client_auth()
-        };
+        let verifier = self.client_verifier(files, &provider)?;
         let certified = own.certified(files, &provider)?;
         let builder =
             ServerConfig::builder_with_provider(provider).with_protocol_versions(&self.protocol.versions());

@@ -207,8 +207,11 @@ pub(super) async fn dial(
         transport.0.settings.traffic.send_failed(member);
         let text = ended.to_string();
         if text != last_logged {
+            // Launchers of etcd wait for exactly this error.
+            let short = Some("cluster ID mismatch").filter(|short| text.contains(short));
             tracing::warn!(
-                target: "quorate", remote_peer_id = %member, address, ?channel, error = %text,
+                target: "quorate", remote_peer_id = %member, address, ?channel,
+                error = short.unwrap_or(&text), reason = short.map(|_| text.as_str()),
                 "lost or could not establish the connection with remote peer"
             );
             last_logged = text;
@@ -466,6 +469,12 @@ async fn accept_hello(
         Err(PeerRejection::Refused(reason))
     } else if hello.to == settings.member {
         transport.admit(&hello.from, &hello.peer_urls)
+    } else if hello.from.cluster != settings.cluster {
+        // Another cluster token changes the IDs of the members, too.
+        let (member, ours, theirs) = (hello.from.member, settings.cluster, hello.from.cluster);
+        Err(PeerRejection::Refused(
+            quorate_core::admission::AdmissionError::OtherCluster { member, ours, theirs }.to_string(),
+        ))
     } else {
         Err(PeerRejection::Refused(format!(
             "this URL belongs to member {}, not to member {}; check the peer URLs with `etcdctl member list`",

@@ -58,6 +58,8 @@ pub struct Converted {
     pub log: LogToContinue,
     /// The members at the end of the log.
     pub members: Vec<MemberReport>,
+    /// Whether there are v2 keys or v2 users at the end of the log.
+    pub has_v2_data: bool,
     /// Facts that the operator should know.
     pub notes: Vec<String>,
 }
@@ -68,7 +70,7 @@ pub struct Converted {
 /// The files are damaged, incomplete or contradict each other. The text has the next step.
 pub fn convert(places: &Places, flags: Flags) -> Result<Converted, String> {
     let damaged = |damage| format!("{}: {damage}", places.database().display());
-    let database = Database::open(DatabaseFile::open(&places.database())?).map_err(damaged)?;
+    let database = DatabaseFile::database(&places.database(), None)?;
     let mut state = EtcdState::read(&database).map_err(damaged)?;
     // The checkpoints in the log are skipped, so other members would have other ones.
     state.forget_lease_checkpoints();
@@ -100,7 +102,7 @@ pub fn convert(places: &Places, flags: Flags) -> Result<Converted, String> {
     if let Some(store) = &replay.v2 {
         let nodes = store.nodes()?;
         // A tree in the database is from a snapshot of Quorate. It stays if etcd has no v2 data.
-        if state.has_v2_tree() && nodes.is_empty() {
+        if !state.v2_rows.is_empty() && nodes.is_empty() {
             replay.v2 = None;
         } else {
             notes.extend((!nodes.is_empty()).then(|| {
@@ -118,7 +120,9 @@ pub fn convert(places: &Places, flags: Flags) -> Result<Converted, String> {
     }
     let log =
         LogToContinue { identity: Identity { cluster, member }, term: log.term, vote: log.vote, entries };
-    Ok(Converted { database, state, destination, log, members: replay.members.report(), notes })
+    let has_v2_data =
+        replay.v2.as_ref().map(V2Store::nodes).transpose()?.is_some_and(|nodes| !nodes.is_empty());
+    Ok(Converted { database, state, destination, log, members: replay.members.report(), has_v2_data, notes })
 }
 
 /// The newest intact file `*.snap` that the database has reached; the state before the first entry if there

@@ -1,46 +1,61 @@
 //! Reads a cluster's state at one point in time, from a snapshot file or from a backup directory.
 
-use super::{ChangeReader, History, Moment, Point, changes::bytes_after, failed, show_time};
+use super::{History, Moment, Point, changes::files_after, failed, show_time};
 use crate::storage::{
     data_dir::DataDir,
+    encryption::FileKey,
     import::{DatabaseFile, Import, LogToContinue},
 };
 use bytes::Bytes;
 use quorate_core::{
-    backup::{Base, Database, Destination, EtcdState, HistoryRecord, ImportedKeys, bases_for},
+    backup::{
+        Base, Database, Destination, EtcdState, HistoryRecord, ImportedKeys, UNCONFIRMED_MS_MAX, bases_for,
+    },
     types::{LeaseId, Revision, WallMs},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::{Path, PathBuf},
+    path::Path,
 };
 
 /// TTL of a lease that had ended before the backup could ask for its TTL. Its keys must not stay for ever.
 pub const ENDED_LEASE_TTL_S: i64 = 60;
 
-/// A time can be restored if the backup had all changes at most this long before it.
-const UNCONFIRMED_MS_MAX: u64 = 5_000;
+/// An ambiguous moment lists at most this many restore points at each end.
+const CHOICES_SHOWN: usize = 10;
 
 /// The data of a restore.
 #[derive(Debug)]
 pub struct Source {
     pub database: Database<DatabaseFile>,
-    /// Everything except keys, as it was in the snapshot.
+    /// Everything except keys, as it was at the restored moment.
     pub state: EtcdState,
     /// The last revision to restore.
     newest: Revision,
     changes: Option<Changes>,
     /// `None` for a snapshot file.
     pub point: Option<Point>,
+    /// Whether users, roles or alarms had changed, and the backup ended before it could save them.
+    pub has_old_users: bool,
 }
 
 /// Changes after a snapshot.
 #[derive(Debug)]
 struct Changes {
-    /// The revision of the snapshot.
-    after: Revision,
-    time: WallMs,
-    files: Vec<PathBuf>,
+    history: History,
+    base: Base,
+    /// The time of the last sample that is restored.
+    sampled: WallMs,
+}
+
+/// A snapshot with its samples up to one of them.
+#[derive(Clone, Debug)]
+struct Content<'a> {
+    history: &'a History,
+    base: &'a Base,
+    result: Base,
+    /// Why the next sample cannot be read.
+    damage: Option<String>,
 }
 
 /// The result of a restore.
@@ -58,65 +73,79 @@ impl Source {
     ///
     /// # Errors
     /// The file is damaged. Without a digest, it is rejected unless `skip_hash_check` is set.
-    pub fn file(path: &Path, skip_hash_check: bool) -> Result<Self, String> {
+    pub fn file(path: &Path, key: FileKey, skip_hash_check: bool) -> Result<Self, String> {
         let in_file = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
-        let file = DatabaseFile::open(path)?;
-        let has_digest = file.has_digest();
-        let database = Database::open(file).map_err(|damage| in_file(&damage))?;
-        if has_digest && !skip_hash_check {
+        let database = DatabaseFile::database(path, key)?;
+        if database.file().has_digest() && !skip_hash_check {
             database.file().check_digest().map_err(|error| in_file(&error))?;
         } else if !skip_hash_check {
             return Err(in_file(&"snapshot missing hash but --skip-hash-check=false"));
         }
         let state = EtcdState::read(&database).map_err(|damage| in_file(&damage))?;
         let newest = database.newest_revision().map_err(|damage| in_file(&damage))?;
-        Ok(Self { database, state, newest, changes: None, point: None })
+        Ok(Self { database, state, newest, changes: None, point: None, has_old_users: false })
     }
 
     /// Opens a backup directory at a moment.
     ///
     /// # Errors
     /// The backup does not contain the moment, has several contents for it, or is damaged.
-    pub fn backup(root: &Path, moment: Moment) -> Result<Self, String> {
-        let histories = History::all(root)?;
+    pub fn backup(root: &Path, key_file: Option<&Path>, moment: Moment) -> Result<Self, String> {
+        let histories = History::all(root, key_file)?;
         let mut choices = Vec::new();
         for history in histories.iter().rev() {
-            let found = choices_in(history, moment)?;
-            choices.extend(found.into_iter().map(|(base, revision)| (history, base, revision)));
+            match choices_in(history, moment) {
+                Err(error) if !choices.is_empty() => {
+                    return Err(format!(
+                        "{}\nAn older history may have this revision, too: {error}",
+                        ambiguous(&choices)
+                    ));
+                }
+                found => choices.extend(found?),
+            }
             // Only a revision can be in several histories.
             if !choices.is_empty() && !matches!(moment, Moment::Revision(_)) {
                 break;
             }
         }
-        let describe = |(history, base, revision): &(&History, &Base, Revision)| {
-            format!(
-                "\n  --at {}    with the snapshot of {} in {}, from cluster {}",
-                Point { revision: *revision, snapshot: base.time },
-                show_time(base.time),
-                history.path.display(),
-                base.cluster
-            )
-        };
-        match choices[..] {
+        match &choices[..] {
             [] => Err(missing(root, moment, &histories)),
-            [(history, base, revision)] => Self::in_history(history, base, revision),
-            _ => Err(format!(
-                "--at is ambiguous: the backup has several contents for this moment, because users, roles, \
-                 alarms or v2 keys have changed, or because it has several histories. Give one of these restore \
-                 points to all members:{}",
-                choices.iter().map(describe).collect::<String>()
-            )),
+            [(Content { damage: Some(damage), result, .. }, revision)]
+                if !matches!(moment, Moment::Point(_)) =>
+            {
+                Err(format!(
+                    "{damage}: changes of leases and v2 keys after {} cannot be read. To restore without them, use \
+                     --at {}",
+                    show_time(result.time),
+                    Point { revision: *revision, snapshot: result.time }
+                ))
+            }
+            [(content, revision)] => Self::with(content, *revision),
+            _ => Err(ambiguous(&choices)),
         }
     }
 
-    fn in_history(history: &History, base: &Base, revision: Revision) -> Result<Self, String> {
-        let mut source = Self::file(&history.snapshot(base), false).map_err(|damage| {
-            format!("{damage}. To restore from another snapshot of the backup, move this file away")
-        })?;
-        let first = history.changes.iter().rposition(|(first, _)| *first <= base.revision.next());
-        let files = history.changes[first.unwrap_or(0)..].iter().map(|(_, path)| path.clone()).collect();
-        (source.newest, source.point) = (revision, Some(Point { revision, snapshot: base.time }));
-        source.changes = Some(Changes { after: base.revision, time: base.time, files });
+    fn with(
+        &Content { history, base, result, .. }: &Content<'_>,
+        revision: Revision,
+    ) -> Result<Self, String> {
+        let mut source =
+            Self::file(&history.snapshot(base), history.key.clone()?, false).map_err(|damage| {
+                format!("{damage}. To restore from another snapshot of the backup, move this file away")
+            })?;
+        let mut sampled = base.time;
+        let read = history.samples(base, |sample| {
+            if sample.result.time <= result.time {
+                sampled = sample.result.time;
+                source.state.apply(sample);
+            }
+        });
+        if sampled != result.time {
+            read?;
+        }
+        (source.newest, source.point) = (revision, Some(Point { revision, snapshot: sampled }));
+        source.has_old_users = result.status != base.status;
+        source.changes = Some(Changes { history: history.clone(), base: *base, sampled });
         Ok(source)
     }
 
@@ -129,9 +158,9 @@ impl Source {
     /// About the number of bytes that [`Self::import`] will report as progress.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        let files = self.changes.iter().flat_map(|changes| &changes.files);
-        let files: u64 = files.filter_map(|path| std::fs::metadata(path).ok()).map(|file| file.len()).sum();
-        self.database.used_bytes() + files
+        let changes =
+            self.changes.as_ref().and_then(|changes| changes.history.change_bytes(&changes.base).ok());
+        self.database.used_bytes() + changes.unwrap_or(0)
     }
 
     /// Writes the state and the log of a new member. `progress` is called with the bytes of rows written so
@@ -150,50 +179,42 @@ impl Source {
         import.take_all(&self.database, progress)?;
         let (mut time, mut unknown_ttls) = (None, 0);
         if let Some(changes) = &self.changes {
-            let mut replay = Replay { newest: changes.after, time: changes.time, leases: BTreeMap::new() };
-            replay.run(&changes.files, self.newest, &mut import, progress)?;
-            for lease in import.new_leases() {
-                let ttl = replay.leases.get(&lease).copied().filter(|ttl| *ttl > 0);
-                unknown_ttls += u64::from(ttl.is_none());
-                self.state.grant(lease, ttl.unwrap_or(ENDED_LEASE_TTL_S));
+            if changes.base.revision <= self.newest {
+                time = Some(changes.replay(self.newest, &mut import, progress)?);
             }
-            time = (changes.after <= self.newest).then_some(replay.time);
+            let leases = import.new_leases();
+            let ttls = changes.ttls(&leases);
+            for lease in leases {
+                unknown_ttls += u64::from(!ttls.contains_key(&lease));
+                self.state.grant(lease, ttls.get(&lease).copied().unwrap_or(ENDED_LEASE_TTL_S));
+            }
         }
         Ok(RestoredFrom { keys: import.finish(log, &self.state, to)?, time, unknown_ttls })
     }
 }
 
-/// The changes read so far.
-struct Replay {
-    newest: Revision,
-    time: WallMs,
-    /// TTLs in seconds.
-    leases: BTreeMap<LeaseId, i64>,
-}
-
-impl Replay {
-    /// Imports changes up to the revision `last`, and then reads further until the TTLs of all leases are
-    /// known.
-    fn run(
-        &mut self,
-        files: &[PathBuf],
+impl Changes {
+    /// Imports changes up to the revision `last`, and returns the time of that revision.
+    fn replay(
+        &self,
         last: Revision,
         import: &mut Import<'_>,
         progress: &dyn Fn(u64),
-    ) -> Result<(), String> {
-        if self.newest > last {
-            return Ok(());
-        }
-        let mut wanted = (self.newest == last).then(|| import.new_leases());
-        let mut damage = None;
-        for path in files {
-            let mut reader = ChangeReader::open(path)?;
-            loop {
-                if wanted.as_ref().is_some_and(BTreeSet::is_empty) {
-                    return Ok(());
-                }
-                let record = match reader.read() {
-                    Ok(Some(record)) => record,
+    ) -> Result<WallMs, String> {
+        let (mut newest, mut newest_time, mut damage) = (self.base.revision, self.base.time, None);
+        for (_, path) in files_after(&self.history.changes, newest) {
+            let mut reader = self.history.reader(path)?;
+            while newest < last {
+                match reader.read() {
+                    Ok(Some(HistoryRecord::Changes { revision, time, rows })) if revision > newest => {
+                        if revision != newest.next() {
+                            return Err(gap(newest, revision, damage));
+                        }
+                        rows.iter().try_for_each(|(key, value)| import.take(key, value))?;
+                        (newest, newest_time) = (revision, time);
+                        progress(import.written_bytes());
+                    }
+                    Ok(Some(_)) => {}
                     Ok(None) => break,
                     // The damage matters only if revisions are missing: the next file may begin with the next
                     // revision.
@@ -201,52 +222,94 @@ impl Replay {
                         damage = Some(error);
                         break;
                     }
-                };
-                match record {
-                    HistoryRecord::Changes { revision, time, rows }
-                        if revision > self.newest && wanted.is_none() =>
-                    {
-                        if revision != self.newest.next() {
-                            return Err(self.gap(revision, damage));
-                        }
-                        for (key, value) in &rows {
-                            import.take(key, value)?;
-                        }
-                        (self.newest, self.time) = (revision, time);
-                        progress(import.written_bytes());
-                        if revision == last {
-                            let mut leases = import.new_leases();
-                            leases.retain(|lease| !self.leases.contains_key(lease));
-                            wanted = Some(leases);
-                        }
-                    }
-                    HistoryRecord::Lease { lease, ttl_s } => {
-                        self.leases.insert(lease, ttl_s);
-                        if let Some(wanted) = &mut wanted {
-                            wanted.remove(&lease);
-                        }
-                    }
-                    HistoryRecord::Changes { .. } | HistoryRecord::Current(_) => {}
                 }
             }
         }
-        if self.newest < last { Err(self.gap(last, damage)) } else { Ok(()) }
+        if newest < last { Err(gap(newest, last, damage)) } else { Ok(newest_time) }
     }
 
-    fn gap(&self, next: Revision, damage: Option<String>) -> String {
-        let reason = damage.map(|damage| format!(" ({damage})")).unwrap_or_default();
-        format!(
-            "changes between revisions {} and {next} are missing{reason}: restore revision {} or an older \
-             one with --at {}, or a later one from the next snapshot that `quorate snapshot status` lists",
-            self.newest, self.newest, self.newest
-        )
+    /// The TTLs of leases that the restored sample lacks, from the samples around it or from the next snapshot.
+    /// If these cannot be read, the restore reports the TTLs as unknown.
+    fn ttls(&self, wanted: &BTreeSet<LeaseId>) -> BTreeMap<LeaseId, i64> {
+        let Self { history, base, sampled } = self;
+        let leases = |base: &Base| history.state(base).map(|state| state.leases()).unwrap_or_default();
+        let (mut earlier, mut later) = (leases(base), BTreeMap::new());
+        let _ = history.samples(base, |sample| {
+            let granted = sample.leases.into_iter().filter_map(|(lease, ttl_s)| Some((lease, ttl_s?)));
+            for (lease, ttl_s) in granted.filter(|(lease, _)| wanted.contains(lease)) {
+                if sample.result.time <= *sampled {
+                    earlier.insert(lease, ttl_s);
+                } else {
+                    later.entry(lease).or_insert(ttl_s);
+                }
+            }
+        });
+        let next = history.bases.iter().find(|next| next.time > base.time).map(leases);
+        earlier.extend(next.into_iter().flatten().chain(later));
+        earlier
     }
 }
 
-/// The snapshots of a history from which a moment can be restored, each with the revision of the moment.
-fn choices_in(history: &History, moment: Moment) -> Result<Vec<(&Base, Revision)>, String> {
-    let bases = &history.bases;
-    if matches!(moment, Moment::Point(point) if bases.iter().all(|base| base.time != point.snapshot)) {
+fn gap(newest: Revision, next: Revision, damage: Option<String>) -> String {
+    let reason = damage.map(|damage| format!(" ({damage})")).unwrap_or_default();
+    format!(
+        "changes between revisions {newest} and {next} are missing{reason}: restore revision {newest} or an older \
+         one with --at {newest}, or a later one from the next snapshot that `quorate snapshot status` lists"
+    )
+}
+
+fn ambiguous(choices: &[(Content<'_>, Revision)]) -> String {
+    let describe = |(Content { history, base, result, .. }, revision): &(Content<'_>, Revision)| {
+        if base.first() > *revision || result.status != base.status {
+            return format!(
+                "\n  (the content of {} cannot be restored with this revision)",
+                show_time(result.time)
+            );
+        }
+        format!(
+            "\n  --at {}    with the content of {} in {}, from cluster {}",
+            Point { revision: *revision, snapshot: result.time },
+            show_time(result.time),
+            history.path.display(),
+            result.cluster
+        )
+    };
+    let mut lines: Vec<String> = choices.iter().map(describe).collect();
+    let hidden = CHOICES_SHOWN..lines.len().saturating_sub(CHOICES_SHOWN);
+    if !hidden.is_empty() {
+        let more = format!("\n  and {} more, which you can select by a time", hidden.len());
+        lines.splice(hidden, [more]);
+    }
+    format!(
+        "--at is ambiguous: the backup has several contents for this moment, because users, roles, alarms or v2 \
+         keys have changed, or because it has several histories. Give one of these restore points to all \
+         members:{}",
+        lines.concat()
+    )
+}
+
+/// All snapshots and samples of a history, ordered by revision and time.
+fn contents(history: &History) -> Vec<Content<'_>> {
+    let mut all = Vec::new();
+    for base in &history.bases {
+        let content = |result| Content { history, base, result, damage: None };
+        all.push(content(*base));
+        let read = history.samples(base, |sample| all.push(content(sample.result)));
+        all.last_mut().expect("the snapshot is there").damage = read.err();
+    }
+    all.sort_by_key(|content| (content.result.revision, content.result.time));
+    all
+}
+
+/// The contents of a history that a moment may have had, each with the revision of the moment.
+fn choices_in(history: &History, moment: Moment) -> Result<Vec<(Content<'_>, Revision)>, String> {
+    let mut contents = contents(history);
+    contents.retain(|Content { base, result, damage, .. }| match moment {
+        Moment::Point(point) => result.time == point.snapshot && base.first() <= point.revision,
+        // After a change of users, only the next snapshot has the right ones.
+        _ => result.status == base.status || history.bases.last() == Some(*base) || damage.is_some(),
+    });
+    if contents.is_empty() {
         return Ok(Vec::new());
     }
     let Some(end) = history.end()? else { return Ok(Vec::new()) };
@@ -262,17 +325,22 @@ fn choices_in(history: &History, moment: Moment) -> Result<Vec<(&Base, Revision)
         ));
     }
     let (revision, time) = match moment {
-        Moment::Newest => return Ok(bases.last().map(|base| (base, end.revision)).into_iter().collect()),
+        Moment::Newest => {
+            let newest = contents.into_iter().rfind(|content| content.result.revision <= end.revision);
+            return Ok(newest.map(|content| (content, end.revision)).into_iter().collect());
+        }
         _ if !is_before_end => return Ok(Vec::new()),
-        Moment::Point(Point { revision, snapshot }) => {
-            let named = bases.iter().filter(|base| base.time == snapshot && base.first() <= revision);
-            return Ok(named.map(|base| (base, revision)).collect());
+        Moment::Point(point) => {
+            // A sample of the previous snapshot may have the same time as a snapshot.
+            let named = contents.into_iter().max_by_key(|content| content.base.time);
+            return Ok(named.map(|content| (content, point.revision)).into_iter().collect());
         }
         Moment::Revision(revision) => (Some(revision), None),
         Moment::Time(time) => (revision_at(history, time)?, Some(time)),
     };
-    let with = |revision| bases_for(bases, revision, time).into_iter().map(move |at| (&bases[at], revision));
-    Ok(revision.into_iter().flat_map(with).collect())
+    let Some(revision) = revision else { return Ok(Vec::new()) };
+    let bases: Vec<Base> = contents.iter().map(|content| content.result).collect();
+    Ok(bases_for(&bases, revision, time).into_iter().map(|at| (contents[at].clone(), revision)).collect())
 }
 
 /// The newest revision at a time. `None` if the history began later.
@@ -284,7 +352,7 @@ fn revision_at(history: &History, time: WallMs) -> Result<Option<Revision>, Stri
     let (mut found, mut confirmations) = (None, Vec::new());
     for (place, (first, path)) in history.changes.iter().enumerate().rev() {
         let next_file = history.changes.get(place + 1).map(|(first, _)| *first);
-        let mut reader = ChangeReader::open(path)?;
+        let mut reader = history.reader(path)?;
         let (mut last, mut confirmed) = (None, None);
         loop {
             match reader.read() {
@@ -293,7 +361,7 @@ fn revision_at(history: &History, time: WallMs) -> Result<Option<Revision>, Stri
                 }
                 Ok(Some(HistoryRecord::Changes { .. }) | None) => break,
                 Ok(Some(HistoryRecord::Current(at))) => confirmed = Some(at),
-                Ok(Some(HistoryRecord::Lease { .. })) => {}
+                Ok(Some(_)) => {}
                 // After a crash, the next file continues with the next revision, so nothing is lost.
                 Err(_) if next_file == Some(last.map_or(*first, Revision::next)) => break,
                 Err(damage) => {
@@ -325,6 +393,9 @@ fn revision_at(history: &History, time: WallMs) -> Result<Option<Revision>, Stri
 
 /// The error for a moment that no history contains.
 fn missing(root: &Path, moment: Moment, histories: &[History]) -> String {
+    if let Some(locked) = histories.iter().find_map(|history| history.key.clone().err()) {
+        return locked;
+    }
     let moment = match moment {
         Moment::Newest => return format!("{} has no complete snapshot", root.display()),
         Moment::Revision(revision) => format!("revision {revision}"),
@@ -349,32 +420,40 @@ fn missing(root: &Path, moment: Moment, histories: &[History]) -> String {
     )
 }
 
-/// The changes of one revision, read from a snapshot. Empty if the snapshot has only later versions of the
-/// changed keys.
-///
-/// # Errors
-/// The file cannot be read.
-pub fn changes_in_snapshot(path: &Path, revision: Revision) -> Result<Vec<(Bytes, Bytes)>, String> {
-    let database = Database::open(DatabaseFile::open(path)?)
-        .map_err(|damage| format!("{}: {damage}", path.display()))?;
-    let mut rows = Vec::new();
-    database
-        .changes(&mut |key, value| {
-            if key.starts_with(&revision.0.to_be_bytes()) {
-                rows.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
-            }
-            Ok(())
-        })
-        .map_err(|damage| format!("{}: {damage}", path.display()))?;
-    Ok(rows)
-}
-
 impl History {
+    /// Everything in a snapshot except its keys.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn state(&self, base: &Base) -> Result<EtcdState, String> {
+        let path = self.snapshot(base);
+        EtcdState::read(&DatabaseFile::database(&path, self.key.clone()?)?)
+            .map_err(|damage| format!("{}: {damage}", path.display()))
+    }
+
+    /// The changes of a snapshot's newest revision. Empty if they were compacted.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn last_changes(&self, base: &Base) -> Result<Vec<(Bytes, Bytes)>, String> {
+        let (path, mut rows) = (self.snapshot(base), Vec::new());
+        DatabaseFile::database(&path, self.key.clone()?)?
+            .changes(&mut |key, value| {
+                if key.starts_with(&base.revision.0.to_be_bytes()) {
+                    rows.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+                }
+                Ok(())
+            })
+            .map_err(|damage| format!("{}: {damage}", path.display()))?;
+        Ok(rows)
+    }
+
     /// Bytes of the changes after a snapshot.
     ///
     /// # Errors
     /// The files cannot be read.
     pub fn change_bytes(&self, base: &Base) -> Result<u64, String> {
-        bytes_after(&self.changes, base.revision).map_err(failed("read", &self.path))
+        let files = files_after(&self.changes, base.revision).iter();
+        files.map(|(_, path)| Ok(path.metadata().map_err(failed("read", path))?.len())).sum()
     }
 }

@@ -139,7 +139,7 @@ pub fn has_damaged_copy(wrapped: &Path) -> bool {
 
 fn missing_master_file(path: &Path, wrapped: &Wrapped) -> String {
     format!(
-        "the data directory is encrypted ({}): set --encryption-key-file to a file that contains the master \
+        "the directory is encrypted ({}): set --encryption-key-file to a file that contains the master \
          key {:?}",
         path.display(),
         wrapped.master
@@ -228,6 +228,14 @@ impl Keeper {
         };
         keeper.follow(|_| Ok(masters));
         Ok(Some(keeper))
+    }
+
+    /// Confirms that the first master key encrypts the data key, for a command that has no log.
+    ///
+    /// # Errors
+    /// The reason why another master key is still needed.
+    pub fn check(self) -> Result<(), String> {
+        self.trouble.map_or(Ok(()), Err)
     }
 
     #[must_use]

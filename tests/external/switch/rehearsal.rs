@@ -1,0 +1,88 @@
+//! `quorate migrate --check` finds the problems of a switch in place while etcd still runs.
+
+use super::cell::rehearse;
+use harness::{
+    authority::Authority,
+    files,
+    namespace::Namespace,
+    prelude::*,
+    secured::{prepare_peers, show_to_peers, use_https_for_peers},
+};
+use std::process::Command;
+
+fn problems(member: &Member, flags: &[&str]) -> String {
+    rehearse(member, flags).expect_err("the switch would fail").to_string()
+}
+
+#[tokio::test]
+async fn a_member_with_refused_connections_is_found() -> Result<()> {
+    let authority = Authority::new()?;
+    let mut cluster = prepare_peers(Server::Etcd, 3, &authority, &[])?;
+    let elsewhere = rcgen::SanType::IpAddress([192, 0, 2, 1].into());
+    let shown = authority.issue_with("moved", |params| params.subject_alt_names = vec![elsewhere])?;
+    cluster.members[1].arguments.extend(shown.flags("peer-client-cert-file", "peer-client-key-file"));
+    let only_server = vec![rcgen::ExtendedKeyUsagePurpose::ServerAuth];
+    show_to_peers(
+        &mut cluster.members[2],
+        &authority.issue_with("server", |params| params.extended_key_usages = only_server)?,
+    );
+    cluster.start_all().await?;
+    rehearse(&cluster.members[0], &[])?;
+    assert_contains(&problems(&cluster.members[1], &[]), &["cannot connect to the member m1", "member m3"]);
+    assert_contains(&problems(&cluster.members[2], &[]), &["would reject", "server.pem"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_unsupported_key_is_found_and_prevents_the_import() -> Result<()> {
+    let mut cluster = Cluster::prepare(Server::Etcd, 1, &[])?;
+    let (cert, key) = (cluster.path("p521.pem"), cluster.path("p521-key.pem"));
+    let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-521 -nodes -subj /CN=old".split(' ');
+    programs::output(Command::new("openssl").args(request).args(["-out", &cert, "-keyout", &key]))?;
+    let authority = Authority::new()?;
+    for (flag, file) in [("--cert-file", &cert), ("--key-file", &key), ("--trusted-ca-file", &authority.ca())]
+    {
+        cluster.members[0].set(flag, file);
+    }
+    cluster.start_with_tls().await?;
+    let member = &mut cluster.members[0];
+    let found = problems(member, &["--client-certs", &format!("{cert},{}", authority.issue("good")?.cert)]);
+    assert_contains(&found, &["cannot serve clients over TLS", "p521.pem would be rejected", "P-384"]);
+    assert!(!found.contains("good.pem"), "{found}");
+    member.stop().await?;
+    let before = files::fingerprint(&member.data_dir)?;
+    member.binary = programs::quorate()?;
+    member.start_failing(&["was not imported", "P-384"]).await?;
+    assert_eq!(files::fingerprint(&member.data_dir)?, before);
+    Ok(())
+}
+
+/// The data directory is visible only to etcd, as in a container.
+#[tokio::test]
+async fn missing_disk_space_and_v2_data_are_found() -> Result<()> {
+    let mut cluster = Cluster::prepare(Server::EtcdV2, 1, &["--enable-v2=true"])?;
+    let member = &mut cluster.members[0];
+    let disk = Namespace::small_disk(&member.data_dir, 160)?;
+    member.wrapper = disk.enter();
+    member.start().await?;
+    member.client.agent.put(format!("http://{}/v2/keys/k", member.client)).send_form([("value", "v")])?;
+    assert_contains(&problems(member, &[]), &["needs more disk space", "etcd has v2 keys"]);
+    disk.resize(&member.data_dir, 500)?;
+    rehearse(member, &[]).map(drop)
+}
+
+#[tokio::test]
+async fn members_with_generated_certificates_switch() -> Result<()> {
+    let mut cluster = Cluster::prepare(Server::Etcd, 2, &["--auto-tls", "--peer-auto-tls"])?;
+    cluster.members.iter_mut().for_each(use_https_for_peers);
+    cluster.start_with_tls().await?;
+    cluster.set("k", "v").await?;
+    assert_contains(&rehearse(&cluster.members[0], &[])?, &["will generate a new certificate"]);
+    cluster.kill_all()?;
+    for member in &mut cluster.members {
+        member.binary = programs::quorate()?;
+    }
+    cluster.start_all().await?;
+    assert_eq!(cluster.value("k").await?, "v");
+    Ok(())
+}
