@@ -3,8 +3,13 @@
 mod cell;
 mod rehearsal;
 
-use cell::{Security, Stop, switch};
-use harness::{content, namespace::Namespace, prelude::*};
+use cell::{Security, Stop, rehearse, switch};
+use harness::{
+    backup, content,
+    namespace::Namespace,
+    prelude::*,
+    users::{self, Access},
+};
 use std::{fs, os::unix::fs::symlink};
 
 #[tokio::test]
@@ -63,5 +68,95 @@ async fn links_and_mounts_stay_where_they_are() -> Result<()> {
         let is_segment = |file: fs::DirEntry| file.path().extension().is_some_and(|found| found == "wal");
         assert!(fs::read_dir(&log)?.flatten().any(is_segment), "{directory}, mounted: {is_mount}");
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_diverged_minority_does_not_overwrite_a_member_that_stopped_earlier() -> Result<()> {
+    let (source, mut cluster) =
+        (Cluster::start(Server::Etcd, 1, &[]).await?, Cluster::prepare(Server::Etcd, 3, &[])?);
+    for (value, members) in [("wrong", 0..1), ("right", 1..3)] {
+        source.set("k", value).await?;
+        for member in &cluster.members[members] {
+            backup::restore(&programs::etcd_tool("etcdutl")?, &backup::save(&source, &[])?, member)?;
+        }
+    }
+    cluster.start_all().await?;
+    cluster.move_leader(0).await?;
+    for member in &cluster.members[..2] {
+        assert_contains(
+            &rehearse(member, &[]).expect_err("the members differ").to_string(),
+            &["different keys"],
+        );
+    }
+    cluster.members[2].stop().await?;
+    cluster.set("late", "1").await?;
+    for at in [0, 1] {
+        cluster.members[at].stop().await?;
+    }
+    for at in [0, 2, 1] {
+        cluster.members[at].binary = programs::quorate()?;
+        cluster.members[at].spawn()?;
+        if at == 2 {
+            cluster.members[0].wait_logged(&["Start the other members"]).await?;
+        }
+    }
+    cluster.members[0].wait_failure(&["other data than a majority"]).await?;
+    cluster.members[2].wait_ready().await?;
+    let client = &cluster.members[2].client;
+    eventually("the majority serves", async || {
+        Ok(client.value("k").await? + &client.value("late").await? == "right1")
+    })
+    .await
+}
+
+/// Only etcd's log has the transaction, because its database is written once an hour.
+#[tokio::test]
+async fn a_transaction_that_only_an_old_etcd_permits_is_not_lost() -> Result<()> {
+    let put = |lease, prev_kv| message::op(PutRequest { lease, prev_kv, ..message::put("w", "v") });
+    for (op, is_doubted) in [(put(0, true), true), (put(1, false), true), (put(2, false), false)] {
+        let mut cluster =
+            Cluster::prepare(Server::Etcd, 1, &[users::FAST_LOGINS, "--backend-batch-interval=1h"])?;
+        let member = &mut cluster.members[0];
+        member.binary = programs::etcd_release("3.5.16")?;
+        member.start().await?;
+        let client = &member.client;
+        futures::try_join!(client.grant(1, 3_600), client.grant(2, 3_600))?;
+        client.put(PutRequest { lease: 1, ..message::put("secret", "") }).await?;
+        users::add_role(client, "writer", Access::Write, "w", "").await?;
+        users::add(client, "writer", &["writer"]).await?;
+        users::enable(client).await?;
+        client.login("writer", users::PASSWORD).await?.txn(message::all([op])).await?;
+        member.kill()?;
+        let mut quorate = member.twin();
+        quorate.binary = programs::quorate()?;
+        if is_doubted {
+            quorate.start_failing(&["only some releases", "Start etcd once more"]).await?;
+            member.start().await?;
+            member.stop().await?;
+        }
+        quorate.start().await?;
+        assert_eq!(quorate.client.login("root", users::PASSWORD).await?.value("w").await?, "v");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn writes_of_etcd_after_an_interrupted_import_are_not_lost() -> Result<()> {
+    let mut cluster = Cluster::start(Server::Etcd, 1, &[]).await?;
+    let member = &mut cluster.members[0];
+    member.stop().await?;
+    let moved = member.data_dir.join("member.etcd/snap/db");
+    fs::create_dir_all(member.data_dir.join("member/quorate-importing/member"))?;
+    fs::create_dir_all(moved.with_file_name(""))?;
+    fs::rename(member.data_dir.join("member/snap/db"), &moved)?;
+    member.start().await?;
+    member.client.set("k", "late").await?;
+    member.stop().await?;
+    member.binary = programs::quorate()?;
+    member.start_failing(&["etcd was started since", &moved.display().to_string()]).await?;
+    fs::remove_file(moved)?;
+    member.start().await?;
+    assert_eq!(member.client.value("k").await?, "late");
     Ok(())
 }

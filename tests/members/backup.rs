@@ -126,7 +126,7 @@ async fn a_snapshot_is_saved_from_a_data_directory_with_or_without_its_log() -> 
         .iter()
         .try_for_each(|segment| fs::write(segment, "torn"))?;
     let (output, rescued) = export(&cluster, 0).await?;
-    assert_contains(&output, &["are missing, because the log cannot be used"]);
+    assert_contains(&output, &["may be missing, because not all of the log"]);
     assert_eq!(content::read(&rescued.client).await?, expected);
     Ok(())
 }

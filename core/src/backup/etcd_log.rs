@@ -14,6 +14,10 @@ use crate::types::{ClusterId, LogId, LogIndex, MemberId, Term};
 use alloc::{format, string::String, vec::Vec};
 use bytes::Bytes;
 
+/// Limits of the last applied entries that keep their data, for members that have stopped earlier.
+const APPLIED_ENTRIES_MAX: u64 = 5_000;
+const APPLIED_BYTES_MAX: usize = 32 << 20;
+
 const LENGTH_BYTES: usize = 8;
 /// Disks write whole sectors, so a write interrupted by a crash leaves sectors of zeros.
 const SECTOR_BYTES: usize = 512;
@@ -32,13 +36,16 @@ pub struct EtcdEntry {
 pub struct EtcdLog {
     /// The last entry applied to the database.
     applied: LogIndex,
+    /// Entries up to here have lost their data, unless they change the members or the v2 store.
+    pub emptied: LogIndex,
+    /// At least the size of the later entries up to `applied`.
+    kept_bytes: usize,
     checksum: Option<u32>,
     pub identity: Option<(ClusterId, MemberId)>,
     /// The newest term that the member has seen, and its vote in this term.
     pub term: Term,
     pub vote: Option<MemberId>,
-    /// The entries up to the end of the log, without gaps. They include all that the database lacks. The other
-    /// ones have no data, unless they change the members or the v2 store.
+    /// The entries up to the end of the log, without gaps. They include all that the database lacks.
     pub entries: Vec<EtcdEntry>,
     /// Describes an interrupted write at the end of the log, for the operator.
     pub torn: Option<String>,
@@ -49,6 +56,8 @@ impl EtcdLog {
     pub const fn new(applied: LogIndex) -> Self {
         Self {
             applied,
+            emptied: LogIndex(applied.0.saturating_sub(APPLIED_ENTRIES_MAX)),
+            kept_bytes: 0,
             checksum: None,
             identity: None,
             term: Term(0),
@@ -148,10 +157,25 @@ impl EtcdLog {
             // The member has received a snapshot in place of the missing entries.
             self.entries.clear();
         }
-        if index <= self.applied && !entry.is_member_change && !is_for_v2_store(&entry.data) {
-            entry.data = Bytes::new();
+        let empty = |entry: &mut EtcdEntry| {
+            if !entry.is_member_change && !is_for_v2_store(&entry.data) {
+                entry.data = Bytes::new();
+            }
+        };
+        if index <= self.emptied {
+            empty(&mut entry);
+        } else if index <= self.applied {
+            self.kept_bytes += entry.data.len();
         }
         self.entries.push(entry);
+        let first = self.entries.partition_point(|kept| kept.id.index <= self.emptied);
+        for oldest in &mut self.entries[first..] {
+            if self.kept_bytes <= APPLIED_BYTES_MAX || oldest.id.index > self.applied {
+                break;
+            }
+            (self.emptied, self.kept_bytes) = (oldest.id.index, self.kept_bytes - oldest.data.len());
+            empty(oldest);
+        }
         Ok(())
     }
 
@@ -266,9 +290,19 @@ mod tests {
         let log = read(&[&first.0, &second.0], 2).unwrap();
         assert_eq!(log.identity, Some((ClusterId(7), MemberId(5))));
         assert_eq!(ids(&log), [(1, 1), (1, 2), (1, 3), (2, 4)]);
-        assert_eq!(log.entries.iter().filter(|entry| entry.data.is_empty()).count(), 2);
         assert!(read(&[&second.0], 2).unwrap_err().what.contains("entry 3 is missing"));
         assert!(read(&[&second.0, &first.0], 3).unwrap_err().what.contains("does not continue"));
+    }
+
+    #[test]
+    fn only_the_last_applied_entries_keep_their_data() {
+        for (applied, bytes) in [(APPLIED_ENTRIES_MAX + 2, 1), (6, APPLIED_BYTES_MAX / 4)] {
+            let mut file = Writer::new(0);
+            (1..=applied + 1).for_each(|index| file.entry(1, index.cast_signed(), &vec![b'o'; bytes]));
+            let log = read(&[&file.0], applied).unwrap();
+            assert_eq!(log.emptied, LogIndex(2));
+            assert!(log.entries.iter().all(|entry| entry.data.is_empty() == (entry.id.index <= log.emptied)));
+        }
     }
 
     #[test]

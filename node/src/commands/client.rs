@@ -234,7 +234,7 @@ impl Connection {
         let stream =
             TcpStream::connect((name, url.port_u16().unwrap_or(if is_secure { 443 } else { 80 }))).await?;
         if !is_secure {
-            return Ok(page::get(stream, host, path).await?);
+            return Ok(page::get(stream, host, path, String::new()).await?);
         }
         let file = |path: &String| (!path.is_empty()).then(|| path.into());
         let settings = TlsSettings {
@@ -246,7 +246,8 @@ impl Connection {
             server_name: self.server_name().cloned(),
             ..TlsSettings::default()
         };
-        Ok(page::get(Connector::new(&settings)?.connect(name, stream).await?, host, path).await?)
+        Ok(page::get(Connector::new(&settings)?.connect(name, stream).await?, host, path, String::new())
+            .await?)
     }
 
     /// DNS can be forged, so a certificate must prove the domain and not the host in the SRV record.

@@ -17,10 +17,10 @@ pub async fn get(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     host: &str,
     path: &str,
+    body: String,
 ) -> io::Result<(StatusCode, String)> {
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-    let request =
-        Request::get(path).header(header::HOST, host).body(String::new()).map_err(io::Error::other)?;
+    let request = Request::get(path).header(header::HOST, host).body(body).map_err(io::Error::other)?;
     let read = async move {
         let (head, body) = sender.send_request(request).await.map_err(io::Error::other)?.into_parts();
         let body = Limited::new(body, PAGE_BYTES_MAX).collect().await.map_err(io::Error::other)?;

@@ -1,11 +1,12 @@
 //! Starts a member on the data directory of an etcd member (3.4 to 3.7), or on one that `etcdutl snapshot
 //! restore` has made. The files of etcd stay unchanged; they are moved aside when the import is complete.
 //!
-//! [`conversion`] reads the files, with the help of [`members`] and [`v2_store`]. [`places`] knows where the
+//! [`conversion`] reads the files, with the help of [`members`], [`permissions`] and [`v2_store`]. [`places`] knows where the
 //! files are, and moves them.
 
 mod conversion;
 mod members;
+mod permissions;
 mod places;
 mod v2_store;
 
@@ -84,7 +85,8 @@ pub fn convert_running(config: &Config) -> Result<Converted, String> {
 fn import(config: &Config, places: &Places) -> Result<(), String> {
     let Converted { database, state, destination, log, members, notes, .. } = convert(config, places)?;
     let directory = places.unfinished().create(config.encryption_key_file.as_deref())?;
-    let (identity, replayed) = (log.identity.clone(), log.entries.len());
+    let (identity, replayed) =
+        (log.identity.clone(), log.entries.iter().filter(|entry| entry.id > destination.applied).count());
     let imported = import::write(&directory, log, &database, &state, &destination, &|_| {})?;
     for note in notes {
         tracing::warn!(target: "quorate", "{note}");

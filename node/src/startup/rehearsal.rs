@@ -8,14 +8,21 @@ use crate::{
     storage::{encryption::master_keys, space::file_system},
     url::Url,
 };
+use futures::future::try_join_all;
 use indicatif::HumanBytes;
 use quorate_web::V2Access;
-use std::{path::PathBuf, time::Duration};
-use tokio::time::timeout;
+use serde_json::{Value, json};
+use std::{io, path::PathBuf, time::Duration};
+use tokio::time::{sleep, timeout};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 /// Time limit for the response of another member.
 const PEER_LIMIT: Duration = Duration::from_secs(10);
+/// A member reads all its data for a hash.
+const HASH_LIMIT: Duration = Duration::from_secs(600);
+/// Members differ for a moment after each write and compaction.
+const COMPARISONS_MAX: usize = 6;
+const COMPARISON_PAUSE: Duration = Duration::from_secs(1);
 /// The database of a running etcd may change while it is read, so a failed conversion is repeated.
 const CONVERSIONS_MAX: usize = 5;
 
@@ -39,8 +46,8 @@ pub async fn rehearse(config: &Config, clients: &[Shown]) -> Findings {
         .problems
         .extend(config.encryption_key_file.as_deref().and_then(|file| master_keys::read(file).err()));
     findings.check_clients(config, clients);
-    let others = findings.check_data(config);
-    findings.check_peers(config, &others).await;
+    let members = findings.check_data(config);
+    findings.check_peers(config, &members).await;
     findings
 }
 
@@ -71,7 +78,7 @@ impl Findings {
         }
     }
 
-    /// Returns the other members.
+    /// Returns all members, beginning with this one.
     fn check_data(&mut self, config: &Config) -> Vec<MemberReport> {
         let convert = || etcd_data::convert_running(config);
         let converted = (1..CONVERSIONS_MAX).fold(convert(), |converted, _| converted.or_else(|_| convert()));
@@ -98,13 +105,14 @@ impl Findings {
             check_space(config, converted.database.used_bytes()),
         );
         let own = converted.log.identity.member.to_string();
-        converted.members.retain(|member| member.id != own);
+        converted.members.sort_by_key(|member| member.id != own);
         converted.members
     }
 
     /// etcd also sends its messages over the connections that other members have opened. So it works even if its
     /// own connections are refused, but Quorate does not.
-    async fn check_peers(&mut self, config: &Config, others: &[MemberReport]) {
+    async fn check_peers(&mut self, config: &Config, members: &[MemberReport]) {
+        let Some(others) = members.get(1..).filter(|others| !others.is_empty()) else { return };
         let settings = &config.peer_tls;
         // Quorate does not support the keys that etcd generates, and will replace them.
         let is_generated = settings.own.is_none() && config.peer_auto_tls;
@@ -124,24 +132,71 @@ impl Findings {
             self.require(&format!("the other members would reject {}", shown.cert_file.display()), checked);
         }
         let tls = tls.from_address(config.local_peer_address);
+        let mut can_compare = !is_generated;
         for MemberReport { id, name, peer_urls, .. } in others {
-            let ask = async {
-                let asked =
-                    timeout(PEER_LIMIT, tls.ask_etcd(&Url::list(peer_urls)?, is_generated, PEER_LIMIT)).await;
-                asked.unwrap_or_else(|late| Err(late.into())).map_err(|error| {
-                    format!(
-                        "{}. If that member runs, search its log for \"rejected connection\", and check firewalls. \
-                         If it is lost, run `etcdctl member remove {id}`",
-                        root_cause(&error)
-                    )
-                })
+            let greet = async |urls: &[Url]| {
+                if is_generated {
+                    return tls.knock(urls).await;
+                }
+                let page = tls.ask_etcd(urls, "/version", String::new(), PEER_LIMIT).await?;
+                page.contains("etcdserver")
+                    .then_some(())
+                    .ok_or_else(|| io::Error::other("the response is not from etcd"))
             };
-            self.require(
-                &format!("cannot connect to the member {name} at {}", peer_urls.join(",")),
-                ask.await,
+            if let Err(error) = ask(peer_urls, PEER_LIMIT, greet).await {
+                can_compare = false;
+                self.problems.push(format!(
+                    "cannot connect to the member {name} at {}: {error}. If that member runs, search its log for \
+                     \"rejected connection\", and check firewalls. If it is lost, run `etcdctl member remove {id}`",
+                    peer_urls.join(",")
+                ));
+            }
+        }
+        if can_compare {
+            self.require("the members of etcd may have different keys", compare_keys(&tls, members).await);
+        } else {
+            self.notes.push(
+                "the keys of the members were not compared: run `etcdctl endpoint hashkv --cluster`".into(),
             );
         }
     }
+}
+
+async fn ask<T>(
+    urls: &[String],
+    limit: Duration,
+    request: impl AsyncFnOnce(&[Url]) -> io::Result<T>,
+) -> Result<T, String> {
+    let asked = timeout(limit, request(&Url::list(urls)?)).await;
+    asked.unwrap_or_else(|late| Err(late.into())).map_err(|error| root_cause(&error))
+}
+
+/// etcd keeps serving with members that differ, but Quorate would not start.
+async fn compare_keys(tls: &PeerTls, members: &[MemberReport]) -> Result<(), String> {
+    // 0 is the newest revision of each member.
+    let (mut revision, mut pages) = (0, Vec::new());
+    for _ in 0..COMPARISONS_MAX {
+        let hash = async |member: &MemberReport| {
+            let body = json!({ "revision": revision }).to_string();
+            let request = async |urls: &[Url]| tls.ask_etcd(urls, "/members/hashkv", body, PEER_LIMIT).await;
+            ask(&member.peer_urls, HASH_LIMIT, request)
+                .await
+                .map_err(|error| format!("{}: {error}", member.name))
+        };
+        pages = try_join_all(members.iter().map(hash)).await?;
+        let found: Vec<Value> =
+            pages.iter().map(|page| serde_json::from_str(page).unwrap_or_default()).collect();
+        let is_equal = |field| found.iter().all(|one| one.is_object() && one[field] == found[0][field]);
+        if is_equal("hash") && is_equal("compact_revision") && (revision > 0 || is_equal("header")) {
+            return Ok(());
+        }
+        revision = found.iter().filter_map(|one| one["header"]["revision"].as_i64()).max().unwrap_or(0);
+        sleep(COMPARISON_PAUSE).await;
+    }
+    let answers =
+        members.iter().zip(pages).map(|(member, page)| format!("{}: {:.200}; ", member.name, page.trim()));
+    Err(answers.collect::<String>()
+        + "see `etcdctl endpoint hashkv --cluster`, and replace each member with wrong keys")
 }
 
 /// The copy of the data must fit even if it does not compress, and must leave the reserve of a member.

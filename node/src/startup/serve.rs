@@ -67,6 +67,8 @@ const LINGER: Duration = Duration::from_millis(50);
 const PUBLISH_PAUSE: Duration = Duration::from_millis(100);
 /// Interval at which a member repeats the hash of its imported content, while no quorum agrees.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// A proposal is lost if it is forwarded before the connection to the leader is open.
+const PROPOSAL_LIMIT: Duration = Duration::from_secs(1);
 /// Connections to `--listen-metrics-urls`.
 const PROBE_CONNECTIONS: usize = 64;
 
@@ -299,7 +301,11 @@ impl RunningMember {
                 proposed = Instant::now();
                 if self
                     .backend
-                    .propose(command, Context::internal(None), &mut Timeline::default())
+                    .propose(
+                        command,
+                        Context::internal(Some(proposed + PROPOSAL_LIMIT)),
+                        &mut Timeline::default(),
+                    )
                     .await
                     .is_ok()
                 {

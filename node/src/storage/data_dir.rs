@@ -630,6 +630,6 @@ mod tests {
         let temporary = tempfile::tempdir().unwrap();
         fs::set_permissions(temporary.path(), fs::Permissions::from_mode(0o500)).unwrap();
         let error = DataDir::open(temporary.path(), None).unwrap_err().to_string();
-        assert!(error.contains("cannot open") && error.contains("Permission denied"), "{error}");
+        assert!(error.contains("cannot create") && error.contains("Permission denied"), "{error}");
     }
 }

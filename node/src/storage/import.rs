@@ -15,7 +15,7 @@ use quorate_core::{
     },
     consensus::Entry,
     storage::WriteBatch,
-    types::{LeaseId, MemberId, Revision, StateNumber, Term, WriteNumber},
+    types::{LeaseId, LogId, MemberId, Revision, StateNumber, Term, WriteNumber},
     wal::{Cipher, Identity, Planner, Record, WalSettings},
 };
 use rand_chacha::ChaCha20Rng;
@@ -119,7 +119,7 @@ impl FileBytes for DatabaseFile {
     }
 }
 
-/// The log of the new member: it begins with entries that the state does not hold yet.
+/// The log of the new member.
 #[derive(Debug)]
 pub struct LogToContinue {
     pub identity: Identity,
@@ -127,6 +127,8 @@ pub struct LogToContinue {
     /// elect a second leader in a term of etcd.
     pub term: Term,
     pub vote: Option<MemberId>,
+    /// The entry before `entries`, if they begin with some that the state holds already.
+    pub after: Option<LogId>,
     pub entries: Vec<Entry>,
 }
 
@@ -134,7 +136,7 @@ impl LogToContinue {
     /// The log of a member of a new cluster.
     #[must_use]
     pub const fn empty(identity: Identity) -> Self {
-        Self { identity, term: Term(0), vote: None, entries: Vec::new() }
+        Self { identity, term: Term(0), vote: None, after: None, entries: Vec::new() }
     }
 }
 
@@ -413,14 +415,14 @@ pub fn write(
 /// Writes a log that begins behind the imported state.
 fn write_log(
     directory: &DataDir,
-    LogToContinue { identity, term, vote, entries }: LogToContinue,
+    LogToContinue { identity, term, vote, after, entries }: LogToContinue,
     to: &Destination,
 ) -> Result<(), String> {
     let mut seed = [0; 32];
     ChaCha20Rng::from_os_rng().fill_bytes(&mut seed);
     let cipher = directory.data_key().map(|key| key as Arc<dyn Cipher>);
     let mut log = Planner::bootstrap_encrypted(identity, Vec::new(), WalSettings::default(), seed, cipher);
-    log.planner.install(to.applied, IMPORTED_STATE);
+    log.planner.install(after.unwrap_or(to.applied), IMPORTED_STATE);
     let last = entries.last().map_or(to.applied, |entry| entry.id);
     log.planner
         .append(&Record::HardState { term: term.max(last.term), vote: vote.filter(|_| term >= last.term) });

@@ -80,7 +80,8 @@ async fn write(client: &Client, options: &Options, path: &Path) -> Result<String
         let exported = export(&Source { root, wal, encryption_key_file }, versions, path)?;
         if let Some(reason) = exported.without_log {
             report(format_args!(
-                "writes after revision {} are missing, because the log cannot be used: {reason}",
+                "writes after revision {} may be missing, because not all of the log could be applied to the \
+                 state (log: {reason})",
                 exported.revision
             ));
         }

@@ -103,19 +103,26 @@ impl PeerTls {
         Ok(Stream::Right(Box::new(stream.into())))
     }
 
-    /// Requests the version of an etcd member, to learn whether it accepts a connection of this member. With
-    /// `only_tcp`, an open port is enough.
+    /// Connects to a peer port without TLS, and closes the connection.
+    ///
+    /// # Errors
+    /// The port cannot be reached.
+    pub async fn knock(&self, urls: &[Url]) -> io::Result<()> {
+        reach(urls.to_vec(), self.local, NEXT_ADDRESS_AFTER).await.map(drop)
+    }
+
+    /// Returns a page on the peer port of an etcd member, with any status.
     ///
     /// # Errors
     /// The member cannot be reached, or one side rejects the certificate of the other.
-    pub async fn ask_etcd(&self, urls: &[Url], only_tcp: bool, stall: Duration) -> io::Result<()> {
-        if only_tcp {
-            return reach(urls.to_vec(), self.local, NEXT_ADDRESS_AFTER).await.map(drop);
-        }
-        match crate::net::page::get(self.connect(urls, stall).await?, "etcd", "/version").await? {
-            (_, page) if page.contains("etcdserver") => Ok(()),
-            (status, _) => Err(io::Error::other(format!("the response ({status}) is not from etcd"))),
-        }
+    pub async fn ask_etcd(
+        &self,
+        urls: &[Url],
+        path: &str,
+        body: String,
+        stall: Duration,
+    ) -> io::Result<String> {
+        Ok(crate::net::page::get(self.connect(urls, stall).await?, "etcd", path, body).await?.1)
     }
 
     /// Completes when the certificate of the other side is revoked.

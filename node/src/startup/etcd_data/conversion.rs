@@ -8,10 +8,13 @@
 //! ```
 //!
 //! The members of a cluster have their databases at different entries. So each entry must be converted in the
-//! same way on all of them, and must have the same effect as it had in etcd.
+//! same way on all of them, and must have the same effect as it had in etcd. The new log also has the last
+//! entries before the database. With them, a member that stopped earlier continues from its own data, so that the
+//! comparison of the members means something.
 
 use super::{
     members::{Member, Members},
+    permissions::Doubts,
     places::{Places, list},
     v2_store::{V2Store, member_id},
 };
@@ -84,8 +87,14 @@ pub fn convert(places: &Places, flags: Flags) -> Result<Converted, String> {
     let (past, rest) =
         (&log.entries[after(snapshot.last.index)..after(applied)], &log.entries[after(applied)..]);
 
-    let mut replay = Replay::through(&state, &snapshot, past, flags, &mut notes)?;
     let last = past.last().map_or(snapshot.last, |entry| entry.id);
+    let is_whole = snapshot.last.index.0 + past.len() as u64 == applied.0;
+    let (past, earlier) = past.split_at(
+        past.len()
+            - if is_whole { count_earlier(past, log.emptied, state.has_members_in_v2_store()) } else { 0 },
+    );
+    let mut replay = Replay::through(&state, &snapshot, past, is_whole, flags, &mut notes)?;
+    let mut entries = earlier.iter().map(|entry| replay.convert(entry)).collect::<Result<Vec<_>, _>>()?;
     // etcd 3.4 has no term in its database.
     let term = if last.index == applied { last.term } else { state.applied.term };
     // The term must be above that of new members. Otherwise, the other members would conclude that this
@@ -101,8 +110,9 @@ pub fn convert(places: &Places, flags: Flags) -> Result<Converted, String> {
     };
     if let Some(store) = &replay.v2 {
         let nodes = store.nodes()?;
-        // A tree in the database is from a snapshot of Quorate. It stays if etcd has no v2 data.
-        if !state.v2_rows.is_empty() && nodes.is_empty() {
+        // A tree in the database is from a snapshot of Quorate. It stays if etcd has only restored it.
+        let has_run = log.term > BOOTSTRAP_TERM;
+        if !state.v2_rows.is_empty() && !has_run {
             replay.v2 = None;
         } else {
             notes.extend((!nodes.is_empty()).then(|| {
@@ -114,15 +124,51 @@ pub fn convert(places: &Places, flags: Flags) -> Result<Converted, String> {
             state.replace_v2_tree(store.index(), &nodes);
         }
     }
-    let entries = rest.iter().map(|entry| replay.convert(entry)).collect::<Result<_, _>>()?;
+    if replay.v2.is_none() && !state.v2_rows.is_empty() {
+        notes.push(
+            "the data has the v2 keys of an earlier snapshot of Quorate, which are imported too".into(),
+        );
+    }
+    for entry in rest {
+        entries.push(replay.convert(entry)?);
+    }
+    let mut after = (!earlier.is_empty()).then(|| past.last().map_or(snapshot.last, |entry| entry.id));
+    if let Some(doubted) = replay.doubts.last(&replay.auth, &database).map_err(damaged)? {
+        if doubted > applied {
+            return Err(format!(
+                "entry {doubted} of the log is a transaction that only some releases of etcd permit; {STOP_CLEANLY}"
+            ));
+        }
+        let count = entries.partition_point(|entry| entry.id.index <= doubted);
+        after = entries.drain(..count).next_back().map(|entry| entry.id);
+    }
     if replay.members.configuration().voters.is_empty() {
         return Err(format!("the data names no voting member; {STOP_CLEANLY}"));
     }
-    let log =
-        LogToContinue { identity: Identity { cluster, member }, term: log.term, vote: log.vote, entries };
+    let log = LogToContinue {
+        identity: Identity { cluster, member },
+        term: log.term,
+        vote: log.vote,
+        after,
+        entries,
+    };
     let has_v2_data =
         replay.v2.as_ref().map(V2Store::nodes).transpose()?.is_some_and(|nodes| !nodes.is_empty());
     Ok(Converted { database, state, destination, log, members: replay.members.report(), has_v2_data, notes })
+}
+
+/// How many of the last entries can be converted with the members and users in the database.
+fn count_earlier(past: &[EtcdEntry], emptied: LogIndex, has_v2_store: bool) -> usize {
+    let fits = |entry: &&EtcdEntry| {
+        entry.id.index > emptied
+            && !entry.is_member_change
+            && match logged_request(&entry.data) {
+                Err(_) | Ok(Logged::Command { command: Command::Auth(_), .. }) => false,
+                Ok(Logged::V2(_)) => has_v2_store,
+                Ok(_) => true,
+            }
+    };
+    past.iter().rev().take_while(fits).count()
 }
 
 /// The newest intact file `*.snap` that the database has reached; the state before the first entry if there
@@ -180,18 +226,20 @@ struct Replay {
     /// `None` for etcd 3.6 and later.
     v2: Option<V2Store>,
     auth: Auth,
+    doubts: Doubts,
 }
 
 impl Replay {
-    /// The state at the entry in the database. `past` are the entries between the snapshot and that entry.
+    /// The state after the snapshot and the entries in `past`, which include all changes of members and users in the
+    /// database. `is_whole`: the log has every entry between the snapshot and the database.
     fn through(
         state: &EtcdState,
         snapshot: &EtcdSnapshot,
         past: &[EtcdEntry],
+        is_whole: bool,
         flags: Flags,
         notes: &mut Vec<String>,
     ) -> Result<Self, String> {
-        let is_whole = snapshot.last.index.0 + past.len() as u64 == state.applied.index.0;
         let listed = Members::of_database(state)?;
         let has_store = !snapshot.v2_store.is_empty() || snapshot.last.index == LogIndex(0);
         if !(state.has_members_in_v2_store() && has_store) {
@@ -199,7 +247,13 @@ impl Replay {
                 let changes = past.iter().filter(|entry| entry.is_member_change).map(member_change);
                 listed.compare_with_raft(snapshot, &changes.collect::<Result<Vec<_>, _>>()?)?;
             }
-            return Ok(Self { flags, members: listed, v2: None, auth: state.auth() });
+            return Ok(Self {
+                flags,
+                members: listed,
+                v2: None,
+                auth: state.auth(),
+                doubts: Doubts::default(),
+            });
         }
         if !is_whole {
             return Err(format!(
@@ -210,7 +264,13 @@ impl Replay {
             ));
         }
         let store = V2Store::parse(&snapshot.v2_store)?;
-        let mut replay = Self { flags, members: store.members()?, v2: Some(store), auth: Auth::default() };
+        let mut replay = Self {
+            flags,
+            members: store.members()?,
+            v2: Some(store),
+            auth: Auth::default(),
+            doubts: Doubts::default(),
+        };
         // `member update` makes a learner a voter in the store, but not in Raft.
         for (id, member) in &mut replay.members.current {
             member.is_learner |= snapshot.learners.contains(id);
@@ -224,7 +284,7 @@ impl Replay {
                     .into(),
             );
         }
-        Ok(Self { auth: state.auth(), ..replay })
+        Ok(Self { auth: state.auth(), doubts: Doubts::default(), ..replay })
     }
 
     /// Converts the next entry. A request in it is checked again when the entry is applied.
@@ -238,7 +298,10 @@ impl Replay {
                 let (request, configuration) = (Some(request(self)), self.members.configuration());
                 return Ok((changes > 0).then_some(Payload::Configuration { request, configuration }));
             }
-            let command = self.command(&entry.data)?.map(|(caller, command)| encode_for(caller, &command));
+            let command = self.command(&entry.data)?.map(|(caller, command)| {
+                self.doubts.note(entry.id.index, &self.auth, caller, &command);
+                encode_for(caller, &command)
+            });
             Ok(command.map(|command| Payload::Command { request: request(self), command }))
         };
         let payload = payload()

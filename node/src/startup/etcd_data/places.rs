@@ -64,10 +64,16 @@ impl Places {
     pub fn find(&self) -> Result<Found, String> {
         let moved = [self.root.join(ASIDE).join("snap/db"), self.snap.join(wal::ETCD_ASIDE).join("db")];
         let moved = moved.into_iter().find(|path| path.exists());
-        if moved.is_some() && self.unfinished().has_state()? {
-            return Ok(Found::Interrupted);
-        }
         let (has_database, has_log) = (exists(&self.database())?, data_dir::has_log_of_etcd(&self.log));
+        if let Some(moved) = &moved
+            && self.unfinished().has_state()?
+        {
+            return Ok(if has_database && has_log {
+                Found::Unusable(self.overtaken(moved))
+            } else {
+                Found::Interrupted
+            });
+        }
         let has_own_data = data_dir::has_own_data(&self.root, &self.log);
         Ok(match (has_database, has_log, moved) {
             (false, false, _) => Found::Nothing,
@@ -92,6 +98,16 @@ impl Places {
         })
     }
 
+    /// etcd can rebuild a missing database from its log, and may then have acknowledged more writes.
+    fn overtaken(&self, moved: &Path) -> String {
+        format!(
+            "an import was interrupted, and etcd was started since; nothing was changed. If etcd has served clients, \
+             move {} out of the data directory. If it has failed to start, move {} out instead. Then start this member again",
+            moved.display(),
+            self.database().display()
+        )
+    }
+
     /// Moves etcd's files aside, and gives those of Quorate their names. Repeating this does no harm.
     ///
     /// # Errors
@@ -100,11 +116,12 @@ impl Places {
         let is_snapshot = |name: &str| name.ends_with(".snap") || name.ends_with(".snap.db");
         let states = [vec![self.database()], list(&self.snap, is_snapshot)?].concat();
         let states_aside = self.move_aside(&self.snap, "snap", &states)?;
+        // Without any log, etcd would start a new, empty cluster.
+        let unfinished = self.unfinished();
+        unfinished.move_log()?;
         let is_spare = |name: &str| matches!(name, "0.tmp" | "1.tmp") || name.ends_with(".wal.broken");
         let logs = [data_dir::logs_of_etcd(&self.log), list(&self.log, is_spare)?].concat();
         let log_aside = self.move_aside(&self.log, "wal", &logs)?;
-        let unfinished = self.unfinished();
-        unfinished.move_log()?;
         for file in list(&self.member.join(IMPORTING).join("member"), |name| name != "snap")? {
             rename(&file, &self.member.join(file.file_name().unwrap_or_default()))?;
         }

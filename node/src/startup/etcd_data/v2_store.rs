@@ -62,7 +62,8 @@ impl V2Store {
             return Ok(Self(EtcdStore::new(0, &vec![(path("/1")?, Some(keys))])));
         }
         let store: StoreJson =
-            serde_json::from_slice(json).map_err(|error| format!("cannot read the v2 store: {error}"))?;
+            serde_json::from_slice(json).map_err(|error| format!("cannot read the v2 store: {error}. If it has keys that are more than 60 directories deep, start etcd \
+                 with --snapshot-count=1, delete them, and write two other keys"))?;
         let mut open: Vec<_> = store.root.children.into_iter().flat_map(BTreeMap::into_values).collect();
         let mut nodes = Vec::new();
         while let Some(found) = open.pop() {
