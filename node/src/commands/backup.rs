@@ -22,7 +22,7 @@ mod verification;
 use super::{
     client::{Channel, Client},
     output::{Outcome, print_line, report},
-    requests::every_key,
+    requests::{every_key, only},
     watch::watch_member,
 };
 use crate::{
@@ -39,7 +39,7 @@ use quorate_core::{
     backup::Confirmation,
     types::{ClusterId, Revision, WallMs},
 };
-use quorate_web::proto::mvccpb::Event;
+use quorate_web::proto::{etcdserverpb::RangeRequest, mvccpb::Event};
 use recorder::{Recorder, Stop};
 use std::{
     cell::{Cell, RefCell},
@@ -61,6 +61,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of times, within one [`CHECK_INTERVAL`], to check whether the newest revision is saved.
 const CHECK_ATTEMPTS: u32 = 20;
+/// Time in which a new watch should repeat the last saved revision.
+const REPEAT_LIMIT: Duration = Duration::from_secs(5);
 /// Interval at which the master keys are read again.
 const KEYS_INTERVAL: Duration = Duration::from_secs(5);
 /// Time limit for reading all leases and the v2 tree.
@@ -224,7 +226,18 @@ impl Backup<'_> {
                 self.following.set((reached >= recorder.newest().0).then_some(began));
                 ControlFlow::Continue(())
             };
-            let stopped = watch_member(self.client, channel, &every_key(), from.0, record).await;
+            // Older releases of etcd do not repeat a deletion at the revision of a compaction.
+            let unproven = async {
+                sleep(REPEAT_LIMIT).await;
+                let before = RangeRequest { revision: from.0 - 1, ..only("\0") };
+                self.following.get().is_none()
+                    && self.client.range(&before).await.is_err_and(|status| status.code() == Code::OutOfRange)
+            };
+            let keys = every_key();
+            let stopped = tokio::select! {
+                stopped = watch_member(self.client, channel, &keys, from.0, record) => stopped,
+                true = unproven => Ok(Stop::Gap(format!("the changes of revision {from} were compacted"))),
+            };
             self.following.set(None);
             stopped
         };

@@ -95,6 +95,20 @@ async fn compacted_changes_leave_a_gap_that_is_named() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_backup_continues_after_etcd_3_4_has_compacted_its_last_deletion() -> Result<()> {
+    let cluster = Cluster::start(Server::EtcdV2, 1, &[]).await?;
+    let mut backup = Backup::new(cluster.path("backup"));
+    backup.start(&cluster, &[NO_VERIFICATION])?;
+    backup.wait_saved(cluster.set("a", "1").await?).await?;
+    cluster.delete(message::delete("a", "")).await?;
+    backup.wait_saved(3).await?;
+    backup.process.kill()?;
+    cluster.compact_physically(3).await?;
+    backup.start(&cluster, &[NO_VERIFICATION])?;
+    backup.wait_current().await
+}
+
+#[tokio::test]
 async fn one_snapshot_is_saved_and_verified() -> Result<()> {
     for server in [Server::Etcd, Server::Quorate] {
         let cluster = Cluster::start(server, 1, &[]).await?;

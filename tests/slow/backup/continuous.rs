@@ -238,3 +238,19 @@ async fn a_backup_that_was_locked_out_restores_no_open_cluster() -> Result<()> {
     assert_contains(&refusal, &["Authentication may have been enabled"]);
     backup.restore(&cluster, refusal.rsplit(' ').next().context("no restore point")?).await.map(drop)
 }
+
+#[tokio::test]
+async fn a_gap_does_not_shorten_the_time_that_was_saved() -> Result<()> {
+    let (cluster, mut backup) = start().await?;
+    backup.wait_saved(cluster.set("a", "1").await?).await?;
+    backup.process.kill()?;
+    backup.start(&cluster, &[NO_VERIFICATION])?;
+    backup.wait_current().await?;
+    backup.process.kill()?;
+    let before = backup.status()?;
+    write(&cluster, &["2", "3", "4"]).await?;
+    cluster.compact(5).await?;
+    backup.start(&cluster, &[NO_VERIFICATION])?;
+    assert_eq!(backup.wait_saved(5).await?[0], before[0]);
+    Ok(())
+}

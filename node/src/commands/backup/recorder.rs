@@ -75,8 +75,16 @@ impl Recorder {
         else {
             return Ok(Self::default());
         };
-        let writer = history.writer(end.changed.next())?;
-        let mut open = Open {
+        // A file without changes may exist already, and has the last confirmations.
+        let path = history.changes_from(end.changed.next());
+        let writer = if path.exists() {
+            let mut reader = history.reader(&path)?;
+            while let Ok(Some(HistoryRecord::Current(_))) = reader.read() {}
+            reader.into_writer()?
+        } else {
+            history.writer(end.changed.next())?
+        };
+        let open = Open {
             first: history.changes.first().map_or(end.changed.next(), |(first, _)| *first),
             bytes: history.change_bytes(base)?,
             history: history.clone(),
@@ -87,8 +95,6 @@ impl Recorder {
             time: end.time,
             confirmed: end.confirmed,
         };
-        // The new file may have replaced the one with this record.
-        open.push(&HistoryRecord::Current(end.confirmed));
         Ok(Self { open: Some(open) })
     }
 
@@ -121,6 +127,8 @@ impl Recorder {
 
     /// The next changes begin another history.
     pub fn end_history(&mut self) {
+        // If the disk fails, the history ends a little earlier.
+        let _ = self.sync();
         *self = Self::default();
     }
 
