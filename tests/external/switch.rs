@@ -132,8 +132,13 @@ async fn a_transaction_that_only_an_old_etcd_permits_is_not_lost() -> Result<()>
         quorate.binary = programs::quorate()?;
         if is_doubted {
             quorate.start_failing(&["only some releases", "Start etcd once more"]).await?;
-            member.start().await?;
-            member.stop().await?;
+            // etcd is ready a moment before it handles signals. Until then, SIGTERM kills it.
+            eventually("etcd has stopped cleanly", async || {
+                member.start().await?;
+                member.stop().await?;
+                Ok(member.log_text()?.contains("received signal"))
+            })
+            .await?;
         }
         quorate.start().await?;
         assert_eq!(quorate.client.login("root", users::PASSWORD).await?.value("w").await?, "v");
