@@ -20,6 +20,7 @@ mod limits;
 mod metrics;
 mod ops;
 mod options;
+pub mod priority;
 pub mod proto;
 mod server_context;
 mod service;

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use fjall::{AbstractTree, Keyspace, SeqNo, UserKey};
 use lsm_tree::{InternalValue, Memtable, Tree};
 use quorate_core::storage::{ReadFailed, StateReader, Table, parse_revision_key, revision_key};
+use quorate_web::priority::Priority;
 use std::{
     fmt,
     ops::{Bound, ControlFlow},
@@ -176,37 +177,8 @@ impl StateReader for FjallReader {
         Ok(found)
     }
 
-    /// Once the reads wait for the disk, threads share the rest. Otherwise, a watch that asks for previous values
-    /// could not keep up with the writes.
     fn get_each(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, ReadFailed> {
-        let read =
-            |keys: &[&[u8]]| keys.iter().map(|key| self.get(table, key)).collect::<Result<Vec<_>, _>>();
-        let (mut rows, begun) = (Vec::with_capacity(keys.len()), Instant::now());
-        for some in keys.chunks(READS_PER_THREAD_MIN) {
-            rows.extend(read(some)?);
-            if begun.elapsed() / u32::try_from(rows.len()).unwrap_or(u32::MAX) > CACHED_READ {
-                break;
-            }
-        }
-        let rest = &keys[rows.len()..];
-        let mut parts = rest.chunks(rest.len().div_ceil(READ_THREADS_MAX).max(READS_PER_THREAD_MIN));
-        let own = parts.next().unwrap_or_default();
-        thread::scope(|scope| {
-            let start = |part| {
-                let permit = READ_THREADS.try_acquire().ok()?;
-                let builder = thread::Builder::new().name("state-read".into());
-                builder.spawn_scoped(scope, move || (read(part), drop(permit)).0).ok()
-            };
-            let others: Vec<_> = parts.map(|part| (part, start(part))).collect();
-            rows.extend(read(own)?);
-            for (part, thread) in others {
-                let join = |thread: thread::ScopedJoinHandle<'_, _>| {
-                    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-                };
-                rows.extend(thread.map_or_else(|| read(part), join)?);
-            }
-            Ok(rows)
-        })
+        read_each(keys, |key| self.get(table, key))
     }
 
     fn scan(&self, table: Table, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), ReadFailed> {
@@ -244,5 +216,62 @@ impl StateReader for FjallReader {
         } else {
             self.scan_pinned(table, &keys, visit)
         }
+    }
+}
+
+/// Once the reads wait for the disk, threads share the rest. Otherwise, a watch that asks for previous values
+/// could not keep up with the writes.
+fn read_each<K: Sync, T: Send, E: Send>(
+    keys: &[K],
+    get: impl Fn(&K) -> Result<T, E> + Sync,
+) -> Result<Vec<T>, E> {
+    let read = |keys: &[K]| keys.iter().map(&get).collect::<Result<Vec<_>, _>>();
+    let (mut rows, begun) = (Vec::with_capacity(keys.len()), Instant::now());
+    for some in keys.chunks(READS_PER_THREAD_MIN) {
+        rows.extend(read(some)?);
+        if begun.elapsed() / u32::try_from(rows.len()).unwrap_or(u32::MAX) > CACHED_READ {
+            break;
+        }
+    }
+    let rest = &keys[rows.len()..];
+    let mut parts = rest.chunks(rest.len().div_ceil(READ_THREADS_MAX).max(READS_PER_THREAD_MIN));
+    let own = parts.next().unwrap_or_default();
+    thread::scope(|scope| {
+        let start = |part| {
+            let permit = READ_THREADS.try_acquire().ok()?;
+            let run = move || {
+                let _permit = permit;
+                Priority::Low.take();
+                read(part)
+            };
+            thread::Builder::new().name("state-read".into()).spawn_scoped(scope, run).ok()
+        };
+        let others: Vec<_> = parts.map(|part| (part, start(part))).collect();
+        rows.extend(read(own)?);
+        for (part, thread) in others {
+            let join = |thread: thread::ScopedJoinHandle<'_, _>| {
+                thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            };
+            rows.extend(thread.map_or_else(|| read(part), join)?);
+        }
+        Ok(rows)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn threads_share_slow_reads_and_keep_their_order_and_errors() {
+        let keys: Vec<usize> = (0..100).collect();
+        let get = |key: &usize| {
+            thread::sleep(CACHED_READ * 2);
+            if *key == 99 { Err(*key) } else { Ok((*key, thread::current().id())) }
+        };
+        let (read, threads): (Vec<_>, Vec<_>) = read_each(&keys[..99], get).unwrap().into_iter().unzip();
+        assert_eq!(read, keys[..99]);
+        assert!((2..=READ_THREADS_MAX).contains(&threads.chunk_by(PartialEq::eq).count()));
+        assert_eq!(read_each(&keys, get), Err(99));
     }
 }
