@@ -49,6 +49,11 @@ fn random_faults_cause_no_violation() {
 }
 
 #[test]
+fn a_power_cut_after_a_kill_and_a_cleaning_leaves_the_state_intact() {
+    assert_eq!(run(&load("power_cut_after_kill"), CheckOptions::default(), None).violation, None);
+}
+
+#[test]
 fn a_saved_schedule_gives_the_same_trace() {
     let schedule = nemesis::schedule(5);
     let saved = Schedule::from_text(&schedule.to_text()).expect("our own text");

@@ -270,6 +270,8 @@ impl World {
         host.log_at_start = needs_copy.then(|| host.disk.clone());
         let (settings, stored_bytes) = (self.parameters.member.clone(), machine.size_bytes());
         host.store.is_suspect = false;
+        // fjall syncs its journal when it is opened. The first cleaning relies on that.
+        host.store.sync();
         let (log, state) = member::open(consensus, settings, recovered, configuration, machine, now);
         let view = state.view();
         let hub = Hub::new(self.parameters.hub, Arc::clone(&view), now);
