@@ -20,7 +20,6 @@ mod limits;
 mod metrics;
 mod ops;
 mod options;
-pub mod priority;
 pub mod proto;
 mod server_context;
 mod service;

@@ -16,7 +16,6 @@ use crate::{
         permit::{Progress, ResponsePermit},
     },
     metrics::{request_kind::RequestKind, slow_request::KeyPrefix, timing::RequestTiming},
-    priority::Priority,
     proto::etcdserverpb::ResponseHeader,
     server_context::ServerContext,
     spans::RequestSpan,
@@ -341,11 +340,7 @@ impl<B: Backend> Service<B> {
             return Ok(read(&view)?);
         }
         let _turn = if is_search { Some(self.server.limits().long_read().await) } else { None };
-        let read = move || {
-            Priority::Low.take();
-            read(&view)
-        };
-        match tokio::task::spawn_blocking(read).await {
+        match tokio::task::spawn_blocking(move || read(&view)).await {
             Ok(result) => Ok(result?),
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Err(_) => Err(RequestError::Stopped.into()),

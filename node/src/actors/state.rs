@@ -16,7 +16,7 @@ use quorate_core::{
     member::{LogInput, StateEffect, StateHalf, StateInput, StoreDone, StoreWork},
     types::WriteNumber,
 };
-use quorate_web::{Observations, priority::Priority};
+use quorate_web::Observations;
 use std::{
     fmt,
     sync::{
@@ -136,10 +136,7 @@ impl StateActor {
             StateEffect::Store(work) => self.parts.persister.receive(work),
             StateEffect::ReadChunk(read) => {
                 let queue = self.parts.state_queue.clone();
-                tokio::task::spawn_blocking(move || {
-                    Priority::Low.take();
-                    drop(queue.send(StateInput::ChunkRead(read.run())));
-                });
+                tokio::task::spawn_blocking(move || drop(queue.send(StateInput::ChunkRead(read.run()))));
             }
             StateEffect::Snapshot(notice) => self.parts.snapshots.note(&notice, &self.parts.observations),
             StateEffect::Digest(notice) => {
@@ -159,7 +156,6 @@ impl Actor for StateActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        Priority::High.take();
         let (_, nothing) = mpsc::unbounded_channel();
         ctx.add_stream(unbounded_batches(std::mem::replace(&mut self.parts.inputs, nothing)));
         self.flush(ctx);

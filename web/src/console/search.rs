@@ -9,7 +9,6 @@ use crate::{
     api_error::ApiError,
     backend::{Backend, Consistency},
     limits::permit::WithPermit,
-    priority::Priority,
     service::{Call, Service},
 };
 use memchr::memmem::Finder;
@@ -30,6 +29,8 @@ use tokio::{
 
 /// While the member applies writes, all searches together use at most this percentage of its processors.
 pub(crate) const SEARCH_CPU_PERCENT: u32 = 5;
+/// A thread with this niceness gets a tenth of the time of a competing thread.
+const SEARCH_NICENESS: i32 = 10;
 /// Finding this number reads files of the control group.
 static PROCESSORS: LazyLock<usize> = LazyLock::new(|| available_parallelism().map_or(1, NonZero::get));
 /// The format of cursors.
@@ -102,7 +103,8 @@ fn period(cpu: Duration, processors: usize) -> Duration {
 /// thread, too: the elapsed time would include the time of the others.
 fn in_background<T: Send>(work: impl FnOnce() -> T + Send) -> Result<(T, Duration), RequestError> {
     let run = || {
-        Priority::Lowest.take();
+        // On Linux, this changes only the calling thread. If it fails, the pause still protects writes.
+        let _ = rustix::process::nice(SEARCH_NICENESS);
         let result = work();
         (result, clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).expect("each thread has a clock").into())
     };

@@ -11,7 +11,6 @@ use bytes::Bytes;
 use fjall::{AbstractTree, Keyspace, SeqNo, UserKey};
 use lsm_tree::{InternalValue, Memtable, Tree};
 use quorate_core::storage::{ReadFailed, StateReader, Table, parse_revision_key, revision_key};
-use quorate_web::priority::Priority;
 use std::{
     fmt,
     ops::{Bound, ControlFlow},
@@ -239,12 +238,8 @@ fn read_each<K: Sync, T: Send, E: Send>(
     thread::scope(|scope| {
         let start = |part| {
             let permit = READ_THREADS.try_acquire().ok()?;
-            let run = move || {
-                let _permit = permit;
-                Priority::Low.take();
-                read(part)
-            };
-            thread::Builder::new().name("state-read".into()).spawn_scoped(scope, run).ok()
+            let builder = thread::Builder::new().name("state-read".into());
+            builder.spawn_scoped(scope, move || (read(part), drop(permit)).0).ok()
         };
         let others: Vec<_> = parts.map(|part| (part, start(part))).collect();
         rows.extend(read(own)?);

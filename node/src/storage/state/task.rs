@@ -1,7 +1,6 @@
 //! Long work on the files of the state store, on a thread of its own.
 
 use super::StateError;
-use quorate_web::priority::Priority;
 use std::{
     sync::mpsc::{self, RecvTimeoutError},
     thread::{self, JoinHandle},
@@ -31,10 +30,7 @@ impl Task {
         work: impl FnOnce(&Stop) -> Result<(), StateError> + Send + 'static,
     ) -> Result<Self, StateError> {
         let (alive, stop) = mpsc::channel();
-        let thread = thread::Builder::new().name(name.into()).spawn(move || {
-            Priority::Low.take();
-            work(&Stop(stop))
-        });
+        let thread = thread::Builder::new().name(name.into()).spawn(move || work(&Stop(stop)));
         Ok(Self { running: Some((alive, thread.map_err(super::no_thread)?)) })
     }
 
