@@ -90,7 +90,7 @@ fn range() {
         let requests: Vec<Range> = (0..(KEYS / keys).min(100_000)).map(request).collect();
         let spent = cpu_ns(|| {
             for request in &requests {
-                black_box((view.range_bytes(request), view.range(request).expect("a range")));
+                black_box(view.range(request).expect("a range"));
             }
         });
         println!("range, {name}: {} ns a key", spent / keys / requests.len() as u64);

@@ -8,10 +8,10 @@ use crate::entry::ChangeError;
 use crate::feature_level::LevelAnnouncement;
 use crate::lease::LeaseClockCounts;
 use crate::limit::Limit;
-use crate::mvcc::EncodedKeyValue;
+use crate::mvcc::{EncodedKeyValue, Unread};
 use crate::types::{LeaseId, LogId, LogIndex, MemberId, Revision};
 use crate::v2;
-use alloc::{string::String, sync::Arc, vec::Vec};
+use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;
 use core::fmt;
 use serde::{Deserialize, Serialize};
@@ -276,6 +276,7 @@ mod encoding;
 mod flat_txn;
 mod lease;
 mod prepare;
+mod size_limit;
 pub(crate) mod walk;
 pub use apply_error::ApplyError;
 pub use encoding::{Header, decode_command, decode_with_header, encode_command, encode_for};
@@ -285,6 +286,7 @@ pub use lease::{Checkpointed, LEASE_TTL_MAX_S, LeaseCheckpoint, LeaseExpire, Lea
 pub use prepare::{
     COMMAND_BYTES, Prepared, check_and_prepare, growth_bytes, prepare, raft_request_bytes, validate,
 };
+pub use size_limit::SizeLimit;
 
 /// A command may visit each key of the store once, plus this many additional keys: see
 /// [`crate::machine::View::cost`]. Equal on all members, because they must agree on which commands to reject.
@@ -378,10 +380,12 @@ impl fmt::Display for Reply {
 }
 
 /// In all replies, `revision` is the store's revision after the operation (`header.revision` in etcd's API).
+/// `unread` stands for the key-values if they are too large for the reply.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PutReply {
     pub revision: Revision,
     pub prev_kv: Option<EncodedKeyValue>,
+    pub unread: Option<Box<Unread>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -389,12 +393,14 @@ pub struct DeleteRangeReply {
     pub revision: Revision,
     pub deleted: i64,
     pub prev_kvs: Vec<EncodedKeyValue>,
+    pub unread: Option<Box<Unread>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RangeReply {
     pub revision: Revision,
     pub kvs: Vec<EncodedKeyValue>,
+    pub unread: Option<Box<Unread>>,
     pub more: bool,
     /// All keys of the interval at that revision, regardless of limit and filters.
     pub count: i64,
@@ -413,6 +419,45 @@ pub enum OpReply {
     Put(PutReply),
     DeleteRange(DeleteRangeReply),
     Txn(TxnReply),
+}
+
+impl TryFrom<Reply> for OpReply {
+    type Error = Reply;
+
+    /// Returns the reply unchanged unless it is that of a put, a delete or a txn.
+    fn try_from(reply: Reply) -> Result<Self, Reply> {
+        match reply {
+            Reply::Put(reply) => Ok(Self::Put(reply)),
+            Reply::DeleteRange(reply) => Ok(Self::DeleteRange(reply)),
+            Reply::Txn(reply) => Ok(Self::Txn(reply)),
+            other => Err(other),
+        }
+    }
+}
+
+impl OpReply {
+    /// The store's revision after the op.
+    #[must_use]
+    pub const fn revision(&self) -> Revision {
+        match self {
+            Self::Range(reply) => reply.revision,
+            Self::Put(reply) => reply.revision,
+            Self::DeleteRange(reply) => reply.revision,
+            Self::Txn(reply) => reply.revision,
+        }
+    }
+
+    /// # Panics
+    /// For a range, which is not a command.
+    #[must_use]
+    pub fn into_reply(self) -> Reply {
+        match self {
+            Self::Put(reply) => Reply::Put(reply),
+            Self::DeleteRange(reply) => Reply::DeleteRange(reply),
+            Self::Txn(reply) => Reply::Txn(reply),
+            Self::Range(_) => unreachable!("a range is not a command"),
+        }
+    }
 }
 
 /// Why a request failed. One table in `web` maps each variant to its gRPC code and text, its HTTP status and
@@ -437,6 +482,8 @@ pub enum RequestError {
     LeaseExists,
     LeaseTtlTooLarge,
     RequestTooLarge,
+    /// A part of the request, or its effect, is too large.
+    TooLarge(&'static SizeLimit),
     MemberNotFound,
     MemberExists,
     PeerUrlExists,

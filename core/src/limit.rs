@@ -4,7 +4,7 @@ use core::fmt::Debug;
 
 macro_rules! limits {
     ($($(#[$doc:meta])* $name:ident => $text:literal,)*) => {
-        /// A limit that has rejected a request. Hosts count rejections by [`Self::name`].
+        /// A limit that has rejected or delayed a request. Hosts count both by [`Self::name`].
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         pub enum Limit {
             $($(#[$doc])* $name,)*
@@ -14,8 +14,7 @@ macro_rules! limits {
             /// All limits, in the order of their discriminants.
             pub const ALL: &'static [Self] = &[$(Self::$name,)*];
 
-            /// The name in docs/reference/limits.md, which has the value of the limit and the flag that
-            /// changes it.
+            /// The name for operators, which docs/guides/limits.md explains.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -30,39 +29,43 @@ limits! {
     // Requests.
     RequestBytes => "--max-request-bytes",
     TxnOps => "--max-txn-ops",
-    CommandKeys => "COMMAND_KEYS_MAX",
-    MetadataBytes => "METADATA_BYTES",
-    ReceivedBytes => "Options::received_bytes",
-    ReceiveTimeout => "Options::receive_timeout",
+    CommandKeys => "txn-keys",
+    FieldBytes => "field-size",
+    MetadataBytes => "metadata-size",
+    RequestMemory => "request-memory",
+    TxnMemory => "txn-memory",
+    ReceiveTimeout => "stalled-request",
     // Connections.
     Connections => "ulimit -n",
-    FirstBytesTimeout => "FIRST_BYTES_TIMEOUT",
-    HeadersTimeout => "HEADERS_TIMEOUT",
+    FirstBytesTimeout => "silent-connection",
+    HeadersTimeout => "stalled-headers",
     Pings => "--grpc-keepalive-min-time",
-    Streams => "Options::streams",
-    /// The share of one client in other limits.
-    ClientShare => "CLIENT_RESERVE",
-    // Responses.
-    ResponseBytes => "Options::response_bytes",
-    ResponseTimeout => "Options::response_timeout",
-    OneResponse => "RESPONSE_BYTES_MAX",
-    Snapshots => "SNAPSHOTS_MAX",
-    PendingReads => "Limits::pending_reads",
+    ConnectionStreams => "--max-concurrent-streams",
+    OpenCalls => "open-calls",
+    // Reads and responses.
+    LongWork => "long-work",
+    Pacing => "pacing",
+    ResultMemory => "result-memory",
+    ResponseMemory => "response-memory",
+    ResponseTimeout => "stalled-response",
+    OneResponse => "response-size",
+    Snapshots => "snapshots",
+    PendingReads => "pending-reads",
     // Writes.
-    ProposalBytes => "Member::proposals_bytes",
-    LargeWrites => "LARGE_WRITES_BYTES",
-    PendingProposals => "Limits::pending_proposals",
-    WaitingRequests => "MemberLimits::waiting_requests",
-    UnappliedEntries => "Limits::unapplied_entries",
-    UnappliedBytes => "Limits::unapplied_bytes",
+    LargeWrites => "large-writes",
+    PendingProposals => "pending-writes",
+    WaitingRequests => "pending-requests",
+    UnappliedEntries => "unapplied-entries",
+    UnappliedBytes => "unapplied-memory",
     Quota => "--quota-backend-bytes",
     // Watches, leases, passwords and members.
-    StreamWatches => "HubLimits::stream_watches",
-    HubWatches => "HubLimits::hub_watches",
-    LeaseTtl => "LEASE_TTL_MAX_S",
-    PasswordsWaiting => "PASSWORDS_WAITING_MAX",
-    PasswordBytes => "PASSWORD_BYTES_MAX",
-    ChangesWaiting => "CHANGES_WAITING_MAX",
+    StreamWatches => "watches-per-stream",
+    HubWatches => "watches-per-worker",
+    LeaseTtl => "lease-ttl",
+    PasswordChecks => "password-checks",
+    PasswordsWaiting => "pending-logins",
+    PasswordBytes => "password-size",
+    ChangesWaiting => "pending-member-changes",
     Learners => "--max-learners",
 }
 

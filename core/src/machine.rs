@@ -66,6 +66,8 @@ pub struct MachineLimits {
     /// A state with at most this many bytes of rows is read completely when it is opened. Of a larger one,
     /// only the index and a few values are read.
     pub checked_bytes: u64,
+    /// Bytes of key-values in the reply to a command. The others stay [`crate::mvcc::Unread`].
+    pub reply_bytes: u64,
     pub cleaning: CleaningLimits,
     /// The members compare the digest at every entry whose index is a multiple of this number. It must be
     /// equal on all members.
@@ -82,6 +84,7 @@ impl Default for MachineLimits {
             slice_leaves: 250,
             checkpoint_bytes: 8 << 20,
             checked_bytes: 4 << 20,
+            reply_bytes: 16 << 10,
             cleaning: CleaningLimits::default(),
             digest_entries: 4_096,
             feature_level: FeatureLevel::NEWEST,
@@ -259,7 +262,7 @@ impl<R: StateReader> Machine<R> {
             return;
         }
         match input {
-            MachineInput::Apply(entries) => self.apply(&entries, out),
+            MachineInput::Apply(entries) => drop(self.apply(&entries, false, out)),
             MachineInput::Persisted(number, reader) => self.on_persisted(number, reader, out),
             MachineInput::Synced(number) => self.on_synced(number, out),
             MachineInput::Cleaned(reader) => {
@@ -273,14 +276,34 @@ impl<R: StateReader> Machine<R> {
         self.check_invariants();
     }
 
-    fn apply(&mut self, entries: &[Entry], out: &mut Vec<MachineEffect<R>>) {
+    /// As [`MachineInput::Apply`], but stops after the entry that makes the machine congested, because a small
+    /// entry can write many bytes. Returns the other entries.
+    pub(crate) fn apply_some<'a>(
+        &mut self,
+        entries: &'a [Entry],
+        out: &mut Vec<MachineEffect<R>>,
+    ) -> &'a [Entry] {
+        if self.failed { &[] } else { self.apply(entries, true, out) }
+    }
+
+    fn apply<'a>(
+        &mut self,
+        mut entries: &'a [Entry],
+        may_stop: bool,
+        out: &mut Vec<MachineEffect<R>>,
+    ) -> &'a [Entry] {
         if let Some(observer) = &mut self.applier.observer {
             observer.begin();
         }
-        for entry in entries {
+        while !(may_stop && self.is_congested())
+            && let Some(entry) = entries.split_off_first()
+        {
             match self.applier.apply(entry) {
                 Ok(reply) => self.replies.extend(reply),
-                Err(Fatal(reason)) => return self.fail(reason, out),
+                Err(Fatal(reason)) => {
+                    self.fail(reason, out);
+                    return &[];
+                }
             }
             if let Some(walk) = self.applier.compaction.take() {
                 self.hashes.add(walk);
@@ -291,6 +314,7 @@ impl<R: StateReader> Machine<R> {
         if self.is_full && !was_full {
             self.compactor.clean_again();
         }
+        entries
     }
 
     /// Publishes the state, sends replies, and emits a batch for the state store, for all steps since the

@@ -226,10 +226,12 @@ mutants! {
     // Ranges that are read in chunks.
     /// Later chunks of a range show the newest state instead of the first chunk's.
     ChunksAtNewestRevision,
-    /// The first key after a chunk is skipped.
-    SkipKeyAfterChunk,
-    /// The size of a range is measured at the newest revision instead of the requested one.
-    MeasureNewestRevision,
+    /// The last key of a chunk is in the next chunk, too.
+    RepeatKeyAfterChunk,
+    /// Chunks are read from the newest state, although a compaction has passed their revision.
+    ChunksAfterCompaction,
+    /// The chunks of a range in a txn show the later changes of this txn.
+    ChunksAfterWholeTxn,
 
     // Watches.
     /// Synced watchers do not get the events that a snapshot brings.

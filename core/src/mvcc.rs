@@ -39,27 +39,30 @@
 //! [`View`]. A read finds cells in the index and then fetches the key-value of each cell: from memory if it
 //! is cached, else from the revision table.
 
-mod chunks;
 mod cleaning;
 pub(crate) mod cost;
 pub(crate) mod hash;
 pub(crate) mod hash_kv;
 pub(crate) mod index;
 pub(crate) mod index_log;
+mod meter;
 pub(crate) mod read;
 #[cfg(feature = "memory-store")]
 mod rot;
 pub(crate) mod row;
 pub(crate) mod scrub;
+pub(crate) mod sort;
 pub(crate) mod stop;
 pub(crate) mod store;
 pub(crate) mod tree;
 pub(crate) mod txn;
+mod unread;
 
 pub use crate::machine::View;
-pub use chunks::{RangeChunks, RangeSize};
 pub use cleaning::{Cleaning, CleaningLimits, Part, Rewrite};
+pub use meter::{Meter, at_once};
 pub use row::{EncodedKeyValue, KeyValue, StoredKeyValue};
+pub use unread::Unread;
 
 use crate::types::{Revision, RevisionId};
 

@@ -62,6 +62,12 @@ pub struct HubLimits {
     pub hub_watches: usize,
     /// Maximum number of revisions in one response.
     pub catch_up_revisions: usize,
+    /// Maximum bytes of a response with several revisions, previous key-values included. It must be below 4 MiB,
+    /// which is the most that gRPC clients receive by default.
+    pub response_bytes: usize,
+    /// As in etcd, a synced watch gets one revision in each response. But if one step has more events than this
+    /// for all watches together, revisions share responses.
+    pub unmerged_events: usize,
     /// Events that one step or flush reads from history for all watches. It reads more only to complete a
     /// revision.
     pub slice_events: usize,
@@ -83,6 +89,8 @@ impl Default for HubLimits {
             stream_watches: 100_000,
             hub_watches: 1_000_000,
             catch_up_revisions: 1_000,
+            response_bytes: 1 << 20,
+            unmerged_events: 256,
             slice_events: 1_000,
             slice_bytes: 4 << 20,
             fragment_bytes: 2 << 20,

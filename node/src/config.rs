@@ -14,7 +14,7 @@ use crate::limits::memory::{BUDGET_LEAST_BYTES, MemoryBudget};
 use crate::net::resolve::lead_to_same;
 use crate::net::tls::TlsSettings;
 use crate::telemetry::logging::parse_level;
-use crate::url::{NO_UNIX_PEERS, Url};
+use crate::url::{Address, NO_UNIX_PEERS, Url};
 use discovery::Discovery;
 pub use feature_gates::FeatureGates;
 use flags::{Given, UsageError, parse_duration};
@@ -779,11 +779,13 @@ const FSYNC_WARNING: &str =
 const V2_DEPRECATION: [&str; 5] =
     ["not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"];
 
-/// The origins of web pages that may call the API: all, or a list of URLs with ports.
+/// The origins of web pages that may call the API: none but its own, all, or a list of URLs with ports.
 fn cors(given: &Given) -> Result<Cors, Invalid> {
     let text = given.text("cors");
-    if text == "*" {
-        return Ok(Cors::Any);
+    match text {
+        "" => return Ok(Cors::SameOrigin),
+        "*" => return Ok(Cors::Any),
+        _ => {}
     }
     let origin = |part: &str| {
         Url::parse(part).map_err(|error| invalid(given, "cors", error))?;
@@ -794,7 +796,15 @@ fn cors(given: &Given) -> Result<Cors, Invalid> {
 
 fn hosts(given: &Given) -> Hosts {
     let hosts: BTreeSet<String> = given.text("host-whitelist").split(',').map(str::to_owned).collect();
-    if hosts.contains("*") { Hosts::Any } else { Hosts::Only(hosts) }
+    if !hosts.contains("*") {
+        return Hosts::Only(hosts);
+    }
+    let name = |url| match Url::parse(url).ok()?.address() {
+        Address::Tcp { host, .. } => Some(host.to_ascii_lowercase()),
+        Address::Unix(_) => None,
+    };
+    let urls = given.text("advertise-client-urls");
+    Hosts::Own(urls.split(',').filter_map(name).collect())
 }
 
 #[cfg(test)]

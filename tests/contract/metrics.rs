@@ -305,7 +305,7 @@ async fn metrics_count_refused_requests_by_limit() -> Result<()> {
     let counted = [
         (r#"quorate_requests_refused_total{limit="--max-txn-ops"}"#, 2),
         (r#"quorate_requests_refused_total{limit="--max-request-bytes"}"#, 2),
-        (r#"quorate_requests_refused_total{limit="Limits::pending_proposals"}"#, 0),
+        (r#"quorate_requests_refused_total{limit="pending-writes"}"#, 0),
     ];
     if cluster.is_quorate() { wait_counted(&cluster, &counted).await } else { Ok(()) }
 }

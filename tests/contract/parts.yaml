@@ -264,6 +264,7 @@ metrics:
     [etcd_server_snapshot_apply_in_progress_total, etcd_network_snapshot_send_total_duration_seconds,
      etcd_network_snapshot_receive_total_duration_seconds]
   metrics_count_refused_requests_by_limit: [quorate_requests_refused_total]
+  a_client_that_floods_a_member_does_not_block_small_puts_of_others: [quorate_requests_delayed_total]
   the_metrics_file_shows_times_and_failures:
     [quorate_backup_changes_saved_until_timestamp_seconds, quorate_backup_snapshot_timestamp_seconds,
      quorate_backup_verified_timestamp_seconds, quorate_backup_errors_total, quorate_backup_failing]

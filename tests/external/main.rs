@@ -14,6 +14,7 @@ mod examples;
 mod hostile;
 mod launchers;
 mod migrate;
+mod mixed_load;
 mod operators;
 mod partitions;
 mod recovery;

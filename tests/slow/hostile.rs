@@ -4,6 +4,7 @@ mod connections;
 mod corruption;
 mod disk;
 mod exhaustion;
+mod extremes;
 mod flags;
 mod impostors;
 mod large_data;

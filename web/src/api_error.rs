@@ -1,9 +1,12 @@
 //! Errors that clients receive: one table with the gRPC code, the v2 code and the text of each. Clients
 //! compare the texts with etcd's, so they must be equal to the letter.
 
-use crate::{limits::refusals::LimitReached, options::METADATA_BYTES, url::NO_UNIX_PEERS};
-use quorate_core::{auth::AuthError, command::RequestError};
-use std::{borrow::Cow, sync::Arc, time::Duration};
+use crate::{options::METADATA_BYTES, url::NO_UNIX_PEERS};
+use quorate_core::{
+    auth::AuthError,
+    command::{RequestError, SizeLimit},
+};
+use std::{borrow::Cow, time::Duration};
 use tonic::{Code, Status};
 
 /// An error of core, or one of the client API itself.
@@ -133,11 +136,7 @@ impl From<AuthError> for ApiError {
 impl From<ApiError> for Status {
     fn from(error: ApiError) -> Self {
         let reply = error.reply();
-        let mut status = Self::new(reply.code, reply.text);
-        if let Some(limit) = LimitReached::of(&error) {
-            status.set_source(Arc::new(limit));
-        }
-        status
+        Self::new(reply.code, reply.text)
     }
 }
 
@@ -219,6 +218,10 @@ impl ApiError {
                 RequestError::LeaseExists => (FailedPrecondition, FORM, "etcdserver: lease already exists"),
                 RequestError::LeaseTtlTooLarge => (OutOfRange, FORM, "etcdserver: too large lease TTL"),
                 RequestError::RequestTooLarge => (InvalidArgument, FORM, "etcdserver: request is too large"),
+                RequestError::TooLarge(SizeLimit { what, bytes, advice }) => {
+                    let text = format!("too large: {what} may have at most {bytes} bytes; {advice}");
+                    return ErrorReply { code: InvalidArgument, v2: FORM, text: text.into() };
+                }
                 RequestError::MemberNotFound => (NotFound, RAFT, "etcdserver: member not found"),
                 RequestError::MemberExists => {
                     (FailedPrecondition, RAFT, "etcdserver: member ID already exist")
@@ -474,7 +477,8 @@ mod tests {
             RequestError::LeaseNotFound => RequestError::LeaseExists,
             RequestError::LeaseExists => RequestError::LeaseTtlTooLarge,
             RequestError::LeaseTtlTooLarge => RequestError::RequestTooLarge,
-            RequestError::RequestTooLarge => RequestError::MemberNotFound,
+            RequestError::RequestTooLarge => RequestError::TooLarge(&SizeLimit::NAME),
+            RequestError::TooLarge(_) => RequestError::MemberNotFound,
             RequestError::MemberNotFound => RequestError::MemberExists,
             RequestError::MemberExists => RequestError::PeerUrlExists,
             RequestError::PeerUrlExists => RequestError::NotLearner,

@@ -40,7 +40,6 @@ pub use grpc::{ResponseBody, Routes};
 pub use http::middleware::handle_http;
 pub use limits::{
     LIMIT_CONSTANTS,
-    budget::ByteBudget,
     connection::{Connection, Origin, remote_addr},
 };
 pub use metrics::{

@@ -51,17 +51,17 @@ pub struct Options {
     pub lease_ttl_min_s: i64,
     /// Random seed of generated lease ids, different in each process.
     pub lease_seed: u64,
-    /// Memory for large responses, from reading the store until the transport has sent them. A response that
-    /// does not fit waits. One connection may use a quarter, one client three quarters.
+    /// Memory for responses, from reading the store until the transport has sent them.
     pub response_bytes: usize,
     /// A connection is closed if the client reads nothing of a large response for this long.
     pub response_timeout: Duration,
-    /// Memory for partly received requests. A request that does not fit is rejected. One connection may use a
-    /// quarter, one client three quarters.
+    /// Memory for results that cannot be made in slices. Requests with very many parts have as much again.
+    pub result_bytes: usize,
+    /// Memory for large requests.
     pub received_bytes: usize,
     /// A partly received request is rejected if it makes no progress for this long.
     pub receive_timeout: Duration,
-    /// Bytes of proposals that the backend accepts at once. One client may use three quarters.
+    /// Bytes of proposals that the backend accepts at once.
     pub proposal_bytes: usize,
     /// Maximum number of open gRPC calls, each of which takes about [`STREAM_BYTES`]. One connection may have
     /// a quarter of them, one client three quarters.
@@ -98,6 +98,7 @@ impl Default for Options {
             lease_seed: 0,
             response_bytes: 256 << 20,
             response_timeout: Duration::from_secs(30),
+            result_bytes: 48 << 20,
             received_bytes: 256 << 20,
             receive_timeout: Duration::from_secs(10),
             proposal_bytes: 256 << 20,
@@ -122,6 +123,19 @@ impl Options {
     #[must_use]
     pub const fn receive_bytes(&self) -> usize {
         self.max_request_bytes.saturating_add(RECEIVE_OVERHEAD_BYTES)
+    }
+
+    /// Maximum number of fields in a txn. Only ops that are nearly empty reach it, and each needs a hundred times
+    /// its size once it is decoded.
+    pub(crate) const fn fields_max(&self) -> usize {
+        self.receive_bytes() / 8
+    }
+
+    /// The bytes of a gRPC request that a client can send before the member has room for it: the window of a
+    /// stream in HTTP/2. A thousand of them fit into the memory of open calls, if that is not very small.
+    #[must_use]
+    pub fn stream_window_bytes(&self) -> usize {
+        (self.streams * STREAM_BYTES / 1_024).clamp(64 << 10, 1 << 20)
     }
 
     /// Maximum number of open RPCs on one connection.

@@ -72,12 +72,12 @@ impl ServerContext {
         let limits = Arc::new(Limits::new(Arc::clone(&options)));
         registry.register_collector(Box::new(limits.refusals.clone()));
         Self(Arc::new(Parts {
+            passwords: Passwords::new(Arc::clone(&limits)),
             limits,
             metrics: Metrics::register(registry, &options, Arc::clone(&events)),
             events,
             audit,
             console: Console::new(observations),
-            passwords: Passwords::new(options.bcrypt_cost),
             tokens: Tokens::new(options.auth_token_ttl),
             spans: OnceLock::new(),
             leases_generated: AtomicU64::new(0),

@@ -6,25 +6,26 @@
 
 use crate::{
     api_error::ApiError,
-    audit::AuditEntry,
+    audit::{Audit as _, AuditEntry},
     backend::{Backend, Consistency, Context, Source, Status},
     events::WRONG_TOKEN,
     limits::{
-        bulk::Turn,
-        client::Client,
+        UNCOUNTED_BYTES,
         connection::Connection,
-        permit::{Progress, ResponsePermit},
+        pace::Turn,
+        permit::{ResponsePermit, WithPermit},
+        pool::{Pool, Reservation},
     },
     metrics::{request_kind::RequestKind, slow_request::KeyPrefix, timing::RequestTiming},
-    proto::etcdserverpb::ResponseHeader,
+    proto::etcdserverpb::{ResponseHeader, TxnRequest},
     server_context::ServerContext,
     spans::RequestSpan,
 };
 use bytes::Bytes;
+use futures::{FutureExt as _, future::BoxFuture};
 use quorate_core::{
     auth::Caller,
     command::{Command, Reply, RequestError, growth_bytes},
-    limit::Limit,
     mvcc::View,
     timeline::Timeline,
     types::Revision,
@@ -56,40 +57,36 @@ pub(crate) struct Call {
     pub audit_entry: AuditEntry,
     /// The span of the operation, which ends with the call.
     pub span: RequestSpan,
+    pub begun: Instant,
+    /// The memory of a request with very many parts. Its response needs about as much.
+    pub decoded: Option<Arc<Reservation>>,
 }
 
-/// Responses up to this size need no permit, so clients that read a large response slowly never block small
-/// ones.
-pub(crate) const SMALL_RESPONSE_BYTES: u64 = 64 << 10;
-/// Larger responses are read from the store on a blocking thread, while the worker serves other requests.
-const INLINE_RESPONSE_BYTES: u64 = 1 << 20;
-/// A read that searches more keys than this runs on a blocking thread. Such reads run one at a time, because
-/// they are limited only by processor time, not by a memory budget.
-pub(crate) const INLINE_SEARCHED_KEYS: u64 = 4_096;
-/// Peak memory of a response over gRPC as a multiple of its key-values: the key-values and the message.
-const COPIES: u64 = 2;
-/// Peak memory over the gateway: the key-values, the message, and its JSON, which contains bytes in base64.
-const JSON_COPIES: u64 = 4;
+/// A worker does the work of reading this many bytes itself. Longer work takes turns on other threads.
+pub(crate) const INLINE_BYTES: u64 = 256 << 10;
+/// A txn with more fields is long work, too.
+pub(crate) const INLINE_FIELDS: usize = 4_096;
+/// The memory that such a request needs for each field, once it is decoded.
+const FIELD_BYTES: usize = 300;
+/// The work of one turn.
+pub(crate) const SLICE_BYTES: u64 = 512 << 10;
+/// A read with more slices is bulk work.
+pub(crate) const UNPACED_SLICES: u64 = 16;
+/// A larger write is bulk work.
+pub(crate) const LARGE_WRITE_BYTES: usize = 128 << 10;
+/// Writes that are proposed at once. The leader accepts a few more.
+pub(crate) const PROPOSALS_MAX: usize = 4_096;
+/// Peak memory of a response that is built as a whole, as a multiple of its data.
+const COPIES: u64 = 4;
+/// A response that needs more memory counts as a result that cannot be sliced.
+pub(crate) const WHOLE_RESPONSE_BYTES: usize = 2 << 20;
 /// A linearizable read that takes longer counts as slow. etcd asks the leader again after this time.
 const SLOW_READ: Duration = Duration::from_millis(500);
-/// Maximum time that a response waits for memory, or a large write for its turn: etcd's default timeout of a
-/// request.
-pub(crate) const BUDGET_WAIT: Duration = Duration::from_secs(7);
-
-/// The cost of a read, which decides whether it runs on the worker or on a blocking thread.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ReadCost {
-    /// Size of the response.
-    pub bytes: u64,
-    /// Keys that the read looks at without necessarily returning them.
-    pub searched_keys: u64,
-}
-
-impl From<u64> for ReadCost {
-    fn from(bytes: u64) -> Self {
-        Self { bytes, searched_keys: 0 }
-    }
-}
+/// A request is paced during 1/N of its time, where N is this number. Without a deadline, a write has etcd's
+/// default timeout for that, and a read the second time.
+const PACED_PART: u32 = 3;
+const WRITE_TIME: Duration = Duration::from_secs(7);
+const READ_TIME: Duration = Duration::from_secs(60);
 
 impl Call {
     /// `metadata` returns a value by its lower-case name. `timeout` is the one that the client has set.
@@ -102,7 +99,8 @@ impl Call {
         if metadata("client-api-version").is_some_and(|version| str::from_utf8(version).is_err()) {
             return Err(ApiError::InvalidClientApiVersion);
         }
-        let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+        let begun = Instant::now();
+        let deadline = timeout.and_then(|timeout| begun.checked_add(timeout));
         if deadline.is_some_and(|deadline| deadline <= Instant::now()) {
             return Err(ApiError::DeadlineExceeded);
         }
@@ -114,7 +112,7 @@ impl Call {
             Context { deadline, require_leader, source, request_bytes: 0, caller: Caller::Anonymous };
         let (audit_entry, span) = (AuditEntry::default(), RequestSpan::default());
         let etcd_release = metadata(crate::ETCD_RELEASE).map(Bytes::copy_from_slice);
-        Ok(Self { context, connection, token, etcd_release, audit_entry, span })
+        Ok(Self { context, connection, token, etcd_release, audit_entry, span, begun, decoded: None })
     }
 
     /// `None` for a Unix socket.
@@ -131,10 +129,43 @@ impl Call {
         }
     }
 
-    /// How long the call may wait for a budget.
-    fn wait_limit(&self) -> Duration {
-        let left = |deadline: Instant| deadline.saturating_duration_since(Instant::now()).min(BUDGET_WAIT);
-        self.context.deadline.map_or(BUDGET_WAIT, left)
+    /// `default`: the time of a call without a deadline.
+    fn paced_until(&self, default: Duration) -> tokio::time::Instant {
+        let time = self.context.deadline.map_or(default, |deadline| deadline - self.begun);
+        (self.begun + time / PACED_PART).into()
+    }
+
+    /// Ends `work` at the deadline of the call.
+    pub(crate) fn within_deadline<T, F: Future<Output = Result<T, ApiError>>>(
+        deadline: Option<Instant>,
+        work: F,
+    ) -> impl Future<Output = F::Output> {
+        match deadline {
+            Some(deadline) => tokio::time::timeout_at(deadline.into(), work)
+                .map(|done| done.unwrap_or(Err(ApiError::DeadlineExceeded)))
+                .left_future(),
+            None => work.right_future(),
+        }
+    }
+
+    /// Ends `work` if it has to wait after the client has left.
+    async fn unless_left<T>(&self, work: impl Future<Output = T>) -> Result<T, ApiError> {
+        tokio::select! {
+            biased;
+            done = work => Ok(done),
+            () = self.disconnected() => Err(ApiError::ClientDisconnected),
+        }
+    }
+
+    /// Runs long work in turns, until the client leaves. See [`crate::limits::Limits::in_turns`].
+    pub(crate) async fn in_turns<T: Send + 'static>(
+        &self,
+        server: &ServerContext,
+        paced_slices: std::ops::Range<u64>,
+        work: BoxFuture<'static, T>,
+    ) -> Result<T, ApiError> {
+        let pacing = (paced_slices, self.paced_until(READ_TIME));
+        self.unless_left(Arc::clone(server.limits()).in_turns(self.connection.clone(), pacing, work)).await
     }
 
     /// Waits until the client closes its connection. HTTP/1.1 has no other sign that a client no longer
@@ -223,20 +254,34 @@ impl<B: Backend> Service<B> {
         Some(header(&self.backend.status(), revision))
     }
 
-    /// Waits for memory for a response with `bytes` of key-values.
+    /// Decodes and serves a txn of `bytes` in turns, because its `fields` exceed [`INLINE_FIELDS`]. As decoding is
+    /// real work then, the caller is checked first.
+    pub(crate) async fn serve_long<T: Send + 'static>(
+        &self,
+        mut call: Call,
+        (bytes, fields): (usize, usize),
+        serve: impl FnOnce(Call) -> BoxFuture<'static, Result<T, ApiError>>,
+    ) -> Result<T, ApiError> {
+        let is_dense = fields > self.server.options().fields_max();
+        let checked = if is_dense { Err(RequestError::TooManyOps.into()) } else { self.require_user(&call) };
+        checked.inspect_err(|error| call.audit_entry.reject_unparsed(TxnRequest::METHOD, error))?;
+        let decoded = self.server.limits().claim(Pool::Txns, call.connection.as_ref());
+        call.decoded =
+            Some(Arc::new(call.unless_left(decoded.wait_for(bytes + fields * FIELD_BYTES)).await?));
+        call.in_turns(&self.server, 0..1, serve(call.clone())).await?
+    }
+
+    /// Waits for memory for a response with `bytes` of data, which is built as a whole.
     pub(crate) async fn permit(&self, bytes: u64, call: &Call) -> Result<ResponsePermit, ApiError> {
-        let (copies, progress) = match call.context.source {
-            Source::Gateway => (JSON_COPIES, Progress::OfConnection),
-            Source::Grpc | Source::Internal => (COPIES, Progress::OfResponse),
+        let (limits, connection) = (self.server.limits(), call.connection.as_ref());
+        let reserved = match usize::try_from(bytes.saturating_mul(COPIES)).unwrap_or(usize::MAX) {
+            _ if bytes <= UNCOUNTED_BYTES as u64 => return Ok(ResponsePermit::default()),
+            bytes @ ..=WHOLE_RESPONSE_BYTES => {
+                call.unless_left(limits.reserve_response(connection, bytes)).await?
+            }
+            bytes => call.unless_left(limits.claim(Pool::Results, connection).wait_for(bytes)).await?,
         };
-        let bytes = bytes.saturating_mul(copies);
-        if bytes <= SMALL_RESPONSE_BYTES {
-            return Ok(ResponsePermit::default());
-        }
-        let taking = ResponsePermit::take(self.server.limits(), call.connection.as_ref(), bytes, progress);
-        tokio::time::timeout(call.wait_limit(), taking)
-            .await
-            .map_err(|_| call.timeout_error(RequestError::TooManyRequests(Limit::ResponseBytes)))
+        Ok(limits.permit(reserved))
     }
 
     /// Replicates a command and waits for its reply. `bytes`: size of the request, or 0 if it does not count.
@@ -246,20 +291,30 @@ impl<B: Backend> Service<B> {
         bytes: usize,
         call: &Call,
     ) -> Result<Reply, RequestError> {
-        let client = call.connection.as_ref().map(Connection::client);
-        let pending = bytes.max(usize::try_from(growth_bytes(&command)).unwrap_or(usize::MAX));
-        // Counts against the limit of the client until the reply arrives.
-        let share = |client: Arc<Client>| {
-            client.propose(pending).ok_or(RequestError::TooManyRequests(Limit::ClientShare))
-        };
-        let _share = client.map(share).transpose()?;
+        let limits = self.server.limits();
         let mut timing = self.time(RequestKind::of(&command), KeyPrefix::of_command(&command), call);
-        let _turn = match self.server.limits().bulk.must_wait(bytes) {
-            true => Some(Box::pin(self.large_write_turn(bytes, call)).await?),
-            false => None,
+        let kept_bytes = if command.keeps_values() {
+            self.backend.current().check_sizes(&command).unwrap_or(0)
+        } else {
+            0
+        };
+        let written = bytes.max(usize::try_from(growth_bytes(&command) + kept_bytes).unwrap_or(usize::MAX));
+        let mut pending = limits.claim(Pool::Proposals, call.connection.as_ref());
+        let counted = written.max(limits.options.proposal_bytes / PROPOSALS_MAX);
+        let is_large = written > LARGE_WRITE_BYTES;
+        // The backend rejects a forbidden write at once, so that needs no place.
+        let must_wait = (is_large || !pending.try_resize(counted))
+            && self.backend.current().check_may(call.context.caller, &command).is_ok();
+        let _place = match must_wait {
+            true => Box::pin(self.wait_to_propose(is_large, pending, counted, call)).await?,
+            false => (None, pending),
         };
         let (context, mut timeline) = (Context { request_bytes: bytes, ..call.context }, Timeline::default());
+        let begun = Instant::now();
         let result = self.backend.propose(command, context, &mut timeline).await;
+        if !is_large && result.is_ok() {
+            limits.observe_small(true, begun.elapsed());
+        }
         timing.timeline = Some(timeline);
         if let Ok(reply) = &result {
             timing.revision = reply.revision();
@@ -268,17 +323,30 @@ impl<B: Backend> Service<B> {
         timing.end(result)
     }
 
-    /// A write that does not get its turn in time is never proposed.
+    /// Without a leader, the line hardly moves. Then a write times out as in etcd, and is never proposed.
     #[expect(clippy::disallowed_methods, reason = "the member never receives a write that times out here")]
-    async fn large_write_turn(&self, bytes: usize, call: &Call) -> Result<Turn<'_>, RequestError> {
-        let limit = call.wait_limit();
-        let turn = self.server.limits().bulk.write_turn(bytes, limit);
-        let error = if limit < BUDGET_WAIT {
-            RequestError::timed_out()
-        } else {
-            RequestError::TooManyRequests(Limit::LargeWrites)
-        };
-        tokio::time::timeout(limit, turn).await.map_err(|_| error)
+    async fn wait_to_propose(
+        &self,
+        is_large: bool,
+        pending: Reservation,
+        bytes: usize,
+        call: &Call,
+    ) -> Result<(Option<Turn>, Reservation), RequestError> {
+        let (limits, until) = (self.server.limits(), call.paced_until(WRITE_TIME));
+        let mut place = std::pin::pin!(async {
+            let turn = limits.turn((Pool::LargeWrites, bytes), call.connection.as_ref(), until);
+            (if is_large { Some(turn.await) } else { None }, pending.wait_for(bytes).await)
+        });
+        let mut check_at = call.begun + WRITE_TIME;
+        loop {
+            match call.unless_left(tokio::time::timeout_at(check_at.into(), &mut place)).await {
+                Ok(Ok(place)) => return Ok(place),
+                Ok(Err(_)) if self.backend.status().raft.leader.is_some() => {
+                    check_at = Instant::now() + WRITE_TIME
+                }
+                _ => return Err(RequestError::timed_out()),
+            }
+        }
     }
 
     /// Starts to measure a request.
@@ -311,7 +379,11 @@ impl<B: Backend> Service<B> {
         if consistency == Consistency::Linearizable {
             let counters = &self.server.metrics().counters;
             match &view {
-                Ok(_) => drop(counters.reads_slow.inc_by((begun.elapsed() > SLOW_READ).into())),
+                Ok(_) => {
+                    let took = begun.elapsed();
+                    counters.reads_slow.inc_by((took > SLOW_READ).into());
+                    self.server.limits().observe_small(false, took);
+                }
                 Err(RequestError::TimedOut { .. } | RequestError::NoLeader | RequestError::LeaderChanged) => {
                     counters.reads_failed.inc();
                 }
@@ -327,24 +399,32 @@ impl<B: Backend> Service<B> {
         })
     }
 
-    /// Reads from a view: directly, or on a blocking thread if that takes long.
+    /// Runs a read that has no slices, and does the work of reading `bytes`: directly, or in one turn.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         view: Arc<View<B::Reader>>,
-        cost: impl Into<ReadCost>,
+        bytes: u64,
+        call: &Call,
         read: impl FnOnce(&View<B::Reader>) -> Result<T, RequestError> + Send + 'static,
     ) -> Result<T, ApiError> {
-        let ReadCost { bytes, searched_keys } = cost.into();
-        let is_search = searched_keys > INLINE_SEARCHED_KEYS;
-        if bytes <= INLINE_RESPONSE_BYTES && !is_search {
+        if bytes <= INLINE_BYTES {
             return Ok(read(&view)?);
         }
-        let _turn = if is_search { Some(self.server.limits().long_read().await) } else { None };
-        match tokio::task::spawn_blocking(move || read(&view)).await {
-            Ok(result) => Ok(result?),
-            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            Err(_) => Err(RequestError::Stopped.into()),
-        }
+        Ok(call.in_turns(&self.server, 0..0, Box::pin(async move { read(&view) })).await??)
+    }
+
+    /// As [`Self::read`], for a response with `bytes` of data. The work owns the memory, because it may outlive
+    /// the call.
+    pub(crate) async fn read_whole<T: Send + 'static>(
+        &self,
+        view: Arc<View<B::Reader>>,
+        bytes: u64,
+        call: &Call,
+        read: impl FnOnce(&View<B::Reader>) -> Result<T, RequestError> + Send + 'static,
+    ) -> Result<WithPermit<T>, ApiError> {
+        let permit = self.permit(bytes, call).await?;
+        let work_bytes = bytes.saturating_mul(COPIES);
+        self.read(view, work_bytes, call, move |view| Ok(WithPermit { response: read(view)?, permit })).await
     }
 }
 

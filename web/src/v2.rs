@@ -15,6 +15,7 @@ use crate::{
     backend::{Backend, Consistency, Source},
     http::plain_text::method_not_allowed,
     http::request_body::Body,
+    http::response_body::ResponseBody,
     limits::{
         connection::Connection,
         permit::{ResponsePermit, WithPermit},
@@ -27,10 +28,11 @@ use actix_web::{
     http::{Method, StatusCode, header::CONTENT_TYPE},
     web::{self, Payload, ServiceConfig},
 };
-use bytes::BytesMut;
+use bytes::Bytes;
 use form::{Form, Operation, Read};
 use quorate_core::{
     command::{Command, Reply},
+    mvcc::View,
     timeline::Timeline,
     types::Revision,
     v2::{Access, Caller, Error, ErrorCode, Guarded, GuardedChange, NodePath, Request},
@@ -82,7 +84,8 @@ async fn serve<B: Backend>(
     let call = Call::new(|_| None, None, Source::Gateway, connection).map_err(failed)?;
     let call = Call { audit_entry: audit::entry_of(request), ..call };
     service.admit(&call, false).map_err(failed)?;
-    let form = Form::read(request.query_string(), &body(service, request, payload, &call).await?)?;
+    let body = body(service, request, payload).await?;
+    let form = Form::read(request.query_string(), &body)?;
     let (path, slash) = path(request.uri().path())?;
     let operation = form.parse(request.method(), path.clone())?;
     let writes = ![Method::GET, Method::HEAD].contains(request.method());
@@ -122,21 +125,16 @@ async fn body<B: Backend>(
     service: &Service<B>,
     request: &HttpRequest,
     payload: Payload,
-    call: &Call,
-) -> Result<BytesMut, Error> {
+) -> Result<Bytes, Error> {
     if ![Method::PUT, Method::POST].contains(request.method())
         || !form::is_form(request.headers().get(CONTENT_TYPE))?
     {
-        return Ok(BytesMut::new());
+        return Ok(Bytes::new());
     }
-    let mut body = Body::new(payload, service.server.limits(), call.connection.as_ref());
-    while body
-        .read_more()
+    Body::read_all(request, payload, service.server.limits())
         .await
         .map_err(|error| service.server.counted(error, request.conn_data()))
-        .map_err(|error| Error::of_request(ErrorCode::InvalidForm, error.reply().text.into_owned()))?
-    {}
-    Ok(body.bytes)
+        .map_err(|error| Error::of_request(ErrorCode::InvalidForm, error.reply().text.into_owned()))
 }
 
 async fn get<B: Backend>(
@@ -156,16 +154,15 @@ async fn get<B: Backend>(
     let view = view.map_err(|error| failed(error.into()))?;
     auth::permitted(service, &view, request, path, access).await?;
     let bytes = view.v2_listing_bytes(path, read.recursive);
-    let permit = service.permit(bytes, call).await.map_err(failed)?;
     let head = Headers::new(&service.backend.status(), view.v2_index());
-    let (listed, recursive, bytes_max) =
-        (path.clone(), read.recursive, service.server.limits().responses.bytes());
-    let listing = service
-        .read(view, bytes, move |view| Ok(view.v2_get(&listed, recursive, bytes_max)))
-        .await
-        .map_err(failed)??;
+    let (path, recursive, bytes_max) =
+        (path.clone(), read.recursive, service.server.options().response_bytes);
     // The remaining time to live is computed with this member's clock.
-    Ok(response::listing(&head, WithPermit { response: listing, permit }, wall_ms(SystemTime::now())))
+    let show = |listing| response::listing(&listing, wall_ms(SystemTime::now()));
+    let list = move |view: &View<B::Reader>| Ok(view.v2_get(&path, recursive, bytes_max as u64).map(show));
+    let WithPermit { response, permit } =
+        service.read_whole(view, bytes, call, list).await.map_err(failed)?;
+    Ok(head.response(StatusCode::OK).body(ResponseBody::new(response?, permit)))
 }
 
 /// `guard`: caller and access to check when the command is applied, if authentication is enabled.

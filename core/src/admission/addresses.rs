@@ -7,6 +7,8 @@ use alloc::{collections::BTreeMap, string::String, vec::Vec};
 
 /// Maximum number of addresses that a member gives for itself, so that they fit into its hello.
 pub(crate) const HELLO_URLS_MAX: usize = 8;
+/// A longer address is left out. No host name is that long.
+const HELLO_URL_BYTES: usize = 300;
 
 /// The members' addresses: from this member's log, which may be behind, and from the connected members
 /// themselves.
@@ -36,6 +38,7 @@ impl Addresses {
         flags
             .iter()
             .chain(log.iter().filter(|url| !flags.contains(url)))
+            .filter(|url| url.len() <= HELLO_URL_BYTES)
             .take(HELLO_URLS_MAX)
             .cloned()
             .collect()

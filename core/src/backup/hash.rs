@@ -7,6 +7,7 @@ use crate::mvcc::row::KeyValueRef;
 use crate::mvcc::scrub::hash_kv;
 use crate::mvcc::store::Found;
 use crate::mvcc::{EncodedKeyValue, View};
+use crate::mvcc::{Meter, at_once};
 use crate::storage::StateReader;
 use crate::types::{Revision, RevisionId};
 use alloc::vec::Vec;
@@ -73,6 +74,8 @@ impl<R: StateReader> View<R> {
     pub fn hash_of_quorate(&self, compacted: Revision) -> Result<u32, RequestError> {
         let mut store = self.store.clone();
         store.compact_revision = compacted.max(store.compact_revision);
-        hash_kv(&store, Revision(0)).map(|found| found.hash).map_err(|_| RequestError::StorageFailed)
+        at_once(hash_kv(&store, Revision(0), &mut Meter::unlimited()))
+            .map(|found| found.hash)
+            .map_err(|_| RequestError::StorageFailed)
     }
 }

@@ -101,7 +101,9 @@ pub fn check_and_prepare<R: StateReader>(
     }
     permission?;
     view.check_cost(command)?;
-    let prepared = prepare(caller, command);
+    let kept_bytes = view.check_sizes(command)?;
+    let mut prepared = prepare(caller, command);
+    prepared.growth_bytes += kept_bytes;
     if prepared.command.len() > COMMAND_BYTES { Err(RequestError::RequestTooLarge) } else { Ok(prepared) }
 }
 

@@ -10,7 +10,7 @@ use super::{ApplyObserver, ImportCheck, MachineLimits, tables};
 use crate::auth::{self, Auth, AuthChange};
 use crate::command::{
     Alarm, AlarmChange, AlarmKind, ApplyError, BumpRevision, Command, Compact, ConfirmedLog, Header,
-    MemberAttributes, Reply, RequestError, Txn, ValueForm, decode_stored,
+    MemberAttributes, OpReply, Reply, RequestError, Txn, ValueForm, decode_stored,
 };
 use crate::entry::{Configuration, Entry, MemberHistory, Payload};
 use crate::feature_level::{FeatureLevel, FeatureLevels, LevelAnnouncement};
@@ -65,6 +65,7 @@ pub(super) struct Applier<R: StateReader> {
     /// [`super::Machine::take_marks`] returns them.
     pub marks: Vec<(LogIndex, u128)>,
     digest_entries: u64,
+    reply_bytes: u64,
     /// The newest feature level that this release supports.
     supported_level: FeatureLevel,
     levels: FeatureLevels,
@@ -116,6 +117,7 @@ impl<R: StateReader> Applier<R> {
             digest: tables.applied.chain,
             marks: Vec::new(),
             digest_entries: limits.digest_entries,
+            reply_bytes: limits.reply_bytes,
             supported_level: limits.feature_level,
             levels: tables.levels,
             is_diverged: tables.is_diverged,
@@ -269,12 +271,12 @@ impl<R: StateReader> Applier<R> {
         match command {
             Command::Put(put) => {
                 txn::check_put(&self.store, put)?;
-                let reply = self.write(needs_reply, |writer| Ok(writer.put(put)?))?;
-                Ok(Reply::Put(reply))
+                let reply = self.write(needs_reply, |writer| writer.put(put))?;
+                Ok(OpReply::Put(reply).keep_readable(&self.store).into_reply())
             }
             Command::DeleteRange(request) => {
-                let reply = self.write(needs_reply, |writer| Ok(writer.delete_range(request)?))?;
-                Ok(Reply::DeleteRange(reply))
+                let reply = self.write(needs_reply, |writer| writer.delete_range(request))?;
+                Ok(OpReply::DeleteRange(reply).keep_readable(&self.store).into_reply())
             }
             Command::Txn(request) => self.apply_txn(command, request, needs_reply),
             Command::Compact(request) => Ok(self.compact(*request)?),
@@ -305,7 +307,7 @@ impl<R: StateReader> Applier<R> {
         let path = txn::path(before, request)?;
         txn::check(&self.store, request, &path)?;
         let reply = self.write(needs_reply, |writer| writer.txn(request, &path))?;
-        Ok(Reply::Txn(reply))
+        Ok(OpReply::Txn(reply).keep_readable(&self.store).into_reply())
     }
 
     fn change_v2_guarded(
@@ -327,7 +329,8 @@ impl<R: StateReader> Applier<R> {
         run: impl FnOnce(&mut TxnWriter<'_, R>) -> Result<T, Stop>,
     ) -> Result<T, Stop> {
         let mut rows = Vec::new();
-        let reply = run(&mut TxnWriter::new(&mut self.store, &mut rows, self.values, needs_reply))?;
+        let reply_bytes = needs_reply.then_some(self.reply_bytes);
+        let reply = run(&mut TxnWriter::new(&mut self.store, &mut rows, self.values, reply_bytes))?;
         self.batch.rows.reserve(rows.len());
         // Neighbouring rows share one allocation for their keys.
         let mut keys = Bytes::new();
@@ -349,7 +352,7 @@ impl<R: StateReader> Applier<R> {
 
     /// Whether any member has raised an alarm of this kind.
     pub(super) fn is_raised(&self, kind: AlarmKind) -> bool {
-        self.alarms.iter().any(|alarm| alarm.kind.public() == kind)
+        self.alarms.iter().any(|alarm| alarm.kind == kind || alarm.kind.public() == kind)
     }
 
     /// Raised alarms reject commands that would make things worse (etcd API, alarms): with a corrupt member

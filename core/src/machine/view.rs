@@ -3,7 +3,7 @@
 use super::ImportCheck;
 use crate::auth::{Auth, Caller};
 use crate::command::{
-    Alarm, Command, Member, MemberAttributes, Range, RangeReply, RequestError, Txn, TxnReply,
+    Alarm, Command, Member, MemberAttributes, Op, OpReply, Range, RangeReply, RequestError, Txn, TxnReply,
 };
 use crate::entry::Configuration;
 use crate::feature_level::FeatureLevels;
@@ -14,7 +14,7 @@ use crate::mvcc::index::Version;
 use crate::mvcc::scrub::hash_kv;
 use crate::mvcc::stop::Stop;
 use crate::mvcc::store::Store;
-use crate::mvcc::{EncodedKeyValue, Event, KvHash, OpCounts, RangeChunks, RangeSize, read, txn};
+use crate::mvcc::{EncodedKeyValue, Event, KvHash, Meter, OpCounts, Unread, at_once, read, sort, txn};
 use crate::storage::{ReadFailed, StateReader};
 use crate::types::{LeaseId, LogId, MemberId, Revision};
 use crate::v2::{self, Listing, NodePath, Space, WatchPoint};
@@ -341,69 +341,65 @@ impl<R: StateReader> View<R> {
         cost::cost(&self.store, command, Older::AllIndexed)
     }
 
-    /// Reads keys (etcd API, Range). Returns an error for a compacted or future revision and for an unknown
-    /// sort order.
+    /// Evaluates a range, or a txn whose ops are all ranges, in the slices of `meter` (etcd API, Range and Txn).
+    /// Returns an error for a compacted or future revision. Any other op returns `KeyNotFound`, as an op of
+    /// unknown kind does in etcd.
+    pub async fn read(&self, op: &Op, mut meter: Meter) -> Result<OpReply, RequestError> {
+        self.check_not_diverged()?;
+        let reply = match op {
+            Op::Range(request) => read::range(&self.store, request, &mut meter).await.map(OpReply::Range),
+            Op::Txn(request) => txn::read(&self.store, request, &mut meter).await.map(OpReply::Txn),
+            Op::Put(_) | Op::DeleteRange(_) => return Err(RequestError::KeyNotFound),
+        };
+        Ok(reply.map_err(request_error)?.keep_readable(&self.store))
+    }
+
+    /// As [`Self::read`], at once and with a complete reply.
     pub fn range(&self, request: &Range) -> Result<RangeReply, RequestError> {
         self.check_not_diverged()?;
-        read::range(&self.store, request).map_err(request_error)
+        at_once(read::range(&self.store, request, &mut Meter::unlimited())).map_err(request_error)
     }
 
-    /// The maximum number of keys that `range` visits without returning them. Takes logarithmic time.
-    #[must_use]
-    pub fn searched_keys(&self, request: &Range) -> u64 {
-        read::searched(&self.store, request)
-    }
-
-    /// The maximum number of keys that `read_txn` visits without returning them. Takes logarithmic time per
-    /// compare and op.
-    #[must_use]
-    pub fn txn_searched_keys(&self, request: &Txn) -> u64 {
-        cost::searched(&self.store, request)
-    }
-
-    /// Bytes that `range` would return, computed from the index, for memory budgets.
-    #[must_use]
-    pub fn range_bytes(&self, request: &Range) -> u64 {
-        read::range_bytes(&self.store, request)
-    }
-
-    /// The next chunk of a range, or `None` after the last one. A chunk ends with the key-value that reaches
-    /// `bytes`. Each chunk may be read from a different view, as long as none is older than the first. Only
-    /// the last chunk has `count` and `more`.
-    pub fn read_chunk(
-        &self,
-        chunks: &mut RangeChunks,
-        bytes: usize,
-    ) -> Result<Option<RangeReply>, RequestError> {
-        self.check_not_diverged()?;
-        chunks.read(&self.store, bytes).map_err(request_error)
-    }
-
-    /// Bytes of key-values that [`Self::read_chunk`] would return next, computed from the index, for memory
-    /// budgets.
-    #[must_use]
-    pub fn chunk_bytes(&self, chunks: &RangeChunks, bytes: usize) -> u64 {
-        chunks.next_bytes(&self.store, bytes)
-    }
-
-    /// The maximum number of keys that [`Self::read_chunk`] visits next without returning them. Takes
-    /// logarithmic time.
-    #[must_use]
-    pub fn chunk_searched_keys(&self, chunks: &RangeChunks) -> u64 {
-        chunks.searched(&self.store)
-    }
-
-    /// The total size of the remaining chunks, computed from the index. Takes time in proportion to the keys.
-    pub fn measure_chunks(&self, chunks: &RangeChunks) -> Result<RangeSize, RequestError> {
-        self.check_not_diverged()?;
-        chunks.measure(&self.store).map_err(request_error)
-    }
-
-    /// Evaluates a txn whose ops are all ranges. Any other op returns `KeyNotFound`, as an op of unknown kind
-    /// does in etcd.
+    /// As [`Self::read`], at once and with a complete reply.
     pub fn read_txn(&self, request: &Txn) -> Result<TxnReply, RequestError> {
         self.check_not_diverged()?;
-        txn::read(&self.store, request).map_err(request_error)
+        at_once(txn::read(&self.store, request, &mut Meter::unlimited())).map_err(request_error)
+    }
+
+    /// About the most memory that [`Self::read`] needs for sorting. Takes logarithmic time per range.
+    #[must_use]
+    pub fn sort_bytes(&self, op: &Op) -> u64 {
+        match op {
+            Op::Range(request) => sort::memory_bytes(&self.store, request),
+            Op::Txn(txn) => {
+                txn.success.iter().chain(&txn.failure).map(|op| self.sort_bytes(op)).max().unwrap_or(0)
+            }
+            Op::Put(_) | Op::DeleteRange(_) => 0,
+        }
+    }
+
+    /// The next key-values of a reply of this member: at least one, and none after the one that reaches `bytes`.
+    /// Call it on the newest view, while [`Unread::bytes`] is above 0. A compaction does not make it fail.
+    pub async fn read_chunk(
+        &self,
+        unread: &mut Unread,
+        bytes: u64,
+        meter: &mut Meter,
+    ) -> Result<Vec<EncodedKeyValue>, RequestError> {
+        self.check_not_diverged()?;
+        unread.read(&self.store, bytes, meter).await.map_err(unreadable)
+    }
+
+    /// Reads all that is unread in a reply, at once.
+    pub fn complete(&self, mut reply: OpReply) -> Result<OpReply, RequestError> {
+        reply.fill(&mut |mut unread| {
+            let mut kvs = Vec::new();
+            while unread.bytes() > 0 {
+                kvs.extend(at_once(self.read_chunk(&mut unread, u64::MAX, &mut Meter::unlimited()))?);
+            }
+            Ok::<_, RequestError>(kvs)
+        })?;
+        Ok(reply)
     }
 
     /// Changes after revision `after` in order, up to `limit` changes or about `bytes` of key-values. Never
@@ -450,10 +446,19 @@ impl<R: StateReader> View<R> {
     ///
     /// At the revisions of the last compactions, the hash from before the compaction is returned from memory.
     pub fn hash_kv(&self, revision: Revision) -> Result<KvHash, RequestError> {
+        at_once(self.hash_kv_in_slices(revision, Meter::unlimited()))
+    }
+
+    /// As [`Self::hash_kv`], in the slices of `meter`.
+    pub async fn hash_kv_in_slices(
+        &self,
+        revision: Revision,
+        mut meter: Meter,
+    ) -> Result<KvHash, RequestError> {
         self.check_not_diverged()?;
         if let Some(hash) = self.compaction_hashes.iter().find(|hash| hash.hash_revision == revision) {
             return Ok(*hash);
         }
-        hash_kv(&self.store, revision).map_err(request_error)
+        hash_kv(&self.store, revision, &mut meter).await.map_err(request_error)
     }
 }

@@ -258,10 +258,13 @@ impl<R: StateReader> StateHalf<R> {
     pub fn flush(&mut self, now: Now, out: &mut Vec<StateEffect<R>>) {
         while self.may_apply() {
             let Some(entries) = self.committed.pop_front() else { break };
-            let bytes: usize = entries.iter().map(Entry::bytes).sum();
+            let rest = self.machine.apply_some(&entries, &mut self.effects);
+            let bytes: usize = entries[..entries.len() - rest.len()].iter().map(Entry::bytes).sum();
             self.unreported_bytes += bytes;
             self.sync.entry_bytes += bytes;
-            self.machine.step(MachineInput::Apply(entries), &mut self.effects);
+            if !rest.is_empty() {
+                self.committed.push_front(rest.into());
+            }
         }
         let (first, is_large) = (out.len(), self.unreported_bytes >= self.batch_limits.report_bytes);
         self.compare_digests(now.monotonic, out);

@@ -65,17 +65,6 @@ pub(crate) fn check<R: StateReader>(
     if cost(store, command, older) > allowed { Err(ApplyError::TooManyKeys) } else { Ok(()) }
 }
 
-/// The maximum number of keys that a txn visits without returning them. Keys that it deletes are not counted.
-pub(crate) fn searched<R: StateReader>(store: &Store<R>, txn: &Txn) -> u64 {
-    let compares = txn.compare.iter().map(|compare| count(store, &compare.range));
-    let ops = txn.success.iter().chain(&txn.failure).map(|op| match op {
-        Op::Range(request) => read::searched(store, request),
-        Op::Txn(nested) => searched(store, nested),
-        Op::Put(_) | Op::DeleteRange(_) => 0,
-    });
-    compares.chain(ops).fold(0, u64::saturating_add)
-}
-
 fn count<R: StateReader>(store: &Store<R>, range: &KeyRange) -> u64 {
     let bounds = KeyBounds::of(range);
     if bounds.single().is_some() { 1 } else { store.measure(&bounds).count }

@@ -155,6 +155,7 @@ mod tests {
     use super::*;
     use crate::compression::Value;
     use crate::mvcc::scrub::hash_kv;
+    use crate::mvcc::{Meter, at_once};
     use crate::storage::MemoryStore;
     use crate::types::LeaseId;
     use alloc::format;
@@ -184,7 +185,11 @@ mod tests {
                 let mut continued = HashWalk::new(&store, revision);
                 keys.into_iter().for_each(|keys| continued.continue_from(keys));
                 for walk in [continued, HashWalk::new(&store, revision)] {
-                    assert_eq!(Ok(finish(walk, limit).0.0), hash_kv(&store, revision), "revision {revision}");
+                    assert_eq!(
+                        Ok(finish(walk, limit).0.0),
+                        at_once(hash_kv(&store, revision, &mut Meter::unlimited())),
+                        "revision {revision}"
+                    );
                 }
             }
             keys = Some(finish(HashWalk::new(&store, revision), 7).0.1);

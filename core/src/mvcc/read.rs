@@ -1,49 +1,185 @@
 //! Reading keys as of a revision (etcd API, Range).
 
-use super::EncodedKeyValue;
-use super::index::{KeyRecord, Version};
+use super::index::Version;
+use super::meter::{KEY_WORK_BYTES, Meter, ROW_WORK_BYTES};
 use super::row::{KeyValueRef, bytes_field_len};
 use super::stop::Stop;
-use super::store::{Found, KeyBounds, Store};
+use super::store::{Found, KeyBounds, Store, last_of};
 use super::tree::Sum;
+use super::{EncodedKeyValue, Unread, sort};
+use crate::codec::varint_bytes;
 use crate::command::{ApplyError, Range, RangeReply, SortOrder, SortTarget};
 use crate::mutant::{Mutant, planted};
-use crate::storage::{Direction, StateReader};
-use crate::types::Revision;
-use alloc::vec::Vec;
-use core::cmp::Reverse;
+use crate::storage::{Direction, ReadFailed, StateReader};
+use crate::types::{LeaseId, Revision, RevisionId};
+use alloc::{boxed::Box, vec::Vec};
 
-/// A sorted range with a limit collects at least this many keys before it drops those beyond the limit.
-const SORTED_KEYS_MIN: usize = 256;
+/// To find an interval in the index takes about as long as to visit this many keys.
+const SEARCH_KEYS: u64 = 16;
 
-/// How to compute the reply to a range request.
-struct Plan {
-    direction: Direction,
-    /// Keys to visit at most.
-    walk: usize,
-    /// Keys to return at most.
-    limit: usize,
-    sort: Option<(SortTarget, SortOrder)>,
+/// The keys that a request selects in one state.
+pub(super) struct Selection<'a, R: StateReader> {
+    pub store: &'a Store<R>,
+    pub request: &'a Range,
+    pub bounds: KeyBounds<'a>,
+    /// The last change that the request sees.
+    pub through: RevisionId,
 }
 
-impl Plan {
-    fn of(request: &Range) -> Self {
-        let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
-        let by_key = request.sort_target == SortTarget::Key;
-        let sort = (!by_key).then_some((request.sort_target, request.sort_order));
-        let descending = by_key && request.sort_order == SortOrder::Descend;
-        // Without a sort order, a sort target other than the key sorts only the keys within the limit, as in
-        // etcd. But filters apply before the limit.
-        let cut_by_key = by_key
-            || (request.sort_order == SortOrder::None && !request.is_filtered())
-            || planted(Mutant::LimitBeforeSort);
-        Self {
-            direction: if descending { Direction::Backward } else { Direction::Forward },
-            walk: if cut_by_key { limit.saturating_add(1) } else { usize::MAX },
-            limit,
-            sort,
-        }
+/// The size of the key-values of a reply, as protobuf fields.
+#[derive(Default)]
+struct Size {
+    keys: usize,
+    bytes: u64,
+    largest_bytes: u64,
+}
+
+impl Size {
+    fn add(&mut self, bytes: u64) {
+        self.keys += 1;
+        self.bytes += bytes;
+        self.largest_bytes = self.largest_bytes.max(bytes);
     }
+}
+
+/// Returns an error if the revision is compacted or in the future, or if the range has no key.
+pub(crate) async fn range<R: StateReader>(
+    store: &Store<R>,
+    request: &Range,
+    meter: &mut Meter,
+) -> Result<RangeReply, Stop> {
+    let revision = store.readable(request.revision)?;
+    if request.range.key.is_empty() {
+        return Err(ApplyError::EmptyKey.into());
+    }
+    let bounds = KeyBounds::of(&request.range);
+    let counted_keys = if revision < store.revision { store.measure(&bounds).entries } else { 0 };
+    meter.spend((SEARCH_KEYS + counted_keys) * KEY_WORK_BYTES).await;
+    let count = i64::try_from(store.count(&bounds, revision)).unwrap_or(i64::MAX);
+    let mut reply = RangeReply { revision: store.revision, count, ..RangeReply::default() };
+    if !request.count_only && count > 0 {
+        Selection { store, request, bounds, through: last_of(revision) }.add_to(&mut reply, meter).await?;
+    }
+    if reply.more && planted(Mutant::CountWithinLimit) {
+        reply.count = request.limit;
+    }
+    Ok(reply)
+}
+
+impl<R: StateReader> Selection<'_, R> {
+    /// Measures the key-values with the index, and reads them if they all fit into the reply.
+    async fn add_to(&self, reply: &mut RangeReply, meter: &mut Meter) -> Result<(), ReadFailed> {
+        let (limit, is_by_key) = (limit(self.request), self.request.sort_target == SortTarget::Key);
+        let (mut size, mut found, mut ranked) = (Size::default(), Vec::new(), Vec::new());
+        // Unless the limit cuts the range, the order does not change the size.
+        if is_by_key || limit as u64 >= reply.count.unsigned_abs() {
+            for key in self.walk() {
+                meter.spend(KEY_WORK_BYTES).await;
+                let Some(key) = key else { continue };
+                reply.more = size.keys == limit;
+                if reply.more {
+                    break;
+                }
+                size.add(self.field_bytes(&key));
+                if is_by_key && size.bytes <= meter.reply_bytes {
+                    found.push(key);
+                }
+            }
+        }
+        if !is_by_key && size.bytes <= meter.reply_bytes {
+            ranked = Box::pin(sort::ranked(self, meter)).await?;
+            (reply.more, size) = (ranked.len() > limit, Size::default());
+            ranked.truncate(limit);
+            ranked.iter().for_each(|key| size.add(key.field_bytes));
+        }
+        reply.more |= size.keys == limit && planted(Mutant::MoreAtExactLimit);
+        if size.bytes > meter.reply_bytes {
+            reply.unread = Some(Unread::new(self, size.bytes, size.largest_bytes));
+            return Ok(());
+        }
+        meter.reply_bytes -= size.bytes;
+        if !self.request.keys_only {
+            // Neighbouring rows are read together, which is cheaper.
+            let stored = found.iter().filter(|(_, version)| version.id < self.store.cached_from).count();
+            meter.spend(stored as u64 * ROW_WORK_BYTES / 4).await;
+        }
+        reply.kvs = self.fetch(&found)?;
+        for key in ranked {
+            reply.kvs.push(key.fetch(self, meter).await?);
+        }
+        Ok(())
+    }
+
+    /// One item for each visited key. `None`: the key did not exist, or a filter rejects it.
+    pub fn walk(&self) -> impl Iterator<Item = Option<Found<'_>>> {
+        let is_newest = self.through >= last_of(self.store.revision);
+        let (one, all) = match self.bounds.single() {
+            Some(key) => (self.store.index.get(key), None),
+            None => (None, Some(self.store.records(&self.bounds, is_newest, direction(self.request)))),
+        };
+        one.into_iter().chain(all.into_iter().flatten()).map(move |record| {
+            let version = if is_newest { record.live() } else { record.through(self.through)?.live() };
+            Some((record, version.filter(|version| passes(self.request, version))?))
+        })
+    }
+
+    /// The size of a key in the reply.
+    pub fn field_bytes(&self, (record, version): &Found<'_>) -> u64 {
+        if !self.request.keys_only {
+            return field_bytes(version.length.into());
+        }
+        field_bytes((bytes_field_len(record.key_len()) + self.key_only(&[], version).encoded_len()) as u64)
+    }
+
+    pub fn fetch(&self, found: &[Found<'_>]) -> Result<Vec<EncodedKeyValue>, ReadFailed> {
+        if !self.request.keys_only {
+            return self.store.rows(found);
+        }
+        let mut key = Vec::new();
+        Ok(found
+            .iter()
+            .map(|(record, version)| self.key_only(record.key_in(&mut key), version).encode())
+            .collect())
+    }
+
+    fn key_only<'k>(&self, key: &'k [u8], version: &Version) -> KeyValueRef<'k> {
+        let Version { id, create, number, lease, .. } = *version;
+        let fields = KeyValueRef { key, create, modified: id.main, version: number, value: &[], lease };
+        without_value(self.request, fields)
+    }
+}
+
+/// As in etcd 3.7, the lease is left out too, unless the range is sorted by value.
+pub(super) fn without_value<'a>(request: &Range, fields: KeyValueRef<'a>) -> KeyValueRef<'a> {
+    let lease = if request.sort_target == SortTarget::Value { fields.lease } else { LeaseId(0) };
+    KeyValueRef { value: &[], lease, ..fields }
+}
+
+/// The size of a key-value with its tag and length.
+pub(super) fn field_bytes(bytes: u64) -> u64 {
+    1 + varint_bytes(bytes) as u64 + bytes
+}
+
+/// Keys to return at most.
+pub(super) fn limit(request: &Range) -> usize {
+    usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)
+}
+
+pub(super) fn direction(request: &Range) -> Direction {
+    match (request.sort_target, request.sort_order) {
+        (SortTarget::Key, SortOrder::Descend) => Direction::Backward,
+        _ => Direction::Forward,
+    }
+}
+
+/// Keys that pass the filters, after which the walk can end.
+pub(super) fn walked_keys_max(request: &Range) -> usize {
+    // Without a sort order, a sort target other than the key sorts only the keys within the limit, as in
+    // etcd. But filters apply before the limit.
+    let is_cut_by_key = request.sort_target == SortTarget::Key
+        || (request.sort_order == SortOrder::None && !request.is_filtered())
+        || planted(Mutant::LimitBeforeSort);
+    if is_cut_by_key { limit(request).saturating_add(1) } else { usize::MAX }
 }
 
 fn passes(request: &Range, version: &Version) -> bool {
@@ -53,69 +189,6 @@ fn passes(request: &Range, version: &Version) -> bool {
     };
     within(version.id.main, request.min_mod_revision, request.max_mod_revision)
         && within(version.create, request.min_create_revision, request.max_create_revision)
-}
-
-/// The revision that a range is read at. Returns an error if that revision is compacted or in the future, or
-/// if the range has no key.
-pub(super) fn readable<R: StateReader>(store: &Store<R>, request: &Range) -> Result<Revision, Stop> {
-    let revision = store.readable(request.revision)?;
-    if request.range.key.is_empty() { Err(ApplyError::EmptyKey.into()) } else { Ok(revision) }
-}
-
-pub(crate) fn range<R: StateReader>(store: &Store<R>, request: &Range) -> Result<RangeReply, Stop> {
-    let revision = readable(store, request)?;
-    let bounds = KeyBounds::of(&request.range);
-    let count = i64::try_from(store.count(&bounds, revision)).unwrap_or(i64::MAX);
-    let mut reply = RangeReply { revision: store.revision, kvs: Vec::new(), more: false, count };
-    if request.count_only || count == 0 {
-        return Ok(reply);
-    }
-    let plan = Plan::of(request);
-    let mut found = first_in_order(walk(store, request, &plan, &bounds, revision), &plan);
-    // Values are fetched before sorting only if they decide the order.
-    let mut values = Vec::new();
-    if let Some((SortTarget::Value, order)) = plan.sort {
-        values = store.rows(&found)?;
-        sort_by(&mut values, order, |kv| kv.value());
-    }
-    reply.more = found.len() > plan.limit || (found.len() == plan.limit && planted(Mutant::MoreAtExactLimit));
-    if reply.more && planted(Mutant::CountWithinLimit) {
-        reply.count = request.limit;
-    }
-    found.truncate(plan.limit);
-    values.truncate(plan.limit);
-    reply.kvs = match (request.sort_target, request.keys_only) {
-        (SortTarget::Value, true) => {
-            values.iter().map(|kv| KeyValueRef { value: &[], ..kv.fields() }.encode()).collect()
-        }
-        (SortTarget::Value, false) => values,
-        (_, true) => keys_only(&found),
-        (_, false) => store.rows(&found)?,
-    };
-    Ok(reply)
-}
-
-/// Collects keys, and sorts them if the index has the sort target. While sorting, it keeps only the keys
-/// within the limit and one more, so that the memory depends on the limit and not on the interval.
-fn first_in_order<'a>(keys: impl Iterator<Item = Found<'a>>, plan: &Plan) -> Vec<Found<'a>> {
-    let (number, order): (fn(&Found<'_>) -> i64, _) = match plan.sort {
-        Some((SortTarget::Version, order)) => (|(_, version)| version.number, order),
-        Some((SortTarget::Create, order)) => (|(_, version)| version.create.0, order),
-        Some((SortTarget::Mod, order)) => (|(_, version)| version.id.main.0, order),
-        Some((SortTarget::Key | SortTarget::Value, _)) | None => return keys.collect(),
-    };
-    let kept = plan.limit.saturating_add(1);
-    let mut found = Vec::new();
-    for key in keys {
-        found.push(key);
-        if found.len() >= kept.saturating_mul(2).max(SORTED_KEYS_MIN) {
-            // The sort is stable, so keys with equal sort values stay in the order of the walk.
-            sort_by(&mut found, order, number);
-            found.truncate(kept);
-        }
-    }
-    sort_by(&mut found, order, number);
-    found
 }
 
 /// The maximum number of keys that [`range`] visits. The number of keys at an older revision is unknown, so
@@ -132,115 +205,6 @@ pub(super) fn visits<R: StateReader>(store: &Store<R>, request: &Range, older: i
     if request.count_only {
         return 1;
     }
-    let walk = if request.is_filtered() { u64::MAX } else { Plan::of(request).walk as u64 };
+    let walk = if request.is_filtered() { u64::MAX } else { walked_keys_max(request) as u64 };
     sum.count.min(walk)
-}
-
-/// The maximum number of keys that [`range`] visits without returning them. This is 0 unless the request has
-/// a filter, another order than by key, or an older revision, at which keys have to be counted.
-pub(crate) fn searched<R: StateReader>(store: &Store<R>, request: &Range) -> u64 {
-    let is_older = request.revision.0 > 0 && request.revision < store.revision;
-    let is_search = is_older || request.is_filtered() || request.sort_target != SortTarget::Key;
-    if is_search { visits(store, request, |sum| sum.entries) } else { 0 }
-}
-
-fn walk<'a, R: StateReader>(
-    store: &'a Store<R>,
-    request: &'a Range,
-    plan: &Plan,
-    bounds: &'a KeyBounds<'a>,
-    revision: Revision,
-) -> impl Iterator<Item = Found<'a>> + use<'a, R> {
-    let (one, all) = match bounds.single() {
-        Some(key) => {
-            (store.index.get(key).and_then(|record| Some((record, record.live_at(revision)?))), None)
-        }
-        None => (None, Some(store.find(bounds, revision, plan.direction))),
-    };
-    one.into_iter()
-        .chain(all.into_iter().flatten())
-        .filter(move |(_, version)| passes(request, version))
-        .take(plan.walk)
-}
-
-/// Encodes keys without their values.
-pub(super) fn keys_only(found: &[Found<'_>]) -> Vec<EncodedKeyValue> {
-    let mut key = Vec::new();
-    found.iter().map(|(record, version)| key_only(record.key_in(&mut key), version).encode()).collect()
-}
-
-/// A key without its value, from the index alone. The lease is left out too, as in etcd 3.7.
-fn key_only<'a>(key: &'a [u8], version: &Version) -> KeyValueRef<'a> {
-    KeyValueRef {
-        key,
-        create: version.create,
-        modified: version.id.main,
-        version: version.number,
-        ..KeyValueRef::default()
-    }
-}
-
-fn sort_by<T, K: Ord>(items: &mut [T], order: SortOrder, key: impl Fn(&T) -> K) {
-    match order {
-        SortOrder::Descend => items.sort_by_key(|item| Reverse(key(item))),
-        SortOrder::None | SortOrder::Ascend => items.sort_by_key(key),
-    }
-}
-
-/// Bytes of the key-values that [`range`] would return, computed from the index alone.
-pub(crate) fn range_bytes<R: StateReader>(store: &Store<R>, request: &Range) -> u64 {
-    let Ok(revision) = store.readable(request.revision) else { return 0 };
-    if request.count_only || request.range.key.is_empty() {
-        return 0;
-    }
-    let bounds = KeyBounds::of(&request.range);
-    let plan = Plan::of(request);
-    if !request.keys_only && plan.limit == usize::MAX && revision == store.revision && !request.is_filtered()
-    {
-        return store.measure(&bounds).bytes;
-    }
-    let most = if plan.sort.is_none() { plan.limit } else { usize::MAX };
-    walk(store, request, &plan, &bounds, revision)
-        .take(most)
-        .map(|(record, version)| reply_bytes(request, record, &version))
-        .sum()
-}
-
-/// Bytes of one key-value in the reply to `request`.
-pub(super) fn reply_bytes(request: &Range, record: KeyRecord<'_>, version: &Version) -> u64 {
-    if !request.keys_only {
-        return version.length.into();
-    }
-    (bytes_field_len(record.key_len()) + key_only(&[], version).encoded_len()) as u64
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::command::KeyRange;
-    use crate::compression::Value;
-    use crate::storage::MemoryStore;
-    use crate::types::{LeaseId, RevisionId};
-    use alloc::format;
-
-    #[test]
-    fn a_sorted_range_with_a_limit_is_the_start_of_the_whole() {
-        let mut store = Store::new(MemoryStore::default());
-        for change in 0..2_000_u32 {
-            let id = RevisionId { main: Revision(2 + i64::from(change / 7)), sub: change % 7 };
-            store.put(id, format!("k{}", change * 389 % 900).as_bytes(), Value::Plain(b"value"), LeaseId(0));
-        }
-        for sort_target in [SortTarget::Version, SortTarget::Create, SortTarget::Mod] {
-            for sort_order in [SortOrder::Ascend, SortOrder::Descend] {
-                let keys = KeyRange { key: "k".into(), end: "l".into() };
-                let request = Range { range: keys, sort_target, sort_order, ..Range::default() };
-                let whole = range(&store, &request).unwrap().kvs;
-                for limit in [1, 127, 300, 899, 900] {
-                    let reply = range(&store, &Range { limit, ..request.clone() }).unwrap();
-                    assert_eq!(reply.kvs, whole[..limit as usize], "{request:?} with limit {limit}");
-                    assert_eq!(reply.more, limit < 900);
-                }
-            }
-        }
-    }
 }

@@ -1,11 +1,11 @@
 //! Reads every row back and compares it with the index, in slices. The result is the hash of
 //! [`super::hash_kv`], computed from the rows.
 
-use super::KvHash;
 use super::hash_kv::{HashWalk, folded, part_of};
 use super::index::Version;
 use super::stop::Stop;
 use super::store::{Scanned, Store};
+use super::{KvHash, Meter};
 use crate::compression::Value;
 use crate::storage::{ReadFailed, StateReader};
 use crate::types::{Revision, RevisionId};
@@ -86,11 +86,17 @@ impl<R: StateReader> Scrub<R> {
     }
 }
 
-/// Computes the whole hash at once. Reads every value, so it must not run on a thread that serves requests.
-pub(crate) fn hash_kv<R: StateReader>(store: &Store<R>, revision: Revision) -> Result<KvHash, Stop> {
+/// Computes the whole hash, which reads every value.
+pub(crate) async fn hash_kv<R: StateReader>(
+    store: &Store<R>,
+    revision: Revision,
+    meter: &mut Meter,
+) -> Result<KvHash, Stop> {
+    const STEP_ROWS: usize = 256;
     let mut scrub = Scrub::new(store.clone(), revision)?;
     loop {
-        if let Some(hash) = scrub.advance(usize::MAX / 2)? {
+        meter.spend((STEP_ROWS * ROW_BYTES) as u64).await;
+        if let Some(hash) = scrub.advance(STEP_ROWS)? {
             return Ok(hash);
         }
     }

@@ -20,6 +20,8 @@ const SCAN_FROM_ROWS: usize = 8;
 
 /// A scan of the revision table continues to the next wanted row if its revision is at most this far away.
 const SCAN_GAP_REVISIONS: i64 = 4;
+/// It ends if the rows in the gaps are larger than the wanted ones by more than this on average.
+const SCAN_GAP_BYTES: usize = 4 << 10;
 
 impl Measure<RevisionId> for Row {
     fn measure(&self, _: &RevisionId) -> Sum {
@@ -37,7 +39,7 @@ pub(crate) struct Store<R: StateReader> {
     pub leases: LeaseTable,
     /// Every row from `cached_from` on, persisted or not. Serves values and watch events from memory.
     pub(super) cached: Tree<RevisionId, Row>,
-    cached_from: RevisionId,
+    pub(super) cached_from: RevisionId,
     pub reader: R,
     /// Index and revision table have every change from this revision on. It follows the compact revision once
     /// this member begins to remove versions.
@@ -238,16 +240,26 @@ impl<R: StateReader> Store<R> {
         direction: Direction,
     ) -> impl Iterator<Item = Found<'a>> {
         let newest = revision >= self.revision;
+        self.records(bounds, newest, direction).filter_map(move |record| {
+            let version = if newest { record.live() } else { record.live_at(revision) };
+            Some((record, version?))
+        })
+    }
+
+    /// Keys of an interval in the index. For the newest revision, the walk skips tree nodes whose keys are all
+    /// deleted.
+    pub fn records<'a>(
+        &'a self,
+        bounds: &'a KeyBounds<'a>,
+        is_newest: bool,
+        direction: Direction,
+    ) -> impl Iterator<Item = KeyRecord<'a>> {
         let (start, end) = (Some(bounds.start()), bounds.end());
         let records = match direction {
             Direction::Forward => self.index.range(start, end),
             Direction::Backward => self.index.range_back(start, end),
         };
-        // At the newest revision, the walk skips tree nodes whose keys are all deleted.
-        records.skipping_uncounted(newest).filter_map(move |record| {
-            let version = if newest { record.live() } else { record.live_at(revision) };
-            Some((record, version?))
-        })
+        records.skipping_uncounted(is_newest)
     }
 
     /// The number of keys of an interval that exist at `revision`.
@@ -277,10 +289,20 @@ impl<R: StateReader> Store<R> {
                 plain(id, row.clone())
             };
         }
+        plain(id, checked(self.stored_row(id)?, record, version)?)
+    }
+
+    /// As [`Self::row`], for a version in the index whose key is not known.
+    pub fn row_of(&self, id: RevisionId) -> Result<EncodedKeyValue, ReadFailed> {
+        let row = self.cached.get(&id).cloned().map_or_else(|| self.stored_row(id), Ok)?;
+        self.event(id, row, id.main)?.and_then(|event| event.kv.into_plain()).ok_or_else(|| damaged(id))
+    }
+
+    fn stored_row(&self, id: RevisionId) -> Result<Row, ReadFailed> {
         let stored = self.reader.get(Table::Revisions, &revision_key(id))?;
         let stored =
             stored.ok_or_else(|| ReadFailed::Damaged(format!("the row of revision {id} is missing")))?;
-        plain(id, checked(Row::parse(stored).ok_or_else(|| damaged(id))?, record, version)?)
+        Row::parse(stored).ok_or_else(|| damaged(id))
     }
 
     /// The key-values of found versions.
@@ -316,7 +338,7 @@ impl<R: StateReader> Store<R> {
                 scattered.extend(run.iter().map(|(id, at)| (revision_key(*id), *at)));
                 continue;
             }
-            let mut wanted = run.iter().peekable();
+            let (mut wanted, mut spare_bytes) = (run.iter().peekable(), SCAN_GAP_BYTES * SCAN_FROM_ROWS);
             self.reader.scan(
                 Table::Revisions,
                 &revision_key(*first),
@@ -325,11 +347,17 @@ impl<R: StateReader> Store<R> {
                     let Some(id) = parse_revision_key(key) else { return ControlFlow::Continue(()) };
                     while wanted.next_if(|(next, _)| *next < id).is_some() {}
                     if let Some((_, at)) = wanted.next_if(|(next, _)| *next == id) {
+                        spare_bytes += SCAN_GAP_BYTES + stored.len() * SCAN_GAP_REVISIONS as usize;
                         rows[*at] = Row::parse(stored);
+                    } else if stored.len() > spare_bytes {
+                        return ControlFlow::Break(());
+                    } else {
+                        spare_bytes -= stored.len();
                     }
                     ControlFlow::Continue(())
                 },
             )?;
+            scattered.extend(wanted.map(|(id, at)| (revision_key(*id), *at)));
         }
         let keys: Vec<&[u8]> = scattered.iter().map(|(key, _)| &key[..]).collect();
         for ((_, at), stored) in scattered.iter().zip(self.reader.get_each(Table::Revisions, &keys)?) {
@@ -502,6 +530,11 @@ fn damaged(id: RevisionId) -> ReadFailed {
 /// The first change of a revision.
 pub(crate) const fn first_of(main: Revision) -> RevisionId {
     RevisionId { main, sub: 0 }
+}
+
+/// The last possible change of a revision.
+pub(crate) const fn last_of(main: Revision) -> RevisionId {
+    RevisionId { main, sub: u32::MAX }
 }
 
 /// The next possible change after `id`.

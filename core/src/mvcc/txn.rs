@@ -3,19 +3,21 @@
 
 use super::EncodedKeyValue;
 use super::index::KeyRecord;
+use super::meter::{KEY_WORK_BYTES, Meter, ROW_WORK_BYTES, at_once};
 use super::read::range;
 use super::stop::Stop;
-use super::store::{KeyBounds, Store, Written};
+use super::store::{KeyBounds, Store, Written, last_of};
 use crate::command::walk::{Branches, Visitor, walk};
 use crate::command::{
-    ApplyError, Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply, Op, OpReply, Put,
-    PutReply, Range, Txn, TxnReply, ValueForm,
+    ApplyError, Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply, KeyRange, Op, OpReply,
+    Put, PutReply, Range, RangeReply, Txn, TxnReply, ValueForm,
 };
 use crate::compression;
 use crate::mutant::{Mutant, planted};
 use crate::storage::{Direction, ReadFailed, StateReader};
 use crate::types::{LeaseId, Revision, RevisionId};
 use alloc::vec::Vec;
+use bytes::Bytes;
 use core::cmp::Ordering;
 
 /// The results of the compares: first those of the txn itself, then those of each nested txn that is
@@ -31,10 +33,7 @@ pub(crate) fn path<R: StateReader>(store: &Store<R>, txn: &Txn) -> Result<Path, 
     impl<R: StateReader> Visitor<'_> for Decide<'_, R> {
         type Error = ReadFailed;
         fn enter(&mut self, txn: &Txn) -> Result<Branches, ReadFailed> {
-            let mut holds = true;
-            for compare in &txn.compare {
-                holds = holds && compare_holds(self.store, compare)?;
-            }
+            let holds = at_once(all_hold(self.store, txn, &mut Meter::unlimited()))?;
             self.path.push(holds);
             Ok(Branches::One(holds))
         }
@@ -52,11 +51,32 @@ fn follow(path: &mut core::slice::Iter<'_, bool>) -> bool {
     *path.next().expect("a path has one element for each txn")
 }
 
-fn compare_holds<R: StateReader>(store: &Store<R>, compare: &Compare) -> Result<bool, ReadFailed> {
+async fn all_hold<R: StateReader>(
+    store: &Store<R>,
+    txn: &Txn,
+    meter: &mut Meter,
+) -> Result<bool, ReadFailed> {
+    for compare in &txn.compare {
+        if !compare_holds(store, compare, meter).await? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+async fn compare_holds<R: StateReader>(
+    store: &Store<R>,
+    compare: &Compare,
+    meter: &mut Meter,
+) -> Result<bool, ReadFailed> {
     let bounds = KeyBounds::of(&compare.range);
     let mut empty = true;
     for (record, version) in store.find(&bounds, store.revision, Direction::Forward) {
         empty = false;
+        let reads_row = matches!(compare.target, CompareTarget::Value(_));
+        meter
+            .spend(if reads_row { ROW_WORK_BYTES + u64::from(version.length) } else { KEY_WORK_BYTES })
+            .await;
         let order = match &compare.target {
             CompareTarget::Version(number) => version.number.cmp(number),
             CompareTarget::Create(revision) => version.create.cmp(revision),
@@ -148,14 +168,17 @@ fn check_previous<R: StateReader>(store: &Store<R>, put: &Put) -> Result<(), App
 
 /// Evaluates a txn of ranges only. Any other op returns `KeyNotFound`, as etcd does for an op of unknown
 /// kind.
-pub(crate) fn read<R: StateReader>(store: &Store<R>, txn: &Txn) -> Result<TxnReply, Stop> {
-    let path = path(store, txn)?;
-    check(store, txn, &path)?;
-    let succeeded = path[0];
+pub(crate) async fn read<R: StateReader>(
+    store: &Store<R>,
+    txn: &Txn,
+    meter: &mut Meter,
+) -> Result<TxnReply, Stop> {
+    let succeeded = all_hold(store, txn, meter).await?;
     let mut responses = Vec::new();
     for op in txn.branch(succeeded) {
         let Op::Range(request) = op else { return Err(ApplyError::KeyNotFound.into()) };
-        responses.push(OpReply::Range(range(store, request)?));
+        check_range(store, request)?;
+        responses.push(OpReply::Range(range(store, request, meter).await?));
     }
     Ok(TxnReply { revision: store.revision, succeeded, responses })
 }
@@ -167,8 +190,8 @@ pub(crate) struct TxnWriter<'a, R: StateReader> {
     pub rows: &'a mut Vec<Written>,
     values: ValueForm,
     next: RevisionId,
-    /// Whether this member replies to the client. Ranges are read and previous values fetched only then.
-    needs_reply: bool,
+    /// `Some` if this member replies to the client. Ranges and previous values are read only then.
+    reply: Option<Meter>,
 }
 
 impl<'a, R: StateReader> TxnWriter<'a, R> {
@@ -176,19 +199,37 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
         store: &'a mut Store<R>,
         rows: &'a mut Vec<Written>,
         values: ValueForm,
-        needs_reply: bool,
+        reply_bytes: Option<u64>,
     ) -> Self {
         let next = RevisionId { main: store.revision.next(), sub: 0 };
-        Self { store, rows, values, next, needs_reply }
+        Self { store, rows, values, next, reply: reply_bytes.map(|bytes| Meter::new(u64::MAX, bytes)) }
     }
 
-    pub fn put(&mut self, put: &Put) -> Result<PutReply, ReadFailed> {
-        let needs_previous = (put.prev_kv && self.needs_reply) || put.ignore_value;
-        let previous = if needs_previous { self.current(&put.key)? } else { None };
-        let kept = previous
-            .as_ref()
-            .filter(|_| put.ignore_value && !planted(Mutant::IgnoreValueClearsValue))
-            .map(EncodedKeyValue::value);
+    /// Reads the state after the changes so far.
+    fn range(&mut self, request: &Range) -> Result<RangeReply, Stop> {
+        let Some(meter) = &mut self.reply else { return Ok(RangeReply::default()) };
+        let mut reply = at_once(range(self.store, request, meter))?;
+        if let Some(unread) = &mut reply.unread
+            && unread.through == last_of(self.next.main)
+            && !planted(Mutant::ChunksAfterWholeTxn)
+        {
+            unread.through.sub = self.next.sub.saturating_sub(1);
+        }
+        Ok(reply)
+    }
+
+    /// Reads the keys that an op is about to change, if the client wants them.
+    fn previous(&mut self, is_wanted: bool, key: &Bytes, end: &Bytes) -> Result<RangeReply, Stop> {
+        if !is_wanted || key.is_empty() {
+            return Ok(RangeReply::default());
+        }
+        self.range(&Range { range: KeyRange { key: key.clone(), end: end.clone() }, ..Range::default() })
+    }
+
+    pub fn put(&mut self, put: &Put) -> Result<PutReply, Stop> {
+        let RangeReply { mut kvs, unread, .. } = self.previous(put.prev_kv, &put.key, &Bytes::new())?;
+        let keeps_value = put.ignore_value && !planted(Mutant::IgnoreValueClearsValue);
+        let kept = if keeps_value { self.current(&put.key)?.map(|kv| kv.value()) } else { None };
         let lease = if put.ignore_lease { self.current_lease(&put.key) } else { put.lease };
         let id = self.take_id();
         self.store.counts.puts += 1;
@@ -200,21 +241,16 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
             Some(kept) => compression::with_smallest(&kept, write),
             None => write(self.values.value_of(put)),
         }
-        Ok(PutReply { revision: self.store.revision, prev_kv: previous.filter(|_| put.prev_kv) })
+        Ok(PutReply { revision: self.store.revision, prev_kv: kvs.pop(), unread })
     }
 
-    pub fn delete_range(&mut self, request: &DeleteRange) -> Result<DeleteRangeReply, ReadFailed> {
-        let bounds = KeyBounds::of(&request.range);
-        let store = &*self.store;
-        let mut prev_kvs = Vec::new();
-        if request.prev_kv && self.needs_reply {
-            let found: Vec<_> = store.find(&bounds, store.revision, Direction::Forward).collect();
-            prev_kvs = store.rows(&found)?;
-        }
+    pub fn delete_range(&mut self, request: &DeleteRange) -> Result<DeleteRangeReply, Stop> {
+        let (bounds, KeyRange { key, end }) = (KeyBounds::of(&request.range), &request.range);
+        let RangeReply { kvs: prev_kvs, unread, .. } = self.previous(request.prev_kv, key, end)?;
         self.store.counts.deletes += 1;
         let deleted = self.store.delete_all(self.next, &bounds, self.rows);
         self.next.sub += deleted;
-        Ok(DeleteRangeReply { revision: self.store.revision, deleted: deleted.into(), prev_kvs })
+        Ok(DeleteRangeReply { revision: self.store.revision, deleted: deleted.into(), prev_kvs, unread })
     }
 
     /// Ends an existing lease and deletes its keys in ascending order.
@@ -286,9 +322,9 @@ impl<R: StateReader> Visitor<'_> for Run<'_, '_, R> {
     fn op(&mut self, op: &Op) -> Result<(), Stop> {
         self.ops += 1;
         let reply = match op {
-            Op::Range(request) if self.writer.needs_reply => {
+            Op::Range(request) if self.writer.reply.is_some() => {
                 self.writer.store.counts.ranges += 1;
-                OpReply::Range(range(self.writer.store, request)?)
+                OpReply::Range(self.writer.range(request)?)
             }
             Op::Range(_) | Op::Txn(_) => return Ok(()),
             Op::Put(put) => OpReply::Put(self.writer.put(put)?),

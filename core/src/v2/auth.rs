@@ -149,6 +149,18 @@ impl Auth<'_> {
         if name == ROOT { Some(Permissions::of_everything()) } else { self.stored(&roles_path().child(name)) }
     }
 
+    /// The stored size of a user; 0 if there is none.
+    #[must_use]
+    pub fn user_bytes(self, name: &str) -> u64 {
+        self.0.listing_bytes(&users_path().child(name), false)
+    }
+
+    /// The stored size of a role; 0 if there is none.
+    #[must_use]
+    pub fn role_bytes(self, name: &str) -> u64 {
+        self.0.listing_bytes(&roles_path().child(name), false)
+    }
+
     /// Ordered by name. As with keys, names that begin with `_` are hidden.
     #[must_use]
     pub fn users(self) -> Vec<String> {

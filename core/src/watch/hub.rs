@@ -2,7 +2,9 @@
 
 use super::schedule::{Group, Schedule};
 use super::stream::{GroupId, Outlet, Stream, SyncState, Undrained, Watcher};
-use super::watcher_group::{ChunkLimits, EventChunk, Interest, Matched, WatcherGroup, WatcherId, chunks};
+use super::watcher_group::{
+    ChunkLimits, EventChunk, Interest, Keys, Matched, WatcherGroup, WatcherId, chunks,
+};
 use super::{
     Canceled, History, HubEffect, HubLimits, WatchEvent, WatchInput, WatchLimit, WatchRequest, WatchResponse,
 };
@@ -39,6 +41,8 @@ pub struct WatchHub<H> {
     streams: BTreeMap<StreamId, Stream>,
     /// Number of watches on all streams.
     watches: usize,
+    /// Memory of unusually long keys of these watches. It may reach [`HubLimits::hub_bytes`].
+    long_key_bytes: usize,
     /// Undrained bytes of all streams.
     undrained_bytes: usize,
     /// Watches that have received every event of the view, or are about to.
@@ -104,6 +108,7 @@ impl<H: History> WatchHub<H> {
             now: now.monotonic,
             streams: BTreeMap::new(),
             watches: 0,
+            long_key_bytes: 0,
             undrained_bytes: 0,
             unsynced: BTreeMap::new(),
             by_cursor: BTreeMap::new(),
@@ -238,6 +243,10 @@ impl<H: History> WatchHub<H> {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         let limit = if stream.watches.len() >= self.limits.stream_watches {
             Some(WatchLimit::Stream(self.limits.stream_watches))
+        } else if self.long_key_bytes >= self.limits.hub_bytes
+            && Keys::new(&request.range).is_some_and(|keys| keys.long_bytes() > 0)
+        {
+            Some(WatchLimit::Hub(self.watches))
         } else {
             (self.watches >= self.limits.hub_watches).then_some(WatchLimit::Hub(self.limits.hub_watches))
         };
@@ -272,6 +281,7 @@ impl<H: History> WatchHub<H> {
             stream.tick = Some(at);
             self.ticks.insert((at, id));
         }
+        self.long_key_bytes += interest.keys.long_bytes();
         stream.watches.insert(watch, Watcher::new(request, interest));
         self.watches += 1;
         self.assign_group((id, watch), next_revision);
@@ -423,6 +433,7 @@ impl<H: History> WatchHub<H> {
         let Some(stream) = self.streams.get_mut(&member.0) else { return false };
         let Some(watcher) = stream.watches.remove(&member.1) else { return false };
         self.watches -= 1;
+        self.long_key_bytes -= watcher.interest.keys.long_bytes();
         match watcher.sync_state {
             SyncState::Synced => self.synced.remove(&watcher.interest, member),
             SyncState::Victim => drop(stream.victims.remove(&member.1)),
@@ -573,6 +584,7 @@ impl<H: History> WatchHub<H> {
             } else {
                 stream.watches.remove(&member.1);
                 self.watches -= 1;
+                self.long_key_bytes -= interest.keys.long_bytes();
                 stream.emit(member.0, compacted(member.1, compact_revision), out);
                 if planted(Mutant::CancelCompactedTwice) {
                     stream.emit(member.0, compacted(member.1, compact_revision), out);
@@ -616,6 +628,10 @@ impl<H: History> WatchHub<H> {
         }
         let current = decompress(&matched, events)?;
         let store_revision = through.map(|_| self.view.revision());
+        let sent_events: usize =
+            matched.iter().map(|set| set.places.len() * set.members.iter().count()).sum();
+        let merges = through.is_some() || sent_events > self.limits.unmerged_events;
+        let revisions = if merges { self.limits.catch_up_revisions.max(1) } else { 1 };
         let mut victims: Vec<(WatcherId, Revision)> = Vec::new();
         for set in &matched {
             // Chunks by index of the first event. Watches share them unless they start within the slice.
@@ -625,9 +641,10 @@ impl<H: History> WatchHub<H> {
                 if first == set.places.len() {
                     continue;
                 }
-                let most = out.undrained.stream_limit(&self.limits);
+                let bytes = out.undrained.stream_limit(&self.limits).min(self.limits.response_bytes);
+                let most = ChunkLimits { revisions, bytes };
                 let chunks = shared.entry(first).or_insert_with(|| {
-                    self.chunks(&set.places[first..], set.needs.prev_kv, events, (&current, &previous), most)
+                    Self::chunks(&set.places[first..], set.needs.prev_kv, events, (&current, &previous), most)
                 });
                 let stream = self.streams.get_mut(&member.0).expect("the stream of a member");
                 if let Some(next_revision) =
@@ -668,21 +685,19 @@ impl<H: History> WatchHub<H> {
         Ok(Previous { bytes: versions.values().map(|kv| kv.0.len()).sum(), versions, end })
     }
 
-    /// Groups the events at these indexes into responses of about `bytes` at most.
+    /// Groups the events at these indexes into responses.
     fn chunks(
-        &self,
         places: &[usize],
         prev_kv: bool,
         events: &[Event],
         (current, previous): (&[EncodedKeyValue], &BTreeMap<usize, EncodedKeyValue>),
-        bytes: usize,
+        limits: ChunkLimits,
     ) -> Vec<EventChunk> {
         let event_at = |&place: &usize| {
             let Event { id, kind, .. } = &events[place];
             let prev_kv = if prev_kv { previous.get(&place).cloned() } else { None };
             (id.main, WatchEvent { kind: *kind, kv: current[place].clone(), prev_kv })
         };
-        let limits = ChunkLimits { revisions: self.limits.catch_up_revisions.max(1), bytes };
         chunks(places.iter().map(event_at).collect(), limits)
     }
 

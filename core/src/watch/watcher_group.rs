@@ -36,6 +36,16 @@ impl Keys {
         }
     }
 
+    /// 0 for keys of a usual length: the limit on the number of watches bounds their memory.
+    pub fn long_bytes(&self) -> usize {
+        const USUAL_BYTES: usize = 512;
+        let bytes = match self {
+            Self::Range(Interval { start, end: End::Before(end) }) => start.len() + end.len(),
+            Self::One(start) | Self::Range(Interval { start, end: End::Open }) => start.len(),
+        };
+        bytes.saturating_sub(USUAL_BYTES)
+    }
+
     pub fn range(&self) -> KeyRange {
         let (key, end) = match self {
             Self::One(key) => (key, Bytes::new()),
@@ -303,37 +313,25 @@ impl EventChunk {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ChunkLimits {
     pub revisions: usize,
-    /// Above this size, a response ends after the current revision.
+    /// Only a response with a single revision may be larger.
     pub bytes: usize,
 }
 
 /// Groups events into responses. Each event comes with its revision.
 pub(super) fn chunks(events: Vec<(Revision, WatchEvent)>, limits: ChunkLimits) -> Vec<EventChunk> {
-    let mut chunks = Vec::new();
-    let mut open: Vec<WatchEvent> = Vec::new();
-    let (mut first, mut last) = (Revision::default(), Revision::default());
-    let (mut revisions, mut bytes) = (0, 0);
-    let mut close = |first, last, open: &mut Vec<WatchEvent>| {
-        chunks.push(EventChunk { first, last, events: core::mem::take(open).into(), fragments: Vec::new() });
-    };
-    for (revision, event) in events {
-        if !open.is_empty()
-            && (revision != last || planted(Mutant::SplitRevision))
-            && (revisions >= limits.revisions || bytes >= limits.bytes)
-        {
-            close(first, last, &mut open);
+    let (mut chunks, mut rest) = (Vec::new(), events.into_iter());
+    while let [(first, _), ..] = *rest.as_slice() {
+        let (mut count, mut bytes, mut last) = (0, 0, first);
+        let revisions = rest.as_slice().chunk_by(|a, b| a.0 == b.0 && !planted(Mutant::SplitRevision));
+        for revision in revisions.take(limits.revisions) {
+            bytes += revision.iter().map(|(_, event)| event.bytes()).sum::<usize>();
+            if count > 0 && bytes > limits.bytes {
+                break;
+            }
+            (count, last) = (count + revision.len(), revision[0].0);
         }
-        if open.is_empty() {
-            (first, revisions, bytes) = (revision, 1, 0);
-        } else if revision != last {
-            revisions += 1;
-        }
-        last = revision;
-        bytes += event.bytes();
-        open.push(event);
-    }
-    if !open.is_empty() {
-        close(first, last, &mut open);
+        let events = rest.by_ref().take(count).map(|(_, event)| event).collect();
+        chunks.push(EventChunk { first, last, events, fragments: Vec::new() });
     }
     chunks
 }

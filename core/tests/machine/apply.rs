@@ -1,6 +1,6 @@
 //! Tests how committed entries are applied.
 
-use crate::member::{Member, delete, get, key, limits, put, reply, settings, then};
+use crate::member::{Member, delete, get, has_row, key, limits, put, reply, settings, then};
 use crate::model::Model;
 use crate::rows::count;
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use quorate_core::command::{
     KeyRange, MemberAttributes, Op, OpReply, Put, Range, Reply, RequestError, Txn, encode_command,
 };
 use quorate_core::consensus::{Entry, Payload};
-use quorate_core::machine::{Machine, MachineEffect, MachineInput};
+use quorate_core::machine::{Machine, MachineEffect, MachineInput, MachineLimits};
 use quorate_core::storage::Table;
 use quorate_core::types::{Incarnation, LeaseId, LogId, LogIndex, MemberId, RequestId, Revision, Term};
 use quorate_core::v2;
@@ -147,6 +147,22 @@ fn published_member_names_survive_a_restart() {
     configuration.peer_urls.remove(&MemberId(2));
     member.apply_payload(Payload::Configuration { request: None, configuration });
     assert_eq!(names(&member), [(String::new(), false), (String::new(), false)]);
+}
+
+#[test]
+fn checkpoints_wait_while_a_disk_is_full() {
+    let mut member = Member::with(MachineLimits { checkpoint_bytes: 0, ..limits(10) });
+    member.apply(&Command::Put(put("a", ""))).unwrap();
+    for active in [true, false] {
+        let alarm = Alarm { member: MemberId(1), kind: AlarmKind::DiskFull };
+        member.apply(&Command::Alarm(AlarmChange { alarm, active })).unwrap();
+        let work = |_| {
+            member.persist();
+            member.step(MachineInput::BackgroundWork)
+        };
+        let is_checkpoint = |effect| matches!(effect, MachineEffect::Persist { batch, .. } if has_row(&batch, Table::Meta, "checkpoint"));
+        assert_eq!((0..20).flat_map(work).any(is_checkpoint), !active);
+    }
 }
 
 #[test]

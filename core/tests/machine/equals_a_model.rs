@@ -7,13 +7,13 @@ use crate::model::{Instant, Model};
 use crate::rows::count;
 use bytes::Bytes;
 use quorate_core::command::{
-    Command, Compact, Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, Op, Put, Range,
-    RangeReply, Reply, RequestError, SortOrder, SortTarget, Txn, encode_command, validate,
+    Command, Compact, Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, Op, OpReply, Put, Range,
+    Reply, RequestError, SortOrder, SortTarget, Txn, encode_command, validate,
 };
 use quorate_core::consensus::{Configuration, Entry, Payload};
 use quorate_core::machine::{Machine, MachineLimits, MachineSettings};
 use quorate_core::machine::{MachineEffect, MachineInput};
-use quorate_core::mvcc::{Event, EventKind, KeyValue, RangeChunks, RangeSize, View};
+use quorate_core::mvcc::{Event, EventKind, KeyValue, Meter, View, at_once};
 use quorate_core::storage::{MemoryStore, Table, WriteBatch};
 use quorate_core::types::{
     BatchNumber, Incarnation, LeaseId, LogId, LogIndex, MemberId, RequestId, Revision, Term,
@@ -225,6 +225,8 @@ struct World {
     expected: VecDeque<(u64, Result<Reply, RequestError>)>,
     incarnation: u64,
     old: Option<(Arc<View<MemoryStore>>, Instant)>,
+    /// Replies with unread key-values, each with the complete one.
+    begun: Vec<(OpReply, OpReply)>,
     reached: Reached,
 }
 
@@ -245,6 +247,7 @@ fn open(incarnation: u64, chance: &mut Chance, store: &MemoryStore) -> Machine<M
         unpersisted_bytes: 50_000,
         slice_leaves: chance.pick([1, 7, 1_000]),
         checkpoint_bytes: chance.pick([0, 5_000, 100_000]),
+        reply_bytes: chance.pick([0, 300]),
         ..limits(1)
     };
     let mut machine = Machine::open(
@@ -273,6 +276,7 @@ impl World {
             expected: VecDeque::new(),
             incarnation: 1,
             old: None,
+            begun: Vec::new(),
             reached: Reached::default(),
         }
     }
@@ -290,6 +294,7 @@ impl World {
                 reopen_at += REOPEN_EVERY;
             }
         }
+        self.read_in_chunks();
         self.finish();
         let Reached { cleaned, checkpoints, replayed, events, compactions, saved } = self.reached;
         let least = [cleaned, checkpoints, replayed, events, compactions, saved].into_iter().min();
@@ -355,7 +360,11 @@ impl World {
             match effect {
                 MachineEffect::Reply(request, reply) => {
                     let (sequence, expected) = self.expected.pop_front().expect("unexpected reply");
-                    assert_eq!((sequence, expected), (request.sequence, reply));
+                    assert_eq!(sequence, request.sequence);
+                    match [reply, expected].map(|reply| reply.map(OpReply::try_from)) {
+                        [Ok(Ok(reply)), Ok(Ok(whole))] => self.begun.push((reply, whole)),
+                        [reply, expected] => assert_eq!(reply, expected),
+                    }
                 }
                 MachineEffect::Publish(view) => self.view = view,
                 MachineEffect::Persist { number, batch, applied } => {
@@ -432,31 +441,20 @@ impl World {
                     let request = self.workload.range(now);
                     let reply = self.view.range(&request);
                     assert_eq!(reply, self.model.range(&request, now), "{request:?}");
-                    let bytes: usize =
-                        reply.map(|reply| reply.kvs.iter().map(|kv| kv.0.len()).sum()).unwrap_or(0);
-                    let promised = self.view.range_bytes(&request);
-                    let whole = Range { limit: 0, ..request.clone() };
-                    let most = self
-                        .view
-                        .range(&whole)
-                        .map(|reply| reply.kvs.iter().map(|kv| kv.0.len() as u64).sum())
-                        .unwrap_or(0);
-                    assert!(
-                        promised >= bytes as u64 || request.keys_only,
-                        "{promised} promised of {bytes}: {request:?}"
-                    );
-                    assert!(
-                        promised <= most || request.keys_only,
-                        "{promised} promised of {most}: {request:?}"
-                    );
-                    if request.is_in_key_order() && !request.is_filtered() && self.chance().one_in(5) {
-                        let chunk_bytes = bytes / self.chance().pick([1, 3, 40]) + 1;
-                        self.read_in_chunks(&request, chunk_bytes);
+                    if let Ok(whole) = reply
+                        && self.chance().one_in(5)
+                    {
+                        let meter = Meter::new(self.chance().pick([0, 3_000]), 0);
+                        let begun = at_once(self.view.read(&Op::Range(request), meter)).unwrap();
+                        self.begun.push((begun, OpReply::Range(whole)));
                     }
                 }
             }
         }
         self.read_old_view();
+        if self.chance().one_in(30) {
+            self.read_in_chunks();
+        }
         if self.chance().one_in(2_000) {
             let piece_bytes = self.chance().pick([300, 10_000, 1 << 20]);
             let view =
@@ -467,40 +465,17 @@ impl World {
         count
     }
 
-    /// Checks that chunks add up to the whole range and to the size predicted for them.
-    fn read_in_chunks(&self, request: &Range, chunk_bytes: usize) {
-        // Unlike chunks, a whole range is sorted by its target even without a sort order.
-        let whole = self.view.range(&Range { sort_target: SortTarget::Key, ..request.clone() });
-        let mut chunks = RangeChunks::new(request.clone(), self.view.revision());
-        let size = self.view.measure_chunks(&chunks);
-        let (mut kvs, mut field_bytes) = (Vec::new(), 0);
-        loop {
-            let promised = self.view.chunk_bytes(&chunks, chunk_bytes);
-            let reply = match self.view.read_chunk(&mut chunks, chunk_bytes) {
-                Ok(reply) => reply.expect("another chunk"),
-                Err(error) => {
-                    assert_eq!(
-                        (whole.map(drop), size.map(drop)),
-                        (Err(error.clone()), Err(error)),
-                        "{request:?}"
-                    );
-                    return;
+    /// Checks that replies can be completed after later writes and compactions.
+    fn read_in_chunks(&mut self) {
+        for (mut begun, whole) in std::mem::take(&mut self.begun) {
+            let filled = begun.fill(&mut |mut unread| {
+                let (mut kvs, bytes) = (Vec::new(), unread.bytes() / self.chance().pick([1, 3, 40]));
+                while unread.bytes() > 0 {
+                    kvs.extend(at_once(self.view.read_chunk(&mut unread, bytes, &mut Meter::new(500, 0)))?);
                 }
-            };
-            assert_eq!(reply.kvs.iter().map(|kv| kv.0.len() as u64).sum::<u64>(), promised, "{request:?}");
-            // Lengths below 128 take one byte, those below 16,384 take two.
-            field_bytes +=
-                reply.kvs.iter().map(|kv| 2 + u64::from(kv.0.len() > 127) + kv.0.len() as u64).sum::<u64>();
-            kvs.extend(reply.kvs);
-            if chunks.is_done() {
-                assert_eq!(
-                    size,
-                    Ok(RangeSize { count: reply.count, more: reply.more, field_bytes }),
-                    "{request:?}"
-                );
-                assert_eq!(Ok(RangeReply { kvs, ..reply }), whole, "{request:?}");
-                return;
-            }
+                Ok::<_, RequestError>(kvs)
+            });
+            assert_eq!(filled.map(|()| begun), Ok(whole));
         }
     }
 

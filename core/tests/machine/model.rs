@@ -88,6 +88,7 @@ impl Model {
         }
         let mut kvs = self.live(&request.range, if asked > 0 { asked } else { now.revision });
         let mut reply = RangeReply {
+            unread: None,
             revision: Revision(now.revision),
             kvs: vec![],
             more: false,
@@ -305,7 +306,11 @@ impl Model {
             lease: put.lease,
         };
         self.add(at, put.key.clone(), Some(kv));
-        PutReply { revision: Revision(at), prev_kv: old.filter(|_| put.prev_kv).map(|old| old.encode()) }
+        PutReply {
+            unread: None,
+            revision: Revision(at),
+            prev_kv: old.filter(|_| put.prev_kv).map(|old| old.encode()),
+        }
     }
 
     fn delete_at(&mut self, delete: &DeleteRange, at: i64) -> DeleteRangeReply {
@@ -314,7 +319,12 @@ impl Model {
             self.add(at, kv.key.clone(), None);
         }
         let prev_kvs = if delete.prev_kv { found.iter().map(KeyValue::encode).collect() } else { vec![] };
-        DeleteRangeReply { revision: Revision(self.revision), deleted: found.len() as i64, prev_kvs }
+        DeleteRangeReply {
+            unread: None,
+            revision: Revision(self.revision),
+            deleted: found.len() as i64,
+            prev_kvs,
+        }
     }
 
     fn add(&mut self, at: i64, key: Bytes, kv: Option<KeyValue>) {

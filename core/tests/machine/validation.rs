@@ -2,34 +2,31 @@
 
 use crate::member::{Member, all, delete, get, key, member_with_keys, put, then};
 use bytes::Bytes;
+use quorate_core::auth::Caller;
 use quorate_core::command::{
     COMMAND_KEYS_MAX, Command, Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, Op, Put, Range,
-    RequestError, SortTarget, TXN_DEPTH_MAX, Txn, decode_command, encode_command, validate,
+    RequestError, SortTarget, TXN_DEPTH_MAX, Txn, check_and_prepare, decode_command, encode_command,
+    validate,
 };
 use quorate_core::types::{Incarnation, LeaseId, MemberId, RequestId, Revision};
 
 #[test]
-fn reads_at_an_older_revision_report_the_keys_they_count() {
+fn small_commands_with_huge_effects_are_rejected_before_the_log() {
     let mut member = Member::new(10);
-    for name in ["a", "b", "c"] {
-        member.apply(&Command::Put(put(name, "x"))).unwrap();
-    }
-    member.apply(&Command::DeleteRange(delete("c"))).unwrap();
-    let all = Range { range: KeyRange { key: "a".into(), end: "z".into() }, limit: 1, ..Range::default() };
-    let searched = |range: Range| member.machine.view().searched_keys(&range);
-    assert_eq!(searched(all.clone()), 0);
-    assert_eq!(searched(Range { revision: Revision(4), ..all.clone() }), 3);
-    assert_eq!(searched(Range { revision: Revision(4), count_only: true, ..all.clone() }), 3);
-    assert_eq!(searched(Range { min_mod_revision: Revision(3), ..all.clone() }), 2);
-    assert_eq!(searched(Range { sort_target: SortTarget::Mod, ..all.clone() }), 2);
-    let compare =
-        Compare { range: all.range.clone(), result: CompareResult::Equal, target: CompareTarget::Version(1) };
-    let txn = Txn {
-        compare: vec![compare],
-        success: vec![Op::Range(Range { revision: Revision(4), ..all })],
+    member.apply(&Command::Put(put("a", &"x".repeat(1 << 20)))).unwrap();
+    let check = |txn| {
+        check_and_prepare(&member.machine.view(), MemberId(1), Caller::Anonymous, &Command::Txn(txn), 0, 99)
+    };
+    let keep = |count| Txn {
+        success: vec![Op::Put(Put { ignore_value: true, ..put("a", "") }); count],
         ..Txn::default()
     };
-    assert_eq!(member.machine.view().txn_searched_keys(&txn), 2 + 3);
+    assert!(check(keep(2)).unwrap().growth_bytes > 2 << 20);
+    let range = KeyRange { key: "a".into(), end: "".into() };
+    let compare = Compare { range, result: CompareResult::NotEqual, target: CompareTarget::Value("".into()) };
+    for txn in [keep(65), Txn { compare: vec![compare; 5_000], ..Txn::default() }] {
+        assert!(matches!(check(txn), Err(RequestError::TooLarge(_))));
+    }
 }
 
 #[test]

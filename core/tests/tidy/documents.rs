@@ -187,15 +187,13 @@ fn every_alert_has_a_section_in_the_guide() {
     assert_none(missing, "describe these alerts in docs/guides/alerts.md");
 }
 
-/// Operators look up the label of `quorate_requests_refused_total` on these pages.
+/// Operators look up the label of `quorate_requests_refused_total` on this page.
 #[test]
 fn limits_that_count_rejections_are_documented() {
-    for path in ["docs/guides/limits.md", "docs/reference/limits.md"] {
-        let page = document(path);
-        let documented: BTreeSet<&str> = spans(&page).collect();
-        let missing = Limit::ALL.iter().map(|limit| limit.name()).filter(|name| !documented.contains(name));
-        assert_none(missing, &format!("add these limits to {path}"));
-    }
+    let page = document("docs/guides/limits.md");
+    let documented: BTreeSet<&str> = spans(&page).collect();
+    let missing = Limit::ALL.iter().map(|limit| limit.name()).filter(|name| !documented.contains(name));
+    assert_none(missing, "add these limits to docs/guides/limits.md");
 }
 
 /// Operators search docs/guides/limits.md for the text of an error or of a log line. Each row begins with

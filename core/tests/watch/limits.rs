@@ -64,16 +64,47 @@ fn a_response_has_a_limited_number_of_whole_revisions() {
 }
 
 #[test]
-fn a_response_ends_with_the_revision_that_fills_its_stream() {
+fn a_response_ends_before_it_exceeds_the_limit_of_its_stream() {
     let mut world = World::on(puts("a", 5), HubLimits { stream_bytes: 60, ..roomy() });
     let created = world.create(from(2, key("a")));
     assert_eq!(lines(&world.settle()), NOTHING, "the reply to the create request fills the stream");
     world.drain(bytes(&created));
     let first = world.settle();
-    assert_eq!(lines(&first), ["0@4 [a=0@2, a=1@3, a=2@4]"]);
+    assert_eq!(lines(&first), ["0@3 [a=0@2, a=1@3]"]);
     assert_eq!(lines(&world.settle()), NOTHING);
     world.drain(bytes(&first));
-    assert_eq!(lines(&world.settle()), ["0@6 [a=3@5, a=4@6]"]);
+    assert_eq!(lines(&world.settle()), ["0@5 [a=2@4, a=3@5]"]);
+}
+
+#[test]
+fn only_a_single_revision_exceeds_the_size_of_a_response() {
+    for (response_bytes, prev_kv, expected) in [(50, false, 2), (50, true, 4), (1, false, 4)] {
+        let mut world = World::on(puts("a", 5), HubLimits { response_bytes, ..roomy() });
+        world.create(WatchRequest { prev_kv, ..from(3, key("a")) });
+        assert_eq!(world.settle().len(), expected);
+    }
+}
+
+#[test]
+fn synced_watches_get_single_revisions_unless_the_hub_is_busy() {
+    let mut world = World::new(HubLimits { unmerged_events: 3, ..roomy() });
+    world.create(key("a"));
+    for (puts, responses) in [(3, 3), (4, 1)] {
+        for _ in 0..puts {
+            world.log.put("a", "");
+        }
+        assert_eq!(world.publish().len(), responses);
+    }
+}
+
+#[test]
+fn watches_with_long_keys_are_limited_in_bytes() {
+    let mut world = World::on(Log::new(), HubLimits { hub_bytes: 2_000, ..roomy() });
+    let long = &*"a".repeat(3_000).leak();
+    let is_created = |world: &mut World, name| !lines(&world.create(key(name)))[0].contains("canceled");
+    assert_eq!([long, long, "a"].map(|name| is_created(&mut world, name)), [true, false, true]);
+    world.step(crate::log::cancel(0));
+    assert!(is_created(&mut world, long));
 }
 
 #[test]

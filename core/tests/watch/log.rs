@@ -245,6 +245,8 @@ pub fn roomy() -> HubLimits {
     HubLimits {
         stream_bytes: 1 << 20,
         stream_watches: 100,
+        // One response for each step shows where the slices end.
+        unmerged_events: 0,
         progress_interval: Duration::ZERO,
         ..HubLimits::default()
     }

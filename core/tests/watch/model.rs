@@ -77,6 +77,8 @@ impl Run {
             stream_watches: up_to(6),
             hub_watches: up_to(14),
             catch_up_revisions: up_to(4),
+            response_bytes: 200,
+            unmerged_events: 3,
             slice_events: up_to(8),
             slice_bytes: up_to(60),
             fragment_bytes: up_to(120),

@@ -16,7 +16,6 @@ use quorate_core::{
     command::{Command, Member, Reply, RequestError, check_and_prepare},
     entry::MembershipChange,
     lease::{LeaseCall, LeaseTime},
-    limit::Limit,
     member::{Answer, Body, INPUTS_PER_FLUSH, LocalRequestId, LogInput, Request},
     mvcc::View,
     timeline::Timeline,
@@ -32,7 +31,7 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
-    time::{Instant, SystemTime},
+    time::{Duration, Instant, SystemTime},
 };
 use tokio::{
     sync::{
@@ -45,6 +44,8 @@ use tokio::{
 const _: () =
     assert!(INPUTS_PER_FLUSH <= INBOX_INPUTS, "the inbox must have room for the inputs of one flush");
 
+/// The first pause before a write is proposed again. It doubles each time.
+const FULL_LOG_PAUSE: Duration = Duration::from_millis(50);
 /// Number of locks of [`PendingReplies`], so that threads seldom wait for each other.
 const SHARDS: usize = 16;
 
@@ -145,13 +146,19 @@ impl Backend for MemberHandle {
             member.max_request_bytes,
         )?;
         drop(command);
-        // This share of the budget is held until the reply arrives or the caller has gone.
-        let _share = self
-            .shared
-            .proposals
-            .try_take(prepared.growth_bytes.max(prepared.command.len() as u64))
-            .ok_or(RequestError::TooManyRequests(Limit::ProposalBytes))?;
-        let answer = self.timed_request(Body::Propose(prepared), context, timeline).await;
+        // A proposal that a full log has rejected had no effect, so it waits and is proposed again.
+        let (mut until, mut pause) = (context.deadline, FULL_LOG_PAUSE);
+        let answer = loop {
+            let answer = self.timed_request(Body::Propose(prepared.clone()), context, timeline).await;
+            if !matches!(answer, Err(RequestError::TooManyRequests(_)))
+                || *until.get_or_insert_with(|| Instant::now() + member.request_timeout)
+                    < Instant::now() + pause
+            {
+                break answer;
+            }
+            Box::pin(tokio::time::sleep(pause)).await;
+            pause = (pause * 2).min(member.election_timeout);
+        };
         if answer.as_ref().is_err_and(is_failed_proposal) {
             self.shared.proposals_failed.inc();
         }
@@ -351,7 +358,6 @@ impl PendingReplies {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     const LONG: Duration = Duration::from_secs(3_600);
 

@@ -1,9 +1,8 @@
 //! The queues of the two halves. The log half has one for clients and peers, and one for threads of this
 //! member.
 
-use crate::{net::transport::PeerEvent, storage::state::FjallReader};
+use crate::{limits::byte_budget::ByteBudget, net::transport::PeerEvent, storage::state::FjallReader};
 use quorate_core::member::{INPUTS_PER_FLUSH, LogInput, StateInput};
-use quorate_web::ByteBudget;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 /// Maximum number of queued inputs from clients and peers. Above this, senders wait.

@@ -14,7 +14,7 @@ use quorate_core::{
     mvcc::View,
     types::{ClusterId, Incarnation, MemberId, Revision, Term},
 };
-use quorate_web::{ByteBudget, backend::watch_stream::WatchMetrics};
+use quorate_web::backend::watch_stream::WatchMetrics;
 use std::{
     fmt,
     sync::{Arc, Mutex, PoisonError, atomic::AtomicU64},
@@ -38,9 +38,6 @@ pub struct Member {
     /// Only for status responses; `None`: the quota follows from [`Shared::disk`].
     pub quota_bytes: Option<u64>,
     pub max_request_bytes: usize,
-    /// Maximum size of the pending proposals of all workers. Above this, requests are rejected with "too many
-    /// requests".
-    pub proposals_bytes: usize,
     /// Time that a request may wait in the queue of the log half.
     pub request_timeout: Duration,
     pub election_timeout: Duration,
@@ -67,8 +64,6 @@ pub struct Shared {
     pub streams: AtomicU64,
     /// Requests without a reply.
     pub pending_replies: PendingReplies,
-    /// The remaining budget for pending proposals; see [`Member::proposals_bytes`].
-    pub proposals: ByteBudget,
     /// Proposals that were not applied, or that have an unknown outcome.
     pub proposals_failed: Counter,
     pub traffic: Traffic,
@@ -89,7 +84,6 @@ impl Shared {
     pub fn new(member: Member, clock: Clock, view: Arc<View<FjallReader>>) -> Self {
         let status = RaftStatus { member: member.member, ..RaftStatus::default() };
         Self {
-            proposals: ByteBudget::new(member.proposals_bytes),
             clock,
             disk: watch::Sender::new(DiskSpace::UNLIMITED),
             v2_index: watch::Sender::new(view.v2_index()),
@@ -160,29 +154,9 @@ impl Shared {
             incarnation: Incarnation(1),
             quota_bytes: None,
             max_request_bytes: 1 << 20,
-            proposals_bytes: 256 << 20,
             request_timeout: Duration::from_secs(5),
             election_timeout: Duration::from_secs(1),
         };
         Arc::new(Self::new(member, Clock, machine.view()))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_size_of_pending_proposals_is_limited() {
-        const REQUEST: usize = 1_536 << 10;
-        const PROPOSALS_BYTES: usize = 256 << 20;
-        let budget = ByteBudget::new(PROPOSALS_BYTES);
-        let taken: Vec<_> = std::iter::from_fn(|| budget.try_take(REQUEST as u64)).collect();
-        assert_eq!(taken.len(), PROPOSALS_BYTES / REQUEST);
-        drop(taken);
-        assert!(
-            budget.try_take(u64::MAX).is_some(),
-            "a proposal above the limit is accepted if it is the only one"
-        );
     }
 }

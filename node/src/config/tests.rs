@@ -252,7 +252,8 @@ fn invalid_values_exit_2_as_arguments_and_1_as_variables() {
 
 #[test]
 fn cors_accepts_all_origins_or_a_list() {
-    assert_eq!(read(&[]).unwrap().cors, Cors::Any);
+    assert_eq!(read(&[]).unwrap().cors, Cors::SameOrigin);
+    assert_eq!(read(&["--cors=*"]).unwrap().cors, Cors::Any);
     let named = Cors::Only(["http://a.b:80".to_owned(), "https://c:1".to_owned()].into());
     assert_eq!(read(&["--cors=http://a.b:80,https://c:1"]).unwrap().cors, named);
     for (wrong, why) in [

@@ -28,10 +28,11 @@ const fn share(parts: u64, what: &'static str) -> Share {
 }
 
 pub const ANSWERS: Share = share(32, "responses being sent to clients");
-pub const RECEIVED: Share = share(32, "requests that are partly received");
-pub const PROPOSALS: Share = share(32, "pending proposals");
+pub const RECEIVED: Share = share(24, "large requests");
+pub const RESULTS: Share = share(12, "sorting, responses that have no slices, and txns with very many ops");
+pub const PROPOSALS: Share = share(16, "pending proposals");
 pub const WATCH_RESPONSES: Share = share(32, "watch responses not yet read by clients, over all workers");
-pub const STREAMS: Share = share(48, "open RPCs of clients, including idle ones");
+pub const STREAMS: Share = share(72, "open RPCs of clients, and the first bytes of requests that wait");
 pub const UNAPPLIED_LOG: Share = share(32, "log entries not yet applied");
 pub const PEER_INBOX: Share = share(16, "received messages of other members, not yet processed");
 pub const UNPERSISTED: Share = share(8, "rows not yet written to the state store");
@@ -44,8 +45,8 @@ pub const LOG_TAIL: Share = share(1, "newest log entries, for followers that are
 
 /// All shares, with their paths. Their sum is below the whole budget.
 pub const SHARES: &[(&str, &Share)] = quorate_core::named_constants! {
-    crate::limits::memory => ANSWERS RECEIVED PROPOSALS WATCH_RESPONSES STREAMS UNAPPLIED_LOG PEER_INBOX
-        UNPERSISTED BLOCK_CACHE VALUE_MEMTABLE MEMTABLE RECENT_ROWS LOG_TAIL;
+    crate::limits::memory => ANSWERS RECEIVED RESULTS PROPOSALS WATCH_RESPONSES STREAMS UNAPPLIED_LOG
+        PEER_INBOX UNPERSISTED BLOCK_CACHE VALUE_MEMTABLE MEMTABLE RECENT_ROWS LOG_TAIL;
 };
 
 /// The limit from which the budget is derived.

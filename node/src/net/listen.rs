@@ -64,6 +64,8 @@ pub const WORKER_CONNECTIONS: usize = 25_000;
 const CLOSING_PART: usize = 8;
 /// Seconds between TCP keepalive probes on an idle connection.
 const KEEPALIVE_S: u32 = 15;
+/// Unsent bytes that the kernel accepts for one socket. With megabytes, a slow reader would seem to be stalled.
+const UNSENT_BYTES: u32 = 512 << 10;
 /// Seconds that open requests may take during a shutdown.
 const SHUTDOWN_SECONDS: u64 = 1;
 /// Connections waiting to be accepted, as in the standard library.
@@ -347,6 +349,7 @@ pub fn serve(
             (context.clone(), ListenerOptions { limiter: Arc::clone(&limiter), ..options });
         if let Bound::Tcp(listener) = &socket {
             set_options(listener)?;
+            socket2::SockRef::from(listener).set_tcp_notsent_lowat(UNSENT_BYTES)?;
         }
         builder = match socket {
             Bound::Tcp(listener) => builder.listen("clients", listener, move || {
@@ -438,9 +441,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Worker<T> {
             })
         });
         let routes = grpc_routes(backend, &context.server_context);
-        let streams =
-            context.max_concurrent_streams.min(context.server_context.options().connection_streams());
-        let grpc = GrpcServer::new(routes, streams, &context.keepalive, context.stop);
+        let (api, streams) = (context.server_context.options(), context.max_concurrent_streams);
+        let grpc = GrpcServer::new(routes, api, streams, &context.keepalive, context.stop);
         let ping_interval = context.keepalive.ping_interval;
         Ok(Self {
             http1,
@@ -484,6 +486,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Worker<T> {
                     skips_host_check: is_safe,
                 });
                 let activity = Arc::clone(&counted.activity);
+                let _ = activity.connection.set(connection.clone());
                 let mut serving = pin!(self.serve(speaks, seen, io, connection.clone(), activity, address));
                 tokio::select! {
                     () = &mut serving => return,

@@ -20,7 +20,7 @@ mod reach;
 mod tests;
 mod traffic;
 
-use crate::{clock::Clock, telemetry::throttle::Throttle};
+use crate::{clock::Clock, limits::byte_budget::ByteBudget, telemetry::throttle::Throttle};
 pub use clocks::MemberClocks;
 pub use connection::{ANSWER_TIMEOUT, ask, request_members};
 use connection::{HELLO_BYTES, HELLO_TIMEOUT};
@@ -34,7 +34,7 @@ use quorate_core::{
     consensus::{Configuration, Envelope, ForwardMessage, Message},
     types::{ClusterId, Incarnation, MemberId},
 };
-use quorate_web::{ByteBudget, Observations};
+use quorate_web::Observations;
 use std::{
     fmt,
     sync::{

@@ -4,7 +4,9 @@
 use crate::{
     actors::{Inbound, Member, Shared},
     config::Config,
-    limits::memory::{ANSWERS, LOG_TAIL, PROPOSALS, RECEIVED, STREAMS, UNAPPLIED_LOG, WATCH_RESPONSES},
+    limits::memory::{
+        ANSWERS, LOG_TAIL, PROPOSALS, RECEIVED, RESULTS, STREAMS, UNAPPLIED_LOG, WATCH_RESPONSES,
+    },
     net::listen::WorkerContext,
 };
 use prometheus_client::registry::Registry;
@@ -33,12 +35,6 @@ fn request_timeout(config: &Config) -> Duration {
     REQUEST_TIMEOUT + 2 * config.election_timeout
 }
 
-/// Two requests of the maximum size always fit, even with a small budget. Otherwise each would wait for the
-/// previous one.
-fn proposals_bytes(config: &Config) -> usize {
-    config.memory.of(PROPOSALS).max(2 * config.max_request_bytes)
-}
-
 pub(super) fn member(config: &Config, identity: &Identity, incarnation: Incarnation) -> Member {
     Member {
         cluster: identity.cluster,
@@ -46,7 +42,6 @@ pub(super) fn member(config: &Config, identity: &Identity, incarnation: Incarnat
         incarnation,
         quota_bytes: config.quota_bytes,
         max_request_bytes: config.max_request_bytes,
-        proposals_bytes: proposals_bytes(config),
         request_timeout: request_timeout(config),
         election_timeout: config.election_timeout,
     }
@@ -141,8 +136,8 @@ pub(super) fn server_context(
         cors: config.cors.clone(),
         hosts: config.hosts.clone(),
         response_bytes: config.memory.of(ANSWERS),
-        proposal_bytes: proposals_bytes(config),
-        // Each connection may use a quarter of this.
+        proposal_bytes: config.memory.of(PROPOSALS).max(4 * config.max_request_bytes),
+        result_bytes: config.memory.of(RESULTS) / 2,
         received_bytes: config.memory.of(RECEIVED).max(8 * config.max_request_bytes),
         streams: config.memory.of(STREAMS) / STREAM_BYTES,
         ..Options::default()

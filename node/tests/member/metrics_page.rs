@@ -23,7 +23,7 @@ const SECTIONS: [(&str, &str); 8] = [
     (
         "Requests",
         "grpc_ server_client server_request server_range server_apply server_slow_apply server_health \
-         refused",
+         refused delayed",
     ),
     ("Data", "mvcc_ lease_ debugging_auth server_alarms server_quota_"),
     ("Disk and peers", "disk_ network_ snap_ wal_ open_read"),

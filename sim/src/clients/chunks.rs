@@ -7,15 +7,13 @@ use crate::clients::convert;
 use crate::clients::sessions::may_read;
 use crate::engine::clock::MILLISECOND;
 use crate::engine::world::{Event, World};
+use crate::faults::schedule::Fault;
 use quorate_checker::history::{KeyValue, OpId, Outcome, Response};
-use quorate_core::command::{KeyRange, Range, RequestError};
-use quorate_core::mvcc::{EncodedKeyValue, RangeChunks, RangeSize, View};
+use quorate_core::command::{KeyRange, Op, OpReply, Range, RangeReply, Reply, RequestError, SortTarget};
+use quorate_core::mvcc::{Meter, View, at_once};
 use quorate_core::storage::MemoryStore;
 use quorate_core::types::Revision;
 use std::sync::Arc;
-
-/// After this many key-values, the initial state is released and later chunks are read from newer states.
-const HELD_KEYS: usize = 5;
 
 /// A range between two chunks.
 #[derive(Clone, Debug)]
@@ -33,18 +31,20 @@ pub struct Chunked {
 /// The part of the range that one member sends.
 #[derive(Clone, Debug)]
 struct MemberPart {
-    chunks: RangeChunks,
-    /// The size that was announced before the first chunk.
-    announced: RangeSize,
-    sent_bytes: u64,
+    reply: RangeReply,
     /// The number of key-values from earlier members.
     before: usize,
-    held: Arc<View<MemoryStore>>,
 }
 
 impl Chunked {
     /// The rest of the range, as the client requests it from another member.
     fn rest(&self) -> Option<Self> {
+        if self.range.sort_target != SortTarget::Key
+            || !self.range.is_in_key_order()
+            || self.range.is_filtered()
+        {
+            return None;
+        }
         let (last, revision) = (self.kvs.last()?, self.revision?);
         let sent = self.kvs.len() - self.part.as_ref().map_or(0, |part| part.before);
         let limit =
@@ -60,13 +60,6 @@ impl Chunked {
     }
 }
 
-/// The size of a key-value as a field of a message: tag, length and content.
-fn field_bytes(kv: &EncodedKeyValue) -> u64 {
-    let length = kv.0.len() as u64;
-    let length_bits = u64::BITS - (length | 1).leading_zeros();
-    1 + u64::from(length_bits.div_ceil(7)) + length
-}
-
 impl World {
     pub(crate) fn begin_chunks(&mut self, member: usize, op: OpId, range: Range) {
         let process = self.members[member].process.as_mut().expect("runs");
@@ -78,36 +71,59 @@ impl World {
         let process = self.members[member].process.as_mut().expect("runs");
         let Some(mut chunked) = process.chunked.remove(&op) else { return };
         let view = Arc::clone(&process.view);
-        let bytes = self.rng.between(1, 500) as usize;
+        let bytes = self.rng.between(1, 500);
         let before = chunked.kvs.len();
         let may = may_read(&view, self.caller_of(op), &chunked.range.range);
-        let sent = may.and_then(|()| chunked.send(&view, bytes));
+        let sent = may.and_then(|()| self.read_chunks(member, || chunked.send(&view, bytes)));
         let keys: Vec<_> = chunked.kvs[before..].iter().map(|kv| &kv.key).collect();
         self.check_shown_keys(member, op, &keys);
-        let sent = match sent {
-            Ok(sent) => sent,
+        match sent {
+            Ok(()) => {}
             Err(error) if chunked.kvs.is_empty() => {
                 return self.reply(op, Outcome::Refused(convert::refused(&error)));
             }
             // The client discards an incomplete range.
             Err(_) => return self.reply(op, Outcome::Unknown),
-        };
-        let Some(Sent { size, announced, before }) = sent else {
+        }
+        let MemberPart { reply, before } = chunked.part.as_ref().expect("a chunk was sent");
+        if reply.unread.as_ref().is_some_and(|unread| unread.bytes() > 0) {
             self.members[member].process.as_mut().expect("runs").chunked.insert(op, chunked);
             return self.plan_chunk(member, op);
-        };
-        if size != announced {
-            let text = || {
-                format!(
-                    "member {member} announced {announced:?} for operation {op}, but its chunks have {size:?}"
-                )
-            };
-            return self.checks.report(Checker::Chunks, text);
         }
         let revision = chunked.revision.expect("a chunk was sent").0;
-        let count = size.count + i64::try_from(before).expect("few keys");
-        let response = Response::Range { revision, kvs: chunked.kvs, more: size.more, count };
+        let count = reply.count + i64::try_from(*before).expect("few keys");
+        let response = Response::Range { revision, kvs: chunked.kvs, more: reply.more, count };
         self.reply(op, Outcome::Ok { response, rank: None });
+    }
+
+    /// Reads the key-values that did not fit into the reply to a write.
+    pub(crate) fn complete(&mut self, member: usize, reply: Reply) -> Result<Reply, RequestError> {
+        let view = Arc::clone(&self.members[member].process.as_ref().expect("runs").view);
+        let complete = |reply| self.read_chunks(member, || view.complete(reply)).map(OpReply::into_reply);
+        OpReply::try_from(reply).map_or_else(Ok, complete)
+    }
+
+    /// Runs a read of chunks, which must not fail on an intact store. It does not use up a planned read error.
+    fn read_chunks<T>(
+        &mut self,
+        member: usize,
+        read: impl FnOnce() -> Result<T, RequestError>,
+    ) -> Result<T, RequestError> {
+        let planned = self.members[member].store.fail_read(0);
+        let result = read();
+        self.members[member].store.fail_read(planned);
+        let has_rot = || {
+            self.schedule
+                .faults
+                .iter()
+                .any(|item| matches!(item.fault, Fault::RowRot { .. } | Fault::MemoryRot { .. }))
+        };
+        if matches!(result, Err(RequestError::StorageFailed)) && !has_rot() {
+            self.checks.report(Checker::Chunks, || {
+                format!("the chunks of member {member} differ from their announced size")
+            });
+        }
+        result
     }
 
     fn plan_chunk(&mut self, member: usize, op: OpId) {
@@ -131,38 +147,19 @@ impl World {
     }
 }
 
-/// The size of all chunks of one member.
-struct Sent {
-    size: RangeSize,
-    announced: RangeSize,
-    before: usize,
-}
-
 impl Chunked {
-    /// Sends the next chunk. After the last one, returns the size of all chunks.
-    fn send(&mut self, view: &Arc<View<MemoryStore>>, bytes: usize) -> Result<Option<Sent>, RequestError> {
+    /// Sends the next chunk.
+    fn send(&mut self, view: &View<MemoryStore>, bytes: u64) -> Result<(), RequestError> {
         if self.part.is_none() {
-            let chunks = RangeChunks::new(self.range.clone(), view.revision());
-            let announced = view.measure_chunks(&chunks)?;
-            self.revision.get_or_insert(chunks.revision());
-            self.part = Some(MemberPart {
-                chunks,
-                announced,
-                sent_bytes: 0,
-                before: self.kvs.len(),
-                held: Arc::clone(view),
-            });
+            let reply = at_once(view.read(&Op::Range(self.range.clone()), Meter::new(bytes, 0)))?;
+            let OpReply::Range(reply) = reply else { unreachable!("the reply to a range") };
+            self.revision.get_or_insert(reply.revision);
+            self.part = Some(MemberPart { reply, before: self.kvs.len() });
         }
-        let part = self.part.as_mut().expect("just begun");
-        let is_held = self.kvs.len() - part.before < HELD_KEYS;
-        let view = if is_held { &part.held } else { view };
-        let reply = view.read_chunk(&mut part.chunks, bytes)?.expect("there is a chunk more");
-        part.sent_bytes += reply.kvs.iter().map(field_bytes).sum::<u64>();
-        self.kvs.extend(reply.kvs.iter().map(convert::key_value));
-        if !part.chunks.is_done() {
-            return Ok(None);
+        if let Some(unread) = &mut self.part.as_mut().expect("just begun").reply.unread {
+            let kvs = at_once(view.read_chunk(unread, bytes, &mut Meter::new(bytes, 0)))?;
+            self.kvs.extend(kvs.iter().map(convert::key_value));
         }
-        let size = RangeSize { count: reply.count, more: reply.more, field_bytes: part.sent_bytes };
-        Ok(Some(Sent { size, announced: part.announced, before: part.before }))
+        Ok(())
     }
 }

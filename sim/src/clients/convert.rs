@@ -213,15 +213,17 @@ fn op_reply(response: &Response) -> OpReply {
     let revision = Revision(response.revision());
     match response {
         Response::Range { kvs, more, count, .. } => OpReply::Range(RangeReply {
+            unread: None,
             revision,
             kvs: kvs.iter().map(encoded).collect(),
             more: *more,
             count: *count,
         }),
         Response::Put { prev_kv, .. } => {
-            OpReply::Put(PutReply { revision, prev_kv: prev_kv.as_ref().map(encoded) })
+            OpReply::Put(PutReply { unread: None, revision, prev_kv: prev_kv.as_ref().map(encoded) })
         }
         Response::DeleteRange { deleted, prev_kvs, .. } => OpReply::DeleteRange(DeleteRangeReply {
+            unread: None,
             revision,
             deleted: *deleted,
             prev_kvs: prev_kvs.iter().map(encoded).collect(),

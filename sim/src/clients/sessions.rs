@@ -14,8 +14,7 @@ use crate::member::host::{PendingRequest, Process};
 use quorate_checker::history::{Keys, OpId, Outcome, Record, Refused, Request, Response};
 use quorate_core::auth::Caller;
 use quorate_core::command::{
-    Alarm, AlarmChange, AlarmKind, Command, KeyRange, OpReply, Range, RequestError, SortTarget, prepare,
-    validate,
+    Alarm, AlarmChange, AlarmKind, Command, KeyRange, OpReply, RequestError, prepare, validate,
 };
 use quorate_core::member::{
     Answer as MemberAnswer, Body, LocalRequestId, LogInput, Request as MemberRequest,
@@ -358,6 +357,14 @@ impl World {
         if crate::member::joining::is_op(op) {
             return self.on_roster_read(op, answer);
         }
+        let answer = match answer {
+            Ok(MemberAnswer::Reply(reply)) => match self.complete(member, reply) {
+                Ok(reply) => Ok(MemberAnswer::Reply(reply)),
+                // The client discards an incomplete response.
+                Err(_) => return self.reply(op, Outcome::Unknown),
+            },
+            other => other,
+        };
         let outcome = match answer {
             Ok(MemberAnswer::Reply(reply)) => match convert::response(&reply) {
                 Some(response) => Outcome::Ok { response, rank: pending.rank.map(|rank| rank.0) },
@@ -391,7 +398,7 @@ impl World {
         let view = &self.members[member].process.as_ref().expect("runs").view;
         self.checks.on_read_answered(member, op, pending.committed, view.applied().index);
         let answer = match pending.route {
-            Some(Route::Range(range)) if op.is_multiple_of(3) && has_chunks(&range) => {
+            Some(Route::Range(range)) if op.is_multiple_of(3) => {
                 return self.begin_chunks(member, op, range);
             }
             Some(Route::Range(range)) => {
@@ -566,11 +573,6 @@ pub(crate) fn may_read(
     range: &KeyRange,
 ) -> Result<(), RequestError> {
     Ok(view.auth().check_read(caller, range)?)
-}
-
-/// Whether a range can be sent in chunks.
-fn has_chunks(range: &Range) -> bool {
-    range.sort_target == SortTarget::Key && range.is_in_key_order() && !range.is_filtered()
 }
 
 fn outcome_of(answer: Result<Response, RequestError>) -> Outcome {

@@ -240,6 +240,8 @@ fn hub_limits(rng: &mut Rng) -> HubLimits {
         stream_watches: roomy.stream_watches,
         hub_watches: roomy.hub_watches,
         catch_up_revisions: roomy.catch_up_revisions,
+        response_bytes: roomy.response_bytes,
+        unmerged_events: 4,
         slice_events: roomy.slice_events,
         slice_bytes: roomy.slice_bytes,
         fragment_bytes: roomy.fragment_bytes,
@@ -261,6 +263,7 @@ fn machine_limits(rng: &mut Rng, state_rng: &mut Rng, mut store_rng: Rng) -> Mac
             garbage_percent: *store_rng.pick(&[0, 10, 40]),
             part_bytes: store_rng.between(1 << 10, 32 << 10),
         },
+        reply_bytes: *store_rng.pick(&[0, 100, roomy.reply_bytes]),
         digest_entries: state_rng.between(4, 64),
         feature_level: FeatureLevel::NEWEST,
     }

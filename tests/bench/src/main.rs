@@ -4,11 +4,11 @@
 mod console;
 mod disk;
 mod etcd_tool;
+mod fairness;
 mod footprint;
 mod kubernetes;
 mod large;
 mod maintenance;
-mod memory_limit;
 mod never_stops;
 mod page;
 mod report;
@@ -17,12 +17,12 @@ mod speed;
 mod v2;
 mod zookeeper;
 
+use harness::memory_limit::MemoryLimit;
 use harness::{
     load::connection::{Connection, RANGE},
     prelude::*,
 };
 use indicatif::{ProgressBar, ProgressStyle};
-use memory_limit::MemoryLimit;
 use report::{Outcome, Report, Row};
 use std::path::PathBuf;
 
@@ -101,6 +101,8 @@ enum Other {
     /// Compact a large store and restart a member under a constant rate of writes. Fails if writes wait
     /// noticeably longer than before.
     Maintenance(maintenance::Options),
+    /// Measure small requests and /livez beside demanding clients.
+    Fairness(fairness::Options),
     /// Measure the reads of the web console with a million keys, alone and beside puts.
     Console,
     /// Run the same Python program against ZooKeeper and Quorate. Needs Java, Python and Debian's packages.
@@ -172,6 +174,7 @@ async fn main() -> Result<()> {
     match &options.other {
         None => Box::pin(run(&options)).await,
         Some(Other::Maintenance(options)) => maintenance::run(options).await,
+        Some(Other::Fairness(options)) => fairness::run(options).await,
         Some(Other::Console) => console::run().await,
         Some(Other::Zookeeper) => zookeeper::run().await,
     }

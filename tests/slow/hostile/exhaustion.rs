@@ -17,7 +17,7 @@ use tonic::transport::{Channel, Endpoint};
 /// Source addresses of the greedy client and of another client.
 const GREEDY: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 const MODEST: Ipv4Addr = Ipv4Addr::LOCALHOST;
-/// Number of connections of the greedy client; each may use up to a quarter of the limits.
+/// Number of connections of the greedy client.
 const CONNECTIONS: usize = 16;
 const TOO_MANY: &str = "etcdserver: too many requests";
 
@@ -33,11 +33,10 @@ async fn a_client_that_floods_a_member_does_not_block_small_puts_of_others() -> 
     const PUT_BYTES: [usize; 3] = [512 << 10, 64 << 10, 1 << 10];
     /// Four puts of each size, and one read of all of them.
     const REQUESTS: usize = 4 * PUT_BYTES.len() + 1;
-    /// Pause after a rejected request.
-    const PAUSE: Duration = Duration::from_millis(2);
     let fixture = Fixture::start(1, &[SMALL_MEMORY]).await?;
     let channels = connect(&fixture, GREEDY, CONNECTIONS).await?;
-    let (served, rejected) = (Cell::new(0), Cell::new(0));
+    let served = Cell::new(0);
+    let delays = || fixture.metric(r#"quorate_requests_delayed_total{limit="request-memory"}"#);
     let flood = load::run(CONNECTIONS * REQUESTS, load::Until::Elapsed(PATIENCE), async |client, _| {
         let mut kv = KvClient::new(channels[client / REQUESTS].clone());
         let response = match PUT_BYTES.get(client % REQUESTS / 4) {
@@ -47,20 +46,15 @@ async fn a_client_that_floods_a_member_does_not_block_small_puts_of_others() -> 
             }
             None => kv.range(message::range("greed", "greee")).await.map(drop),
         };
-        match response {
-            Ok(()) => served.set(served.get() + 1),
-            Err(status) => {
-                rejected.set(rejected.get() + usize::from(status.message() == TOO_MANY));
-                tokio::time::sleep(PAUSE).await;
-            }
-        }
+        response?;
+        served.set(served.get() + 1);
         Ok(())
     });
     let small_puts = async {
-        // Each put follows a new rejection, so the member is at its limit during all of them.
+        // Each put follows a new delay, so the member is at its limit during all of them.
         for _ in 0..sized(10, 50) {
-            let before = rejected.get();
-            eventually("the flood fills a limit", async || Ok(rejected.get() > before)).await?;
+            let before = delays()?;
+            eventually("the flood fills a limit", async || Ok(delays()? > before)).await?;
             fixture.set("small", "1").await?;
         }
         eventually("a request of the flood is served", async || Ok(served.get() > 0)).await
@@ -130,5 +124,39 @@ async fn idle_grpc_streams_of_one_client_do_not_block_others() -> Result<()> {
     for stream in open(MODEST, 1).await? {
         stream?;
     }
+    fixture.check_unharmed(&[0]).await
+}
+
+#[tokio::test]
+async fn a_connection_that_uses_all_its_streams_is_reported() -> Result<()> {
+    let fixture = Fixture::start(1, &["--max-concurrent-streams=3"]).await?;
+    let _watches = try_join_all((0..3).map(|_| fixture.watch(message::watch("a", "")))).await?;
+    fixture.members[0].wait_logged(&["a connection uses all its streams"]).await?;
+    assert!(fixture.metric(r#"quorate_requests_delayed_total{limit="--max-concurrent-streams"}"#)? > 0.0);
+    Ok(())
+}
+
+#[tokio::test]
+async fn quiet_watches_outlast_idle_connections() -> Result<()> {
+    let mut fixture = Fixture::prepare(1, &[])?;
+    fixture.member().wrapper = harness::fixture::after_shell("ulimit -n 512");
+    fixture.start_all().await?;
+    let (mut watcher, _) = fixture.reconnected().watch(message::watch("a", "")).await?;
+    let json = fixture.open("/v3/watch", r#"{"create_request":{"key":"YQ=="}}"#)?;
+    let _idle = try_join_all((0..600).map(|_| tokio::net::TcpStream::connect(&fixture.address))).await?;
+    fixture.members[0].wait_logged(&["too many client connections"]).await?;
+    fixture.reconnected().set("a", "1").await?;
+    watcher.events(1).await?;
+    let event =
+        std::io::BufRead::lines(std::io::BufReader::new(json)).nth(1).context("the watch has ended")??;
+    assert_contains(&event, &["events"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn flow_control_holds_large_puts_of_one_connection_back() -> Result<()> {
+    let fixture = Fixture::start(1, &[SMALL_MEMORY]).await?;
+    let put = |number| PutRequest { value: load::value(number, 300_000), ..message::put("large", "") };
+    try_join_all((0..150).map(|number| fixture.put(put(number)))).await?;
     fixture.check_unharmed(&[0]).await
 }

@@ -59,12 +59,9 @@ export function cluster(page) {
         ),
         session.is_open_to_any_site &&
           h('p', { class: 'muted' }, [
-            'Authentication is off: as with etcd, any web page that you open ' +
-              'can read and change these keys. ',
-            'Enable authentication, or set both ',
-            code('--cors'),
-            ' and ',
-            code('--host-whitelist'),
+            'Authentication is off: any web page that you open can read and change these keys. ',
+            'Enable authentication, or remove ',
+            code('--cors=*'),
             '.',
           ]),
       ];

@@ -1,20 +1,18 @@
 //! Hashing of passwords. A hash is made expensive on purpose and takes almost 0.1 s of processor time, so
 //! hashes run on blocking threads, one at a time, and correct passwords are remembered.
 
-use crate::limits::{
-    client::{Client, PASSWORDS_WAITING_MAX},
-    connection::Connection,
-};
-use quorate_core::{command::RequestError, limit::Limit};
+use crate::limits::{Limits, connection::Connection, pool::Pool};
+use quorate_core::command::RequestError;
 use ring::{hmac, rand::SystemRandom};
 use std::{
     collections::HashSet,
     sync::{Arc, Mutex, PoisonError},
 };
-use tokio::sync::Semaphore;
 
 /// Passwords hashed at once, so that many logins leave processors to other requests.
 pub(crate) const HASHED_AT_ONCE: usize = 1;
+/// Passwords that may wait to be hashed; logins above this number are rejected.
+pub(crate) const PASSWORDS_WAITING_MAX: usize = 4_096;
 /// Number of remembered correct passwords. At this number all are forgotten, and each user's next login is
 /// hashed again.
 pub(crate) const REMEMBERED_MAX: usize = 16_384;
@@ -24,10 +22,7 @@ pub(crate) const PASSWORD_BYTES_MAX: usize = 72;
 /// Hashes and checks passwords for the whole process.
 #[derive(Debug)]
 pub(crate) struct Passwords {
-    /// Binary logarithm of the work of a hash.
-    cost: u32,
-    places: Arc<Semaphore>,
-    turns: Arc<Semaphore>,
+    limits: Arc<Limits>,
     /// A random key of this process, so that remembered passwords are useless to other processes.
     key: hmac::Key,
     /// Keyed digests of each remembered password with its hash.
@@ -35,13 +30,10 @@ pub(crate) struct Passwords {
 }
 
 impl Passwords {
-    /// `cost`: `--bcrypt-cost`, from 4 to 31.
-    pub fn new(cost: u32) -> Self {
+    pub fn new(limits: Arc<Limits>) -> Self {
         let key = hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new())
             .expect("the system has random numbers");
-        let (places, turns) =
-            (Arc::new(Semaphore::new(PASSWORDS_WAITING_MAX)), Arc::new(Semaphore::new(HASHED_AT_ONCE)));
-        Self { cost, places, turns, key, verified: Mutex::default() }
+        Self { limits, key, verified: Mutex::default() }
     }
 
     /// Hashes a password of at most [`PASSWORD_BYTES_MAX`].
@@ -51,7 +43,7 @@ impl Passwords {
         password: Vec<u8>,
         connection: Option<&Connection>,
     ) -> Result<String, RequestError> {
-        let cost = self.cost;
+        let cost = self.limits.options.bcrypt_cost;
         self.run_queued(connection, move || {
             bcrypt::hash(password, cost).map_err(|_| RequestError::outcome_unknown())
         })
@@ -106,20 +98,8 @@ impl Passwords {
         connection: Option<&Connection>,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, RequestError> {
-        let place = |places: &Arc<Semaphore>, limit| {
-            Arc::clone(places).try_acquire_owned().map_err(|_| RequestError::TooManyRequests(limit))
-        };
-        let client = connection.map(Connection::client);
-        let of_client = |client: &Arc<Client>| place(&client.passwords, Limit::ClientShare);
-        let places =
-            (place(&self.places, Limit::PasswordsWaiting)?, client.as_ref().map(of_client).transpose()?);
-        let turns = async {
-            let own = match &client {
-                Some(client) => Some(Arc::clone(&client.password_turn).acquire_owned().await),
-                None => None,
-            };
-            (own, Arc::clone(&self.turns).acquire_owned().await)
-        };
+        let places = self.limits.claim(Pool::Logins, connection).or_refuse(1)?;
+        let turns = self.limits.claim(Pool::PasswordTurns, connection).wait_for(1);
         let turns = match connection {
             Some(connection) => tokio::select! {
                 turns = turns => turns,
@@ -140,13 +120,14 @@ impl Passwords {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        limits::{Limits, connection::Origin},
-        metrics::counters::Traffic,
-        options::Options,
-    };
+    use crate::{limits::connection::Origin, metrics::counters::Traffic, options::Options};
     use futures::future::{join, join_all};
+    use quorate_core::limit::Limit;
     use std::sync::atomic::{AtomicUsize, Ordering};
+
+    fn cheap() -> Passwords {
+        Passwords::new(Arc::new(Limits::new(Arc::new(Options { bcrypt_cost: 4, ..Options::default() }))))
+    }
 
     fn connect(limits: &Arc<Limits>, address: [u8; 4]) -> Connection {
         Connection::new(
@@ -158,7 +139,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_hashed_password_is_verified_even_when_remembered() {
-        let passwords = Passwords::new(4);
+        let passwords = cheap();
         let hash = passwords.hash(b"secret".to_vec(), None).await.expect("hashed");
         for _ in 0..2 {
             assert_eq!(passwords.verify(b"secret".to_vec(), Some(hash.clone()), None).await, Ok(true));
@@ -171,7 +152,7 @@ mod tests {
     /// The library's non-truncating functions reject a password of this length, which Go accepts.
     #[tokio::test]
     async fn every_byte_of_the_longest_password_counts() {
-        let passwords = Passwords::new(4);
+        let passwords = cheap();
         let longest = vec![b'a'; PASSWORD_BYTES_MAX];
         let hash = passwords.hash(longest.clone(), None).await.expect("hashed");
         assert_eq!(passwords.verify(longest.clone(), Some(hash.clone()), None).await, Ok(true));
@@ -180,9 +161,12 @@ mod tests {
 
     #[tokio::test]
     async fn logins_above_the_queue_limit_are_rejected() {
-        let passwords = Passwords::new(4);
-        let waiting =
-            passwords.places.try_acquire_many(PASSWORDS_WAITING_MAX as u32).expect("no login is waiting");
+        let passwords = cheap();
+        let waiting = passwords
+            .limits
+            .claim(Pool::Logins, None)
+            .or_refuse(PASSWORDS_WAITING_MAX)
+            .expect("no login is waiting");
         let rejected = Err(RequestError::TooManyRequests(Limit::PasswordsWaiting));
         assert_eq!(passwords.hash(b"secret".to_vec(), None).await, rejected);
         drop(waiting);
@@ -193,7 +177,7 @@ mod tests {
     async fn many_logins_of_one_client_delay_others_by_one() {
         let limits = Arc::new(Limits::new(Arc::new(Options::default())));
         let (many, one) = (connect(&limits, [10, 0, 0, 1]), connect(&limits, [10, 0, 0, 2]));
-        let (passwords, done) = (Passwords::new(4), AtomicUsize::new(0));
+        let (passwords, done) = (cheap(), AtomicUsize::new(0));
         let guesses = join_all((0..50).map(async |_| {
             passwords.hash(b"guess".to_vec(), Some(&many)).await.expect("hashed");
             done.fetch_add(1, Ordering::Relaxed);
@@ -211,17 +195,21 @@ mod tests {
     #[tokio::test]
     async fn disconnected_clients_leave_the_password_queue() {
         let limits = Arc::new(Limits::new(Arc::new(Options::default())));
-        let (passwords, gone) = (Passwords::new(4), connect(&limits, [10, 0, 0, 1]));
-        let working = Arc::clone(&passwords.turns).try_acquire_owned().expect("no password is being hashed");
+        let (passwords, gone) = (cheap(), connect(&limits, [10, 0, 0, 1]));
+        let working = passwords
+            .limits
+            .claim(Pool::PasswordTurns, None)
+            .or_refuse(1)
+            .expect("no password is being hashed");
         gone.mark_disconnected();
         assert_eq!(passwords.hash(b"secret".to_vec(), Some(&gone)).await, Err(RequestError::timed_out()));
-        assert_eq!(passwords.places.available_permits(), PASSWORDS_WAITING_MAX);
+        assert_eq!(passwords.limits.claim(Pool::Logins, None).room(), PASSWORDS_WAITING_MAX);
         drop(working);
     }
 
     #[tokio::test]
     async fn hashes_made_by_etcd_are_accepted() {
-        let passwords = Passwords::new(4);
+        let passwords = cheap();
         // Go marks the same algorithm as `2a`.
         let other =
             passwords.hash(b"quorate".to_vec(), None).await.expect("hashed").replacen("$2b$", "$2a$", 1);

@@ -96,9 +96,8 @@ async fn respond<B: Backend>(
         return Err(ApiError::CrossOrigin);
     }
     let call = call(service, request)?;
-    let mut body = Body::new(payload, service.server.limits(), call.connection.as_ref());
-    while body.read_more().await? {}
-    let served = serve(&body.bytes, call.clone())?.await;
+    let body = Body::read_all(request, payload, service.server.limits()).await?;
+    let served = serve(&body, call.clone())?.await;
     call.audit_entry.finish(&served);
     served
 }

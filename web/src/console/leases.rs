@@ -7,7 +7,7 @@ use super::{
 use crate::{
     backend::{Backend, Context},
     limits::permit::WithPermit,
-    service::{Call, ReadCost, Service},
+    service::{Call, Service},
 };
 use futures::future::join_all;
 use quorate_core::{lease::LeaseCall, mvcc::View, types::LeaseId};
@@ -28,8 +28,7 @@ request!(LeasesRequest, "leases", changes: false);
 pub(super) async fn list<B: Backend>(service: Service<B>, request: LeasesRequest, call: Call) -> Served {
     let (view, permit) = page_view(&service, &call).await?;
     let (caller, from) = (call.context.caller, request.from.map_or(LeaseId(i64::MIN), |from| from.0));
-    let cost = ReadCost { bytes: 0, searched_keys: view.lease_count() };
-    let page = service.read(view, cost, move |view| view.lease_page(caller, from)).await?;
+    let page = service.read(view, u64::MAX, &call, move |view| view.lease_page(caller, from)).await?;
     let remaining = remaining_s(&service, page.leases.iter().map(|lease| lease.id), &call).await;
     let leases = page.leases.into_iter().zip(remaining).map(|(lease, remaining_s)| {
         json!({
@@ -55,7 +54,7 @@ pub(super) async fn locks<B: Backend>(service: Service<B>, request: LocksRequest
     let (view, permit) = page_view(&service, &call).await?;
     let scope = view.scope(call.context.caller, request.prefix.0)?;
     let read = move |view: &View<B::Reader>| Ok(view.lock_queues(&scope));
-    let found = service.read(view, ReadCost { bytes: 0, searched_keys: u64::MAX }, read).await?;
+    let found = service.read(view, u64::MAX, &call, read).await?;
     let owners = found.queues.iter().map(|queue| queue.keys.first().map_or(LeaseId(0), |owner| owner.lease));
     let remaining = remaining_s(&service, owners, &call).await;
     let locks = found.queues.into_iter().zip(remaining).map(|(queue, remaining_s)| {

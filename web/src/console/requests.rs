@@ -36,7 +36,7 @@ pub(super) async fn list<B: Backend>(service: Service<B>, _: RequestsRequest, ca
             "last_ms": unix_ms(refused.last),
         })
     });
-    let mut clients = limits.connected_clients();
+    let mut clients = limits.clients.connected();
     let client_count = clients.len();
     clients.sort_unstable_by_key(|client| (Reverse(client.connections), client.id));
     let clients = clients.iter().take(CLIENTS_SHOWN_MAX).map(|client| {

@@ -76,7 +76,7 @@ pub(super) async fn slice<B: Backend>(service: Service<B>, request: SearchReques
         let (slice, cpu) = in_background(|| view.search(&scope, in_values, cursor, &mut finder(&text)))?;
         Ok((slice?, cpu))
     };
-    let (slice, cpu) = service.read(view, u64::MAX, search).await?;
+    let (slice, cpu) = service.read(view, u64::MAX, &call, search).await?;
     let applied = service.backend.current().applied().index;
     if std::mem::replace(&mut turn.applied, applied) != applied {
         turn.paused_until = Some(begun + period(cpu, *PROCESSORS));

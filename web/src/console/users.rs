@@ -7,8 +7,8 @@ use super::{
 use crate::{
     backend::Backend,
     limits::{connection::Connection, permit::WithPermit},
-    options::{cors::Cors, hosts::Hosts, v2_access::V2Access},
-    service::{Call, ReadCost, Service},
+    options::{cors::Cors, v2_access::V2Access},
+    service::{Call, Service},
 };
 use quorate_core::{
     auth::{Auth, AuthError, Caller, Permission, PermissionKind, ROOT, User},
@@ -32,9 +32,7 @@ pub(super) async fn session<B: Backend>(service: Service<B>, _: SessionRequest, 
         Caller::Anonymous | Caller::InvalidToken => None,
     };
     let connection = call.connection.as_ref();
-    let may_rebind = options.hosts == Hosts::Any && !connection.is_some_and(Connection::skips_host_check);
-    let is_reachable =
-        may_rebind || options.cors == Cors::Any && !connection.is_some_and(Connection::has_certificate);
+    let is_reachable = options.cors == Cors::Any && !connection.is_some_and(Connection::has_certificate);
     let members = view.members().into_iter().map(
         |member| json!({ "id": HexId(member.id), "name": member.name, "client_urls": member.client_urls }),
     );
@@ -63,10 +61,8 @@ pub(super) async fn list<B: Backend>(service: Service<B>, _: UsersRequest, call:
     let (view, caller) = (service.backend.current(), call.context.caller);
     view.check_not_diverged()?;
     let bytes = view.auth().bytes();
-    let permit = service.permit(bytes, &call).await?;
     let read = move |view: &View<B::Reader>| Ok(visible(view.auth(), caller));
-    let response = service.read(view, ReadCost::from(bytes), read).await?;
-    Ok(WithPermit { response, permit })
+    service.read_whole(view, bytes, &call, read).await
 }
 
 fn visible(auth: &Auth, caller: Caller) -> Value {

@@ -13,7 +13,7 @@ use crate::{
 };
 use quorate_core::{
     auth::{AuthChange, AuthError, Caller, Permission, PermissionKind, ROOT},
-    command::{Command, KeyRange, Reply},
+    command::{Command, KeyRange, Reply, encode_command},
     mvcc::View,
 };
 use ring::rand::{SecureRandom as _, SystemRandom};
@@ -229,7 +229,9 @@ impl<B: Backend> Service<B> {
         call: &Call,
     ) -> Result<Option<pb::ResponseHeader>, ApiError> {
         self.admit(call, false)?;
-        match self.propose(Command::Auth(change), 0, call).await? {
+        let command = Command::Auth(change);
+        let bytes = encode_command(&command).len();
+        match self.propose(command, bytes, call).await? {
             Reply::AuthChanged { revision } => Ok(self.header(revision)),
             other => unreachable!("unexpected reply to a change of users: {other:?}"),
         }

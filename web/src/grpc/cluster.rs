@@ -10,6 +10,7 @@ use crate::{
     url::Url,
 };
 use quorate_core::{
+    command::SizeLimit,
     entry::MembershipChange,
     types::{MemberId, Revision},
 };
@@ -93,6 +94,7 @@ impl<B: Backend> Service<B> {
 
 /// Accepts only URLs that other members can connect to.
 fn peer_urls(texts: &[String]) -> Result<Vec<String>, ApiError> {
+    SizeLimit::PEER_URLS.check(texts.iter().map(|text| text.len() as u64).sum())?;
     let urls = Url::list(texts).map_err(|_| ApiError::BadMemberUrls)?;
     if urls.iter().any(Url::is_unix) {
         return Err(ApiError::UnixPeerUrl);

@@ -191,46 +191,31 @@ fn compare_target(target: pb::compare::CompareTarget, value: Option<TargetUnion>
 
 /// Inside a transaction, headers contain only a revision.
 #[expect(clippy::unnecessary_wraps, reason = "the field it goes into is optional on the wire")]
-fn inner_header(revision: Revision) -> Option<pb::ResponseHeader> {
+pub(crate) fn inner_header(revision: Revision) -> Option<pb::ResponseHeader> {
     Some(pb::ResponseHeader { revision: revision.0, ..Default::default() })
 }
 
-#[must_use]
-pub fn range_response(header: Option<pb::ResponseHeader>, reply: RangeReply) -> encoded::RangeResponse {
-    encoded::RangeResponse { header, kvs: unwrap_all(reply.kvs), more: reply.more, count: reply.count }
-}
-
-#[must_use]
-pub fn put_response(header: Option<pb::ResponseHeader>, reply: PutReply) -> encoded::PutResponse {
-    encoded::PutResponse { header, prev_kv: reply.prev_kv.map(|kv| kv.0) }
-}
-
-#[must_use]
-pub fn delete_range_response(
-    header: Option<pb::ResponseHeader>,
-    reply: DeleteRangeReply,
-) -> encoded::DeleteRangeResponse {
-    encoded::DeleteRangeResponse { header, deleted: reply.deleted, prev_kvs: unwrap_all(reply.prev_kvs) }
-}
-
-#[must_use]
-pub fn txn_response(header: Option<pb::ResponseHeader>, reply: TxnReply) -> encoded::TxnResponse {
-    let responses = reply.responses.into_iter().map(op_response).collect();
-    encoded::TxnResponse { header, succeeded: reply.succeeded, responses }
-}
-
-fn op_response(reply: OpReply) -> encoded::ResponseOp {
-    let response = match reply {
-        OpReply::Range(reply) => {
-            encoded::Response::Range(range_response(inner_header(reply.revision), reply))
+/// Leaves out key-values that are unread.
+pub(crate) fn response(header: Option<pb::ResponseHeader>, reply: OpReply) -> encoded::Response {
+    match reply {
+        OpReply::Range(RangeReply { kvs, more, count, .. }) => {
+            encoded::Response::Range(encoded::RangeResponse { header, kvs: unwrap_all(kvs), more, count })
         }
-        OpReply::Put(reply) => encoded::Response::Put(put_response(inner_header(reply.revision), reply)),
-        OpReply::DeleteRange(reply) => {
-            encoded::Response::DeleteRange(delete_range_response(inner_header(reply.revision), reply))
+        OpReply::Put(PutReply { prev_kv, .. }) => {
+            encoded::Response::Put(encoded::PutResponse { header, prev_kv: prev_kv.map(|kv| kv.0) })
         }
-        OpReply::Txn(reply) => encoded::Response::Txn(txn_response(inner_header(reply.revision), reply)),
-    };
-    encoded::ResponseOp { response: Some(response) }
+        OpReply::DeleteRange(DeleteRangeReply { deleted, prev_kvs, .. }) => {
+            let prev_kvs = unwrap_all(prev_kvs);
+            encoded::Response::DeleteRange(encoded::DeleteRangeResponse { header, deleted, prev_kvs })
+        }
+        OpReply::Txn(TxnReply { succeeded, responses, .. }) => {
+            let op = |op: OpReply| encoded::ResponseOp {
+                response: Some(response(inner_header(op.revision()), op)),
+            };
+            let responses = responses.into_iter().map(op).collect();
+            encoded::Response::Txn(encoded::TxnResponse { header, succeeded, responses })
+        }
+    }
 }
 
 /// As in etcd, an empty key means the smallest possible one.

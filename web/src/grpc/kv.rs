@@ -1,110 +1,96 @@
-//! KV: validates requests, serves reads, proposes writes, and returns the responses.
+//! KV: validates requests, serves reads, proposes writes, and returns the replies.
 
-pub(crate) mod long_range;
-mod pieces;
+pub(crate) mod slices;
 
 use crate::{
     api_error::ApiError,
     backend::{Backend, Consistency},
-    grpc::{
-        convert,
-        kv::{long_range::LONG_RANGE_BYTES, pieces::range_responses},
-        responses::Responses,
-    },
-    limits::permit::{ResponsePermit, WithPermit},
+    grpc::{convert, responses::Responses},
+    limits::{UNCOUNTED_BYTES, pool::Pool},
     metrics::{
         durations::RangeTiming, request_kind::RequestKind, slow_request::KeyPrefix, timing::RequestTiming,
     },
-    proto::{encoded, etcdserverpb as pb},
-    service::{Call, ReadCost, Service},
+    proto::{
+        encoded::{self, Response},
+        etcdserverpb as pb,
+    },
+    service::{Call, INLINE_BYTES, SLICE_BYTES, Service, UNPACED_SLICES, WHOLE_RESPONSE_BYTES},
 };
-use futures::{
-    StreamExt as _, TryStreamExt as _,
-    stream::{self, BoxStream},
-};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use prost::Message as _;
 use quorate_core::{
-    command::{Command, Compact, DeleteRange, Op, Range, Reply, SortTarget, Txn, TxnReply, validate},
-    mvcc::{RangeChunks, View},
-    storage::StateReader,
+    command::{Command, Compact, Op, OpReply, Range, Reply, RequestError, Txn, validate},
+    mvcc::{Meter, View},
     types::Revision,
 };
+use slices::Slices;
 use std::sync::Arc;
 use tonic::Status;
 
-/// A chunk of a `RangeStream` ends with the key-value that reaches this size.
-const CHUNK_BYTES: usize = 128 << 10;
+/// A chunk of a `RangeStream` ends at the latest with the key-value that reaches this size.
+const CHUNK_BYTES: u64 = 128 << 10;
 
 impl<B: Backend> Service<B> {
-    pub(crate) async fn range(
-        &self,
-        request: pb::RangeRequest,
-        call: &Call,
-    ) -> Result<WithPermit<encoded::RangeResponse>, ApiError> {
+    pub(crate) async fn range(&self, request: pb::RangeRequest, call: &Call) -> Result<OpReply, ApiError> {
         let range = self.validate_range(request, call)?;
         let mut timing = self.time(RequestKind::Range, KeyPrefix::new(&range.range.key), call);
-        let response = async {
+        let reply = async {
             let view = self.range_view(&range, call, Some(&mut timing)).await?;
-            let cost = self.range_cost(&range, &view).await?;
-            self.read_range(range, view, cost, call).await
+            let timing = RangeTiming::new(&self.server.metrics().durations);
+            timing.end(self.evaluate(view, Op::Range(range), INLINE_BYTES, call).await)
         };
-        let response = response.await;
-        timing.end(response)
+        let reply = reply.await;
+        timing.end(reply)
     }
 
-    /// As [`Self::range`], but a long range is read while the transport sends it.
-    pub(super) async fn grpc_range(
+    /// Evaluates a read, with at most `reply_bytes` in its reply. The worker tries it first. If one slice is
+    /// not enough, the read begins again, in turns.
+    async fn evaluate(
+        &self,
+        view: Arc<View<B::Reader>>,
+        op: Op,
+        reply_bytes: u64,
+        call: &Call,
+    ) -> Result<OpReply, ApiError> {
+        let (limits, connection) = (self.server.limits(), call.connection.as_ref());
+        let room = limits.claim(Pool::Responses, connection).room().max(UNCOUNTED_BYTES);
+        let meter = Meter::new(INLINE_BYTES, reply_bytes.min(room as u64));
+        if let Some(reply) = view.read(&op, meter).now_or_never() {
+            return Ok(reply?);
+        }
+        let sort_bytes = view.sort_bytes(&op) as usize;
+        let pool = if sort_bytes > WHOLE_RESPONSE_BYTES { Pool::Results } else { Pool::Responses };
+        let sorting = limits.claim(pool, connection);
+        let work = async move {
+            let _sorting = sorting.wait_for(sort_bytes).await;
+            view.read(&op, Meter::new(SLICE_BYTES, reply_bytes.min(UNCOUNTED_BYTES as u64))).await
+        };
+        Ok(Box::pin(call.in_turns(&self.server, UNPACED_SLICES..u64::MAX, work.boxed())).await??)
+    }
+
+    /// The gRPC response with a reply.
+    pub(super) fn respond(&self, reply: OpReply, call: &Call) -> Result<Responses, ApiError> {
+        let header = self.header(reply.revision());
+        if !reply.is_complete() {
+            let slices = Slices::protobuf(header, reply);
+            return Responses::in_pieces(slices.bytes, slices.frames(self, call).err_into().boxed());
+        }
+        let count = |bytes| self.server.limits().count_response(call.connection.as_ref(), bytes);
+        match convert::response(header, reply) {
+            Response::Range(response) => Responses::one(&response, count),
+            Response::Put(response) => Responses::one(&response, count),
+            Response::DeleteRange(response) => Responses::one(&response, count),
+            Response::Txn(response) => Responses::one(&response, count),
+        }
+    }
+
+    /// Streams a range in chunks that all belong to one revision. As in etcd, the stream ends if that revision is
+    /// compacted, or if the caller loses its permission.
+    pub(super) async fn range_stream(
         &self,
         request: pb::RangeRequest,
         call: &Call,
     ) -> Result<Responses, ApiError> {
-        let range = self.validate_range(request, call)?;
-        let mut timing = self.time(RequestKind::Range, KeyPrefix::new(&range.range.key), call);
-        let response = async {
-            let view = self.range_view(&range, call, Some(&mut timing)).await?;
-            let cost = self.range_cost(&range, &view).await?;
-            if cost.bytes > LONG_RANGE_BYTES
-                && range.is_in_key_order()
-                && range.sort_target == SortTarget::Key
-                && !range.is_filtered()
-            {
-                // Boxed, so that the future of a small range stays small.
-                return Box::pin(self.long_range(range, view, call)).await;
-            }
-            range_responses(self.read_range(range, view, cost, call).await?)
-        };
-        let response = response.await;
-        timing.end(response)
-    }
-
-    async fn range_cost(&self, range: &Range, view: &Arc<View<B::Reader>>) -> Result<ReadCost, ApiError> {
-        let searched_keys = view.searched_keys(range);
-        let (view, range) = (Arc::clone(view), range.clone());
-        let bytes = self
-            .read(view, ReadCost { bytes: 0, searched_keys }, move |view| Ok(view.range_bytes(&range)))
-            .await?;
-        Ok(ReadCost { bytes, searched_keys })
-    }
-
-    async fn read_range(
-        &self,
-        range: Range,
-        view: Arc<View<B::Reader>>,
-        cost: ReadCost,
-        call: &Call,
-    ) -> Result<WithPermit<encoded::RangeResponse>, ApiError> {
-        let permit = self.permit(cost.bytes, call).await?;
-        let timing = RangeTiming::new(&self.server.metrics().durations);
-        let reply = timing.end(self.read(view, cost, move |view| view.range(&range)).await)?;
-        Ok(WithPermit { response: convert::range_response(self.header(reply.revision), reply), permit })
-    }
-
-    /// Streams a range in chunks that all belong to one revision.
-    pub(crate) async fn range_stream(
-        &self,
-        request: pb::RangeRequest,
-        call: &Call,
-    ) -> Result<RangeResponses, ApiError> {
         let range = self.validate_range(request, call)?;
         if !range.is_in_key_order() {
             return Err(ApiError::StreamSorted);
@@ -113,90 +99,52 @@ impl<B: Backend> Service<B> {
             return Err(ApiError::StreamFiltered);
         }
         let view = self.range_view(&range, call, None).await?;
-        if range.sort_target != SortTarget::Key {
-            // Sorting needs the whole response, so it is a single chunk.
-            let cost = self.range_cost(&range, &view).await?;
-            let WithPermit { response, permit } = self.read_range(range, view, cost, call).await?;
-            let chunk = encoded::RangeStreamResponse { range_response: Some(response) };
-            let sending = |(chunk, permit): (Option<_>, _)| async move { Some((Ok(chunk?), (None, permit))) };
-            return Ok(stream::unfold((Some(chunk), permit), sending).boxed());
-        }
-        let chunks = RangeChunks::new(range, view.revision());
-        let stream = RangeStream {
-            service: self.clone(),
-            call: call.clone(),
-            chunks,
-            permit: ResponsePermit::default(),
-        };
-        let (server, connection) = (self.server.clone(), call.connection.clone());
-        let counted = move |error| Status::from(server.counted(error, connection.as_ref()));
-        Ok(stream::try_unfold(stream, RangeStream::next).map_err(counted).boxed())
+        let revision = if range.revision.0 > 0 { range.revision } else { view.revision() };
+        let (backend, caller, keys) = (self.backend.clone(), call.context.caller, range.range.clone());
+        let reply = self.evaluate(view, Op::Range(range), 0, call).await?;
+        let slices = Slices::protobuf(self.header(reply.revision()), reply).stream(self, call, CHUNK_BYTES);
+        let chunks = slices.map(move |slice| {
+            let view = backend.current();
+            view.auth().check_read(caller, &keys)?;
+            if revision < view.compact_revision() {
+                return Err(ApiError::from(RequestError::Compacted));
+            }
+            slice
+        });
+        let chunks = chunks
+            .map_err(Status::from)
+            .map_ok(|slice| (encoded::RangeStreamResponse { range_response: slice.response }, slice.permit));
+        Ok(Responses::many_with_permits(chunks))
     }
 
-    pub(crate) async fn put(
-        &self,
-        request: pb::PutRequest,
-        call: &Call,
-    ) -> Result<encoded::PutResponse, ApiError> {
+    pub(crate) async fn put(&self, request: pb::PutRequest, call: &Call) -> Result<OpReply, ApiError> {
         self.admit(call, false)?;
         let bytes = request.encoded_len();
-        match self.validate_and_propose(Command::Put(convert::put(request)), bytes, call).await? {
-            Reply::Put(reply) => Ok(convert::put_response(self.header(reply.revision), reply)),
-            other => unreachable!("unexpected reply to a put: {other:?}"),
-        }
+        self.validate_and_propose(Command::Put(convert::put(request)), bytes, call).await.map(of_keys)
     }
 
     pub(crate) async fn delete_range(
         &self,
         request: pb::DeleteRangeRequest,
         call: &Call,
-    ) -> Result<WithPermit<encoded::DeleteRangeResponse>, ApiError> {
+    ) -> Result<OpReply, ApiError> {
         self.admit(call, false)?;
         let bytes = request.encoded_len();
-        let delete = convert::delete_range(request);
-        let response_bytes = deleted_bytes(&self.backend.current(), &delete);
-        let command = Command::DeleteRange(delete);
-        validate(&command, self.server.options().max_txn_ops)?;
-        let permit = self.permit(response_bytes, call).await?;
-        match self.propose(command, bytes, call).await? {
-            Reply::DeleteRange(reply) => Ok(WithPermit {
-                response: convert::delete_range_response(self.header(reply.revision), reply),
-                permit,
-            }),
-            other => unreachable!("unexpected reply to a delete: {other:?}"),
-        }
+        let command = Command::DeleteRange(convert::delete_range(request));
+        self.validate_and_propose(command, bytes, call).await.map(of_keys)
     }
 
-    pub(crate) async fn txn(
-        &self,
-        request: pb::TxnRequest,
-        call: &Call,
-    ) -> Result<WithPermit<encoded::TxnResponse>, ApiError> {
+    pub(crate) async fn txn(&self, request: pb::TxnRequest, call: &Call) -> Result<OpReply, ApiError> {
         self.admit(call, false)?;
         let bytes = request.encoded_len();
-        let txn = convert::txn(request, self.server.options().max_txn_ops)?;
-        let (reply, permit) = self.run_txn(txn, bytes, call).await?;
-        Ok(WithPermit { response: convert::txn_response(self.header(reply.revision), reply), permit })
+        self.run_txn(convert::txn(request, self.server.options().max_txn_ops)?, bytes, call).await
     }
 
     /// Runs a validated transaction. `bytes`: size of the request.
-    pub(super) async fn run_txn(
-        &self,
-        txn: Txn,
-        bytes: usize,
-        call: &Call,
-    ) -> Result<(TxnReply, ResponsePermit), ApiError> {
-        if let Some(consistency) = read_only_consistency(&txn) {
-            return self.read_txn(txn, consistency, call).await;
-        }
-        let view = self.backend.current();
-        let searched_keys = view.txn_searched_keys(&txn);
-        let measure = move |view: &View<B::Reader>| Ok((txn_bytes(view, &txn), txn));
-        let (response_bytes, txn) = self.read(view, ReadCost { bytes: 0, searched_keys }, measure).await?;
-        let permit = self.permit(response_bytes, call).await?;
-        match self.propose(Command::Txn(txn), bytes, call).await? {
-            Reply::Txn(reply) => Ok((reply, permit)),
-            other => unreachable!("unexpected reply to a txn: {other:?}"),
+    pub(super) async fn run_txn(&self, txn: Txn, bytes: usize, call: &Call) -> Result<OpReply, ApiError> {
+        match read_only_consistency(&txn) {
+            Some(consistency) => self.read_txn(txn, consistency, call).await,
+            None => Ok(of_keys(self.propose(Command::Txn(txn), bytes, call).await?)),
         }
     }
 
@@ -249,50 +197,23 @@ impl<B: Backend> Service<B> {
         Ok(view)
     }
 
-    async fn read_txn(
-        &self,
-        txn: Txn,
-        consistency: Consistency,
-        call: &Call,
-    ) -> Result<(TxnReply, ResponsePermit), ApiError> {
+    async fn read_txn(&self, txn: Txn, consistency: Consistency, call: &Call) -> Result<OpReply, ApiError> {
         let mut timing = self.time(RequestKind::ReadonlyTxn, KeyPrefix::of_txn(&txn), call);
         let reply = async {
             let view = self.timed_view(consistency, call, Some(&mut timing)).await?;
             view.check_may_read(call.context.caller, &txn)?;
-            let searched_keys = view.txn_searched_keys(&txn);
-            let measure = move |view: &View<B::Reader>| Ok((txn_bytes(view, &txn), txn));
-            let (bytes, txn) =
-                self.read(Arc::clone(&view), ReadCost { bytes: 0, searched_keys }, measure).await?;
-            let permit = self.permit(bytes, call).await?;
-            let cost = ReadCost { bytes, searched_keys };
-            Ok((self.read(view, cost, move |view| view.read_txn(&txn)).await?, permit))
+            self.evaluate(view, Op::Txn(txn), UNCOUNTED_BYTES as u64, call).await
         };
-        let reply: Result<(TxnReply, ResponsePermit), ApiError> = reply.await;
-        let (reply, permit) = timing.end(reply)?;
-        self.server.metrics().counters.ranges.inc_by(reply.responses.len() as u64);
-        Ok((reply, permit))
+        let reply = reply.await;
+        if let Ok(OpReply::Txn(reply)) = &reply {
+            self.server.metrics().counters.ranges.inc_by(reply.responses.len() as u64);
+        }
+        timing.end(reply)
     }
 }
 
-/// Estimates the size of the key-values in the response, for the larger branch and the current state.
-/// Commands that are applied before the transaction can change the size.
-fn txn_bytes<R: StateReader>(view: &View<R>, txn: &Txn) -> u64 {
-    let of = |op: &Op| match op {
-        Op::Range(range) => view.range_bytes(range),
-        Op::DeleteRange(delete) => deleted_bytes(view, delete),
-        Op::Txn(nested) => txn_bytes(view, nested),
-        Op::Put(_) => 0,
-    };
-    let sum = |ops: &[Op]| ops.iter().map(of).sum::<u64>();
-    sum(&txn.success).max(sum(&txn.failure))
-}
-
-fn deleted_bytes<R: StateReader>(view: &View<R>, delete: &DeleteRange) -> u64 {
-    if delete.prev_kv {
-        view.range_bytes(&Range { range: delete.range.clone(), ..Range::default() })
-    } else {
-        0
-    }
+fn of_keys(reply: Reply) -> OpReply {
+    reply.try_into().expect("a change of keys has the reply of an op")
 }
 
 /// Returns the consistency that a read-only transaction needs, or `None` if it writes and must go through the
@@ -307,44 +228,4 @@ fn read_only_consistency(txn: &Txn) -> Option<Consistency> {
         }
     }
     Some(consistency)
-}
-
-/// The chunks of a range.
-pub(crate) type RangeResponses = BoxStream<'static, Result<encoded::RangeStreamResponse, Status>>;
-
-/// A `RangeStream` between two chunks. Each chunk is read from the latest state, so a slow reader keeps no
-/// old state alive.
-struct RangeStream<B: Backend> {
-    service: Service<B>,
-    call: Call,
-    chunks: RangeChunks,
-    /// Permit of the current chunk. When the transport asks for the next chunk, it has finished sending this
-    /// chunk.
-    permit: ResponsePermit,
-}
-
-impl<B: Backend> RangeStream<B> {
-    async fn next(mut self) -> Result<Option<(encoded::RangeStreamResponse, Self)>, ApiError> {
-        if self.chunks.is_done() {
-            return Ok(None);
-        }
-        let view = self.service.backend.current();
-        view.auth().check_read(self.call.context.caller, self.chunks.range())?;
-        let (bytes, searched_keys) =
-            (view.chunk_bytes(&self.chunks, CHUNK_BYTES), view.chunk_searched_keys(&self.chunks));
-        self.permit = ResponsePermit::default();
-        self.permit = self.service.permit(bytes, &self.call).await?;
-        let mut chunks = self.chunks.clone();
-        let read = move |view: &View<B::Reader>| {
-            view.read_chunk(&mut chunks, CHUNK_BYTES).map(|reply| (chunks, reply))
-        };
-        let (chunks, reply) = self.service.read(view, ReadCost { bytes, searched_keys }, read).await?;
-        let Some(reply) = reply else { return Ok(None) };
-        self.chunks = chunks;
-        let header = if self.chunks.is_done() { self.service.header(self.chunks.revision()) } else { None };
-        Ok(Some((
-            encoded::RangeStreamResponse { range_response: Some(convert::range_response(header, reply)) },
-            self,
-        )))
-    }
 }

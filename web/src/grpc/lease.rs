@@ -6,7 +6,7 @@ use crate::{
     backend::{Backend, Consistency},
     limits::permit::WithPermit,
     proto::etcdserverpb as pb,
-    service::{Call, ReadCost, Service},
+    service::{Call, Service},
 };
 use futures::{
     Stream, StreamExt as _,
@@ -144,8 +144,8 @@ impl<B: Backend> Service<B> {
         }
         view.check_may_see_keys(call.context.caller, lease)?;
         let bytes = view.lease_key_bytes(lease);
-        let permit = self.permit(bytes, call).await?;
-        let keys = self.read(view, bytes, move |view| Ok(view.lease_keys(lease).collect())).await?;
+        let list = move |view: &View<B::Reader>| Ok(view.lease_keys(lease).collect());
+        let WithPermit { response: keys, permit } = self.read_whole(view, bytes, call, list).await?;
         Ok(WithPermit { response: response(header, keys), permit })
     }
 
@@ -158,8 +158,7 @@ impl<B: Backend> Service<B> {
         self.require_user(call)?;
         let view = self.backend.current();
         view.check_not_diverged()?;
-        let (searched_keys, caller) = (view.lease_count(), call.context.caller);
-        let permit = self.permit(searched_keys.saturating_mul(LEASE_BYTES), call).await?;
+        let (bytes, caller) = (view.lease_count() * LEASE_BYTES, call.context.caller);
         let list = move |view: &View<B::Reader>| {
             let mut leases = Vec::new();
             for (lease, _) in view.leases() {
@@ -168,7 +167,8 @@ impl<B: Backend> Service<B> {
             }
             Ok(leases)
         };
-        let leases = self.read(Arc::clone(&view), ReadCost { bytes: 0, searched_keys }, list).await?;
+        let WithPermit { response: leases, permit } =
+            self.read_whole(Arc::clone(&view), bytes, call, list).await?;
         Ok(WithPermit {
             response: pb::LeaseLeasesResponse { header: self.header(view.revision()), leases },
             permit,

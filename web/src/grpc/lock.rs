@@ -34,6 +34,6 @@ impl<B: Backend> Service<B> {
         self.admit(call, false)?;
         let request = DeleteRangeRequest { key: request.key, ..Default::default() };
         let deleted = self.delete_range(request, call).await.map_err(ApiError::relayed)?;
-        Ok(UnlockResponse { header: deleted.response.header })
+        Ok(UnlockResponse { header: self.header(deleted.revision()) })
     }
 }

@@ -14,7 +14,7 @@ use crate::{
 use bytes::Bytes;
 use quorate_core::{
     auth::Caller,
-    command::{Command, KeyRange, RequestError, Txn, TxnReply, encode_command, validate},
+    command::{Command, KeyRange, OpReply, RequestError, Txn, TxnReply, encode_command, validate},
     lock_queue::{Acquisition, Ownership, Waiter, WaiterEffect, WaiterInput},
     types::{LeaseId, Revision},
     watch::{Canceled, WatchEvent, WatchRequest},
@@ -115,7 +115,16 @@ impl<B: Backend> Service<B> {
     async fn leave(&self, waiter: &Waiter, of: &Call) {
         let context = Context { caller: of.context.caller, ..Context::internal(None) };
         let (audit_entry, span) = (AuditEntry::default(), RequestSpan::default());
-        let call = Call { context, connection: None, token: None, etcd_release: None, audit_entry, span };
+        let call = Call {
+            begun: std::time::Instant::now(),
+            decoded: None,
+            context,
+            connection: None,
+            token: None,
+            etcd_release: None,
+            audit_entry,
+            span,
+        };
         let Some(leave) = waiter.leave() else { return };
         for _ in 0..LEAVE_ATTEMPTS {
             if self.run_internal_txn(leave.clone(), &call).await.is_ok() {
@@ -130,7 +139,12 @@ impl<B: Backend> Service<B> {
         validate(&command, self.server.options().max_txn_ops)?;
         let bytes = encode_command(&command).len();
         let Command::Txn(txn) = command else { unreachable!("the command is a transaction") };
-        Ok(self.run_txn(txn, bytes, call).await?.0)
+        let reply = self.run_txn(txn, bytes, call).await?;
+        // Each of its few ranges returns at most one key.
+        match self.backend.current().complete(reply)? {
+            OpReply::Txn(reply) => Ok(reply),
+            other => unreachable!("unexpected reply to a txn: {other:?}"),
+        }
     }
 
     pub(super) async fn grant(&self, ttl_s: i64, call: &Call) -> Result<LeaseId, ApiError> {

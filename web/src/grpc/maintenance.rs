@@ -8,11 +8,11 @@ use crate::{
     backend::{Backend, Consistency},
     grpc::convert,
     proto::etcdserverpb::{self as pb, alarm_request::AlarmAction, downgrade_request::DowngradeAction},
-    service::{Call, Service, header},
+    service::{Call, SLICE_BYTES, Service, UNPACED_SLICES, header},
 };
 use quorate_core::{
     command::{Alarm, AlarmChange, Command, Reply, RequestError},
-    mvcc::View,
+    mvcc::Meter,
     types::{MemberId, Revision},
 };
 use std::time::Instant;
@@ -122,13 +122,10 @@ impl<B: Backend> Service<B> {
         self.require_root(call)?;
         let view = self.backend.current();
         let current = view.revision();
-        // This reads every key, so it runs on a blocking thread.
-        let timed = move |view: &View<_>| {
-            let begun = Instant::now();
-            Ok((view.hash_kv(Revision(request.revision))?, begun.elapsed()))
-        };
-        let (hash, took) = self.read(view, u64::MAX, timed).await?;
-        self.server.metrics().durations.hashes_by_revision.observe(took.as_secs_f64());
+        let (begun, meter) = (Instant::now(), Meter::new(SLICE_BYTES, 0));
+        let work = async move { view.hash_kv_in_slices(Revision(request.revision), meter).await };
+        let hash = call.in_turns(&self.server, UNPACED_SLICES..u64::MAX, Box::pin(work)).await??;
+        self.server.metrics().durations.hashes_by_revision.observe(begun.elapsed().as_secs_f64());
         Ok(pb::HashKvResponse {
             header: self.header(current),
             hash: hash.hash,

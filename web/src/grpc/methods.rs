@@ -6,7 +6,7 @@ use crate::{
     audit::Audit,
     backend::Backend,
     grpc::{
-        requests::{Requests, decode},
+        requests::{Requests, decode, txn_fields},
         responses::Responses,
         routes::{Method, Routes},
         watch::watch_responses,
@@ -14,9 +14,9 @@ use crate::{
     limits::permit::{ResponsePermit, WithPermit},
     metrics::rpcs::RpcId,
     proto::etcdserverpb as pb,
-    service::{Call, Service},
+    service::{Call, INLINE_FIELDS, Service},
 };
-use futures::StreamExt as _;
+use futures::{FutureExt as _, StreamExt as _};
 use prost::Message;
 use std::{pin::Pin, sync::Arc};
 
@@ -44,16 +44,20 @@ fn method<B: Backend>(service: &Arc<Service<B>>, rpc: RpcId) -> Method {
             rpc!(|service, _: $type, call| one(&service.$method(&call).await?)?)
         };
     }
+    /// An RPC whose response may have any number of key-values.
+    macro_rules! keys {
+        ($method:ident) => {
+            rpc!(|service, request, call| service.respond(service.$method(request, &call).await?, &call)?)
+        };
+    }
     match rpc.name() {
-        "etcdserverpb.KV/Range" => rpc!(|service, request, call| service.grpc_range(request, &call).await?),
+        "etcdserverpb.KV/Range" => keys!(range),
         "etcdserverpb.KV/RangeStream" => {
-            rpc!(|service, request, call| Responses::many(service.range_stream(request, &call).await?))
+            rpc!(|service, request, call| service.range_stream(request, &call).await?)
         }
-        "etcdserverpb.KV/Put" => unary!(put),
-        "etcdserverpb.KV/DeleteRange" => {
-            rpc!(|service, request, call| large(service.delete_range(request, &call).await?)?)
-        }
-        "etcdserverpb.KV/Txn" => rpc!(|service, request, call| large(service.txn(request, &call).await?)?),
+        "etcdserverpb.KV/Put" => keys!(put),
+        "etcdserverpb.KV/DeleteRange" => keys!(delete_range),
+        "etcdserverpb.KV/Txn" => keys!(txn),
         "etcdserverpb.KV/Compact" => unary!(compact),
 
         "etcdserverpb.Watch/Watch" => many_requests(service, |service, requests, call| async move {
@@ -67,7 +71,7 @@ fn method<B: Backend>(service: &Arc<Service<B>>, rpc: RpcId) -> Method {
             // As in etcd, the headers are sent with the first response. Most clients send one request in each
             // stream and so receive both in one packet.
             Pin::new(&mut responses).peek().await;
-            Ok(Responses::many(responses))
+            Ok(Responses::many(responses).holding_back(service.server.limits(), call.connection))
         }),
         "etcdserverpb.Lease/LeaseTimeToLive" => {
             rpc!(|service, request, call| large(service.lease_time_to_live(request, &call).await?)?)
@@ -145,17 +149,17 @@ fn method<B: Backend>(service: &Arc<Service<B>>, rpc: RpcId) -> Method {
 }
 
 fn one(response: &impl Message) -> Result<Responses, ApiError> {
-    Responses::one(response, ResponsePermit::default())
+    Responses::one(response, |_| ResponsePermit::default())
 }
 
 fn large(WithPermit { response, permit }: WithPermit<impl Message>) -> Result<Responses, ApiError> {
-    Responses::one(&response, permit)
+    Responses::one(&response, |_| permit)
 }
 
 /// Decodes the request, authenticates the caller, and adds the request to the audit log and to the span.
 fn one_request<B, Q, Serving>(
     service: &Arc<Service<B>>,
-    serve: impl Fn(Arc<Service<B>>, Q, Call) -> Serving + Send + Sync + 'static,
+    serve: impl Fn(Arc<Service<B>>, Q, Call) -> Serving + Copy + Send + Sync + 'static,
 ) -> Method
 where
     B: Backend,
@@ -164,11 +168,23 @@ where
 {
     let service = Arc::clone(service);
     Method::OneRequest(Box::new(move |message, call| {
-        let request: Q = decode(message)?;
-        let mut call = service.authenticated(call);
-        call.audit_entry.set_request(&request);
-        call.span = call.span.operation(&request);
-        Ok(Box::pin(serve(Arc::clone(&service), request, call)))
+        let call = service.authenticated(call);
+        let begin = move |service, message, mut call: Call| {
+            let request: Q = decode(message)?;
+            call.audit_entry.set_request(&request);
+            call.span = call.span.operation(&request);
+            Ok(serve(service, request, call).boxed())
+        };
+        let (service, may_be_long) =
+            (Arc::clone(&service), message.len() > INLINE_FIELDS && Q::METHOD == pb::TxnRequest::METHOD);
+        let fields =
+            if may_be_long { txn_fields(&message, service.server.options().fields_max()) } else { 0 };
+        if fields <= INLINE_FIELDS {
+            return begin(service, message, call);
+        }
+        let (size, serving) = ((message.len(), fields), Arc::clone(&service));
+        let serve = move |call| async move { begin(serving, message, call)?.await }.boxed();
+        Ok(Box::pin(async move { service.serve_long(call, size, serve).await }))
     }))
 }
 

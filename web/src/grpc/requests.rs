@@ -3,27 +3,30 @@
 
 use crate::{
     api_error::ApiError,
-    grpc::PREFIX_BYTES,
-    limits::{PROGRESS_BYTES, connection::Connection, permit::RequestPermit},
+    grpc::{PREFIX_BYTES, running_rpc::reserve_window},
+    limits::{
+        PROGRESS_BYTES, UNCOUNTED_BYTES,
+        connection::Connection,
+        pool::{Pool, Reservation},
+    },
     metrics::rpcs::RpcId,
     server_context::ServerContext,
 };
 use bytes::{Buf as _, Bytes};
 use flate2::bufread::GzDecoder;
-use futures::{Stream, stream};
+use futures::{FutureExt as _, Stream, future::BoxFuture, stream};
 use http_body::Body as _;
-use prost::Message;
+use prost::{
+    Message,
+    encoding::{decode_key, decode_varint, skip_field},
+};
 use std::{
     future::poll_fn,
     io::Read as _,
     pin::Pin,
     task::{Context, Poll, ready},
 };
-use tokio::time::{Sleep, sleep};
 use tonic::{Status, body::Body};
-
-/// Decompressed messages up to this size need no permit.
-pub(crate) const SMALL_BYTES: usize = 64 << 10;
 
 /// The messages that a client sends in one RPC.
 pub(super) struct Requests {
@@ -41,11 +44,12 @@ pub(super) struct Requests {
     /// Received bytes of the current message. They are a copy: a slice of the connection's buffer would keep
     /// all of that buffer in memory.
     message: Vec<u8>,
-    /// Held while a message is incomplete, and from the decompression of a large message until the next
-    /// message begins. A message that arrives in one piece needs no permit.
-    permit: Option<RequestPermit>,
+    /// The memory of a large message, until the next one is wanted.
+    reserved: Option<Reservation>,
+    /// While the message waits for its memory, the body is not read, so flow control holds the client back.
+    waiting: Option<BoxFuture<'static, Reservation>>,
     /// Runs while a message is incomplete.
-    timer: Option<Pin<Box<Sleep>>>,
+    timer: Option<BoxFuture<'static, ()>>,
     /// Bytes received since the timer was set.
     progress_bytes: usize,
 }
@@ -69,7 +73,8 @@ impl Requests {
             prefix: [0; PREFIX_BYTES],
             prefix_bytes: 0,
             message: Vec::new(),
-            permit: None,
+            reserved: None,
+            waiting: None,
             timer: None,
             progress_bytes: 0,
         }
@@ -88,12 +93,26 @@ impl Requests {
         stream::poll_fn(move |context| {
             let request =
                 ready!(self.poll_message(context)).and_then(|message| message.map(decode).transpose());
+            let request = request.and_then(|request| {
+                self.reserved = reserve_window(
+                    self.server.limits(),
+                    self.connection.as_ref().filter(|_| request.is_some()),
+                )?;
+                Ok(request)
+            });
             if request.is_err() {
                 self.close();
-                self.permit = None;
+                self.reserved = None;
             }
-            Poll::Ready(request.map_err(Status::from).transpose())
+            let counted = |error| self.server.counted(error, self.connection.as_ref()).into();
+            Poll::Ready(request.map_err(counted).transpose())
         })
+    }
+
+    /// Counts the message as a part of its open call, so that other large requests need not wait for it.
+    pub fn count_as_call(&mut self, bytes: usize) -> Result<(), ApiError> {
+        self.reserved = Some(self.claim(Pool::Calls).or_refuse(bytes)?);
+        Ok(())
     }
 
     /// Discards everything that the client has sent or still sends.
@@ -105,8 +124,14 @@ impl Requests {
     /// `None`: the client has ended its side of the stream.
     fn poll_message(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, ApiError>> {
         loop {
-            if let Some(message) = self.take_message()? {
-                return Poll::Ready(Ok(Some(message)));
+            if let Some(waiting) = &mut self.waiting {
+                self.reserved = Some(ready!(waiting.poll_unpin(context)));
+                (self.waiting, self.timer) = (None, None);
+            }
+            match self.take_message()? {
+                Some(message) => return Poll::Ready(Ok(Some(message))),
+                None if self.waiting.is_some() => continue,
+                None => {}
             }
             let is_incomplete = self.prefix_bytes > 0;
             let Some(body) = &mut self.body else { return Poll::Ready(Ok(None)) };
@@ -123,7 +148,8 @@ impl Requests {
                 Poll::Ready(None) => self.body = None,
                 Poll::Pending if is_incomplete => {
                     let timeout = self.server.options().receive_timeout;
-                    let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(timeout)));
+                    let claim = || self.server.limits().claim(Pool::Requests, self.connection.as_ref());
+                    let timer = self.timer.get_or_insert_with(|| claim().patience(timeout).boxed());
                     return timer.as_mut().poll(context).map(|()| Err(ApiError::BodyStalled(timeout)));
                 }
                 Poll::Pending => return Poll::Pending,
@@ -134,6 +160,7 @@ impl Requests {
     /// Consumes unread bytes up to the end of the current message. Returns the message if it is complete.
     fn take_message(&mut self) -> Result<Option<Bytes>, ApiError> {
         if self.prefix_bytes < PREFIX_BYTES {
+            self.reserved = None;
             let taken = (PREFIX_BYTES - self.prefix_bytes).min(self.unread.len());
             self.unread.copy_to_slice(&mut self.prefix[self.prefix_bytes..][..taken]);
             self.prefix_bytes += taken;
@@ -141,7 +168,11 @@ impl Requests {
                 return Ok(None);
             }
             self.begin_message()?;
+            if self.waiting.is_some() {
+                return Ok(None);
+            }
         }
+        self.message.reserve_exact(self.length() - self.message.len());
         let taken = (self.length() - self.message.len()).min(self.unread.len());
         self.message.extend_from_slice(&self.unread[..taken]);
         self.unread.advance(taken);
@@ -152,7 +183,7 @@ impl Requests {
         if self.message.len() < self.length() {
             return Ok(None);
         }
-        (self.prefix_bytes, self.permit, self.timer, self.progress_bytes) = (0, None, None, 0);
+        (self.prefix_bytes, self.timer, self.progress_bytes) = (0, None, 0);
         let message = std::mem::take(&mut self.message);
         Ok(Some(if self.prefix[0] == 0 { message.into() } else { self.decompress(&message)? }))
     }
@@ -176,11 +207,20 @@ impl Requests {
             1 => return Err(ApiError::UnexpectedCompression),
             flag => return Err(ApiError::UnknownMessageFlag(flag)),
         }
-        self.permit = None;
-        if self.unread.len() < length {
-            self.permit = Some(self.take_permit(length)?);
+        // The real size of a compressed message is not known yet.
+        let (bytes, window) =
+            (if self.prefix[0] == 0 { length } else { limit }, self.server.options().stream_window_bytes());
+        if bytes <= UNCOUNTED_BYTES {
+            return Ok(());
         }
-        self.message.reserve_exact(length);
+        let mut whole = self.claim(Pool::Requests);
+        if whole.try_resize(bytes) {
+            self.reserved = Some(whole);
+        } else {
+            // One window arrives in any case.
+            self.reserved = Some(self.claim(Pool::Calls).or_refuse(length.min(window))?);
+            self.waiting = (bytes > window).then(|| whole.wait_for(bytes).boxed());
+        }
         Ok(())
     }
 
@@ -192,15 +232,33 @@ impl Requests {
         if length > limit {
             return Err(ApiError::DecompressedTooLarge { limit });
         }
-        if length > SMALL_BYTES {
-            self.permit = Some(self.take_permit(length)?);
-        }
+        self.reserved.iter_mut().for_each(|reserved| reserved.resize(decompressed.capacity()));
         Ok(decompressed.into())
     }
 
-    fn take_permit(&self, bytes: usize) -> Result<RequestPermit, ApiError> {
-        Ok(RequestPermit::try_take(self.server.limits(), self.connection.as_ref(), bytes)?)
+    fn claim(&self, pool: Pool) -> Reservation {
+        self.server.limits().claim(pool, self.connection.as_ref())
     }
+}
+
+/// Counts the fields in the ops and compares of a `TxnRequest`, up to one more than `most`. Decodes nothing.
+pub(super) fn txn_fields(message: &[u8], most: usize) -> usize {
+    // Each with whether it is a txn, or else an op.
+    let (mut open, mut fields) = (vec![(message, true)], 0);
+    while let Some((mut rest, is_txn)) = open.pop() {
+        while let Ok((field, wire_type)) = decode_key(&mut rest) {
+            let mut content = rest;
+            fields += 1;
+            if fields > most || skip_field(wire_type, field, &mut rest, Default::default()).is_err() {
+                return fields;
+            }
+            content = &content[..content.len() - rest.len()];
+            if matches!((is_txn, field), (true, 2 | 3) | (false, 4)) && decode_varint(&mut content).is_ok() {
+                open.push((content, !is_txn));
+            }
+        }
+    }
+    fields
 }
 
 pub(super) fn decode<Q: Message + Default>(message: Bytes) -> Result<Q, ApiError> {

@@ -2,8 +2,11 @@
 
 use crate::{
     api_error::ApiError,
-    grpc::{PREFIX_BYTES, running_rpc::RunningRpc},
-    limits::permit::ResponsePermit,
+    grpc::{
+        PREFIX_BYTES,
+        running_rpc::{RunningRpc, reserve_window},
+    },
+    limits::{Limits, connection::Connection, permit::ResponsePermit, pool::Reservation},
 };
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream::BoxStream};
@@ -13,6 +16,7 @@ use prost::Message;
 use std::{
     fmt,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll, ready},
 };
 use tonic::Status;
@@ -29,8 +33,16 @@ pub(super) struct Responses {
     /// The first bytes to send.
     first: Bytes,
     rest: Source,
-    /// Held until the transport has released all bytes.
+    /// The memory of `first`.
     permit: ResponsePermit,
+    backlog: Option<Box<Backlog>>,
+}
+
+/// The requests that may arrive while the transport asks for no response.
+struct Backlog {
+    limits: Arc<Limits>,
+    connection: Option<Connection>,
+    reserved: Option<Reservation>,
 }
 
 #[derive(Default)]
@@ -46,40 +58,58 @@ enum Source {
 }
 
 /// Appends the next message of a stream to a buffer.
-type NextMessage = dyn FnMut(&mut Context<'_>, &mut Vec<u8>) -> Poll<Option<Result<(), Status>>> + Send;
+type NextMessage =
+    dyn FnMut(&mut Context<'_>, &mut Vec<u8>) -> Poll<Option<Result<ResponsePermit, Status>>> + Send;
 
 impl Responses {
-    pub fn one(message: &impl Message, permit: ResponsePermit) -> Result<Self, ApiError> {
+    /// `permit` gets the size of the message.
+    pub fn one(
+        message: &impl Message,
+        permit: impl FnOnce(usize) -> ResponsePermit,
+    ) -> Result<Self, ApiError> {
         let mut bytes = Vec::new();
         append(message, &mut bytes)?;
-        Ok(Self { first: bytes.into(), rest: Source::Nothing, permit })
+        Ok(Self { permit: permit(bytes.len()), first: bytes.into(), backlog: None, rest: Source::Nothing })
     }
 
-    /// One message of `message_bytes`, in pieces. A protobuf message is the concatenation of its fields, so
-    /// `head` and each of `rest` are messages with some of the fields.
+    /// One message of `message_bytes`, in pieces that hold their own permits.
     pub fn in_pieces(
         message_bytes: u64,
-        head: &impl Message,
-        rest: BoxStream<'static, Result<Bytes, Status>>,
-        permit: ResponsePermit,
+        pieces: BoxStream<'static, Result<Bytes, Status>>,
     ) -> Result<Self, ApiError> {
-        let mut first = prefix(message_bytes)?.to_vec();
-        head.encode_raw(&mut first);
-        Ok(Self { first: first.into(), rest: Source::Pieces(rest), permit })
+        let first = Bytes::copy_from_slice(&prefix(message_bytes)?);
+        Ok(Self { first, backlog: None, rest: Source::Pieces(pieces), permit: ResponsePermit::default() })
     }
 
     /// A stream, which ends at its first error.
-    pub fn many(
-        mut messages: impl Stream<Item = Result<impl Message, Status>> + Unpin + Send + 'static,
+    pub fn many(messages: impl Stream<Item = Result<impl Message, Status>> + Unpin + Send + 'static) -> Self {
+        Self::many_with_permits(messages.map(|message| Ok((message?, ResponsePermit::default()))))
+    }
+
+    pub fn many_with_permits(
+        mut messages: impl Stream<Item = Result<(impl Message, ResponsePermit), Status>> + Unpin + Send + 'static,
     ) -> Self {
         let next = move |context: &mut Context<'_>, buffer: &mut Vec<u8>| {
             let message = ready!(messages.poll_next_unpin(context));
-            Poll::Ready(message.map(|message| Ok(append(&message?, buffer)?)))
+            Poll::Ready(message.map(|message| {
+                let (message, permit) = message?;
+                append(&message, buffer)?;
+                Ok(permit)
+            }))
         };
         Self {
             first: Bytes::new(),
+            backlog: None,
             rest: Source::Messages(Box::new(next)),
             permit: ResponsePermit::default(),
+        }
+    }
+
+    /// For a stream that reads its requests only while its responses are read.
+    pub fn holding_back(self, limits: &Arc<Limits>, connection: Option<Connection>) -> Self {
+        Self {
+            backlog: Some(Box::new(Backlog { limits: Arc::clone(limits), connection, reserved: None })),
+            ..self
         }
     }
 
@@ -92,7 +122,9 @@ impl Responses {
 
     /// The next bytes, or `None` before the status.
     fn poll_bytes(&mut self, context: &mut Context<'_>, rpc: &RunningRpc) -> Poll<Option<Bytes>> {
+        self.backlog.iter_mut().for_each(|backlog| backlog.reserved = None);
         while self.first.is_empty() {
+            self.permit = ResponsePermit::default();
             match &mut self.rest {
                 Source::Nothing | Source::Failed(_) => return Poll::Ready(None),
                 Source::Pieces(pieces) => match ready!(pieces.poll_next_unpin(context)) {
@@ -103,7 +135,10 @@ impl Responses {
                     let mut batch = Vec::new();
                     while batch.len() < BATCH_BYTES {
                         match next(context, &mut batch) {
-                            Poll::Ready(Some(Ok(()))) => rpc.sent(),
+                            Poll::Ready(Some(Ok(permit))) => {
+                                self.permit = permit;
+                                rpc.sent();
+                            }
                             Poll::Ready(end) => {
                                 self.rest = Source::after(end);
                                 break;
@@ -114,6 +149,12 @@ impl Responses {
                     }
                     self.first = batch.into();
                 }
+            }
+        }
+        if let (Some(backlog), Source::Messages(_)) = (&mut self.backlog, &self.rest) {
+            match reserve_window(&backlog.limits, backlog.connection.as_ref()) {
+                Ok(reserved) => backlog.reserved = reserved,
+                Err(error) => self.rest = Source::Failed(ApiError::from(error).into()),
             }
         }
         let frame = if self.first.len() <= FRAME_BYTES {

@@ -7,9 +7,9 @@ use crate::{
     grpc::{
         requests::Requests,
         responses::{ResponseBody, Responses},
-        running_rpc::RunningRpc,
+        running_rpc::{RpcPermit, RunningRpc, admit},
     },
-    limits::{connection::Connection, permit::RpcPermit, timeout},
+    limits::{UNCOUNTED_BYTES, connection::Connection, timeout},
     metrics::rpcs::RpcId,
     options::METADATA_BYTES,
     server_context::ServerContext,
@@ -19,8 +19,8 @@ use crate::{
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header::CONTENT_TYPE};
+use quorate_core::command::RequestError;
 use std::{fmt, sync::Arc};
-use tokio::time::timeout_at;
 use tonic::{Status, body::Body};
 
 /// The gRPC services of one worker. Cloning is cheap.
@@ -58,13 +58,24 @@ impl Routes {
 
     /// Serves an HTTP/2 request. Errors are responses, too. Dropping the future or the body of the response
     /// cancels the RPC.
-    pub async fn serve(
+    pub fn serve(
         self,
         request: Request<Body>,
         connection: Option<Connection>,
+    ) -> impl Future<Output = Response<ResponseBody>> {
+        // The call is open before the first poll, so that the host sees the right number of them.
+        let permit = admit(self.0.server.limits(), connection.as_ref());
+        self.serve_admitted(request, connection, permit)
+    }
+
+    async fn serve_admitted(
+        self,
+        request: Request<Body>,
+        connection: Option<Connection>,
+        permit: Result<RpcPermit, RequestError>,
     ) -> Response<ResponseBody> {
         let server = &self.0.server;
-        let (running, call, requests) = match self.begin(request, connection.as_ref()) {
+        let (running, call, requests) = match self.begin(request, connection.as_ref(), permit) {
             Ok(begun) => begun,
             Err(rejection) => return *rejection,
         };
@@ -90,6 +101,7 @@ impl Routes {
         &self,
         request: Request<Body>,
         connection: Option<&Connection>,
+        permit: Result<RpcPermit, RequestError>,
     ) -> Result<(RunningRpc, Result<Call, ApiError>, Requests), Rejection> {
         let server = &self.0.server;
         let reject = |status: StatusCode, error: ApiError| {
@@ -107,7 +119,6 @@ impl Routes {
         let timeout = timeout.map_err(|error| reject(StatusCode::BAD_REQUEST, error))?;
         let rpc = find(head.uri.path()).map_err(|error| reject(StatusCode::OK, error))?;
         let is_gzip = uses_gzip(header("grpc-encoding")).map_err(|error| reject(StatusCode::OK, error))?;
-        let permit = RpcPermit::try_take(server.limits(), connection);
         let permit = permit.map_err(|error| reject(StatusCode::OK, error.into()))?;
 
         let client = connection.and_then(Connection::address);
@@ -125,17 +136,19 @@ impl Routes {
         let deadline = call.context.deadline;
         let responding = async {
             match &self.0.methods[rpc.index()] {
-                // `requests` holds the permit of a decompressed message until the method returns.
-                Method::OneRequest(method) => method(requests.only().await?, call)?.await,
+                // `requests` holds the memory of the message until the method returns.
+                Method::OneRequest(method) => {
+                    let message = requests.only().await?;
+                    if message.len() > UNCOUNTED_BYTES && rpc.service() != "etcdserverpb.KV" {
+                        // A lock may wait for ever.
+                        requests.count_as_call(message.len())?;
+                    }
+                    method(message, call)?.await
+                }
                 Method::ManyRequests(method) => method(requests, call).await,
             }
         };
-        match deadline {
-            Some(deadline) => {
-                timeout_at(deadline.into(), responding).await.map_err(|_| ApiError::DeadlineExceeded)?
-            }
-            None => responding.await,
-        }
+        Call::within_deadline(deadline, responding).await
     }
 }
 

@@ -1,15 +1,47 @@
 //! An RPC from its headers to its end, counted for `/metrics`.
 
 use crate::{
-    limits::permit::RpcPermit,
+    limits::{
+        Limits,
+        connection::Connection,
+        pool::{Pool, Reservation},
+    },
     metrics::{
         Metrics,
         rpcs::{RpcCounts, RpcId},
     },
+    options::STREAM_BYTES,
     spans::RequestSpan,
 };
+use quorate_core::command::RequestError;
 use std::{sync::Arc, time::Instant};
 use tonic::{Code, Status};
+
+/// Open RPCs of each connection that are not counted, because the number of connections is limited.
+pub(crate) const UNCOUNTED_STREAMS: usize = 16;
+
+/// The place of an RPC among those of its connection, and its memory.
+pub(super) type RpcPermit = Option<(Arc<()>, Option<Reservation>)>;
+
+/// An RPC cannot wait for its memory, because it takes as much while it waits.
+pub(super) fn admit(
+    limits: &Arc<Limits>,
+    connection: Option<&Connection>,
+) -> Result<RpcPermit, RequestError> {
+    let Some(open) = connection else { return Ok(None) };
+    let reserve = || limits.claim(Pool::Calls, connection).or_refuse(STREAM_BYTES);
+    let reserved = (open.open_calls() >= UNCOUNTED_STREAMS).then(reserve).transpose()?;
+    Ok(Some((open.open_call(), reserved)))
+}
+
+/// Counts the bytes that a client can send to a stream that nobody reads for now.
+pub(super) fn reserve_window(
+    limits: &Arc<Limits>,
+    connection: Option<&Connection>,
+) -> Result<Option<Reservation>, RequestError> {
+    let reserve = |_| limits.claim(Pool::Calls, connection).or_refuse(limits.options.stream_window_bytes());
+    connection.filter(|open| open.open_calls() > UNCOUNTED_STREAMS).map(reserve).transpose()
+}
 
 /// Dropping this counts the RPC as completed: with its status or, if it has none yet, as cancelled by the
 /// client.

@@ -162,7 +162,6 @@ impl<B: Backend> WatchStream<B> {
             if let Some(invalid_request) =
                 this.failed.take_if(|invalid_request| invalid_request.creates_before <= this.created)
             {
-                this.service.server.limits().refusals.add_status(&invalid_request.status, this.client);
                 return Some((Err(invalid_request.status), None));
             }
             let is_stopping = *this.stopping.borrow();

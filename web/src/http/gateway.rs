@@ -4,15 +4,19 @@ mod handler;
 pub(crate) mod stream;
 
 use crate::{
-    api_error::ApiError, backend::Backend, grpc::watch::watch_responses, limits::permit::WithPermit,
-    proto::etcdserverpb as pb, service::Service,
+    api_error::ApiError,
+    backend::Backend,
+    grpc::watch::watch_responses,
+    limits::permit::WithPermit,
+    proto::{encoded::decoded, etcdserverpb as pb},
+    service::Service,
 };
 use actix_web::{
     Scope,
     web::{self, ServiceConfig},
 };
 use futures::StreamExt as _;
-use handler::{as_message, rpc, unary};
+use handler::{KeysJson, rpc, unary};
 pub(crate) use handler::{call, error_response, json_response};
 use stream::{lines, stream_rpc};
 
@@ -87,21 +91,19 @@ fn auth<B: Backend>(scope: Scope, service: &Service<B>) -> Scope {
 }
 
 fn kv<B: Backend>(scope: Scope, service: &Service<B>) -> Scope {
-    let scope = unary(scope, "/kv/range", service, |service, request, call| async move {
-        Ok(service.range(request, &call).await?.map(|response| as_message::<_, pb::RangeResponse>(&response)))
-    });
-    let scope = unary(scope, "/kv/put", service, |service, request, call| async move {
-        Ok(WithPermit::free(as_message::<_, pb::PutResponse>(&service.put(request, &call).await?)))
-    });
-    let scope = unary(scope, "/kv/deleterange", service, |service, request, call| async move {
-        Ok(service
-            .delete_range(request, &call)
-            .await?
-            .map(|response| as_message::<_, pb::DeleteRangeResponse>(&response)))
-    });
-    let scope = unary(scope, "/kv/txn", service, |service, request, call| async move {
-        Ok(service.txn(request, &call).await?.map(|response| as_message::<_, pb::TxnResponse>(&response)))
-    });
+    macro_rules! keys {
+        ($path:literal => $serve:ident) => {{
+            let serve = |service: Service<B>, request, call| async move {
+                Ok(KeysJson::of(&service, service.$serve(request, &call).await?, &call))
+            };
+            rpc($path, service, serve, KeysJson::into_response)
+        }};
+    }
+    let scope = scope
+        .service(keys!("/kv/range" => range))
+        .service(keys!("/kv/put" => put))
+        .service(keys!("/kv/deleterange" => delete_range))
+        .service(keys!("/kv/txn" => txn));
     register!(scope, service, "/kv/compaction" => compact)
 }
 
@@ -190,9 +192,7 @@ fn locks<B: Backend>(scope: Scope, service: &Service<B>) -> Scope {
 fn watch<B: Backend>(service: &Service<B>) -> actix_web::Resource {
     stream_rpc("/watch", service, |service, requests, call| {
         let responses = watch_responses(service, requests, call)?;
-        Ok(responses
-            .map(|response| response.map(|response| as_message::<_, pb::WatchResponse>(&response)))
-            .boxed())
+        Ok(responses.map(|response| response.map(|response| decoded::<pb::WatchResponse>(&response))).boxed())
     })
 }
 

@@ -8,17 +8,46 @@ use crate::{
     options::{
         Options,
         cors::{self, Cors},
+        hosts::Hosts,
     },
 };
 use actix_web::{
     Error, HttpResponse,
-    body::{BodySize, EitherBody, MessageBody},
+    body::{BodySize, BoxBody, MessageBody},
     dev::{Service, ServiceRequest, ServiceResponse},
     http::{
         ConnectionType, Method, StatusCode, Version,
         header::{ContentType, HOST, ORIGIN},
     },
 };
+use bytes::Bytes;
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+/// A body whose connection is not idle, even if it is that of a quiet watch.
+#[derive(Debug)]
+pub struct OpenBody {
+    body: BoxBody,
+    _open_call: Option<Arc<()>>,
+}
+
+impl MessageBody for OpenBody {
+    type Error = <BoxBody as MessageBody>::Error;
+
+    fn size(&self) -> BodySize {
+        self.body.size()
+    }
+
+    fn poll_next(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, Self::Error>>> {
+        Pin::new(&mut self.body).poll_next(context)
+    }
+}
 
 /// Passes requests to `service`, except for `OPTIONS`, for requests with a host name that is not allowed,
 /// and for forged requests.
@@ -26,15 +55,16 @@ pub fn handle_http<B, S>(
     options: &Options,
     request: ServiceRequest,
     service: &S,
-) -> impl Future<Output = Result<ServiceResponse<EitherBody<B>>, Error>> + use<B, S>
+) -> impl Future<Output = Result<ServiceResponse<OpenBody>, Error>> + use<B, S>
 where
     B: MessageBody + 'static,
     S: Service<ServiceRequest, Response = ServiceResponse<B>, Error = Error>,
 {
+    let open_call = request.conn_data::<Connection>().map(Connection::open_call);
     let host = host_name(&request);
     let skips_host_check = request.conn_data::<Connection>().is_some_and(Connection::skips_host_check);
-    let (allowed, result) = if skips_host_check || options.hosts.allow(host) {
-        let allowed = options.cors.allowed(request.headers().get(ORIGIN));
+    let (allowed, result) = if skips_host_check || allows_host(options, &request, host) {
+        let allowed = options.cors.allowed(request.headers());
         let result = if request.method() == Method::OPTIONS {
             Err((request, HttpResponse::Ok().finish()))
         } else if is_forged(options, &request) {
@@ -49,8 +79,8 @@ where
     };
     async move {
         let mut response = match result {
-            Ok(responding) => responding.await?.map_into_left_body(),
-            Err((request, response)) => request.into_response(response).map_into_right_body(),
+            Ok(responding) => responding.await?.map_into_boxed_body(),
+            Err((request, response)) => request.into_response(response),
         };
         if let Some(origin) = allowed {
             cors::add_headers(response.headers_mut(), origin);
@@ -71,8 +101,29 @@ where
         if is_bare || offers_upgrade {
             head.set_connection_type(ConnectionType::Close);
         }
-        Ok(response)
+        Ok(response.map_body(|_, body| OpenBody { body, _open_call: open_call }))
     }
+}
+
+/// Without `--host-whitelist`, programs may use any host name, but pages only those that no other site can own.
+fn allows_host(options: &Options, request: &ServiceRequest, host: &str) -> bool {
+    let (headers, own) = match &options.hosts {
+        Hosts::Only(hosts) => return hosts.contains(host),
+        Hosts::Own(own) if options.cors != Cors::Any => (request.headers(), own),
+        Hosts::Own(_) => return true,
+    };
+    // This path is decoded, as the router sees it.
+    let path = request.match_info().as_str();
+    let is_v2 = path.starts_with("/v2/");
+    let is_page = match headers.get(ORIGIN) {
+        // Libraries for WebSocket send an origin, too.
+        Some(origin) => {
+            !options.cors.lists(origin) && (!request.head().upgrade() || cors::is_browser(headers))
+        }
+        None => path.starts_with("/console/api") || cors::is_browser(headers) && is_v2,
+    };
+    let is_address = || host.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok();
+    !is_page || ["", "localhost"].contains(&host) || is_address() || own.contains(host)
 }
 
 /// Whether a page of another site tries to use the browser's place in the network, or its certificate. As in
@@ -81,7 +132,7 @@ where
 fn is_forged(options: &Options, request: &ServiceRequest) -> bool {
     let may_change = !request.method().is_safe() || request.head().upgrade();
     let has_certificate = || request.conn_data::<Connection>().is_some_and(Connection::has_certificate);
-    may_change
+    (may_change || options.cors == Cors::SameOrigin && request.headers().contains_key(ORIGIN))
         && (options.cors != Cors::Any || has_certificate())
         && cross_origin::is_unlisted(request.headers(), &options.cors)
 }

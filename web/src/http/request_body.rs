@@ -2,76 +2,98 @@
 
 use crate::{
     api_error::ApiError,
-    limits::{Limits, PROGRESS_BYTES, connection::Connection, permit::RequestPermit},
+    limits::{
+        Limits, PROGRESS_BYTES,
+        pool::{Pool, Reservation},
+    },
 };
-use actix_web::web::Payload;
-use bytes::BytesMut;
-use futures::StreamExt as _;
-use tokio::time::{Instant, timeout_at};
+use actix_web::{HttpRequest, http::header::CONTENT_LENGTH, web::Payload};
+use bytes::{Bytes, BytesMut};
+use futures::{FutureExt as _, StreamExt as _, future::BoxFuture};
+use std::sync::Arc;
 
 /// JSON and forms are larger than the message they describe; base64 alone adds a third.
 const TEXT_FACTOR: usize = 2;
+/// A body up to this size never waits, as a connection has only one, and a buffer of this size anyway.
+const BUFFERED_BYTES: usize = 128 << 10;
 
-/// Receives a body within the limits on bytes and time.
+/// Receives a body within the limits on bytes and time. While it waits for memory, TCP holds the client back.
 pub(crate) struct Body<'a> {
+    request: &'a HttpRequest,
     payload: Payload,
-    limits: &'a Limits,
-    connection: Option<&'a Connection>,
+    limits: &'a Arc<Limits>,
     /// Received bytes that the reader has not removed yet.
     pub bytes: BytesMut,
-    /// Bytes covered by `permits`.
-    permitted: usize,
-    permits: Vec<RequestPermit>,
-    /// Set while the body is partly received: the time by which more must arrive.
-    deadline: Option<Instant>,
-    /// Bytes received since the deadline was set.
+    reserved: Option<Reservation>,
+    /// Runs while the body is partly received.
+    patience: Option<BoxFuture<'static, ()>>,
+    /// Bytes received since `patience` began.
     progress_bytes: usize,
 }
 
-impl<'a> Body<'a> {
-    /// Each permit covers so many bytes.
-    const PERMIT_BYTES: usize = 64 << 10;
+struct Reserved(BytesMut, #[expect(dead_code, reason = "held for its drop")] Reservation);
 
-    pub fn new(payload: Payload, limits: &'a Limits, connection: Option<&'a Connection>) -> Self {
-        let bytes = BytesMut::new();
+impl AsRef<[u8]> for Reserved {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl<'a> Body<'a> {
+    pub fn new(request: &'a HttpRequest, payload: Payload, limits: &'a Arc<Limits>) -> Self {
         Self {
+            request,
             payload,
             limits,
-            connection,
-            bytes,
-            permitted: 0,
-            permits: Vec::new(),
-            deadline: None,
+            bytes: BytesMut::new(),
+            reserved: None,
+            patience: None,
             progress_bytes: 0,
         }
     }
 
+    /// The result holds the memory for the text and for its parsed form, so keep it until the response.
+    pub async fn read_all(
+        request: &'a HttpRequest,
+        payload: Payload,
+        limits: &'a Arc<Limits>,
+    ) -> Result<Bytes, ApiError> {
+        let mut body = Self::new(request, payload, limits);
+        while body.read_more().await? {}
+        let Some(mut reserved) = body.reserved else { return Ok(body.bytes.freeze()) };
+        reserved.resize(2 * body.bytes.len());
+        Ok(Bytes::from_owner(Reserved(body.bytes, reserved)))
+    }
+
     /// Waits for the next bytes; returns `false` at the end of the body.
     pub async fn read_more(&mut self) -> Result<bool, ApiError> {
-        let options = &self.limits.options;
+        let (timeout, limit) = (self.limits.options.receive_timeout, self.limits.options.receive_bytes());
+        let claim = || self.limits.claim(Pool::Requests, self.request.conn_data());
         if self.bytes.is_empty() {
-            (self.deadline, self.permitted) = (None, 0);
-            self.permits.clear();
-        } else if self.deadline.is_none() || self.progress_bytes >= PROGRESS_BYTES {
-            (self.deadline, self.progress_bytes) = (Some(Instant::now() + options.receive_timeout), 0);
+            (self.bytes, self.reserved) = (BytesMut::new(), None);
         }
-        let chunk = match self.deadline {
-            Some(deadline) => timeout_at(deadline, self.payload.next())
-                .await
-                .map_err(|_| ApiError::BodyStalled(options.receive_timeout))?,
-            None => self.payload.next().await,
+        if self.bytes.is_empty() || self.progress_bytes >= PROGRESS_BYTES {
+            (self.patience, self.progress_bytes) = (None, 0);
+        }
+        let stalled = async { self.patience.get_or_insert_with(|| claim().patience(timeout).boxed()).await };
+        let chunk = tokio::select! {
+            biased;
+            chunk = self.payload.next() => chunk,
+            () = stalled, if !self.bytes.is_empty() => return Err(ApiError::BodyStalled(timeout)),
         };
         let Some(chunk) = chunk else { return Ok(false) };
         let chunk = chunk.map_err(|error| ApiError::BadJson(error.to_string()))?;
-        let (bytes, limit) = (self.bytes.len() + chunk.len(), options.receive_bytes());
-        if bytes > limit.saturating_mul(TEXT_FACTOR) {
+        let (bytes, most) = (self.bytes.len() + chunk.len(), limit.saturating_mul(TEXT_FACTOR));
+        if bytes > most {
             return Err(ApiError::ReceivedTooLarge { bytes: bytes as u64, limit });
         }
-        // A body that arrives in one piece is handled at once and needs no permit.
-        if !self.bytes.is_empty() && bytes > self.permitted {
-            let more = (bytes - self.permitted).next_multiple_of(Self::PERMIT_BYTES);
-            self.permits.push(RequestPermit::try_take(self.limits, self.connection, more)?);
-            self.permitted += more;
+        if bytes > BUFFERED_BYTES && self.reserved.is_none() {
+            let length =
+                self.request.headers().get(CONTENT_LENGTH).filter(|_| !self.request.head().upgrade());
+            let length = length.and_then(|length| length.to_str().ok()?.parse().ok()).unwrap_or(most);
+            let length = length.clamp(bytes, most);
+            (self.reserved, self.patience) = (Some(claim().wait_for(length).await), None);
+            self.bytes.reserve(length - self.bytes.len());
         }
         self.progress_bytes += chunk.len();
         self.bytes.extend_from_slice(&chunk);

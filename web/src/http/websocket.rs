@@ -19,8 +19,8 @@ use actix_web::{
     http::{
         StatusCode,
         header::{
-            COOKIE, HeaderMap, HeaderValue, ORIGIN, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY,
-            SEC_WEBSOCKET_PROTOCOL, SEC_WEBSOCKET_VERSION, UPGRADE,
+            COOKIE, HeaderMap, HeaderValue, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL,
+            SEC_WEBSOCKET_VERSION, UPGRADE,
         },
     },
     rt,
@@ -105,14 +105,6 @@ pub(crate) fn serve(
         return refuse(
             StatusCode::UPGRADE_REQUIRED,
             "unsupported WebSocket version: only version 13 is supported\n",
-        );
-    }
-    // Browsers leave it to the server to check the origin.
-    let origin = header(ORIGIN);
-    if origin.is_some() && options.cors.allowed(origin).is_none() {
-        return refuse(
-            StatusCode::FORBIDDEN,
-            "requests from this origin are not allowed: add the origin to --cors\n",
         );
     }
     let mut response = HttpResponse::SwitchingProtocols();
@@ -428,6 +420,7 @@ impl Stream for ResponseMessages {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use actix_web::http::header::ORIGIN;
     use actix_web::test::TestRequest;
 
     /// A masked frame, as clients send it.

@@ -1,23 +1,14 @@
-//! Limits how much of the process's budgets one client may use. All connections of a client count together,
-//! so a client cannot get a larger share by opening more connections.
+//! The clients of a member. All connections of a client count together, so that more connections give it no
+//! larger share.
 
-use crate::{limits::budget::ByteBudget, options::Options};
-use quorate_core::{auth::UserId, consensus::Limits};
+use super::pool::{Account, POOLS, Pool};
+use crate::options::STREAM_BYTES;
+use quorate_core::auth::UserId;
 use std::{
     collections::HashMap,
     net::IpAddr,
-    sync::{
-        Arc, Mutex, PoisonError, Weak,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::{Arc, Mutex, PoisonError, Weak, atomic::Ordering},
 };
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-
-/// A single client can never use the last 1/N of a budget, where N is this number. This reserve is as large
-/// as the share of one connection.
-pub(crate) const CLIENT_RESERVE: usize = 4;
-/// Passwords that may wait to be hashed in the whole process; logins above this number are rejected.
-pub(crate) const PASSWORDS_WAITING_MAX: usize = 4_096;
 
 /// A user or, before a login, an address.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -31,49 +22,9 @@ pub(crate) enum ClientId {
 #[derive(Debug)]
 pub(crate) struct Client {
     pub id: ClientId,
-    /// Open connections that count for this client.
-    pub connections: AtomicUsize,
-    pub received: ByteBudget,
-    pub responses: ByteBudget,
-    proposals: ByteBudget,
-    /// The least that a proposal counts for, which bounds the number of small ones.
-    proposal_bytes_min: usize,
-    /// One permit for each RPC that the client may still open.
-    pub streams: Arc<Semaphore>,
-    /// One permit for each password that may still wait to be hashed.
-    pub passwords: Arc<Semaphore>,
-    /// Held while a password of this client is in the queue of the process, so that the client has at most
-    /// one password there.
-    pub password_turn: Arc<Semaphore>,
-}
-
-/// The RPCs that one client may have open.
-const fn streams_share(options: &Options) -> usize {
-    options.streams - options.streams / CLIENT_RESERVE
-}
-
-impl Client {
-    fn new(id: ClientId, options: &Options) -> Self {
-        let share = |bytes: usize| ByteBudget::new(bytes - bytes / CLIENT_RESERVE);
-        Self {
-            id,
-            connections: AtomicUsize::new(0),
-            received: share(options.received_bytes),
-            responses: share(options.response_bytes),
-            proposals: share(options.proposal_bytes),
-            proposal_bytes_min: options.proposal_bytes / Limits::default().pending_proposals,
-            streams: Arc::new(Semaphore::new(streams_share(options))),
-            passwords: Arc::new(Semaphore::new(
-                PASSWORDS_WAITING_MAX - PASSWORDS_WAITING_MAX / CLIENT_RESERVE,
-            )),
-            password_turn: Arc::new(Semaphore::new(1)),
-        }
-    }
-
-    /// Reserves memory for a proposal until its reply; `None` if the client has too many pending.
-    pub fn propose(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        self.proposals.try_take(bytes.max(self.proposal_bytes_min) as u64)
-    }
+    /// Each open connection that counts for this client has a clone.
+    connections: Arc<()>,
+    pub(super) accounts: [Account; POOLS],
 }
 
 /// A client with at least one connection.
@@ -97,7 +48,13 @@ struct Known {
 }
 
 impl Clients {
-    pub fn get(&self, id: ClientId, options: &Options) -> Arc<Client> {
+    /// Counts a connection until the second part of the result is dropped.
+    pub fn connect(&self, id: ClientId) -> (Arc<Client>, Arc<()>) {
+        let client = self.get(id);
+        (Arc::clone(&client), Arc::clone(&client.connections))
+    }
+
+    fn get(&self, id: ClientId) -> Arc<Client> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(client) = known.clients.get(&id).and_then(Weak::upgrade) {
             return client;
@@ -106,17 +63,17 @@ impl Clients {
             known.clients.retain(|_, client| client.strong_count() > 0);
             known.tidied_at = 2 * known.clients.len() + 1;
         }
-        let client = Arc::new(Client::new(id, options));
+        let client = Arc::new(Client { id, connections: Arc::default(), accounts: Default::default() });
         known.clients.insert(id, Arc::downgrade(&client));
         client
     }
 
-    pub fn connected(&self, options: &Options) -> Vec<ConnectedClient> {
+    pub fn connected(&self) -> Vec<ConnectedClient> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let clients = known.clients.values().filter_map(Weak::upgrade).map(|client| ConnectedClient {
             id: client.id,
-            connections: client.connections.load(Ordering::Relaxed),
-            rpcs: streams_share(options) - client.streams.available_permits(),
+            connections: Arc::strong_count(&client.connections) - 1,
+            rpcs: client.accounts[Pool::Calls as usize].held.load(Ordering::Relaxed) / STREAM_BYTES,
         });
         clients.filter(|client| client.connections > 0).collect()
     }
@@ -128,19 +85,12 @@ mod tests {
 
     #[test]
     fn disconnected_clients_are_removed_and_connected_ones_reused() {
-        let (clients, options) = (Clients::default(), Options::default());
-        let one = clients.get(ClientId::Address(None), &options);
+        let clients = Clients::default();
+        let one = clients.get(ClientId::Address(None));
         for user in 0..1_000 {
-            drop(clients.get(ClientId::User(UserId(user)), &options));
+            drop(clients.get(ClientId::User(UserId(user))));
         }
         assert!(clients.0.lock().unwrap().clients.len() <= 3);
-        assert!(Arc::ptr_eq(&one, &clients.get(ClientId::Address(None), &options)));
-    }
-
-    #[test]
-    fn a_client_has_a_bounded_number_of_small_pending_proposals() {
-        let client = Client::new(ClientId::Address(None), &Options::default());
-        let held: Vec<_> = std::iter::from_fn(|| client.propose(1)).collect();
-        assert_eq!(held.len(), Limits::default().pending_proposals * (CLIENT_RESERVE - 1) / CLIENT_RESERVE);
+        assert!(Arc::ptr_eq(&one, &clients.get(ClientId::Address(None))));
     }
 }

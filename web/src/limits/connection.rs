@@ -1,11 +1,11 @@
-//! One client connection: its origin, its shares of the budgets, and the way to close it when the client
+//! One client connection: its origin, its shares of the pools, and the way to close it when the client
 //! stops reading.
 
 use crate::{
     limits::{
         Limits,
-        budget::ByteBudget,
         client::{Client, ClientId},
+        pool::{Account, POOLS},
     },
     metrics::counters::Traffic,
 };
@@ -15,14 +15,11 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc, Mutex, OnceLock, PoisonError,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     task::{Context, Poll},
 };
 use tokio::sync::watch;
-
-/// A connection may hold 1/N of each byte budget of the process, where N is this number.
-const SHARE: usize = 4;
 
 /// A client connection, shared by its host (the code that owns the socket) and the API. The host passes it
 /// with each request of the connection. Made by [`crate::ServerContext::connect`].
@@ -56,12 +53,11 @@ struct State {
     origin: Origin,
     /// The client that new requests count for: first the address, then the user of the latest authenticated
     /// request.
-    client: Mutex<Arc<Client>>,
-    received: ByteBudget,
-    responses: ByteBudget,
+    client: Mutex<(Arc<Client>, Arc<()>)>,
+    accounts: [Account; POOLS],
     written_bytes: AtomicU64,
-    /// Number of open RPCs.
-    streams: AtomicUsize,
+    /// Each open call has a clone.
+    calls: Arc<()>,
     limits: Arc<Limits>,
     traffic: Traffic,
     close_reason: OnceLock<&'static str>,
@@ -69,28 +65,15 @@ struct State {
     disconnected: watch::Sender<bool>,
 }
 
-impl Drop for State {
-    fn drop(&mut self) {
-        self.client
-            .get_mut()
-            .unwrap_or_else(PoisonError::into_inner)
-            .connections
-            .fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
 impl Connection {
     pub(crate) fn new(limits: &Arc<Limits>, traffic: &Traffic, origin: Origin) -> Self {
         let address = origin.address.map(|address| address.ip().to_canonical());
-        let client = limits.client(ClientId::Address(address));
-        client.connections.fetch_add(1, Ordering::Relaxed);
         Self(Arc::new(State {
             origin,
-            client: Mutex::new(client),
-            received: ByteBudget::new(limits.options.received_bytes / SHARE),
-            responses: ByteBudget::new(limits.options.response_bytes / SHARE),
+            client: Mutex::new(limits.clients.connect(ClientId::Address(address))),
+            accounts: Default::default(),
             written_bytes: AtomicU64::new(0),
-            streams: AtomicUsize::new(0),
+            calls: Arc::default(),
             limits: Arc::clone(limits),
             traffic: traffic.clone(),
             close_reason: OnceLock::new(),
@@ -158,6 +141,11 @@ impl Connection {
         self.0.limits.refusals.add(limit, Some(self.client_id()));
     }
 
+    /// For the host: counts a limit that makes the client wait.
+    pub fn delayed(&self, limit: Limit) {
+        self.0.limits.refusals.add_delay(limit);
+    }
+
     pub(crate) fn skips_host_check(&self) -> bool {
         self.0.origin.skips_host_check
     }
@@ -184,13 +172,15 @@ impl Connection {
         origin.names_user.then(|| origin.certificate_name.as_deref().unwrap_or_default())
     }
 
-    /// Counts a new RPC; returns the number of RPCs that were open before.
-    pub(crate) fn open_stream(&self) -> usize {
-        self.0.streams.fetch_add(1, Ordering::Relaxed)
+    /// Counts a call until the result is dropped.
+    pub(crate) fn open_call(&self) -> Arc<()> {
+        Arc::clone(&self.0.calls)
     }
 
-    pub(crate) fn close_stream(&self) {
-        self.0.streams.fetch_sub(1, Ordering::Relaxed);
+    /// For the host: the number of open calls, including quiet watches.
+    #[must_use]
+    pub fn open_calls(&self) -> usize {
+        Arc::strong_count(&self.0.calls) - 1
     }
 
     pub(crate) fn written_bytes(&self) -> u64 {
@@ -201,26 +191,20 @@ impl Connection {
     /// authenticated as this user.
     pub(crate) fn serve(&self, user: UserId) {
         let mut client = self.0.client.lock().unwrap_or_else(PoisonError::into_inner);
-        if client.id != ClientId::User(user) {
-            client.connections.fetch_sub(1, Ordering::Relaxed);
-            *client = self.0.limits.client(ClientId::User(user));
-            client.connections.fetch_add(1, Ordering::Relaxed);
+        if client.0.id != ClientId::User(user) {
+            *client = self.0.limits.clients.connect(ClientId::User(user));
         }
     }
 
     pub(crate) fn client(&self) -> Arc<Client> {
-        Arc::clone(&self.0.client.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.0.client.lock().unwrap_or_else(PoisonError::into_inner).0)
     }
 
     pub(crate) fn client_id(&self) -> ClientId {
         self.client().id
     }
 
-    pub(crate) fn received(&self) -> &ByteBudget {
-        &self.0.received
-    }
-
-    pub(crate) fn responses(&self) -> &ByteBudget {
-        &self.0.responses
+    pub(super) fn accounts(&self) -> &[Account; POOLS] {
+        &self.0.accounts
     }
 }

@@ -1,4 +1,4 @@
-//! Counts requests that are rejected and connections that are closed because of a limit, by its name.
+//! Counts requests that are rejected or delayed, and connections that are closed, because of a limit, by its name.
 
 use crate::{api_error::ApiError, limits::client::ClientId};
 use prometheus_client::{
@@ -9,7 +9,6 @@ use prometheus_client::{
 use quorate_core::{command::RequestError, limit::Limit};
 use std::{
     collections::BTreeMap,
-    error::Error,
     fmt,
     sync::{
         Arc, Mutex, PoisonError,
@@ -17,7 +16,6 @@ use std::{
     },
     time::SystemTime,
 };
-use tonic::Status;
 
 /// Pairs of a client and a limit that are counted. A new pair replaces the one with the oldest refusal.
 pub(crate) const REFUSED_CLIENTS_MAX: usize = 256;
@@ -26,6 +24,7 @@ pub(crate) const REFUSED_CLIENTS_MAX: usize = 256;
 #[derive(Clone, Debug)]
 pub(crate) struct Refusals {
     by_limit: Arc<[AtomicU64]>,
+    delays: Arc<[AtomicU64]>,
     by_client: Arc<Mutex<BTreeMap<(ClientId, Limit), Refused>>>,
 }
 
@@ -38,7 +37,8 @@ pub(crate) struct Refused {
 
 impl Default for Refusals {
     fn default() -> Self {
-        Self { by_limit: Limit::ALL.iter().map(|_| AtomicU64::new(0)).collect(), by_client: Arc::default() }
+        let zeros = || Limit::ALL.iter().map(|_| AtomicU64::new(0)).collect();
+        Self { by_limit: zeros(), delays: zeros(), by_client: Arc::default() }
     }
 }
 
@@ -58,6 +58,10 @@ impl Refusals {
         by_client.insert((client, limit), Refused { count, last });
     }
 
+    pub fn add_delay(&self, limit: Limit) {
+        self.delays[limit as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
     pub fn by_limit(&self) -> impl Iterator<Item = (Limit, u64)> {
         Limit::ALL.iter().copied().zip(self.by_limit.iter().map(|count| count.load(Ordering::Relaxed)))
     }
@@ -72,48 +76,25 @@ impl Refusals {
             self.add(limit, client);
         }
     }
-
-    /// As [`Self::add_error`], for an error that is already a gRPC status.
-    pub fn add_status(&self, status: &Status, client: Option<ClientId>) {
-        let source = status.source().and_then(|source| source.downcast_ref());
-        if let Some(LimitReached(limit)) = source {
-            self.add(*limit, client);
-        }
-    }
 }
 
 impl Collector for Refusals {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        let mut metric = encoder.encode_descriptor(
-            "quorate_requests_refused",
-            "Requests rejected and connections closed because of a limit",
-            None,
-            MetricType::Counter,
-        )?;
-        for (limit, count) in self.by_limit() {
-            ConstCounter::new(count).encode(metric.encode_family(&[("limit", limit.name())])?)?;
+        let refused = "Requests rejected and connections closed because of a limit";
+        let delayed = "Times that a request had to wait because of a limit";
+        for (name, help, counts) in [
+            ("quorate_requests_refused", refused, &self.by_limit),
+            ("quorate_requests_delayed", delayed, &self.delays),
+        ] {
+            let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+            for (limit, count) in Limit::ALL.iter().zip(counts.iter()) {
+                let count = ConstCounter::new(count.load(Ordering::Relaxed));
+                count.encode(metric.encode_family(&[("limit", limit.name())])?)?;
+            }
         }
         Ok(())
     }
 }
-
-/// The source of a gRPC status that a limit has caused. Clients do not receive it.
-#[derive(Debug)]
-pub(crate) struct LimitReached(Limit);
-
-impl LimitReached {
-    pub fn of(error: &ApiError) -> Option<Self> {
-        limit_of(error).map(Self)
-    }
-}
-
-impl fmt::Display for LimitReached {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the limit {} is reached", self.0.name())
-    }
-}
-
-impl Error for LimitReached {}
 
 /// The limit that has caused an error.
 fn limit_of(error: &ApiError) -> Option<Limit> {
@@ -128,45 +109,17 @@ fn limit_of(error: &ApiError) -> Option<Limit> {
     })
 }
 
-/// Lists all errors, so that a new one does not compile until somebody has decided whether it belongs to a
-/// limit.
 fn limit_of_request(error: &RequestError) -> Option<Limit> {
     Some(match error {
         RequestError::TooManyRequests(limit) => *limit,
+        RequestError::TooLarge(_) => Limit::FieldBytes,
         RequestError::TooManyOps => Limit::TxnOps,
         RequestError::TooManyKeys => Limit::CommandKeys,
         RequestError::LeaseTtlTooLarge => Limit::LeaseTtl,
         RequestError::RequestTooLarge => Limit::RequestBytes,
         RequestError::TooManyLearners => Limit::Learners,
         RequestError::NoSpace => Limit::Quota,
-        RequestError::EmptyKey
-        | RequestError::KeyNotFound
-        | RequestError::ValueProvided
-        | RequestError::LeaseProvided
-        | RequestError::DuplicateKey
-        | RequestError::InvalidSortOption
-        | RequestError::Compacted
-        | RequestError::FutureRevision
-        | RequestError::LeaseNotFound
-        | RequestError::LeaseExists
-        | RequestError::MemberNotFound
-        | RequestError::MemberExists
-        | RequestError::PeerUrlExists
-        | RequestError::NotLearner
-        | RequestError::LearnerNotReady
-        | RequestError::BadLeaderTransferee
-        | RequestError::Corrupt
-        | RequestError::NoLeader
-        | RequestError::NotLeader
-        | RequestError::LeaderChanged
-        | RequestError::NotEnoughStarted
-        | RequestError::Unhealthy
-        | RequestError::Stopped
-        | RequestError::TimedOut { .. }
-        | RequestError::OutcomeUnknown { .. }
-        | RequestError::StorageFailed
-        | RequestError::Diverged
-        | RequestError::Auth(_) => return None,
+        _ => return None,
     })
 }
 
@@ -175,14 +128,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_are_counted_by_limit_as_errors_and_as_statuses() {
+    fn refusals_are_counted_by_limit() {
         let refusals = Refusals::default();
         let error = ApiError::from(RequestError::TooManyRequests(Limit::Snapshots));
         refusals.add_error(&error, None);
-        refusals.add_status(&Status::from(error), None);
-        refusals.add_status(&Status::from(ApiError::from(RequestError::NoLeader)), None);
+        refusals.add_error(&RequestError::NoLeader.into(), None);
         let counted: Vec<_> = refusals.by_limit().filter(|(_, count)| *count > 0).collect();
-        assert_eq!(counted, [(Limit::Snapshots, 2)]);
+        assert_eq!(counted, [(Limit::Snapshots, 1)]);
     }
 
     #[test]

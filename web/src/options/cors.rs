@@ -3,14 +3,16 @@
 
 use actix_web::http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HeaderMap,
-    HeaderValue,
+    HeaderValue, ORIGIN, USER_AGENT,
 };
 use std::collections::BTreeSet;
 
 /// Allowed origins.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum Cors {
+    /// Only the pages of the member itself.
     #[default]
+    SameOrigin,
     Any,
     Only(BTreeSet<String>),
 }
@@ -21,13 +23,21 @@ impl Cors {
         matches!(self, Self::Only(origins) if origin.to_str().is_ok_and(|origin| origins.contains(origin)))
     }
 
-    /// Value of `Access-Control-Allow-Origin` for a request from `origin`.
-    pub(crate) fn allowed(&self, origin: Option<&HeaderValue>) -> Option<HeaderValue> {
+    /// Value of `Access-Control-Allow-Origin` for a request.
+    pub(crate) fn allowed(&self, headers: &HeaderMap) -> Option<HeaderValue> {
+        let origin = headers.get(ORIGIN);
         match self {
-            Self::Any => Some(HeaderValue::from_static("*")),
+            // Other programs get the same headers as from etcd.
+            Self::SameOrigin if origin.is_some() || is_browser(headers) => None,
+            Self::SameOrigin | Self::Any => Some(HeaderValue::from_static("*")),
             Self::Only(_) => origin.filter(|origin| self.lists(origin)).cloned(),
         }
     }
+}
+
+/// A page cannot change this header of a WebSocket, or of a request without an origin.
+pub(crate) fn is_browser(headers: &HeaderMap) -> bool {
+    headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"))
 }
 
 pub(crate) fn add_headers(headers: &mut HeaderMap, origin: HeaderValue) {

@@ -5,18 +5,15 @@ use std::collections::BTreeSet;
 /// Protects against DNS rebinding: a page of another site can resolve its own name to this endpoint's
 /// address, but the browser still sends that name as the host. TLS needs no such check, because the
 /// certificate does not contain the other name.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Hosts {
-    #[default]
-    Any,
+    /// The names in the member's own URLs. They restrict only web pages.
+    Own(BTreeSet<String>),
     Only(BTreeSet<String>),
 }
 
-impl Hosts {
-    pub(crate) fn allow(&self, host: &str) -> bool {
-        match self {
-            Self::Any => true,
-            Self::Only(hosts) => hosts.contains(host),
-        }
+impl Default for Hosts {
+    fn default() -> Self {
+        Self::Own(BTreeSet::new())
     }
 }

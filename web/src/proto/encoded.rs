@@ -3,7 +3,7 @@
 //! On the wire, a field of bytes looks like an embedded message. So the encoded key-values of core
 //! ([`quorate_core::mvcc::EncodedKeyValue`]) are copied into a response without decoding them.
 
-use crate::proto::etcdserverpb::ResponseHeader;
+use crate::proto::etcdserverpb::{self as pb, ResponseHeader};
 use bytes::Bytes;
 use prost::{Message, Oneof};
 
@@ -23,8 +23,8 @@ pub struct RangeResponse {
 /// Encodes as `etcdserverpb.RangeStreamResponse`.
 #[derive(Clone, PartialEq, Message)]
 pub struct RangeStreamResponse {
-    #[prost(message, optional, tag = "1")]
-    pub range_response: Option<RangeResponse>,
+    #[prost(bytes = "bytes", tag = "1")]
+    pub range_response: Bytes,
 }
 
 /// Encodes as `etcdserverpb.PutResponse`.
@@ -75,6 +75,32 @@ pub enum Response {
     DeleteRange(DeleteRangeResponse),
     #[prost(message, tag = "4")]
     Txn(TxnResponse),
+}
+
+impl Response {
+    pub(crate) fn to_protobuf(&self) -> Vec<u8> {
+        match self {
+            Self::Range(response) => response.encode_to_vec(),
+            Self::Put(response) => response.encode_to_vec(),
+            Self::DeleteRange(response) => response.encode_to_vec(),
+            Self::Txn(response) => response.encode_to_vec(),
+        }
+    }
+
+    pub(crate) fn to_json(&self) -> Vec<u8> {
+        let json = match self {
+            Self::Range(response) => serde_json::to_vec(&decoded::<pb::RangeResponse>(response)),
+            Self::Put(response) => serde_json::to_vec(&decoded::<pb::PutResponse>(response)),
+            Self::DeleteRange(response) => serde_json::to_vec(&decoded::<pb::DeleteRangeResponse>(response)),
+            Self::Txn(response) => serde_json::to_vec(&decoded::<pb::TxnResponse>(response)),
+        };
+        json.expect("these responses have no enum that could be unknown")
+    }
+}
+
+/// Converts an encoded response into its message, which has a JSON form.
+pub(crate) fn decoded<M: Message + Default>(response: &impl Message) -> M {
+    M::decode(Bytes::from(response.encode_to_vec())).expect("the encoded response equals its message")
 }
 
 /// Encodes as `etcdserverpb.WatchResponse`.

@@ -1,6 +1,7 @@
 //! `/v2/auth/...`: users and roles; and the authentication of all v2 requests by HTTP Basic.
 
 use crate::{
+    api_error::ApiError,
     auth::passwords::PASSWORD_BYTES_MAX,
     backend::{Backend, Source},
     events::WRONG_LOGIN,
@@ -27,7 +28,7 @@ use actix_web::{
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use quorate_core::{
     auth::{self as v3, ROOT},
-    command::{Command, Reply, RequestError},
+    command::{Command, Reply, RequestError, SizeLimit},
     mvcc::View,
     v2::{
         Access, Auth, AuthChange, AuthError, Caller, Changed, Error, ErrorCode, Guarded, GuardedChange,
@@ -242,14 +243,17 @@ async fn serve<B: Backend>(
         Target::Enable if is_put => AuthChange::Enable,
         Target::Enable => AuthChange::Disable,
         Target::User(name) if is_put => {
-            user_change(service, name, read(service, payload, &call).await?, request.conn_data()).await?
+            user_change(service, name, read(service, request, payload).await?, request.conn_data()).await?
         }
         Target::User(name) => AuthChange::DeleteUser(name.into()),
-        Target::Role(name) if is_put => role_change(name, read(service, payload, &call).await?)?,
+        Target::Role(name) if is_put => role_change(name, read(service, request, payload).await?)?,
         Target::Role(name) => AuthChange::DeleteRole(name.into()),
         Target::Users | Target::Roles => unreachable!("lists are read-only"),
     };
     let bytes = change.bytes();
+    if is_put && let Target::User(name) | Target::Role(name) = target {
+        SizeLimit::V2_USERS.check(auth.user_bytes(name) + auth.role_bytes(name)).map_err(ApiError::from)?;
+    }
     let command = Command::V2Guarded(Guarded { caller, change: GuardedChange::Auth(change) });
     let changed = match service
         .propose(command, bytes, &call)
@@ -278,8 +282,14 @@ fn read_auth(auth: Auth<'_>, target: Target<'_>) -> Result<HttpResponse, ErrorMe
             auth.role(name).ok_or_else(|| AuthError::NotFound(format!("auth: Role {name} does not exist.")));
         permissions.map(|permissions| Role::new(name, permissions))
     };
-    let roles_of =
-        |name: &str| auth.user(name).map(|user| user.roles.unwrap_or_default()).ok_or_else(|| no_user(name));
+    // The response repeats a role for each user that has it.
+    let shown_bytes = std::cell::Cell::new(0);
+    let roles_of = |name: &str| {
+        let roles = auth.user(name).ok_or_else(|| no_user(name))?.roles.unwrap_or_default();
+        shown_bytes.set(shown_bytes.get() + roles.iter().map(|role| auth.role_bytes(role)).sum::<u64>());
+        SizeLimit::V2_USERS.check(shown_bytes.get()).map_err(ApiError::from)?;
+        Ok::<_, ErrorMessage>(roles)
+    };
     Ok(match target {
         Target::Enable => json(StatusCode::OK, &Enabled { enabled: auth.is_enabled() }),
         Target::Roles => json(
@@ -296,7 +306,7 @@ fn read_auth(auth: Auth<'_>, target: Target<'_>) -> Result<HttpResponse, ErrorMe
             let user = |user: String| {
                 Ok(User { roles: roles_of(&user)?.iter().filter_map(|name| role(name).ok()).collect(), user })
             };
-            let users = auth.users().into_iter().map(user).collect::<Result<Vec<_>, AuthError>>()?;
+            let users = auth.users().into_iter().map(user).collect::<Result<Vec<_>, ErrorMessage>>()?;
             json(StatusCode::OK, &Users { users: Some(users).filter(|users| !users.is_empty()) })
         }
     })
@@ -305,14 +315,12 @@ fn read_auth(auth: Auth<'_>, target: Target<'_>) -> Result<HttpResponse, ErrorMe
 /// As in etcd, parses the first JSON value of the body and ignores the content type.
 async fn read<B: Backend, T: DeserializeOwned>(
     service: &Service<B>,
+    request: &HttpRequest,
     payload: Payload,
-    call: &Call,
 ) -> Result<T, ErrorMessage> {
-    let mut body = Body::new(payload, service.server.limits(), call.connection.as_ref());
-    while body.read_more().await? {}
+    let body = Body::read_all(request, payload, service.server.limits()).await?;
     // Only an object is valid, but serde would also accept a list of its fields.
-    let first =
-        serde_json::Deserializer::from_slice(&body.bytes).into_iter::<Option<Map<String, Value>>>().next();
+    let first = serde_json::Deserializer::from_slice(&body).into_iter::<Option<Map<String, Value>>>().next();
     let parsed = first
         .and_then(Result::ok)
         .and_then(|fields| T::deserialize(Value::Object(fields.unwrap_or_default())).ok());

@@ -99,7 +99,7 @@ async fn serve<B: Backend>(
     match *request.method() {
         Method::GET => list(service, name),
         Method::POST => {
-            let request_body = read(service, request, payload, &call).await?;
+            let request_body = read(service, request, payload).await?;
             let added = service
                 .member_add(
                     pb::MemberAddRequest { peer_ur_ls: request_body.peer_urls, is_learner: false },
@@ -122,7 +122,7 @@ async fn serve<B: Backend>(
         }
         Method::PUT => {
             let id = id(name)?;
-            let request_body = read(service, request, payload, &call).await?;
+            let request_body = read(service, request, payload).await?;
             let result = service
                 .member_update(
                     pb::MemberUpdateRequest { id: id.0, peer_ur_ls: request_body.peer_urls },
@@ -193,7 +193,6 @@ async fn read<B: Backend>(
     service: &Service<B>,
     request: &HttpRequest,
     payload: Payload,
-    call: &Call,
 ) -> Result<MemberRequest, ErrorMessage> {
     let kind = request.headers().get("content-type").and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     let (essence, _) = kind.split_once(';').unwrap_or((kind, ""));
@@ -201,8 +200,6 @@ async fn read<B: Backend>(
         let text = format!("Bad Content-Type {kind}, accept application/json");
         return Err(ErrorMessage(StatusCode::UNSUPPORTED_MEDIA_TYPE, text));
     }
-    let mut body = Body::new(payload, service.server.limits(), call.connection.as_ref());
-    while body.read_more().await? {}
-    serde_json::from_slice(&body.bytes)
-        .map_err(|error| ErrorMessage(StatusCode::BAD_REQUEST, error.to_string()))
+    let body = Body::read_all(request, payload, service.server.limits()).await?;
+    serde_json::from_slice(&body).map_err(|error| ErrorMessage(StatusCode::BAD_REQUEST, error.to_string()))
 }

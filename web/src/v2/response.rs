@@ -1,10 +1,7 @@
 //! Responses in etcd's JSON: one line, with etcd's order of fields.
 
 use crate::{
-    api_error::ApiError,
-    backend::Status,
-    http::response_body::ResponseBody,
-    limits::permit::{ResponsePermit, WithPermit},
+    api_error::ApiError, backend::Status, http::response_body::ResponseBody, limits::permit::ResponsePermit,
 };
 use actix_web::{
     HttpResponse, HttpResponseBuilder,
@@ -213,11 +210,8 @@ pub(super) fn error(status: &Status, error: &Error) -> HttpResponse {
     head.begin(http).body(line(&body))
 }
 
-pub(super) fn listing(head: &Headers, listing: WithPermit<Listing>, at: WallMs) -> HttpResponse {
-    let WithPermit { response, permit } = listing;
-    let shown =
-        EventJson { action: Action::Get.name(), node: Some(Node::listed(&response, at)), prev_node: None };
-    head.response(StatusCode::OK).body(ResponseBody::new(shown.line(), permit))
+pub(super) fn listing(listing: &Listing, at: WallMs) -> Bytes {
+    EventJson { action: Action::Get.name(), node: Some(Node::listed(listing, at)), prev_node: None }.line()
 }
 
 pub(super) fn event(

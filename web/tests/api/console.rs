@@ -7,7 +7,7 @@ use actix_web::{
     test::{self, TestRequest},
 };
 use prometheus_client::registry::Registry;
-use quorate_web::{Cors, Options, ServerContext, answer_member, configure_http, handle_http};
+use quorate_web::{Cors, Hosts, Options, ServerContext, answer_member, configure_http, handle_http};
 use serde_json::{Value, json};
 use std::{path::Path, time::Duration};
 
@@ -160,6 +160,9 @@ async fn invalid_requests_name_their_mistake() {
 async fn pages_of_other_sites_need_a_listed_origin() {
     let listed = || Cors::Only(["https://friend".into()].into());
     for (cors, origin, site, gateway, console) in [
+        (Cors::default(), "http://member", None, 200, 200),
+        (Cors::default(), "https://evil", None, 403, 403),
+        (Cors::default(), "null", Some("cross-site"), 403, 403),
         (Cors::Any, "http://member", None, 200, 200),
         (Cors::Any, "https://evil", None, 200, 403),
         (Cors::Any, "null", Some("cross-site"), 200, 403),
@@ -168,7 +171,8 @@ async fn pages_of_other_sites_need_a_listed_origin() {
         (listed(), "https://evil", None, 403, 403),
         (listed(), "http://member:81", Some("same-site"), 403, 403),
     ] {
-        let (local, server) = (Local::new(), server(Options { cors, ..Options::default() }));
+        let hosts = Hosts::Own(["member".into()].into());
+        let (local, server) = (Local::new(), server(Options { cors, hosts, ..Options::default() }));
         for (path, body, expected) in
             [("/v3/kv/put", r#"{"key":"YQ=="}"#, gateway), ("/console/api/keys", "", console)]
         {
@@ -178,6 +182,24 @@ async fn pages_of_other_sites_need_a_listed_origin() {
                 request = request.insert_header(("Sec-Fetch-Site", site));
             }
             assert_eq!(send(&local, &server, request).await.0, expected, "{path} from {origin}");
+        }
+    }
+}
+
+#[actix_web::test]
+async fn a_page_cannot_reach_a_member_under_the_name_of_its_site() {
+    let (local, server) = (Local::new(), server(Options::default()));
+    for (host, expected) in [("evil:2379", 421), ("localhost:2379", 200), ("10.0.0.1", 200), ("[::1]", 200)] {
+        let put = || post("/v3/kv/put", r#"{"key":"YQ=="}"#);
+        let of_page = put().insert_header(("Origin", format!("http://{host}")));
+        for (request, expected) in
+            [(put(), 200), (of_page, expected), (post("/console/api/keys", ""), expected)]
+        {
+            assert_eq!(
+                send(&local, &server, request.insert_header(("Host", host))).await.0,
+                expected,
+                "{host}"
+            );
         }
     }
 }

@@ -215,31 +215,19 @@ async fn stalled_bodies_are_rejected_after_a_timeout() {
 }
 
 #[actix_web::test]
-async fn partly_received_bodies_have_a_limit_and_complete_ones_pass() {
-    // Space for two bodies, each of which takes 64 KiB at first.
-    let options = Options {
-        received_bytes: 128 << 10,
-        receive_timeout: Duration::from_secs(3_600),
-        ..Options::default()
-    };
-    let server_context = ServerContext::new(options, Registry::default());
+async fn a_large_body_waits_for_memory_and_small_ones_pass() {
+    let server_context =
+        ServerContext::new(Options { received_bytes: 1, ..Options::default() }, Registry::default());
     let app = test::init_service(App::new().configure(configure_http(Local::new(), &server_context))).await;
-    let put = || TestRequest::post().uri("/v3/kv/put");
-    let part = || {
-        let mut request = put().to_request();
-        *request.payload() = unfinished();
-        Box::pin(test::call_service(&app, request))
-    };
-    let mut held = [part(), part()];
-    assert!(held.iter_mut().all(|held| held.now_or_never().is_none()));
-    let refused = part().now_or_never().expect("at once");
-    assert_eq!(refused.status(), 500);
-    let answer: Value = test::read_body_json(refused).await;
-    assert_eq!(answer, json!({"code": 2, "message": "etcdserver: too many requests"}));
-    let whole = test::call_service(&app, put().set_payload(r#"{"key": "Zm9v"}"#).to_request()).await;
-    assert_eq!(whole.status(), 200, "what comes whole needs no room");
+    let body = |spaces| format!(r#"{{"key": "Zm9v"}}{}"#, " ".repeat(spaces));
+    let put = |spaces| TestRequest::post().uri("/v3/kv/put").set_payload(body(spaces)).to_request();
+    let (mut endless, parts) = (put(0), stream::iter([Ok(body(200_000).into())]).chain(stream::pending()));
+    *endless.payload() = Payload::Stream { payload: parts.boxed_local() };
+    let [mut held, mut waiting] = [endless, put(200_000)].map(|put| Box::pin(test::call_service(&app, put)));
+    assert!((&mut held).now_or_never().is_none() && (&mut waiting).now_or_never().is_none());
+    assert_eq!(test::call_service(&app, put(0)).await.status(), 200);
     drop(held);
-    assert!(part().now_or_never().is_none(), "there is room again");
+    assert_eq!(waiting.await.status(), 200);
 }
 
 #[actix_web::test]
@@ -490,36 +478,27 @@ async fn versions_metrics_and_variables_are_consistent() {
 }
 
 #[actix_web::test]
-async fn unread_json_responses_hold_memory_until_others_time_out() {
-    let local = Local::new();
-    let value = "A".repeat(1 << 20);
-    for key in ["YQ==", "Yg==", "Yw=="] {
-        let (status, _) =
-            post(&local, "/v3/kv/put", &format!(r#"{{"key": "{key}", "value": "{value}"}}"#)).await;
-        assert_eq!(status, 200);
+async fn a_response_in_slices_is_the_same_in_json_and_grpc() {
+    let value = "eHh4".repeat(40_000);
+    let put = |key| json!({ "request_put": { "key": key, "value": value, "prev_kv": true } });
+    let list =
+        |target| json!({ "request_range": { "key": "AA==", "range_end": "AA==", "sort_target": target } });
+    let delete = json!({ "request_delete_range": { "key": "Yg==", "prev_kv": true } });
+    let nested = json!({ "request_txn": { "success": [list(0), delete, list(4)] } });
+    // So many ops make the request itself long work.
+    let nothing = json!({ "request_range": { "key": "eg==", "limit": 1 } });
+    let many = json!({ "request_txn": { "success": vec![nothing; 60] } });
+    let ops = [vec![put("YQ=="), list(3), nested, put("Yw==")], vec![many; 60]].concat();
+    let (txn, members) = (json!({ "success": ops }), [Local::new(), Local::new()]);
+    for local in &members {
+        post(local, "/v3/kv/txn", &json!({ "success": [put("YQ=="), put("Yg==")] }).to_string()).await;
     }
-    let server_context =
-        ServerContext::new(Options { response_bytes: 10 << 20, ..Options::default() }, Registry::default());
-    let app = test::init_service(App::new().configure(configure_http(local.clone(), &server_context))).await;
-    let range =
-        || TestRequest::post().uri("/v3/kv/range").set_payload(r#"{"key": "AA==", "range_end": "AA=="}"#);
-    let held = test::call_service(&app, range().to_request()).await;
-    assert_eq!(held.status(), 200);
-    // The transport copies each piece and releases it, but requests no more until the client reads.
-    let mut held = Box::pin(held.into_body());
-    let first = std::future::poll_fn(|context| held.as_mut().poll_next(context))
-        .await
-        .expect("a piece")
-        .expect("served")
-        .len();
-    let refused = test::call_service(&app, range().insert_header(("grpc-timeout", "50m")).to_request()).await;
-    assert_eq!(refused.status(), 504);
-    let text = String::from_utf8(test::read_body(refused).await.to_vec()).expect("text");
-    assert!(text.contains("context deadline exceeded"), "{text}");
-    let rest = actix_web::body::to_bytes(held).await.expect("served");
-    assert!(first < rest.len() && first + rest.len() > 3 << 20, "{first} bytes, then {}", rest.len());
-    drop(rest);
-    assert_eq!(test::call_service(&app, range().to_request()).await.status(), 200);
+    let (_, response) = post(&members[0], "/v3/kv/txn", &txn.to_string()).await;
+    let over_grpc =
+        crate::grpc::kv(&members[1]).txn(serde_json::from_value::<pb::TxnRequest>(txn).unwrap()).await;
+    assert!(response == json!(over_grpc.unwrap().into_inner()));
+    assert_eq!(response.to_string().matches(&value).count(), 1 + 2 + 2 + 1 + 1);
+    assert_eq!(response["responses"][1]["response_range"]["kvs"][0]["key"], "Yg==");
 }
 
 #[actix_web::test]

@@ -6,14 +6,17 @@ use crate::{
     local::Local,
 };
 use bytes::Bytes;
-use futures::StreamExt as _;
+use http_body_util::BodyExt as _;
 use prometheus_client::registry::Registry;
+use prost::Message;
 use quorate_web::{
-    Connection, Options, Origin, ServerContext,
+    Connection, Options, Origin, ResponseBody, ServerContext,
     proto::etcdserverpb::{self as pb, kv_client::KvClient},
 };
 use std::time::Duration;
 use tonic::{Code, Request};
+
+const HOUR: Duration = Duration::from_secs(3_600);
 
 #[tokio::test]
 async fn metadata_above_the_limit_is_rejected_with_a_status() {
@@ -61,83 +64,20 @@ async fn refused(routes: &Routes, request: http::Request<tonic::body::Body>) -> 
     tonic::Status::from_header_map(answer.headers()).expect("refused")
 }
 
-#[tokio::test]
-async fn partly_received_requests_have_a_limit_and_complete_ones_pass() {
-    let local = Local::new();
-    let options = Options {
-        received_bytes: 4 << 20,
-        receive_timeout: Duration::from_secs(3_600),
-        ..Options::default()
+#[tokio::test(start_paused = true)]
+async fn a_large_request_waits_for_memory_until_a_stalled_one_loses_it() {
+    let options = Options { received_bytes: 1 << 20, receive_timeout: HOUR, ..Options::default() };
+    let mut routes = grpc_routes(Local::new(), &ServerContext::new(options, Registry::default()));
+    let (mut kv, begun) = (KvClient::new(routes.clone()), tokio::time::Instant::now());
+    let others = async {
+        let large = || put("k", "v".repeat(1 << 20).leak());
+        kv.put(put("k", "v")).await.expect("a small request needs no room");
+        let error = kv.put(with_short_timeout(large())).await.expect_err("there is no room");
+        assert_eq!(error.code(), Code::DeadlineExceeded);
+        kv.put(large()).await.expect("it waits");
     };
-    let mut routes = grpc_routes(local.clone(), &ServerContext::new(options, Registry::default()));
-    let held: Vec<_> = (0..4)
-        .map(|_| {
-            let mut routes = routes.clone();
-            let mut held =
-                Box::pin(async move { put_unfinished(&mut routes, unfinished(1 << 20, 100)).await });
-            let polled = futures::FutureExt::now_or_never(&mut held);
-            assert!(polled.is_none(), "{polled:?}");
-            held
-        })
-        .collect();
-    let refused = futures::FutureExt::now_or_never(put_unfinished(&mut routes, unfinished(1 << 20, 100)))
-        .expect("at once");
-    assert_eq!(refused.message(), "etcdserver: too many requests");
-    KvClient::new(routes.clone()).put(put("k", "v")).await.expect("what came whole needs no room");
-    drop(held);
-    let mut routes_again = routes.clone();
-    let mut fits = Box::pin(put_unfinished(&mut routes_again, unfinished(1 << 20, 100)));
-    assert!(futures::FutureExt::now_or_never(&mut fits).is_none(), "there is room again");
-}
-
-#[tokio::test]
-async fn a_connection_may_fill_a_quarter_of_the_receive_budget() {
-    let options = Options {
-        received_bytes: 4 << 20,
-        receive_timeout: Duration::from_secs(3_600),
-        ..Options::default()
-    };
-    let server_context = ServerContext::new(options, Registry::default());
-    let routes = grpc_routes(Local::new(), &server_context);
-    let [one, other] = [(); 2].map(|()| server_context.connect(Origin::default()));
-    let put = |connection: &Connection| {
-        let request = http::Request::post("/etcdserverpb.KV/Put")
-            .header("content-type", "application/grpc")
-            .extension(connection.clone());
-        Box::pin(refused(&routes, request.body(unfinished(1 << 20, 100)).expect("a request")))
-    };
-    let mut held = put(&one);
-    assert!(futures::FutureExt::now_or_never(&mut held).is_none());
-    let refused = futures::FutureExt::now_or_never(put(&one)).expect("at once");
-    assert_eq!(refused.message(), "etcdserver: too many requests");
-    assert!(futures::FutureExt::now_or_never(put(&other)).is_none(), "there is room for another connection");
-}
-
-#[tokio::test]
-async fn more_connections_give_a_client_no_larger_share() {
-    let options = Options {
-        received_bytes: 4 << 20,
-        receive_timeout: Duration::from_secs(3_600),
-        ..Options::default()
-    };
-    let server_context = ServerContext::new(options, Registry::default());
-    let routes = grpc_routes(Local::new(), &server_context);
-    let put = |address: &str| {
-        let origin = Origin { address: Some(address.parse().expect("an address")), ..Origin::default() };
-        let request = http::Request::post("/etcdserverpb.KV/Put").header("content-type", "application/grpc");
-        let request = request.extension(server_context.connect(origin));
-        Box::pin(refused(&routes, request.body(unfinished(1 << 20, 100)).expect("a request")))
-    };
-    let mut held: Vec<_> = ["10.0.0.1:1", "10.0.0.1:2", "[::ffff:10.0.0.1]:3"].into_iter().map(put).collect();
-    for put in &mut held {
-        assert!(futures::FutureExt::now_or_never(put).is_none(), "each has a quarter");
-    }
-    let refused = futures::FutureExt::now_or_never(put("10.0.0.1:4")).expect("at once");
-    assert_eq!(refused.message(), "etcdserver: too many requests");
-    assert!(
-        futures::FutureExt::now_or_never(put("10.0.0.2:1")).is_none(),
-        "there is room for another client"
-    );
+    let (stalled, ()) = tokio::join!(put_unfinished(&mut routes, unfinished(1 << 20, 100)), others);
+    assert!(stalled.code() == Code::DeadlineExceeded && begun.elapsed() < HOUR);
 }
 
 #[tokio::test]
@@ -176,8 +116,6 @@ async fn large_responses_arrive_complete_and_release_their_memory() {
             .await
             .expect("put");
     }
-    // Each response takes more than half of the budget of 4 MiB, so they can only be sent one after the
-    // other.
     let ranges = (0..4).map(|_| {
         let mut kv = kv.clone();
         async move { kv.range(prefix_range()).await.expect("range").into_inner() }
@@ -211,28 +149,6 @@ fn with_short_timeout<T>(message: T) -> Request<T> {
 }
 
 #[tokio::test]
-async fn unread_responses_hold_memory_until_others_time_out() {
-    let (local, server_context) = with_little_memory().await;
-    let client =
-        || KvClient::new(grpc_routes(local.clone(), &server_context)).max_decoding_message_size(usize::MAX);
-    let mut held = client().range_stream(prefix_range()).await.expect("served").into_inner();
-    held.next().await.expect("a chunk").expect("served");
-    let error = client().range(with_short_timeout(prefix_range())).await.expect_err("there is no room");
-    assert_eq!((error.code(), error.message()), (Code::DeadlineExceeded, "context deadline exceeded"));
-    tokio::time::pause();
-    let error = client().range(prefix_range()).await.expect_err("there is no room");
-    assert_eq!(error.message(), "etcdserver: too many requests");
-    tokio::time::resume();
-    client()
-        .range(pb::RangeRequest { keys_only: true, ..prefix_range() })
-        .await
-        .expect("a small answer needs no room");
-    drop(held);
-    let answer = client().range(prefix_range()).await.expect("there is room again").into_inner();
-    assert_eq!(answer.kvs.len(), 3);
-}
-
-#[tokio::test]
 async fn reads_end_at_the_deadline_of_their_caller() {
     let mut kv = kv(&Local::follower());
     let request = |timeout| {
@@ -246,48 +162,60 @@ async fn reads_end_at_the_deadline_of_their_caller() {
     assert_eq!((error.code(), error.message()), (Code::Unavailable, "etcdserver: request timed out"));
 }
 
-#[tokio::test]
-async fn deletes_wait_for_memory_before_they_are_proposed() {
-    let (local, server_context) = with_little_memory().await;
-    let client =
-        || KvClient::new(grpc_routes(local.clone(), &server_context)).max_decoding_message_size(usize::MAX);
-    let mut held = client().range_stream(prefix_range()).await.expect("served").into_inner();
-    held.next().await.expect("a chunk").expect("served");
-    let all = || pb::DeleteRangeRequest { key: "\0".into(), range_end: "\0".into(), prev_kv: true };
-    let error = client().delete_range(with_short_timeout(all())).await.expect_err("there is no room");
-    assert_eq!(error.code(), Code::DeadlineExceeded);
-    let counted = client()
-        .range(pb::RangeRequest { count_only: true, ..prefix_range() })
-        .await
-        .expect("served")
-        .into_inner();
-    assert_eq!(counted.count, 3, "nothing was deleted");
-    drop(held);
-    assert_eq!(client().delete_range(all()).await.expect("served").into_inner().prev_kvs.len(), 3);
-}
-
 fn on<T>(connection: &Connection, mut request: Request<T>) -> Request<T> {
     request.extensions_mut().insert(connection.clone());
     request
 }
 
+/// Sends a request, and returns its body after the first data of the message.
+async fn begin_to_read(
+    routes: Routes,
+    connection: &Connection,
+    method: &str,
+    message: impl Message,
+) -> (Bytes, ResponseBody) {
+    let bytes = Bytes::from([&[0, 0, 0, 0][..], &message.encode_length_delimited_to_vec()].concat());
+    let request =
+        http::Request::post(format!("/etcdserverpb.KV/{method}")).header("content-type", "application/grpc");
+    let request = request.extension(connection.clone()).body(tonic::body::Body::new(Unfinished(vec![bytes])));
+    let mut body = tower::ServiceExt::oneshot(routes, request.unwrap()).await.unwrap().into_body();
+    let _prefix = body.frame().await;
+    (body.frame().await.unwrap().unwrap().into_data().unwrap(), body)
+}
+
 #[tokio::test]
-async fn a_connection_may_use_a_quarter_of_the_response_memory() {
-    let (local, _) = with_little_memory().await;
-    let server_context =
-        ServerContext::new(Options { response_bytes: 12 << 20, ..Options::default() }, Registry::default());
-    let client =
-        || KvClient::new(grpc_routes(local.clone(), &server_context)).max_decoding_message_size(usize::MAX);
+async fn unread_responses_delay_only_their_own_connection() {
+    let (local, server_context) = with_little_memory().await;
+    let routes = || grpc_routes(local.clone(), &server_context);
     let [one, other] = [(); 2].map(|()| server_context.connect(Origin::default()));
-    let mut held =
-        client().range_stream(on(&one, Request::new(prefix_range()))).await.expect("served").into_inner();
-    held.next().await.expect("a chunk").expect("served");
-    let small = || pb::RangeRequest { key: "a".into(), ..Default::default() };
-    let error = client().range(on(&one, with_short_timeout(small()))).await.expect_err("its quarter is held");
-    assert_eq!(error.code(), Code::DeadlineExceeded);
-    client().range(on(&other, Request::new(small()))).await.expect("there is room for another connection");
+    let held =
+        futures::future::join_all([(); 4].map(|()| begin_to_read(routes(), &one, "Range", prefix_range())))
+            .await;
+    let read =
+        async |connection| KvClient::new(routes()).range(on(connection, Request::new(prefix_range()))).await;
+    let mut waiting = Box::pin(read(&one));
+    for _ in 0..3 {
+        tokio::select! {
+            _ = &mut waiting => panic!("its connection holds half of the memory"),
+            served = read(&other) => drop(served.expect("there is room for another connection")),
+        }
+    }
     drop(held);
-    client().range(on(&one, Request::new(small()))).await.expect("there is room again");
+    waiting.await.expect("there is room again");
+}
+
+#[tokio::test]
+async fn a_response_that_has_begun_survives_a_compaction() {
+    let (local, server_context) = with_little_memory().await;
+    let (routes, connection) =
+        (grpc_routes(local.clone(), &server_context), server_context.connect(Origin::default()));
+    let all = pb::DeleteRangeRequest { key: "\0".into(), range_end: "\0".into(), prev_kv: true };
+    let (first, rest) = begin_to_read(routes, &connection, "DeleteRange", all).await;
+    let revision = kv(&local).put(put("c", "new")).await.unwrap().into_inner().header.unwrap().revision;
+    kv(&local).compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+    let message = [first, rest.collect().await.unwrap().to_bytes()].concat();
+    let deleted = pb::DeleteRangeResponse::decode(&message[..]).unwrap().prev_kvs;
+    assert_eq!(deleted.iter().map(|kv| kv.value.len()).collect::<Vec<_>>(), [1 << 20; 3]);
 }
 
 #[tokio::test]
@@ -297,14 +225,9 @@ async fn stalled_responses_close_their_connection() {
         Options { response_timeout: Duration::from_millis(10), ..Options::default() },
         Registry::default(),
     );
-    let mut client = KvClient::new(grpc_routes(local, &server_context)).max_decoding_message_size(usize::MAX);
     let connection = server_context.connect(Origin::default());
-    let mut held = client
-        .range_stream(on(&connection, Request::new(prefix_range())))
-        .await
-        .expect("served")
-        .into_inner();
-    held.next().await.expect("a chunk").expect("served");
+    let _held =
+        begin_to_read(grpc_routes(local, &server_context), &connection, "Range", prefix_range()).await;
     let why = std::future::poll_fn(|context| connection.poll_close(context)).await;
     assert_eq!(why, "the client does not read the response to its request");
 }

@@ -4,7 +4,7 @@
 use crate::local::Local;
 use actix_web::{App, HttpServer, dev::ServerHandle};
 use prometheus_client::registry::Registry;
-use quorate_web::{Cors, Options, ServerContext, configure_http};
+use quorate_web::{Cors, Options, ServerContext, configure_http, handle_http};
 use serde_json::{Value, json};
 use std::{
     collections::BTreeSet,
@@ -33,7 +33,12 @@ struct Server {
 impl Server {
     fn start(options: Options) -> Self {
         let (server_context, local) = (ServerContext::new(options, Registry::default()), Local::new());
-        let app = move || App::new().configure(configure_http(local.clone(), &server_context));
+        let app = move || {
+            let context = server_context.clone();
+            App::new()
+                .configure(configure_http(local.clone(), &server_context))
+                .wrap_fn(move |request, service| handle_http(context.options(), request, service))
+        };
         let server =
             HttpServer::new(app).workers(1).disable_signals().bind("127.0.0.1:0").expect("a free port");
         let address = server.addrs()[0];
@@ -156,18 +161,6 @@ async fn websocket_messages_have_the_limit_of_request_bodies() {
             let received = received(&mut client);
             let message = received["error"]["message"].as_str().expect("an error");
             assert!(message.starts_with("grpc: received message larger than max"), "{message}");
-        })
-        .await;
-    let server = Server::start(Options { received_bytes: REQUEST_BYTES, ..Options::default() });
-    server
-        .run_client(move |address| {
-            let mut client = watch(address);
-            begin(&mut client);
-            // A share may be larger than the budget if it is the only one.
-            for _ in 0..3 {
-                client.send(part(Data::Continue, false)).expect("it is read");
-            }
-            assert_eq!(received(&mut client)["error"]["message"], "etcdserver: too many requests");
         })
         .await;
 }

@@ -73,7 +73,7 @@ fn encoded_responses_equal_their_messages() {
         let (raw, message) = ranges(kvs);
         assert_same(raw.clone(), message.clone());
         assert_same(
-            encoded::RangeStreamResponse { range_response: Some(raw) },
+            encoded::RangeStreamResponse { range_response: raw.encode_to_vec().into() },
             pb::RangeStreamResponse { range_response: Some(message) },
         );
         let (raw, message) = deletes(kvs);

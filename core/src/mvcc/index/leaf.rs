@@ -152,7 +152,7 @@ impl<'a> KeyRecord<'a> {
     }
 
     /// The newest version or tombstone up to `id`.
-    fn through(self, id: RevisionId) -> Option<Version> {
+    pub fn through(self, id: RevisionId) -> Option<Version> {
         self.run().through(id).or_else(|| self.side()?.history.through(id))
     }
 

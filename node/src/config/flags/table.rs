@@ -432,7 +432,12 @@ pub const FLAGS: &[Flag] = &[
         "Serve the v2 API under /v2/. While only v3 authentication is enabled, only v3 users with the role \
          root are served, unless this is set to true explicitly",
     ),
-    served(API, "cors", "*", "Origins of web pages that may call the API (CORS), comma separated"),
+    served(
+        API,
+        "cors",
+        "",
+        "Origins of other web pages that may call the API, comma separated; * allows all",
+    ),
     served(
         API,
         "host-whitelist",

@@ -374,7 +374,7 @@ fn replace(
                 let entry = (*index as u64)
                     .checked_sub(STATIC_ENTRIES)
                     .and_then(|back| (*entries + 1).checked_sub(back));
-                has_stand_in |= entry.is_some_and(|entry| empties.contains(&entry));
+                has_stand_in |= entry.is_some_and(|entry| empties.binary_search(&entry).is_ok());
             }
             FieldKind::Resize => {}
         }

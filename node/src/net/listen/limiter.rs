@@ -2,10 +2,11 @@
 //! closed.
 
 use crate::telemetry::throttle::Throttle;
+use quorate_web::Connection;
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, LazyLock, Mutex, MutexGuard, PoisonError,
+        Arc, LazyLock, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
     time::Instant,
@@ -17,6 +18,9 @@ pub(super) const IDLE_LONGEST: &str = "too many connections: closed the connecti
 /// 1/N of the connections, where N is this number, are closed together, because each search for idle
 /// connections visits all connections.
 const CLOSED_PART: usize = 64;
+/// If fewer than 1/N of the connections have no open call, quiet calls count as idle, too. Otherwise a flood of
+/// watches would make the member close only new and busy clients.
+const IDLE_PART: usize = 16;
 
 /// The limiter of one server.
 #[derive(Debug)]
@@ -38,11 +42,13 @@ struct Open {
 pub(super) struct Activity {
     active_ns: AtomicU64,
     close: Notify,
+    /// Set once the protocol is known.
+    pub connection: OnceLock<Connection>,
 }
 
 impl Default for Activity {
     fn default() -> Self {
-        Self { active_ns: AtomicU64::new(now_ns()), close: Notify::new() }
+        Self { active_ns: AtomicU64::new(now_ns()), close: Notify::new(), connection: OnceLock::new() }
     }
 }
 
@@ -102,12 +108,17 @@ impl Open {
     /// Removes and returns the connections that have been idle longest.
     fn remove_idle(&mut self) -> Vec<Arc<Activity>> {
         let last_activity = |(number, activity): (&u64, &Arc<Activity>)| {
-            (activity.active_ns.load(Ordering::Relaxed), *number)
+            let has_calls = activity.connection.get().is_some_and(|connection| connection.open_calls() > 0);
+            (has_calls, activity.active_ns.load(Ordering::Relaxed), *number)
         };
-        let mut by_idleness: Vec<(u64, u64)> = self.connections.iter().map(last_activity).collect();
+        let mut by_idleness: Vec<_> = self.connections.iter().map(last_activity).collect();
         by_idleness.sort_unstable();
+        let idle = by_idleness.partition_point(|(has_calls, ..)| !has_calls);
+        if idle < by_idleness.len().div_ceil(IDLE_PART) {
+            by_idleness.sort_unstable_by_key(|(_, active_ns, _)| *active_ns);
+        }
         by_idleness.truncate(by_idleness.len().div_ceil(CLOSED_PART));
-        by_idleness.iter().filter_map(|(_, number)| self.connections.remove(number)).collect()
+        by_idleness.iter().filter_map(|(.., number)| self.connections.remove(number)).collect()
     }
 }
 

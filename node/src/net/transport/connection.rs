@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     clock::Clock,
+    limits::byte_budget::ByteBudget,
     limits::descriptors::Descriptors,
     net::{slots::Slots, tls::REVOKED},
     url::Url,
@@ -23,7 +24,7 @@ use quorate_core::{
     codec::{self, FrameError},
     types::MemberId,
 };
-use quorate_web::{ByteBudget, Event, HexId, Observations};
+use quorate_web::{Event, HexId, Observations};
 use serde::de::DeserializeOwned;
 use std::{
     collections::VecDeque,

@@ -1,13 +1,13 @@
 //! The frames between members. A frame is read without trusting its announced length.
 
 use super::hello::{HelloReply, PROTOCOL};
+use crate::limits::byte_budget::ByteBudget;
 use bytes::{Buf, BytesMut};
 use quorate_core::{
     codec::{self, FrameError},
     command::COMMAND_BYTES,
     consensus::{Envelope, ForwardMessage, Message},
 };
-use quorate_web::ByteBudget;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{io, sync::Arc, time::Duration};
 use tokio::{

@@ -46,22 +46,21 @@ fn limits(budget_bytes: u64) -> Vec<(&'static str, String)> {
     let identity = Identity { cluster: ClusterId(1), member: MemberId(1) };
     let server = server_context(&config, Registry::default(), None, Observations::default(), 0);
     let raft = consensus(&config, &identity, Incarnation(1), [0; 32]);
-    let (member, halves) = (member(&config, &identity, Incarnation(1)), halves(&config));
+    let halves = halves(&config);
     let (hub, machine) = (hub_limits(&config, 1), machine_limits(config.memory));
     let fields = fields! {
         AgreementLimits in halves.agreement => scrub_pause scrub_versions;
         HubLimits in hub => catch_up_revisions fragment_bytes hub_bytes hub_watches slice_bytes slice_events
-            stream_bytes stream_watches;
+            response_bytes stream_bytes stream_watches unmerged_events;
         LeaseLimits in halves.leases => calls checkpoint_leases loaded_at_once pending_expiries;
         Limits in raft.limits => absent_after append_bytes forward_window inflight_appends inflight_bytes
             kept_bytes kept_bytes_max pending_proposals pending_reads retained_bytes tail_bytes
             unapplied_bytes unapplied_entries;
         CleaningLimits in machine.cleaning => garbage_bytes garbage_percent;
-        MachineLimits in machine => checkpoint_bytes slice_leaves unpersisted_bytes;
-        Member in member => proposals_bytes;
+        MachineLimits in machine => checkpoint_bytes reply_bytes slice_leaves unpersisted_bytes;
         MemberLimits in halves.limits => waiting_requests;
         Options in server.options() => receive_timeout received_bytes response_bytes response_timeout
-            streams;
+            proposal_bytes result_bytes streams;
         PaceLimits in halves.pace => idle_after;
         SnapshotLimits in halves.snapshot => chunk_bytes idle stall window_bytes;
         SyncLimits in halves.sync => bytes;

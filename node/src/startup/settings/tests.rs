@@ -83,12 +83,13 @@ async fn host_whitelist_rejects_other_host_names() {
 #[actix_rt::test]
 async fn cors_allows_only_the_configured_origins() {
     for (flags, origin, expected) in [
-        (&[][..], "http://c.d:80", Some("*")),
+        (&[][..], "http://c.d:80", None),
+        (&["--cors=*"], "http://c.d:80", Some("*")),
         (&["--cors=http://a.b:80"], "http://a.b:80", Some("http://a.b:80")),
         (&["--cors=http://a.b:80"], "http://c.d:80", None),
     ] {
         let request = format!(
-            "OPTIONS /v3/kv/range HTTP/1.1\r\nhost: test\r\norigin: {origin}\r\nconnection: close\r\n\r\n"
+            "OPTIONS /v3/kv/range HTTP/1.1\r\nhost: [::1]\r\norigin: {origin}\r\nconnection: close\r\n\r\n"
         );
         let response = send(flags, &request).await;
         assert!(response.starts_with("HTTP/1.1 200"), "{response}");

@@ -49,7 +49,7 @@ impl<B: Backend> Service<B> {
             .unwrap_or_else(|| Versions { cluster: own.cluster.clone(), storage: own.storage.clone() });
         // This reads the whole index, so it runs on a blocking thread.
         let begin = move |view: &View<B::Reader>| Ok(BackupWalk::begin(view, versions));
-        let walk = self.read(Arc::clone(&view), u64::MAX, begin).await?;
+        let walk = self.read(Arc::clone(&view), u64::MAX, call, begin).await?;
         let sender = SnapshotSender {
             service: self.clone(),
             call: call.clone(),
@@ -122,7 +122,7 @@ impl<B: Backend> SnapshotSender<B> {
     }
 }
 
-/// Waits for memory and reads the next piece.
+/// Reads the next piece. There are so few snapshots at once that they need not wait for memory.
 async fn read<B: Backend>(
     service: &Service<B>,
     call: &Call,
@@ -131,10 +131,10 @@ async fn read<B: Backend>(
     permit: &mut ResponsePermit,
 ) -> Result<Bytes, ApiError> {
     *permit = ResponsePermit::default();
-    *permit = service.permit(PIECE_BYTES as u64, call).await?;
     let mut ahead = walk.take().ok_or(RequestError::StorageFailed)?;
     let advance = move |view: &View<B::Reader>| ahead.advance(view, PIECE_BYTES).map(|piece| (ahead, piece));
-    let (ahead, piece) = service.read(Arc::clone(view), u64::MAX, advance).await?;
+    let (ahead, piece) = service.read(Arc::clone(view), u64::MAX, call, advance).await?;
     *walk = Some(ahead);
+    *permit = service.server.limits().count_response(call.connection.as_ref(), piece.len());
     Ok(piece.into())
 }

@@ -3,8 +3,9 @@
 use crate::{
     api_error::ApiError,
     backend::Backend,
+    limits::UNCOUNTED_BYTES,
     proto::quoratepb::{V2Row, V2RowsRequest, V2RowsResponse},
-    service::{Call, SMALL_RESPONSE_BYTES, Service},
+    service::{Call, Service},
 };
 use bytes::Bytes;
 use futures::{
@@ -31,9 +32,9 @@ impl<B: Backend> Service<B> {
         let piece = move |after: Option<&Bytes>| {
             let (mut rows, mut bytes) = (Vec::new(), 0);
             for (key, value) in view.v2_rows(after.map(|key| &key[..])) {
-                bytes += (key.len() + value.len()) as u64;
+                bytes += key.len() + value.len();
                 rows.push(V2Row { key, value });
-                if bytes >= SMALL_RESPONSE_BYTES {
+                if bytes >= UNCOUNTED_BYTES {
                     break;
                 }
             }

@@ -4,11 +4,12 @@ use crate::{
     api_error::ApiError,
     audit::{Audit, AuditEntry},
     backend::{Backend, Source},
+    grpc::{convert, kv::slices::Slices},
     http::{plain_text::text, request_body::Body, response_body::ResponseBody, websocket},
-    limits::{Limits, connection::Connection, permit::WithPermit, timeout},
-    proto::json::Json,
+    limits::{connection::Connection, permit::WithPermit, timeout},
+    proto::{etcdserverpb::TxnRequest, json::Json},
     server_context::ServerContext,
-    service::{Call, Service},
+    service::{Call, INLINE_FIELDS, Service},
     spans::RequestSpan,
 };
 use actix_web::{
@@ -20,9 +21,9 @@ use actix_web::{
     web::{self, Payload},
 };
 use bytes::Bytes;
-use futures::{FutureExt as _, future::LocalBoxFuture};
-use prost::{Message, Name};
-use quorate_core::command::RequestError;
+use futures::{FutureExt as _, TryStreamExt as _, future::LocalBoxFuture, stream::BoxStream};
+use prost::Name;
+use quorate_core::command::{OpReply, RequestError};
 use serde::{Deserialize as _, Serialize};
 use serde_json::{Deserializer, json};
 use std::{future::Future, rc::Rc, time::Instant};
@@ -33,13 +34,13 @@ pub(super) fn unary<B, Q, A, Serving>(
     scope: Scope,
     path: &str,
     service: &Service<B>,
-    serve: impl Fn(Service<B>, Q, Call) -> Serving + Clone + 'static,
+    serve: impl Fn(Service<B>, Q, Call) -> Serving + Clone + Send + 'static,
 ) -> Scope
 where
     B: Backend,
     Q: Name + Audit + Default + 'static,
-    A: Serialize + 'static,
-    Serving: Future<Output = Result<WithPermit<A>, ApiError>> + 'static,
+    A: Serialize + Send + 'static,
+    Serving: Future<Output = Result<WithPermit<A>, ApiError>> + Send + 'static,
 {
     scope.service(rpc(path, service, serve, json_response))
 }
@@ -48,14 +49,14 @@ where
 pub(super) fn rpc<B, Q, A, Serving>(
     path: &str,
     service: &Service<B>,
-    serve: impl Fn(Service<B>, Q, Call) -> Serving + Clone + 'static,
+    serve: impl Fn(Service<B>, Q, Call) -> Serving + Clone + Send + 'static,
     show: fn(A) -> HttpResponse,
 ) -> actix_web::Resource
 where
     B: Backend,
     Q: Name + Audit + Default + 'static,
-    A: 'static,
-    Serving: Future<Output = Result<A, ApiError>> + 'static,
+    A: Send + 'static,
+    Serving: Future<Output = Result<A, ApiError>> + Send + 'static,
 {
     let service = service.clone();
     let server = service.server.clone();
@@ -64,14 +65,31 @@ where
         async move {
             let responding = async {
                 let call = call(&service, &request)?;
-                let message =
-                    read_message(payload, service.server.limits(), call.connection.as_ref()).await?;
+                let reading = Body::read_all(&request, payload, server.limits());
+                let (body, checker) =
+                    (Call::within_deadline(call.context.deadline, reading).await?, service.clone());
                 let (deadline, audit_entry) = (call.context.deadline, call.audit_entry.clone());
-                audit_entry.set_request(&message);
                 let header = |name: &'static str| request.headers().get(name).map(HeaderValue::as_bytes);
-                let span = RequestSpan::of_rpc(service.server.spans(), Q::METHOD, header, call.address());
-                let call = Call { span: span.operation(&message), ..call };
-                let response = serve(service, message, call).await.map_err(|error| match error {
+                let span = RequestSpan::of_rpc(server.spans(), Q::METHOD, header, call.address());
+                let (text, call) = (body.clone(), Call { span: span.clone(), ..call });
+                let serve = |call: Call| {
+                    async move {
+                        let message: Q = parse(&text, service.server.options().receive_bytes())?;
+                        call.audit_entry.set_request(&message);
+                        let call = Call { span: call.span.operation(&message), ..call };
+                        serve(service, message, call).await
+                    }
+                    .boxed()
+                };
+                let is_txn = Q::METHOD == TxnRequest::METHOD;
+                // As in protobuf, an op has two fields.
+                let serving = match is_txn.then(|| memchr::memchr_iter(b'{', &body).count()) {
+                    Some(fields) if fields > INLINE_FIELDS => {
+                        checker.serve_long(call, (body.len(), fields), serve).boxed()
+                    }
+                    _ => serve(call),
+                };
+                let response = Call::within_deadline(deadline, serving).await.map_err(|error| match error {
                     // The request timed out at the client's own deadline.
                     ApiError::Request(
                         RequestError::TimedOut { .. } | RequestError::OutcomeUnknown { .. },
@@ -136,6 +154,34 @@ pub(crate) fn json_response<A: Serialize>(WithPermit { response, permit }: WithP
     }
 }
 
+/// The body of a response that may have any number of key-values.
+pub(super) enum KeysJson {
+    Whole(ResponseBody),
+    Sliced(BoxStream<'static, Result<Bytes, ApiError>>),
+}
+
+impl KeysJson {
+    pub fn of<B: Backend>(service: &Service<B>, reply: OpReply, call: &Call) -> Self {
+        let header = service.header(reply.revision());
+        if !reply.is_complete() {
+            return Self::Sliced(Slices::json(header, reply).frames(service, call));
+        }
+        let json = convert::response(header, reply).to_json();
+        let permit = service.server.limits().count_response(call.connection.as_ref(), json.len());
+        Self::Whole(ResponseBody::new(json.into(), permit))
+    }
+
+    /// An error after the first slice closes the connection, so the client knows that the body is incomplete.
+    pub fn into_response(self) -> HttpResponse {
+        let mut response = HttpResponse::Ok();
+        response.content_type(ContentType::json());
+        match self {
+            Self::Whole(body) => response.body(body),
+            Self::Sliced(frames) => response.streaming(frames.map_err(|error| error.reply().text)),
+        }
+    }
+}
+
 async fn method_not_allowed() -> HttpResponse {
     error_response(&ApiError::MethodNotAllowed)
 }
@@ -178,28 +224,13 @@ pub(crate) fn call<B: Backend>(service: &Service<B>, request: &HttpRequest) -> R
         .authenticated(Call { audit_entry, ..Call::new(metadata, timeout, Source::Gateway, connection)? }))
 }
 
-/// Converts an encoded response into its message, which has a JSON form.
-pub(super) fn as_message<R: Message, P: Message + Default>(response: &R) -> P {
-    P::decode(Bytes::from(response.encode_to_vec())).expect("the encoded response equals its message")
-}
-
 /// Parses the first JSON value of the body. An empty body means a message with default values.
-async fn read_message<Q: Name + Default>(
-    payload: Payload,
-    limits: &Limits,
-    connection: Option<&Connection>,
-) -> Result<Q, ApiError> {
-    let mut body = Body::new(payload, limits, connection);
-    while body.read_more().await? {}
-    if body.bytes.iter().all(u8::is_ascii_whitespace) {
+fn parse<Q: Name + Default>(body: &[u8], limit: usize) -> Result<Q, ApiError> {
+    if body.iter().all(u8::is_ascii_whitespace) {
         return Ok(Q::default());
     }
-    let Json(message) = Json::deserialize(&mut Deserializer::from_slice(&body.bytes))
+    let Json::<Q>(message) = Json::deserialize(&mut Deserializer::from_slice(body))
         .map_err(|error| ApiError::BadJson(error.to_string()))?;
-    within(message, limits.options.receive_bytes())
-}
-
-fn within<Q: Message>(message: Q, limit: usize) -> Result<Q, ApiError> {
     match message.encoded_len() {
         bytes if bytes > limit => Err(ApiError::ReceivedTooLarge { bytes: bytes as u64, limit }),
         _ => Ok(message),

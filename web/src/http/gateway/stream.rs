@@ -78,7 +78,7 @@ where
             actix_web::rt::spawn(read_requests(
                 payload,
                 Arc::clone(service.server.limits()),
-                call.connection,
+                request.clone(),
                 sender,
             ));
             Ok(responses)
@@ -96,7 +96,12 @@ where
 /// of them.
 fn line<A: Serialize>(response: Result<A, Status>) -> Bytes {
     let value = match response {
-        Ok(response) => json!({ "result": response }),
+        Ok(response) => {
+            let mut line = br#"{"result":"#.to_vec();
+            serde_json::to_writer(&mut line, &response).expect("the member sends only known values of enums");
+            line.extend_from_slice(b"}\n");
+            return line.into();
+        }
         Err(status) => {
             let http = http_status(status.code());
             let name = StatusCode::from_u16(http)
@@ -117,11 +122,11 @@ fn line<A: Serialize>(response: Result<A, Status>) -> Bytes {
 async fn read_requests<Q: Name + Default>(
     payload: Payload,
     limits: Arc<Limits>,
-    connection: Option<Connection>,
+    request: HttpRequest,
     sender: mpsc::Sender<Result<Q, Status>>,
 ) {
-    let mut body = Body::new(payload, &limits, connection.as_ref());
-    let mut nesting = Nesting::default();
+    let mut body = Body::new(&request, payload, &limits);
+    let (mut nesting, client) = (Nesting::default(), request.conn_data().map(Connection::client_id));
     loop {
         let known = body.bytes.len();
         let more = tokio::select! {
@@ -143,7 +148,8 @@ async fn read_requests<Q: Name + Default>(
             };
             is_ready = !requests.is_empty();
             for request in requests {
-                let is_last = request.is_err();
+                let is_last =
+                    request.as_ref().inspect_err(|error| limits.refusals.add_error(error, client)).is_err();
                 if sender.send(request.map_err(Status::from)).await.is_err() || is_last {
                     return;
                 }

@@ -1,4 +1,4 @@
-//! A budget of bytes from which many requests reserve their shares.
+//! A budget of bytes for the messages of other members.
 
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -20,12 +20,6 @@ impl ByteBudget {
 
     fn share(&self, bytes: u64) -> u32 {
         u32::try_from(bytes.div_ceil(1 << 10)).unwrap_or(u32::MAX).min(self.total)
-    }
-
-    /// Size of the whole budget.
-    #[must_use]
-    pub fn bytes(&self) -> u64 {
-        u64::from(self.total) << 10
     }
 
     /// Takes a share until it is dropped; `None` if too little is free.

@@ -1,7 +1,7 @@
 //! A control group that limits the memory of a member, as a container does. The page cache counts, too.
 //! Creating one needs root.
 
-use harness::prelude::*;
+use crate::prelude::*;
 use std::{
     fs,
     io::Write as _,

@@ -1,0 +1,99 @@
+//! Bounds on what a request within `--max-request-bytes` may cause. They are checked before it is proposed,
+//! because every member must apply an entry that is in the log, again at each start.
+
+use super::{Command, CompareTarget, KeyRange, Op, RequestError, SortTarget, Txn};
+use crate::auth::AuthChange;
+use crate::mvcc::View;
+use crate::mvcc::store::KeyBounds;
+use crate::storage::StateReader;
+
+/// A bound with the texts for its error.
+#[derive(PartialEq, Eq, Debug)]
+pub struct SizeLimit {
+    pub what: &'static str,
+    pub bytes: u64,
+    pub advice: &'static str,
+}
+
+impl SizeLimit {
+    /// A name is a key in the state store and in backups, where bbolt allows no longer one.
+    pub const NAME: Self =
+        Self { what: "the name of a user or role", bytes: 32 << 10, advice: "use a shorter name" };
+    /// A user or role is one row, which must fit into a message between members.
+    pub const USERS: Self = Self { what: "users and roles", bytes: 64 << 20, advice: "delete some of them" };
+    pub const V2_USERS: Self = Self { what: "v2 users with their roles", bytes: 8 << 20, ..Self::USERS };
+    /// The list of all members must fit into the answer to a member that joins.
+    pub const PEER_URLS: Self =
+        Self { what: "the peer URLs of a member", bytes: 16 << 10, advice: "use fewer or shorter URLs" };
+    const KEPT_VALUES: Self = Self {
+        what: "the values that a txn keeps with ignore_value",
+        bytes: 64 << 20,
+        advice: "split the txn",
+    };
+    const COMPARED_VALUES: Self = Self {
+        what: "the values that a txn compares or sorts more than once",
+        bytes: 4 << 30,
+        advice: "split the txn",
+    };
+
+    pub fn check(&'static self, bytes: u64) -> Result<(), RequestError> {
+        if bytes > self.bytes { Err(RequestError::TooLarge(self)) } else { Ok(()) }
+    }
+}
+
+impl Command {
+    /// Whether a valid command has a put with `ignore_value`.
+    #[must_use]
+    pub fn keeps_values(&self) -> bool {
+        fn in_txn(txn: &Txn) -> bool {
+            let keeps = |op: &Op| {
+                matches!(op, Op::Put(put) if put.ignore_value) || matches!(op, Op::Txn(txn) if in_txn(txn))
+            };
+            txn.success.iter().chain(&txn.failure).any(keeps)
+        }
+        matches!(self, Self::Put(put) if put.ignore_value) || matches!(self, Self::Txn(txn) if in_txn(txn))
+    }
+}
+
+impl<R: StateReader> View<R> {
+    /// Returns the bytes of stored values that a valid command writes again.
+    pub fn check_sizes(&self, command: &Command) -> Result<u64, RequestError> {
+        let (mut kept, mut compared) = (0, 0);
+        match command {
+            Command::Auth(AuthChange::AddUser { name, .. } | AuthChange::AddRole { name }) => {
+                SizeLimit::NAME.check(name.len() as u64)?;
+                SizeLimit::USERS.check(self.auth().bytes())?;
+            }
+            Command::Auth(AuthChange::GrantRole { .. } | AuthChange::GrantPermission { .. }) => {
+                SizeLimit::USERS.check(self.auth().bytes())?;
+            }
+            Command::Put(put) if put.ignore_value => return Ok(self.value_bytes(&put.key)),
+            Command::Txn(txn) => self.add_sizes(txn, &mut kept, &mut compared),
+            _ => {}
+        }
+        SizeLimit::KEPT_VALUES.check(kept)?;
+        SizeLimit::COMPARED_VALUES.check(compared.saturating_sub(self.live_bytes()))?;
+        Ok(kept)
+    }
+
+    fn add_sizes(&self, txn: &Txn, kept: &mut u64, compared: &mut u64) {
+        let bytes = |range: &KeyRange| self.store.measure(&KeyBounds::of(range)).bytes;
+        let of_values =
+            txn.compare.iter().filter(|compare| matches!(compare.target, CompareTarget::Value(_)));
+        *compared += of_values.map(|compare| bytes(&compare.range)).sum::<u64>();
+        for op in txn.success.iter().chain(&txn.failure) {
+            match op {
+                Op::Put(put) if put.ignore_value => *kept += self.value_bytes(&put.key),
+                Op::Range(range) if range.sort_target == SortTarget::Value => {
+                    *compared += bytes(&range.range)
+                }
+                Op::Txn(nested) => self.add_sizes(nested, kept, compared),
+                _ => {}
+            }
+        }
+    }
+
+    fn value_bytes(&self, key: &[u8]) -> u64 {
+        self.store.index.get(key).and_then(|record| record.live()).map_or(0, |version| version.length.into())
+    }
+}

@@ -1,0 +1,186 @@
+//! The key-values that did not fit into a reply. They are read in chunks while the client receives them.
+
+use super::EncodedKeyValue;
+use super::meter::{KEY_WORK_BYTES, Meter};
+use super::read::{self, Selection, field_bytes};
+use super::sort::{self, Ranked};
+use super::store::{KeyBounds, Store, after, last_of, successor};
+use crate::command::{OpReply, Range, SortTarget};
+use crate::mutant::{Mutant, planted};
+use crate::storage::{Direction, ReadFailed, StateReader};
+use crate::types::{Revision, RevisionId};
+use alloc::{boxed::Box, collections::VecDeque, sync::Arc, vec::Vec};
+use bytes::Bytes;
+use core::any::Any;
+
+/// Bounds the work for a chunk of small key-values.
+const CHUNK_KEYS_MAX: usize = 2_048;
+
+/// All key-values of one range, or the previous ones of a put or delete. [`super::View::read_chunk`] reads them.
+#[derive(Clone, Debug)]
+pub struct Unread {
+    /// In key order, its interval shrinks with each chunk.
+    rest: Range,
+    /// The last change that the read sees. Within a txn, this is not the end of a revision.
+    pub(super) through: RevisionId,
+    bytes: u64,
+    largest_bytes: u64,
+    sort_bytes: u64,
+    /// The rest of another order than by key, from the first chunk on.
+    order: VecDeque<Ranked>,
+    /// The newest [`Store`] known to have the key-values. Its type is erased, so that replies need no parameter.
+    store: Option<Arc<dyn Any + Send + Sync>>,
+}
+
+impl PartialEq for Unread {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.rest, self.through, self.bytes) == (&other.rest, other.through, other.bytes)
+    }
+}
+
+impl Eq for Unread {}
+
+impl Unread {
+    /// The reply needs [`OpReply::keep_readable`] afterwards.
+    pub(super) fn new<R: StateReader>(of: &Selection<'_, R>, bytes: u64, largest_bytes: u64) -> Box<Self> {
+        let mut rest = of.request.clone();
+        // Slices would keep the whole request in memory.
+        for bound in [&mut rest.range.key, &mut rest.range.end] {
+            *bound = Bytes::copy_from_slice(bound);
+        }
+        let (sort_bytes, order) = (sort::memory_bytes(of.store, &rest), VecDeque::new());
+        Box::new(Self { rest, through: of.through, bytes, largest_bytes, sort_bytes, order, store: None })
+    }
+
+    /// The exact size of the rest as protobuf fields, each with a tag of one byte. 0 after the last chunk.
+    #[must_use]
+    pub const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The size of the largest of these fields.
+    #[must_use]
+    pub const fn largest_bytes(&self) -> u64 {
+        self.largest_bytes
+    }
+
+    /// As [`super::View::sort_bytes`]. This memory is in use from the first chunk to the last one.
+    #[must_use]
+    pub const fn sort_bytes(&self) -> u64 {
+        self.sort_bytes
+    }
+
+    /// Moves on to `newest` unless a compaction prevents it. So slow readers keep no old states in memory
+    /// without need, and still finish.
+    fn store<R: StateReader>(&mut self, newest: &Store<R>) -> Arc<Store<R>> {
+        let complete = Revision(after(self.through).main.0 - 1);
+        if newest.revision >= self.through.main
+            && (newest.compact_revision <= complete || planted(Mutant::ChunksAfterCompaction))
+        {
+            self.store = Some(Arc::new(newest.clone()));
+        }
+        self.store.clone().and_then(|store| store.downcast().ok()).expect("the reply is from this member")
+    }
+
+    pub(crate) async fn read<R: StateReader>(
+        &mut self,
+        newest: &Store<R>,
+        bytes: u64,
+        meter: &mut Meter,
+    ) -> Result<Vec<EncodedKeyValue>, ReadFailed> {
+        let (store, request) = (&*self.store(newest), &self.rest.clone());
+        let through =
+            if planted(Mutant::ChunksAtNewestRevision) { last_of(store.revision) } else { self.through };
+        let selection = Selection { store, request, bounds: KeyBounds::of(&request.range), through };
+        let (most, mut sum) = (bytes.min(self.bytes), 0);
+        let mut kvs = Vec::new();
+        if request.sort_target == SortTarget::Key {
+            let mut found = Vec::new();
+            for key in selection.walk() {
+                meter.spend(KEY_WORK_BYTES).await;
+                let Some(key) = key else { continue };
+                sum += selection.field_bytes(&key);
+                found.push(key);
+                if sum >= most || found.len() == CHUNK_KEYS_MAX {
+                    self.continue_after(&key.0.key());
+                    break;
+                }
+            }
+            kvs = selection.fetch(&found)?;
+        } else {
+            if self.order.is_empty() {
+                self.order = sort::ranked(&selection, meter).await?.into();
+            }
+            while let Some(key) = self.order.pop_front() {
+                sum += key.field_bytes;
+                kvs.push(key.fetch(&selection, meter).await?);
+                if sum >= most || kvs.len() == CHUNK_KEYS_MAX {
+                    break;
+                }
+            }
+        }
+        // If a message had another length than announced, the client would misread everything after it.
+        let read: u64 = kvs.iter().map(|kv| field_bytes(kv.0.len() as u64)).sum();
+        let left = self.bytes.checked_sub(read).filter(|_| read > 0);
+        self.bytes = left.ok_or_else(|| ReadFailed::Damaged("a range differs from its size".into()))?;
+        Ok(kvs)
+    }
+
+    fn continue_after(&mut self, key: &[u8]) {
+        match read::direction(&self.rest) {
+            Direction::Forward if planted(Mutant::RepeatKeyAfterChunk) => {
+                self.rest.range.key = Bytes::copy_from_slice(key);
+            }
+            Direction::Forward => self.rest.range.key = successor(key),
+            Direction::Backward => self.rest.range.end = Bytes::copy_from_slice(key),
+        }
+    }
+}
+
+impl OpReply {
+    /// Whether the reply contains all its key-values.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        match self {
+            Self::Range(reply) => reply.unread.is_none(),
+            Self::Put(reply) => reply.unread.is_none(),
+            Self::DeleteRange(reply) => reply.unread.is_none(),
+            Self::Txn(reply) => reply.responses.iter().all(Self::is_complete),
+        }
+    }
+
+    /// Replaces each [`Unread`], in the order of the ops, by the key-values that `read` returns for it.
+    pub fn fill<E>(
+        &mut self,
+        read: &mut impl FnMut(Box<Unread>) -> Result<Vec<EncodedKeyValue>, E>,
+    ) -> Result<(), E> {
+        let mut rest = |unread: &mut Option<_>| unread.take().map_or(Ok(Vec::new()), &mut *read);
+        match self {
+            Self::Range(reply) => reply.kvs.extend(rest(&mut reply.unread)?),
+            Self::Put(reply) => reply.prev_kv = rest(&mut reply.unread)?.pop().or(reply.prev_kv.take()),
+            Self::DeleteRange(reply) => reply.prev_kvs.extend(rest(&mut reply.unread)?),
+            Self::Txn(reply) => reply.responses.iter_mut().try_for_each(|op| op.fill(read))?,
+        }
+        Ok(())
+    }
+
+    /// Makes the reply keep the state after its command, from which all that is unread can be read.
+    pub(crate) fn keep_readable<R: StateReader>(mut self, store: &Store<R>) -> Self {
+        if !self.is_complete() {
+            self.share(&(Arc::new(store.clone()) as _));
+        }
+        self
+    }
+
+    fn share(&mut self, store: &Arc<dyn Any + Send + Sync>) {
+        let unread = match self {
+            Self::Range(reply) => &mut reply.unread,
+            Self::Put(reply) => &mut reply.unread,
+            Self::DeleteRange(reply) => &mut reply.unread,
+            Self::Txn(reply) => return reply.responses.iter_mut().for_each(|op| op.share(store)),
+        };
+        if let Some(unread) = unread {
+            unread.store = Some(Arc::clone(store));
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! Memory and turns that clients share. One rule divides them all: a connection gets more while it holds less
+//! than is free, and a client while it holds less than three times that. Everybody else waits in line.
+//!
+//! This is the dynamic threshold of Choudhury and Hahne ("Dynamic queue length thresholds for shared-memory
+//! packet switches", 1998). The last reservation may overdraw a pool, so that a large one never starves.
+
+use super::{Limits, client::Client, connection::Connection, spawned};
+use quorate_core::{command::RequestError, limit::Limit};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
+    },
+    time::Duration,
+};
+use tokio::{
+    sync::{Mutex, Notify},
+    time::{Instant, sleep_until, timeout},
+};
+
+/// A client gets more while it holds less than this multiple of what is free.
+const CLIENT_FACTOR: usize = 3;
+/// A line is stuck if its first place has waited this long. Then a client that makes no progress for as long
+/// loses what it holds.
+pub(crate) const STUCK_AFTER: Duration = Duration::from_secs(2);
+
+/// A request reserves in this order, so two requests never wait for each other.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Pool {
+    /// Bytes of open gRPC calls, with the data that flow control cannot hold back.
+    Calls,
+    /// Bytes of large requests, from their first byte to their response.
+    Requests,
+    /// Bytes of decoded requests with very many parts.
+    Txns,
+    Logins,
+    PasswordTurns,
+    /// Bytes of large writes in the log. A small write waits for all that are before it.
+    LargeWrites,
+    /// Bytes of all writes in the log.
+    Proposals,
+    /// Bytes of results that cannot be made in slices, such as the order of a sorted range.
+    Results,
+    /// Bytes of responses that the transport has not sent.
+    Responses,
+    /// Threads for slices of long work.
+    Turns,
+}
+
+pub(super) const POOLS: usize = Pool::Turns as usize + 1;
+
+impl Pool {
+    const fn limit(self) -> Limit {
+        match self {
+            Self::Calls => Limit::OpenCalls,
+            Self::Requests => Limit::RequestMemory,
+            Self::Txns => Limit::TxnMemory,
+            Self::Logins => Limit::PasswordsWaiting,
+            Self::PasswordTurns => Limit::PasswordChecks,
+            Self::LargeWrites => Limit::LargeWrites,
+            Self::Proposals => Limit::PendingProposals,
+            Self::Results => Limit::ResultMemory,
+            Self::Responses => Limit::ResponseMemory,
+            Self::Turns => Limit::LongWork,
+        }
+    }
+}
+
+/// The part of one pool that a connection, a client or the process holds.
+#[derive(Debug, Default)]
+pub(super) struct Account {
+    pub held: AtomicUsize,
+    /// Only the first in a connection's line enters the client's line, and the first of that the line of the
+    /// process. So connections and clients take turns.
+    line: Mutex<()>,
+    is_stuck: AtomicBool,
+}
+
+/// The reservations that wait for one pool.
+#[derive(Debug, Default)]
+pub(super) struct Waiters {
+    /// Each has a clone.
+    count: Arc<()>,
+    freed: Notify,
+}
+
+/// A part of a pool, which is returned when this is dropped. [`Limits::claim`] makes an empty one.
+#[derive(Debug)]
+pub(crate) struct Reservation {
+    limits: Arc<Limits>,
+    pool: Pool,
+    owner: Option<(Connection, Arc<Client>)>,
+    amount: usize,
+}
+
+impl Limits {
+    pub fn claim(self: &Arc<Self>, pool: Pool, connection: Option<&Connection>) -> Reservation {
+        let owner = connection.map(|connection| (connection.clone(), connection.client()));
+        Reservation { limits: Arc::clone(self), pool, owner, amount: 0 }
+    }
+}
+
+impl Reservation {
+    /// The accounts of the connection, the client and the process, each with its factor.
+    fn accounts(&self) -> impl DoubleEndedIterator<Item = (&Account, usize)> {
+        let (pool, owner) = (self.pool as usize, self.owner.as_ref());
+        let of_connection = owner.map(|(connection, _)| (&connection.accounts()[pool], 1));
+        let of_client = owner.map(|(_, client)| (&client.accounts[pool], CLIENT_FACTOR));
+        of_connection.into_iter().chain(of_client).chain([(&self.limits.accounts[pool], usize::MAX)])
+    }
+
+    fn room_in(&self, (account, factor): (&Account, usize)) -> usize {
+        let held = self.limits.accounts[self.pool as usize].held.load(SeqCst);
+        let free = self.limits.capacity(self.pool).saturating_sub(held);
+        free.saturating_mul(factor).saturating_sub(account.held.load(SeqCst)).min(free)
+    }
+
+    /// How far the owner is from having to wait.
+    pub fn room(&self) -> usize {
+        self.accounts().map(|account| self.room_in(account)).min().unwrap_or(0)
+    }
+
+    pub fn connection(&self) -> Option<&Connection> {
+        self.owner.as_ref().map(|(connection, _)| connection)
+    }
+
+    /// Sets the amount without waiting, for memory that is in use anyway.
+    pub fn resize(&mut self, amount: usize) {
+        // So a client has at most two huge results, which leave room for a third of another client.
+        let is_capped = matches!(self.pool, Pool::Results | Pool::Txns);
+        let amount =
+            if is_capped { amount.min(self.limits.capacity(self.pool).div_ceil(8) * 3) } else { amount };
+        for (account, _) in self.accounts().filter(|_| amount != self.amount) {
+            account.held.fetch_add(amount.wrapping_sub(self.amount), SeqCst);
+        }
+        if amount < std::mem::replace(&mut self.amount, amount) && self.has_waiters() {
+            self.limits.waiters[self.pool as usize].freed.notify_waiters();
+        }
+    }
+
+    fn has_waiters(&self) -> bool {
+        Arc::strong_count(&self.limits.waiters[self.pool as usize].count) > 1
+    }
+
+    /// For what takes its memory even while it waits. One connection may use the whole share of its client.
+    pub fn or_refuse(mut self, amount: usize) -> Result<Self, RequestError> {
+        if self.accounts().rev().take(2).any(|account| self.room_in(account) == 0) {
+            return Err(RequestError::TooManyRequests(self.pool.limit()));
+        }
+        self.resize(amount);
+        Ok(self)
+    }
+
+    /// Sets the amount if that needs no waiting.
+    pub fn try_resize(&mut self, amount: usize) -> bool {
+        let is_first = || self.accounts().all(|(account, _)| account.line.try_lock().is_ok());
+        let is_free = amount == 0 || (self.room() > 0 && (!self.has_waiters() || is_first()));
+        is_free.then(|| self.resize(amount)).is_some()
+    }
+
+    /// Waits for room. The caller applies its deadline.
+    pub async fn wait_for(mut self, amount: usize) -> Self {
+        if self.try_resize(amount) {
+            return self;
+        }
+        self.limits.refusals.add_delay(self.pool.limit());
+        spawned(Box::pin(self.wait_in_line(amount))).await
+    }
+
+    async fn wait_in_line(self, amount: usize) -> Self {
+        let (waiters, mut places) = (&self.limits.waiters[self.pool as usize], Vec::new());
+        let _counted = Arc::clone(&waiters.count);
+        for level @ (account, _) in self.accounts() {
+            let entered = Instant::now();
+            places.push(account.line.lock().await);
+            account.is_stuck.store(false, SeqCst);
+            // A request reserves before its bytes arrive, so a line that moves slowly is suspect, too.
+            let since = if self.pool == Pool::Requests { entered } else { Instant::now() };
+            loop {
+                let freed = waiters.freed.notified();
+                if account.held.load(SeqCst) == 0 || self.room_in(level) > 0 {
+                    break;
+                }
+                account.is_stuck.store(since.elapsed() >= STUCK_AFTER, SeqCst);
+                let _ = timeout(STUCK_AFTER, freed).await;
+            }
+        }
+        let mut granted = self.empty();
+        granted.resize(amount);
+        granted
+    }
+
+    fn empty(&self) -> Self {
+        Self { limits: Arc::clone(&self.limits), pool: self.pool, owner: self.owner.clone(), amount: 0 }
+    }
+
+    /// The time that the owner has to make progress: `longest`, or less if other connections are stuck.
+    pub fn patience(&self, longest: Duration) -> impl Future<Output = ()> + Send + use<> {
+        let (this, end) = (self.empty(), Instant::now() + longest);
+        let is_stuck = |account: &Account| account.is_stuck.load(SeqCst) && account.line.try_lock().is_err();
+        async move {
+            loop {
+                sleep_until(end.min(Instant::now() + STUCK_AFTER)).await;
+                if Instant::now() >= end
+                    || this.accounts().rev().take(2).any(|(account, _)| is_stuck(account))
+                {
+                    return;
+                }
+            }
+        }
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
