@@ -68,6 +68,8 @@ pub(crate) const INLINE_BYTES: u64 = 256 << 10;
 pub(crate) const INLINE_FIELDS: usize = 4_096;
 /// The memory that such a request needs for each field, once it is decoded.
 const FIELD_BYTES: usize = 300;
+/// Without it, a client that repeats such a txn at once would keep a worker busy receiving it.
+const REJECTION_PAUSE: Duration = Duration::from_millis(10);
 /// The work of one turn.
 pub(crate) const SLICE_BYTES: u64 = 512 << 10;
 /// A read with more slices is bulk work.
@@ -264,7 +266,11 @@ impl<B: Backend> Service<B> {
     ) -> Result<T, ApiError> {
         let is_dense = fields > self.server.options().fields_max();
         let checked = if is_dense { Err(RequestError::TooManyOps.into()) } else { self.require_user(&call) };
-        checked.inspect_err(|error| call.audit_entry.reject_unparsed(TxnRequest::METHOD, error))?;
+        if let Err(error) = checked {
+            call.audit_entry.reject_unparsed(TxnRequest::METHOD, &error);
+            tokio::time::sleep(REJECTION_PAUSE).await;
+            return Err(error);
+        }
         let decoded = self.server.limits().claim(Pool::Txns, call.connection.as_ref());
         call.decoded =
             Some(Arc::new(call.unless_left(decoded.wait_for(bytes + fields * FIELD_BYTES)).await?));

@@ -5,6 +5,7 @@ mod acceptor;
 pub mod authority;
 pub(crate) mod client_io;
 pub(crate) mod grpc_server;
+mod joined_frames;
 mod limiter;
 pub(crate) mod ping_limit;
 

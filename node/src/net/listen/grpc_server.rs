@@ -1,6 +1,6 @@
 //! Serves gRPC on the HTTP/2 connections of one worker.
 
-use super::client_io::ClientIo;
+use super::{client_io::ClientIo, joined_frames::JoinedFrames};
 use crate::{config::Keepalive, telemetry::throttle::Throttle};
 use futures::FutureExt as _;
 use hyper::{body::Incoming, server::conn::http2::Builder, service::service_fn};
@@ -81,7 +81,7 @@ impl GrpcServer {
             }
             serving.map(Ok::<_, Infallible>)
         });
-        let serving = self.http2.serve_connection(TokioIo::new(io), service);
+        let serving = self.http2.serve_connection(TokioIo::new(JoinedFrames::new(io)), service);
         // The connection runs in a task of its own, which waits in the same queue as the tasks of its RPCs.
         // So it runs after all RPCs that are ready, and sends their responses in one write.
         let task = tokio::spawn(async move {

@@ -186,8 +186,11 @@ impl Slices {
         let mut work = Box::pin(async move {
             let mut slice = Vec::with_capacity(most);
             self.read(&backend, bytes, &mut slice).await?;
-            slice.shrink_to_fit();
-            reserved.resize(slice.len());
+            // To shrink may copy the slice.
+            if slice.capacity() > slice.len() + SLICE_BYTES_MIN {
+                slice.shrink_to_fit();
+            }
+            reserved.resize(slice.capacity());
             self.read_bytes += slice.len() as u64;
             Ok::<_, RequestError>((slice, reserved, self))
         });
@@ -244,7 +247,11 @@ impl Format {
         slice: &mut Vec<u8>,
     ) -> Result<(), RequestError> {
         if let Self::Fields(field) = self {
-            kvs.iter().for_each(|kv| encoding::bytes::encode(field, &kv.0, slice));
+            for kv in kvs {
+                encoding::encode_key(field, WireType::LengthDelimited, slice);
+                encoding::encode_varint(kv.0.len() as u64, slice);
+                slice.extend_from_slice(&kv.0);
+            }
             return Ok(());
         }
         for kv in kvs {
