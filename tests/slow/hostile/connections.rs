@@ -77,19 +77,20 @@ async fn idle_connections_leave_enough_file_descriptors_for_the_member() -> Resu
 
 #[tokio::test]
 async fn unfinished_puts_are_limited_and_do_not_block_others() -> Result<()> {
-    /// Maximum growth of a member's memory: its budget for one connection, plus the buffers of the transport.
-    const UNFINISHED_BYTES: u64 = 400 << 20;
-    let (fixture, puts) = (Fixture::start(1, &[]).await?, sized(800, 3_000));
+    /// Maximum growth of a member's memory: its budget.
+    const UNFINISHED_BYTES: u64 = 64 << 20;
+    let (fixture, puts) = (Fixture::start(1, &[harness::fixture::SMALL_MEMORY]).await?, 350);
+    let attacker = fixture.reconnected();
     let (rejected, timed_out) = (Cell::new(0), Cell::new(0));
     let put_without_last_byte = async |_| {
         let parts = [Bytes::from_static(&[0, 0, 0x10, 0, 0]), load::value(0, MIB - 1)];
         let frames = stream::iter(parts.map(|part| Ok::<_, Status>(http_body::Frame::data(part))));
         let body = tonic::body::Body::new(http_body_util::StreamBody::new(frames.chain(stream::pending())));
         let request = http::Request::post("/etcdserverpb.KV/Put").header("content-type", "application/grpc");
-        let mut channel = fixture.channel();
+        let mut channel = attacker.channel();
         std::future::poll_fn(|context| channel.poll_ready(context)).await?;
         let response = channel.call(request.body(body)?).await?;
-        // Puts without room are rejected immediately. The others time out after a period without progress.
+        // Puts without room to wait are rejected. The others time out one after the other.
         let count = match Status::from_header_map(response.headers()) {
             Some(status) if status.message().ends_with("too many requests") => &rejected,
             Some(status) if status.code() == Code::DeadlineExceeded => &timed_out,
@@ -102,10 +103,13 @@ async fn unfinished_puts_are_limited_and_do_not_block_others() -> Result<()> {
         eventually("the unfinished puts fill their limit", async || Ok(rejected.get() > 0)).await?;
         fixture.check_unharmed(&[0]).await?;
         ensure!(rejected.get() + timed_out.get() < puts, "the other client had to wait for all puts");
-        Ok(())
+        eventually("a put times out", async || Ok(timed_out.get() > 0)).await
     };
     let attack = async {
-        tokio::try_join!(try_join_all((0..puts).map(put_without_last_byte)), other_client).map(drop)
+        tokio::select! {
+            result = try_join_all((0..puts).map(put_without_last_byte)) => result.map(drop),
+            result = other_client => result,
+        }
     };
     within_memory(&fixture.members[0], UNFINISHED_BYTES, attack).await?;
     assert!(timed_out.get() > 0, "no put timed out");
