@@ -385,11 +385,7 @@ impl<B: Backend> Service<B> {
         if consistency == Consistency::Linearizable {
             let counters = &self.server.metrics().counters;
             match &view {
-                Ok(_) => {
-                    let took = begun.elapsed();
-                    counters.reads_slow.inc_by((took > SLOW_READ).into());
-                    self.server.limits().observe_small(false, took);
-                }
+                Ok(_) => drop(counters.reads_slow.inc_by((begun.elapsed() > SLOW_READ).into())),
                 Err(RequestError::TimedOut { .. } | RequestError::NoLeader | RequestError::LeaderChanged) => {
                     counters.reads_failed.inc();
                 }

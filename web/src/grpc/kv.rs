@@ -37,7 +37,13 @@ impl<B: Backend> Service<B> {
         let reply = async {
             let view = self.range_view(&range, call, Some(&mut timing)).await?;
             let timing = RangeTiming::new(&self.server.metrics().durations);
-            timing.end(self.evaluate(view, Op::Range(range), INLINE_BYTES, call).await)
+            let waited = (!range.serializable).then(|| call.begun.elapsed());
+            let reply = timing.end(self.evaluate(view, Op::Range(range), INLINE_BYTES, call).await)?;
+            // Long lists must not cause their own pacing.
+            if let Some(waited) = waited.filter(|_| reply.is_complete()) {
+                self.server.limits().observe_small(false, waited);
+            }
+            Ok(reply)
         };
         let reply = reply.await;
         timing.end(reply)

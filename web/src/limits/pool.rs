@@ -20,8 +20,8 @@ use tokio::{
 
 /// A client gets more while it holds less than this multiple of what is free.
 const CLIENT_FACTOR: usize = 3;
-/// A line is stuck if its first place has waited this long. Then a client that makes no progress for as long
-/// loses what it holds.
+/// A line is stuck once its first place has waited this long, until it is empty. Then a client that makes no
+/// progress for as long loses what it holds.
 pub(crate) const STUCK_AFTER: Duration = Duration::from_secs(2);
 
 /// A request reserves in this order, so two requests never wait for each other.
@@ -172,8 +172,8 @@ impl Reservation {
         let _counted = Arc::clone(&waiters.count);
         for level @ (account, _) in self.accounts() {
             let entered = Instant::now();
+            account.is_stuck.fetch_and(account.line.try_lock().is_err(), SeqCst);
             places.push(account.line.lock().await);
-            account.is_stuck.store(false, SeqCst);
             // A request reserves before its bytes arrive, so a line that moves slowly is suspect, too.
             let since = if self.pool == Pool::Requests { entered } else { Instant::now() };
             loop {
@@ -181,7 +181,7 @@ impl Reservation {
                 if account.held.load(SeqCst) == 0 || self.room_in(level) > 0 {
                     break;
                 }
-                account.is_stuck.store(since.elapsed() >= STUCK_AFTER, SeqCst);
+                account.is_stuck.fetch_or(since.elapsed() >= STUCK_AFTER, SeqCst);
                 let _ = timeout(STUCK_AFTER, freed).await;
             }
         }

@@ -1,4 +1,4 @@
-use super::{connection::Origin, pool::Reservation, *};
+use super::{connection::Origin, pool::*, *};
 use crate::metrics::counters::Traffic;
 use futures::{FutureExt as _, future::join_all};
 use std::{sync::Mutex, time::Duration};
@@ -48,12 +48,16 @@ async fn connections_take_turns_even_if_one_is_not_polled() {
 #[tokio::test(start_paused = true)]
 async fn patience_ends_early_only_if_another_connection_is_stuck() {
     let limits = limits();
-    let held = [fill(&limits, 1), fill(&limits, 1), fill(&limits, 2)];
-    let ends_early = async |at: usize| timeout(HOUR / 100, held[at][0].patience(HOUR)).await.is_ok();
+    let mut held = [fill(&limits, 1), fill(&limits, 1), fill(&limits, 2)];
+    let ends_early =
+        async |held: &[Reservation]| timeout(STUCK_AFTER * 3 / 2, held[0].patience(HOUR)).await.is_ok();
     tokio::spawn(limits.claim(Pool::Responses, held[0][0].connection()).wait_for(1));
-    assert!(!ends_early(0).await);
-    tokio::spawn(limits.claim(Pool::Responses, Some(&connect(&limits, 1))).wait_for(1));
-    assert!(ends_early(0).await && !ends_early(2).await);
+    assert!(!ends_early(&held[0]).await && !ends_early(&held[0]).await);
+    let join = |()| tokio::spawn(limits.claim(Pool::Responses, Some(&connect(&limits, 1))).wait_for(1));
+    let _line = [(); 9].map(join);
+    assert!(!ends_early(&held[2]).await && !ends_early(&held[2]).await);
+    let (stalled, moved) = (held[0].split_off(7), sleep(STUCK_AFTER * 3 / 4).map(|()| held[1].clear()));
+    assert!(tokio::join!(ends_early(&stalled), moved).0, "the line has moved, but is not empty");
 }
 
 /// Seconds for 2,000 pieces of 10 ms, while a small request suffers after every `period` of them.
