@@ -283,7 +283,9 @@ impl<R: StateReader> Machine<R> {
         entries: &'a [Entry],
         out: &mut Vec<MachineEffect<R>>,
     ) -> &'a [Entry] {
-        if self.failed { &[] } else { self.apply(entries, true, out) }
+        let rest = if self.failed { &[] } else { self.apply(entries, true, out) };
+        self.check_invariants();
+        rest
     }
 
     fn apply<'a>(

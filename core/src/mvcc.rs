@@ -47,6 +47,7 @@ pub(crate) mod index;
 pub(crate) mod index_log;
 mod meter;
 pub(crate) mod read;
+pub(crate) mod recorder;
 #[cfg(feature = "memory-store")]
 mod rot;
 pub(crate) mod row;

@@ -53,6 +53,9 @@ pub struct HubLimits {
     /// Maximum bytes of responses that one stream has not drained; above it the stream waits. Counted by
     /// [`WatchResponse::bytes`]. A response that begins below the limit is sent whole.
     pub stream_bytes: usize,
+    /// A stream also waits once it has drained nothing during this many responses with rising revisions. So a
+    /// stalled client soon costs no work. etcd's buffer has 128 responses.
+    pub stalled_responses: usize,
     /// Maximum undrained bytes of all streams. Once half of it is used, each stream may use only an equal
     /// share of the other half.
     pub hub_bytes: usize,
@@ -85,6 +88,7 @@ impl Default for HubLimits {
     fn default() -> Self {
         Self {
             stream_bytes: 16 << 20,
+            stalled_responses: 300,
             hub_bytes: 256 << 20,
             stream_watches: 100_000,
             hub_watches: 1_000_000,

@@ -13,7 +13,7 @@ use quorate_web::proto::health::{
     HealthCheckRequest, HealthListRequest, health_check_response::ServingStatus, health_client::HealthClient,
 };
 use regex::Regex;
-use sha2::{Digest as _, Sha256};
+use ring::digest::{self, SHA256};
 use std::fs;
 
 const FULL: &str = "etcdserver: mvcc: database space exceeded";
@@ -219,7 +219,7 @@ async fn snapshots_end_with_their_sha256_digest() -> Result<()> {
         cluster.maintenance().snapshot(SnapshotRequest {}).await?.into_inner().try_collect().await?;
     let (digest, content) = parts.split_last().context("nothing came")?;
     assert!(content.len() > 1, "the snapshot is smaller than its value");
-    let mut hash = Sha256::new();
+    let mut hash = digest::Context::new(&SHA256);
     let mut remaining = content.iter().map(|part| part.blob.len() as u64).sum::<u64>();
     for part in content {
         hash.update(&part.blob);
@@ -227,7 +227,7 @@ async fn snapshots_end_with_their_sha256_digest() -> Result<()> {
         assert_eq!((&part.version[..], part.remaining_bytes), ("3.7.0", remaining));
         assert!(part.blob.len() <= 32 << 10 && part.header.is_none(), "{:?}", part.blob.len());
     }
-    assert_eq!((digest.remaining_bytes, &digest.blob[..]), (0, &hash.finalize()[..]));
+    assert_eq!((digest.remaining_bytes, &digest.blob[..]), (0, hash.finish().as_ref()));
     Ok(())
 }
 

@@ -332,7 +332,7 @@ impl Drop for Entry {
             return;
         }
         let connection = self.connection.as_ref();
-        let certificate = connection.and_then(Connection::certificate_name);
+        let certificate = connection.and_then(|of| of.origin().certificate_name.as_deref());
         let is_unauthenticated = is_refused && self.user.is_none() && certificate.is_none();
         // For an unauthenticated caller, only the first key or range is logged.
         let shown_spans = if is_unauthenticated { subject.spans.len().min(1) } else { subject.spans.len() };

@@ -70,7 +70,7 @@ impl ServerContext {
     ) -> Self {
         let (options, events) = (Arc::new(options), Arc::new(Events::default()));
         let limits = Arc::new(Limits::new(Arc::clone(&options)));
-        registry.register_collector(Box::new(limits.refusals.clone()));
+        limits.refusals.register(&mut registry);
         Self(Arc::new(Parts {
             passwords: Passwords::new(Arc::clone(&limits)),
             limits,

@@ -299,7 +299,9 @@ impl<B: Backend> Service<B> {
     ) -> Result<Reply, RequestError> {
         let limits = self.server.limits();
         let mut timing = self.time(RequestKind::of(&command), KeyPrefix::of_command(&command), call);
-        let kept_bytes = if command.keeps_values() {
+        // The backend rejects a forbidden write at once, so that needs no work and no place.
+        let is_allowed = || self.backend.current().check_may(call.context.caller, &command).is_ok();
+        let kept_bytes = if command.keeps_values() && is_allowed() {
             self.backend.current().check_sizes(&command).unwrap_or(0)
         } else {
             0
@@ -308,9 +310,7 @@ impl<B: Backend> Service<B> {
         let mut pending = limits.claim(Pool::Proposals, call.connection.as_ref());
         let counted = written.max(limits.options.proposal_bytes / PROPOSALS_MAX);
         let is_large = written > LARGE_WRITE_BYTES;
-        // The backend rejects a forbidden write at once, so that needs no place.
-        let must_wait = (is_large || !pending.try_resize(counted))
-            && self.backend.current().check_may(call.context.caller, &command).is_ok();
+        let must_wait = (is_large || !pending.try_resize(counted)) && is_allowed();
         let _place = match must_wait {
             true => Box::pin(self.wait_to_propose(is_large, pending, counted, call)).await?,
             false => (None, pending),

@@ -25,6 +25,8 @@ impl SizeLimit {
     /// The list of all members must fit into the answer to a member that joins.
     pub const PEER_URLS: Self =
         Self { what: "the peer URLs of a member", bytes: 16 << 10, advice: "use fewer or shorter URLs" };
+    /// A client may raise an alarm for any ID, and all alarms are one row.
+    const ALARMS: Self = Self { what: "the alarms", bytes: 16 << 10, advice: "run `etcdctl alarm disarm`" };
     const KEPT_VALUES: Self = Self {
         what: "the values that a txn keeps with ignore_value",
         bytes: 64 << 20,
@@ -66,6 +68,11 @@ impl<R: StateReader> View<R> {
             }
             Command::Auth(AuthChange::GrantRole { .. } | AuthChange::GrantPermission { .. }) => {
                 SizeLimit::USERS.check(self.auth().bytes())?;
+            }
+            Command::Alarm(change)
+                if change.active && !self.configuration().contains(change.alarm.member) =>
+            {
+                SizeLimit::ALARMS.check(size_of_val(self.alarms()) as u64)?;
             }
             Command::Put(put) if put.ignore_value => return Ok(self.value_bytes(&put.key)),
             Command::Txn(txn) => self.add_sizes(txn, &mut kept, &mut compared),

@@ -132,6 +132,11 @@ impl Attachments {
         list.partition_point(|zone| **self.zones.start(*zone) < *start)
     }
 
+    /// Whether a lease has a list.
+    pub fn lists(&self, lease: LeaseId) -> bool {
+        self.chunks_of(lease).next().is_some()
+    }
+
     /// The list of a lease.
     fn list(&self, lease: LeaseId) -> impl Iterator<Item = ZoneNumber> {
         self.chunks_of(lease).flat_map(|(_, chunk)| chunk.0.iter().copied())
@@ -151,7 +156,7 @@ impl Attachments {
         })
     }
 
-    /// All attached keys with their leases, in key order. Scans all zones.
+    /// The keys with a lease in all zones, in key order.
     pub fn all<'a>(&'a self, index: &'a Index) -> impl Iterator<Item = (LeaseId, KeyRecord<'a>)> {
         self.zones.intervals().flat_map(|(start, end)| leased(index, start, end))
     }
@@ -177,12 +182,13 @@ impl Attachments {
         in_earlier_chunks + (in_earlier_zones + keys.take(listed).count()) as u64
     }
 
-    /// Panics unless the lists name the zones of exactly the keys with a lease. Visits everything.
-    pub fn check_invariants(&self, index: &Index) {
+    /// Panics unless the lists name the zones of exactly the keys with a lease for which `is_listed` holds.
+    pub fn check_invariants(&self, index: &Index, is_listed: impl Fn(LeaseId, &[u8]) -> bool) {
         self.zones.check_invariants(index);
         self.chunks.check_invariants();
         let mut keys: Vec<_> =
             leased(index, &[], None).map(|(lease, record)| (lease, record.key())).collect();
+        keys.retain(|(lease, key)| is_listed(*lease, key));
         keys.sort_by_key(|(lease, _)| *lease);
         let mut keys = keys.iter();
         for ((lease, start), Chunk(list)) in self.chunks.range::<ChunkStart>(None, None) {

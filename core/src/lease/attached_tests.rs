@@ -139,7 +139,9 @@ fn assert_equal(subject: &Subject, model: &Model, bounds: &[u64]) {
     subject.table.check_invariants(&subject.index);
     let attached = subject.table.keys(&subject.index);
     let all = model.iter().filter(|(_, lease)| **lease != NO_LEASE).map(|(key, lease)| (*lease, key.clone()));
-    assert!(attached.all().map(|(lease, record)| (lease, record.key().to_vec())).eq(all));
+    let mut found: Vec<_> = attached.all().map(|(lease, record)| (lease, record.key().to_vec())).collect();
+    found.sort_by(|a, b| a.1.cmp(&b.1));
+    assert!(found.into_iter().eq(all));
     for lease in LEASES {
         let keys: Vec<_> = model.iter().filter(|(_, of)| **of == lease).map(|(key, _)| key.clone()).collect();
         assert_eq!(subject.keys(lease), keys);

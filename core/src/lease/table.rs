@@ -32,11 +32,14 @@ pub enum LeaseChange {
     Ended(LeaseId),
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 struct LeaseEntry {
     lease: Lease,
     /// Bytes of the attached keys.
     key_bytes: u64,
+    /// The key of a lease that has no other, such as a lock or the registration of a service. It is not in
+    /// [`Attachments`], where it would take twice the time.
+    only_key: Option<Key>,
 }
 
 impl Measure<LeaseId> for LeaseEntry {
@@ -67,7 +70,8 @@ pub(crate) struct LeaseTable {
 impl LeaseTable {
     /// Takes leases ordered by id. [`Self::attach_all`] adds their keys.
     pub fn of(leases: Vec<(LeaseId, Lease)>) -> Self {
-        let leases = leases.into_iter().map(|(id, lease)| (id, LeaseEntry { lease, key_bytes: 0 }));
+        let leases =
+            leases.into_iter().map(|(id, lease)| (id, LeaseEntry { lease, key_bytes: 0, only_key: None }));
         Self { leases: Tree::from_sorted(leases), ..Self::default() }
     }
 
@@ -81,8 +85,9 @@ impl LeaseTable {
         let ids: Vec<LeaseId> = self.iter().map(|(id, _)| id).collect();
         let (attached, key_bytes) = Attachments::load(index, &ids)?;
         let leases = self.iter().zip(key_bytes);
-        self.leases =
-            Tree::from_sorted(leases.map(|((id, lease), key_bytes)| (id, LeaseEntry { lease, key_bytes })));
+        self.leases = Tree::from_sorted(
+            leases.map(|((id, lease), key_bytes)| (id, LeaseEntry { lease, key_bytes, only_key: None })),
+        );
         self.attached = attached;
         Ok(())
     }
@@ -115,7 +120,11 @@ impl LeaseTable {
     }
 
     pub fn set(&mut self, id: LeaseId, lease: Lease) {
-        self.leases.insert(id, LeaseEntry { lease, key_bytes: self.key_bytes(id) });
+        if self.contains(id) {
+            self.leases.update(&id, |entry| entry.lease = lease);
+        } else {
+            self.leases.insert(id, LeaseEntry { lease, key_bytes: 0, only_key: None });
+        }
     }
 
     /// Removes a lease whose keys are deleted, and detaches all of them at once.
@@ -131,7 +140,7 @@ impl LeaseTable {
 
     /// The attached keys. `index` must be the index of the same store.
     pub fn keys<'a>(&'a self, index: &'a Index) -> LeaseKeys<'a> {
-        LeaseKeys { attached: &self.attached, index }
+        LeaseKeys { table: self, index }
     }
 
     /// Moves a key to the lease `to`, after the index got the key's new version. `from` is the lease of the
@@ -144,8 +153,16 @@ impl LeaseTable {
             self.detach(from, index.share_key(key));
         }
         if to != LeaseId(0) {
-            self.leases.update(&to, |entry| entry.key_bytes += key.len() as u64);
-            self.attached.attach(index, to, index.share_key(key));
+            self.leases.update(&to, |entry| {
+                if entry.only_key.is_none() && entry.key_bytes == 0 && !self.attached.lists(to) {
+                    entry.only_key = Some(index.share_key(key));
+                } else {
+                    for key in entry.only_key.take().into_iter().chain([index.share_key(key)]) {
+                        self.attached.attach(index, to, key);
+                    }
+                }
+                entry.key_bytes += key.len() as u64;
+            });
         }
         if from.is_none() {
             self.attached.note_created(index, key);
@@ -154,9 +171,16 @@ impl LeaseTable {
 
     /// Detaches a key that is being deleted.
     pub fn detach(&mut self, lease: LeaseId, key: Key) {
-        self.leases
-            .update(&lease, |entry| entry.key_bytes = entry.key_bytes.saturating_sub(key.len() as u64));
-        self.attached.detach(lease, key);
+        self.leases.update(&lease, |entry| {
+            entry.key_bytes = entry.key_bytes.saturating_sub(key.len() as u64);
+            if entry.only_key.take().is_none() {
+                self.attached.detach(lease, key);
+            }
+        });
+    }
+
+    fn only_key(&self, lease: LeaseId) -> Option<&[u8]> {
+        self.leases.get(&lease)?.only_key.as_deref()
     }
 
     #[cfg(test)]
@@ -167,10 +191,11 @@ impl LeaseTable {
     /// Panics unless exactly the keys that name a lease in the index are attached to it. Visits everything.
     pub fn check_invariants(&self, index: &Index) {
         self.leases.check_invariants();
-        self.attached.check_invariants(index);
+        self.attached.check_invariants(index, |lease, key| self.only_key(lease) != Some(key));
         let keys = self.keys(index);
         for (lease, record) in keys.all() {
             assert!(self.contains(lease), "{:?} has lease {lease}, which does not exist", record.key());
+            assert_eq!(record.lease(), lease, "{:?} is attached to the wrong lease", record.key());
         }
         for (lease, _) in self.iter() {
             let bytes: u64 = keys.of(lease).map(|record| record.key_len() as u64).sum();
@@ -182,24 +207,33 @@ impl LeaseTable {
 /// Finds the keys that are attached to leases.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaseKeys<'a> {
-    attached: &'a Attachments,
+    table: &'a LeaseTable,
     index: &'a Index,
 }
 
 impl<'a> LeaseKeys<'a> {
     /// The keys of a lease, ascending. Takes time in proportion to the keys that are consumed.
     pub fn of(self, lease: LeaseId) -> impl Iterator<Item = KeyRecord<'a>> {
-        self.attached.keys(self.index, lease)
+        let only = self.table.only_key(lease).and_then(|key| self.index.get(key));
+        only.into_iter().chain(self.table.attached.keys(self.index, lease))
     }
 
-    /// All attached keys with their leases, in key order.
+    /// All attached keys with their leases, in no order.
     pub fn all(self) -> impl Iterator<Item = (LeaseId, KeyRecord<'a>)> {
-        self.attached.all(self.index)
+        let Self { table, index } = self;
+        let only = table
+            .leases
+            .range::<LeaseId>(None, None)
+            .filter_map(|(id, entry)| Some((*id, index.get(entry.only_key.as_ref()?)?)));
+        only.chain(table.attached.all(index).filter(|(lease, _)| table.only_key(*lease).is_none()))
     }
 
     /// The number of a lease's keys in `[start, end)`, or from `start` on. Takes logarithmic time.
     pub fn count(self, lease: LeaseId, start: &[u8], end: Option<&[u8]>) -> u64 {
-        let below = |end| self.attached.count_below(self.index, lease, end);
+        if let Some(key) = self.table.only_key(lease) {
+            return (start <= key && end.is_none_or(|end| key < end)).into();
+        }
+        let below = |end| self.table.attached.count_below(self.index, lease, end);
         below(end).saturating_sub(if start.is_empty() { 0 } else { below(Some(start)) })
     }
 }

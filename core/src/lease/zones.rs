@@ -48,7 +48,7 @@ pub(super) struct Moved {
     pub to: ZoneNumber,
 }
 
-/// Invariant: zones do not overlap, each key with a lease is in a zone, and no zone has more than
+/// Invariant: zones do not overlap, each key that a lease lists is in a zone, and no zone has more than
 /// [`ZONE_KEYS_MAX`] keys. Keys without a lease may lie between zones, where they cost nothing.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Zones {

@@ -19,12 +19,13 @@ use crate::mutant::{Mutant, planted};
 use crate::mvcc::KvHash;
 use crate::mvcc::cost::{self, Older};
 use crate::mvcc::hash::RunningHash;
-use crate::mvcc::hash_kv::{HashWalk, part_of};
+use crate::mvcc::hash_kv::HashWalk;
 use crate::mvcc::index_log::IndexLog;
+use crate::mvcc::recorder::Recorder;
 use crate::mvcc::stop::Stop;
 use crate::mvcc::store::Store;
 use crate::mvcc::txn::{self, TxnWriter};
-use crate::storage::{RowOp, StateReader, Table, WriteBatch, revision_key};
+use crate::storage::{RowOp, StateReader, WriteBatch};
 use crate::types::{Incarnation, LogId, LogIndex, MemberId, RequestId, Revision, WallMs};
 use crate::v2::{self, GuardedChange, SpaceWriter};
 use crate::wal::BOOTSTRAP_TERM;
@@ -36,11 +37,7 @@ use alloc::{
     sync::Arc,
     vec::Vec,
 };
-use bytes::Bytes;
-
-/// Maximum number of row keys that share one allocation. Each of these keys keeps the whole allocation in
-/// memory.
-const SHARED_KEYS_MAX: usize = 64;
+use bytes::BytesMut;
 
 /// A failure after which this member must stop.
 #[derive(Debug)]
@@ -86,6 +83,8 @@ pub(super) struct Applier<R: StateReader> {
     pub import_check: Option<ImportCheck>,
     /// Rows since the last flush.
     pub batch: WriteBatch,
+    /// See [`Recorder::row_keys`].
+    row_keys: BytesMut,
     /// Changes to leases since the last flush.
     pub lease_changes: Vec<LeaseChange>,
     /// The hash of the last compaction, to be computed in the background.
@@ -132,6 +131,7 @@ impl<R: StateReader> Applier<R> {
             auth: Arc::new(tables.auth),
             import_check: tables.import_check,
             batch,
+            row_keys: BytesMut::new(),
             lease_changes: Vec::new(),
             compaction: None,
             observer: None,
@@ -328,26 +328,9 @@ impl<R: StateReader> Applier<R> {
         needs_reply: bool,
         run: impl FnOnce(&mut TxnWriter<'_, R>) -> Result<T, Stop>,
     ) -> Result<T, Stop> {
-        let mut rows = Vec::new();
-        let reply_bytes = needs_reply.then_some(self.reply_bytes);
-        let reply = run(&mut TxnWriter::new(&mut self.store, &mut rows, self.values, reply_bytes))?;
-        self.batch.rows.reserve(rows.len());
-        // Neighbouring rows share one allocation for their keys.
-        let mut keys = Bytes::new();
-        let mut rows = rows.into_iter();
-        while let Some((version, row)) = rows.next() {
-            let key = revision_key(version.id);
-            if keys.is_empty() {
-                let following =
-                    rows.as_slice().iter().take(SHARED_KEYS_MAX - 1).map(|(next, _)| revision_key(next.id));
-                keys = core::iter::once(key).chain(following).collect::<Vec<_>>().into_flattened().into();
-            }
-            let user_key = row.key();
-            self.digest.bytes(&part_of(user_key, &version).to_le_bytes());
-            self.index_log.note(user_key, &version, &mut self.batch);
-            self.batch.put(Table::Revisions, keys.split_to(key.len()), row.into_stored());
-        }
-        Ok(reply)
+        let Self { store, digest, index_log, batch, row_keys, .. } = self;
+        let recorder = Recorder { digest, index_log, batch, row_keys };
+        run(&mut TxnWriter::new(store, recorder, self.values, needs_reply.then_some(self.reply_bytes)))
     }
 
     /// Whether any member has raised an alarm of this kind.

@@ -174,7 +174,7 @@ impl Row {
     }
 
     pub fn key(&self) -> &[u8] {
-        self.parts().0.key
+        decode_key(&self.0[1..]).unwrap_or_default()
     }
 }
 
@@ -268,7 +268,7 @@ impl EncodedKeyValue {
     /// The key, sharing memory. Like all accessors, it returns an empty or zero value if the field is absent.
     #[must_use]
     pub fn key(&self) -> Bytes {
-        self.share(self.fields().key)
+        self.share(decode_key(&self.0).unwrap_or_default())
     }
 
     /// The value, sharing memory.
@@ -304,6 +304,13 @@ impl EncodedKeyValue {
     fn share(&self, part: &[u8]) -> Bytes {
         if part.is_empty() { Bytes::new() } else { self.0.slice_ref(part) }
     }
+}
+
+/// Reads only the first field.
+fn decode_key(bytes: &[u8]) -> Option<&[u8]> {
+    let mut rest = bytes.strip_prefix(&[KEY])?;
+    let length = usize::try_from(take_varint(&mut rest)?).ok()?;
+    rest.get(..length)
 }
 
 #[expect(clippy::cast_possible_wrap, reason = "protobuf's int64 is two's complement")]

@@ -23,6 +23,9 @@ const SCAN_GAP_REVISIONS: i64 = 4;
 /// It ends if the rows in the gaps are larger than the wanted ones by more than this on average.
 const SCAN_GAP_BYTES: usize = 4 << 10;
 
+/// A delete adds this many rows to the cache in one step.
+const CACHED_AT_ONCE: usize = 1_024;
+
 impl Measure<RevisionId> for Row {
     fn measure(&self, _: &RevisionId) -> Sum {
         Sum { count: 1, entries: 1, bytes: self.len() as u64 }
@@ -143,8 +146,13 @@ impl<R: StateReader> Store<R> {
     }
 
     /// Adds a tombstone to each existing key of an interval, in ascending order and with ids from `first` on.
-    /// Appends the changes to `rows`, and returns their number.
-    pub fn delete_all(&mut self, first: RevisionId, bounds: &KeyBounds<'_>, rows: &mut Vec<Written>) -> u32 {
+    /// Passes each change to `write`, and returns their number.
+    pub fn delete_all(
+        &mut self,
+        first: RevisionId,
+        bounds: &KeyBounds<'_>,
+        mut write: impl FnMut(&[u8], Written),
+    ) -> u32 {
         let count = self.index.measure(Some(bounds.start()), bounds.end()).count;
         let count = u32::try_from(count).ok().filter(|count| first.sub.checked_add(*count).is_some());
         let count = count.expect("a revision has less than 4 billion changes");
@@ -152,19 +160,22 @@ impl<R: StateReader> Store<R> {
             return 0;
         }
         self.advance_to(first);
-        let (start, mut id) = (rows.len(), first);
-        rows.reserve(count as usize);
+        let (mut rows, mut id) = (Vec::new(), first);
         self.index.push_to_each(bounds.start(), bounds.end(), |key, before| {
             if before.lease != LeaseId(0) && !planted(Mutant::DeleteKeepsLeaseKey) {
                 self.leases.detach(before.lease, key.into());
             }
             let (version, row) = tombstone(id, key);
             self.size.push(key, true, &version);
-            rows.push((version, row));
+            if rows.len() == CACHED_AT_ONCE {
+                self.cached.append(rows.drain(..));
+            }
+            rows.push((id, row.clone()));
+            write(key, (version, row));
             id.sub += 1;
             version
         });
-        self.cached.append(rows[start..].iter().map(|(version, row)| (version.id, row.clone())));
+        self.cached.append(rows);
         count
     }
 
@@ -295,7 +306,9 @@ impl<R: StateReader> Store<R> {
     /// As [`Self::row`], for a version in the index whose key is not known.
     pub fn row_of(&self, id: RevisionId) -> Result<EncodedKeyValue, ReadFailed> {
         let row = self.cached.get(&id).cloned().map_or_else(|| self.stored_row(id), Ok)?;
-        self.event(id, row, id.main)?.and_then(|event| event.kv.into_plain()).ok_or_else(|| damaged(id))
+        self.event(id, row, id.main, &mut None)?
+            .and_then(|event| event.kv.into_plain())
+            .ok_or_else(|| damaged(id))
     }
 
     fn stored_row(&self, id: RevisionId) -> Result<Row, ReadFailed> {
@@ -418,7 +431,8 @@ impl<R: StateReader> Store<R> {
         complete: Revision,
         mut visit: impl FnMut(RevisionId, usize, Option<Event>) -> Result<ControlFlow<()>, ReadFailed>,
     ) -> Result<(), ReadFailed> {
-        let mut visit = |id, row: Row| visit(id, row.len(), self.event(id, row, complete)?);
+        let mut last = None;
+        let mut visit = |id, row: Row| visit(id, row.len(), self.event(id, row, complete, &mut last)?);
         // Negative revisions have no changes, but their encoded keys would sort last.
         let start = start.max(first_of(Revision(0)));
         if start < self.cached_from {
@@ -443,13 +457,22 @@ impl<R: StateReader> Store<R> {
         Ok(())
     }
 
-    fn event(&self, id: RevisionId, mut row: Row, complete: Revision) -> Result<Option<Event>, ReadFailed> {
+    /// `last` remembers the key of the previous row, because keys that are written together are often neighbours.
+    fn event<'a>(
+        &'a self,
+        id: RevisionId,
+        mut row: Row,
+        complete: Revision,
+        last: &mut Option<KeyRecord<'a>>,
+    ) -> Result<Option<Event>, ReadFailed> {
         if id.main < complete && !self.is_read_at_compaction(id, row.key()) {
             return Ok(None);
         }
         let kind = if row.is_delete() { EventKind::Delete } else { EventKind::Put };
         if id < self.cached_from {
-            let record = self.index.get(row.key()).ok_or_else(|| damaged(id))?;
+            let key = row.key();
+            *last = last.and_then(|last| last.neighbour(key)).or_else(|| self.index.get(key));
+            let record = last.ok_or_else(|| damaged(id))?;
             row = checked(row, record, &record.version(id).ok_or_else(|| damaged(id))?)?;
         }
         let kv = row.into_kv();

@@ -5,8 +5,9 @@ use super::EncodedKeyValue;
 use super::index::KeyRecord;
 use super::meter::{KEY_WORK_BYTES, Meter, ROW_WORK_BYTES, at_once};
 use super::read::range;
+use super::recorder::Recorder;
 use super::stop::Stop;
-use super::store::{KeyBounds, Store, Written, last_of};
+use super::store::{KeyBounds, Store, last_of};
 use crate::command::walk::{Branches, Visitor, walk};
 use crate::command::{
     ApplyError, Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply, KeyRange, Op, OpReply,
@@ -187,7 +188,7 @@ pub(crate) async fn read<R: StateReader>(
 #[derive(Debug)]
 pub(crate) struct TxnWriter<'a, R: StateReader> {
     pub store: &'a mut Store<R>,
-    pub rows: &'a mut Vec<Written>,
+    recorder: Recorder<'a>,
     values: ValueForm,
     next: RevisionId,
     /// `Some` if this member replies to the client. Ranges and previous values are read only then.
@@ -197,12 +198,12 @@ pub(crate) struct TxnWriter<'a, R: StateReader> {
 impl<'a, R: StateReader> TxnWriter<'a, R> {
     pub fn new(
         store: &'a mut Store<R>,
-        rows: &'a mut Vec<Written>,
+        recorder: Recorder<'a>,
         values: ValueForm,
         reply_bytes: Option<u64>,
     ) -> Self {
         let next = RevisionId { main: store.revision.next(), sub: 0 };
-        Self { store, rows, values, next, reply: reply_bytes.map(|bytes| Meter::new(u64::MAX, bytes)) }
+        Self { store, recorder, values, next, reply: reply_bytes.map(|bytes| Meter::new(u64::MAX, bytes)) }
     }
 
     /// Reads the state after the changes so far.
@@ -235,7 +236,7 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
         self.store.counts.puts += 1;
         let mut write = |value: compression::Value<'_>| {
             self.store.counts.put_bytes += (put.key.len() + value.len()) as u64;
-            self.rows.push(self.store.put(id, &put.key, value, lease));
+            self.recorder.add(&put.key, self.store.put(id, &put.key, value, lease));
         };
         match kept {
             Some(kept) => compression::with_smallest(&kept, write),
@@ -248,7 +249,11 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
         let (bounds, KeyRange { key, end }) = (KeyBounds::of(&request.range), &request.range);
         let RangeReply { kvs: prev_kvs, unread, .. } = self.previous(request.prev_kv, key, end)?;
         self.store.counts.deletes += 1;
-        let deleted = self.store.delete_all(self.next, &bounds, self.rows);
+        if bounds.single().is_none() {
+            self.recorder.reserve(self.store.measure(&bounds).count);
+        }
+        let deleted =
+            self.store.delete_all(self.next, &bounds, |key, written| self.recorder.add(key, written));
         self.next.sub += deleted;
         Ok(DeleteRangeReply { revision: self.store.revision, deleted: deleted.into(), prev_kvs, unread })
     }
@@ -261,7 +266,7 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
         }
         for key in keys {
             let id = self.take_id();
-            self.rows.push(self.store.delete(id, &key));
+            self.recorder.add(&key, self.store.delete(id, &key));
         }
         self.store.leases.remove(lease);
     }

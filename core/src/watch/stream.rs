@@ -38,6 +38,8 @@ pub(super) struct Stream {
     /// Watches in [`SyncState::Victim`], each with its next revision.
     pub victims: BTreeMap<WatchId, Revision>,
     pub undrained_bytes: usize,
+    /// Responses with rising revisions since the last drain, and the revision of the last one.
+    stalled: (usize, Revision),
     /// When the next progress notification is due. `None` if no watch asked for any.
     pub tick: Option<Monotonic>,
     next_watch: WatchId,
@@ -115,13 +117,16 @@ impl Stream {
     /// Subtracts bytes that the client received or that were dropped with the stream.
     pub fn drain(&mut self, bytes: usize, out: &mut Outlet<'_>) {
         let bytes = bytes.min(self.undrained_bytes);
+        self.stalled = Default::default();
         self.undrained_bytes -= bytes;
         out.undrained.bytes -= bytes;
     }
 
     /// Whether the stream must be drained before it gets more events. An empty stream is never full.
     pub fn is_full(&self, limits: &HubLimits, all: Undrained) -> bool {
-        self.undrained_bytes > 0 && self.undrained_bytes >= all.stream_limit(limits)
+        self.undrained_bytes > 0
+            && (self.undrained_bytes >= all.stream_limit(limits)
+                || self.stalled.0 >= limits.stalled_responses)
     }
 
     /// Sends one watch's events until the stream is full. Returns the next revision of the watch if some are
@@ -144,6 +149,9 @@ impl Stream {
                 return Some(chunk.first);
             }
             self.watches.get_mut(&watch).expect("a watch of this stream").is_idle = false;
+            if chunk.last > self.stalled.1 {
+                self.stalled = (self.stalled.0 + 1, chunk.last);
+            }
             let revision = through.filter(|_| number + 1 == count).unwrap_or(chunk.last);
             let store_revision = store_revision.unwrap_or(chunk.last);
             let pieces = if fragment {

@@ -98,6 +98,21 @@ fn synced_watches_get_single_revisions_unless_the_hub_is_busy() {
 }
 
 #[test]
+fn a_stalled_stream_gets_no_events_until_it_reads_again() {
+    let mut world = World::new(HubLimits { stalled_responses: 2, ..roomy() });
+    world.create(key("a"));
+    world.create(key("b"));
+    for responses in [2, 1, 0] {
+        world.log.txn(&[("a", Some("1")), ("b", Some("2"))]);
+        assert_eq!(world.publish().len(), responses);
+    }
+    assert_eq!(
+        [world.drain(1), world.settle()].concat().iter().map(|response| response.events.len()).sum::<usize>(),
+        3
+    );
+}
+
+#[test]
 fn watches_with_long_keys_are_limited_in_bytes() {
     let mut world = World::on(Log::new(), HubLimits { hub_bytes: 2_000, ..roomy() });
     let long = &*"a".repeat(3_000).leak();

@@ -247,6 +247,7 @@ pub fn roomy() -> HubLimits {
         stream_watches: 100,
         // One response for each step shows where the slices end.
         unmerged_events: 0,
+        stalled_responses: usize::MAX,
         progress_interval: Duration::ZERO,
         ..HubLimits::default()
     }

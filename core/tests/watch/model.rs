@@ -79,6 +79,7 @@ impl Run {
             catch_up_revisions: up_to(4),
             response_bytes: 200,
             unmerged_events: 3,
+            stalled_responses: 5,
             slice_events: up_to(8),
             slice_bytes: up_to(60),
             fragment_bytes: up_to(120),

@@ -145,6 +145,7 @@ impl HubActor {
                 self.touched.push(stream);
             }
         }
+        self.touched.dedup();
         for stream in self.touched.drain(..) {
             if let Some(client) = self.streams.get(&stream) {
                 let is_full = hub.is_over_budget(stream);

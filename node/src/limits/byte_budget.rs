@@ -22,12 +22,6 @@ impl ByteBudget {
         u32::try_from(bytes.div_ceil(1 << 10)).unwrap_or(u32::MAX).min(self.total)
     }
 
-    /// Takes a share until it is dropped; `None` if too little is free.
-    #[must_use]
-    pub fn try_take(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.free).try_acquire_many_owned(self.share(bytes)).ok()
-    }
-
     /// Waits for a share and takes it until it is dropped. A share larger than the budget waits until nobody
     /// else holds any.
     pub async fn take(&self, bytes: u64) -> OwnedSemaphorePermit {

@@ -14,7 +14,7 @@ use quorate_core::{
     machine::{Machine, MachineInput, MachineSettings},
     types::{Incarnation, LogIndex, MemberId, Revision},
 };
-use sha2::{Digest, Sha256};
+use ring::digest::{self, SHA256};
 use std::{fs::File, io::Write as _, path::Path};
 
 /// Bytes of the snapshot that are in memory at a time.
@@ -58,7 +58,7 @@ pub fn export(source: &Source<'_>, versions: Versions, path: &Path) -> Result<Ex
     let has_log = log.is_some_and(|log| log.planner.end().index == view.applied().index);
 
     let failed = |error| format!("cannot write {}: {error}", path.display());
-    let (mut file, mut digest) = (File::create(path).map_err(failed)?, Sha256::new());
+    let (mut file, mut digest) = (File::create(path).map_err(failed)?, digest::Context::new(&SHA256));
     let mut walk = BackupWalk::begin(&view, versions);
     loop {
         let piece = walk.advance(&view, PIECE_BYTES).map_err(|_| unusable("some values cannot be read"))?;
@@ -68,6 +68,6 @@ pub fn export(source: &Source<'_>, versions: Versions, path: &Path) -> Result<Ex
         digest.update(&piece);
         file.write_all(&piece).map_err(failed)?;
     }
-    file.write_all(&digest.finalize()).and_then(|()| file.sync_all()).map_err(failed)?;
+    file.write_all(digest.finish().as_ref()).and_then(|()| file.sync_all()).map_err(failed)?;
     Ok(Exported { revision: view.revision(), without_log: (!has_log).then(|| found.describe_log()) })
 }

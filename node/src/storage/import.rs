@@ -20,7 +20,7 @@ use quorate_core::{
 };
 use rand_chacha::ChaCha20Rng;
 use rand_core::{RngCore, SeedableRng};
-use sha2::{Digest, Sha256};
+use ring::digest::{self, SHA256};
 use std::{
     collections::BTreeSet,
     fs::{self, File},
@@ -77,14 +77,14 @@ impl DatabaseFile {
     /// # Errors
     /// The digest differs, or the file cannot be read.
     pub fn check_digest(&self) -> Result<(), String> {
-        let (end, mut digest) = (self.bytes() - DIGEST_BYTES as u64, Sha256::new());
+        let (end, mut digest) = (self.bytes() - DIGEST_BYTES as u64, digest::Context::new(&SHA256));
         for offset in (0..end).step_by(READ_BYTES) {
             digest.update(
-                self.read(offset, READ_BYTES.min(usize::try_from(end - offset).unwrap_or(usize::MAX)))?,
+                &self.read(offset, READ_BYTES.min(usize::try_from(end - offset).unwrap_or(usize::MAX)))?,
             );
         }
         let stored = self.read(end, DIGEST_BYTES)?;
-        compare_digests(&stored, &digest.finalize())
+        compare_digests(&stored, digest.finish().as_ref())
             .map_err(|error| error + ": the file was changed or is incomplete")
     }
 }

@@ -242,6 +242,7 @@ fn hub_limits(rng: &mut Rng) -> HubLimits {
         catch_up_revisions: roomy.catch_up_revisions,
         response_bytes: roomy.response_bytes,
         unmerged_events: 4,
+        stalled_responses: roomy.stalled_responses,
         slice_events: roomy.slice_events,
         slice_bytes: roomy.slice_bytes,
         fragment_bytes: roomy.fragment_bytes,

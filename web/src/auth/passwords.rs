@@ -6,7 +6,7 @@ use quorate_core::command::RequestError;
 use ring::{hmac, rand::SystemRandom};
 use std::{
     collections::HashSet,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 /// Passwords hashed at once, so that many logins leave processors to other requests.
@@ -26,14 +26,14 @@ pub(crate) struct Passwords {
     /// A random key of this process, so that remembered passwords are useless to other processes.
     key: hmac::Key,
     /// Keyed digests of each remembered password with its hash.
-    verified: Mutex<HashSet<[u8; 32]>>,
+    verified: Arc<Mutex<HashSet<[u8; 32]>>>,
 }
 
 impl Passwords {
     pub fn new(limits: Arc<Limits>) -> Self {
         let key = hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new())
             .expect("the system has random numbers");
-        Self { limits, key, verified: Mutex::default() }
+        Self { limits, key, verified: Arc::default() }
     }
 
     /// Hashes a password of at most [`PASSWORD_BYTES_MAX`].
@@ -62,19 +62,21 @@ impl Passwords {
             return self.hash(password, connection).await.map(|_| false);
         };
         let tag = self.tag(&password, &hash);
-        if self.verified().contains(&tag) {
+        if lock(&self.verified).contains(&tag) {
             return Ok(true);
         }
-        let is_correct =
-            self.run_queued(connection, move || bcrypt::verify(password, &hash).unwrap_or(false)).await?;
-        if is_correct {
-            let mut verified = self.verified();
-            if verified.len() == REMEMBERED_MAX {
-                verified.clear();
+        let verified = Arc::clone(&self.verified);
+        let check = move || {
+            // After a restart, many clients log in at once with the same password. Only the first needs the hash.
+            let is_known = lock(&verified).contains(&tag);
+            let is_correct = is_known || bcrypt::verify(password, &hash).unwrap_or(false);
+            let mut verified = lock(&verified);
+            if is_correct && verified.insert(tag) && verified.len() > REMEMBERED_MAX {
+                *verified = [tag].into();
             }
-            verified.insert(tag);
-        }
-        Ok(is_correct)
+            is_correct
+        };
+        self.run_queued(connection, check).await
     }
 
     fn tag(&self, password: &[u8], hash: &str) -> [u8; 32] {
@@ -83,10 +85,6 @@ impl Passwords {
         context.update(hash.as_bytes());
         context.update(password);
         context.sign().as_ref().try_into().expect("SHA-256 has 32 bytes")
-    }
-
-    fn verified(&self) -> std::sync::MutexGuard<'_, HashSet<[u8; 32]>> {
-        self.verified.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Runs expensive work on a blocking thread when its turn comes. Each client has at most one place in the
@@ -115,6 +113,10 @@ impl Passwords {
         });
         working.await.map_err(|_| RequestError::Stopped)
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -146,7 +148,20 @@ mod tests {
             assert_eq!(passwords.verify(b"guess".to_vec(), Some(hash.clone()), None).await, Ok(false));
         }
         assert_eq!(passwords.verify(b"secret".to_vec(), None, None).await, Ok(false));
-        assert_eq!(passwords.verified().len(), 1);
+        assert_eq!(lock(&passwords.verified).len(), 1);
+    }
+
+    #[tokio::test]
+    async fn a_waiting_login_uses_the_result_of_an_earlier_one() {
+        let passwords = cheap();
+        let earlier = passwords.limits.claim(Pool::PasswordTurns, None).or_refuse(1);
+        // No password has this hash, so only the memory can confirm it.
+        let waiting = passwords.verify(b"secret".to_vec(), Some("no hash".into()), None);
+        let succeed = async {
+            lock(&passwords.verified).insert(passwords.tag(b"secret", "no hash"));
+            drop(earlier);
+        };
+        assert_eq!(join(waiting, succeed).await.0, Ok(true));
     }
 
     /// The library's non-truncating functions reject a password of this length, which Go accepts.

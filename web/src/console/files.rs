@@ -6,7 +6,7 @@ use actix_web::{
     http::header::{ACCEPT, ETAG, IF_NONE_MATCH},
     web::{self, ServiceConfig},
 };
-use sha2::{Digest as _, Sha256};
+use ring::digest::{self, SHA256};
 use std::sync::LazyLock;
 
 macro_rules! files {
@@ -54,8 +54,8 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 
 /// Changes with any file, so that a browser never mixes the files of two releases.
 static VERSION: LazyLock<String> = LazyLock::new(|| {
-    let hash = FILES.iter().fold(Sha256::new(), |hash, (_, text)| hash.chain_update(text)).finalize();
-    format!("\"{hash:.16x}\"")
+    let hash = digest::digest(&SHA256, FILES.iter().map(|(_, text)| *text).collect::<String>().as_bytes());
+    format!("\"{:016x}\"", bytes::Buf::get_u64(&mut hash.as_ref()))
 });
 
 pub(super) fn configure(config: &mut ServiceConfig) {

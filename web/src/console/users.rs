@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     backend::Backend,
-    limits::{connection::Connection, permit::WithPermit},
+    limits::permit::WithPermit,
     options::{cors::Cors, v2_access::V2Access},
     service::{Call, Service},
 };
@@ -32,7 +32,7 @@ pub(super) async fn session<B: Backend>(service: Service<B>, _: SessionRequest, 
         Caller::Anonymous | Caller::InvalidToken => None,
     };
     let connection = call.connection.as_ref();
-    let is_reachable = options.cors == Cors::Any && !connection.is_some_and(Connection::has_certificate);
+    let is_reachable = options.cors == Cors::Any && !connection.is_some_and(|of| of.origin().has_certificate);
     let members = view.members().into_iter().map(
         |member| json!({ "id": HexId(member.id), "name": member.name, "client_urls": member.client_urls }),
     );

@@ -28,9 +28,9 @@ use quorate_core::{
 };
 use tokio::{
     sync::{mpsc, oneshot},
-    task::AbortHandle,
     time::{self, Interval, MissedTickBehavior},
 };
+use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
 /// As in etcd, a stream with `hasleader` ends after this number of election timeouts without a leader.
@@ -68,7 +68,7 @@ pub(crate) fn watch_responses<B: Backend>(
         failed: None,
         created: 0,
         audit_entries,
-        _reader: AbortOnDrop(reader.abort_handle()),
+        _reader: AbortOnDropHandle::new(reader),
         leaderless: Leaderless::of(service, call),
         taken_bytes: 0,
         stopping: service.server.stopping(),
@@ -91,7 +91,7 @@ struct WatchStream<B: Backend> {
     created: u64,
     /// Entries of the audit log and spans for the watches without a response, in order.
     audit_entries: mpsc::UnboundedReceiver<(AuditEntry, RequestSpan)>,
-    _reader: AbortOnDrop,
+    _reader: AbortOnDropHandle<()>,
     leaderless: Leaderless<B>,
     /// Size of the latest response. The transport has sent it when it asks for the next one.
     taken_bytes: usize,
@@ -138,15 +138,6 @@ pub(super) struct Leaderless<B> {
     /// `None` if the stream continues without a leader.
     ticks: Option<Interval>,
     count: u32,
-}
-
-/// Ends the task that reads requests together with the stream.
-struct AbortOnDrop(AbortHandle);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
 }
 
 impl<B: Backend> WatchStream<B> {

@@ -62,7 +62,7 @@ where
 {
     let open_call = request.conn_data::<Connection>().map(Connection::open_call);
     let host = host_name(&request);
-    let skips_host_check = request.conn_data::<Connection>().is_some_and(Connection::skips_host_check);
+    let skips_host_check = request.conn_data::<Connection>().is_some_and(|of| of.origin().skips_host_check);
     let (allowed, result) = if skips_host_check || allows_host(options, &request, host) {
         let allowed = options.cors.allowed(request.headers());
         let result = if request.method() == Method::OPTIONS {
@@ -131,7 +131,7 @@ fn allows_host(options: &Options, request: &ServiceRequest, host: &str) -> bool 
 /// credentials").
 fn is_forged(options: &Options, request: &ServiceRequest) -> bool {
     let may_change = !request.method().is_safe() || request.head().upgrade();
-    let has_certificate = || request.conn_data::<Connection>().is_some_and(Connection::has_certificate);
+    let has_certificate = || request.conn_data::<Connection>().is_some_and(|of| of.origin().has_certificate);
     (may_change || options.cors == Cors::SameOrigin && request.headers().contains_key(ORIGIN))
         && (options.cors != Cors::Any || has_certificate())
         && cross_origin::is_unlisted(request.headers(), &options.cors)

@@ -38,8 +38,9 @@ use std::{
     task::{Context, Poll, ready},
     time::Duration,
 };
-use tokio::{sync::mpsc, task::AbortHandle, time::sleep};
+use tokio::{sync::mpsc, time::sleep};
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::task::AbortOnDropHandle;
 use tungstenite::{
     handshake::derive_accept_key,
     protocol::frame::{
@@ -137,7 +138,7 @@ pub(crate) fn serve(
         unframed: Bytes::new(),
         payload: Bytes::new(),
         is_in_message: false,
-        _reader: AbortOnDrop(reader.abort_handle()),
+        _reader: AbortOnDropHandle::new(reader),
     })
 }
 
@@ -151,14 +152,6 @@ struct SharedState {
     pong: RefCell<Option<Bytes>>,
     close: Cell<Option<CloseCode>>,
     writer: AtomicWaker,
-}
-
-struct AbortOnDrop(AbortHandle);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
 }
 
 /// Reads frames until the client disconnects or is silent for too long.
@@ -323,7 +316,7 @@ struct ResponseMessages {
     /// Payload of the current frame, after its header was sent.
     payload: Bytes,
     is_in_message: bool,
-    _reader: AbortOnDrop,
+    _reader: AbortOnDropHandle<()>,
 }
 
 enum ResponseState {

@@ -146,24 +146,16 @@ impl Connection {
         self.0.limits.refusals.add_delay(limit);
     }
 
-    pub(crate) fn skips_host_check(&self) -> bool {
-        self.0.origin.skips_host_check
+    /// The client at the other end.
+    #[must_use]
+    pub fn origin(&self) -> &Origin {
+        &self.0.origin
     }
 
     /// `None` for a Unix socket.
     #[must_use]
     pub fn address(&self) -> Option<SocketAddr> {
         self.0.origin.address
-    }
-
-    /// Common name (CN) of the client's certificate.
-    #[must_use]
-    pub fn certificate_name(&self) -> Option<&str> {
-        self.0.origin.certificate_name.as_deref()
-    }
-
-    pub(crate) fn has_certificate(&self) -> bool {
-        self.0.origin.has_certificate
     }
 
     /// The user that requests without a token are authenticated as, see [`Origin::names_user`].

@@ -2,30 +2,26 @@
 
 use crate::{api_error::ApiError, limits::client::ClientId};
 use prometheus_client::{
-    collector::Collector,
-    encoding::{DescriptorEncoder, EncodeMetric as _},
-    metrics::{MetricType, counter::ConstCounter},
+    metrics::{counter::Counter, family::Family},
+    registry::Registry,
 };
 use quorate_core::{command::RequestError, limit::Limit};
 use std::{
     collections::BTreeMap,
-    fmt,
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Mutex, PoisonError},
     time::SystemTime,
 };
 
 /// Pairs of a client and a limit that are counted. A new pair replaces the one with the oldest refusal.
 pub(crate) const REFUSED_CLIENTS_MAX: usize = 256;
 
-/// Clones count together.
-#[derive(Clone, Debug)]
+type ByLimit = Family<[(&'static str, &'static str); 1], Counter>;
+
+#[derive(Debug, Default)]
 pub(crate) struct Refusals {
-    by_limit: Arc<[AtomicU64]>,
-    delays: Arc<[AtomicU64]>,
-    by_client: Arc<Mutex<BTreeMap<(ClientId, Limit), Refused>>>,
+    refused: ByLimit,
+    delayed: ByLimit,
+    by_client: Mutex<BTreeMap<(ClientId, Limit), Refused>>,
 }
 
 /// The refusals of one client by one limit.
@@ -35,17 +31,24 @@ pub(crate) struct Refused {
     pub last: SystemTime,
 }
 
-impl Default for Refusals {
-    fn default() -> Self {
-        let zeros = || Limit::ALL.iter().map(|_| AtomicU64::new(0)).collect();
-        Self { by_limit: zeros(), delays: zeros(), by_client: Arc::default() }
-    }
+fn counter(counters: &ByLimit, limit: Limit) -> Counter {
+    counters.get_or_create(&[("limit", limit.name())]).clone()
 }
 
 impl Refusals {
+    pub fn register(&self, registry: &mut Registry) {
+        for (name, help, counters) in [
+            ("refused", "Requests rejected and connections closed because of a limit", &self.refused),
+            ("delayed", "Times that a request had to wait because of a limit", &self.delayed),
+        ] {
+            Limit::ALL.iter().for_each(|limit| drop(counter(counters, *limit)));
+            registry.register(format!("quorate_requests_{name}"), help, counters.clone());
+        }
+    }
+
     /// `client`: `None` if the connection was refused before it had one.
     pub fn add(&self, limit: Limit, client: Option<ClientId>) {
-        self.by_limit[limit as usize].fetch_add(1, Ordering::Relaxed);
+        counter(&self.refused, limit).inc();
         let Some(client) = client else { return };
         let (mut by_client, last) =
             (self.by_client.lock().unwrap_or_else(PoisonError::into_inner), SystemTime::now());
@@ -59,11 +62,11 @@ impl Refusals {
     }
 
     pub fn add_delay(&self, limit: Limit) {
-        self.delays[limit as usize].fetch_add(1, Ordering::Relaxed);
+        counter(&self.delayed, limit).inc();
     }
 
     pub fn by_limit(&self) -> impl Iterator<Item = (Limit, u64)> {
-        Limit::ALL.iter().copied().zip(self.by_limit.iter().map(|count| count.load(Ordering::Relaxed)))
+        Limit::ALL.iter().map(|limit| (*limit, counter(&self.refused, *limit).get()))
     }
 
     pub fn by_client(&self) -> BTreeMap<(ClientId, Limit), Refused> {
@@ -75,24 +78,6 @@ impl Refusals {
         if let Some(limit) = limit_of(error) {
             self.add(limit, client);
         }
-    }
-}
-
-impl Collector for Refusals {
-    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        let refused = "Requests rejected and connections closed because of a limit";
-        let delayed = "Times that a request had to wait because of a limit";
-        for (name, help, counts) in [
-            ("quorate_requests_refused", refused, &self.by_limit),
-            ("quorate_requests_delayed", delayed, &self.delays),
-        ] {
-            let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
-            for (limit, count) in Limit::ALL.iter().zip(counts.iter()) {
-                let count = ConstCounter::new(count.load(Ordering::Relaxed));
-                count.encode(metric.encode_family(&[("limit", limit.name())])?)?;
-            }
-        }
-        Ok(())
     }
 }
 

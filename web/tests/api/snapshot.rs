@@ -11,7 +11,7 @@ use quorate_web::{
     Options, SNAPSHOTS_MAX, ServerContext,
     proto::etcdserverpb::{self as pb, kv_client::KvClient, maintenance_client::MaintenanceClient},
 };
-use sha2::{Digest as _, Sha256};
+use ring::digest::{self, SHA256};
 use tonic::{Code, Status, Streaming};
 
 const VALUE_BYTES: usize = 100_000;
@@ -72,7 +72,7 @@ async fn snapshots_contain_one_state_and_end_with_a_digest() {
         put(&local, format!("meanwhile-{}", file.len())).await;
     };
     assert_eq!(responses.message().await.expect("no error"), None);
-    assert_eq!((digest.as_ref(), digest.len()), (&Sha256::digest(&file)[..], DIGEST_BYTES));
+    assert_eq!((digest.as_ref(), digest.len()), (digest::digest(&SHA256, &file).as_ref(), DIGEST_BYTES));
     // etcd's clients recognise the digest by this remainder.
     assert_eq!((file.len() + digest.len()) % 512, 32);
     let summary = summary(file);

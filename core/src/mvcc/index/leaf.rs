@@ -118,6 +118,11 @@ impl<'a> KeyRecord<'a> {
         other.strip_prefix(prefix).map_or_else(|| prefix.cmp(other), |rest| self.suffix().cmp(rest))
     }
 
+    /// Another key, if it is in the same leaf. That saves a descent.
+    pub fn neighbour(self, key: &[u8]) -> Option<Self> {
+        Some(Self { at: self.leaf.search(key).ok()?, ..self })
+    }
+
     /// The newest version or tombstone.
     #[inline]
     pub fn newest(self) -> Version {

@@ -31,7 +31,7 @@ pub(crate) struct Version {
 
 pub(crate) struct Packed {
     bytes: [u8; PACKED_BYTES_MAX],
-    length: u8,
+    length: usize,
 }
 
 /// Iterates over a run.
@@ -73,18 +73,23 @@ impl Version {
         (!self.is_tombstone()).then_some(self)
     }
 
+    #[inline]
     pub fn pack(&self) -> Packed {
-        let mut packed = Packed { bytes: [0; PACKED_BYTES_MAX], length: 0 };
-        packed.push_varint(self.id.main.0);
-        packed.push_varint(self.id.sub.into());
-        packed.push_varint(self.length.into());
-        packed.push_varint(self.saved.into());
-        packed.push_varint(self.number);
-        packed.push_varint(create_base(self.id, self.number).wrapping_sub(self.create.0));
-        packed.push_varint(self.lease.0);
-        self.checksum.to_le_bytes().into_iter().for_each(|byte| packed.push(byte));
-        packed.push(packed.length);
-        packed
+        let (mut bytes, mut end) = ([0; PACKED_BYTES_MAX], 0);
+        let Self { id, length, saved, number, .. } = *self;
+        let age = create_base(id, number).wrapping_sub(self.create.0);
+        for number in [id.main.0, id.sub.into(), length.into(), saved.into(), number, age, self.lease.0] {
+            let mut number = number.cast_unsigned();
+            while number >= 0x80 {
+                bytes[end] = number.to_le_bytes()[0] | 0x80;
+                (number, end) = (number >> 7, end + 1);
+            }
+            bytes[end] = number.to_le_bytes()[0];
+            end += 1;
+        }
+        bytes[end..end + 4].copy_from_slice(&self.checksum.to_le_bytes());
+        bytes[end + 4] = (end + 4).to_le_bytes()[0];
+        Packed { bytes, length: end + 5 }
     }
 
     /// Removes a packed version from the front of `bytes`. `None` if it is malformed.
@@ -120,27 +125,11 @@ const fn create_base(id: RevisionId, number: i64) -> i64 {
     if number == 0 { 0 } else { id.main.0 }
 }
 
-impl Packed {
-    fn push_varint(&mut self, number: i64) {
-        let mut number = number.cast_unsigned();
-        while number >= 0x80 {
-            self.push(number.to_le_bytes()[0] | 0x80);
-            number >>= 7;
-        }
-        self.push(number.to_le_bytes()[0]);
-    }
-
-    fn push(&mut self, byte: u8) {
-        self.bytes[usize::from(self.length)] = byte;
-        self.length += 1;
-    }
-}
-
 impl Deref for Packed {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        &self.bytes[..usize::from(self.length)]
+        &self.bytes[..self.length]
     }
 }
 

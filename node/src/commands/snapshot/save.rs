@@ -20,7 +20,7 @@ use quorate_web::{
     ETCD_RELEASE,
     proto::etcdserverpb::{SnapshotRequest, maintenance_client::MaintenanceClient},
 };
-use sha2::{Digest, Sha256};
+use ring::digest::{self, SHA256};
 use std::{
     error::Error,
     fs,
@@ -123,7 +123,7 @@ pub async fn receive(
     };
     let mut messages = client.ask_member(member, request).await?;
     let mut file = fs::File::create(path).map_err(failed)?;
-    let (mut digest, mut tail, mut version) = (Sha256::new(), Vec::new(), String::new());
+    let (mut digest, mut tail, mut version) = (digest::Context::new(&SHA256), Vec::new(), String::new());
     let (mut received, mut written) = (0, 0);
     let mut write = |plain: &[u8]| {
         let sealed = key.as_ref().map(|key| sealed_file::seal(key, written, plain));
@@ -143,7 +143,8 @@ pub async fn receive(
     }
     write(&tail)?;
     let (content, stored) = tail.split_at(tail.len().saturating_sub(DIGEST_BYTES));
-    import::compare_digests(stored, &digest.chain_update(content).finalize())
+    digest.update(content);
+    import::compare_digests(stored, digest.finish().as_ref())
         .map_err(|error| format!("the member did not send a complete snapshot: {error}; save it again"))?;
     // Other tasks of the command continue in the meantime.
     spawn_blocking(move || file.sync_all()).await?.map_err(failed)?;

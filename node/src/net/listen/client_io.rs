@@ -158,7 +158,7 @@ impl<T> ClientIo<T> {
             return;
         }
         let address = remote_addr(self.connection.address());
-        let certificate = self.connection.certificate_name();
+        let certificate = self.connection.origin().certificate_name.as_deref();
         tracing::warn!(
             target: "quorate", remote_addr = address, certificate, error = why,
             "closed connection on client endpoint"

@@ -149,6 +149,7 @@ impl FrameReader {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures::FutureExt as _;
     use quorate_core::{
         consensus::{Proposal, RaftMessage},
         types::{Incarnation, LogIndex, MemberId, RequestId, Term},
@@ -213,9 +214,12 @@ mod tests {
         let received = reader.read::<Frame>(&mut &bytes[..]).await.ok().unwrap();
         assert!(received.body == forward(3 * LARGE_FRAME_BYTES));
         let share = 2 * LARGE_FRAME_BYTES as u64;
-        assert!(reader.receiving.try_take(share).is_none(), "the budget has no room for another large frame");
+        assert!(
+            reader.receiving.take(share).now_or_never().is_none(),
+            "the budget has no room for another large frame"
+        );
         drop(received);
-        assert!(reader.receiving.try_take(share).is_some());
+        assert!(reader.receiving.take(share).now_or_never().is_some());
         assert_eq!(reader.buffer.capacity(), 0);
     }
 }

@@ -15,6 +15,10 @@ use std::{sync::Arc, thread, time::Duration};
 /// Writes wait while a keyspace has this many full memtables. fjall's own limit is higher, and does not count
 /// the growth of a full memtable while its thread is busy.
 const FULL_MEMTABLES_MAX: usize = 2;
+/// While fjall is idle, a row of the second size turns a memtable of the first size into a file. Such rows
+/// fill a memtable several times a second, and the log waits for the disk during the sync of each file.
+const EARLY_FLUSH_BYTES: u64 = 2 << 20;
+const EARLY_FLUSH_ROW_BYTES: usize = 256 << 10;
 const FLUSH_PAUSE: Duration = Duration::from_millis(1);
 
 /// The fields are dropped in this order, so the tasks end before the store is closed.
@@ -47,7 +51,7 @@ impl StateWriter {
     pub fn write(&mut self, number: BatchNumber, rows: WriteBatch) -> Result<BatchNumber, StateError> {
         let keyspaces = &self.store.keyspaces;
         let (mut batch, mut meta) = (self.store.database.batch(), Vec::new());
-        let mut written = [None; 3];
+        let (mut written, mut large_rows) = ([None; 3], 0);
         for row in rows.rows {
             let (RowOp::Put { table, .. } | RowOp::Delete { table, .. }) = row;
             written[table as usize] = Some(keyspaces.of(table));
@@ -55,6 +59,8 @@ impl StateWriter {
                 RowOp::Put { table: Table::Meta, key, value } => meta.push((key, Some(value))),
                 RowOp::Delete { table: Table::Meta, key } => meta.push((key, None)),
                 RowOp::Put { table, key, value } if follows(table, &self.last_keys[table as usize], &key) => {
+                    large_rows +=
+                        usize::from(table == Table::Revisions && value.len() > EARLY_FLUSH_ROW_BYTES);
                     // Unless the value is encrypted, this is the same allocation that readers have in memory.
                     batch.insert(keyspaces.of(table), key.clone(), keyspaces.seal(table, &key, value));
                     self.last_keys[table as usize] = key;
@@ -83,6 +89,15 @@ impl StateWriter {
             // This returns an error if fjall's thread has failed.
             self.store.database.persist(PersistMode::Buffer)?;
             thread::sleep(FLUSH_PAUSE);
+        }
+        let revisions = &keyspaces.revisions;
+        if large_rows == 1
+            && revisions.sealed_memtable_count() == 0
+            && revisions.tree.active_memtable().size() > EARLY_FLUSH_BYTES
+        {
+            // A table must not contain a batch that the journal can still lose.
+            self.store.database.persist(PersistMode::SyncData)?;
+            revisions.rotate_memtable()?;
         }
         Ok(number)
     }

@@ -18,7 +18,7 @@ use quorate_core::{
     limit::Limit,
     mvcc::View,
 };
-use sha2::{Digest as _, Sha256};
+use ring::digest::{self, SHA256};
 use std::{sync::Arc, time::Instant};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tonic::Status;
@@ -55,10 +55,9 @@ impl<B: Backend> Service<B> {
             call: call.clone(),
             view,
             remaining: walk.bytes(),
-            walk: Some(walk),
+            walk: Some((walk, digest::Context::new(&SHA256))),
             piece: Bytes::new(),
             permit: ResponsePermit::default(),
-            digest: Some(Sha256::new()),
             stopping: self.server.stopping(),
             begun: Instant::now(),
             _snapshot_permit: permit,
@@ -72,16 +71,14 @@ struct SnapshotSender<B: Backend> {
     service: Service<B>,
     call: Call,
     view: Arc<View<B::Reader>>,
-    /// `None` once a piece could not be read, which ends the stream.
-    walk: Option<BackupWalk>,
+    /// With the digest of the pieces so far. `None` at the end of the stream.
+    walk: Option<(BackupWalk, digest::Context)>,
     /// The part of the current piece that is not yet sent.
     piece: Bytes,
     /// Permit of the current piece.
     permit: ResponsePermit,
     /// Bytes of the file that are not yet sent.
     remaining: u64,
-    /// Digest of the sent bytes; `None` once it was sent itself.
-    digest: Option<Sha256>,
     /// Whether the process is stopping.
     stopping: watch::Receiver<bool>,
     begun: Instant,
@@ -101,40 +98,36 @@ impl<B: Backend> SnapshotSender<B> {
         if *self.stopping.borrow() {
             return Err(RequestError::Stopped.into());
         }
-        let Some(digest) = &mut self.digest else { return Ok(None) };
         let blob = if self.remaining > 0 {
             if self.piece.is_empty() {
-                self.piece =
-                    read(&self.service, &self.call, &self.view, &mut self.walk, &mut self.permit).await?;
+                self.read_piece().await?;
             }
             let blob = self.piece.split_to(self.piece.len().min(BLOB_BYTES));
-            digest.update(&blob);
             self.remaining -= blob.len() as u64;
             self.permit.attach(blob)
         } else {
-            let digest = self.digest.take().map(Sha256::finalize).unwrap_or_default();
+            let Some((_, digest)) = self.walk.take() else { return Ok(None) };
             let seconds = self.begun.elapsed().as_secs_f64();
             self.service.server.metrics().durations.snapshots.observe(seconds);
-            Bytes::copy_from_slice(&digest)
+            Bytes::copy_from_slice(digest.finish().as_ref())
         };
         let version = self.service.server.options().versions.storage.clone();
         Ok(Some(SnapshotResponse { header: None, remaining_bytes: self.remaining, blob, version }))
     }
-}
 
-/// Reads the next piece. There are so few snapshots at once that they need not wait for memory.
-async fn read<B: Backend>(
-    service: &Service<B>,
-    call: &Call,
-    view: &Arc<View<B::Reader>>,
-    walk: &mut Option<BackupWalk>,
-    permit: &mut ResponsePermit,
-) -> Result<Bytes, ApiError> {
-    *permit = ResponsePermit::default();
-    let mut ahead = walk.take().ok_or(RequestError::StorageFailed)?;
-    let advance = move |view: &View<B::Reader>| ahead.advance(view, PIECE_BYTES).map(|piece| (ahead, piece));
-    let (ahead, piece) = service.read(Arc::clone(view), u64::MAX, call, advance).await?;
-    *walk = Some(ahead);
-    *permit = service.server.limits().count_response(call.connection.as_ref(), piece.len());
-    Ok(piece.into())
+    /// There are so few snapshots at once that they need not wait for memory.
+    async fn read_piece(&mut self) -> Result<(), ApiError> {
+        self.permit = ResponsePermit::default();
+        let (mut walk, mut digest) = self.walk.take().ok_or(RequestError::StorageFailed)?;
+        let advance = move |view: &View<B::Reader>| {
+            let piece = walk.advance(view, PIECE_BYTES)?;
+            digest.update(&piece);
+            Ok((Some((walk, digest)), Bytes::from(piece)))
+        };
+        (self.walk, self.piece) =
+            self.service.read(Arc::clone(&self.view), u64::MAX, &self.call, advance).await?;
+        self.permit =
+            self.service.server.limits().count_response(self.call.connection.as_ref(), self.piece.len());
+        Ok(())
+    }
 }
