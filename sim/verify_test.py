@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Tests verify.py with histories of the simulator. Usage: verify_test.py SIM [CLASS..]
 
-SIM is the simulator's program. For the class MutantHistories, it must be built with the feature `mutants`.
+SIM is the simulator's program. For the class MutantHistories, it must be the one that `mutate sim` builds.
 """
 
 import contextlib

@@ -9,7 +9,6 @@ pub(crate) mod addresses;
 mod own_log;
 mod roster;
 
-use crate::mutant::{Mutant, planted};
 use crate::types::{ClusterId, Incarnation, LogId, MemberId, Monotonic};
 pub use addresses::Addresses;
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
@@ -222,9 +221,7 @@ impl Facts {
             Self { cluster: Cluster::OtherAtOurAddress, is_fresh: true, .. } => Verdict::Founder,
             // Member ids are never reused. So if this cluster lists the id as removed, this cluster was
             // founded with the data of the process's cluster.
-            Self { cluster: Cluster::Other | Cluster::OtherAtOurAddress, is_removed: true, .. }
-                if !planted(Mutant::ForgetLeftBehind) =>
-            {
+            Self { cluster: Cluster::Other | Cluster::OtherAtOurAddress, is_removed: true, .. } => {
                 Verdict::LeftBehind
             }
             Self { cluster: Cluster::Other | Cluster::OtherAtOurAddress, .. } => Verdict::OtherCluster,
@@ -232,15 +229,12 @@ impl Facts {
             Self { has_own_id: true, .. } => Verdict::OwnId,
             // A new member stays accepted while the cluster learns that it has started.
             Self { earlier: Earlier::Same, lacks_confirmed: false, .. } => Verdict::Accepted,
-            Self { is_fresh: true, has_started: true, .. } if planted(Mutant::AcceptWipedMember) => {
-                Verdict::Accepted
-            }
             Self { is_fresh: true, has_started: true, .. } => Verdict::Wiped,
             Self { earlier: Earlier::Answers, .. } => Verdict::Cloned,
             // The earlier process had a log, at least the bootstrap entries. This process has no entry from a
             // leader and no later incarnation, so the data was wiped.
             Self { is_fresh: true, earlier: Earlier::After, .. } => Verdict::Wiped,
-            Self { lacks_confirmed: true, .. } if !planted(Mutant::AcceptOldCopy) => Verdict::OldCopy,
+            Self { lacks_confirmed: true, .. } => Verdict::OldCopy,
             Self { earlier: Earlier::After, .. } => Verdict::OldIncarnation,
             Self { earlier: Earlier::None | Earlier::Same | Earlier::Before, .. } => Verdict::Accepted,
         }

@@ -35,7 +35,6 @@ pub mod limit;
 pub mod lock_queue;
 pub mod machine;
 pub mod member;
-pub mod mutant;
 pub mod mvcc;
 mod protobuf;
 pub mod start;

@@ -23,7 +23,6 @@ pub use waiter::{
 };
 
 use crate::command::KeyRange;
-use crate::mutant::{Mutant, planted};
 use crate::types::{LeaseId, Revision};
 use alloc::{format, vec::Vec};
 use bytes::Bytes;
@@ -67,13 +66,11 @@ pub fn queue_position<K>(
     created: Revision,
     queue: impl IntoIterator<Item = (K, Revision)>,
 ) -> QueuePosition<K> {
-    let mut is_there = planted(Mutant::IgnoreLostQueueKey);
+    let mut is_there = false;
     let mut before: Option<(K, Revision)> = None;
     for (key, at) in queue {
         is_there |= at == created;
-        let is_earlier =
-            if planted(Mutant::OverlookPredecessor) { at.next() < created } else { at < created };
-        if is_earlier && before.as_ref().is_none_or(|(_, latest)| at > *latest) {
+        if at < created && before.as_ref().is_none_or(|(_, latest)| at > *latest) {
             before = Some((key, at));
         }
     }

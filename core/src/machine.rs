@@ -30,7 +30,6 @@ use crate::command::{AlarmKind, ApplyError, Command};
 use crate::entry::{Configuration, Entry, MemberHistory};
 use crate::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::lease::Lease;
-use crate::mutant::{Mutant, planted};
 use crate::mvcc::{Cleaning, CleaningLimits};
 use crate::storage::{ReadFailed, StateReader, Table, WriteBatch};
 use crate::types::{BatchNumber, Incarnation, LeaseId, LogId, LogIndex, MemberId, Revision, WallMs};
@@ -347,17 +346,7 @@ impl<R: StateReader> Machine<R> {
 
     fn write_behind(&mut self, out: &mut Vec<MachineEffect<R>>) {
         let (mut batch, mark) = self.applier.take_batch();
-        if planted(Mutant::WriteAppliedIndexApart) {
-            let mut apart = WriteBatch::default();
-            mark.write(&mut apart);
-            self.emit(apart, out);
-        } else {
-            mark.write(&mut batch);
-        }
-        self.emit(batch, out);
-    }
-
-    fn emit(&mut self, batch: WriteBatch, out: &mut Vec<MachineEffect<R>>) {
+        mark.write(&mut batch);
         let number = self.behind.add(&batch, reached(&self.applier));
         out.push(MachineEffect::Persist { number, batch, applied: self.applied() });
     }

@@ -6,7 +6,6 @@
 mod outlook;
 
 use crate::consensus::{Configuration, Payload};
-use crate::mutant::{Mutant, planted};
 use crate::storage::ReadFailed;
 use crate::types::{LogId, LogIndex};
 use crate::wal::{BOOTSTRAP_TERM, Recovered};
@@ -119,11 +118,6 @@ pub enum StartError {
 #[must_use]
 pub fn decide(log: LogFound, state: StateFound, has_others: bool) -> Start {
     use {LogFound as Log, StateFound as State};
-    let state = if planted(Mutant::UnreadableAsDamaged) && state == State::Unreadable {
-        State::Damaged
-    } else {
-        state
-    };
     match (log, state) {
         (Log::Unreadable, _) => Start::Refuse(StartError::LogUnreadable),
         (_, State::Unreadable) => Start::Refuse(StartError::StateUnreadable),

@@ -16,7 +16,6 @@ pub use recovery::Recovery;
 use crate::command::{BumpRevision, Command, encode_command};
 use crate::entry::{Configuration, Entry, Payload};
 use crate::feature_level::{FeatureLevel, LevelAnnouncement};
-use crate::mutant::{Mutant, planted};
 use crate::mvcc::hash::RunningHash;
 use crate::storage::WalOp;
 use crate::types::{
@@ -136,15 +135,13 @@ impl Recovered {
     /// left the old cluster, and the operator can repeat the step.
     pub(crate) fn leave_others(&mut self, peer_urls: Vec<String>, bump_revision: i64, level: FeatureLevel) {
         let member = self.identity.member;
-        if !planted(Mutant::KeepClusterId) {
-            self.identity.cluster = self.identity.successor(self.incarnation);
-            self.planner.append(&Record::Identity(self.identity.clone()));
-        }
+        self.identity.cluster = self.identity.successor(self.incarnation);
+        self.planner.append(&Record::Identity(self.identity.clone()));
         // Starts a new term, because a configuration in the bootstrap term would count as a list of founders.
         (self.term, self.vote) = (self.term.next(), None);
         self.planner.append(&Record::HardState { term: self.term, vote: None });
         self.push_command(&Command::AnnounceLevel(LevelAnnouncement { member, newest: level }));
-        if bump_revision > 0 && !planted(Mutant::ReuseRevisions) {
+        if bump_revision > 0 {
             self.push_command(&Command::BumpRevision(BumpRevision { revisions: bump_revision }));
         }
         let configuration = Configuration {

@@ -2,19 +2,18 @@
 
 pub mod cli;
 mod export;
+pub mod mutants;
 pub mod progress;
-#[cfg(any(test, feature = "mutants"))]
 pub mod regressions;
 pub mod report;
 pub mod shrink;
 
 use crate::campaign::cli::Arguments;
+use crate::campaign::mutants::{COMMAND, Mutants, failing_regression, find_all};
 use crate::campaign::progress::{Campaign, Merged, Progress};
 use crate::campaign::report::Summary;
 use crate::campaign::shrink::shrink;
 use crate::checks::history::CheckOptions;
-#[cfg(feature = "mutants")]
-use crate::checks::invariants::Checker;
 use crate::clients::coverage::SEEDS_FOR_ALL_CELLS;
 use crate::engine::run::run;
 use crate::engine::world::Outcomes;
@@ -27,8 +26,6 @@ use crate::story::Story;
 use anstream::{eprintln, print, println};
 use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
-#[cfg(feature = "mutants")]
-use std::collections::BTreeMap;
 use std::{
     ops::Range,
     path::Path,
@@ -49,9 +46,9 @@ pub const UNDECIDED: u8 = 3;
 /// A campaign that is killed loses the results of at most this much time.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
-pub fn main() -> ExitCode {
+pub fn main(mutants: Option<&Mutants>) -> ExitCode {
     let arguments = Arguments::parse();
-    ExitCode::from(match execute(&arguments) {
+    ExitCode::from(match execute(&arguments, mutants) {
         Ok(code) => code,
         Err(usage) => {
             eprintln!("error: {usage}");
@@ -60,13 +57,16 @@ pub fn main() -> ExitCode {
     })
 }
 
-fn execute(arguments: &Arguments) -> Result<u8, String> {
-    let mutant = arguments.mutant.as_deref().map(plant).transpose()?;
+fn execute(arguments: &Arguments, mutants: Option<&Mutants>) -> Result<u8, String> {
+    let mutants = || {
+        mutants.ok_or_else(|| format!("this build has no mutants: give the same arguments to `{COMMAND}`"))
+    };
+    let mutant = arguments.mutant.as_deref().map(|name| mutants()?.plant(name)).transpose()?;
     if arguments.mutants {
-        return mutants(arguments.jobs, arguments.known);
+        return find_all(mutants()?, arguments.jobs, arguments.known);
     }
     if let Some(scope) = &arguments.explore {
-        return explore::explore(scope);
+        return if scope == "mutants" { explore::find_mutants(mutants()?) } else { explore::explore(scope) };
     }
     if let Some(seeds) = &arguments.seeds {
         return run_many(seeds, arguments);
@@ -79,12 +79,12 @@ fn execute(arguments: &Arguments) -> Result<u8, String> {
     }
     let mut schedule = match (&arguments.replay, &arguments.regression) {
         (Some(file), _) => Schedule::load(file)?,
-        (None, Some(name)) => failing_regression(name, arguments.jobs)?,
+        (None, Some(name)) => failing_regression(mutants()?, name, arguments.jobs)?,
         (None, None) => nemesis::schedule(arguments.seed.unwrap_or(0)),
     };
     if let (Some(name), None, None) = (&schedule.mutant, &mutant, &arguments.regression) {
         println!(
-            "This schedule finds the mutant {name}. To plant it, add `--features mutants -- --mutant {name}`."
+            "This schedule finds the mutant {name}. To plant it, use `{COMMAND} --mutant {name} --replay FILE`."
         );
     }
     schedule.mutant = mutant.or(schedule.mutant);
@@ -120,13 +120,14 @@ fn command(arguments: &Arguments, schedule: &Schedule) -> String {
 }
 
 fn command_without_seed(arguments: &Arguments) -> String {
-    let features = if cfg!(feature = "mutants") { " --features mutants" } else { "" };
+    let plants = arguments.mutant.is_some() || arguments.regression.is_some();
+    let program = if plants { COMMAND } else { "cargo run -p sim --" };
     let mutant = arguments.mutant.as_ref().map_or(String::new(), |name| format!(" --mutant {name}"));
     let without =
         arguments.without_checker.map_or(String::new(), |checker| format!(" --without-checker {checker}"));
     let search = if arguments.search { " --search" } else { "" };
     let check = if arguments.check { " --check" } else { "" };
-    format!("cargo run -p sim{features} --{mutant}{without}{search}{check}")
+    format!("{program}{mutant}{without}{search}{check}")
 }
 
 fn check_options(arguments: &Arguments) -> CheckOptions {
@@ -325,156 +326,4 @@ pub fn run_each(
             }
         }
     });
-}
-
-#[cfg(not(feature = "mutants"))]
-fn plant(name: &str) -> Result<String, String> {
-    Err(format!("mutant {name} can only be planted in a build with `--features mutants`"))
-}
-
-#[cfg(not(feature = "mutants"))]
-fn mutants(_jobs: u16, _known: bool) -> Result<u8, String> {
-    Err("mutants can only be planted in a build with `--features mutants`".into())
-}
-
-#[cfg(not(feature = "mutants"))]
-fn failing_regression(name: &str, _jobs: u16) -> Result<Schedule, String> {
-    Err(format!("regression {name} plants a mutant, so it needs a build with `--features mutants`"))
-}
-
-/// Plants a mutant for all further runs in this process. Returns its exact name.
-#[cfg(feature = "mutants")]
-fn plant(name: &str) -> Result<String, String> {
-    use quorate_core::mutant::{Mutant, plant};
-    let found = Mutant::ALL.iter().copied().find(|mutant| format!("{mutant:?}").eq_ignore_ascii_case(name));
-    let mutant = found.ok_or_else(|| format!("no mutant is named {name}; there are {:?}", Mutant::ALL))?;
-    plant(Some(mutant));
-    Ok(format!("{mutant:?}"))
-}
-
-/// A mutant must be found within this many seeds.
-#[cfg(feature = "mutants")]
-const SEEDS_TO_KILL_MAX: u64 = 1_000;
-
-/// The first of these seeds with a violation, and the check that found it.
-#[cfg(feature = "mutants")]
-fn first_failure(
-    seeds: &Range<u64>,
-    schedule_of: impl Fn(u64) -> Schedule + Sync,
-    jobs: u16,
-) -> Option<(u64, Checker)> {
-    let mut first: Option<(u64, Checker)> = None;
-    run_each(seeds, schedule_of, jobs, CheckOptions::default(), false, |done| {
-        if let Some(violation) = done.outcomes.violation
-            && first.is_none_or(|(seed, _)| done.seed < seed)
-        {
-            first = Some((done.seed, violation.checker));
-        }
-        first.is_none()
-    });
-    first
-}
-
-/// The seed that found each mutant when `mutants.txt` was made.
-#[cfg(feature = "mutants")]
-fn known_seeds() -> BTreeMap<String, u64> {
-    let row = |line: &str| {
-        let mut words = line.split_whitespace();
-        let (name, seeds) = (words.next()?, words.next()?);
-        Some((name.to_owned(), seeds.parse::<u64>().ok()?.checked_sub(1)?))
-    };
-    include_str!("../mutants.txt").lines().filter_map(row).collect()
-}
-
-/// Plants each mutant, looks for the first seed that finds it, and runs that seed again without the check
-/// that found it.
-#[cfg(feature = "mutants")]
-fn mutants(jobs: u16, known: bool) -> Result<u8, String> {
-    use quorate_core::mutant::Mutant;
-    let begun = Instant::now();
-    println!("{:<27} {:>13}  {:<24} found without that check by", "mutant", "seeds to kill", "found by");
-    let mut killers = Vec::new();
-    let mut code = CLEAN;
-    let seeds = if known { known_seeds() } else { BTreeMap::new() };
-    for mutant in Mutant::ALL {
-        let name = plant(&format!("{mutant:?}"))?;
-        if regressions::RARE.contains(mutant) {
-            println!("{name:<27} {:>13}  its regression", "rare");
-            continue;
-        }
-        let failure = |seeds| first_failure(&seeds, nemesis::schedule, jobs);
-        let again = seeds.get(&name).and_then(|seed| failure(*seed..seed + 1));
-        let Some((seed, checker)) = again.or_else(|| failure(0..SEEDS_TO_KILL_MAX)) else {
-            let fate = if quorate_core::mutant::was_met() { "survived" } else { "never met" };
-            println!("{name:<27} {:>13}  {fate}", format!("> {SEEDS_TO_KILL_MAX}"));
-            code = VIOLATION;
-            continue;
-        };
-        let others = run(
-            &nemesis::schedule(seed),
-            CheckOptions { ignored: Some(checker), ..CheckOptions::default() },
-            None,
-        )
-        .violation;
-        let others = others.map_or_else(|| "-".into(), |violation| violation.checker.to_string());
-        println!("{name:<27} {:>13}  {:<24} {others}", seed + 1, checker.to_string());
-        killers.push(seed);
-    }
-    killers.sort_unstable();
-    let median = killers.get(killers.len() / 2).map_or(0, |seed| seed + 1);
-    println!("found: {} of {} mutants, in a median of {median} seeds", killers.len(), Mutant::ALL.len());
-    killers.dedup();
-    code = code.max(replay_regressions(jobs)?).max(explore::find_mutants()?);
-    quorate_core::mutant::plant(None);
-    let falsely: Vec<u64> = killers
-        .into_iter()
-        .filter(|seed| run(&nemesis::schedule(*seed), CheckOptions::default(), None).violation.is_some())
-        .collect();
-    if falsely.is_empty() {
-        println!("without a mutant these seeds find no violation");
-    } else {
-        println!("these seeds find a violation without a mutant, too, so they prove nothing: {falsely:?}");
-        code = VIOLATION;
-    }
-    println!("{:.0} s", begun.elapsed().as_secs_f64());
-    Ok(code)
-}
-
-/// Seeds tried for each saved schedule, the saved one included.
-#[cfg(feature = "mutants")]
-const NEIGHBOURS: u64 = 200;
-
-/// Checks that the saved schedules still find the mutants that they name.
-#[cfg(feature = "mutants")]
-fn replay_regressions(jobs: u16) -> Result<u8, String> {
-    use crate::campaign::regressions::{neighbour, saved};
-    let mut code = CLEAN;
-    for (file, schedule) in saved()? {
-        let Some(name) = &schedule.mutant else { continue };
-        plant(name)?;
-        match first_failure(&(0..NEIGHBOURS), |number| neighbour(&schedule, number), jobs) {
-            Some((number, checker)) => {
-                println!("{file}: {checker} finds {name}, {number} seeds after the saved one")
-            }
-            None => {
-                println!(
-                    "{file}: no check finds {name} any more, nor do neighbouring seeds: shrink another seed \
-                     that finds it"
-                );
-                code = VIOLATION;
-            }
-        }
-    }
-    Ok(code)
-}
-
-/// Plants the mutant of a saved schedule. Returns the schedule, or its first neighbour that fails.
-#[cfg(feature = "mutants")]
-fn failing_regression(name: &str, jobs: u16) -> Result<Schedule, String> {
-    use crate::campaign::regressions::{neighbour, saved};
-    let found = saved()?.into_iter().find(|(file, _)| file.strip_suffix(".jsonl") == Some(name));
-    let (_, schedule) = found.ok_or_else(|| format!("sim/regressions has no file {name}.jsonl"))?;
-    schedule.mutant.as_deref().map(plant).transpose()?;
-    let failure = first_failure(&(0..NEIGHBOURS), |number| neighbour(&schedule, number), jobs);
-    Ok(neighbour(&schedule, failure.map_or(0, |(number, _)| number)))
 }

@@ -3,7 +3,6 @@
 
 mod disk;
 mod host;
-#[cfg(feature = "mutants")]
 mod mutants;
 mod network;
 mod properties;
@@ -13,7 +12,6 @@ mod states;
 #[cfg(test)]
 mod tests;
 
-#[cfg(feature = "mutants")]
 pub use self::mutants::find_mutants;
 
 use self::host::Output;
@@ -29,9 +27,6 @@ use std::time::Instant;
 /// # Errors
 /// The text is not a scope.
 pub fn explore(text: &str) -> Result<u8, String> {
-    if text == "mutants" {
-        return find_mutants();
-    }
     let scope: Scope = text.parse()?;
     let (mut search, begun) = (Search::new(scope), Instant::now());
     let result = search.run();
@@ -57,11 +52,6 @@ pub fn explore(text: &str) -> Result<u8, String> {
             VIOLATION
         }
     })
-}
-
-#[cfg(not(feature = "mutants"))]
-fn find_mutants() -> Result<u8, String> {
-    Err("mutants can only be planted in a build with `--features mutants`".into())
 }
 
 /// Runs the shortest path to the violation on new actors, and returns their inputs and effects.

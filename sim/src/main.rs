@@ -38,7 +38,7 @@ mod tests;
 
 #[cfg(madsim)]
 fn main() -> std::process::ExitCode {
-    campaign::main()
+    campaign::main(None)
 }
 
 /// Without `--cfg madsim` (if RUSTFLAGS is set, or cargo was started outside the repository), builds the
@@ -52,9 +52,6 @@ fn main() -> std::process::ExitCode {
     command.args(["run", "--quiet", "--manifest-path"]).arg(directory.join("Cargo.toml"));
     // A separate target directory, so that the two sets of flags do not evict each other's builds.
     command.arg("--target-dir").arg(directory.join("../target/madsim"));
-    if cfg!(feature = "mutants") {
-        command.args(["--features", "mutants"]);
-    }
     match command.arg("--").args(std::env::args_os().skip(1)).env("RUSTFLAGS", flags).status() {
         Ok(status) => {
             std::process::ExitCode::from(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1))

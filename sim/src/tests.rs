@@ -1,6 +1,6 @@
 //! Tests of whole runs: they are repeatable, faults have effects, and no check fails.
 
-use crate::campaign::regressions::{neighbour, saved};
+use crate::campaign::{regressions::saved, shrink::neighbour};
 use crate::checks::history::{CheckOptions, CheckOutcome, check_history};
 use crate::checks::invariants::Checker;
 use crate::checks::situations::Situation;
@@ -81,7 +81,7 @@ fn replayed_client_steps_give_the_same_log() {
 /// See [`crate::campaign::regressions`].
 #[test]
 fn saved_regressions_find_no_violation() {
-    let saved = saved().expect("schedules");
+    let saved = saved(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).expect("schedules");
     assert!(saved.len() >= 5, "{} regressions", saved.len());
     for (file, schedule) in saved {
         for number in 0..runs(1, 3) {

@@ -1,7 +1,6 @@
 //! Which members to connect to, and at which addresses.
 
 use crate::consensus::Configuration;
-use crate::mutant::{Mutant, planted};
 use crate::types::MemberId;
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 
@@ -34,7 +33,6 @@ impl Addresses {
     #[must_use]
     pub fn own_urls(&self) -> Vec<String> {
         let [flags, log] = &self.own_urls;
-        let flags = if planted(Mutant::AdvertiseOldAddress) { &[][..] } else { flags };
         flags
             .iter()
             .chain(log.iter().filter(|url| !flags.contains(url)))

@@ -3,7 +3,6 @@
 use crate::command::{Command, ConfirmedLog, Member, decode_command};
 use crate::entry::{Configuration, Entry, Payload};
 use crate::machine::View;
-use crate::mutant::{Mutant, planted};
 use crate::storage::StateReader;
 use crate::types::{ClusterId, LogId, MemberId};
 use alloc::{
@@ -103,7 +102,7 @@ impl Roster {
         // exists. An example is a cluster of two whose second voter has never run.
         let voters = || self.members.iter().filter(|member| !member.is_learner);
         let waits = voters().filter(|voter| self.has_started(voter.id)).count() * 2 <= voters().count();
-        (waits || !has_leader && self.has_newcomers()) && !planted(Mutant::PlaceNeedsQuorum)
+        waits || !has_leader && self.has_newcomers()
     }
 
     /// The members according to this member's log, if the log has members that the applied state lacks. This
@@ -114,11 +113,7 @@ impl Roster {
     /// The list has the outgoing voters of a joint configuration, too. They may be the only running members
     /// that have this configuration, so the new voters must be able to ask them.
     #[must_use]
-    pub fn as_logged(&self, configuration: &Configuration) -> Self {
-        let mut newest = configuration.clone();
-        if planted(Mutant::PlaceOmitsOutgoingVoters) {
-            newest = newest.without_outgoing();
-        }
+    pub fn as_logged(&self, newest: &Configuration) -> Self {
         if newest.peer_urls.keys().all(|id| self.members.iter().any(|known| known.id == *id)) {
             return self.clone();
         }
@@ -141,7 +136,7 @@ impl Roster {
     /// members even if no quorum confirms the list.
     #[must_use]
     pub fn has_newcomers(&self) -> bool {
-        !planted(Mutant::PlaceNeedsQuorum) && self.members.iter().any(|member| !self.has_started(member.id))
+        self.members.iter().any(|member| !self.has_started(member.id))
     }
 
     /// The member at these addresses, if it has never run.

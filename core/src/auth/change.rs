@@ -2,7 +2,6 @@
 
 use super::{Account, Auth, AuthError, AuthRevision, Permission, ROOT, User, UserId, role_bytes};
 use crate::command::KeyRange;
-use crate::mutant::{Mutant, planted};
 use alloc::{collections::BTreeSet, string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;
 use core::fmt;
@@ -156,9 +155,7 @@ impl Auth {
             return Err(AuthError::InvalidManagement);
         }
         let id = self.names.remove(name).ok_or(AuthError::UserNotFound)?;
-        if !planted(Mutant::KeepDeletedUser)
-            && let Some(account) = self.accounts.remove(&id)
-        {
+        if let Some(account) = self.accounts.remove(&id) {
             self.bytes -= account.bytes();
         }
         Ok(true)
@@ -216,9 +213,6 @@ impl Auth {
         }
         let permissions = self.roles.remove(name).ok_or(AuthError::RoleNotFound)?;
         self.bytes -= role_bytes(name, &permissions);
-        if planted(Mutant::KeepDeletedRole) {
-            return Ok(true);
-        }
         for (user, _) in self.holders(name) {
             self.edit(&user, |user| Ok(user.roles.remove(name)))?;
         }

@@ -3,7 +3,6 @@
 use super::Permission;
 use super::interval::{Interval, is_before};
 use crate::command::KeyRange;
-use crate::mutant::{Mutant, planted};
 use alloc::vec::Vec;
 
 /// Invariant: sorted, disjoint, and with a gap between neighbours.
@@ -26,16 +25,6 @@ impl Intervals {
     }
 
     fn covers(&self, wanted: &Interval) -> bool {
-        if planted(Mutant::CheckRangeEndsOnly) {
-            let begins = |has: &Interval| {
-                has.start <= wanted.start && is_before(Some(&wanted.start), has.end.as_ref())
-            };
-            let ends = |has: &Interval| {
-                is_before(Some(&has.start), wanted.end.as_ref())
-                    && !is_before(has.end.as_ref(), wanted.end.as_ref())
-            };
-            return self.0.iter().any(begins) && self.0.iter().any(ends);
-        }
         let after = self.0.partition_point(|interval| interval.start <= wanted.start);
         after.checked_sub(1).is_some_and(|place| !is_before(self.0[place].end.as_ref(), wanted.end.as_ref()))
     }

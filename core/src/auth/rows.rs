@@ -1,7 +1,6 @@
 //! Stored users and roles: one row for each, and one for the settings.
 
 use super::{Auth, AuthRevision, Permission, User};
-use crate::mutant::{Mutant, planted};
 use crate::storage::{ReadFailed, StateReader, WriteBatch, rows};
 use alloc::{string::String, vec::Vec};
 use bytes::Bytes;
@@ -48,9 +47,7 @@ pub(crate) fn write_changed(before: &Auth, after: &Auth, batch: &mut WriteBatch)
     for (name, user) in after.users().filter(|(name, user)| before.user(name) != Some(user)) {
         rows::put(key(USER, name), user, batch);
     }
-    for (name, _) in
-        before.users().filter(|(name, _)| after.user(name).is_none() && !planted(Mutant::RestoreDeletedUser))
-    {
+    for (name, _) in before.users().filter(|(name, _)| after.user(name).is_none()) {
         rows::delete(key(USER, name), batch);
     }
     for (name, permissions) in

@@ -4,7 +4,6 @@ use super::{Account, Auth, AuthError, AuthRevision, Interval, UserId};
 use crate::command::walk::{Branches, Visitor, walk};
 use crate::command::{Command, DeleteRange, KeyRange, Op, Put, Txn};
 use crate::lease::table::LeaseKeys;
-use crate::mutant::{Mutant, planted};
 use crate::types::LeaseId;
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;
@@ -31,10 +30,8 @@ impl Auth {
     /// was deleted or changed its password since then, the caller matches no user.
     #[must_use]
     pub fn caller(&self, name: &str, revision: AuthRevision) -> Caller {
-        let id = self
-            .user(name)
-            .filter(|user| user.password_since <= revision || planted(Mutant::AcceptTokenOfOldPassword))
-            .map_or(NOBODY, |user| user.id);
+        let id =
+            self.user(name).filter(|user| user.password_since <= revision).map_or(NOBODY, |user| user.id);
         if revision < self.revision { Caller::OldToken(id) } else { Caller::User(id) }
     }
 
@@ -58,9 +55,7 @@ impl Auth {
     /// Like [`Self::account`], for requests that concern keys.
     fn account_for_keys(&self, caller: Caller) -> Result<Option<&Account>, AuthError> {
         match self.account(caller)? {
-            Some(_) if matches!(caller, Caller::OldToken(_)) && !planted(Mutant::AcceptOldToken) => {
-                Err(AuthError::OldRevision)
-            }
+            Some(_) if matches!(caller, Caller::OldToken(_)) => Err(AuthError::OldRevision),
             account => Ok(account),
         }
     }
@@ -144,7 +139,7 @@ impl Auth {
         leases: LeaseKeys<'_>,
     ) -> Result<(), AuthError> {
         permit(self.account_for_lease(caller, lease, leases)?, |account| {
-            account.may_write_keys_of(lease, leases) || planted(Mutant::RevokeWithoutPermission)
+            account.may_write_keys_of(lease, leases)
         })
     }
 
@@ -205,7 +200,7 @@ impl Account {
     fn may_put(&self, put: &Put, leases: LeaseKeys<'_>) -> bool {
         let key = one(put.key.clone());
         self.grants.may_write(&key)
-            && (!put.prev_kv || self.grants.may_read(&key) || planted(Mutant::PreviousValueWithoutRead))
+            && (!put.prev_kv || self.grants.may_read(&key))
             && (put.lease == LeaseId(0) || self.may_write_keys_of(put.lease, leases))
     }
 
@@ -228,9 +223,7 @@ impl Visitor<'_> for TxnCheck<'_> {
 
     fn enter(&mut self, txn: &Txn) -> Result<Branches, AuthError> {
         let may_compare = txn.compare.iter().all(|compare| self.account.grants.may_read(&compare.range));
-        let branches =
-            if planted(Mutant::CheckFirstBranchOnly) { Branches::One(true) } else { Branches::Both };
-        if may_compare { Ok(branches) } else { Err(AuthError::PermissionDenied) }
+        if may_compare { Ok(Branches::Both) } else { Err(AuthError::PermissionDenied) }
     }
 
     fn op(&mut self, op: &Op) -> Result<(), AuthError> {

@@ -8,7 +8,6 @@
 use super::shared::Shared;
 use crate::command;
 use crate::entry::{Entry, Payload};
-use crate::mutant::{Mutant, planted};
 use crate::types::{Monotonic, WallMs};
 
 #[derive(Debug, Default)]
@@ -33,15 +32,14 @@ impl ClusterClock {
     }
 
     fn begin(&mut self, now: Monotonic, wall: WallMs) {
-        let logged = if planted(Mutant::ClusterTimeGoesBack) { WallMs(0) } else { self.logged };
-        self.began = (now, wall.max(logged));
+        self.began = (now, wall.max(self.logged));
     }
 
     fn at(&self, now: Monotonic) -> WallMs {
         let (then, time) = self.began;
         let passed_ms = u64::try_from(now.since(then).as_millis()).unwrap_or(u64::MAX);
         let time = WallMs(time.0.saturating_add(passed_ms));
-        if planted(Mutant::ClusterTimeGoesBack) { time } else { time.max(self.logged) }
+        time.max(self.logged)
     }
 }
 
@@ -53,12 +51,6 @@ impl Shared {
 
     /// For leaders only.
     pub(super) fn cluster_time(&self) -> WallMs {
-        if planted(Mutant::ClusterTimeByWallClock) {
-            return self.wall.max(self.cluster_clock.logged);
-        }
-        if planted(Mutant::V2OrderByWallClock) {
-            return self.wall;
-        }
         self.cluster_clock.at(self.now)
     }
 }

@@ -1,7 +1,6 @@
 //! Writes that are not durable yet, and the messages that wait for them.
 
 use super::Envelope;
-use crate::mutant::{Mutant, planted};
 use crate::types::{LogId, LogIndex, Monotonic, SegmentId, StateNumber, WriteNumber};
 use crate::wal::{Planner, Record};
 use alloc::{collections::VecDeque, vec::Vec};
@@ -94,9 +93,6 @@ impl Durability {
         self.planner.append(record);
         self.unsealed = true;
         match record {
-            Record::HardState { .. }
-                if matches!(self.hard_state, HardStateAt::Sealed(_))
-                    && planted(Mutant::SecondVoteWithFirstSync) => {}
             Record::HardState { .. } => self.hard_state = HardStateAt::Unsealed,
             Record::Truncate { from } => {
                 // Earlier writes make only the entries before `from` durable. The entries that replace the

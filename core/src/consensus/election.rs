@@ -9,7 +9,6 @@ use super::{
     Consensus, ConsensusEffect, Envelope, RaftMessage, State, leader::Leader, quorum, quorum::VoteResult,
     shared::Shared,
 };
-use crate::mutant::{Mutant, planted};
 use crate::types::{LogId, LogIndex, MemberId, Monotonic, Term};
 use alloc::{boxed::Box, collections::BTreeMap, vec::Vec};
 
@@ -47,26 +46,19 @@ impl Shared {
 
     /// Whether a log with this end is at least as new as this member's (Raft §5.4.1).
     fn is_up_to_date(&self, end: LogId) -> bool {
-        let own = self.log.last();
-        if planted(Mutant::CompareIndexBeforeTerm) {
-            return (end.index, end.term) >= (own.index, own.term);
-        }
-        end >= own
+        end >= self.log.last()
     }
 
     /// Grants the vote to the first candidate of the term whose log is at least as new as this member's.
     pub(super) fn on_request_vote(&mut self, from: MemberId, end: LogId, out: &mut Vec<ConsensusEffect>) {
         let free = self.vote == Some(from) || (self.vote.is_none() && self.leader.is_none());
-        let granted = self.is_up_to_date(end) && (free || planted(Mutant::VoteTwice));
+        let granted = self.is_up_to_date(end) && free;
         if granted {
             if self.vote.is_none() {
                 self.vote = Some(from);
                 self.record_hard_state();
             }
             self.rearm();
-        }
-        if planted(Mutant::VoteBeforeDurable) {
-            return self.send(from, RaftMessage::Vote { granted }, out);
         }
         self.send_after_hard_state(from, RaftMessage::Vote { granted }, out);
     }
@@ -92,8 +84,7 @@ impl Shared {
     }
 
     fn may_lead(&self) -> bool {
-        (self.membership.may_lead(self.member(), self.commit)
-            || (planted(Mutant::LearnerCampaigns) && self.configuration().learners.contains(&self.member())))
+        self.membership.may_lead(self.member(), self.commit)
             && !self.durability.has_failed()
             && !self.has_no_state
     }
@@ -102,7 +93,7 @@ impl Shared {
     /// has lost contact with the leader from deposing it. With `transfer`, the leader itself asked for the
     /// campaign.
     pub(super) fn ignores_campaign(&self, term: Term, transfer: bool) -> bool {
-        term > self.term && !transfer && self.leader_is_live() && !planted(Mutant::DeposeLiveLeader)
+        term > self.term && !transfer && self.leader_is_live()
     }
 }
 
@@ -148,11 +139,8 @@ impl Consensus {
     }
 
     pub(super) fn on_peer_closed(&mut self, peer: MemberId, out: &mut Vec<ConsensusEffect>) {
-        if self.leader().is_some() && planted(Mutant::StepDownOnClosedPeer) {
-            return self.become_follower(None, out);
-        }
         let shared = &mut self.shared;
-        if shared.leader != Some(peer) || peer == shared.member() || planted(Mutant::IgnoreClosedLeader) {
+        if shared.leader != Some(peer) || peer == shared.member() {
             return;
         }
         shared.forget_leader(out);
@@ -172,7 +160,7 @@ impl Consensus {
             shared.election_at = shared.now + shared.settings.election_timeout;
             return shared.forget_leader(out);
         }
-        if !shared.settings.pre_vote || planted(Mutant::DeposeLiveLeader) {
+        if !shared.settings.pre_vote {
             return self.become_candidate(false, out);
         }
         shared.forget_leader(out);
@@ -281,10 +269,6 @@ impl Consensus {
     pub(super) fn begin_term(&mut self, term: Term, vote: Option<MemberId>, out: &mut Vec<ConsensusEffect>) {
         assert!(term > self.shared.term, "term {term} after {}", self.shared.term);
         self.become_follower(None, out);
-        #[cfg(feature = "mutants")]
-        if planted(Mutant::ForwardToNextLeader) {
-            self.shared.hold_again();
-        }
         self.shared.term = term;
         self.shared.vote = vote;
         self.shared.record_hard_state();

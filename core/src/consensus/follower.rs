@@ -2,7 +2,6 @@
 
 use super::{ConsensusEffect, RaftMessage, shared::Shared};
 use crate::entry::Entry;
-use crate::mutant::{Mutant, planted};
 use crate::types::{LogId, LogIndex, MemberId, Term};
 use alloc::vec::Vec;
 
@@ -39,11 +38,6 @@ impl Shared {
     /// Handles a well-formed append from the current leader.
     pub(super) fn on_append(&mut self, from: MemberId, append: Append, out: &mut Vec<ConsensusEffect>) {
         let Append { mut previous, mut entries, commit, round } = append;
-        if planted(Mutant::IgnoreAppendsWhenFull)
-            && self.log.unapplied_bytes() > self.settings.limits.unapplied_bytes
-        {
-            return;
-        }
         // Skips the entries that this member has committed. Every later leader has the same entries, so they
         // need no comparison, and this member may no longer know their terms.
         if previous.index < self.commit {
@@ -66,20 +60,13 @@ impl Shared {
         // empty append asks which entries this log has.
         let is_announcement = is_empty && commit.min(matched) > self.commit;
         self.commit_through(commit.min(matched));
-        if planted(Mutant::ApplyBeforeCommit) {
-            self.commit_through(matched);
-        }
-        if !is_empty && planted(Mutant::AckOnlyWhenAsked) {
-            self.send_after_hard_state(from, RaftMessage::HeartbeatReply { round }, out);
-        } else if !is_announcement {
+        if !is_announcement {
             self.acknowledge(from, matched, round);
         }
     }
 
     fn has_entry(&self, id: LogId) -> bool {
-        let known = self.term_of(id.index);
-        let known = if planted(Mutant::UnknownTermMatches) { Some(known.unwrap_or_default()) } else { known };
-        known.is_some_and(|term| term == id.term || planted(Mutant::SkipPreviousTerm))
+        self.term_of(id.index) == Some(id.term)
     }
 
     /// Tells the leader that this log lacks `previous`, and where the two logs may agree.
@@ -102,8 +89,7 @@ impl Shared {
     ) -> bool {
         let known = self.known_entries(&entries);
         let first_new = LogIndex(previous.index.0 + known as u64).next();
-        let conflicts = first_new <= self.log.last().index
-            && (known < entries.len() || planted(Mutant::TruncateMatchingEntries));
+        let conflicts = first_new <= self.log.last().index && known < entries.len();
         if conflicts {
             if first_new <= self.commit {
                 self.report_invalid(from, "replaced a committed entry", out);
@@ -127,9 +113,7 @@ impl Shared {
     /// How many of these entries the log already has. Matching entries are never truncated. Otherwise an old
     /// append that arrives late would remove the entries of a newer one.
     fn known_entries(&self, entries: &[Entry]) -> usize {
-        let agrees = |entry: &&Entry| {
-            self.log.term(entry.id.index) == Some(entry.id.term) && !planted(Mutant::TruncateMatchingEntries)
-        };
+        let agrees = |entry: &&Entry| self.log.term(entry.id.index) == Some(entry.id.term);
         entries.iter().take_while(agrees).count()
     }
 
@@ -151,9 +135,6 @@ impl Shared {
     pub(super) fn send_acknowledgement(&mut self, out: &mut Vec<ConsensusEffect>) {
         let Some(Acknowledgement { to, matched, round }) = self.acknowledgement.take() else { return };
         let envelope = self.envelope(to, RaftMessage::Appended { matched, round });
-        if planted(Mutant::AckBeforeDurable) {
-            return out.push(ConsensusEffect::Send(envelope));
-        }
         if let Some(envelope) = self.durability.after_entries(matched, envelope) {
             out.push(ConsensusEffect::Send(envelope));
         }

@@ -5,7 +5,6 @@ use super::{
     read_index::Rounds, replication::Progress, shared::Shared,
 };
 use crate::entry::Configuration;
-use crate::mutant::{Mutant, planted};
 use crate::types::{LogIndex, MemberId, Monotonic};
 use alloc::{
     collections::{BTreeMap, VecDeque},
@@ -61,7 +60,7 @@ impl Leader {
 
     /// Does the work of a heartbeat interval. Returns false if this member must stop leading.
     pub(super) fn tick(&mut self, shared: &mut Shared, out: &mut Vec<ConsensusEffect>) -> bool {
-        if !self.check_quorum(shared) && !planted(Mutant::LeadWithoutQuorum) {
+        if !self.check_quorum(shared) {
             return false;
         }
         if !self.check_transfer(shared) {
@@ -89,12 +88,7 @@ impl Leader {
                 self.peers.get(&id).map_or(Monotonic::default(), |peer| peer.heard)
             }
         };
-        let all = || self.peers.keys().map(|id| heard(*id)).min().unwrap_or(now);
-        let since = if planted(Mutant::StepDownUnlessAllAnswer) {
-            all()
-        } else {
-            quorum::reached(shared.configuration(), heard)
-        };
+        let since = quorum::reached(shared.configuration(), heard);
         now.since(since) <= shared.settings.election_timeout
     }
 
@@ -153,8 +147,7 @@ impl Leader {
         let Some(transfer) = &mut self.transfer else { return };
         let target = transfer.target;
         if !transfer.asked
-            && (self.peers.get(&target).is_some_and(|peer| peer.matched == shared.log.last().index)
-                || planted(Mutant::TransferToLaggingMember))
+            && self.peers.get(&target).is_some_and(|peer| peer.matched == shared.log.last().index)
         {
             transfer.asked = true;
             shared.send(target, RaftMessage::TimeoutNow, out);

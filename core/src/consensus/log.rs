@@ -5,7 +5,6 @@
 
 use super::{ConsensusEffect, Payload, ToStateHalf, WalWork, shared::Shared};
 use crate::entry::Entry;
-use crate::mutant::{Mutant, planted};
 use crate::types::{LogId, LogIndex, Term};
 use crate::wal::Record;
 use alloc::{collections::VecDeque, sync::Arc, vec::Vec};
@@ -217,7 +216,7 @@ impl Shared {
     pub(super) fn truncate(&mut self, from: LogIndex) {
         assert!(from > self.commit, "truncation at {from}, but entries up to {} are committed", self.commit);
         self.log.truncate(from);
-        if self.membership.changed_at() >= from && !planted(Mutant::KeepTruncatedConfiguration) {
+        if self.membership.changed_at() >= from {
             self.membership.truncate(from);
         }
         self.durability.record(&Record::Truncate { from });
@@ -292,7 +291,7 @@ impl Shared {
     /// only other members need are released too, as far as they exceed the limit `kept_bytes`.
     pub(super) fn release_log(&mut self) {
         let limits = self.settings.limits;
-        let synced = if planted(Mutant::ReleaseLogBeforeSync) { self.applied } else { self.state_synced };
+        let synced = self.state_synced;
         let unneeded = self.before_retained(synced);
         let kept_bytes =
             self.state_bytes.clamp(limits.kept_bytes, limits.kept_bytes.max(limits.kept_bytes_max));
@@ -300,8 +299,7 @@ impl Shared {
         let surplus = self.durability.planner().surplus(unneeded, kept_bytes);
         let through = unneeded.min(self.before_retained(self.replicated).max(surplus));
         let damaged = self.log_check.damaged().min(synced);
-        let through =
-            if damaged > through && !planted(Mutant::KeepDamagedSegment) { damaged } else { through };
+        let through = through.max(damaged);
         if through > self.released {
             self.released = through;
             self.durability.planner_mut().release(self.released);

@@ -12,7 +12,6 @@ use super::{
 };
 use crate::command::{self, RequestError};
 use crate::limit::Limit;
-use crate::mutant::{Mutant, planted};
 use crate::types::{Incarnation, LocalRequestId, MemberId, Monotonic, RequestId, Term};
 use alloc::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -37,9 +36,6 @@ pub(super) struct Proposals {
     waiters: usize,
     /// The newest term of any committed entry.
     committed_term: Term,
-    /// Forwarded proposals, for [`Mutant::ForwardToNextLeader`].
-    #[cfg(feature = "mutants")]
-    copies: BTreeMap<RequestId, Proposal>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -158,9 +154,7 @@ impl DedupWindow {
         if request.incarnation > self.incarnation {
             *self = Self { incarnation: request.incarnation, ..Self::default() };
         }
-        if (request.sequence < self.oldest && !planted(Mutant::AcceptOldForward))
-            || !self.seen.insert(request.sequence)
-        {
+        if request.sequence < self.oldest || !self.seen.insert(request.sequence) {
             return false;
         }
         if self.seen.len() > size_max {
@@ -264,10 +258,6 @@ impl Shared {
                 bytes = 0;
             }
             bytes += proposal.command.len();
-            #[cfg(feature = "mutants")]
-            if planted(Mutant::ForwardToNextLeader) {
-                self.proposals.copies.insert(proposal.request, proposal.clone());
-            }
             batch.push(proposal);
         }
         if !batch.is_empty() {
@@ -314,18 +304,6 @@ impl Shared {
             let waiter = self.proposals.sent.remove(&request).and_then(|sent| sent.waiter);
             out.push(self.proposals.refuse(request, waiter, RequestError::OutcomeUnknown));
         }
-    }
-
-    /// [`Mutant::ForwardToNextLeader`]: queues the proposals that were sent to an earlier leader again, so
-    /// that they are forwarded to the next leader.
-    #[cfg(feature = "mutants")]
-    pub(super) fn hold_again(&mut self) {
-        let again = core::mem::take(&mut self.proposals.copies).into_values();
-        let again = again.filter_map(|proposal| {
-            let Sent { waiter, .. } = self.proposals.sent.remove(&proposal.request)?;
-            Some(Held { since: None, waiter, content: Content::Command(proposal) })
-        });
-        self.proposals.held.extend(again);
     }
 
     /// Rejects proposals that were held for an election timeout: they are in no log. Gives up those sent

@@ -5,7 +5,6 @@
 //! the new voters (Raft §6).
 
 use crate::entry::Configuration;
-use crate::mutant::{Mutant, planted};
 use crate::types::MemberId;
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -20,21 +19,12 @@ pub(super) enum VoteResult {
 
 /// The smallest majority of this many voters.
 pub(super) fn majority(voters: usize) -> usize {
-    if voters > 0 && voters.is_multiple_of(2) && planted(Mutant::HalfIsMajority) {
-        return voters / 2;
-    }
     voters / 2 + 1
 }
 
 /// The greatest value that a quorum has reached. The voters' matched indices, for example, give the commit
 /// index (Raft §5.3). Without voters, the default value.
 pub(crate) fn reached<T: Ord + Default>(configuration: &Configuration, value: impl Fn(MemberId) -> T) -> T {
-    if planted(Mutant::JointMajorityOfUnion) {
-        return majority_reached(
-            &configuration.voters.union(&configuration.outgoing).copied().collect(),
-            &value,
-        );
-    }
     let incoming = majority_reached(&configuration.voters, &value);
     if configuration.outgoing.is_empty() {
         incoming
@@ -46,18 +36,12 @@ pub(crate) fn reached<T: Ord + Default>(configuration: &Configuration, value: im
 /// Quadratic in the number of voters, which is small, and without allocation.
 fn majority_reached<T: Ord + Default>(voters: &BTreeSet<MemberId>, value: &impl Fn(MemberId) -> T) -> T {
     let majority = majority(voters.len());
-    if planted(Mutant::UnsortedQuorum) {
-        return voters.iter().nth(majority - 1).map(|&voter| value(voter)).unwrap_or_default();
-    }
     let has_majority = |least: &T| voters.iter().filter(|&&voter| value(voter) >= *least).count() >= majority;
     voters.iter().map(|&voter| value(voter)).filter(has_majority).max().unwrap_or_default()
 }
 
 /// The result so far. Voters missing in `votes` have not answered, and votes of non-voters do not count.
 pub(super) fn vote_result(configuration: &Configuration, votes: &BTreeMap<MemberId, bool>) -> VoteResult {
-    if planted(Mutant::JointMajorityOfUnion) {
-        return majority_vote(&configuration.voters.union(&configuration.outgoing).copied().collect(), votes);
-    }
     let incoming = majority_vote(&configuration.voters, votes);
     let outgoing = if configuration.outgoing.is_empty() {
         incoming

@@ -7,7 +7,6 @@
 use super::{Consensus, ConsensusEffect, LeaseMessage, ReadMessage, leader::Leader, quorum, shared::Shared};
 use crate::command::RequestError;
 use crate::limit::Limit;
-use crate::mutant::{Mutant, planted};
 use crate::types::{LogIndex, MemberId, Monotonic, ReadId};
 use alloc::{
     collections::{BTreeMap, VecDeque},
@@ -60,11 +59,7 @@ impl Rounds {
 
     /// Takes the reads that the leader itself received.
     pub(super) fn take(&mut self, reads: &mut Reads) {
-        let reads = reads.unsent.drain(..).map(|(_, read)| read);
-        match &mut self.open {
-            Some(open) if planted(Mutant::JoinOpenReadRound) => open.reads.extend(reads),
-            _ => self.waiting.extend(reads),
-        }
+        self.waiting.extend(reads.unsent.drain(..).map(|(_, read)| read));
     }
 
     /// Rejects all reads, because this member no longer leads.
@@ -88,7 +83,7 @@ impl Leader {
     /// not know what is committed (Raft §8), so the reads keep waiting. Returns whether heartbeats must leave
     /// for the new round.
     pub(super) fn begin_round(&mut self, shared: &Shared, out: &mut Vec<ConsensusEffect>) -> bool {
-        let commits_own_term = shared.commit >= self.term_start || planted(Mutant::ReadBeforeOwnTermCommit);
+        let commits_own_term = shared.commit >= self.term_start;
         if self.rounds.waiting.is_empty() || self.rounds.open.is_some() || !commits_own_term {
             return false;
         }
@@ -105,10 +100,7 @@ impl Leader {
         let newest = self.rounds.newest;
         let member = shared.member();
         let heard = |id| if id == member { newest } else { self.peers.get(&id).map_or(0, |peer| peer.round) };
-        if self.rounds.open.is_none()
-            || (quorum::reached(shared.configuration(), heard) < newest
-                && !planted(Mutant::ReadWithoutQuorum))
-        {
+        if self.rounds.open.is_none() || quorum::reached(shared.configuration(), heard) < newest {
             return;
         }
         let Some(Round { index, reads }) = self.rounds.open.take() else { return };

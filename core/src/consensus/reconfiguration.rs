@@ -26,7 +26,6 @@ use super::{leader::Leader, quorum, replication::Progress, shared::Shared};
 use crate::command::{PROMOTION_ERRORS, RequestError};
 use crate::entry::{ChangeError, Configuration, MembershipChange};
 use crate::limit::Limit;
-use crate::mutant::{Mutant, planted};
 use crate::types::MemberId;
 use alloc::vec::Vec;
 
@@ -60,12 +59,8 @@ impl Leader {
 
     /// Once the previous change is complete, appends the next one or the end of a joint configuration.
     pub(super) fn reconfigure(&mut self, shared: &mut Shared, out: &mut Vec<ConsensusEffect>) {
-        let is_settled = |shared: &Shared| {
-            shared.applied >= shared.membership.changed_at() || planted(Mutant::OverlapMemberChanges)
-        };
-        let has_committed = shared.commit >= self.term_start
-            || planted(Mutant::OverlapMemberChanges)
-            || planted(Mutant::ChangeBeforeOwnTermCommit);
+        let is_settled = |shared: &Shared| shared.applied >= shared.membership.changed_at();
+        let has_committed = shared.commit >= self.term_start;
         if !is_settled(shared) || !has_committed {
             return;
         }
@@ -126,9 +121,7 @@ impl Leader {
         }
         if let MembershipChange::Promote(learner) = change {
             let matched = self.peers.get(learner).map_or(0, |peer| peer.matched.0);
-            if u128::from(matched) * 10 < u128::from(shared.log.last().index.0) * u128::from(READY_TENTHS)
-                && !planted(Mutant::PromoteLaggingLearner)
-            {
+            if u128::from(matched) * 10 < u128::from(shared.log.last().index.0) * u128::from(READY_TENTHS) {
                 return Err(ChangeError::LearnerNotReady);
             }
         }
@@ -177,7 +170,7 @@ impl Leader {
     fn answers(&self, member: MemberId, shared: &Shared) -> bool {
         let heard = |peer: &Progress| {
             let is_recent = shared.now.since(peer.heard) < shared.settings.election_timeout;
-            peer.matched.0 > 0 && (is_recent || planted(Mutant::CountSilentVoters))
+            peer.matched.0 > 0 && is_recent
         };
         self.peers.get(&member).is_some_and(heard)
     }
@@ -230,9 +223,6 @@ impl Shared {
     ) {
         let request = reconfiguration.request;
         if request.member != self.member() {
-            if planted(Mutant::DropRejectedChange) {
-                return;
-            }
             return self.send(
                 request.member,
                 ForwardMessage::Refused { requests: alloc::vec![request], error },

@@ -18,7 +18,6 @@ use super::{
     ConsensusEffect, Entry, RaftMessage, ToStateHalf, WalWork, leader::Leader, quorum, shared::Shared,
 };
 use crate::entry::Configuration;
-use crate::mutant::{Mutant, planted};
 use crate::types::{LogId, LogIndex, MemberId, Monotonic, SegmentId};
 use crate::wal::{Location, Planner};
 use alloc::{collections::VecDeque, vec::Vec};
@@ -86,16 +85,12 @@ impl Leader {
         let previous = probed.unwrap_or_else(|| progress.next.previous());
         let known =
             if progress.next > shared.unavailable_through() { shared.term_of(previous) } else { None };
-        let known = if planted(Mutant::UnknownTermMatches) { Some(known.unwrap_or_default()) } else { known };
         let Some(term) = known else {
             self.begin_snapshot(peer, shared, out);
             return false;
         };
         let has_window = progress.has_window(limits.inflight_appends, limits.inflight_bytes);
         let has_entries = has_window && progress.next <= shared.log.last().index;
-        if has_entries && planted(Mutant::AppendAfterOwnSync) && progress.next > shared.durability.durable() {
-            return false;
-        }
         // An append without entries announces a commit, or shows where the logs agree.
         let is_useful = if progress.is_probing() {
             has_window
@@ -111,9 +106,6 @@ impl Leader {
             core::mem::take(&mut progress.read)
         } else if progress.next >= shared.log.first() {
             shared.log.entries(progress.next, limits.append_entries, limits.append_bytes)
-        } else if planted(Mutant::SnapshotInsteadOfLog) {
-            self.begin_snapshot(peer, shared, out);
-            return false;
         } else {
             self.read_log(peer, shared, out);
             return false;
@@ -192,9 +184,7 @@ impl Leader {
         if let Some((before, at)) = shared.membership.before_addition() {
             reached = reached.max(self.matched_by(before, shared).min(at));
         }
-        if reached > shared.commit
-            && (shared.log.term(reached) == Some(shared.term) || planted(Mutant::CommitOlderTerm))
-        {
+        if reached > shared.commit && shared.log.term(reached) == Some(shared.term) {
             shared.commit_through(reached);
         }
     }
@@ -202,13 +192,7 @@ impl Leader {
     /// The greatest index that a quorum of this configuration has durably.
     pub(super) fn matched_by(&self, configuration: &Configuration, shared: &Shared) -> LogIndex {
         let member = shared.member();
-        let own = if planted(Mutant::CountOwnBeforeDurable)
-            || (planted(Mutant::SoleVoterSkipsSync) && self.peers.is_empty())
-        {
-            shared.log.last().index
-        } else {
-            shared.durability.durable()
-        };
+        let own = shared.durability.durable();
         let matched = |id| {
             if id == member { own } else { self.peers.get(&id).map_or(LogIndex(0), |peer| peer.matched) }
         };
@@ -261,8 +245,7 @@ impl Leader {
         let replicated = self.unneeded_through(shared);
         shared.replicated = shared.replicated.max(replicated);
         for (peer, progress) in &self.peers {
-            let is_known = progress.matched >= shared.commit || planted(Mutant::HeartbeatCommitsUnmatched);
-            let commit = if is_known { shared.commit } else { progress.matched };
+            let commit = shared.commit.min(progress.matched);
             shared.send(*peer, RaftMessage::Heartbeat { commit, round, replicated }, out);
         }
     }

@@ -5,7 +5,6 @@ use super::{
     ReadMessage,
 };
 use super::{Reconfiguration, SnapshotMessage, shared::Shared};
-use crate::mutant::{Mutant, planted};
 use crate::types::{MemberId, Term};
 use alloc::vec::Vec;
 
@@ -21,8 +20,7 @@ impl Consensus {
     pub(super) fn accepts(&self, envelope: &Envelope, out: &mut Vec<ConsensusEffect>) -> bool {
         let Envelope { from, to, term, ref message } = *envelope;
         // A member that has lost its state may know no other member.
-        let may_be_unknown = (message.may_come_from_unknown() && !planted(Mutant::UnknownSenderIsInvalid))
-            || self.configuration().voters.is_empty();
+        let may_be_unknown = message.may_come_from_unknown() || self.configuration().voters.is_empty();
         if self.has_left(from, message) || (may_be_unknown && !self.knows(from) && !self.is_behind(message)) {
             return false;
         }
@@ -42,7 +40,7 @@ impl Consensus {
                 RaftMessage::Append { .. } | RaftMessage::Heartbeat { .. } | RaftMessage::TimeoutNow
             )
         );
-        !leads && self.shared.history.removed.contains(&from) && !planted(Mutant::DeposeLiveLeader)
+        !leads && self.shared.history.removed.contains(&from)
     }
 
     /// Whether the sender is or was a member, or is the current leader. The leader's log may be newer than
@@ -101,9 +99,6 @@ impl Consensus {
         let reply: Message = match message {
             Message::Raft(RaftMessage::Append { .. } | RaftMessage::Heartbeat { .. }) => {
                 RaftMessage::HeartbeatReply { round: 0 }.into()
-            }
-            Message::Raft(message @ RaftMessage::Appended { .. }) if planted(Mutant::AcceptOldAcks) => {
-                return self.on_raft(from, message, out);
             }
             Message::Raft(RaftMessage::RequestVote { .. }) => RaftMessage::Vote { granted: false }.into(),
             Message::Forward(ForwardMessage::Request(proposals)) => {

@@ -8,7 +8,6 @@ use super::{
 };
 use crate::command::LeaderCounts;
 use crate::entry::{Configuration, MemberHistory};
-use crate::mutant::{Mutant, planted};
 use crate::types::{LogId, LogIndex, MemberId, Monotonic, Term, WallMs};
 use crate::wal::Record;
 use alloc::vec::Vec;
@@ -116,7 +115,7 @@ impl Shared {
         match self.leader {
             Some(leader) if leader == self.member() => true,
             Some(_) => self.now.since(self.leader_heard) < self.settings.election_timeout,
-            None => planted(Mutant::RememberLostLeader) && self.leader_changes > 0,
+            None => false,
         }
     }
 
@@ -175,7 +174,7 @@ impl Shared {
             self.durability.durable()
         );
         assert!(last_term <= self.term, "an entry of term {last_term} in term {}", self.term);
-        let needed = self.state_synced < self.released && !planted(Mutant::ReleaseLogBeforeSync);
+        let needed = self.state_synced < self.released;
         assert!(!needed, "released {} but the state is synced to {}", self.released, self.state_synced);
         let (unapplied, delivered) = (self.log.unapplied_bytes(), self.log.delivered_bytes());
         assert!(

@@ -26,7 +26,6 @@ use super::{
     replication::Progress, shared::Shared,
 };
 use crate::entry::{Configuration, Payload};
-use crate::mutant::{Mutant, planted};
 use crate::storage::Table;
 use crate::types::{Incarnation, LogId, LogIndex, MemberId, Revision, StateNumber, WallMs};
 use alloc::{boxed::Box, vec::Vec};
@@ -125,10 +124,7 @@ impl Leader {
     /// Starts a snapshot for a member whose next entry was released. A silent member gets none: by the time
     /// it answers, the log after today's state may be released as well. A removed member needs none.
     pub(super) fn begin_snapshot(&mut self, peer: MemberId, shared: &Shared, out: &mut Vec<ConsensusEffect>) {
-        if planted(Mutant::NoSnapshotWhenIdle) && shared.commit >= shared.log.last().index {
-            return;
-        }
-        if !shared.configuration().contains(peer) && !planted(Mutant::SnapshotToRemovedMember) {
+        if !shared.configuration().contains(peer) {
             return;
         }
         let answers =
@@ -196,7 +192,6 @@ impl Shared {
     pub(super) fn ask_peer_for_state(&self, peer: MemberId, out: &mut Vec<ConsensusEffect>) {
         if self.has_no_state
             && !self.leader_is_live()
-            && !planted(Mutant::OnlyLeaderSendsState)
             && let Some(term) = self.term_of(self.applied)
         {
             self.send(peer, SnapshotMessage::Lost { released: LogId { term, index: self.applied } }, out);
@@ -222,21 +217,16 @@ impl Shared {
         if holds {
             self.commit_through(last.index);
         }
-        if holds && replaces && last.index >= self.applied && !planted(Mutant::VoidLogOnReplacement) {
+        if holds && replaces && last.index >= self.applied {
             self.cluster_clock.on_logged(time);
             return self.adopt(last, configuration, state, out);
         }
-        if last.index <= self.commit && !(replaces && planted(Mutant::VoidLogOnReplacement)) {
+        if last.index <= self.commit {
             return out.push(ConsensusEffect::State(ToStateHalf::NotInstalled));
         }
         // The log has no entry `last`. Everything from there on was overruled and promises nothing any more.
         let write = self.durability.install(last, state, self.commit);
         self.log = Log::new(last, Vec::new());
-        let configuration = if planted(Mutant::InstallKeepsOldMembers) {
-            self.configuration().clone()
-        } else {
-            configuration
-        };
         self.membership = Membership::new(last.index, configuration);
         self.cluster_clock.on_logged(time);
         let index = last.index;

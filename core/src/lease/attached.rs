@@ -12,7 +12,6 @@
 //! ```
 
 use super::zones::{Moved, ZoneNumber, Zones, capacity, leased};
-use crate::mutant::{Mutant, planted};
 use crate::mvcc::index::{Index, Key, KeyRecord};
 use crate::mvcc::tree::{Measure, Sum, Tree};
 use crate::types::LeaseId;
@@ -116,9 +115,7 @@ impl Attachments {
         let Some((start, zone)) = self.zones.containing(key) else { return };
         let (start, zone) = (start.clone(), zone.clone());
         if let Some(moved) = self.zones.split_if_full(index, &start, zone) {
-            if !planted(Mutant::SplitZoneKeepsNumbers) {
-                renumber(&mut self.chunks, index, &moved);
-            }
+            renumber(&mut self.chunks, index, &moved);
             self.merge_zones(index);
         }
     }

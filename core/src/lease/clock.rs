@@ -5,7 +5,6 @@
 
 use super::{Lease, LeaseCall, LeaseChange, LeaseTime};
 use crate::command::{Checkpointed, Command, LeaseCheckpoint, LeaseExpire};
-use crate::mutant::{Mutant, planted};
 use crate::types::{LeaseId, LogIndex, Monotonic, ReadId, Term};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -246,12 +245,7 @@ impl LeaseClock {
             return replies.push((caller, Some(LeaseTime { ttl_s: lease.ttl_s, remaining_s })));
         }
         let whole = Some(LeaseTime { ttl_s: lease.ttl_s, remaining_s: lease.ttl_s });
-        if timing.pending.is_some() && planted(Mutant::KeepAliveIgnoresLog) {
-            return replies.push((caller, whole));
-        }
-        if timing.pending.is_none()
-            && (lease.remaining_s.is_none() || planted(Mutant::KeepAliveKeepsCheckpoint))
-        {
+        if timing.pending.is_none() && lease.remaining_s.is_none() {
             tenure.resume(id, Timing::begun(now, lease.ttl_s, lease, &self.limits));
             self.counts.renewed += 1;
             return replies.push((caller, whole));
@@ -320,8 +314,7 @@ fn checkpoint_at(now: Monotonic, lease: &Lease, limits: &LeaseLimits) -> Monoton
 impl Tenure {
     /// Starts timing a lease that an earlier leader granted. Its time counts from this leader's election.
     fn load(&mut self, id: LeaseId, lease: &Lease, limits: &LeaseLimits) -> Timing {
-        let left = if planted(Mutant::IgnoreLeaseCheckpoints) { None } else { lease.remaining_s };
-        let timing = Timing::begun(self.since, left.unwrap_or(lease.ttl_s), lease, limits);
+        let timing = Timing::begun(self.since, lease.remaining_s.unwrap_or(lease.ttl_s), lease, limits);
         self.resume(id, timing);
         timing
     }

@@ -4,7 +4,6 @@
 use super::waiter::{first, found};
 use super::{below, prefix};
 use crate::command::{KeyRange, Op, Txn, TxnReply};
-use crate::mutant::{Mutant, planted};
 use crate::mvcc::{EncodedKeyValue, EventKind};
 use crate::types::Revision;
 use crate::watch::{WatchEvent, WatchRequest};
@@ -83,9 +82,7 @@ impl Observation {
     fn follow(&mut self, leader: Option<&Leader>, start_revision: Revision) -> Source {
         self.has_leader = leader.is_some();
         let of_one = |leader: &Leader| KeyRange { key: leader.kv.key(), end: Bytes::new() };
-        let range = leader
-            .filter(|_| !planted(Mutant::ObserveCandidates))
-            .map_or_else(|| below(&self.prefix), of_one);
+        let range = leader.map_or_else(|| below(&self.prefix), of_one);
         Source::Watch(WatchRequest {
             range,
             start_revision,

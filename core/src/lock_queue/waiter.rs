@@ -13,7 +13,6 @@ use crate::command::{
     Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, Op, OpReply, Put, Range, SortOrder,
     SortTarget, Txn, TxnReply,
 };
-use crate::mutant::{Mutant, planted};
 use crate::mvcc::EncodedKeyValue;
 use crate::types::{LeaseId, Revision};
 use alloc::vec;
@@ -136,8 +135,7 @@ impl Waiter {
     /// if there is no key, or if an earlier request created it: that request's client may be the owner.
     #[must_use]
     pub fn leave(&self) -> Option<Txn> {
-        let must_remove =
-            self.is_waiting() || self.has_created_key || planted(Mutant::AbandonedCallReleasesLock);
+        let must_remove = self.is_waiting() || self.has_created_key;
         self.ownership.as_ref().filter(|_| must_remove).map(|ownership| remove(&ownership.queue_key))
     }
 
@@ -157,9 +155,7 @@ impl Waiter {
     fn on_joined(&mut self, reply: &TxnReply) -> WaiterEffect {
         let lease = self.acquisition.lease.expect("a waiter has a lease before it joins");
         let existing = found(reply, 0);
-        let created = existing
-            .filter(|_| !planted(Mutant::FencingTokenOfRetry))
-            .map_or(reply.revision, EncodedKeyValue::create_revision);
+        let created = existing.map_or(reply.revision, EncodedKeyValue::create_revision);
         let queue_key = QueueKey { key: queue_key(&prefix(&self.acquisition.name), lease), created };
         self.has_created_key = reply.succeeded;
         self.ownership = Some(Ownership {
@@ -215,9 +211,7 @@ impl Waiter {
                 self.finish(ownership)
             }
             QueuePosition::Behind(before) => {
-                let from =
-                    if planted(Mutant::WatchQueueFromNow) { Revision(0) } else { reply.revision.next() };
-                WaiterEffect::Watch { keys: [before, key.clone()], from }
+                WaiterEffect::Watch { keys: [before, key.clone()], from: reply.revision.next() }
             }
         }
     }

@@ -15,7 +15,6 @@ use crate::command::{
 use crate::entry::{Configuration, Entry, MemberHistory, Payload};
 use crate::feature_level::{FeatureLevel, FeatureLevels, LevelAnnouncement};
 use crate::lease::LeaseChange;
-use crate::mutant::{Mutant, planted};
 use crate::mvcc::KvHash;
 use crate::mvcc::cost::{self, Older};
 use crate::mvcc::hash::RunningHash;
@@ -90,9 +89,6 @@ pub(super) struct Applier<R: StateReader> {
     /// The hash of the last compaction, to be computed in the background.
     pub compaction: Option<HashWalk>,
     pub observer: Option<Box<dyn ApplyObserver>>,
-    /// The state at the first command after the last flush, for [`Mutant::CompareStaleState`].
-    #[cfg(feature = "mutants")]
-    stale: Option<Store<R>>,
 }
 
 impl<R: StateReader> Applier<R> {
@@ -135,8 +131,6 @@ impl<R: StateReader> Applier<R> {
             lease_changes: Vec::new(),
             compaction: None,
             observer: None,
-            #[cfg(feature = "mutants")]
-            stale: None,
         }
     }
 
@@ -183,10 +177,6 @@ impl<R: StateReader> Applier<R> {
     /// Returns the rows since the last flush and, separately, the row with the applied index that makes them
     /// valid.
     pub fn take_batch(&mut self) -> (WriteBatch, tables::Applied) {
-        #[cfg(feature = "mutants")]
-        {
-            self.stale = None;
-        }
         self.index_log.flush(&mut self.batch);
         let mark =
             tables::Applied { applied: self.applied, revision: self.store.revision, chain: self.digest };
@@ -236,16 +226,9 @@ impl<R: StateReader> Applier<R> {
                     self.apply_import_step(step)?;
                 }
                 let needs_reply = (request.member, request.incarnation) == self.own_requests;
-                #[cfg(feature = "mutants")]
-                if planted(Mutant::CompareStaleState) && self.stale.is_none() {
-                    self.stale = Some(self.store.clone());
-                }
                 let reply = match self.apply_command(&command, (entry.id, header), needs_reply) {
                     Ok(reply) => Ok(reply),
                     Err(Stop::Rejected(error)) => Err(error),
-                    Err(Stop::Failed(_)) if planted(Mutant::ContinueAfterReadError) => {
-                        Err(ApplyError::Corrupt)
-                    }
                     Err(Stop::Failed(failed)) => return Err(Fatal(format!("entry {}: {failed}", entry.id))),
                 };
                 if let Some(observer) = &mut self.observer {
@@ -263,11 +246,7 @@ impl<R: StateReader> Applier<R> {
         needs_reply: bool,
     ) -> Result<Reply, Stop> {
         self.check_alarms(command)?;
-        if !planted(Mutant::NoPermissionCheckInApply) {
-            self.auth
-                .check_command(header.caller, command, self.store.lease_keys())
-                .map_err(ApplyError::from)?;
-        }
+        self.auth.check_command(header.caller, command, self.store.lease_keys()).map_err(ApplyError::from)?;
         match command {
             Command::Put(put) => {
                 txn::check_put(&self.store, put)?;
@@ -301,10 +280,7 @@ impl<R: StateReader> Applier<R> {
     /// `request` is the content of `command`.
     fn apply_txn(&mut self, command: &Command, request: &Txn, needs_reply: bool) -> Result<Reply, Stop> {
         cost::check(&self.store, command, Older::AsNow)?;
-        let before = &self.store;
-        #[cfg(feature = "mutants")]
-        let before = self.stale.as_ref().unwrap_or(before);
-        let path = txn::path(before, request)?;
+        let path = txn::path(&self.store, request)?;
         txn::check(&self.store, request, &path)?;
         let reply = self.write(needs_reply, |writer| writer.txn(request, &path))?;
         Ok(OpReply::Txn(reply).keep_readable(&self.store).into_reply())
@@ -390,9 +366,6 @@ impl<R: StateReader> Applier<R> {
         let bumped = Revision(self.store.revision.0.saturating_add(revisions));
         (self.store.revision, self.store.imported_through) = (bumped, bumped);
         self.write_small(|_, batch| tables::write_imported(bumped, batch));
-        if planted(Mutant::BumpKeepsHistory) {
-            return Ok(Reply::Compact { revision: bumped });
-        }
         self.compact(Compact { revision: bumped, physical: false })
     }
 
@@ -474,9 +447,7 @@ impl<R: StateReader> Applier<R> {
             // Another member may have found the result of this entry in its database.
             self.auth = Arc::new(self.auth.as_imported());
         }
-        if !planted(Mutant::ForgetUsers) {
-            auth::write_changed(&before, &self.auth, &mut self.batch);
-        }
+        auth::write_changed(&before, &self.auth, &mut self.batch);
         self.auth.hash_into(&mut self.digest);
         Ok(Reply::AuthChanged { revision: self.store.revision })
     }
@@ -506,11 +477,7 @@ impl<R: StateReader> Applier<R> {
             self.alarms.retain(|alarm| !is_stale(alarm));
             self.write_small(|state, batch| tables::write_alarms(&state.alarms, batch));
         }
-        let promotes =
-            |before: &Configuration| configuration.voters.intersection(&before.learners).next().is_some();
-        if !(planted(Mutant::ForgetPromotion) && self.configuration.as_deref().is_some_and(promotes)) {
-            self.write_small(|_, batch| tables::write_configuration(configuration, batch));
-        }
+        self.write_small(|_, batch| tables::write_configuration(configuration, batch));
         self.configuration = Some(Arc::new(configuration.clone()));
         self.change_levels(|_| ());
     }
@@ -519,9 +486,7 @@ impl<R: StateReader> Applier<R> {
         let mut removed = (*self.removed).clone();
         removed.extend(self.configuration.iter().flat_map(|before| before.members()));
         // A survivor that continues alone is a member again, although its log may contain its own removal.
-        if !planted(Mutant::RemovedSurvivor) {
-            removed.retain(|member| !configuration.contains(*member));
-        }
+        removed.retain(|member| !configuration.contains(*member));
         if removed != *self.removed {
             self.removed = Arc::new(removed);
             self.has_new_history = true;

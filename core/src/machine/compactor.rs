@@ -5,7 +5,6 @@
 //! 3. Slices remove the unreadable versions from the index. This frees memory and quota.
 //! 4. The host gets the index, and may delete the rows that it does not refer to.
 
-use crate::mutant::{Mutant, planted};
 use crate::mvcc::store::Store;
 use crate::storage::StateReader;
 use crate::types::{BatchNumber, Revision};
@@ -53,9 +52,6 @@ impl Compactor {
         if is_wanted {
             self.syncing = Some((number, horizon));
         }
-        if planted(Mutant::CleanBeforeSync) {
-            self.on_synced(number);
-        }
         is_wanted
     }
 
@@ -89,10 +85,6 @@ impl Compactor {
     /// The newest compact revision that is synced and has no version left to remove.
     pub fn finished<R: StateReader>(&self, store: &Store<R>) -> Revision {
         let unfinished = store.index.marks().compactable;
-        self.synced.compact_revision.min(match () {
-            () if planted(Mutant::FinishCompactionEarly) => Revision(i64::MAX),
-            () if planted(Mutant::FinishInsideRevision) => unfinished,
-            () => Revision(unfinished.0 - 1),
-        })
+        self.synced.compact_revision.min(Revision(unfinished.0 - 1))
     }
 }

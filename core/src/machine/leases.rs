@@ -4,7 +4,6 @@ use super::apply::Applier;
 use super::tables;
 use crate::command::{AlarmKind, ApplyError, LeaseCheckpoint, LeaseExpire, LeaseGrant, LeaseRevoke, Reply};
 use crate::lease::{Lease, LeaseChange};
-use crate::mutant::{Mutant, planted};
 use crate::mvcc::stop::Stop;
 use crate::storage::StateReader;
 use crate::types::{LeaseId, LogId, LogIndex, Term};
@@ -79,5 +78,5 @@ impl<R: StateReader> Applier<R> {
 /// Whether a command of the lease clock is valid at this position in the log: only in the term of the leader
 /// that proposed it.
 fn is_from_current_leader(term: Term, at: LogId) -> bool {
-    term == at.term || planted(Mutant::FormerLeaderEndsLeases)
+    term == at.term
 }

@@ -2,7 +2,6 @@
 
 use super::tables::{self, Tables};
 use crate::lease::table::LeaseTable;
-use crate::mutant::{Mutant, planted};
 use crate::mvcc::index_log::IndexLog;
 use crate::mvcc::scrub::Scrub;
 use crate::mvcc::stop::Stop;
@@ -27,9 +26,7 @@ pub(super) fn open_store<R: StateReader>(
     (store.index, store.size, store.leases) = (index, size, leases);
     (store.revision, store.imported_through) = revisions;
     store.compact_revision = tables.compact_revision;
-    if !planted(Mutant::SkipCompactionAtStart) {
-        index_log.note_removed(store.compact(tables.compact_revision, usize::MAX, u64::MAX));
-    }
+    index_log.note_removed(store.compact(tables.compact_revision, usize::MAX, u64::MAX));
     store.resume()?;
     Ok((store, index_log))
 }

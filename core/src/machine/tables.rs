@@ -8,7 +8,6 @@ use crate::consensus::{Position, SnapshotId};
 use crate::entry::Configuration;
 use crate::feature_level::FeatureLevels;
 use crate::lease::Lease;
-use crate::mutant::{Mutant, planted};
 use crate::mvcc::hash::RunningHash;
 use crate::mvcc::index_log::Checkpoint;
 use crate::storage::{ReadFailed, StateReader, WriteBatch, rows};
@@ -150,9 +149,6 @@ pub(super) fn write_import_check(check: Option<&ImportCheck>, batch: &mut WriteB
     }
 }
 pub(super) fn write_configuration(configuration: &Configuration, batch: &mut WriteBatch) {
-    if planted(Mutant::ForgetOutgoingVoters) {
-        return write(CONFIGURATION, &configuration.without_outgoing(), batch);
-    }
     write(CONFIGURATION, configuration, batch);
 }
 pub(super) fn write_removed(removed: &BTreeSet<MemberId>, batch: &mut WriteBatch) {

@@ -15,7 +15,6 @@
 
 use crate::consensus::{DigestOf, reached};
 use crate::entry::Configuration;
-use crate::mutant::{Mutant, planted};
 use crate::types::{LogIndex, MemberId, Monotonic, Revision};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -196,12 +195,7 @@ impl Agreement {
             .filter_map(|member| digest_of(*member))
             .filter(|digest| *digest != own)
             .collect();
-        let diverged = if planted(Mutant::MajorityDiverged) {
-            is_quorum(own) && !others.is_empty()
-        } else {
-            others.iter().copied().any(is_quorum)
-        };
-        if diverged {
+        if others.iter().copied().any(is_quorum) {
             return Some(DigestEvent::Diverged(of));
         }
         let mut voters = configuration.voters.iter().chain(&configuration.outgoing);

@@ -1,6 +1,5 @@
 //! Automatic compaction by the leader: etcd's `--auto-compaction-mode` and `--auto-compaction-retention`.
 
-use crate::mutant::{Mutant, planted};
 use crate::types::{Monotonic, Revision};
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -89,12 +88,7 @@ impl AutoCompaction {
         while self.seen.get(1).is_some_and(is_old) {
             self.seen.pop_front();
         }
-        let kept = if planted(Mutant::IgnoreRetention) {
-            self.seen.back()
-        } else {
-            self.seen.front().filter(|first| is_old(first))
-        };
-        kept.map(|(_, revision)| *revision)
+        self.seen.front().filter(|first| is_old(first)).map(|(_, revision)| *revision)
     }
 }
 

@@ -23,7 +23,6 @@ use crate::consensus::{self, Configuration, Consensus, Envelope, Role};
 use crate::consensus::{ConsensusEffect, ConsensusInput, MemberHistory, Proposal, Reconfiguration, Waiter};
 use crate::lease::Lease;
 use crate::limit::Limit;
-use crate::mutant::{Mutant, planted};
 use crate::timeline::Timeline;
 use crate::types::{
     Incarnation, LeaseId, LocalRequestId, LogIndex, MemberId, Monotonic, Now, ReadId, RequestId, Revision,
@@ -150,11 +149,7 @@ impl LogHalf {
     /// When to call `step` with `Wake`, if no other input comes first.
     #[must_use]
     pub fn deadline(&self) -> Monotonic {
-        let consensus = if self.is_open || planted(Mutant::RunBeforeIncarnationDurable) {
-            self.consensus.deadline()
-        } else {
-            Monotonic::NEVER
-        };
+        let consensus = if self.is_open { self.consensus.deadline() } else { Monotonic::NEVER };
         let ends = self.ends.as_ref().map_or(Monotonic::NEVER, |(at, _)| *at);
         let clocks = self.leases.deadline().min(self.v2_expiry.due()).min(self.auto_compaction.deadline());
         consensus.min(self.due.at()).min(self.reads.due()).min(clocks).min(ends)
@@ -202,7 +197,7 @@ impl LogHalf {
             LogInput::Wal(done) => self.on_wal(now, done, out),
             LogInput::State(message) => self.on_state_half(now, message, out),
             LogInput::Wake => {
-                if self.is_open || planted(Mutant::RunBeforeIncarnationDurable) {
+                if self.is_open {
                     self.step_consensus(now, ConsensusInput::Wake, out);
                 }
             }
@@ -331,8 +326,7 @@ impl LogHalf {
         self.check_disk(now, prepared.command.len(), out)?;
         let Some(quota_bytes) = self.settings.quota_bytes else { return Ok(()) };
         let fits = self.disk.stored_bytes.saturating_add(prepared.growth_bytes) <= quota_bytes;
-        let leads = self.consensus.status().leader == Some(self.member);
-        if fits || (planted(Mutant::QuotaOnlyOnLeader) && !leads) {
+        if fits {
             return Ok(());
         }
         self.raise_no_space(now, quota_bytes, out);
@@ -352,10 +346,7 @@ impl LogHalf {
     }
 
     fn take_sequence(&mut self) -> u64 {
-        debug_assert!(
-            self.is_open || planted(Mutant::RunBeforeIncarnationDurable),
-            "an id is used before its incarnation is durable"
-        );
+        debug_assert!(self.is_open, "an id is used before its incarnation is durable");
         let sequence = self.next_sequence;
         self.next_sequence += 1;
         sequence
@@ -368,9 +359,6 @@ impl LogHalf {
     /// Asks for a read index. Each attempt has a new id, because the answer to an earlier attempt could be
     /// too old.
     fn ask(&mut self, now: Now, local_id: LocalRequestId, out: &mut Vec<LogEffect>) {
-        #[cfg(feature = "mutants")]
-        let sequence = self.reads.abandoned_id().unwrap_or_else(|| self.take_sequence());
-        #[cfg(not(feature = "mutants"))]
         let sequence = self.take_sequence();
         let call = self.reads.ask(local_id, sequence, now.monotonic + self.settings.limits.read_retry);
         let read = ReadId { member: self.member, incarnation: self.incarnation, sequence };
@@ -435,7 +423,7 @@ impl LogHalf {
 
     fn on_peer(&mut self, now: Now, envelope: Envelope, out: &mut Vec<LogEffect>) {
         // The message is dropped. The sender repeats it, as it does after a loss in the network.
-        if !self.is_open && !planted(Mutant::RunBeforeIncarnationDurable) {
+        if !self.is_open {
             return;
         }
         if self.admit_to_disk(now, &envelope) {
@@ -457,9 +445,6 @@ impl LogHalf {
                 self.step_consensus(now, ConsensusInput::LogRead { segment, offset, bytes }, out);
             }
             WalDone::Failed(reason) => {
-                if planted(Mutant::FailedWriteAsDurable) {
-                    self.on_wal(now, WalDone::Durable(self.durable.next()), out);
-                }
                 // The held messages promise data that will never be durable, so they are dropped. All that
                 // this member can still do is transfer its leadership.
                 self.held.clear();
@@ -499,15 +484,9 @@ impl LogHalf {
                         self.held.push_back((number, then));
                     }
                     out.push(LogEffect::Wal(work));
-                    if planted(Mutant::SendBeforeDurable) {
-                        self.send_held(WriteNumber(u64::MAX), out);
-                    }
                 }
                 ConsensusEffect::Send(envelope) => {
-                    assert!(
-                        self.is_open || planted(Mutant::RunBeforeIncarnationDurable),
-                        "{envelope} would leave before this incarnation is durable"
-                    );
+                    assert!(self.is_open, "{envelope} would leave before this incarnation is durable");
                     out.push(LogEffect::Send(envelope));
                 }
                 ConsensusEffect::State(message) => self.send_to_state_half(message, out),
@@ -534,9 +513,7 @@ impl LogHalf {
                 self.upgrade.announcing.take_if(raises);
                 // The state half must get the new durable index before the entries. They may replace
                 // truncated entries that were durable, and must not count as durable themselves.
-                if !planted(Mutant::DeliverBeforeDurableIndex) {
-                    self.report_durable(out);
-                }
+                self.report_durable(out);
             }
             // The entries of the old log are void, so the durable index changes.
             ToStateHalf::Install { .. } => self.report_durable(out),
@@ -591,7 +568,7 @@ impl LogHalf {
 
     fn serve(&mut self, now: Now, read: ReadId, index: LogIndex, out: &mut Vec<LogEffect>) {
         let Some((local_id, deadline, timeline)) = self.reads.confirm(now, read.sequence) else { return };
-        out.push(if index <= self.applied || planted(Mutant::ReadBeforeApplied) {
+        out.push(if index <= self.applied {
             LogEffect::Answer(local_id, Ok(Answer::Ready), timeline)
         } else {
             LogEffect::State(ToStateHalf::Serve { local_id, deadline, index, timeline })
@@ -607,11 +584,6 @@ impl LogHalf {
     ) {
         self.raising.take_if(|raising| *raising == request);
         self.upgrade.announcing.take_if(|announcing| *announcing == request);
-        let error = if planted(Mutant::UnknownAsFailed) && error == RequestError::OutcomeUnknown {
-            RequestError::LeaderChanged
-        } else {
-            error
-        };
         if let Some(Waiter { local_id: Some(local_id), timeline, .. }) = waiter {
             out.push(LogEffect::Answer(local_id, Err(error), timeline));
         }
@@ -651,7 +623,7 @@ impl LogHalf {
 
     fn check_invariants(&self) {
         assert!(
-            self.is_open || self.consensus.waiters() == 0 || planted(Mutant::RunBeforeIncarnationDurable),
+            self.is_open || self.consensus.waiters() == 0,
             "a proposal before this incarnation is durable"
         );
         assert!(

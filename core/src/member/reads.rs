@@ -3,8 +3,6 @@
 
 use super::next_deadline::NextDeadline;
 use crate::lease::LeaseCall;
-#[cfg(feature = "mutants")]
-use crate::mutant::{Mutant, planted};
 use crate::timeline::Timeline;
 use crate::types::{LocalRequestId, Monotonic, Now};
 use alloc::{collections::BTreeMap, vec::Vec};
@@ -31,9 +29,6 @@ pub(super) struct Reads {
     /// Current attempts. Invariant: each is the `asked` of a waiting read.
     asked: BTreeMap<u64, LocalRequestId>,
     due: NextDeadline,
-    /// Ids of abandoned attempts, for [`Mutant::ReuseReadId`].
-    #[cfg(feature = "mutants")]
-    abandoned: Vec<u64>,
 }
 
 /// The next step for an overdue read.
@@ -88,12 +83,6 @@ impl Reads {
         read.call
     }
 
-    /// With [`Mutant::ReuseReadId`], the id of an abandoned attempt for the next one.
-    #[cfg(feature = "mutants")]
-    pub(super) fn abandoned_id(&mut self) -> Option<u64> {
-        if planted(Mutant::ReuseReadId) { self.abandoned.pop() } else { None }
-    }
-
     /// Takes out the read that this attempt confirms. `None` if nobody waits for it any more.
     pub(super) fn confirm(
         &mut self,
@@ -124,10 +113,6 @@ impl Reads {
 
     fn forget(&mut self, sequence: u64) {
         self.asked.remove(&sequence);
-        #[cfg(feature = "mutants")]
-        if planted(Mutant::ReuseReadId) {
-            self.abandoned.push(sequence);
-        }
     }
 
     /// Removes reads whose deadline has passed, and ends the attempts of those to be retried.

@@ -18,7 +18,6 @@ use crate::command::{Alarm, AlarmKind, RequestError};
 use crate::consensus::Entry;
 use crate::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::machine::{CompactionCounts, Machine, MachineEffect, MachineInput};
-use crate::mutant::{Mutant, planted};
 use crate::mvcc::View;
 use crate::storage::{StateReader, WriteBatch};
 use crate::timeline::Timeline;
@@ -197,11 +196,7 @@ impl<R: StateReader> StateHalf<R> {
     pub fn deadline(&self) -> Monotonic {
         let snapshots = self.outgoing.deadline().min(self.incoming.deadline());
         // A diverged state is not checked any more.
-        let scrub_at = if self.machine.is_diverged() && !planted(Mutant::RereadDivergedState) {
-            Monotonic::NEVER
-        } else {
-            self.scrubber.deadline()
-        };
+        let scrub_at = if self.machine.is_diverged() { Monotonic::NEVER } else { self.scrubber.deadline() };
         let digests = self.agreement.repeat_at.min(scrub_at);
         let background =
             if self.machine.has_background_work() { self.pace.next_slice() } else { Monotonic::NEVER };
@@ -402,9 +397,6 @@ impl<R: StateReader> StateHalf<R> {
         let newest = self.unsynced.drain(..covered).next_back();
         if let Some((_, applied)) = newest {
             self.synced_before = core::mem::replace(&mut self.synced, applied);
-            if planted(Mutant::ReleaseLogAtNewestSync) {
-                self.synced_before = applied;
-            }
             // Report the applied index first, so that the log half never sees a synced index above the
             // applied one.
             self.report_through(self.synced_before, out);
@@ -485,9 +477,7 @@ impl<R: StateReader> StateHalf<R> {
             Some(next)
         };
         while let Some((mut number, mut batch, mut applied)) = next() {
-            // The mutant needs separate batches.
             while batch.bytes < self.batch_limits.persist_bytes
-                && !planted(Mutant::WriteAppliedIndexApart)
                 && let Some((later, more, reached)) = next()
             {
                 batch.absorb(more);

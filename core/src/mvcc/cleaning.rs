@@ -8,7 +8,6 @@
 
 use super::index::{Index, Size, Version};
 use super::store::Store;
-use crate::mutant::{Mutant, planted};
 use crate::storage::StateReader;
 use crate::types::{Revision, RevisionId};
 use alloc::{vec, vec::Vec};
@@ -104,7 +103,7 @@ impl Cleaning {
     /// on a thread that may block. The result has 16 bytes for each row to copy.
     #[must_use]
     pub fn plan(self, parts: &[Part], overhead_bytes: u64) -> Vec<Rewrite> {
-        let is_known = |part: &Part| part.last.main <= self.revision || planted(Mutant::CleanNewerRows);
+        let is_known = |part: &Part| part.last.main <= self.revision;
         let parts = &parts[..parts.partition_point(is_known)];
         let on_disk = |size: &Size| size.stored_bytes + size.versions * overhead_bytes;
         let mut all: u64 = parts.iter().map(|part| part.bytes).sum();
@@ -177,8 +176,7 @@ impl Cleaning {
             rewrite_of[rewrite.parts.clone()].fill(Some(number));
         }
         self.visit(parts, |at, version| {
-            let is_lost = version.is_tombstone() && planted(Mutant::CleanTombstones);
-            if let Some(number) = rewrite_of[at].filter(|_| !is_lost) {
+            if let Some(number) = rewrite_of[at] {
                 rewrites[number].kept.push(version.id);
             }
         });

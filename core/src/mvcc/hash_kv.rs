@@ -10,7 +10,6 @@ use super::hash::RunningHash;
 use super::index::{KeyRecord, PackedLeaf, Version};
 use super::store::{Store, first_of};
 use super::tree::{Leaf as _, Leaves};
-use crate::mutant::{Mutant, planted};
 use crate::storage::StateReader;
 use crate::types::{Revision, RevisionId};
 use alloc::{sync::Arc, vec::Vec};
@@ -144,9 +143,7 @@ pub(crate) fn part_of(key: &[u8], version: &Version) -> u128 {
     for number in [version.create.0, version.id.main.0, version.number, version.lease.0] {
         hash.word(number.cast_unsigned());
     }
-    if !planted(Mutant::DigestWithoutValues) {
-        hash.word(u64::from(version.length) << 32 | u64::from(version.checksum));
-    }
+    hash.word(u64::from(version.length) << 32 | u64::from(version.checksum));
     hash.value()
 }
 

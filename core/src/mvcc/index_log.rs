@@ -15,7 +15,6 @@
 use super::index::{Index, LeafReader, LeafWriter, Size, Version};
 use super::store::{after, first_of};
 use crate::codec;
-use crate::mutant::{Mutant, planted};
 use crate::protobuf::{put_varint, take_varint};
 use crate::storage::{ReadFailed, StateReader, Table, WriteBatch};
 use crate::types::{Revision, RevisionId};
@@ -66,9 +65,6 @@ pub(crate) struct IndexLog {
 impl IndexLog {
     /// Records a new version. An import may also record a key's newest version again, to replace it.
     pub fn note(&mut self, key: &[u8], version: &Version, batch: &mut WriteBatch) {
-        if self.writing.is_some() && planted(Mutant::SkipChangesDuringCheckpoint) {
-            return;
-        }
         put_varint(key.len() as u64, &mut self.changes);
         self.changes.extend_from_slice(key);
         self.changes.extend_from_slice(&version.pack());
@@ -124,7 +120,7 @@ impl IndexLog {
         let is_complete = writer.write(leaves, ROW_BYTES, &mut piece);
         self.checkpoint_bytes += self.append(LEAVES, &piece, batch);
         self.writing = (!is_complete).then_some((first, writer));
-        (is_complete || planted(Mutant::UseIncompleteCheckpoint)).then(|| {
+        is_complete.then(|| {
             self.checkpoint = Checkpoint { first, end: self.next_row };
             self.checkpoint
         })
@@ -163,9 +159,6 @@ impl IndexLog {
             log.backlog_bytes += body.len() as u64;
             if kind == CHANGES { replay.add(body) } else { Ok(()) }
         });
-        if planted(Mutant::OpenWithMissingRows) {
-            return Ok((log, replay.index, replay.size));
-        }
         read?;
         let last = replay.last.main;
         if last > revision || last.max(imported) < revision {

@@ -9,7 +9,6 @@ use super::tree::Sum;
 use super::{EncodedKeyValue, Unread, sort};
 use crate::codec::varint_bytes;
 use crate::command::{ApplyError, Range, RangeReply, SortOrder, SortTarget};
-use crate::mutant::{Mutant, planted};
 use crate::storage::{Direction, ReadFailed, StateReader};
 use crate::types::{LeaseId, Revision, RevisionId};
 use alloc::{boxed::Box, vec::Vec};
@@ -60,9 +59,6 @@ pub(crate) async fn range<R: StateReader>(
     if !request.count_only && count > 0 {
         Selection { store, request, bounds, through: last_of(revision) }.add_to(&mut reply, meter).await?;
     }
-    if reply.more && planted(Mutant::CountWithinLimit) {
-        reply.count = request.limit;
-    }
     Ok(reply)
 }
 
@@ -92,7 +88,6 @@ impl<R: StateReader> Selection<'_, R> {
             ranked.truncate(limit);
             ranked.iter().for_each(|key| size.add(key.field_bytes));
         }
-        reply.more |= size.keys == limit && planted(Mutant::MoreAtExactLimit);
         if size.bytes > meter.reply_bytes {
             reply.unread = Some(Unread::new(self, size.bytes, size.largest_bytes));
             return Ok(());
@@ -177,15 +172,13 @@ pub(super) fn walked_keys_max(request: &Range) -> usize {
     // Without a sort order, a sort target other than the key sorts only the keys within the limit, as in
     // etcd. But filters apply before the limit.
     let is_cut_by_key = request.sort_target == SortTarget::Key
-        || (request.sort_order == SortOrder::None && !request.is_filtered())
-        || planted(Mutant::LimitBeforeSort);
+        || (request.sort_order == SortOrder::None && !request.is_filtered());
     if is_cut_by_key { limit(request).saturating_add(1) } else { usize::MAX }
 }
 
 fn passes(request: &Range, version: &Version) -> bool {
     let within = |revision: Revision, min: Revision, max: Revision| {
-        let is_left_out = revision == min && planted(Mutant::MinimumFilterExcludes);
-        !is_left_out && (min.0 == 0 || revision >= min) && (max.0 == 0 || revision <= max)
+        (min.0 == 0 || revision >= min) && (max.0 == 0 || revision <= max)
     };
     within(version.id.main, request.min_mod_revision, request.max_mod_revision)
         && within(version.create, request.min_create_revision, request.max_create_revision)

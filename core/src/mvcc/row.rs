@@ -3,7 +3,6 @@
 
 use crate::codec::varint_bytes;
 use crate::compression::{Compressed, Value};
-use crate::mutant::{Mutant, planted};
 use crate::protobuf::{bytes_tag, number_tag, put_bytes, put_number, put_varint, take_varint};
 use crate::types::{LeaseId, Revision};
 use alloc::vec::Vec;
@@ -192,9 +191,7 @@ impl StoredKeyValue {
         out.push(VALUE);
         put_varint(value.len() as u64, &mut out);
         value.append_to(&mut out)?;
-        if !planted(Mutant::DecompressWithoutLease) {
-            put_number(LEASE, fields.lease.0, &mut out);
-        }
+        put_number(LEASE, fields.lease.0, &mut out);
         Some(EncodedKeyValue(out.into()))
     }
 

@@ -8,7 +8,6 @@ use super::{EncodedKeyValue, Event, EventKind, OpCounts};
 use crate::command::{ApplyError, KeyRange};
 use crate::compression::Value;
 use crate::lease::table::{LeaseKeys, LeaseTable};
-use crate::mutant::{Mutant, planted};
 use crate::storage::{Direction, ReadFailed, StateReader, Table, parse_revision_key, revision_key};
 use crate::types::{LeaseId, Revision, RevisionId};
 use alloc::{format, vec::Vec};
@@ -93,13 +92,6 @@ impl<R: StateReader> Store<R> {
     /// Completes a store whose index and revisions were read from the state store.
     pub fn resume(&mut self) -> Result<(), ReadFailed> {
         self.cached_from = first_of(self.revision.next());
-        if planted(Mutant::RevisionOfNewestLiveKey) {
-            let live = self.index.records().filter_map(|record| Some(record.live()?.id.main));
-            self.revision = live.max().unwrap_or_default().max(self.compact_revision).max(Revision(1));
-        }
-        if planted(Mutant::ForgetLeaseKeys) {
-            return Ok(());
-        }
         self.leases
             .attach_all(&self.index)
             .map_err(|key| ReadFailed::Damaged(format!("the lease of key {key:?} is missing")))
@@ -124,15 +116,9 @@ impl<R: StateReader> Store<R> {
 
     /// Adds a version of `key`, attaches the key to `lease`, and detaches it from any previous lease.
     pub fn put(&mut self, id: RevisionId, key: &[u8], value: Value<'_>, lease: LeaseId) -> Written {
-        let deleted = if planted(Mutant::KeepVersionAfterDelete) {
-            let record = self.index.get(key);
-            record.and_then(|record| record.live_at(Revision(record.newest().id.main.0 - 1)))
-        } else {
-            None
-        };
         let (written, from) = self.add(id, key, |previous| {
             let (create, version) =
-                previous.or(deleted).map_or((id.main, 1), |before| (before.create, before.number + 1));
+                previous.map_or((id.main, 1), |before| (before.create, before.number + 1));
             let fields = KeyValueRef { key, create, modified: id.main, version, value: &[], lease };
             (Version::of(&fields, value, id.sub), Row::put(&fields, value))
         });
@@ -156,13 +142,13 @@ impl<R: StateReader> Store<R> {
         let count = self.index.measure(Some(bounds.start()), bounds.end()).count;
         let count = u32::try_from(count).ok().filter(|count| first.sub.checked_add(*count).is_some());
         let count = count.expect("a revision has less than 4 billion changes");
-        if count == 0 && !planted(Mutant::EmptyDeleteRaisesRevision) {
+        if count == 0 {
             return 0;
         }
         self.advance_to(first);
         let (mut rows, mut id) = (Vec::new(), first);
         self.index.push_to_each(bounds.start(), bounds.end(), |key, before| {
-            if before.lease != LeaseId(0) && !planted(Mutant::DeleteKeepsLeaseKey) {
+            if before.lease != LeaseId(0) {
                 self.leases.detach(before.lease, key.into());
             }
             let (version, row) = tombstone(id, key);
@@ -234,9 +220,7 @@ impl<R: StateReader> Store<R> {
             Err(ApplyError::FutureRevision)
         } else if asked.0 <= 0 {
             Ok(self.revision)
-        } else if asked < self.compact_revision
-            || (asked == self.compact_revision && planted(Mutant::CompactRevisionUnreadable))
-        {
+        } else if asked < self.compact_revision {
             Err(ApplyError::Compacted)
         } else {
             Ok(asked)
@@ -397,11 +381,8 @@ impl<R: StateReader> Store<R> {
             {
                 return Ok(ControlFlow::Break(()));
             }
-            let is_lost = event.kind == EventKind::Delete && id.main == self.compact_revision;
-            if !(is_lost && planted(Mutant::LoseDeleteAtCompaction)) {
-                sum += event.kv.plain_bytes();
-                events.push(event);
-            }
+            sum += event.kv.plain_bytes();
+            events.push(event);
             Ok(ControlFlow::Continue(()))
         })?;
         Ok(events)
@@ -489,9 +470,7 @@ impl<R: StateReader> Store<R> {
     pub fn check_invariants(&self) {
         self.index.check_invariants();
         self.cached.check_invariants();
-        if !planted(Mutant::ForgetLeaseKeys) {
-            self.leases.check_invariants(&self.index);
-        }
+        self.leases.check_invariants(&self.index);
         let mut size = Size::default();
         for record in self.index.records() {
             record.versions().for_each(|version| size += Size::of(&version));

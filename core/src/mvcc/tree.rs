@@ -15,7 +15,6 @@ pub use leaves::Leaves;
 pub use map::{Measure, Tree};
 pub use range::Range;
 
-use crate::mutant::{Mutant, planted};
 use crate::storage::Direction;
 use alloc::{sync::Arc, vec::Vec};
 use arrayvec::ArrayVec;
@@ -599,11 +598,7 @@ impl<L: Leaf> Child<L> {
     /// Updates sum and marks, and returns the previous sum.
     fn update_sum(&mut self) -> Sum {
         self.marks = self.node.marks();
-        let before = core::mem::replace(&mut self.sum, self.node.sum());
-        if planted(Mutant::SizesNeverShrink) && self.sum.entries == before.entries {
-            self.sum.bytes = self.sum.bytes.max(before.bytes);
-        }
-        before
+        core::mem::replace(&mut self.sum, self.node.sum())
     }
 }
 

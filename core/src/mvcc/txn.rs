@@ -14,7 +14,6 @@ use crate::command::{
     Put, PutReply, Range, RangeReply, Txn, TxnReply, ValueForm,
 };
 use crate::compression;
-use crate::mutant::{Mutant, planted};
 use crate::storage::{Direction, ReadFailed, StateReader};
 use crate::types::{LeaseId, Revision, RevisionId};
 use alloc::vec::Vec;
@@ -83,12 +82,7 @@ async fn compare_holds<R: StateReader>(
             CompareTarget::Create(revision) => version.create.cmp(revision),
             CompareTarget::Mod(revision) => version.id.main.cmp(revision),
             CompareTarget::Lease(lease) => version.lease.cmp(lease),
-            CompareTarget::Value(value) => match store.row(record, &version)?.fields().value {
-                stored if planted(Mutant::CompareValueByPrefix) && stored.starts_with(value) => {
-                    Ordering::Equal
-                }
-                stored => stored.cmp(value),
-            },
+            CompareTarget::Value(value) => store.row(record, &version)?.fields().value.cmp(value),
         };
         if !satisfies(order, compare.result) {
             return Ok(false);
@@ -151,12 +145,7 @@ fn check_range<R: StateReader>(store: &Store<R>, request: &Range) -> Result<(), 
     match request.revision {
         Revision(0) => Ok(()),
         revision if revision > store.revision => Err(ApplyError::FutureRevision),
-        revision
-            if revision < store.compact_revision
-                && !(revision >= store.complete_from && planted(Mutant::TxnRangeByLocalCompaction)) =>
-        {
-            Err(ApplyError::Compacted)
-        }
+        revision if revision < store.compact_revision => Err(ApplyError::Compacted),
         _ => Ok(()),
     }
 }
@@ -212,7 +201,6 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
         let mut reply = at_once(range(self.store, request, meter))?;
         if let Some(unread) = &mut reply.unread
             && unread.through == last_of(self.next.main)
-            && !planted(Mutant::ChunksAfterWholeTxn)
         {
             unread.through.sub = self.next.sub.saturating_sub(1);
         }
@@ -229,8 +217,7 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
 
     pub fn put(&mut self, put: &Put) -> Result<PutReply, Stop> {
         let RangeReply { mut kvs, unread, .. } = self.previous(put.prev_kv, &put.key, &Bytes::new())?;
-        let keeps_value = put.ignore_value && !planted(Mutant::IgnoreValueClearsValue);
-        let kept = if keeps_value { self.current(&put.key)?.map(|kv| kv.value()) } else { None };
+        let kept = if put.ignore_value { self.current(&put.key)?.map(|kv| kv.value()) } else { None };
         let lease = if put.ignore_lease { self.current_lease(&put.key) } else { put.lease };
         let id = self.take_id();
         self.store.counts.puts += 1;
@@ -260,10 +247,7 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
 
     /// Ends an existing lease and deletes its keys in ascending order.
     pub fn end_lease(&mut self, lease: LeaseId) {
-        let mut keys: Vec<_> = self.store.lease_keys().of(lease).map(KeyRecord::key).collect();
-        if planted(Mutant::UnstableDeleteOrder) && self.store.cached_bytes().is_multiple_of(2) {
-            keys.reverse();
-        }
+        let keys: Vec<_> = self.store.lease_keys().of(lease).map(KeyRecord::key).collect();
         for key in keys {
             let id = self.take_id();
             self.recorder.add(&key, self.store.delete(id, &key));

@@ -6,7 +6,6 @@ use super::read::{self, Selection, field_bytes};
 use super::sort::{self, Ranked};
 use super::store::{KeyBounds, Store, after, last_of, successor};
 use crate::command::{OpReply, Range, SortTarget};
-use crate::mutant::{Mutant, planted};
 use crate::storage::{Direction, ReadFailed, StateReader};
 use crate::types::{Revision, RevisionId};
 use alloc::{boxed::Box, collections::VecDeque, sync::Arc, vec::Vec};
@@ -74,9 +73,7 @@ impl Unread {
     /// without need, and still finish.
     fn store<R: StateReader>(&mut self, newest: &Store<R>) -> Arc<Store<R>> {
         let complete = Revision(after(self.through).main.0 - 1);
-        if newest.revision >= self.through.main
-            && (newest.compact_revision <= complete || planted(Mutant::ChunksAfterCompaction))
-        {
+        if newest.revision >= self.through.main && newest.compact_revision <= complete {
             self.store = Some(Arc::new(newest.clone()));
         }
         self.store.clone().and_then(|store| store.downcast().ok()).expect("the reply is from this member")
@@ -89,9 +86,8 @@ impl Unread {
         meter: &mut Meter,
     ) -> Result<Vec<EncodedKeyValue>, ReadFailed> {
         let (store, request) = (&*self.store(newest), &self.rest.clone());
-        let through =
-            if planted(Mutant::ChunksAtNewestRevision) { last_of(store.revision) } else { self.through };
-        let selection = Selection { store, request, bounds: KeyBounds::of(&request.range), through };
+        let selection =
+            Selection { store, request, bounds: KeyBounds::of(&request.range), through: self.through };
         let (most, mut sum) = (bytes.min(self.bytes), 0);
         let mut kvs = Vec::new();
         if request.sort_target == SortTarget::Key {
@@ -128,9 +124,6 @@ impl Unread {
 
     fn continue_after(&mut self, key: &[u8]) {
         match read::direction(&self.rest) {
-            Direction::Forward if planted(Mutant::RepeatKeyAfterChunk) => {
-                self.rest.range.key = Bytes::copy_from_slice(key);
-            }
             Direction::Forward => self.rest.range.key = successor(key),
             Direction::Backward => self.rest.range.end = Bytes::copy_from_slice(key),
         }

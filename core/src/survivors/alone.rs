@@ -1,7 +1,6 @@
 //! Makes the data of the chosen survivor a new cluster of one.
 
 use crate::machine::Machine;
-use crate::mutant::{Mutant, planted};
 use crate::start::{newest_members, newest_urls};
 use crate::storage::StateReader;
 use crate::wal::Recovered;
@@ -54,7 +53,7 @@ pub fn continue_alone<R: StateReader>(
     let own_urls = newest_urls(log, state.configuration()).cloned();
     let is_alone = members.is_some_and(|members| members.members() == [member]);
     let peer_urls = peer_urls.or_else(|| own_urls.clone()).unwrap_or_default();
-    if peer_urls.is_empty() && !planted(Mutant::ContinueWithoutAddress) {
+    if peer_urls.is_empty() {
         return Err(AloneError::NoPeerUrls);
     }
     if is_alone && bump_revision == 0 && own_urls.as_ref() == Some(&peer_urls) {

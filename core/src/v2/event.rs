@@ -2,7 +2,6 @@
 
 use super::node::Node;
 use super::path::NodePath;
-use crate::mutant::{Mutant, planted};
 use crate::mvcc::tree::{Measure, Sum};
 use crate::types::WallMs;
 use alloc::sync::Arc;
@@ -131,7 +130,7 @@ impl WatchPoint {
     /// it.
     #[must_use]
     pub fn matches(&self, event: &Event) -> bool {
-        if event.is_refresh && !planted(Mutant::NotifyOnRefresh) {
+        if event.is_refresh {
             return false;
         }
         if let Some(rest) = event.node.path.below(&self.path) {

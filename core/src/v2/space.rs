@@ -9,7 +9,6 @@ use super::node::Node;
 use super::path::{NodePath, keys_below};
 use super::request::{Change, Compare, Condition, Delete, EXPIRED_MAX, Request, Write};
 use super::rows;
-use crate::mutant::{Mutant, planted};
 use crate::mvcc::hash::RunningHash;
 use crate::mvcc::tree::{Measure as _, Sum, Tree};
 use crate::storage::{ReadFailed, StateReader, WriteBatch};
@@ -191,10 +190,9 @@ impl Space {
             let cause = format!("the requested history has been cleared [{oldest}/{from}]");
             return Err(Error { code: ErrorCode::EventIndexCleared, cause, index: self.index(fresh) });
         }
-        let first = if planted(Mutant::SkipFirstV2Event) { *from + 1 } else { *from };
         let found = self
             .history
-            .range(Some(&first), None)
+            .range(Some(&*from), None)
             .find(|(_, event)| point.matches(event))
             .map(|(_, event)| Arc::clone(event));
         *from = found.as_ref().map_or(self.index, |event| event.index).saturating_add(1).max(*from);
@@ -235,13 +233,7 @@ impl SpaceWriter {
     /// # Errors
     /// If the store cannot be read.
     pub fn open<R: StateReader>(reader: &R) -> Result<Self, ReadFailed> {
-        let mut space = rows::load(reader)?;
-        if planted(Mutant::ForgetV2History) {
-            space.history = Tree::default();
-        }
-        if planted(Mutant::ForgetV2Expiry) {
-            return Ok(Self { space, expiries: BTreeSet::new() });
-        }
+        let space = rows::load(reader)?;
         let expiries = space
             .nodes
             .range::<[u8]>(None, None)
@@ -332,11 +324,7 @@ impl SpaceWriter {
     }
 
     pub(super) fn begin(&mut self, at: WallMs, fresh: u64) {
-        self.space.time = if planted(Mutant::ClusterTimeGoesBack) || planted(Mutant::V2OrderByWallClock) {
-            at
-        } else {
-            self.space.time.max(at)
-        };
+        self.space.time = self.space.time.max(at);
         self.space.index = self.space.index(fresh);
     }
 
@@ -380,11 +368,7 @@ impl SpaceWriter {
             }
             Condition::Create => self.create(path, write, batch),
             Condition::CreateInOrder => {
-                let number = if planted(Mutant::V2OrderByWallClock) {
-                    self.space.time.0
-                } else {
-                    self.space.index + 1
-                };
+                let number = self.space.index + 1;
                 // With the generated name, the path may exceed its limits.
                 let path = NodePath::parse(path.child(&format!("{number:020}")).as_str())
                     .map_err(|error| (error.code, error.cause))?;
@@ -404,9 +388,7 @@ impl SpaceWriter {
         batch: &mut WriteBatch,
     ) -> Result<Arc<Event>, Rejected> {
         let before = self.space.find(path).ok();
-        let takes_place =
-            planted(Mutant::ReplaceOnCreateInOrder) && write.condition == Condition::CreateInOrder;
-        if before.is_some() && !path.is_root() && !takes_place {
+        if before.is_some() && !path.is_root() {
             return Err((ErrorCode::KeyExists, path.as_str().into()));
         }
         self.make(Action::Create, path, before, write.value.clone(), write, batch)
@@ -476,8 +458,7 @@ impl SpaceWriter {
         }
         let before = self.space.find(path)?;
         let new_value = !write.value.is_empty() && !write.refresh;
-        let is_file = !before.is_directory() || (planted(Mutant::SwapHiddenDirectory) && path.is_hidden());
-        if !is_file && (compare.is_some() || new_value) {
+        if before.is_directory() && (compare.is_some() || new_value) {
             return Err((ErrorCode::NotAFile, path.as_str().into()));
         }
         if let Some(compare) = compare {
@@ -607,11 +588,7 @@ impl SpaceWriter {
         is_refresh: bool,
         batch: &mut WriteBatch,
     ) -> Arc<Event> {
-        let index = if planted(Mutant::ExpiryKeepsV2Index) && action == Action::Expire {
-            self.space.index
-        } else {
-            self.space.index + 1
-        };
+        let index = self.space.index + 1;
         let event = Arc::new(Event { action, index, at: self.space.time, node, previous, is_refresh });
         rows::put_event(&event, batch);
         self.space.index = index;
@@ -650,10 +627,7 @@ impl SpaceWriter {
                 assert!(parent.is_some_and(Node::is_directory), "{path} has no parent directory");
             }
         }
-        assert!(
-            expiries == self.expiries || planted(Mutant::ForgetV2Expiry),
-            "the expiries do not match the nodes"
-        );
+        assert!(expiries == self.expiries, "the expiries do not match the nodes");
     }
 }
 

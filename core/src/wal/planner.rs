@@ -7,7 +7,6 @@ use super::record::{
 };
 use super::{Cipher, Identity, Location, Record, Recovered, SegmentHeader, WalDamage, WalSettings};
 use crate::entry::Entry;
-use crate::mutant::{Mutant, planted};
 use crate::storage::WalOp;
 use crate::types::{Incarnation, LogId, LogIndex, MemberId, SegmentId, StateNumber, Term, WriteNumber};
 use alloc::{collections::VecDeque, sync::Arc, vec::Vec};
@@ -263,9 +262,7 @@ impl Planner {
         assert!(state > self.state.state, "state {state} after state {}", self.state.state);
         self.append(&Record::Install { last, state });
         self.begin_segment(0);
-        if !planted(Mutant::KeepVoidSegments) {
-            self.release(last.index);
-        }
+        self.release(last.index);
     }
 
     /// Assigns the unchanged log to another state from here on.
@@ -508,9 +505,7 @@ impl Planner {
                 let most = if self.tag.segment == SegmentId(1) { FIRST_SEGMENT_BYTES } else { u64::MAX };
                 let length = self.settings.segment_bytes.min(most).max(needed.next_multiple_of(4 << 10));
                 self.ops.push(WalOp::Create { segment: self.tag.segment, length });
-                if !planted(Mutant::CreateWithoutDirectorySync) {
-                    self.ops.push(WalOp::SyncDirectory);
-                }
+                self.ops.push(WalOp::SyncDirectory);
                 length
             }
         };

@@ -17,7 +17,6 @@
 //! stored value can be taken for a header.
 
 use super::{Cipher, Record, WalDamage};
-use crate::mutant::{Mutant, planted};
 use crate::types::SegmentId;
 use alloc::{format, string::String, vec::Vec};
 use crc32c::crc32c_append;
@@ -251,9 +250,7 @@ pub(super) fn read(
     let length = header.length as usize;
     let taken = HEADER + padded(length);
     let Some(body) = bytes.get(HEADER..taken) else { return Ok(ReadRecord::Short) };
-    if crc32c_append(halves(header.tag.seed).1, body) != header.body_checksum
-        && !planted(Mutant::SkipBodyChecksum)
-    {
+    if crc32c_append(halves(header.tag.seed).1, body) != header.body_checksum {
         return Ok(ReadRecord::Nothing);
     }
     let corrupt = |what: &str| WalDamage::Corrupt { segment, offset, what: what.into() };

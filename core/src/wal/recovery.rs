@@ -26,7 +26,6 @@ use super::record::{
 };
 use super::{Cipher, Identity, Record, Recovered, SegmentHeader, WalDamage, WalSettings};
 use crate::entry::Entry;
-use crate::mutant::{Mutant, planted};
 use crate::storage::WalOp;
 use crate::types::{LogId, LogIndex, SegmentId};
 use alloc::{collections::VecDeque, format, string::String, sync::Arc, vec::Vec};
@@ -60,9 +59,6 @@ pub struct Recovery {
     spares: VecDeque<u64>,
     /// Segments with one damaged copy of the preamble.
     mended: Vec<SegmentTag>,
-    /// Set by [`Mutant::TruncateSyncedDamage`]: ignores everything after the damage.
-    #[cfg(feature = "mutants")]
-    ignores_rest: bool,
 }
 
 #[derive(Debug)]
@@ -95,8 +91,6 @@ impl Recovery {
             newest: None,
             spares: VecDeque::new(),
             mended: Vec::new(),
-            #[cfg(feature = "mutants")]
-            ignores_rest: false,
         }
     }
 
@@ -147,14 +141,15 @@ impl Recovery {
         self.check_length(segment, bytes.len() as u64)?;
         self.void_blanks(segment);
         self.log.segments.push_back(Segment::new(segment, bytes.len() as u64, None));
-        let (offset, what) = if self.ignores_rest() {
-            (0, "the segment follows an incomplete write")
-        } else {
-            (self.read_chain(tag, &bytes)?, "there is no complete record")
-        };
+        let offset = self.read_chain(tag, &bytes)?;
         self.newest = Some((tag, offset > RECORDS_START as u64));
         self.log.segments.back_mut().expect("the segment just read").written = offset;
-        self.ends.push(SegmentEnd { position: LogPosition { segment, offset }, what, tag: Some(tag), bytes });
+        self.ends.push(SegmentEnd {
+            position: LogPosition { segment, offset },
+            what: "there is no complete record",
+            tag: Some(tag),
+            bytes,
+        });
         Ok(())
     }
 
@@ -206,9 +201,6 @@ impl Recovery {
     pub fn finish(mut self) -> Result<Recovered, WalDamage> {
         let torn = self.scan_ends();
         self.check_ends()?;
-        if torn && planted(Mutant::TornTailAsDamage) {
-            return Err(corrupt(self.content, "the last write is incomplete".into()));
-        }
         let never_started = self.state.incarnation.0 == 0;
         let rewrites = self.rewrites();
         let (Some(identity), Some((tag, sound)), false) = (self.identity, self.newest, never_started) else {
@@ -265,7 +257,7 @@ impl Recovery {
     /// Operations that repair preambles, and that rewrite the data which may exist only in the page cache.
     fn rewrites(&self) -> Vec<WalOp> {
         let fronts = self.mended.iter().map(|tag| (tag.segment, 0, Bytes::from(preamble(*tag))));
-        let tails = self.ends.iter().filter(|_| !planted(Mutant::KeepUnsyncedTail)).map(|end| {
+        let tails = self.ends.iter().map(|end| {
             let LogPosition { segment, offset: to } = end.position;
             let from =
                 if self.synced_through.segment == segment { self.synced_through.offset.min(to) } else { 0 };
@@ -307,9 +299,6 @@ impl Recovery {
                 }
                 self.name_end(previous);
                 self.check_ends()?;
-                if self.ignores_rest() {
-                    return Ok(0);
-                }
                 self.on_segment_header(segment_header, position)?;
             } else {
                 self.on_record(record, position, offset + taken as u64)?;
@@ -400,28 +389,13 @@ impl Recovery {
         self.ends.retain(|end| end.position != position);
     }
 
-    #[cfg(feature = "mutants")]
-    const fn ignores_rest(&self) -> bool {
-        self.ignores_rest
-    }
-
-    #[cfg(not(feature = "mutants"))]
-    const fn ignores_rest(&self) -> bool {
-        false
-    }
-
     /// Checks that every unnamed end is at or above the synced position.
-    fn check_ends(&mut self) -> Result<(), WalDamage> {
+    fn check_ends(&self) -> Result<(), WalDamage> {
         // Reports the newest unnamed end before the synced position. An older end may be unnamed only because
         // the beginning of the segment after it is damaged.
         let Some(end) = self.ends.iter().rfind(|end| end.position < self.synced_through) else {
             return Ok(());
         };
-        #[cfg(feature = "mutants")]
-        if planted(Mutant::TruncateSyncedDamage) {
-            self.ignores_rest = true;
-            return Ok(());
-        }
         let mark = self.synced_through;
         Err(corrupt(
             end.position,

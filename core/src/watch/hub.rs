@@ -10,7 +10,6 @@ use super::{
 };
 use crate::auth::Auth;
 use crate::command::RequestError;
-use crate::mutant::{Mutant, planted};
 use crate::mvcc::{EncodedKeyValue, Event, EventKind};
 use crate::types::{Monotonic, Now, Revision, RevisionId, StreamId, WatchId};
 use alloc::{
@@ -25,9 +24,6 @@ const FRESH: Revision = Revision(1);
 
 /// Delay after a failed read, unless a new view arrives before.
 const STALL_RETRY: Duration = Duration::from_millis(100);
-
-/// Mutants assume that a view this many revisions ahead comes from a snapshot.
-const LEAP_REVISIONS: i64 = 30;
 
 /// The watch id of responses that concern the whole stream or no watch.
 const NO_WATCH: WatchId = WatchId(-1);
@@ -181,22 +177,10 @@ impl<H: History> WatchHub<H> {
         if view.revision() < self.view.revision() || view.compact_revision() < self.view.compact_revision() {
             return;
         }
-        if planted(Mutant::WatchSkipsSnapshot)
-            && view.revision().0 > self.view.revision().0 + LEAP_REVISIONS
-            && self.is_synced_current()
-        {
-            self.synced.cursor = view.revision();
-        }
-        if planted(Mutant::WatchRewindsAtSnapshot)
-            && view.revision().0 > self.view.revision().0 + LEAP_REVISIONS
-            && self.unsynced.is_empty()
-        {
-            self.synced.cursor.0 -= 1;
-        }
         let has_new_rules = view.auth().differs(self.view.auth());
         self.view = view;
         self.stalled_until = self.now;
-        if has_new_rules && !planted(Mutant::WatchAfterRevoke) {
+        if has_new_rules {
             self.cancel_forbidden(out);
         }
         // If the synced group still has to read an earlier view, it is already scheduled.
@@ -271,9 +255,7 @@ impl<H: History> WatchHub<H> {
         let next_revision =
             if request.start_revision == Revision(0) { revision.next() } else { request.start_revision };
         let compact_revision = self.view.compact_revision();
-        if next_revision < compact_revision
-            || (next_revision == compact_revision && planted(Mutant::CancelAtCompactRevision))
-        {
+        if next_revision < compact_revision {
             return stream.emit(id, compacted(watch, compact_revision), out);
         }
         if request.progress_notify && stream.tick.is_none() && !self.limits.progress_interval.is_zero() {
@@ -303,10 +285,7 @@ impl<H: History> WatchHub<H> {
         let revision = self.view.revision();
         let is_current = self.is_synced_current();
         let Some(stream) = self.streams.get_mut(&id) else { return };
-        let is_complete =
-            |watcher| has_all(watcher, is_current, revision) || planted(Mutant::ProgressWhileUnsynced);
-        let is_synced = stream.watches.values().all(is_complete)
-            || (planted(Mutant::ProgressOfAnyWatch) && stream.watches.values().any(is_complete));
+        let is_synced = stream.watches.values().all(|watcher| has_all(watcher, is_current, revision));
         if !stream.watches.is_empty() && is_synced && !stream.is_full(&self.limits, out.undrained) {
             stream.emit(id, WatchResponse { revision, watch: NO_WATCH, ..WatchResponse::default() }, out);
         }
@@ -317,15 +296,6 @@ impl<H: History> WatchHub<H> {
         stream.drain(bytes, out);
         if !stream.is_full(&self.limits, out.undrained) {
             for (watch, next_revision) in core::mem::take(&mut stream.victims) {
-                let next_revision = if planted(Mutant::WatchSkipsCompacted) {
-                    next_revision.max(self.view.compact_revision())
-                } else if planted(Mutant::RepeatEventsAfterDrain) {
-                    Revision(next_revision.0 - 1)
-                } else if planted(Mutant::SkipEventsAfterDrain) {
-                    next_revision.next()
-                } else {
-                    next_revision
-                };
                 self.assign_group((id, watch), next_revision);
             }
         }
@@ -383,10 +353,7 @@ impl<H: History> WatchHub<H> {
                 let over_budget = stream.is_full(&self.limits, out.undrained);
                 let watcher = stream.watches.get_mut(&watch).expect("just listed");
                 let was_idle = core::mem::replace(&mut watcher.is_idle, true);
-                if was_idle
-                    && !over_budget
-                    && (has_all(watcher, is_current, revision) || planted(Mutant::ProgressWhileUnsynced))
-                {
+                if was_idle && !over_budget && has_all(watcher, is_current, revision) {
                     stream.emit(id, WatchResponse { revision, watch, ..WatchResponse::default() }, out);
                 }
             }
@@ -408,8 +375,6 @@ impl<H: History> WatchHub<H> {
             .and_then(|stream| stream.watches.get_mut(&member.1))
             .expect("a known watch");
         if next_revision > self.synced.cursor {
-            let next_revision =
-                if planted(Mutant::FutureWatchStartsNow) { self.synced.cursor.next() } else { next_revision };
             watcher.sync_state = SyncState::Synced;
             return self.synced.add(&watcher.interest, member, next_revision);
         }
@@ -586,9 +551,6 @@ impl<H: History> WatchHub<H> {
                 self.watches -= 1;
                 self.long_key_bytes -= interest.keys.long_bytes();
                 stream.emit(member.0, compacted(member.1, compact_revision), out);
-                if planted(Mutant::CancelCompactedTwice) {
-                    stream.emit(member.0, compacted(member.1, compact_revision), out);
-                }
             }
         }
         // The remaining watches need no revision before the compact revision.
@@ -766,9 +728,7 @@ impl<H: History> WatchHub<H> {
 
 /// Whether a watch has received everything up to the newest revision and has reached its start revision.
 fn has_all(watcher: &Watcher, is_synced_current: bool, revision: Revision) -> bool {
-    watcher.sync_state == SyncState::Synced
-        && is_synced_current
-        && (watcher.start_revision <= revision || planted(Mutant::ProgressBeforeWatchStart))
+    watcher.sync_state == SyncState::Synced && is_synced_current && watcher.start_revision <= revision
 }
 
 fn compacted(watch: WatchId, compact_revision: Revision) -> WatchResponse {

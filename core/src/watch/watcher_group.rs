@@ -4,7 +4,6 @@
 use super::interval::{End, Interval, IntervalMap};
 use super::{WatchEvent, WatchRequest};
 use crate::command::KeyRange;
-use crate::mutant::{Mutant, planted};
 use crate::mvcc::{Event, EventKind};
 use crate::types::{Revision, StreamId, WatchId};
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
@@ -322,7 +321,7 @@ pub(super) fn chunks(events: Vec<(Revision, WatchEvent)>, limits: ChunkLimits) -
     let (mut chunks, mut rest) = (Vec::new(), events.into_iter());
     while let [(first, _), ..] = *rest.as_slice() {
         let (mut count, mut bytes, mut last) = (0, 0, first);
-        let revisions = rest.as_slice().chunk_by(|a, b| a.0 == b.0 && !planted(Mutant::SplitRevision));
+        let revisions = rest.as_slice().chunk_by(|a, b| a.0 == b.0);
         for revision in revisions.take(limits.revisions) {
             bytes += revision.iter().map(|(_, event)| event.bytes()).sum::<usize>();
             if count > 0 && bytes > limits.bytes {

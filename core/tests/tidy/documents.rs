@@ -1,7 +1,7 @@
 //! Checks documents: their links must work, and the files, errors and tests that they name must exist.
 
 use crate::{Text, assert_none, document, files, product, root};
-use quorate_core::{limit::Limit, mutant::Mutant};
+use quorate_core::limit::Limit;
 use std::{collections::BTreeSet, fs};
 
 /// Folders of the repository that documents name files in.
@@ -155,7 +155,7 @@ fn mutants_page_names_existing_mutants_and_tests() {
         } else if name.starts_with(char::is_uppercase)
             && let Some((_, rest)) = parts[at].strip_prefix(" (").and_then(|rest| rest.split_once(')'))
         {
-            let exists = Mutant::ALL.iter().any(|mutant| format!("{mutant:?}") == name);
+            let exists = root().join(format!("sim/mutants/{name}.yaml")).exists();
             let row = known.lines().find_map(|row| row.strip_prefix(&format!("{name} ")));
             match row.and_then(|row| row.split_whitespace().next()).filter(|_| exists) {
                 Some(seeds) => parts[at] = format!(" ({seeds}){rest}"),

@@ -61,11 +61,6 @@ fn no_package_reaches_a_forbidden_package() {
 }
 
 #[test]
-fn no_package_enables_mutants() {
-    assert!(!core_has_feature("mutants", "--workspace"), "campaigns pass `--features mutants` themselves");
-}
-
-#[test]
 fn the_product_is_built_without_the_memory_store() {
     assert!(core_has_feature("memory-store", "-p sim --edges=normal"), "the feature was renamed");
     assert!(

@@ -1,8 +1,7 @@
 //! Finds the mutations of one file.
 //!
 //! It skips code that is not part of the product's decisions: tests, checks of invariants, formatting,
-//! constants, and the code of hand-written mutants. The arguments of macros are not parsed, so assertions are
-//! skipped, too.
+//! and constants. The arguments of macros are not parsed, so assertions are skipped, too.
 
 use crate::mutation::{Edit, Kind, Mutation};
 use std::{collections::BTreeMap, ops::RangeInclusive};
@@ -239,12 +238,9 @@ impl<'a> Finder<'a> {
     }
 }
 
-/// The value that a condition always has in the product, which has no mutants and no debug assertions.
+/// The value that a condition always has in the product, which has no debug assertions.
 fn fixed_value(expr: &Expr) -> Option<bool> {
     match expr {
-        Expr::Call(call) => {
-            matches!(&*call.func, Expr::Path(name) if name.path.is_ident("planted")).then_some(false)
-        }
         Expr::Macro(call) => call.mac.path.is_ident("cfg").then_some(false),
         Expr::Paren(inner) => fixed_value(&inner.expr),
         Expr::Unary(unary) if matches!(unary.op, UnOp::Not(_)) => {
@@ -323,8 +319,8 @@ mod tests {
             fn f() {
                 assert!(a < b);
                 self.check_invariants();
-                if a && planted(M) { g(); }
-                if b || planted(M) {}
+                if a && cfg!(test) { g(); }
+                if b || cfg!(test) {}
             }";
         assert_eq!(keys(text), ["a.rs f true: b", "a.rs f false: b"]);
     }

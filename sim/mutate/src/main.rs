@@ -1,5 +1,6 @@
 //! Measures the simulator with generated mutations of the core: see docs/testing/mutants.md.
 //!
+//! - `mutant`: the hand-written bugs in `sim/mutants`
 //! - `finder`, `mutation`: the mutations of a file, and the edits that put each behind a switch
 //! - `workspace`: the mutated copy of the sources, and its one build
 //! - `batch`, `runner`: the choice of runs, and their processes
@@ -8,6 +9,7 @@
 mod batch;
 mod explanations;
 mod finder;
+mod mutant;
 mod mutation;
 mod report;
 mod runner;
@@ -23,8 +25,9 @@ use clap::Parser;
 use std::{
     collections::{BTreeMap, BTreeSet},
     num::NonZeroUsize,
+    os::unix::process::CommandExt as _,
     path::Path,
-    process::ExitCode,
+    process::{Command, ExitCode},
     sync::Mutex,
     thread,
 };
@@ -40,8 +43,10 @@ const BATCH: usize = 250;
 ///
 /// Exit code: 0 every survivor has a reason in sim/mutate/survivors.txt, 1 a survivor has none, 2 error.
 #[derive(Debug, Parser)]
-#[command(name = "mutate")]
+#[command(name = "mutate", args_conflicts_with_subcommands = true)]
 struct Arguments {
+    #[command(subcommand)]
+    command: Option<Sim>,
     /// Try only N mutations, the first in a fixed random order
     #[arg(long, value_name = "N")]
     sample: Option<usize>,
@@ -62,6 +67,20 @@ struct Arguments {
     jobs: NonZeroUsize,
 }
 
+#[derive(Debug, clap::Subcommand)]
+enum Sim {
+    /// Run a simulator that can plant the bugs in sim/mutants, as in `sim --mutant VoteTwice --seeds 0..5`
+    Sim {
+        /// The arguments of the simulator
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
+}
+
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the package is in sim/mutate")
+}
+
 fn shard(text: &str) -> Result<(usize, usize), &'static str> {
     let numbers = text.split_once('/').and_then(|(part, parts)| part.parse().ok().zip(parts.parse().ok()));
     numbers.filter(|(part, parts)| part < parts).ok_or("expected I/N with I below N, such as 0/4")
@@ -75,10 +94,13 @@ fn main() -> ExitCode {
 }
 
 fn campaign(arguments: &Arguments) -> Result<ExitCode, String> {
-    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let survivors = workspace::read(&package.join("survivors.txt"))?;
+    if let Some(Sim::Sim { arguments }) = &arguments.command {
+        let error = Command::new(workspace::build_with_mutants(root())?).args(arguments).exec();
+        return Err(format!("cannot start the simulator: {error}"));
+    }
+    let survivors = workspace::read(&root().join("sim/mutate/survivors.txt"))?;
     let classes = explanations::parse(&survivors)?;
-    let mut workspace = Workspace::read(package.ancestors().nth(2).expect("the package is in sim/mutate"))?;
+    let mut workspace = Workspace::read(root())?;
     let runner = Runner::new(workspace.build()?, &workspace.results.join("journal.txt"))?;
     let fates = decide(&workspace.mutations, &runner, arguments)?;
     let rows = workspace.mutations.iter().filter_map(|mutation| {

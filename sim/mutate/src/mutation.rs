@@ -59,15 +59,18 @@ pub enum Edit {
 
 /// The text of a file with the switches of these mutations.
 pub fn rewrite<'a>(text: &str, mutations: impl Iterator<Item = &'a Mutation>) -> String {
-    let mut edits = Vec::new();
-    for Mutation { id, edits: own, .. } in mutations {
-        // At one position, inner expressions close first, and outer ones open first.
-        edits.extend(own.iter().map(|edit| match edit {
-            Edit::Close(at, new) => ((*at, 0, usize::MAX - id), *at, *new),
-            Edit::Open(at, new) => ((*at, 1, *id), *at, new.as_str()),
-            Edit::Replace(old, new) => ((old.start, 2, *id), old.end, new.as_str()),
-        }));
-    }
+    apply(text, mutations.flat_map(|mutation| mutation.edits.iter().map(|edit| (mutation.id, edit))))
+}
+
+/// Each edit comes with the number of its switch.
+pub fn apply<'a>(text: &str, edits: impl Iterator<Item = (usize, &'a Edit)>) -> String {
+    // At one position, inner expressions close first, and outer ones open first.
+    let ordered = edits.map(|(id, edit)| match edit {
+        Edit::Close(at, new) => ((*at, 0, usize::MAX - id), *at, *new),
+        Edit::Open(at, new) => ((*at, 1, id), *at, new.as_str()),
+        Edit::Replace(old, new) => ((old.start, 2, id), old.end, new.as_str()),
+    });
+    let mut edits: Vec<_> = ordered.collect();
     edits.sort_unstable();
     let (mut rewritten, mut copied) = (String::new(), 0);
     for ((start, ..), end, new) in edits {

@@ -1,7 +1,8 @@
 //! The mutated copy of the core and the simulator. One build of it has the switches of all mutations.
 
 use crate::finder;
-use crate::mutation::{Kind, Mutation, rewrite};
+use crate::mutant::Mutant;
+use crate::mutation::{Kind, Mutation, apply, rewrite};
 use anstream::eprintln;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,10 +16,12 @@ pub const MODULES: [&str; 6] = ["consensus", "wal", "lease", "watch", "mvcc", "m
 /// Files of these modules that serve only tests, traces and the simulator.
 const SKIPPED: [&str; 4] = ["tests.rs", "/tests/", "/display.rs", "mvcc/rot.rs"];
 /// Everything that a build of the simulator reads, besides the manifest and the lock file of the workspace.
-const COPIED: [&str; 7] = [
+const COPIED: [&str; 9] = [
     "core/Cargo.toml",
+    "core/benches",
     "core/src",
     "sim/Cargo.toml",
+    "sim/mutants.txt",
     "sim/src",
     "sim/checker/Cargo.toml",
     "sim/checker/src",
@@ -39,7 +42,7 @@ pub struct Workspace {
 
 impl Workspace {
     pub fn read(root: &Path) -> Result<Self, String> {
-        let files = sources(root).map_err(|error| format!("cannot read {}: {error}", root.display()))?;
+        let files = sources(root, &[]).map_err(|error| format!("cannot read {}: {error}", root.display()))?;
         let (mut mutations, mut hash) = (Vec::new(), Xxh3::new());
         for (path, text) in &files {
             hash.update(text.as_bytes());
@@ -85,8 +88,43 @@ impl Workspace {
     }
 }
 
+/// Builds the simulator with the switches of all hand-written mutants, and returns its path.
+pub fn build_with_mutants(root: &Path) -> Result<PathBuf, String> {
+    let copy = root.join("target/mutate/planted");
+    write(&copy.join("Cargo.lock"), &read(&root.join("Cargo.lock"))?)?;
+    with_mutants(root)?.iter().try_for_each(|(path, text)| write(&copy.join(path), text))?;
+    eprintln!("building the simulator with all mutants; this takes minutes after a change of the sources");
+    match compile(&copy)? {
+        Some(errors) => Err(format!("cannot build the simulator in {}:\n{errors}", copy.display())),
+        None => Ok(copy.join("target/debug/sim")),
+    }
+}
+
+/// The files of that build. The error names each mutant that no longer fits the sources.
+pub fn with_mutants(root: &Path) -> Result<BTreeMap<String, String>, String> {
+    let mutants = Mutant::read_all(root)?;
+    let mut files =
+        sources(root, &mutants).map_err(|error| format!("cannot read {}: {error}", root.display()))?;
+    let (mut edits, mut errors) = (Vec::new(), Vec::new());
+    for (switch, mutant) in mutants.iter().enumerate() {
+        for change in &mutant.changes {
+            match change.edits(switch, files.get(&change.file).map_or("", String::as_str)) {
+                Ok(own) => edits.extend(own.into_iter().map(|edit| (&change.file, switch, edit))),
+                Err(error) => errors.push(format!("sim/mutants/{}.yaml: {error}", mutant.name)),
+            }
+        }
+    }
+    for (path, text) in &mut files {
+        *text = apply(
+            text,
+            edits.iter().filter(|(file, ..)| *file == path).map(|(_, switch, edit)| (*switch, edit)),
+        );
+    }
+    if errors.is_empty() { Ok(files) } else { Err(errors.join("\n")) }
+}
+
 /// The files of the copy: the originals, the module with the switches, and an entry point that sets them.
-fn sources(root: &Path) -> io::Result<BTreeMap<String, String>> {
+fn sources(root: &Path, mutants: &[Mutant]) -> io::Result<BTreeMap<String, String>> {
     let (mut files, mut paths) = (BTreeMap::new(), COPIED.map(str::to_owned).to_vec());
     while let Some(path) = paths.pop() {
         if root.join(&path).is_dir() {
@@ -101,10 +139,14 @@ fn sources(root: &Path) -> io::Result<BTreeMap<String, String>> {
     let only_sim = |line| if str::starts_with(line, "members =") { "members = [\"sim\"]" } else { line };
     files.insert("Cargo.toml".into(), manifest.lines().map(only_sim).collect::<Vec<_>>().join("\n"));
     files.insert("core/src/switches.rs".into(), include_str!("../templates/switches.rs").into());
-    files.insert("sim/src/entry.rs".into(), include_str!("../templates/entry.rs").into());
-    files.entry("core/src/lib.rs".into()).and_modify(|text| text.push_str("pub mod switches;\n"));
+    let mutants: Vec<_> = mutants.iter().map(|mutant| (&mutant.name, &mutant.harm)).collect();
+    let constants = format!("const ROOT: &str = {root:?};\nconst MUTANTS: &[(&str, &str)] = &{mutants:?};\n");
+    files.insert("sim/src/entry.rs".into(), include_str!("../templates/entry.rs").to_owned() + &constants);
+    files
+        .entry("core/src/lib.rs".into())
+        .and_modify(|text| *text = format!("#![allow(warnings)] {text}pub mod switches;\n"));
     files.entry("sim/src/main.rs".into()).and_modify(|text| {
-        *text = text.replace("campaign::main()", "entry::main()") + "mod entry;\n";
+        *text = text.replace("campaign::main(None)", "entry::main()") + "mod entry;\n";
     });
     Ok(files)
 }

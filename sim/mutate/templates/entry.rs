@@ -1,5 +1,6 @@
-//! The entry point of the simulator's mutated copy.
+//! The entry point of the simulator's mutated copy. `ROOT` and `MUTANTS` are appended.
 
+use crate::campaign::mutants::Mutants;
 use crate::checks::history::CheckOptions;
 use crate::{campaign, engine::run::run, faults::nemesis};
 use quorate_core::switches::{self, MUTATIONS_MAX};
@@ -10,7 +11,11 @@ use std::{env, process::ExitCode};
 pub fn main() -> ExitCode {
     let planted = env::var("PLANT").unwrap_or_default();
     planted.split_whitespace().for_each(|id| switches::plant(id.parse().expect("PLANT has numbers")));
-    let Ok(seed) = env::var("SEED") else { return campaign::main() };
+    if !MUTANTS.is_empty() {
+        let (plant, reset, was_met) = (switches::plant, switches::reset, switches::was_met);
+        return campaign::main(Some(&Mutants { root: ROOT, all: MUTANTS, plant, reset, was_met }));
+    }
+    let Ok(seed) = env::var("SEED") else { return campaign::main(None) };
     if planted.is_empty() {
         (0..MUTATIONS_MAX).for_each(switches::watch);
     }

@@ -1,4 +1,4 @@
-//! The switches of generated mutations. Only the mutated copy of the core has this module.
+//! The switches of mutants and generated mutations. Only the mutated copy of the core has this module.
 
 use crate::types;
 use core::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -18,6 +18,10 @@ pub fn watch(id: usize) {
 pub fn plant(id: usize) {
     watch(id);
     PLANTED[id].store(true, Relaxed);
+}
+
+pub fn reset(id: usize) {
+    [&ARMED, &PLANTED, &MET].into_iter().for_each(|flags| flags[id].store(false, Relaxed));
 }
 
 pub fn was_met(id: usize) -> bool {

@@ -25,8 +25,8 @@ pub struct Arguments {
     /// Run a schedule that was saved with --save or written by hand
     #[arg(long, group = "what", value_name = "FILE")]
     pub replay: Option<PathBuf>,
-    /// Bring a fixed bug back: run sim/regressions/NAME.jsonl with its mutant (only in a build with the
-    /// feature `mutants`)
+    /// Bring a fixed bug back: run sim/regressions/NAME.jsonl with its mutant (needs
+    /// `cargo run -p mutate -- sim`)
     #[arg(long, group = "what", value_name = "NAME", conflicts_with = "mutant")]
     pub regression: Option<String>,
     /// Visit every state of three consensus actors within a scope: a name, or bounds such as
@@ -35,7 +35,7 @@ pub struct Arguments {
     #[arg(conflicts_with_all = ["shrink", "save", "explain", "report", "inevitable", "export"])]
     pub explore: Option<String>,
     /// Plant each mutant in turn and report how many seeds find it, then check that sim/regressions and
-    /// --explore still find their mutants (only in a build with the feature `mutants`)
+    /// --explore still find their mutants (needs `cargo run -p mutate -- sim`)
     #[arg(long, group = "what")]
     pub mutants: bool,
     /// With --mutants: start with the seed that `sim/mutants.txt` lists for each mutant instead of seed 0
@@ -47,7 +47,7 @@ pub struct Arguments {
     /// Run each seed twice and compare the hashes of the traces
     #[arg(long)]
     pub check: bool,
-    /// Plant one mutant, such as VoteBeforeDurable (only in a build with the feature `mutants`)
+    /// Plant one mutant, such as VoteBeforeDurable (needs `cargo run -p mutate -- sim`)
     #[arg(long, value_name = "NAME")]
     pub mutant: Option<String>,
     /// Ignore violations that this check finds, to see whether another check finds them, too

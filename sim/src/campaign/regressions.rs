@@ -2,27 +2,15 @@
 //! Tests run them on the normal code, where all checks must pass. Each schedule also names a mutant. The
 //! campaign runs the schedule with this mutant, and then a check must fail.
 
-pub use crate::campaign::shrink::neighbour;
 use crate::faults::schedule::Schedule;
-#[cfg(feature = "mutants")]
-use quorate_core::mutant::Mutant;
 use std::path::Path;
-
-/// Mutants that too few seeds find. The campaign runs only their saved schedules.
-#[cfg(feature = "mutants")]
-pub const RARE: [Mutant; 4] = [
-    Mutant::KeepVoidSegments,
-    Mutant::ForgetRepairAtReplacement,
-    Mutant::FinishInsideRevision,
-    Mutant::ContinueWithoutAddress,
-];
 
 /// All saved schedules with their file names, in order of names.
 ///
 /// # Errors
 /// A file cannot be read, or is not a schedule.
-pub fn saved() -> Result<Vec<(String, Schedule)>, String> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("regressions");
+pub fn saved(repository: &str) -> Result<Vec<(String, Schedule)>, String> {
+    let directory = Path::new(repository).join("sim/regressions");
     let failed = |error: std::io::Error| format!("{}: {error}", directory.display());
     let mut saved = Vec::new();
     for entry in directory.read_dir().map_err(failed)? {
@@ -37,7 +25,6 @@ pub fn saved() -> Result<Vec<(String, Schedule)>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::mutant::Mutant;
 
     /// The texts between backticks in the item of the list that begins with this label.
     fn values<'a>(section: &'a str, label: &str) -> Vec<&'a str> {
@@ -58,15 +45,17 @@ mod tests {
             let [[mutant, ..], [file, ..], [.., function, code]] = items.each_ref().map(Vec::as_slice) else {
                 panic!("a bug needs a mutant, a schedule, and the function and file of its fix: {section}");
             };
-            assert!(Mutant::ALL.iter().any(|known| format!("{known:?}") == *mutant), "{title}: {mutant}");
+            assert!(
+                read(&format!("sim/mutants/{mutant}.yaml")).contains(code),
+                "{title}: {mutant} has moved"
+            );
             assert_eq!(*file, format!("sim/regressions/{mutant}.jsonl"), "{title}");
             let schedule = Schedule::load(&root.join(file)).expect(title);
             assert_eq!(schedule.mutant.as_deref(), Some(*mutant), "{title}");
-            assert!(section.contains(&format!("-- --regression {mutant}\n")), "{title}: wrong command");
+            assert!(section.contains(&format!("sim --regression {mutant}\n")), "{title}: wrong command");
             let code = read(code);
             let is_defined = ['(', '<'].iter().any(|next| code.contains(&format!("fn {function}{next}")));
             assert!(is_defined, "{title}: {function} has moved");
-            assert!(code.contains(&format!("Mutant::{mutant}")), "{title}: {mutant} has moved");
         }
     }
 }

@@ -2,40 +2,40 @@
 
 use super::search::Search;
 use super::states::Stop;
+use crate::campaign::mutants::Mutants;
 use crate::campaign::{CLEAN, VIOLATION};
 use crate::checks::invariants::Checker::{self, CommittedIsDurable, ElectionSafety, LeaderCompleteness};
 use anstream::println;
-use quorate_core::mutant::{Mutant, plant};
 
-const EXPECTED: &[(Mutant, &str, Checker)] = &[
-    (Mutant::VoteTwice, "n1=1,n2=1", ElectionSafety),
-    (Mutant::VoteBeforeDurable, "n1=1,n2=1,crashes=1,slow-syncs=1", ElectionSafety),
-    (Mutant::CompareIndexBeforeTerm, "elected,n1=2,n2=1,writes=2", LeaderCompleteness),
-    (Mutant::OverlapMemberChanges, "elected,n2=1,changes=2", LeaderCompleteness),
-    (Mutant::HalfIsMajority, "learner,n1=1", CommittedIsDurable),
-    (Mutant::JointMajorityOfUnion, "elected,writes=1,changes=1", CommittedIsDurable),
-    (Mutant::AckBeforeDurable, "n1=1,slow-syncs=1", CommittedIsDurable),
-    (Mutant::CountOwnBeforeDurable, "n1=1,slow-syncs=2", CommittedIsDurable),
-    (Mutant::SkipPreviousTerm, "elected,n2=1,writes=1,heartbeats=1", CommittedIsDurable),
-    (Mutant::TruncateMatchingEntries, "elected,writes=2", CommittedIsDurable),
+const EXPECTED: &[(&str, &str, Checker)] = &[
+    ("VoteTwice", "n1=1,n2=1", ElectionSafety),
+    ("VoteBeforeDurable", "n1=1,n2=1,crashes=1,slow-syncs=1", ElectionSafety),
+    ("CompareIndexBeforeTerm", "elected,n1=2,n2=1,writes=2", LeaderCompleteness),
+    ("OverlapMemberChanges", "elected,n2=1,changes=2", LeaderCompleteness),
+    ("HalfIsMajority", "learner,n1=1", CommittedIsDurable),
+    ("JointMajorityOfUnion", "elected,writes=1,changes=1", CommittedIsDurable),
+    ("AckBeforeDurable", "n1=1,slow-syncs=1", CommittedIsDurable),
+    ("CountOwnBeforeDurable", "n1=1,slow-syncs=2", CommittedIsDurable),
+    ("SkipPreviousTerm", "elected,n2=1,writes=1,heartbeats=1", CommittedIsDurable),
+    ("TruncateMatchingEntries", "elected,writes=2", CommittedIsDurable),
 ];
 
 /// Prints one line for each mutant, and returns the exit code.
 ///
 /// # Errors
 /// A scope above is invalid.
-pub fn find_mutants() -> Result<u8, String> {
+pub fn find_mutants(mutants: &Mutants) -> Result<u8, String> {
     let mut code = CLEAN;
     for (mutant, scope, expected) in EXPECTED {
-        plant(Some(*mutant));
+        mutants.plant(mutant)?;
         let mut search = Search::new(scope.parse()?);
         match search.run() {
             Err(Stop::Broken((checker, _))) if checker == *expected => {
                 let (steps, states) = (search.path().len(), search.count());
-                println!("--explore {scope}: {checker} finds {mutant:?}, {steps} steps, {states} states");
+                println!("--explore {scope}: {checker} finds {mutant}, {steps} steps, {states} states");
             }
             result => {
-                println!("--explore {scope}: {expected} does not find {mutant:?}: {result:?}");
+                println!("--explore {scope}: {expected} does not find {mutant}: {result:?}");
                 code = VIOLATION;
             }
         }

@@ -4,7 +4,6 @@ use super::LogHalf;
 use crate::command::{Command, Compact, RequestError};
 use crate::member::io::{LogEffect, MemberEvent};
 use crate::member::reads::Overdue;
-use crate::mutant::{Mutant, planted};
 use crate::timeline::Timeline;
 use crate::types::{Monotonic, Now};
 use crate::v2::{self, NodePath};
@@ -22,12 +21,8 @@ impl LogHalf {
     /// Proposes an automatic compaction if one is due. If the proposal fails, the next check proposes it
     /// again.
     pub(super) fn compact_history(&mut self, now: Now, out: &mut Vec<LogEffect>) {
-        let at = if planted(Mutant::RetentionByWallClock) {
-            Monotonic(core::time::Duration::from_millis(now.wall.0))
-        } else {
-            now.monotonic
-        };
-        let Some(revision) = self.auto_compaction.take_due(at, self.revision, self.compacted) else { return };
+        let due = self.auto_compaction.take_due(now.monotonic, self.revision, self.compacted);
+        let Some(revision) = due else { return };
         if self.is_open && self.consensus.status().leader == Some(self.member) {
             out.push(LogEffect::Event(MemberEvent::Compacting(revision)));
             let request = self.next_request();
@@ -79,11 +74,7 @@ impl LogHalf {
         for (request, waiter, withdrawn) in expired {
             // A withdrawn request will never be in a log. The outcome of any other is known to the leader
             // only.
-            let error = if withdrawn || planted(Mutant::TimeoutAsNotDone) {
-                RequestError::TimedOut
-            } else {
-                RequestError::OutcomeUnknown
-            };
+            let error = if withdrawn { RequestError::TimedOut } else { RequestError::OutcomeUnknown };
             self.refuse(request, Some(waiter), error, out);
         }
     }

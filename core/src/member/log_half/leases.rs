@@ -12,7 +12,6 @@ use crate::lease::clock::{Answered, LeaseClock};
 use crate::lease::{Lease, LeaseCall, LeaseChange, LeaseClockCounts, LeaseLimits};
 use crate::member::io::ToStateHalf;
 use crate::member::request::Answer;
-use crate::mutant::{Mutant, planted};
 use crate::types::{LeaseId, LogIndex, MemberId, Monotonic, Now, ReadId, Term};
 use alloc::{
     collections::{BTreeMap, VecDeque},
@@ -73,21 +72,7 @@ impl Leases {
     }
 
     pub(super) fn deadline(&self) -> Monotonic {
-        // With the mutant, deadlines are on another clock. Heartbeats wake the actor often enough.
-        if planted(Mutant::LeasesByWallClock) {
-            Monotonic::NEVER
-        } else {
-            self.clock.deadline().max(self.blocked_until)
-        }
-    }
-}
-
-/// The clock that measures leases.
-fn lease_time(now: Now) -> Monotonic {
-    if planted(Mutant::LeasesByWallClock) {
-        Monotonic(Duration::from_millis(now.wall.0))
-    } else {
-        now.monotonic
+        self.clock.deadline().max(self.blocked_until)
     }
 }
 
@@ -108,9 +93,6 @@ impl LogHalf {
         let calls = core::mem::take(&mut self.leases.gathered);
         let status = self.consensus.status();
         match status.leader {
-            Some(leader) if leader == self.member && planted(Mutant::KeepAliveWithoutQuorum) => {
-                self.call_clock(now, calls)
-            }
             Some(leader) if leader == self.member => {
                 let sequence = self.take_sequence();
                 self.leases.asked.insert(sequence, (status.term, calls));
@@ -134,13 +116,13 @@ impl LogHalf {
     /// them.
     fn append_due(&mut self, now: Now, out: &mut Vec<LogEffect>) {
         self.leases.clock.load();
-        let time = lease_time(now);
+        let time = now.monotonic;
         if self.leases.clock.deadline() > time || self.leases.blocked_until > now.monotonic {
             return;
         }
         loop {
             let leads = self.consensus.accepts_own();
-            if !leads && !planted(Mutant::FormerLeaderEndsLeases) {
+            if !leads {
                 self.leases.blocked_until = now.monotonic + BLOCKED_PAUSE;
                 return;
             }
@@ -176,7 +158,7 @@ impl LogHalf {
     fn answer_lease_call(&mut self, now: Now, (caller, time): Answered, out: &mut Vec<LogEffect>) {
         // Sequence numbers restart with each incarnation, so a reply to an earlier incarnation could match a
         // different request.
-        if caller.incarnation != self.incarnation && !planted(Mutant::AcceptOldLeaseReply) {
+        if caller.incarnation != self.incarnation {
             return;
         }
         if let Some((local_id, _, timeline)) = self.reads.confirm(now, caller.sequence) {
@@ -242,7 +224,7 @@ impl LogHalf {
         if status.leader != Some(self.member) || status.term != term {
             // Another leader confirmed the read. So this member's lease clock is no longer valid.
             self.refuse_lease_calls(now, calls.into_iter().map(|(caller, _)| caller));
-        } else if index <= self.applied || planted(Mutant::KeepAliveIgnoresLog) {
+        } else if index <= self.applied {
             self.call_clock(now, calls);
         } else {
             out.push(LogEffect::State(ToStateHalf::ReportApplied { index }));
@@ -261,12 +243,12 @@ impl LogHalf {
     fn call_clock(&mut self, now: Now, calls: Vec<Call>) {
         let Leases { clock, answers, .. } = &mut self.leases;
         for (caller, call) in calls {
-            clock.call(lease_time(now), caller, call, answers);
+            clock.call(now.monotonic, caller, call, answers);
         }
     }
 
     pub(super) fn on_lease_changes(&mut self, now: Now, changes: Vec<LeaseChange>) {
-        self.leases.clock.on_changes(lease_time(now), changes, &mut self.leases.answers);
+        self.leases.clock.on_changes(now.monotonic, changes, &mut self.leases.answers);
     }
 
     /// Answers the calls whose index is now applied. The changes of leases up to there were reported earlier.
@@ -280,9 +262,6 @@ impl LogHalf {
 
     /// Starts the clock of a new leader and stops that of a deposed one.
     pub(super) fn on_role_for_leases(&mut self, now: Now, leads: Option<Term>) {
-        if planted(Mutant::FormerLeaderEndsLeases) && leads.is_none() {
-            return;
-        }
         let mut callers = self.leases.clock.end();
         let asked = core::mem::take(&mut self.leases.asked).into_values().flat_map(|(_, calls)| calls);
         let confirmed = core::mem::take(&mut self.leases.confirmed).into_iter().flat_map(|(_, calls)| calls);
@@ -290,7 +269,7 @@ impl LogHalf {
         self.refuse_lease_calls(now, callers);
         if let Some(term) = leads {
             let first = self.consensus.term_start().expect("this member leads");
-            self.leases.clock.begin(term, first, lease_time(now));
+            self.leases.clock.begin(term, first, now.monotonic);
             self.leases.blocked_until = Monotonic::default();
         }
     }

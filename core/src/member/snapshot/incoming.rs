@@ -17,7 +17,6 @@ use super::super::io::{StateEffect, StoreWork};
 use super::{Rows, SnapshotEvent, SnapshotLimits, Window};
 use crate::consensus::{Chunk, Installable, Position, Snapshot, SnapshotId, SnapshotMessage};
 use crate::machine::{self, Machine};
-use crate::mutant::{Mutant, planted};
 use crate::storage::{ReadFailed, StateReader, WriteBatch};
 use crate::types::{LogId, LogIndex, MemberId, Monotonic, StateNumber, WriteNumber};
 use alloc::{
@@ -127,10 +126,11 @@ impl<R: StateReader> Incoming<R> {
             let is_stuck = now.since(transfer.progressed) >= self.limits.idle;
             match transfer.phase {
                 Phase::Pulling => !is_silent && !is_stuck,
-                Phase::Opening { .. } | Phase::Storing { .. } => true,
-                Phase::Syncing | Phase::Deciding(_) | Phase::Awaiting(..) => {
-                    !planted(Mutant::ReplaceSnapshotInInstall)
-                }
+                Phase::Opening { .. }
+                | Phase::Storing { .. }
+                | Phase::Syncing
+                | Phase::Deciding(_)
+                | Phase::Awaiting(..) => true,
             }
         })
     }
@@ -315,13 +315,11 @@ impl<R: StateReader> Incoming<R> {
             Phase::Pulling => self.fetch(now, out),
             Phase::Storing { .. } if !transfer.window.is_empty() => {}
             Phase::Storing { last: false } => self.begin_run(now, out),
-            Phase::Storing { last: true } if !planted(Mutant::OpenSnapshotBeforeSync) => {
+            Phase::Storing { last: true } => {
                 transfer.phase = Phase::Syncing;
                 out.push(StateEffect::Store(StoreWork::SyncState { state }));
             }
-            Phase::Storing { last: true } | Phase::Syncing => {
-                self.open(reader, (applied, replaces), open, out)
-            }
+            Phase::Syncing => self.open(reader, (applied, replaces), open, out),
             Phase::Opening { .. } | Phase::Deciding(_) | Phase::Awaiting(..) => {}
         }
     }
@@ -387,10 +385,7 @@ impl<R: StateReader> Incoming<R> {
         out: &mut Vec<StateEffect<R>>,
     ) -> Option<Received<R>> {
         let says_so = |transfer: &mut Transfer<R>| match transfer.phase {
-            Phase::Awaiting(_, write) => {
-                (write <= by && transfer.snapshot.last.index <= durable)
-                    || planted(Mutant::SwitchBeforeInstallDurable)
-            }
+            Phase::Awaiting(_, write) => write <= by && transfer.snapshot.last.index <= durable,
             _ => false,
         };
         let transfer = self.transfer.take_if(says_so)?;

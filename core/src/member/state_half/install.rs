@@ -54,12 +54,7 @@ impl<R: StateReader> StateHalf<R> {
                 SnapshotMessage::Want { first } => self.outgoing.begin(now, from, first, &self.machine, out),
                 SnapshotMessage::Lost { .. } => unreachable!("the log half turns this message into `Want`"),
             },
-            ToStateHalf::Install { last, write } => {
-                self.incoming.on_install(last, write);
-                if planted(Mutant::SwitchBeforeInstallDurable) {
-                    self.install_when_durable(now, out);
-                }
-            }
+            ToStateHalf::Install { last, write } => self.incoming.on_install(last, write),
             ToStateHalf::NotInstalled => self.incoming.on_not_installed(out),
             ToStateHalf::Apply { .. }
             | ToStateHalf::Serve { .. }
@@ -112,9 +107,7 @@ impl<R: StateReader> StateHalf<R> {
         self.end_unknown_requests(out);
         self.held = Held::default();
         self.unsynced.clear();
-        let resumes_repair = !planted(Mutant::ForgetRepairAtReplacement);
-        let wanted = if resumes_repair { self.sync.wanted } else { LogIndex(0) };
-        self.sync = SyncProgress { begun_at: last, wanted, ..SyncProgress::default() };
+        self.sync = SyncProgress { begun_at: last, wanted: self.sync.wanted, ..SyncProgress::default() };
         (self.synced, self.synced_before) = (last, last);
         self.unreported_bytes = 0;
         self.is_switching = true;

@@ -18,7 +18,6 @@ use super::bound::Bound;
 use super::history::History;
 use super::version::{PACKED_BYTES_MAX, Run, Version};
 use super::{Key, Marks, Size};
-use crate::mutant::{Mutant, planted};
 use crate::mvcc::store::{after, first_of};
 use crate::mvcc::tree::{Join as _, Leaf, Search, Sum};
 use crate::types::{LeaseId, Revision, RevisionId};
@@ -175,7 +174,7 @@ impl<'a> KeyRecord<'a> {
     /// The id below which a compaction at `revision` removes all versions. It keeps the version that a read
     /// at `revision` returns, and all changes from `revision` on, because a watch may start there.
     pub fn kept_from(self, revision: Revision) -> RevisionId {
-        let changes = first_of(if planted(Mutant::CompactOneTooFar) { revision.next() } else { revision });
+        let changes = first_of(revision);
         self.live_at(revision).map_or(changes, |current| current.id.min(changes))
     }
 
@@ -224,7 +223,7 @@ impl Slot {
 impl PackedLeaf {
     /// Adds a key with its first version.
     pub fn insert(&mut self, at: usize, key: &[u8], version: &Version) {
-        if !key.starts_with(self.prefix()) && !planted(Mutant::KeepCommonPrefix) {
+        if !key.starts_with(self.prefix()) {
             *self = Self::with_prefix(&key[..shared_front(key, self.prefix())], self.records());
         }
         let is_long = key.len() > SHORT_KEY_BYTES_MAX;

@@ -2,7 +2,6 @@
 //! which nothing has happened, so that its cost follows the changes and not the number of keys.
 
 use super::Version;
-use crate::mutant::{Mutant, planted};
 use crate::mvcc::tree::Join;
 use crate::types::Revision;
 
@@ -39,11 +38,7 @@ impl Marks {
     #[inline]
     pub fn note(&mut self, before: Option<&Version>, version: &Version) {
         let revision = version.id.main;
-        let recounted = match version.live() {
-            Some(live) => live.create,
-            None if planted(Mutant::DeleteLeavesCountUnmarked) => Revision(0),
-            None => revision,
-        };
+        let recounted = version.live().map_or(revision, |live| live.create);
         // A watch may start at the compact revision, so a version outlives a compaction at its own revision.
         let compactable = match before {
             Some(before) => revision.max(before.id.main.next()),

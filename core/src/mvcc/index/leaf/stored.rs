@@ -13,7 +13,6 @@
 use super::{
     KEYS_MAX, KeyRecord, PackedLeaf, RUN_BYTES_MAX, SHORT_KEY_BYTES_MAX, Slot, narrow, size_of_newest,
 };
-use crate::mutant::{Mutant, planted};
 use crate::mvcc::index::{Index, Size, Version};
 use crate::mvcc::store::after;
 use crate::mvcc::tree::{Leaf as _, Leaves};
@@ -51,7 +50,7 @@ impl LeafWriter {
                     (leaf, 0, RevisionId::default())
                 }
             };
-            for at in (first..leaf.len()).filter(|_| !planted(Mutant::CheckpointWithoutOlderRuns)) {
+            for at in first..leaf.len() {
                 let Some(side) = leaf.entry(at).side() else { continue };
                 for mut run in side.history.runs_from(from) {
                     let whole = run.0;

@@ -1,0 +1,5 @@
+harm: Cleaning deletes tombstones that watchers can still ask for.
+changes:
+  - file: core/src/mvcc/cleaning.rs
+    old: rewrite_of[at]
+    new: rewrite_of[at].filter(|_| !version.is_tombstone())

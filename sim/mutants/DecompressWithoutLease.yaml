@@ -1,0 +1,5 @@
+harm: A key-value loses its lease when its value is decompressed.
+changes:
+  - file: core/src/mvcc/row.rs
+    old: put_number(LEASE, fields.lease.0, &mut out);
+    new: ''

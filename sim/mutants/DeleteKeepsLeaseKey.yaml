@@ -1,0 +1,5 @@
+harm: A deleted key stays attached to its lease.
+changes:
+  - file: core/src/mvcc/store.rs
+    old: before.lease != LeaseId(0)
+    new: 'false'

@@ -1,0 +1,6 @@
+harm: Committed entries reach the state half before the message that the durable index has fallen.
+changes:
+  - file: core/src/member/log_half.rs
+    after: '// truncated entries that were durable, and must not count as durable themselves.'
+    old: self.report_durable(out);
+    new: ''

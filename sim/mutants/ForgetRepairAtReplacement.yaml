@@ -1,0 +1,5 @@
+harm: The repair of a damaged segment ends when a diverged state is replaced.
+changes:
+  - file: core/src/member/state_half/install.rs
+    old: self.sync.wanted
+    new: crate::types::LogIndex(0)

@@ -1,0 +1,8 @@
+harm: >-
+  After a restart the unsynced tail of the WAL is synced but not written again, although a failed sync may
+  have lost it.
+changes:
+  - file: core/src/wal/recovery.rs
+    after: let tails =
+    old: self.ends.iter()
+    new: self.ends[..0].iter()

@@ -1,0 +1,5 @@
+harm: The survivor counts as removed, because the end of its log contains its own removal.
+changes:
+  - file: core/src/machine/apply.rs
+    old: removed.retain(|member| !configuration.contains(*member));
+    new: ''

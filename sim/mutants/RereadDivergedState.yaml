@@ -1,0 +1,6 @@
+harm: A member with a diverged state is woken again and again to read it back.
+changes:
+  - file: core/src/member/state_half.rs
+    after: let scrub_at = if
+    old: self.machine.is_diverged()
+    new: 'false'

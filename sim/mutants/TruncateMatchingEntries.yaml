@@ -1,0 +1,9 @@
+harm: Every append truncates the log, even if the entries match.
+changes:
+  - file: core/src/consensus/follower.rs
+    after: let conflicts = first_new <= self.log.last().index &&
+    old: known < entries.len()
+    new: 'true'
+  - file: core/src/consensus/follower.rs
+    old: self.log.term(entry.id.index) == Some(entry.id.term)
+    new: 'false'

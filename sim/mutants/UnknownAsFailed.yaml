@@ -1,0 +1,8 @@
+harm: An unknown outcome is returned as a failure.
+changes:
+  - file: core/src/member/log_half.rs
+    after: >-
+      if let Some(Waiter { local_id: Some(local_id), timeline, .. }) = waiter {
+      out.push(LogEffect::Answer(local_id,
+    old: Err(error)
+    new: Err(if error == RequestError::OutcomeUnknown { RequestError::LeaderChanged } else { error })
