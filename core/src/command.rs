@@ -1,14 +1,16 @@
 //! Commands, their replies, and the errors that clients receive.
 //!
-//! Commands are stored in the log inside a versioned frame (see [`crate::codec`]). New fields and variants
+//! Commands are stored in the log inside a versioned frame (see [`crate::storage::codec`]). New fields and variants
 //! may only be added at the end, and such an addition needs a new format version.
 
-use crate::auth::{AuthChange, AuthError};
-use crate::entry::ChangeError;
-use crate::feature_level::LevelAnnouncement;
-use crate::lease::LeaseClockCounts;
-use crate::limit::Limit;
-use crate::mvcc::{EncodedKeyValue, Unread};
+pub mod limit;
+
+use crate::cluster::feature_level::LevelAnnouncement;
+use crate::command::limit::Limit;
+use crate::kv::auth::{AuthChange, AuthError};
+use crate::kv::lease::LeaseClockCounts;
+use crate::kv::mvcc::{EncodedKeyValue, Unread};
+use crate::types::entry::ChangeError;
 use crate::types::{LeaseId, LogId, LogIndex, MemberId, Revision};
 use crate::v2;
 use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};

@@ -77,7 +77,7 @@ mod settings;
 mod shared;
 mod snapshot;
 
-pub use crate::entry::{ChangeError, Configuration, Entry, MemberHistory, MembershipChange, Payload};
+pub use crate::types::entry::{ChangeError, Configuration, Entry, MemberHistory, MembershipChange, Payload};
 pub use digest::{DigestMessage, DigestOf};
 pub use io::{
     ConsensusEffect, ConsensusInput, PendingReply, Proposal, Reconfiguration, ToStateHalf, Waiter, WalWork,
@@ -102,7 +102,7 @@ use self::{
     shared::Shared,
 };
 use crate::command::{LeaderCounts, RaftStatus};
-use crate::lease::LeaseClockCounts;
+use crate::kv::lease::LeaseClockCounts;
 use crate::types::{
     LocalRequestId, LogId, LogIndex, MemberId, Monotonic, Now, RequestId, SegmentId, Term, WallMs,
     WriteNumber,

@@ -19,28 +19,14 @@
 
 extern crate alloc;
 
-pub mod admission;
-pub mod auth;
 pub mod backup;
-pub mod browse;
-pub mod codec;
+pub mod cluster;
 pub mod command;
-mod compression;
 pub mod consensus;
-pub mod entry;
-pub mod feature_level;
-pub mod joining;
-pub mod lease;
-pub mod limit;
-pub mod lock_queue;
+pub mod kv;
 pub mod machine;
 pub mod member;
-pub mod mvcc;
-mod protobuf;
-pub mod start;
 pub mod storage;
-pub mod survivors;
-pub mod timeline;
 pub mod types;
 pub mod v2;
 pub mod wal;

@@ -26,12 +26,12 @@ pub use transfer::{Receiving, note_receiving, receiving};
 pub use verify::{StoreSummary, verify};
 pub use view::View;
 
+use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::command::{AlarmKind, ApplyError, Command};
-use crate::entry::{Configuration, Entry, MemberHistory};
-use crate::feature_level::{FeatureLevel, LevelAnnouncement};
-use crate::lease::Lease;
-use crate::mvcc::{Cleaning, CleaningLimits};
+use crate::kv::lease::Lease;
+use crate::kv::mvcc::{Cleaning, CleaningLimits};
 use crate::storage::{ReadFailed, StateReader, Table, WriteBatch};
+use crate::types::entry::{Configuration, Entry, MemberHistory};
 use crate::types::{BatchNumber, Incarnation, LeaseId, LogId, LogIndex, MemberId, Revision, WallMs};
 use crate::v2::SpaceWriter;
 use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
@@ -65,7 +65,7 @@ pub struct MachineLimits {
     /// A state with at most this many bytes of rows is read completely when it is opened. Of a larger one,
     /// only the index and a few values are read.
     pub checked_bytes: u64,
-    /// Bytes of key-values in the reply to a command. The others stay [`crate::mvcc::Unread`].
+    /// Bytes of key-values in the reply to a command. The others stay [`crate::kv::mvcc::Unread`].
     pub reply_bytes: u64,
     pub cleaning: CleaningLimits,
     /// The members compare the digest at every entry whose index is a multiple of this number. It must be

@@ -63,7 +63,7 @@ pub use state_half::{BatchLimits, StateHalf, SyncLimits};
 pub use crate::types::LocalRequestId;
 
 use crate::consensus::{self, Configuration};
-use crate::lease::LeaseLimits;
+use crate::kv::lease::LeaseLimits;
 use crate::machine::Machine;
 use crate::storage::StateReader;
 use crate::types::{LogIndex, Now};

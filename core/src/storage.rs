@@ -1,7 +1,10 @@
 //! The interfaces to storage: operations on WAL segments, and a state store of ordered tables.
 
+pub mod codec;
+pub(crate) mod compression;
 #[cfg(feature = "memory-store")]
 mod memory;
+pub(crate) mod protobuf;
 pub(crate) mod rows;
 
 #[cfg(feature = "memory-store")]

@@ -1,4 +1,7 @@
-//! Newtypes for numbers, so that they cannot be confused.
+//! The types that all modules share. Numbers are newtypes, so that they cannot be confused.
+
+pub mod entry;
+pub mod timeline;
 
 use core::{fmt, time::Duration};
 use serde::{Deserialize, Serialize};

@@ -13,11 +13,11 @@ pub use planner::Planner;
 pub use record::{RECORDS_START, WAL_VERSION, is_blank, segment_file_name};
 pub use recovery::Recovery;
 
+use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::command::{BumpRevision, Command, encode_command};
-use crate::entry::{Configuration, Entry, Payload};
-use crate::feature_level::{FeatureLevel, LevelAnnouncement};
-use crate::mvcc::hash::RunningHash;
+use crate::kv::mvcc::hash::RunningHash;
 use crate::storage::WalOp;
+use crate::types::entry::{Configuration, Entry, Payload};
 use crate::types::{
     ClusterId, Incarnation, LogId, LogIndex, MemberId, RequestId, SegmentId, StateNumber, Term,
 };
@@ -123,7 +123,7 @@ impl Recovered {
 
     /// Makes this member the only one of a new cluster, after the others are lost for good. All entries of
     /// its log count, committed or not. `bump_revision` raises the revision and compacts
-    /// everything below, unless it is 0. [`crate::survivors::continue_alone`] checks first whether the
+    /// everything below, unless it is 0. [`crate::cluster::survivors::continue_alone`] checks first whether the
     /// member can do this.
     ///
     /// `level` is the newest feature level of this release. The last announcement of this member may come

@@ -39,10 +39,10 @@ mod watcher_group;
 
 pub use hub::WatchHub;
 
-use crate::auth::{Auth, AuthError, Caller, NO_AUTH};
+use crate::command::limit::Limit;
 use crate::command::{KeyRange, RequestError};
-use crate::limit::Limit;
-use crate::mvcc::{EncodedKeyValue, Event, EventKind, View};
+use crate::kv::auth::{Auth, AuthError, Caller, NO_AUTH};
+use crate::kv::mvcc::{EncodedKeyValue, Event, EventKind, View};
 use crate::storage::StateReader;
 use crate::types::{Revision, StreamId, WatchId};
 use alloc::{sync::Arc, vec::Vec};

@@ -4,8 +4,7 @@
 //! During an upgrade, members of two releases run side by side, so each must read the messages of the other.
 
 use bytes::Bytes;
-use quorate_core::auth::{AuthChange, Permission, PermissionKind};
-use quorate_core::codec::{self, FRAME_HEADER, FrameError};
+use quorate_core::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use quorate_core::command::{
     Alarm, AlarmChange, AlarmKind, BumpRevision, Checkpointed, Command, Compact, Compare, CompareResult,
     CompareTarget, ConfirmedLog, DeleteRange, ImportStep, KeyRange, LEASE_TTL_MAX_S, LeaseCheckpoint,
@@ -16,10 +15,11 @@ use quorate_core::consensus::{
     LeaseMessage, MembershipChange, Message, Payload, Position, Proposal, RaftMessage, ReadMessage,
     Reconfiguration, Snapshot, SnapshotId, SnapshotMessage,
 };
-use quorate_core::feature_level::{FeatureLevel, LevelAnnouncement};
-use quorate_core::lease::{LeaseCall, LeaseTime};
+use quorate_core::kv::auth::{AuthChange, Permission, PermissionKind};
+use quorate_core::kv::lease::{LeaseCall, LeaseTime};
 use quorate_core::member::Rows;
 use quorate_core::storage::Table;
+use quorate_core::storage::codec::{self, FRAME_HEADER, FrameError};
 use quorate_core::types::{
     Incarnation, LeaseId, LogId, LogIndex, MemberId, ReadId, RequestId, Revision, Term,
 };

@@ -29,7 +29,11 @@ use crate::{
 use discovery::FirstMembers;
 use inspect::Source;
 use nix::sys::mman::{MlockAllFlags, mlockall};
-use quorate_core::{admission::REMOVED, survivors, types::MemberId, wal::Identity};
+use quorate_core::{
+    cluster::{admission::REMOVED, survivors},
+    types::MemberId,
+    wal::Identity,
+};
 use recover::{Flags, RecoveredMember};
 
 /// Runs a member until a signal stops it or the cluster removes it.

@@ -1,6 +1,6 @@
 harm: A member whose disk was replaced is accepted under its old id.
 changes:
-  - file: core/src/admission.rs
+  - file: core/src/cluster/admission.rs
     after: 'Self { is_fresh: true, has_started: true, .. } =>'
     old: Verdict::Wiped
     new: Verdict::Accepted

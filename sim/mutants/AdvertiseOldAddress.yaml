@@ -1,5 +1,5 @@
 harm: A member announces only the address in its log, not the one to which it has moved.
 changes:
-  - file: core/src/admission/addresses.rs
+  - file: core/src/cluster/admission/addresses.rs
     old: '&self.own_urls'
     new: '&[Vec::new(), self.own_urls[1].clone()]'

@@ -1,6 +1,6 @@
 harm: A range is allowed if its first and last keys are, even if keys between them are not.
 changes:
-  - file: core/src/auth/grants.rs
+  - file: core/src/kv/auth/grants.rs
     old: >-
       after.checked_sub(1).is_some_and(|place| !is_before(self.0[place].end.as_ref(), wanted.end.as_ref()))
     new: >-

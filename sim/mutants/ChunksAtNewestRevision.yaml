@@ -1,6 +1,6 @@
 harm: Later chunks of a range show the newest state instead of the first chunk's.
 changes:
-  - file: core/src/mvcc/unread.rs
+  - file: core/src/kv/mvcc/unread.rs
     after: 'Selection { store, request, bounds: KeyBounds::of(&request.range), through:'
     old: self.through
     new: super::store::last_of(store.revision)

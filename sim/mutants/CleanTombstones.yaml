@@ -1,5 +1,5 @@
 harm: Cleaning deletes tombstones that watchers can still ask for.
 changes:
-  - file: core/src/mvcc/cleaning.rs
+  - file: core/src/kv/mvcc/cleaning.rs
     old: rewrite_of[at]
     new: rewrite_of[at].filter(|_| !version.is_tombstone())

@@ -1,5 +1,5 @@
 harm: A range at the compact revision fails as compacted.
 changes:
-  - file: core/src/mvcc/store.rs
+  - file: core/src/kv/mvcc/store.rs
     old: asked < self.compact_revision
     new: asked <= self.compact_revision

@@ -1,5 +1,5 @@
 harm: A delete that finds no key makes a new revision.
 changes:
-  - file: core/src/mvcc/store.rs
+  - file: core/src/kv/mvcc/store.rs
     old: count == 0
     new: 'false'

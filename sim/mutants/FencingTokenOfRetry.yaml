@@ -1,6 +1,6 @@
 harm: >-
   A repeated lock request returns the revision of the retry as its fencing token, not that of its queue key.
 changes:
-  - file: core/src/lock_queue/waiter.rs
+  - file: core/src/kv/lock_queue/waiter.rs
     old: existing.map_or(reply.revision, EncodedKeyValue::create_revision)
     new: reply.revision

@@ -1,5 +1,5 @@
 harm: A waiter does not check whether its own queue key still exists.
 changes:
-  - file: core/src/lock_queue.rs
+  - file: core/src/kv/lock_queue.rs
     old: 'false'
     new: 'true'

@@ -1,5 +1,5 @@
 harm: A deleted user keeps its access.
 changes:
-  - file: core/src/auth/change.rs
+  - file: core/src/kv/auth/change.rs
     old: self.accounts.remove(&id)
     new: 'None'

@@ -1,5 +1,5 @@
 harm: A range reports more keys although its limit equals their number.
 changes:
-  - file: core/src/mvcc/read.rs
+  - file: core/src/kv/mvcc/read.rs
     old: size.bytes > meter.reply_bytes
     new: reply.more |= size.keys == limit; size.bytes > meter.reply_bytes

@@ -1,5 +1,5 @@
 harm: A state store with missing rows is opened anyway.
 changes:
-  - file: core/src/mvcc/index_log.rs
+  - file: core/src/kv/mvcc/index_log.rs
     old: read?;
     new: return Ok((log, replay.index, replay.size));

@@ -2,9 +2,9 @@ harm: >-
   A new member gets the list of members only if a quorum confirms it, even if no quorum is possible without
   the new member.
 changes:
-  - file: core/src/admission/roster.rs
+  - file: core/src/cluster/admission/roster.rs
     old: waits || !has_leader && self.has_newcomers()
     new: 'false'
-  - file: core/src/admission/roster.rs
+  - file: core/src/cluster/admission/roster.rs
     old: self.members.iter().any(|member| !self.has_started(member.id))
     new: 'false'

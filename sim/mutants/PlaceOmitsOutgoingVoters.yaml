@@ -1,6 +1,6 @@
 harm: The list of members for a new voter lacks the outgoing voters, although only they may know of it.
 changes:
-  - file: core/src/admission/roster.rs
+  - file: core/src/cluster/admission/roster.rs
     old: newest.peer_urls.keys().all(|id| self.members.iter().any(|known| known.id == *id))
     new: >-
       if newest.is_joint() { return self.as_logged(&newest.without_outgoing()); }

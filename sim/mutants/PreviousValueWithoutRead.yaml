@@ -1,5 +1,5 @@
 harm: A put returns the previous value to a user without read permission.
 changes:
-  - file: core/src/auth/rules.rs
+  - file: core/src/kv/auth/rules.rs
     old: self.grants.may_read(&key)
     new: 'true'

@@ -14,7 +14,7 @@ use contents::Contents;
 pub use members::Sample;
 use members::Tracker;
 use quorate_checker::history::OpId;
-use quorate_core::auth::UserId;
+use quorate_core::kv::auth::UserId;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,

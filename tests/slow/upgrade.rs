@@ -7,7 +7,7 @@
 
 use Release::{Earlier, Later};
 use harness::{history::WHOLE_LOG, prelude::*};
-use quorate_core::feature_level::FeatureLevel;
+use quorate_core::cluster::feature_level::FeatureLevel;
 
 const EARLIER: &str = "QUORATE_EARLIER";
 /// Makes a member claim the feature level of a later release.

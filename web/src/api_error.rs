@@ -3,8 +3,8 @@
 
 use crate::{options::METADATA_BYTES, url::NO_UNIX_PEERS};
 use quorate_core::{
-    auth::AuthError,
     command::{RequestError, SizeLimit},
+    kv::auth::AuthError,
 };
 use std::{borrow::Cow, time::Duration};
 use tonic::{Code, Status};
@@ -457,7 +457,7 @@ impl ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::limit::Limit;
+    use quorate_core::command::limit::Limit;
     use std::{collections::BTreeSet, fmt::Write as _};
 
     /// Returns the error after this one in a chain of all errors, so that a new variant does not compile

@@ -12,8 +12,8 @@ use crate::{
 };
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use quorate_core::{
-    auth::AuthError,
     command::{Reply, RequestError},
+    kv::auth::AuthError,
     types::Revision,
 };
 use serde::Serialize;

@@ -4,14 +4,14 @@
 pub mod watch_stream;
 
 use quorate_core::{
-    auth::Caller,
     command::{Command, Member, RaftStatus, Reply, RequestError},
-    entry::MembershipChange,
-    lease::{LeaseCall, LeaseTime},
-    mvcc::View,
+    kv::{
+        auth::Caller,
+        lease::{LeaseCall, LeaseTime},
+        mvcc::View,
+    },
     storage::StateReader,
-    timeline::Timeline,
-    types::{ClusterId, MemberId, Revision, WallMs},
+    types::{ClusterId, MemberId, Revision, WallMs, entry::MembershipChange, timeline::Timeline},
 };
 use std::{
     collections::BTreeMap,

@@ -8,10 +8,10 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use prost::Message;
 use quorate_core::{
-    auth::{AuthChange, AuthRevision},
     command::{
         Alarm, AlarmChange, AlarmKind, Command, Compact, KeyRange, LeaseGrant, LeaseRevoke, MemberAttributes,
     },
+    kv::auth::{AuthChange, AuthRevision},
     types::{LeaseId, MemberId, Revision},
     v2::{Change, Compare, Condition, Delete, Write},
 };

@@ -19,7 +19,7 @@ use crate::{
     spans::SpanSource,
 };
 use prometheus_client::registry::Registry;
-use quorate_core::{limit::Limit, types::LeaseId};
+use quorate_core::{command::limit::Limit, types::LeaseId};
 use std::{
     sync::{
         Arc, OnceLock,

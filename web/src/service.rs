@@ -24,11 +24,9 @@ use crate::{
 use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
 use quorate_core::{
-    auth::Caller,
     command::{Command, Reply, RequestError, growth_bytes},
-    mvcc::View,
-    timeline::Timeline,
-    types::Revision,
+    kv::{auth::Caller, mvcc::View},
+    types::{Revision, timeline::Timeline},
 };
 use std::{
     net::SocketAddr,

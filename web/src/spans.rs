@@ -22,7 +22,7 @@ use opentelemetry_sdk::{
     propagation::TraceContextPropagator,
     trace::{SdkTracer, Span},
 };
-use quorate_core::{timeline::Timeline, types::Monotonic};
+use quorate_core::types::{Monotonic, timeline::Timeline};
 use std::{
     any::Any,
     fmt,

@@ -32,9 +32,8 @@ use bytes::Bytes;
 use form::{Form, Operation, Read};
 use quorate_core::{
     command::{Command, Reply},
-    mvcc::View,
-    timeline::Timeline,
-    types::Revision,
+    kv::mvcc::View,
+    types::{Revision, timeline::Timeline},
     v2::{Access, Caller, Error, ErrorCode, Guarded, GuardedChange, NodePath, Request},
 };
 use response::{EventJson, Headers, from_api_error, wall_ms};

@@ -1,12 +1,12 @@
 //! Encodes the rows of a snapshot as etcd does, except the rows that hold key-values.
 
 use super::Versions;
-use crate::auth::{Permission, PermissionKind, User};
 use crate::command::{AlarmKind, Member};
-use crate::lease::Lease;
-use crate::mvcc::View;
-use crate::protobuf::{bytes_tag, number_tag, put_bytes, put_message, put_number};
+use crate::kv::auth::{Permission, PermissionKind, User};
+use crate::kv::lease::Lease;
+use crate::kv::mvcc::View;
 use crate::storage::StateReader;
+use crate::storage::protobuf::{bytes_tag, number_tag, put_bytes, put_message, put_number};
 use crate::types::{LeaseId, MemberId, Revision, RevisionId};
 use alloc::{boxed::Box, format, string::String, vec, vec::Vec};
 

@@ -9,7 +9,7 @@
 //! last checksum of the previous file.
 
 use super::reader::FileDamage;
-use crate::protobuf::fields;
+use crate::storage::protobuf::fields;
 use crate::types::{ClusterId, LogId, LogIndex, MemberId, Term};
 use alloc::{format, string::String, vec::Vec};
 use bytes::Bytes;
@@ -233,7 +233,7 @@ fn entry(data: &[u8]) -> Option<EtcdEntry> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protobuf::{bytes_tag, number_tag, put_bytes, put_number};
+    use crate::storage::protobuf::{bytes_tag, number_tag, put_bytes, put_number};
     use alloc::vec;
 
     struct Writer(Vec<u8>, u32);

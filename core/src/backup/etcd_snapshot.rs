@@ -6,7 +6,7 @@
 //!  snapshot  {v2 store 1, metadata 2 {members 1 {voters 1, learners 2}, index 2, term 3}}
 //! ```
 
-use crate::protobuf::{Field, fields};
+use crate::storage::protobuf::{Field, fields};
 use crate::types::{LogId, LogIndex, MemberId, Term};
 use alloc::{collections::BTreeSet, vec::Vec};
 

@@ -4,11 +4,11 @@ use super::buckets::{Bucket, alarm_number, permission_number};
 use super::history::Sample;
 use super::import::parse_change_key;
 use super::reader::{Database, FileBytes, FileDamage};
-use crate::auth::{Auth, AuthRevision, Permission, PermissionKind, User, UserId};
 use crate::command::{Alarm, AlarmKind, KeyRange};
-use crate::lease::Lease;
-use crate::mvcc::hash::RunningHash;
-use crate::protobuf::{Field, fields};
+use crate::kv::auth::{Auth, AuthRevision, Permission, PermissionKind, User, UserId};
+use crate::kv::lease::Lease;
+use crate::kv::mvcc::hash::RunningHash;
+use crate::storage::protobuf::{Field, fields};
 use crate::types::{LeaseId, LogId, LogIndex, MemberId, Revision, Term};
 use crate::v2::{self, NodeChanges, SpaceWriter};
 use alloc::{

@@ -2,12 +2,12 @@
 
 use super::buckets::{Bucket, change_key};
 use crate::command::RequestError;
-use crate::mvcc::index::{KeyRecord, Version};
-use crate::mvcc::row::KeyValueRef;
-use crate::mvcc::scrub::hash_kv;
-use crate::mvcc::store::Found;
-use crate::mvcc::{EncodedKeyValue, View};
-use crate::mvcc::{Meter, at_once};
+use crate::kv::mvcc::index::{KeyRecord, Version};
+use crate::kv::mvcc::row::KeyValueRef;
+use crate::kv::mvcc::scrub::hash_kv;
+use crate::kv::mvcc::store::Found;
+use crate::kv::mvcc::{EncodedKeyValue, View};
+use crate::kv::mvcc::{Meter, at_once};
 use crate::storage::StateReader;
 use crate::types::{Revision, RevisionId};
 use alloc::vec::Vec;

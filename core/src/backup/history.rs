@@ -11,9 +11,9 @@
 //! at an interval, and stores each difference as a [`Sample`].
 
 use super::buckets::change_key;
-use crate::codec::{self, FRAME_HEADER, FrameError};
-use crate::mvcc::KeyValue;
-use crate::mvcc::row::KeyValueRef;
+use crate::kv::mvcc::KeyValue;
+use crate::kv::mvcc::row::KeyValueRef;
+use crate::storage::codec::{self, FRAME_HEADER, FrameError};
 use crate::types::{ClusterId, LeaseId, Revision, RevisionId, WallMs};
 use alloc::{collections::BTreeSet, vec::Vec};
 use bytes::Bytes;

@@ -11,16 +11,16 @@
 use super::buckets::Bucket;
 use super::etcd_state::EtcdState;
 use super::reader::{Database, FileBytes, FileDamage, Visit};
-use crate::auth::{Auth, write_changed};
 use crate::command::MemberAttributes;
-use crate::compression;
-use crate::entry::Configuration;
+use crate::kv::auth::{Auth, write_changed};
+use crate::kv::mvcc::index::Version;
+use crate::kv::mvcc::index_log::IndexLog;
+use crate::kv::mvcc::row::{KeyValueRef, Row};
+use crate::kv::mvcc::store::tombstone;
 use crate::machine::imported::{self, Imported};
-use crate::mvcc::index::Version;
-use crate::mvcc::index_log::IndexLog;
-use crate::mvcc::row::{KeyValueRef, Row};
-use crate::mvcc::store::tombstone;
+use crate::storage::compression;
 use crate::storage::{Table, WriteBatch, revision_key};
+use crate::types::entry::Configuration;
 use crate::types::{LeaseId, LogId, MemberId, Revision, RevisionId};
 use alloc::{
     collections::{BTreeMap, BTreeSet},

@@ -6,8 +6,8 @@
 //! checksums at their start and their end.
 
 use super::import::parse_change_key;
-use crate::mvcc::hash::RunningHash;
-use crate::mvcc::row::KeyValueRef;
+use crate::kv::mvcc::hash::RunningHash;
+use crate::kv::mvcc::row::KeyValueRef;
 use crate::types::Revision;
 use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 use crc32c::{crc32c, crc32c_append, crc32c_combine};
@@ -99,7 +99,7 @@ impl KeyHash {
 mod tests {
     use super::*;
     use crate::backup::change_row;
-    use crate::mvcc::KeyValue;
+    use crate::kv::mvcc::KeyValue;
     use crate::types::RevisionId;
     use bytes::Bytes;
 

@@ -5,7 +5,7 @@ use super::etcd_state::EtcdState;
 use super::import::parse_change_key;
 use super::key_hash::KeyHash;
 use super::reader::{Database, FileBytes, FileDamage};
-use crate::mvcc::{EncodedKeyValue, hash::RunningHash};
+use crate::kv::mvcc::{EncodedKeyValue, hash::RunningHash};
 use crate::types::{Revision, RevisionId};
 use alloc::{
     collections::BTreeSet,

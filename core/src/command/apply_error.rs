@@ -1,7 +1,7 @@
 //! Errors of applied commands.
 
 use super::RequestError;
-use crate::auth::AuthError;
+use crate::kv::auth::AuthError;
 
 /// Errors that apply may return. Each follows from state and command alone, so it is equal on every member. A
 /// failed read from disk is not an error of this kind, because it is local: the other members may have

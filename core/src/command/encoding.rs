@@ -6,9 +6,9 @@
 //! may write a new field or command only once every member can read it.
 
 use super::{Command, Op, Put};
-use crate::auth::{Caller, UserId};
-use crate::codec::{self, FRAME_HEADER, FrameError};
-use crate::compression::{self, Value};
+use crate::kv::auth::{Caller, UserId};
+use crate::storage::codec::{self, FRAME_HEADER, FrameError};
+use crate::storage::compression::{self, Value};
 use crate::types::WallMs;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -26,7 +26,7 @@ enum HeaderField {
     Time(Option<WallMs>),
     /// The user that sent the request.
     Caller(UserId),
-    /// The value of each put is tagged as plain or compressed, see [`crate::compression`].
+    /// The value of each put is tagged as plain or compressed, see [`crate::storage::compression`].
     TaggedValues,
 }
 
@@ -229,10 +229,10 @@ mod tests {
         LeaseRevoke(crate::command::LeaseRevoke),
         LeaseExpire(crate::command::LeaseExpire),
         LeaseCheckpoint(crate::command::LeaseCheckpoint),
-        Auth(crate::auth::AuthChange),
+        Auth(crate::kv::auth::AuthChange),
         V2Guarded(crate::v2::Guarded),
         ConfirmLog(crate::command::ConfirmedLog),
-        AnnounceLevel(crate::feature_level::LevelAnnouncement),
+        AnnounceLevel(crate::cluster::feature_level::LevelAnnouncement),
         BumpRevision(crate::command::BumpRevision),
         Import(crate::command::ImportStep),
         SetNode { path: String },

@@ -7,12 +7,12 @@ use super::walk::{Branches, Visitor, walk};
 use super::{
     Command, DeleteRange, LEASE_TTL_MAX_S, Op, Put, Range, RequestError, TXN_DEPTH_MAX, Txn, encode_for,
 };
-use crate::auth::{AuthError, Caller};
-use crate::codec::varint_bytes;
-use crate::lease::LEASE_BYTES;
-use crate::mvcc::View;
-use crate::mvcc::cost::{self, Older};
+use crate::kv::auth::{AuthError, Caller};
+use crate::kv::lease::LEASE_BYTES;
+use crate::kv::mvcc::View;
+use crate::kv::mvcc::cost::{self, Older};
 use crate::storage::StateReader;
+use crate::storage::codec::varint_bytes;
 use crate::types::MemberId;
 use crate::v2;
 use alloc::vec::Vec;

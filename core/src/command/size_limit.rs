@@ -2,9 +2,9 @@
 //! because every member must apply an entry that is in the log, again at each start.
 
 use super::{Command, CompareTarget, KeyRange, Op, RequestError, SortTarget, Txn};
-use crate::auth::AuthChange;
-use crate::mvcc::View;
-use crate::mvcc::store::KeyBounds;
+use crate::kv::auth::AuthChange;
+use crate::kv::mvcc::View;
+use crate::kv::mvcc::store::KeyBounds;
 use crate::storage::StateReader;
 
 /// A bound with the texts for its error.

@@ -7,7 +7,7 @@
 
 use super::shared::Shared;
 use crate::command;
-use crate::entry::{Entry, Payload};
+use crate::types::entry::{Entry, Payload};
 use crate::types::{Monotonic, WallMs};
 
 #[derive(Debug, Default)]

@@ -1,7 +1,7 @@
 //! A follower accepts its leader's entries and acknowledges them once they are durable (Raft §5.3).
 
 use super::{ConsensusEffect, RaftMessage, shared::Shared};
-use crate::entry::Entry;
+use crate::types::entry::Entry;
 use crate::types::{LogId, LogIndex, MemberId, Term};
 use alloc::vec::Vec;
 

@@ -2,9 +2,9 @@
 
 use super::{DigestMessage, Envelope, Installable, LeaseMessage, Role, SnapshotMessage};
 use crate::command::RequestError;
-use crate::entry::{Entry, MemberHistory, MembershipChange};
 use crate::storage::WalOp;
-use crate::timeline::Timeline;
+use crate::types::entry::{Entry, MemberHistory, MembershipChange};
+use crate::types::timeline::Timeline;
 use crate::types::{
     LocalRequestId, LogId, LogIndex, MemberId, Monotonic, ReadId, RequestId, SegmentId, Term, WriteNumber,
 };

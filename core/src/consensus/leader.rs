@@ -4,7 +4,7 @@ use super::{
     ConsensusEffect, Payload, RaftMessage, Reconfiguration, proposal::DedupWindow, quorum,
     read_index::Rounds, replication::Progress, shared::Shared,
 };
-use crate::entry::Configuration;
+use crate::types::entry::Configuration;
 use crate::types::{LogIndex, MemberId, Monotonic};
 use alloc::{
     collections::{BTreeMap, VecDeque},

@@ -4,7 +4,7 @@
 //! them to the WAL, deliver the committed ones to the state half, and release the applied ones.
 
 use super::{ConsensusEffect, Payload, ToStateHalf, WalWork, shared::Shared};
-use crate::entry::Entry;
+use crate::types::entry::Entry;
 use crate::types::{LogId, LogIndex, Term};
 use crate::wal::Record;
 use alloc::{collections::VecDeque, sync::Arc, vec::Vec};
@@ -323,7 +323,7 @@ impl Shared {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::entry::{ENTRY_OVERHEAD_BYTES, Payload};
+    use crate::types::entry::{ENTRY_OVERHEAD_BYTES, Payload};
     use rand_chacha::ChaCha8Rng;
     use rand_core::{RngCore, SeedableRng};
 

@@ -1,6 +1,6 @@
 //! The members according to the log: the last configuration entry counts, committed or not (Raft §6).
 
-use crate::entry::Configuration;
+use crate::types::entry::Configuration;
 use crate::types::{LogIndex, MemberId};
 use alloc::collections::VecDeque;
 

@@ -2,8 +2,8 @@
 //! wire.
 
 use super::{DigestMessage, Proposal, Reconfiguration, SnapshotMessage};
-use crate::entry::{ChangeError, ENTRY_OVERHEAD_BYTES, Entry};
-use crate::lease::{LeaseCall, LeaseTime};
+use crate::kv::lease::{LeaseCall, LeaseTime};
+use crate::types::entry::{ChangeError, ENTRY_OVERHEAD_BYTES, Entry};
 use crate::types::{LogId, LogIndex, MemberId, ReadId, RequestId, Term};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};

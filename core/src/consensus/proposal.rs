@@ -10,8 +10,8 @@ use super::{
     Consensus, ConsensusEffect, ForwardError, ForwardMessage, Payload, PendingReply, Proposal,
     Reconfiguration, Waiter, leader::Leader, shared::Shared,
 };
+use crate::command::limit::Limit;
 use crate::command::{self, RequestError};
-use crate::limit::Limit;
 use crate::types::{Incarnation, LocalRequestId, MemberId, Monotonic, RequestId, Term};
 use alloc::{
     collections::{BTreeMap, BTreeSet, VecDeque},

@@ -4,8 +4,8 @@
 //! A simple configuration needs a majority of its voters; a joint one needs a majority of both the old and
 //! the new voters (Raft §6).
 
-use crate::entry::Configuration;
 use crate::types::MemberId;
+use crate::types::entry::Configuration;
 use alloc::collections::{BTreeMap, BTreeSet};
 
 /// The current result of a vote.

@@ -6,7 +6,7 @@
 
 use super::{Consensus, ConsensusEffect, LeaseMessage, ReadMessage, leader::Leader, quorum, shared::Shared};
 use crate::command::RequestError;
-use crate::limit::Limit;
+use crate::command::limit::Limit;
 use crate::types::{LogIndex, MemberId, Monotonic, ReadId};
 use alloc::{
     collections::{BTreeMap, VecDeque},

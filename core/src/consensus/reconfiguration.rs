@@ -23,10 +23,10 @@
 
 use super::{ConsensusEffect, ForwardError, ForwardMessage, Payload, Reconfiguration, ToStateHalf};
 use super::{leader::Leader, quorum, replication::Progress, shared::Shared};
+use crate::command::limit::Limit;
 use crate::command::{PROMOTION_ERRORS, RequestError};
-use crate::entry::{ChangeError, Configuration, MembershipChange};
-use crate::limit::Limit;
 use crate::types::MemberId;
+use crate::types::entry::{ChangeError, Configuration, MembershipChange};
 use alloc::vec::Vec;
 
 /// Maximum number of changes that wait for the previous one.

@@ -17,7 +17,7 @@
 use super::{
     ConsensusEffect, Entry, RaftMessage, ToStateHalf, WalWork, leader::Leader, quorum, shared::Shared,
 };
-use crate::entry::Configuration;
+use crate::types::entry::Configuration;
 use crate::types::{LogId, LogIndex, MemberId, Monotonic, SegmentId};
 use crate::wal::{Location, Planner};
 use alloc::{collections::VecDeque, vec::Vec};

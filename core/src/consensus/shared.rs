@@ -7,7 +7,7 @@ use super::{
     read_index::Reads,
 };
 use crate::command::LeaderCounts;
-use crate::entry::{Configuration, MemberHistory};
+use crate::types::entry::{Configuration, MemberHistory};
 use crate::types::{LogId, LogIndex, MemberId, Monotonic, Term, WallMs};
 use crate::wal::Record;
 use alloc::vec::Vec;

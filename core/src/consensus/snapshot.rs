@@ -25,8 +25,8 @@ use super::{
     Consensus, ConsensusEffect, ToStateHalf, leader::Leader, log::Log, membership::Membership,
     replication::Progress, shared::Shared,
 };
-use crate::entry::{Configuration, Payload};
 use crate::storage::Table;
+use crate::types::entry::{Configuration, Payload};
 use crate::types::{Incarnation, LogId, LogIndex, MemberId, Revision, StateNumber, WallMs};
 use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;

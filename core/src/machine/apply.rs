@@ -7,24 +7,24 @@
 
 use super::view::{View, members, v2_fresh_index};
 use super::{ApplyObserver, ImportCheck, MachineLimits, tables};
-use crate::auth::{self, Auth, AuthChange};
+use crate::cluster::feature_level::{FeatureLevel, FeatureLevels, LevelAnnouncement};
 use crate::command::{
     Alarm, AlarmChange, AlarmKind, ApplyError, BumpRevision, Command, Compact, ConfirmedLog, Header,
     MemberAttributes, OpReply, Reply, RequestError, Txn, ValueForm, decode_stored,
 };
-use crate::entry::{Configuration, Entry, MemberHistory, Payload};
-use crate::feature_level::{FeatureLevel, FeatureLevels, LevelAnnouncement};
-use crate::lease::LeaseChange;
-use crate::mvcc::KvHash;
-use crate::mvcc::cost::{self, Older};
-use crate::mvcc::hash::RunningHash;
-use crate::mvcc::hash_kv::HashWalk;
-use crate::mvcc::index_log::IndexLog;
-use crate::mvcc::recorder::Recorder;
-use crate::mvcc::stop::Stop;
-use crate::mvcc::store::Store;
-use crate::mvcc::txn::{self, TxnWriter};
+use crate::kv::auth::{self, Auth, AuthChange};
+use crate::kv::lease::LeaseChange;
+use crate::kv::mvcc::KvHash;
+use crate::kv::mvcc::cost::{self, Older};
+use crate::kv::mvcc::hash::RunningHash;
+use crate::kv::mvcc::hash_kv::HashWalk;
+use crate::kv::mvcc::index_log::IndexLog;
+use crate::kv::mvcc::recorder::Recorder;
+use crate::kv::mvcc::stop::Stop;
+use crate::kv::mvcc::store::Store;
+use crate::kv::mvcc::txn::{self, TxnWriter};
 use crate::storage::{RowOp, StateReader, WriteBatch};
+use crate::types::entry::{Configuration, Entry, MemberHistory, Payload};
 use crate::types::{Incarnation, LogId, LogIndex, MemberId, RequestId, Revision, WallMs};
 use crate::v2::{self, GuardedChange, SpaceWriter};
 use crate::wal::BOOTSTRAP_TERM;

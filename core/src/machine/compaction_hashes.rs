@@ -4,8 +4,8 @@
 //! The hashes are computed from the index, in slices in the background. As in etcd, they are only kept in memory: after a
 //! restart there are none until the next compaction.
 
-use crate::mvcc::KvHash;
-use crate::mvcc::hash_kv::{HashWalk, KeySum};
+use crate::kv::mvcc::KvHash;
+use crate::kv::mvcc::hash_kv::{HashWalk, KeySum};
 use crate::types::Revision;
 use alloc::{collections::VecDeque, sync::Arc, vec::Vec};
 

@@ -1,11 +1,11 @@
-//! Frees memory and disk in the background (see [`crate::mvcc`]), in this order:
+//! Frees memory and disk in the background (see [`crate::kv::mvcc`]), in this order:
 //!
 //! 1. A log entry sets the compact revision, or a checkpoint of the index is complete.
 //! 2. The state store is synced. After a crash, the member now never returns to a state before step 1.
 //! 3. Slices remove the unreadable versions from the index. This frees memory and quota.
 //! 4. The host gets the index, and may delete the rows that it does not refer to.
 
-use crate::mvcc::store::Store;
+use crate::kv::mvcc::store::Store;
 use crate::storage::StateReader;
 use crate::types::{BatchNumber, Revision};
 

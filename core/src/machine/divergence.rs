@@ -2,7 +2,7 @@
 //! another member replaces it.
 
 use super::{Machine, tables};
-use crate::mvcc::scrub::Scrub;
+use crate::kv::mvcc::scrub::Scrub;
 use crate::storage::StateReader;
 use crate::types::{LogIndex, Revision};
 use alloc::vec::Vec;

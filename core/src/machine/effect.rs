@@ -1,11 +1,11 @@
 //! Inputs and effects of the machine.
 
 use crate::command::{Reply, RequestError};
-use crate::entry::{Entry, MemberHistory};
-use crate::lease::LeaseChange;
+use crate::kv::lease::LeaseChange;
+use crate::kv::mvcc::Cleaning;
 use crate::machine::View;
-use crate::mvcc::Cleaning;
 use crate::storage::{StateReader, WriteBatch};
+use crate::types::entry::{Entry, MemberHistory};
 use crate::types::{BatchNumber, LogId, RequestId};
 use alloc::{string::String, sync::Arc, vec::Vec};
 use core::fmt;

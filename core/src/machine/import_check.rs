@@ -12,10 +12,10 @@
 
 use super::apply::{Applier, Fatal};
 use super::tables;
-use crate::auth;
 use crate::command::{Command, ImportStep};
 use crate::consensus::reached;
-use crate::mvcc::{hash::RunningHash, hash_kv::part_of};
+use crate::kv::auth;
+use crate::kv::mvcc::{hash::RunningHash, hash_kv::part_of};
 use crate::storage::StateReader;
 use crate::types::MemberId;
 use alloc::{collections::BTreeMap, format, sync::Arc, vec::Vec};

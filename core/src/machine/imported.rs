@@ -3,10 +3,10 @@
 use super::ImportCheck;
 use super::tables::{self, Applied};
 use crate::command::{Alarm, MemberAttributes};
-use crate::entry::Configuration;
-use crate::lease::Lease;
-use crate::mvcc::hash::RunningHash;
+use crate::kv::lease::Lease;
+use crate::kv::mvcc::hash::RunningHash;
 use crate::storage::WriteBatch;
+use crate::types::entry::Configuration;
 use crate::types::{LeaseId, LogId, MemberId, Revision};
 use alloc::collections::{BTreeMap, BTreeSet};
 

@@ -3,8 +3,8 @@
 use super::apply::Applier;
 use super::tables;
 use crate::command::{AlarmKind, ApplyError, LeaseCheckpoint, LeaseExpire, LeaseGrant, LeaseRevoke, Reply};
-use crate::lease::{Lease, LeaseChange};
-use crate::mvcc::stop::Stop;
+use crate::kv::lease::{Lease, LeaseChange};
+use crate::kv::mvcc::stop::Stop;
 use crate::storage::StateReader;
 use crate::types::{LeaseId, LogId, LogIndex, Term};
 

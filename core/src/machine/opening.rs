@@ -1,11 +1,11 @@
 //! Builds the key-values of a machine from the state store, without reading all values.
 
 use super::tables::{self, Tables};
-use crate::lease::table::LeaseTable;
-use crate::mvcc::index_log::IndexLog;
-use crate::mvcc::scrub::Scrub;
-use crate::mvcc::stop::Stop;
-use crate::mvcc::store::Store;
+use crate::kv::lease::table::LeaseTable;
+use crate::kv::mvcc::index_log::IndexLog;
+use crate::kv::mvcc::scrub::Scrub;
+use crate::kv::mvcc::stop::Stop;
+use crate::kv::mvcc::store::Store;
 use crate::storage::{ReadFailed, StateReader};
 use core::ops::ControlFlow;
 

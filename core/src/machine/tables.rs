@@ -2,15 +2,15 @@
 //! key-values.
 
 use super::ImportCheck;
-use crate::auth::{self, Auth};
+use crate::cluster::feature_level::FeatureLevels;
 use crate::command::{Alarm, MemberAttributes};
 use crate::consensus::{Position, SnapshotId};
-use crate::entry::Configuration;
-use crate::feature_level::FeatureLevels;
-use crate::lease::Lease;
-use crate::mvcc::hash::RunningHash;
-use crate::mvcc::index_log::Checkpoint;
+use crate::kv::auth::{self, Auth};
+use crate::kv::lease::Lease;
+use crate::kv::mvcc::hash::RunningHash;
+use crate::kv::mvcc::index_log::Checkpoint;
 use crate::storage::{ReadFailed, StateReader, WriteBatch, rows};
+use crate::types::entry::Configuration;
 use crate::types::{LeaseId, LogId, MemberId, Revision};
 use alloc::{
     collections::{BTreeMap, BTreeSet},

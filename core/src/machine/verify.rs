@@ -3,8 +3,8 @@
 use super::opening::{check_rows, open_store};
 use super::tables::Tables;
 use crate::command::MemberAttributes;
-use crate::entry::Configuration;
 use crate::storage::{ReadFailed, StateReader};
+use crate::types::entry::Configuration;
 use crate::types::{LogId, MemberId, Revision};
 use crate::v2::SpaceWriter;
 use alloc::collections::BTreeMap;

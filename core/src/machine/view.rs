@@ -1,21 +1,21 @@
 //! An immutable view of the whole state, for readers.
 
 use super::ImportCheck;
-use crate::auth::{Auth, Caller};
+use crate::cluster::feature_level::FeatureLevels;
 use crate::command::{
     Alarm, Command, Member, MemberAttributes, Op, OpReply, Range, RangeReply, RequestError, Txn, TxnReply,
 };
-use crate::entry::Configuration;
-use crate::feature_level::FeatureLevels;
-use crate::lease::{Lease, LeaseCounts};
-use crate::mvcc::cost::{self, Older};
-use crate::mvcc::hash::RunningHash;
-use crate::mvcc::index::Version;
-use crate::mvcc::scrub::hash_kv;
-use crate::mvcc::stop::Stop;
-use crate::mvcc::store::Store;
-use crate::mvcc::{EncodedKeyValue, Event, KvHash, Meter, OpCounts, Unread, at_once, read, sort, txn};
+use crate::kv::auth::{Auth, Caller};
+use crate::kv::lease::{Lease, LeaseCounts};
+use crate::kv::mvcc::cost::{self, Older};
+use crate::kv::mvcc::hash::RunningHash;
+use crate::kv::mvcc::index::Version;
+use crate::kv::mvcc::scrub::hash_kv;
+use crate::kv::mvcc::stop::Stop;
+use crate::kv::mvcc::store::Store;
+use crate::kv::mvcc::{EncodedKeyValue, Event, KvHash, Meter, OpCounts, Unread, at_once, read, sort, txn};
 use crate::storage::{ReadFailed, StateReader};
+use crate::types::entry::Configuration;
 use crate::types::{LeaseId, LogId, MemberId, Revision};
 use crate::v2::{self, Listing, NodePath, Space, WatchPoint};
 use alloc::{

@@ -14,7 +14,7 @@
 //! it is about to receive a snapshot. This still holds if members of that quorum leave the cluster meanwhile.
 
 use crate::consensus::{DigestOf, reached};
-use crate::entry::Configuration;
+use crate::types::entry::Configuration;
 use crate::types::{LogIndex, MemberId, Monotonic, Revision};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;

@@ -5,15 +5,15 @@ use super::agreement::DigestEvent;
 use super::disk::{DiskSpace, Headroom};
 use super::request::{Answer, Request};
 use super::snapshot::{ChunkRead, ReadChunk, SnapshotEvent};
+use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::command::RequestError;
 use crate::consensus::{
     Configuration, DigestMessage, Envelope, Installable, MemberHistory, Role, SnapshotMessage,
 };
-use crate::feature_level::{FeatureLevel, LevelAnnouncement};
-use crate::lease::LeaseChange;
-use crate::mvcc::{Cleaning, View};
+use crate::kv::lease::LeaseChange;
+use crate::kv::mvcc::{Cleaning, View};
 use crate::storage::{StateReader, WriteBatch};
-use crate::timeline::Timeline;
+use crate::types::timeline::Timeline;
 use crate::types::{
     BatchNumber, LocalRequestId, LogId, LogIndex, MemberId, Revision, SegmentId, StateNumber, Term, WallMs,
     WriteNumber,

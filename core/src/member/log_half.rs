@@ -18,12 +18,12 @@ use super::next_deadline::NextDeadline;
 use super::reads::Reads;
 use super::request::{Answer, Body, Request};
 use super::v2_expiry::V2Expiry;
+use crate::command::limit::Limit;
 use crate::command::{Command, Prepared, RaftStatus, RequestError, encode_command};
 use crate::consensus::{self, Configuration, Consensus, Envelope, Role};
 use crate::consensus::{ConsensusEffect, ConsensusInput, MemberHistory, Proposal, Reconfiguration, Waiter};
-use crate::lease::Lease;
-use crate::limit::Limit;
-use crate::timeline::Timeline;
+use crate::kv::lease::Lease;
+use crate::types::timeline::Timeline;
 use crate::types::{
     Incarnation, LeaseId, LocalRequestId, LogIndex, MemberId, Monotonic, Now, ReadId, RequestId, Revision,
     Term, WallMs, WriteNumber,

@@ -2,8 +2,8 @@
 //! id.
 
 use super::next_deadline::NextDeadline;
-use crate::lease::LeaseCall;
-use crate::timeline::Timeline;
+use crate::kv::lease::LeaseCall;
+use crate::types::timeline::Timeline;
 use crate::types::{LocalRequestId, Monotonic, Now};
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::time::Duration;

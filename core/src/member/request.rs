@@ -1,8 +1,8 @@
 //! Clients' requests and their answers.
 
 use crate::command::{Prepared, Reply};
-use crate::entry::MembershipChange;
-use crate::lease::{LeaseCall, LeaseTime};
+use crate::kv::lease::{LeaseCall, LeaseTime};
+use crate::types::entry::MembershipChange;
 use crate::types::{LocalRequestId, MemberId, Monotonic};
 
 #[derive(Clone, PartialEq, Debug)]

@@ -5,7 +5,7 @@
 
 use super::agreement::AgreementLimits;
 use crate::consensus::DigestOf;
-use crate::mvcc::scrub::Scrub;
+use crate::kv::mvcc::scrub::Scrub;
 use crate::storage::{ReadFailed, StateReader};
 use crate::types::{Monotonic, Revision};
 

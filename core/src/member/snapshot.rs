@@ -9,7 +9,7 @@ pub(super) use incoming::{Incoming, Received};
 pub(super) use outgoing::Outgoing;
 
 use crate::consensus::{Chunk, Position, Snapshot, SnapshotId};
-use crate::mvcc::store::successor;
+use crate::kv::mvcc::store::successor;
 use crate::storage::{ReadFailed, StateReader, Table};
 use crate::types::{LogId, MemberId, StateNumber};
 use alloc::{collections::VecDeque, string::String, vec::Vec};

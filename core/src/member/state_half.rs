@@ -14,13 +14,13 @@ use super::pace::Pace;
 use super::request::Answer;
 use super::scrubber::Scrubber;
 use super::snapshot::{Incoming, Outgoing};
+use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::command::{Alarm, AlarmKind, RequestError};
 use crate::consensus::Entry;
-use crate::feature_level::{FeatureLevel, LevelAnnouncement};
+use crate::kv::mvcc::View;
 use crate::machine::{CompactionCounts, Machine, MachineEffect, MachineInput};
-use crate::mvcc::View;
 use crate::storage::{StateReader, WriteBatch};
-use crate::timeline::Timeline;
+use crate::types::timeline::Timeline;
 use crate::types::{
     BatchNumber, LocalRequestId, LogId, LogIndex, Monotonic, Now, Revision, StateNumber, WallMs, WriteNumber,
 };

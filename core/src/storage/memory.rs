@@ -2,7 +2,7 @@
 //! rows can be corrupted.
 
 use super::{ReadFailed, RowOp, StateReader, Table, WriteBatch, parse_revision_key};
-use crate::mvcc::{Cleaning, Part};
+use crate::kv::mvcc::{Cleaning, Part};
 use crate::types::RevisionId;
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use bytes::Bytes;

@@ -2,7 +2,7 @@
 //! detected.
 
 use super::{ReadFailed, StateReader, Table, WriteBatch};
-use crate::codec;
+use crate::storage::codec;
 use alloc::{format, vec::Vec};
 use bytes::Bytes;
 use core::{fmt::Display, ops::ControlFlow};

@@ -17,7 +17,7 @@ use super::node::Node;
 use super::path::NodePath;
 use super::request::Request;
 use super::space::Space;
-use crate::codec;
+use crate::storage::codec;
 use alloc::{string::String, vec::Vec};
 use bytes::Bytes;
 use core::fmt;

@@ -2,7 +2,7 @@
 
 use super::node::Node;
 use super::path::NodePath;
-use crate::mvcc::tree::{Measure, Sum};
+use crate::kv::mvcc::tree::{Measure, Sum};
 use crate::types::WallMs;
 use alloc::sync::Arc;
 use bytes::Bytes;

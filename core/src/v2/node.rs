@@ -1,6 +1,6 @@
 //! Nodes of the v2 tree.
 
-use crate::mvcc::tree::{Measure, Sum};
+use crate::kv::mvcc::tree::{Measure, Sum};
 use crate::types::WallMs;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

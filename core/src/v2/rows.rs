@@ -5,7 +5,7 @@ use super::counts::Counts;
 use super::event::Event;
 use super::node::Node;
 use super::space::Space;
-use crate::mvcc::tree::Tree;
+use crate::kv::mvcc::tree::Tree;
 use crate::storage::{ReadFailed, RowOp, StateReader, WriteBatch, rows};
 use crate::types::WallMs;
 use alloc::{sync::Arc, vec::Vec};

@@ -6,8 +6,8 @@ use super::record::{
     LogPosition, Preamble, RECORDS_START, ReadRecord, SegmentTag, encode, preamble, read, read_preamble,
 };
 use super::{Cipher, Identity, Location, Record, Recovered, SegmentHeader, WalDamage, WalSettings};
-use crate::entry::Entry;
 use crate::storage::WalOp;
+use crate::types::entry::Entry;
 use crate::types::{Incarnation, LogId, LogIndex, MemberId, SegmentId, StateNumber, Term, WriteNumber};
 use alloc::{collections::VecDeque, sync::Arc, vec::Vec};
 use bytes::Bytes;

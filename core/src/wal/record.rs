@@ -185,7 +185,7 @@ pub(super) fn encode(
     header[24..32].copy_from_slice(&tag.seed.to_le_bytes());
     header[32..40].copy_from_slice(&synced_through.segment.0.to_le_bytes());
     header[40..48].copy_from_slice(&synced_through.offset.to_le_bytes());
-    crate::codec::append_body(record, out);
+    crate::storage::codec::append_body(record, out);
     if let Some(cipher) = cipher {
         cipher.seal(&place(&out[start..], offset), out, start + HEADER);
     }

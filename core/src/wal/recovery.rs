@@ -25,8 +25,8 @@ use super::record::{
     scan, segment_file_name,
 };
 use super::{Cipher, Identity, Record, Recovered, SegmentHeader, WalDamage, WalSettings};
-use crate::entry::Entry;
 use crate::storage::WalOp;
+use crate::types::entry::Entry;
 use crate::types::{LogId, LogIndex, SegmentId};
 use alloc::{collections::VecDeque, format, string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;

@@ -1,7 +1,7 @@
 //! Formats the inputs and effects of the watch hub as one line each, for traces.
 
 use super::{HubEffect, WatchInput, WatchRequest};
-use crate::mvcc::EventKind;
+use crate::kv::mvcc::EventKind;
 use core::fmt::{self, Display, Formatter};
 
 /// Maximum number of events to list per line.

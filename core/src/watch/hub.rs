@@ -8,9 +8,9 @@ use super::watcher_group::{
 use super::{
     Canceled, History, HubEffect, HubLimits, WatchEvent, WatchInput, WatchLimit, WatchRequest, WatchResponse,
 };
-use crate::auth::Auth;
 use crate::command::RequestError;
-use crate::mvcc::{EncodedKeyValue, Event, EventKind};
+use crate::kv::auth::Auth;
+use crate::kv::mvcc::{EncodedKeyValue, Event, EventKind};
 use crate::types::{Monotonic, Now, Revision, RevisionId, StreamId, WatchId};
 use alloc::{
     collections::{BTreeMap, BTreeSet},

@@ -2,7 +2,7 @@
 
 use super::watcher_group::{EventChunk, Interest, WatcherId};
 use super::{HubEffect, HubLimits, WatchRequest, WatchResponse};
-use crate::auth::Caller;
+use crate::kv::auth::Caller;
 use crate::types::{Monotonic, Revision, StreamId, WatchId};
 use alloc::{collections::BTreeMap, vec::Vec};
 

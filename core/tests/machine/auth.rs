@@ -1,11 +1,11 @@
 //! Tests users, roles and permissions in the state machine.
 
 use crate::member::{Member, delete, get, limits, put, settings, then};
-use quorate_core::auth::{AuthChange, AuthError, AuthRevision, Caller, Permission, PermissionKind};
 use quorate_core::command::{
     Command, Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, LeaseGrant, LeaseRevoke, Op, Put,
     Reply, RequestError, Txn,
 };
+use quorate_core::kv::auth::{AuthChange, AuthError, AuthRevision, Caller, Permission, PermissionKind};
 use quorate_core::machine::Machine;
 use quorate_core::types::{LeaseId, Revision};
 

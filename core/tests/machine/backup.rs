@@ -2,7 +2,6 @@
 
 use crate::member::{Member, delete, limits, put, settings};
 use bytes::Bytes;
-use quorate_core::auth::{AuthChange, Permission, PermissionKind};
 use quorate_core::backup::{
     BLOCK_BYTES, BackupWalk, Database, Destination, EtcdState, FileBytes, FileDamage, ImportedKeys, Importer,
     Versions,
@@ -12,8 +11,9 @@ use quorate_core::command::{
     Put, Range, Txn,
 };
 use quorate_core::consensus::Configuration;
+use quorate_core::kv::auth::{AuthChange, Permission, PermissionKind};
+use quorate_core::kv::mvcc::View;
 use quorate_core::machine::Machine;
-use quorate_core::mvcc::View;
 use quorate_core::storage::MemoryStore;
 use quorate_core::types::{LeaseId, LogId, LogIndex, MemberId, Revision, Term};
 

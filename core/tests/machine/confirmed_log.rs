@@ -1,7 +1,7 @@
 //! A member confirms through which entry its log is durable.
 
 use crate::member::{Member, put};
-use quorate_core::admission::OwnLog;
+use quorate_core::cluster::admission::OwnLog;
 use quorate_core::command::{Command, ConfirmedLog, RequestError};
 use quorate_core::types::{LogId, LogIndex, MemberId, Monotonic};
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use crate::member::{Member, delete, key, previous, put, then};
 use quorate_core::command::{BumpRevision, Command, Compact, DeleteRange, KeyRange, Op};
-use quorate_core::mvcc::{Event, EventKind};
+use quorate_core::kv::mvcc::{Event, EventKind};
 use quorate_core::types::{Now, Revision, StreamId};
 use quorate_core::watch::{Canceled, Hub, HubInput, HubLimits, WatchRequest};
 

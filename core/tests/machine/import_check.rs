@@ -3,10 +3,10 @@
 
 use crate::backup::{destination, import, save};
 use crate::member::{Member, limits, put, settings};
-use quorate_core::auth::{AuthChange, AuthRevision};
 use quorate_core::backup::Destination;
 use quorate_core::command::{Command, ImportStep, LeaseGrant, Put, encode_for};
 use quorate_core::consensus::{Configuration, Payload};
+use quorate_core::kv::auth::{AuthChange, AuthRevision};
 use quorate_core::machine::{Machine, MachineEffect};
 use quorate_core::types::{LeaseId, MemberId, RequestId};
 

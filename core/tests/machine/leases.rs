@@ -5,9 +5,9 @@ use quorate_core::command::{
     Alarm, AlarmChange, AlarmKind, Checkpointed, Command, Compact, LEASE_TTL_MAX_S, LeaseCheckpoint,
     LeaseExpire, LeaseGrant, LeaseRevoke, Op, Put, Reply, RequestError, validate,
 };
-use quorate_core::lease::{Lease, LeaseChange};
+use quorate_core::kv::lease::{Lease, LeaseChange};
+use quorate_core::kv::mvcc::{Event, EventKind};
 use quorate_core::machine::{Machine, MachineEffect};
-use quorate_core::mvcc::{Event, EventKind};
 use quorate_core::storage::{StateReader, Table, WriteBatch};
 use quorate_core::types::{Incarnation, LeaseId, LogIndex, MemberId, RequestId, Revision, Term};
 

@@ -1,13 +1,13 @@
 //! A member with only a state machine, and helpers for commands.
 
 use bytes::Bytes;
-use quorate_core::auth::Caller;
 use quorate_core::command::{
     Command, DeleteRange, KeyRange, Op, Put, Range, Reply, RequestError, Txn, encode_command, encode_for,
 };
 use quorate_core::consensus::{Configuration, Entry, Payload};
+use quorate_core::kv::auth::Caller;
+use quorate_core::kv::mvcc::{CleaningLimits, EncodedKeyValue, Event, EventKind, View};
 use quorate_core::machine::{Machine, MachineEffect, MachineInput, MachineLimits, MachineSettings};
-use quorate_core::mvcc::{CleaningLimits, EncodedKeyValue, Event, EventKind, View};
 use quorate_core::storage::{MemoryStore, RowOp, StateReader, Table};
 use quorate_core::types::{BatchNumber, Incarnation, LogId, MemberId, RequestId, Revision, RevisionId, Term};
 

@@ -6,7 +6,7 @@ use quorate_core::command::{
     Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply, KeyRange, Op, OpReply, Put,
     PutReply, Range, RangeReply, Reply, RequestError, SortOrder, SortTarget, Txn, TxnReply,
 };
-use quorate_core::mvcc::KeyValue;
+use quorate_core::kv::mvcc::KeyValue;
 use quorate_core::types::{LeaseId, Revision};
 use std::collections::{BTreeMap, BTreeSet};
 

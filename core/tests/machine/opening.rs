@@ -10,7 +10,7 @@ use quorate_core::types::{Revision, RevisionId};
 
 fn write_format(member: &mut Member, format: u32) {
     let mut row = vec![];
-    quorate_core::codec::encode(1, &format, &mut row);
+    quorate_core::storage::codec::encode(1, &format, &mut row);
     let mut batch = WriteBatch::default();
     batch.put(Table::Meta, Bytes::from_static(b"format"), row.into());
     member.store.write(&batch);

@@ -1,10 +1,10 @@
 //! Members of two releases compare their digests while a cluster is upgraded.
 
 use crate::member::{Member, delete, get, put, then};
-use quorate_core::auth::{AuthChange, Caller, Permission, PermissionKind};
 use quorate_core::command::{
     Alarm, AlarmChange, AlarmKind, Command, Compact, KeyRange, LeaseGrant, MemberAttributes, Op, Put,
 };
+use quorate_core::kv::auth::{AuthChange, Caller, Permission, PermissionKind};
 use quorate_core::types::{LeaseId, MemberId, Revision};
 use quorate_core::v2;
 

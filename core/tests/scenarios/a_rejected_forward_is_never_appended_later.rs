@@ -3,9 +3,9 @@
 
 use crate::world::{Options, World};
 use quorate_core::command::RequestError;
+use quorate_core::command::limit::Limit;
 use quorate_core::consensus::ConsensusEffect;
 use quorate_core::consensus::{Envelope, ForwardMessage, Limits, Message};
-use quorate_core::limit::Limit;
 
 fn is_forward(envelope: &Envelope) -> bool {
     matches!(envelope.message, Message::Forward(ForwardMessage::Request(_)))

@@ -4,8 +4,8 @@
 
 use crate::world::{World, add};
 use quorate_core::command::RequestError;
+use quorate_core::command::limit::Limit;
 use quorate_core::consensus::{ConsensusEffect, ConsensusInput, MembershipChange, Reconfiguration};
-use quorate_core::limit::Limit;
 use quorate_core::types::{Incarnation, MemberId, RequestId};
 
 #[test]

@@ -3,9 +3,9 @@
 
 use crate::world::{Options, World};
 use quorate_core::command::RequestError;
+use quorate_core::command::limit::Limit;
 use quorate_core::consensus::{ConsensusEffect, ConsensusInput};
 use quorate_core::consensus::{Limits, Message, ReadMessage};
-use quorate_core::limit::Limit;
 use quorate_core::types::{Incarnation, MemberId, ReadId};
 
 /// The value of `READS_PER_MESSAGE`.

@@ -1,7 +1,7 @@
 //! Checks documents: their links must work, and the files, errors and tests that they name must exist.
 
 use crate::{Text, assert_none, document, files, product, root};
-use quorate_core::limit::Limit;
+use quorate_core::command::limit::Limit;
 use std::{collections::BTreeSet, fs};
 
 /// Folders of the repository that documents name files in.

@@ -5,14 +5,14 @@ use crate::member::consensus_settings;
 use bytes::Bytes;
 use quorate_core::command::{Command, LeaseGrant, Put, RequestError, encode_command};
 use quorate_core::consensus::{Chunk, Entry, Installable, Payload, SnapshotId, SnapshotMessage};
-use quorate_core::lease::LeaseChange;
+use quorate_core::kv::lease::LeaseChange;
 use quorate_core::machine::{Machine, MachineLimits, MachineSettings};
 use quorate_core::member::{
     self, Answer, BatchLimits, LocalRequestId, MemberSettings, PendingReply, SnapshotEvent, SnapshotLimits,
     StateEffect, StateHalf, StateInput, StoreDone, StoreWork, ToLogHalf, ToStateHalf,
 };
 use quorate_core::storage::MemoryStore;
-use quorate_core::timeline::Timeline;
+use quorate_core::types::timeline::Timeline;
 use quorate_core::types::{
     ClusterId, Incarnation, LeaseId, LogId, LogIndex, MemberId, Monotonic, Now, RequestId, Revision, Term,
     WallMs, WriteNumber,

@@ -3,7 +3,7 @@
 use crate::member::{ELECTION_TIMEOUT, Member, errors};
 use quorate_core::command::{Command, RequestError, decode_command};
 use quorate_core::consensus::{Envelope, LeaseMessage, Message, Payload, RaftMessage};
-use quorate_core::lease::{Lease, LeaseCall, LeaseChange, LeaseLimits, LeaseTime};
+use quorate_core::kv::lease::{Lease, LeaseCall, LeaseChange, LeaseLimits, LeaseTime};
 use quorate_core::member::{
     Answer, Body, LocalRequestId, LogEffect, LogInput, MemberLimits, MemberSettings, ToLogHalf, ToStateHalf,
 };

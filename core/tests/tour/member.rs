@@ -1,12 +1,12 @@
 //! Tests the replies of the log half: each request gets one, and a reported outcome is true.
 
-use quorate_core::auth::Caller;
+use quorate_core::command::limit::Limit;
 use quorate_core::command::{Command, Put, RequestError, prepare};
 use quorate_core::consensus::{
     Configuration, Entry, Envelope, ForwardMessage, Limits, Message, Payload, RaftMessage, ReadMessage,
     Settings,
 };
-use quorate_core::limit::Limit;
+use quorate_core::kv::auth::Caller;
 use quorate_core::machine::{Machine, MachineLimits, MachineSettings};
 use quorate_core::member::{
     self, Body, LocalRequestId, LogEffect, LogHalf, LogInput, MemberEvent, MemberLimits, MemberSettings,

@@ -2,16 +2,16 @@
 
 use crate::member::consensus_settings;
 use bytes::Bytes;
-use quorate_core::auth::AuthChange;
 use quorate_core::command::{Command, Compact, LeaseGrant, Put, encode_command};
 use quorate_core::consensus::{Configuration, Entry, Payload};
+use quorate_core::kv::auth::AuthChange;
 use quorate_core::machine::{Machine, MachineLimits, MachineSettings};
 use quorate_core::member::{
     self, BatchLimits, LocalRequestId, MemberSettings, PaceLimits, PendingReply, StateEffect, StateHalf,
     StateInput, StoreDone, StoreWork, ToLogHalf, ToStateHalf,
 };
 use quorate_core::storage::MemoryStore;
-use quorate_core::timeline::Timeline;
+use quorate_core::types::timeline::Timeline;
 use quorate_core::types::{
     BatchNumber, ClusterId, Incarnation, LeaseId, LogId, LogIndex, MemberId, Monotonic, Now, RequestId,
     Revision, Term, WriteNumber,

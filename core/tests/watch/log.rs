@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::command::{KeyRange, RequestError};
-use quorate_core::mvcc::{EncodedKeyValue, Event, EventKind};
+use quorate_core::kv::mvcc::{EncodedKeyValue, Event, EventKind};
 use quorate_core::types::{Monotonic, Now, Revision, RevisionId, StreamId, WallMs, WatchId};
 use quorate_core::watch::{History, HubEffect, HubLimits, WatchHub, WatchInput, WatchRequest, WatchResponse};
 use std::{

@@ -14,12 +14,12 @@ use super::{
 use crate::{config::identity::added_member_id, storage::state::FjallReader};
 use quorate_core::{
     command::{Command, Member, Reply, RequestError, check_and_prepare},
-    entry::MembershipChange,
-    lease::{LeaseCall, LeaseTime},
+    kv::{
+        lease::{LeaseCall, LeaseTime},
+        mvcc::View,
+    },
     member::{Answer, Body, INPUTS_PER_FLUSH, LocalRequestId, LogInput, Request},
-    mvcc::View,
-    timeline::Timeline,
-    types::{MemberId, Revision, StreamId, WallMs},
+    types::{MemberId, Revision, StreamId, WallMs, entry::MembershipChange, timeline::Timeline},
 };
 use quorate_web::backend::{
     Backend, Consistency, Context, Peers, Status,

@@ -10,8 +10,8 @@ use prometheus_client::metrics::counter::Counter;
 use quorate_core::{
     command::RaftStatus,
     consensus::Configuration,
+    kv::mvcc::View,
     member::DiskSpace,
-    mvcc::View,
     types::{ClusterId, Incarnation, MemberId, Revision, Term},
 };
 use quorate_web::backend::watch_stream::WatchMetrics;

@@ -337,7 +337,7 @@ struct Members {
     patience: Duration,
     connection: Connection,
     /// For etcd 3.4: the revision of users at which authentication was seen enabled.
-    enabled_at: Cell<Option<quorate_core::auth::AuthRevision>>,
+    enabled_at: Cell<Option<quorate_core::kv::auth::AuthRevision>>,
     /// The time of the last answer from any member.
     last_answer: Cell<Instant>,
     /// The time of the last message about a lost member.

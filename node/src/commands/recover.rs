@@ -12,7 +12,7 @@ use super::{
 use crate::startup::{self, inspect::Source};
 use clap::{Args, ValueEnum};
 use nix::unistd::{Uid, geteuid};
-use quorate_core::survivors::{Choice, Objection, choose};
+use quorate_core::cluster::survivors::{Choice, Objection, choose};
 use quorate_web::url::Url;
 use std::{
     os::unix::fs::MetadataExt as _,

@@ -7,7 +7,7 @@ use super::{
 use bytes::Bytes;
 use quorate_core::{
     backup::change_row,
-    mvcc::KeyValue,
+    kv::mvcc::KeyValue,
     types::{LeaseId, Revision, RevisionId},
 };
 use quorate_web::proto::{

@@ -1,7 +1,7 @@
 //! Ids of members and clusters. As in etcd, they are hashes of the configuration.
 
 use crate::url::Url;
-pub use quorate_core::joining::Place;
+pub use quorate_core::cluster::joining::Place;
 use quorate_core::types::{ClusterId, MemberId, Revision};
 use sha1::{Digest, Sha1};
 use std::{collections::BTreeMap, time::Duration};

@@ -31,7 +31,7 @@ use actix_service::{IntoServiceFactory, Service, ServiceFactory, fn_factory, fn_
 use actix_web::{App, dev::AppConfig, web::ServiceConfig};
 use bytes::{Bytes, BytesMut};
 use nix::sys::socket::{setsockopt, sockopt};
-use quorate_core::{limit::Limit, watch::HubLimits};
+use quorate_core::{command::limit::Limit, watch::HubLimits};
 use quorate_web::{
     Connection, Origin, ServerContext, configure_http, configure_probes, grpc_routes, handle_http,
     remote_addr,

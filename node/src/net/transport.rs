@@ -29,9 +29,8 @@ use hello::{PeerIdentity, PeerRejection};
 pub use peer_tls::PeerTls;
 use peers::Peers;
 use quorate_core::{
-    admission::{Addresses, Admission, OwnLog, Roster},
-    consensus::Proposal,
-    consensus::{Configuration, Envelope, ForwardMessage, Message},
+    cluster::admission::{Addresses, Admission, OwnLog, Roster},
+    consensus::{Configuration, Envelope, ForwardMessage, Message, Proposal},
     types::{ClusterId, Incarnation, MemberId},
 };
 use quorate_web::Observations;

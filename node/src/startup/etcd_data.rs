@@ -18,7 +18,7 @@ use crate::{
 use conversion::{Converted, Flags};
 use nix::fcntl::{Flock, FlockArg};
 use places::{Found, Places};
-use quorate_core::start::Severity;
+use quorate_core::cluster::start::Severity;
 use std::fs;
 
 /// Imports the data of etcd, if the directory has such data.

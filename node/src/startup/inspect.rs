@@ -16,11 +16,13 @@ use crate::{
 };
 use chrono::{DateTime, SecondsFormat, Utc};
 use quorate_core::{
+    cluster::{
+        start::{self, LogFound, Place, Severity, StateFound, outlook},
+        survivors::{self, Survivor},
+    },
     consensus::Configuration,
     machine::{StoreSummary, verify},
-    start::{self, LogFound, Place, Severity, StateFound, outlook},
     storage::ReadFailed,
-    survivors::{self, Survivor},
     types::{ClusterId, LogId, LogIndex, MemberId, SegmentId, Term},
     wal::{Recovered, segment_file_name},
 };

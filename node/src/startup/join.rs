@@ -8,8 +8,8 @@ use crate::{
     url::Url,
 };
 use futures::{StreamExt, stream::FuturesUnordered};
-use quorate_core::admission::ClusterMembers;
-use quorate_core::joining::{ASK_AGAIN_AFTER, JOIN_TIMEOUT, Joining, Place};
+use quorate_core::cluster::admission::ClusterMembers;
+use quorate_core::cluster::joining::{ASK_AGAIN_AFTER, JOIN_TIMEOUT, Joining, Place};
 use quorate_core::wal::Identity;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::{
@@ -83,7 +83,7 @@ fn use_urls_of_flags(mut running: ClusterMembers, flags: &BTreeMap<String, Vec<U
 mod tests {
     use super::*;
     use quorate_core::{
-        admission::ClusterMember,
+        cluster::admission::ClusterMember,
         types::{ClusterId, MemberId},
     };
 

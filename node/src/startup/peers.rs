@@ -13,9 +13,11 @@ use crate::{
 };
 use actix::Arbiter;
 use quorate_core::{
-    admission::{Announced, OwnLog, Roster},
-    joining::CONFIRM_TIMEOUT,
-    timeline::Timeline,
+    cluster::{
+        admission::{Announced, OwnLog, Roster},
+        joining::CONFIRM_TIMEOUT,
+    },
+    types::timeline::Timeline,
 };
 use quorate_web::{
     AskMember, answer_member,

@@ -1,4 +1,4 @@
-//! Recovers the state of a member from its files. [`quorate_core::start`] decides how the member starts; this
+//! Recovers the state of a member from its files. [`quorate_core::cluster::start`] decides how the member starts; this
 //! module reads the files and carries out the decision.
 
 use crate::{
@@ -13,12 +13,14 @@ use crate::{
 };
 use bytes::Bytes;
 use quorate_core::{
-    admission::Announced,
+    cluster::{
+        admission::Announced,
+        feature_level::FeatureLevel,
+        start::{self, LogFound, Place, Start, StateFound},
+    },
     consensus::{Configuration, Entry},
-    feature_level::FeatureLevel,
+    kv::mvcc::CleaningLimits,
     machine::{Machine, MachineLimits, MachineSettings, stored_applied},
-    mvcc::CleaningLimits,
-    start::{self, LogFound, Place, Start, StateFound},
     storage::ReadFailed,
     types::{Incarnation, LogId, LogIndex, SegmentId, StateNumber},
     wal::{

@@ -33,10 +33,10 @@ use prometheus_client::{
     registry::Registry,
 };
 use quorate_core::{
-    admission::OwnLog,
+    cluster::admission::OwnLog,
     command::{Command, MemberAttributes},
     member::{self, Body, LogInput},
-    timeline::Timeline,
+    types::timeline::Timeline,
 };
 use quorate_web::{
     FindSync, LogControl, Observations, SpanSource, TOKEN_KEY_BYTES,

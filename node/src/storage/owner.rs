@@ -5,7 +5,7 @@
 //! a start detects the wrong log.
 
 use crate::storage::durable;
-use quorate_core::{codec, types::MemberId};
+use quorate_core::{storage::codec, types::MemberId};
 use std::{fs, io, path::Path};
 
 const NAME: &str = "member/owner";

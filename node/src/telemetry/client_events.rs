@@ -3,7 +3,7 @@
 
 use super::{slow_syncs::SlowSyncs, throttle::Throttle};
 use crate::clock::Clock;
-use quorate_core::{timeline::Phases, types::Monotonic};
+use quorate_core::types::{Monotonic, timeline::Phases};
 use quorate_web::{FailedLogin, RequestOutcome, ServerContext, ServerEvent, SlowRequest, remote_addr};
 use std::{
     sync::Arc,

@@ -43,12 +43,6 @@ pub struct Mutation {
     pub edits: Vec<Edit>,
 }
 
-impl Mutation {
-    pub fn module(&self) -> &str {
-        self.file.split(['/', '.']).next().unwrap_or_default()
-    }
-}
-
 /// Positions are bytes of the original file. No edit adds a line, so panics name the original lines.
 #[derive(Debug)]
 pub enum Edit {

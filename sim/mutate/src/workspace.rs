@@ -12,7 +12,7 @@ use std::{
 };
 use xxhash_rust::xxh3::Xxh3;
 
-pub const MODULES: [&str; 6] = ["consensus", "wal", "lease", "watch", "mvcc", "member"];
+pub const MODULES: [&str; 6] = ["consensus", "wal", "kv/lease", "watch", "kv/mvcc", "member"];
 /// Files of these modules that serve only tests, traces and the simulator.
 const SKIPPED: [&str; 4] = ["tests.rs", "/tests/", "/display.rs", "mvcc/rot.rs"];
 /// Everything that a build of the simulator reads, besides the manifest and the lock file of the workspace.
@@ -47,7 +47,7 @@ impl Workspace {
         for (path, text) in &files {
             hash.update(text.as_bytes());
             let Some(file) = path.strip_prefix("core/src/") else { continue };
-            let is_mutated = MODULES.iter().any(|module| file.split(['/', '.']).next() == Some(module));
+            let is_mutated = MODULES.iter().any(|module| file.starts_with(module));
             if is_mutated && !SKIPPED.iter().any(|part| file.contains(part)) {
                 finder::find(file, text, &mut mutations)?;
             }

@@ -7,7 +7,7 @@ use crate::engine::world::World;
 use crate::faults::schedule::{FaultClass, Schedule};
 use quorate_checker::lease::LeaseOracle;
 use quorate_core::command::{AlarmChange, AlarmKind, Command, RequestError};
-use quorate_core::lease::LeaseCall;
+use quorate_core::kv::lease::LeaseCall;
 use quorate_core::member::Answer;
 use quorate_core::types::{LeaseId, LogIndex, MemberId, Term};
 use std::collections::{BTreeMap, BTreeSet};

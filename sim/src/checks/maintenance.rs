@@ -10,12 +10,12 @@ use crate::engine::network::MEMBERS_MAX;
 use crate::engine::world::{Event, Phase, World};
 use crate::faults::operator::peer_urls;
 use quorate_checker::history::OpId;
-use quorate_core::auth::Caller;
 use quorate_core::command::{AlarmKind, Command, Put, RequestError, prepare};
 use quorate_core::consensus::MembershipChange::{self, Promote, Remove};
-use quorate_core::entry::ChangeError;
+use quorate_core::kv::auth::Caller;
 use quorate_core::member::{Answer, Body, LogInput, Request};
 use quorate_core::types::MemberId;
+use quorate_core::types::entry::ChangeError;
 use std::collections::VecDeque;
 
 /// Client number of the maintenance. It is part of every operation id.

@@ -10,7 +10,7 @@ use crate::engine::world::{Event, World};
 use crate::faults::schedule::Fault;
 use quorate_checker::history::{KeyValue, OpId, Outcome, Response};
 use quorate_core::command::{KeyRange, Op, OpReply, Range, RangeReply, Reply, RequestError, SortTarget};
-use quorate_core::mvcc::{Meter, View, at_once};
+use quorate_core::kv::mvcc::{Meter, View, at_once};
 use quorate_core::storage::MemoryStore;
 use quorate_core::types::Revision;
 use std::sync::Arc;

@@ -7,8 +7,8 @@ use quorate_core::command::{
     LeaseGrant, LeaseRevoke, Op, OpReply, Put, PutReply, Range, RangeReply, Reply, RequestError, SortOrder,
     SortTarget, Txn, TxnReply,
 };
-use quorate_core::lease::LeaseCall;
-use quorate_core::mvcc::{EncodedKeyValue, EventKind, KeyValue};
+use quorate_core::kv::lease::LeaseCall;
+use quorate_core::kv::mvcc::{EncodedKeyValue, EventKind, KeyValue};
 use quorate_core::types::{LeaseId, Revision};
 use quorate_core::v2::NodePath;
 use quorate_core::watch::{WatchEvent, WatchRequest};
@@ -144,7 +144,7 @@ fn compare(compare: &history::Compare) -> Compare {
     Compare { range: keys(&compare.keys), result, target }
 }
 
-/// Converts the requests of [`quorate_core::lock_queue`]; others are not supported.
+/// Converts the requests of [`quorate_core::kv::lock_queue`]; others are not supported.
 #[must_use]
 pub fn checker_txn(txn: &Txn) -> history::Txn {
     let ops = |ops: &[Op]| ops.iter().map(checker_op).collect();

@@ -1,4 +1,4 @@
-//! Clients that use locks and elections. They run the code of these services, [`quorate_core::lock_queue`],
+//! Clients that use locks and elections. They run the code of these services, [`quorate_core::kv::lock_queue`],
 //! with a simulated member as the backend.
 //!
 //! Four rules are checked. A response that grants a lock or names a leader must match the state at the
@@ -19,7 +19,7 @@ use quorate_checker::history::{
     Txn, Watch,
 };
 use quorate_core::command::{self, CompareTarget, TxnReply};
-use quorate_core::lock_queue::{
+use quorate_core::kv::lock_queue::{
     self, Acquisition, Leader, Observation, Ownership, QueueKey, Source, Waiter, WaiterEffect, WaiterInput,
     below, leader_query, prefix,
 };
@@ -415,11 +415,11 @@ impl World {
     }
 
     /// The first key in the queue at a revision. `None`: no running member can read that revision any more.
-    fn first_at(&self, revision: Revision) -> Option<Option<quorate_core::mvcc::EncodedKeyValue>> {
+    fn first_at(&self, revision: Revision) -> Option<Option<quorate_core::kv::mvcc::EncodedKeyValue>> {
         let range = command::Range { range: below(&prefix(NAME)), revision, ..command::Range::default() };
         let mut views = self.members.iter().filter_map(|host| Some(&host.process.as_ref()?.view));
         let queue = views.find_map(|view| view.range(&range).ok())?;
-        Some(queue.kvs.into_iter().min_by_key(quorate_core::mvcc::EncodedKeyValue::create_revision))
+        Some(queue.kvs.into_iter().min_by_key(quorate_core::kv::mvcc::EncodedKeyValue::create_revision))
     }
 
     /// A member has published a new state. After all faults are healed, the first client in its queue must be

@@ -12,14 +12,14 @@ use crate::engine::world::{Event, Phase, World};
 use crate::faults::schedule::FaultClass;
 use crate::member::host::{PendingRequest, Process};
 use quorate_checker::history::{Keys, OpId, Outcome, Record, Refused, Request, Response};
-use quorate_core::auth::Caller;
 use quorate_core::command::{
     Alarm, AlarmChange, AlarmKind, Command, KeyRange, OpReply, RequestError, prepare, validate,
 };
+use quorate_core::kv::auth::Caller;
+use quorate_core::kv::mvcc::View;
 use quorate_core::member::{
     Answer as MemberAnswer, Body, LocalRequestId, LogInput, Request as MemberRequest,
 };
-use quorate_core::mvcc::View;
 use quorate_core::storage::MemoryStore;
 use quorate_core::types::{RequestId, Revision};
 use std::{

@@ -11,8 +11,8 @@ use crate::engine::world::{Event, World};
 use crate::member::host::PendingRequest;
 use crate::recording::words;
 use quorate_checker::history::OpId;
-use quorate_core::auth::Caller;
 use quorate_core::command::{Command, Reply, RequestError, prepare};
+use quorate_core::kv::auth::Caller;
 use quorate_core::member::{
     Answer as MemberAnswer, Body, LocalRequestId, LogInput, Request as MemberRequest,
 };

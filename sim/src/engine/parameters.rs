@@ -4,15 +4,15 @@ use crate::clients::workload::WorkloadShape;
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::randomness::{Purpose, Rng};
 use crate::faults::schedule::{Fault, Schedule};
+use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::consensus::Limits;
-use quorate_core::feature_level::FeatureLevel;
-use quorate_core::lease::LeaseLimits;
+use quorate_core::kv::lease::LeaseLimits;
+use quorate_core::kv::mvcc::CleaningLimits;
 use quorate_core::machine::MachineLimits;
 use quorate_core::member::{
     AgreementLimits, BatchLimits, INPUTS_PER_FLUSH, MemberLimits, MemberSettings, PaceLimits, Retention,
     SnapshotLimits, SyncLimits,
 };
-use quorate_core::mvcc::CleaningLimits;
 use quorate_core::wal::WalSettings;
 use quorate_core::watch::HubLimits;
 use std::time::Duration;

@@ -9,8 +9,8 @@ use crate::engine::randomness::Rng;
 use crate::engine::world::{Event, World};
 use crate::faults::schedule::FaultClass;
 use crate::member::connections::Connections;
+use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::command::{Command, decode_with_header};
-use quorate_core::feature_level::FeatureLevel;
 use quorate_core::types::{LogIndex, Revision};
 
 /// Pause before the copy tries again to connect.

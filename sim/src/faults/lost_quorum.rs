@@ -34,14 +34,14 @@ use crate::member::connections::Connections;
 use crate::member::host::Member;
 use crate::recording::words::names;
 use quorate_checker::history::{OpId, Record};
-use quorate_core::command::{Command, decode_command};
-use quorate_core::feature_level::FeatureLevel;
-use quorate_core::machine::{Machine, stored_applied};
-use quorate_core::start::{LogFound, StateFound, newest_members, newest_urls};
-use quorate_core::storage::MemoryStore;
-use quorate_core::survivors::{
+use quorate_core::cluster::feature_level::FeatureLevel;
+use quorate_core::cluster::start::{LogFound, StateFound, newest_members, newest_urls};
+use quorate_core::cluster::survivors::{
     AloneError, ChoiceError, Objection, Survivor, choose, continue_alone, is_usable, needs_state,
 };
+use quorate_core::command::{Command, decode_command};
+use quorate_core::machine::{Machine, stored_applied};
+use quorate_core::storage::MemoryStore;
 use quorate_core::types::{LogId, LogIndex, RequestId, Revision};
 use quorate_core::wal::Recovered;
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,7 +6,7 @@ use crate::checks::situations::Situation;
 use crate::engine::clock::Nanos;
 use crate::engine::world::{Phase, World};
 use crate::faults::operator::peer_urls;
-use quorate_core::admission::{
+use quorate_core::cluster::admission::{
     Addresses, Admission, AdmissionError, Announced, Channel, OwnLog, PeerIdentity, Roster,
 };
 use quorate_core::command::Command;

@@ -17,16 +17,16 @@ use crate::member::joining::InitialCluster;
 use crate::member::start::Mislaid;
 use crate::member::store::SimStore;
 use quorate_checker::history::OpId;
+use quorate_core::cluster::joining::Joining;
 use quorate_core::command::{Range, RangeReply};
 use quorate_core::consensus::{Entry, Role};
-use quorate_core::joining::Joining;
-use quorate_core::lease::LeaseCall;
+use quorate_core::kv::lease::LeaseCall;
+use quorate_core::kv::mvcc::Cleaning;
+use quorate_core::kv::mvcc::View;
 use quorate_core::member::{
     Body, LocalRequestId, LogEffect, LogHalf, LogInput, PendingReply, Request, StateEffect, StateHalf,
     StateInput,
 };
-use quorate_core::mvcc::Cleaning;
-use quorate_core::mvcc::View;
 use quorate_core::storage::{MemoryStore, WalOp, WriteBatch};
 #[expect(clippy::disallowed_types, reason = "only finds the entry of a request")]
 use quorate_core::types::RequestId;

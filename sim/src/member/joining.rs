@@ -6,8 +6,8 @@ use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::world::{Event, World};
 use crate::faults::operator::peer_urls;
 use quorate_checker::history::OpId;
-use quorate_core::admission::Roster;
-use quorate_core::joining::{
+use quorate_core::cluster::admission::Roster;
+use quorate_core::cluster::joining::{
     ASK_AGAIN_AFTER, CONFIRM_TIMEOUT, ClusterReply, JOIN_TIMEOUT, JoinError, Joining, Place,
 };
 use quorate_core::member::{Answer, Body, LogInput, Request};

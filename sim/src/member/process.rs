@@ -7,14 +7,14 @@ use crate::faults::operator::peer_urls;
 use crate::faults::schedule::FaultClass;
 use crate::member::host::Half;
 use crate::member::store::StoreCrash;
-use quorate_core::admission::AdmissionError;
+use quorate_core::cluster::admission::AdmissionError;
 use quorate_core::command::Header;
 use quorate_core::command::{Command, decode_with_header};
 use quorate_core::consensus::{Envelope, Message, RaftMessage, Role};
+use quorate_core::kv::mvcc::View;
 use quorate_core::member::{
     LogEffect, LogInput, MemberEvent, StateEffect, StateInput, ToLogHalf, ToStateHalf, WalDone,
 };
-use quorate_core::mvcc::View;
 use quorate_core::storage::{BAD_CHECKSUM, MemoryStore, READ_ERROR};
 use quorate_core::types::{LogId, MemberId, Monotonic, Now, Term};
 use quorate_core::watch::HubInput;

@@ -4,7 +4,7 @@
 
 use crate::engine::randomness::Rng;
 use bytes::Bytes;
-use quorate_core::mvcc::Cleaning;
+use quorate_core::kv::mvcc::Cleaning;
 use quorate_core::storage::{MemoryStore, Table, WriteBatch};
 
 /// After this many synced batches, the journal is written to the tables and starts again.

@@ -5,8 +5,8 @@ use crate::engine::clock::MILLISECOND;
 use crate::engine::world::{Event, World};
 use crate::member::host::StoreTask;
 use crate::member::store::SimStore;
+use quorate_core::kv::mvcc::Cleaning;
 use quorate_core::member::{StateInput, StoreDone, StoreWork};
-use quorate_core::mvcc::Cleaning;
 use quorate_core::types::BatchNumber;
 
 impl World {

@@ -5,9 +5,9 @@ use crate::engine::clock::Nanos;
 use crate::engine::world::{Event, World};
 use crate::member::host::{Process, StoreTask};
 use quorate_checker::history::OpId;
-use quorate_core::auth::{Caller, ROOT};
 use quorate_core::command::{Command, decode_with_header};
 use quorate_core::consensus::{Entry, Payload, Role};
+use quorate_core::kv::auth::{Caller, ROOT};
 use quorate_core::member::{
     LocalRequestId, LogEffect, MemberEvent, StateEffect, StoreWork, ToStateHalf, WalWork,
 };

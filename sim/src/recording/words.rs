@@ -2,9 +2,9 @@
 
 use super::Lane;
 use crate::engine::clock::Nanos;
-use quorate_core::auth::{AuthChange, Permission};
 use quorate_core::command::{Checkpointed, Command};
 use quorate_core::consensus::Configuration;
+use quorate_core::kv::auth::{AuthChange, Permission};
 use quorate_core::types::{LogId, MemberId};
 use std::fmt::{Debug, Display};
 

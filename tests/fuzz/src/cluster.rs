@@ -3,13 +3,12 @@
 
 use bytes::Bytes;
 use quorate_core::{
-    auth::AuthChange,
     backup::{BackupWalk, Database, Destination, EtcdLog, EtcdState, FileBytes, Importer, Versions},
-    codec,
     command::{Command, LeaseGrant, Put, decode_command, encode_command},
     consensus::{Configuration, Entry, Envelope, Payload},
+    kv::auth::AuthChange,
     machine::{Machine, MachineInput, MachineLimits, MachineSettings},
-    storage::{MemoryStore, Table, WalOp, WriteBatch},
+    storage::{MemoryStore, Table, WalOp, WriteBatch, codec},
     types::{ClusterId, Incarnation, LeaseId, LogId, LogIndex, MemberId, RequestId, SegmentId, Term},
     wal::{Identity, Planner, Record, Recovery, WalSettings, bootstrap_entries},
 };

@@ -1,6 +1,9 @@
 //! The errors that clients receive, with the tests that check them.
 
-use quorate_core::{auth::AuthError, command::RequestError, limit::Limit};
+use quorate_core::{
+    command::{RequestError, limit::Limit},
+    kv::auth::AuthError,
+};
 use quorate_web::api_error::ApiError;
 use std::time::Duration;
 

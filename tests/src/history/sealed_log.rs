@@ -2,7 +2,7 @@
 //! with the product makes this an independent check of that document.
 
 use anyhow::{Context as _, Result, anyhow};
-use quorate_core::{codec, wal::Cipher};
+use quorate_core::{storage::codec, wal::Cipher};
 use ring::{
     aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey},
     hkdf::{HKDF_SHA256, Prk},

@@ -8,7 +8,7 @@ use crate::proto::{
     quoratepb, v3electionpb as election, v3lockpb as lock,
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use quorate_core::auth::Interval;
+use quorate_core::kv::auth::Interval;
 use serde::Serialize;
 use std::borrow::Cow;
 

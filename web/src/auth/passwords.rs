@@ -124,7 +124,7 @@ mod tests {
     use super::*;
     use crate::{limits::connection::Origin, metrics::counters::Traffic, options::Options};
     use futures::future::{join, join_all};
-    use quorate_core::limit::Limit;
+    use quorate_core::command::limit::Limit;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     fn cheap() -> Passwords {

@@ -9,7 +9,7 @@ pub use keys::SignMethod;
 
 use crate::{api_error::ApiError, auth::passwords::Passwords, limits::connection::Connection};
 use quorate_core::{
-    auth::{Auth, Caller, User},
+    kv::auth::{Auth, Caller, User},
     types::{MemberId, WallMs},
 };
 use simple::SimpleTokens;

@@ -19,7 +19,7 @@ use actix_web::{
     web::{self, Payload},
 };
 use futures::{FutureExt as _, future::LocalBoxFuture};
-use quorate_core::{browse::PAGE_KEY_BYTES, mvcc::View};
+use quorate_core::kv::{browse::PAGE_KEY_BYTES, mvcc::View};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::{rc::Rc, sync::Arc};

@@ -9,7 +9,7 @@ use crate::{
     limits::permit::WithPermit,
     service::{Call, Service},
 };
-use quorate_core::{browse::Child, types::Revision};
+use quorate_core::{kv::browse::Child, types::Revision};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

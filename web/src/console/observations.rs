@@ -5,11 +5,9 @@ use super::json::{HexId, milliseconds, now_ms};
 use crate::{limits::connection::remote_addr, metrics::slow_request::SlowRequest, ops::health::alarm_name};
 use quorate_core::{
     command::Alarm,
-    entry::Configuration,
-    mvcc::View,
+    kv::mvcc::View,
     storage::StateReader,
-    timeline::Phases,
-    types::{LogIndex, MemberId},
+    types::{LogIndex, MemberId, entry::Configuration, timeline::Phases},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

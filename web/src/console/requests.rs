@@ -10,7 +10,7 @@ use crate::{
     limits::{client::ClientId, permit::WithPermit},
     service::{Call, Service},
 };
-use quorate_core::auth::Auth;
+use quorate_core::kv::auth::Auth;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::cmp::Reverse;

@@ -13,7 +13,12 @@ use crate::{
 };
 use memchr::memmem::Finder;
 use nix::time::{ClockId, clock_gettime};
-use quorate_core::{browse::SearchCursor, codec, command::RequestError, mvcc::View, types::LogIndex};
+use quorate_core::{
+    command::RequestError,
+    kv::{browse::SearchCursor, mvcc::View},
+    storage::codec,
+    types::LogIndex,
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::{

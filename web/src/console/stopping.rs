@@ -1,7 +1,7 @@
 //! Whether the cluster keeps its quorum if an operator stops a member.
 
 use super::{json::HexId, reports::Gathered};
-use quorate_core::{entry::Configuration, types::MemberId};
+use quorate_core::types::{MemberId, entry::Configuration};
 use serde::Serialize;
 
 /// A member that lags more than this many entries behind the leader's commit index is not ready. Reports

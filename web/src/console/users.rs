@@ -10,7 +10,7 @@ use crate::{
     options::{cors::Cors, v2_access::V2Access},
     service::{Call, Service},
 };
-use quorate_core::{
+use quorate_core::kv::{
     auth::{Auth, AuthError, Caller, Permission, PermissionKind, ROOT, User},
     mvcc::View,
 };

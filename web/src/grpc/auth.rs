@@ -12,9 +12,11 @@ use crate::{
     service::{Call, Service},
 };
 use quorate_core::{
-    auth::{AuthChange, AuthError, Caller, Permission, PermissionKind, ROOT},
     command::{Command, KeyRange, Reply, encode_command},
-    mvcc::View,
+    kv::{
+        auth::{AuthChange, AuthError, Caller, Permission, PermissionKind, ROOT},
+        mvcc::View,
+    },
 };
 use ring::rand::{SecureRandom as _, SystemRandom};
 use std::sync::Arc;

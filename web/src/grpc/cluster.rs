@@ -11,8 +11,7 @@ use crate::{
 };
 use quorate_core::{
     command::SizeLimit,
-    entry::MembershipChange,
-    types::{MemberId, Revision},
+    types::{MemberId, Revision, entry::MembershipChange},
 };
 
 impl<B: Backend> Service<B> {

@@ -15,13 +15,15 @@ use crate::{
 };
 use bytes::Bytes;
 use quorate_core::{
-    auth::Caller,
     command::{
         Alarm, AlarmKind, Command, Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply,
         KeyRange, Member, Op, OpReply, Put, PutReply, Range, RangeReply, RequestError, SortOrder, SortTarget,
         Txn, TxnReply, validate,
     },
-    mvcc::{EncodedKeyValue, EventKind},
+    kv::{
+        auth::Caller,
+        mvcc::{EncodedKeyValue, EventKind},
+    },
     types::{LeaseId, Revision, WatchId},
     watch::{Canceled, WatchEvent, WatchLimit, WatchRequest, WatchResponse},
 };

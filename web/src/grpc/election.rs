@@ -24,7 +24,7 @@ use futures::{
 use prost::Message as _;
 use quorate_core::{
     command::RequestError,
-    lock_queue::{self, Acquisition, Leader, Observation, QueueKey, SESSION_TTL_S, Source},
+    kv::lock_queue::{self, Acquisition, Leader, Observation, QueueKey, SESSION_TTL_S, Source},
     types::Revision,
 };
 use tokio::sync::watch;

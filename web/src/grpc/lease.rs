@@ -15,8 +15,7 @@ use futures::{
 use prost::Message as _;
 use quorate_core::{
     command::{Command, LeaseGrant, LeaseRevoke, Reply, RequestError},
-    lease::LeaseCall,
-    mvcc::View,
+    kv::{lease::LeaseCall, mvcc::View},
     types::LeaseId,
 };
 use std::sync::Arc;

@@ -10,7 +10,7 @@ use crate::{
     },
     service::{Call, Service},
 };
-use quorate_core::lock_queue::Acquisition;
+use quorate_core::kv::lock_queue::Acquisition;
 
 impl<B: Backend> Service<B> {
     /// Returns once the caller holds the lock, which lasts until the key in the response is deleted. Several

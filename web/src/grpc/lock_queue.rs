@@ -1,4 +1,4 @@
-//! The lock queue behind Lock and Election: carries out the effects of [`quorate_core::lock_queue`].
+//! The lock queue behind Lock and Election: carries out the effects of [`quorate_core::kv::lock_queue`].
 
 use crate::{
     api_error::ApiError,
@@ -13,9 +13,11 @@ use crate::{
 };
 use bytes::Bytes;
 use quorate_core::{
-    auth::Caller,
     command::{Command, KeyRange, OpReply, RequestError, Txn, TxnReply, encode_command, validate},
-    lock_queue::{Acquisition, Ownership, Waiter, WaiterEffect, WaiterInput},
+    kv::{
+        auth::Caller,
+        lock_queue::{Acquisition, Ownership, Waiter, WaiterEffect, WaiterInput},
+    },
     types::{LeaseId, Revision},
     watch::{Canceled, WatchEvent, WatchRequest},
 };

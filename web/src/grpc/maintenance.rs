@@ -12,7 +12,7 @@ use crate::{
 };
 use quorate_core::{
     command::{Alarm, AlarmChange, Command, Reply, RequestError},
-    mvcc::Meter,
+    kv::mvcc::Meter,
     types::{MemberId, Revision},
 };
 use std::time::Instant;

@@ -28,7 +28,7 @@ use actix_web::{
 };
 use bytes::{Buf as _, Bytes, BytesMut};
 use futures::{FutureExt as _, Stream, StreamExt as _, future::LocalBoxFuture, task::AtomicWaker};
-use quorate_core::limit::Limit;
+use quorate_core::command::limit::Limit;
 use std::{
     cell::{Cell, RefCell},
     convert::Infallible,

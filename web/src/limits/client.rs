@@ -3,7 +3,7 @@
 
 use super::pool::{Account, POOLS, Pool};
 use crate::options::STREAM_BYTES;
-use quorate_core::auth::UserId;
+use quorate_core::kv::auth::UserId;
 use std::{
     collections::HashMap,
     net::IpAddr,

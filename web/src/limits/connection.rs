@@ -10,7 +10,7 @@ use crate::{
     metrics::counters::Traffic,
 };
 use futures::task::AtomicWaker;
-use quorate_core::{auth::UserId, limit::Limit};
+use quorate_core::{command::limit::Limit, kv::auth::UserId};
 use std::{
     net::SocketAddr,
     sync::{

@@ -8,7 +8,7 @@ use super::{
     connection::Connection,
     pool::{Pool, Reservation},
 };
-use quorate_core::limit::Limit;
+use quorate_core::command::limit::Limit;
 use std::{
     sync::{
         Arc,

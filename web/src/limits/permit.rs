@@ -6,7 +6,7 @@ use super::{
     pool::{Pool, Reservation},
 };
 use bytes::Bytes;
-use quorate_core::limit::Limit;
+use quorate_core::command::limit::Limit;
 use std::{
     sync::{
         Arc, OnceLock, Weak,

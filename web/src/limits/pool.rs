@@ -5,7 +5,7 @@
 //! packet switches", 1998). The last reservation may overdraw a pool, so that a large one never starves.
 
 use super::{Limits, client::Client, connection::Connection, spawned};
-use quorate_core::{command::RequestError, limit::Limit};
+use quorate_core::command::{RequestError, limit::Limit};
 use std::{
     sync::{
         Arc,

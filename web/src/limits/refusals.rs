@@ -5,7 +5,7 @@ use prometheus_client::{
     metrics::{counter::Counter, family::Family},
     registry::Registry,
 };
-use quorate_core::{command::RequestError, limit::Limit};
+use quorate_core::command::{RequestError, limit::Limit};
 use std::{
     collections::BTreeMap,
     sync::{Mutex, PoisonError},
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn only_the_latest_clients_are_counted() {
-        let (refusals, user) = (Refusals::default(), |id| ClientId::User(quorate_core::auth::UserId(id)));
+        let (refusals, user) = (Refusals::default(), |id| ClientId::User(quorate_core::kv::auth::UserId(id)));
         (0..1_000).chain([999]).for_each(|id| refusals.add(Limit::TxnOps, Some(user(id))));
         let by_client = refusals.by_client();
         assert_eq!((by_client.len(), by_client[&(user(999), Limit::TxnOps)].count), (REFUSED_CLIENTS_MAX, 2));

@@ -3,8 +3,7 @@
 use crate::metrics::request_kind::RequestKind;
 use quorate_core::{
     command::{Command, Op, Txn},
-    timeline::Timeline,
-    types::Revision,
+    types::{Revision, timeline::Timeline},
     v2,
 };
 use std::{borrow::Cow, net::SocketAddr, time::Duration};

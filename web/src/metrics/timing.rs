@@ -9,7 +9,7 @@ use crate::{
     },
     spans::RequestSpan,
 };
-use quorate_core::{timeline::Timeline, types::Revision};
+use quorate_core::types::{Revision, timeline::Timeline};
 use std::{
     net::SocketAddr,
     time::{Duration, Instant},

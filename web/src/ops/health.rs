@@ -13,7 +13,7 @@ use actix_web::{
 use bytes::Bytes;
 use quorate_core::{
     command::{AlarmKind, KeyRange, Range, RequestError},
-    timeline::Timeline,
+    types::timeline::Timeline,
 };
 use serde_json::json;
 use std::fmt::Write as _;

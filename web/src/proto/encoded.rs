@@ -1,7 +1,7 @@
 //! Responses with stored key-values, which stay encoded as they are in the store.
 //!
 //! On the wire, a field of bytes looks like an embedded message. So the encoded key-values of core
-//! ([`quorate_core::mvcc::EncodedKeyValue`]) are copied into a response without decoding them.
+//! ([`quorate_core::kv::mvcc::EncodedKeyValue`]) are copied into a response without decoding them.
 
 use crate::proto::etcdserverpb::{self as pb, ResponseHeader};
 use bytes::Bytes;

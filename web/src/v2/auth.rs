@@ -27,9 +27,8 @@ use actix_web::{
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use quorate_core::{
-    auth::{self as v3, ROOT},
     command::{Command, Reply, RequestError, SizeLimit},
-    mvcc::View,
+    kv::{auth as v3, auth::ROOT, mvcc::View},
     v2::{
         Access, Auth, AuthChange, AuthError, Caller, Changed, Error, ErrorCode, Guarded, GuardedChange,
         Names, NodePath, Permissions, RoleChange, UserChange,

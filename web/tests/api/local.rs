@@ -4,17 +4,20 @@
 use quorate_core::{
     command::{Command, Member, MemberAttributes, Reply, RequestError, check_and_prepare},
     consensus::{Configuration, Entry, Envelope, Limits, Message, Payload, RaftMessage, Settings},
-    entry::MembershipChange,
-    lease::{LeaseCall, LeaseTime},
+    kv::{
+        lease::{LeaseCall, LeaseTime},
+        mvcc::View,
+    },
     machine::{Machine, MachineLimits, MachineSettings},
     member::{
         self, Answer, Body, LocalRequestId, LogEffect, LogHalf, LogInput, MemberLimits, MemberSettings,
         Request, StateEffect, StateHalf, StateInput, StoreDone, StoreWork, WalDone, WalWork,
     },
-    mvcc::View,
     storage::MemoryStore,
-    timeline::Timeline,
-    types::{BatchNumber, ClusterId, LogId, LogIndex, MemberId, Now, Revision, StreamId, Term, WallMs},
+    types::{
+        BatchNumber, ClusterId, LogId, LogIndex, MemberId, Now, Revision, StreamId, Term, WallMs,
+        entry::MembershipChange, timeline::Timeline,
+    },
     wal::{BOOTSTRAP_TERM, Identity, Planner, WalSettings},
     watch::{Hub, HubInput, HubLimits},
 };

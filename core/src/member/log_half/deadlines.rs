@@ -4,7 +4,7 @@ use super::LogHalf;
 use crate::command::{Command, Compact, RequestError};
 use crate::member::io::{LogEffect, MemberEvent};
 use crate::member::reads::Overdue;
-use crate::timeline::Timeline;
+use crate::types::timeline::Timeline;
 use crate::types::{Monotonic, Now};
 use crate::v2::{self, NodePath};
 use alloc::vec::Vec;

@@ -1,8 +1,8 @@
-//! Announces the feature level of this member's release. See [`crate::feature_level`].
+//! Announces the feature level of this member's release. See [`crate::cluster::feature_level`].
 
 use super::LogHalf;
+use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::command::Command;
-use crate::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::member::io::{LogEffect, MemberEvent};
 use crate::types::{Now, RequestId};
 use alloc::vec::Vec;

@@ -8,8 +8,8 @@
 use super::{LogEffect, LogHalf};
 use crate::command::encode_command;
 use crate::consensus::{ConsensusInput, LeaseMessage, Proposal};
-use crate::lease::clock::{Answered, LeaseClock};
-use crate::lease::{Lease, LeaseCall, LeaseChange, LeaseClockCounts, LeaseLimits};
+use crate::kv::lease::clock::{Answered, LeaseClock};
+use crate::kv::lease::{Lease, LeaseCall, LeaseChange, LeaseClockCounts, LeaseLimits};
 use crate::member::io::ToStateHalf;
 use crate::member::request::Answer;
 use crate::types::{LeaseId, LogIndex, MemberId, Monotonic, Now, ReadId, Term};

@@ -165,7 +165,7 @@ impl<R: StateReader> StateHalf<R> {
     fn rank(&self) -> u32 {
         let own = self.machine.member();
         let members =
-            self.machine.configuration().map(crate::entry::Configuration::members).unwrap_or_default();
+            self.machine.configuration().map(crate::types::entry::Configuration::members).unwrap_or_default();
         u32::try_from(members.into_iter().filter(|member| *member < own).count()).unwrap_or(u32::MAX)
     }
 }

@@ -15,7 +15,7 @@
 
 use super::*;
 use crate::consensus::SnapshotMessage;
-use crate::lease::LeaseChange;
+use crate::kv::lease::LeaseChange;
 use crate::member::snapshot::Received;
 use alloc::collections::BTreeSet;
 

@@ -11,9 +11,8 @@ use crate::{
 };
 use quorate_core::{
     backup::{Base, Destination},
-    entry::Configuration,
     machine::{Machine, MachineLimits, MachineSettings},
-    types::{ClusterId, Incarnation, LogId, LogIndex, MemberId, Revision, Term},
+    types::{ClusterId, Incarnation, LogId, LogIndex, MemberId, Revision, Term, entry::Configuration},
     wal::Identity,
 };
 use quorate_web::proto::etcdserverpb::{

@@ -3,7 +3,7 @@
 use super::{ANSWER_LIMIT, AUTH_NOT_ENABLED, Channel, Client, newest_revision, root_cause};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use hyper::StatusCode;
-use quorate_core::{auth::AuthRevision, types::LeaseId};
+use quorate_core::{kv::auth::AuthRevision, types::LeaseId};
 use quorate_web::proto::etcdserverpb::{
     AuthStatusRequest, AuthenticateRequest, LeaseLeasesRequest, LeaseTimeToLiveRequest,
     auth_client::AuthClient, lease_client::LeaseClient,

@@ -1,7 +1,7 @@
 //! Requests to the source cluster.
 
 use crate::commands::client::{self, Channel, Client, newest_revision};
-use quorate_core::{auth::AuthRevision, types::LeaseId};
+use quorate_core::{kv::auth::AuthRevision, types::LeaseId};
 use quorate_web::proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, HashKvRequest, StatusRequest, alarm_request::AlarmAction,
     maintenance_client::MaintenanceClient,

@@ -9,7 +9,7 @@ use crate::{
 };
 use futures::future::join_all;
 use quorate_core::{
-    survivors::Survivor,
+    cluster::survivors::Survivor,
     types::{ClusterId, MemberId},
 };
 use quorate_web::proto::etcdserverpb::StatusResponse;

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{commands::output::table, startup::inspect::MemberReport};
 use quorate_core::{
-    survivors::{Choice, Objection, Survivor},
+    cluster::survivors::{Choice, Objection, Survivor},
     types::MemberId,
 };
 use std::{collections::BTreeSet, fmt::Write as _, path::Path};

@@ -6,7 +6,7 @@ use super::{
     ping_limit::PingLimit,
 };
 use bytes::{Buf, Bytes};
-use quorate_core::limit::Limit;
+use quorate_core::command::limit::Limit;
 use quorate_web::{Connection, remote_addr};
 use std::{
     io,

@@ -5,7 +5,7 @@ use crate::{config::Keepalive, telemetry::throttle::Throttle};
 use futures::FutureExt as _;
 use hyper::{body::Incoming, server::conn::http2::Builder, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use quorate_core::limit::Limit;
+use quorate_core::command::limit::Limit;
 use quorate_web::{Options, Routes, STREAM_BYTES, remote_addr};
 use std::{convert::Infallible, pin::pin, sync::Arc, time::Instant};
 use tokio::{

@@ -20,8 +20,8 @@ use crate::{
 use nix::sys::socket::{setsockopt, sockopt::TcpUserTimeout};
 use prometheus_client::metrics::counter::Counter;
 use quorate_core::{
-    admission::REMOVED,
-    codec::{self, FrameError},
+    cluster::admission::REMOVED,
+    storage::codec::{self, FrameError},
     types::MemberId,
 };
 use quorate_web::{Event, HexId, Observations};
@@ -474,7 +474,8 @@ async fn accept_hello(
         // Another cluster token changes the IDs of the members, too.
         let (member, ours, theirs) = (hello.from.member, settings.cluster, hello.from.cluster);
         Err(PeerRejection::Refused(
-            quorate_core::admission::AdmissionError::OtherCluster { member, ours, theirs }.to_string(),
+            quorate_core::cluster::admission::AdmissionError::OtherCluster { member, ours, theirs }
+                .to_string(),
         ))
     } else {
         Err(PeerRejection::Refused(format!(

@@ -4,9 +4,9 @@ use super::hello::{HelloReply, PROTOCOL};
 use crate::limits::byte_budget::ByteBudget;
 use bytes::{Buf, BytesMut};
 use quorate_core::{
-    codec::{self, FrameError},
     command::COMMAND_BYTES,
     consensus::{Envelope, ForwardMessage, Message},
+    storage::codec::{self, FrameError},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{io, sync::Arc, time::Duration};

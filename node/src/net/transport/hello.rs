@@ -7,13 +7,13 @@
 //! ignores unknown fields at the end. A frame with a newer protocol version is rejected with a reply of
 //! version 1, which every release can read.
 
-use quorate_core::{
-    admission::{AdmissionError, REMOVED},
-    types::{MemberId, WallMs},
-};
-pub use quorate_core::{
+pub use quorate_core::cluster::{
     admission::{Channel, PeerIdentity},
     joining::ClusterReply,
+};
+use quorate_core::{
+    cluster::admission::{AdmissionError, REMOVED},
+    types::{MemberId, WallMs},
 };
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -105,8 +105,8 @@ impl std::fmt::Display for PeerRejection {
 mod tests {
     use super::*;
     use quorate_core::{
-        admission::{ClusterMember, ClusterMembers},
-        codec,
+        cluster::admission::{ClusterMember, ClusterMembers},
+        storage::codec,
         types::{ClusterId, Incarnation, LogId, LogIndex, Term},
     };
 

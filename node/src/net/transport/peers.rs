@@ -2,7 +2,7 @@
 
 use super::{Transport, connection, hello::Channel, queue::Queue};
 use crate::url::{Address, Url};
-use quorate_core::{admission::Addresses, consensus::Configuration, types::MemberId};
+use quorate_core::{cluster::admission::Addresses, consensus::Configuration, types::MemberId};
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::{sync::watch, task::AbortHandle};
 

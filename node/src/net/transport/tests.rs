@@ -8,10 +8,10 @@ use crate::{
     url::Url,
 };
 use quorate_core::{
-    admission::Announced,
-    codec,
+    cluster::admission::Announced,
     command::COMMAND_BYTES,
     consensus::RaftMessage,
+    storage::codec,
     types::{LogId, LogIndex, Now, RequestId, Term, WallMs},
 };
 use tokio::{

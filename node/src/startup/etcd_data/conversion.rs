@@ -28,10 +28,10 @@ use crate::{
 #[expect(clippy::disallowed_types, reason = "entries of etcd have no request id")]
 use quorate_core::types::RequestId;
 use quorate_core::{
-    auth::{Auth, Caller},
     backup::{Database, Destination, EtcdEntry, EtcdLog, EtcdSnapshot, EtcdState, MemberChange},
     command::{Command, ImportStep, encode_for},
     consensus::{Entry, Payload},
+    kv::auth::{Auth, Caller},
     types::{LogId, LogIndex},
     wal::{BOOTSTRAP_TERM, Identity},
 };

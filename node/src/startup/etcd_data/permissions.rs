@@ -5,10 +5,12 @@
 use crate::storage::import::DatabaseFile;
 use bytes::Bytes;
 use quorate_core::{
-    auth::{Auth, Caller},
     backup::{Database, FileDamage},
     command::{Command, KeyRange, Op, Put, Txn},
-    mvcc::EncodedKeyValue,
+    kv::{
+        auth::{Auth, Caller},
+        mvcc::EncodedKeyValue,
+    },
     types::{LeaseId, LogIndex},
 };
 use std::collections::BTreeMap;

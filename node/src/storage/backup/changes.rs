@@ -3,7 +3,7 @@
 
 use super::failed;
 use crate::storage::{durable, encryption::FileKey};
-use quorate_core::{backup::HistoryRecord, codec::FrameError, types::Revision, wal::Cipher as _};
+use quorate_core::{backup::HistoryRecord, storage::codec::FrameError, types::Revision, wal::Cipher as _};
 use std::{
     fs::File,
     io::{self, BufReader, Read as _, Seek as _, SeekFrom},

@@ -5,7 +5,7 @@ use super::{
     master_keys::{self, MasterKey},
 };
 use crate::storage::durable;
-use quorate_core::codec;
+use quorate_core::storage::codec;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use serde::{Deserialize, Serialize};
 use std::{

@@ -12,7 +12,7 @@ use crate::storage::{encryption::OVERHEAD_BYTES, wal::free_bytes};
 use fjall::{AbstractTree, Keyspace, UserValue};
 use lsm_tree::Table;
 use quorate_core::{
-    mvcc::{Cleaning, Part, Rewrite},
+    kv::mvcc::{Cleaning, Part, Rewrite},
     storage::revision_key,
 };
 use std::{

@@ -5,7 +5,7 @@
 //! still valid.
 
 use crate::storage::durable;
-use quorate_core::codec;
+use quorate_core::storage::codec;
 use serde::{Deserialize, Serialize};
 use std::{
     fs::{self, File, OpenOptions},

@@ -14,7 +14,7 @@
 use super::Keyspaces;
 use fjall::{AbstractTree, Keyspace, SeqNo};
 use lsm_tree::Table;
-use quorate_core::{mvcc::Part, storage::parse_revision_key, types::RevisionId};
+use quorate_core::{kv::mvcc::Part, storage::parse_revision_key, types::RevisionId};
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 /// Length of the key of a row in the revision table.

@@ -6,8 +6,8 @@ use super::{
 };
 use crate::storage::data_dir::StateDirectories;
 use quorate_core::{
+    kv::mvcc::Cleaning,
     member::StoreWork,
-    mvcc::Cleaning,
     storage::WriteBatch,
     types::{BatchNumber, StateNumber, WriteNumber},
 };

@@ -6,7 +6,7 @@ use super::{
 use bytes::Bytes;
 use fjall::{AbstractTree, Keyspace, PersistMode};
 use quorate_core::{
-    mvcc::Cleaning,
+    kv::mvcc::Cleaning,
     storage::{RowOp, Table, WriteBatch},
     types::BatchNumber,
 };

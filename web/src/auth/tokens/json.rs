@@ -6,7 +6,7 @@ use crate::{
     auth::tokens::keys::{self, Keys, SignMethod},
 };
 use jsonwebtoken::{DecodingKey, EncodingKey, Header, Validation};
-use quorate_core::auth::AuthRevision;
+use quorate_core::kv::auth::AuthRevision;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use serde::{Deserialize, Deserializer};
 use serde_json::json;

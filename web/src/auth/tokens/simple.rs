@@ -6,7 +6,7 @@
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use quorate_core::{
-    auth::{Auth, AuthRevision, User, UserId},
+    kv::auth::{Auth, AuthRevision, User, UserId},
     types::{MemberId, WallMs},
 };
 use ring::hmac;

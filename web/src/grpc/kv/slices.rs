@@ -26,7 +26,7 @@ use prost::{
 };
 use quorate_core::{
     command::{OpReply, RequestError, TxnReply},
-    mvcc::{EncodedKeyValue, Meter, Unread},
+    kv::mvcc::{EncodedKeyValue, Meter, Unread},
 };
 use std::{collections::VecDeque, convert::Infallible, time::Instant};
 

@@ -14,9 +14,8 @@ use futures::{
 };
 use quorate_core::{
     backup::{BackupWalk, Versions},
-    command::RequestError,
-    limit::Limit,
-    mvcc::View,
+    command::{RequestError, limit::Limit},
+    kv::mvcc::View,
 };
 use ring::digest::{self, SHA256};
 use std::{sync::Arc, time::Instant};

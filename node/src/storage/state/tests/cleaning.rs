@@ -5,10 +5,12 @@ use super::*;
 use crate::storage::disk_bytes;
 use quorate_core::{
     command::{Command, Compact, KeyRange, Put, Range, encode_command},
-    entry::{Entry, Payload},
+    kv::mvcc::CleaningLimits,
     machine::{Machine, MachineEffect, MachineInput, MachineLimits, MachineSettings},
-    mvcc::CleaningLimits,
-    types::{Incarnation, LogId, MemberId, RequestId, Term},
+    types::{
+        Incarnation, LogId, MemberId, RequestId, Term,
+        entry::{Entry, Payload},
+    },
 };
 use std::{collections::BTreeMap, thread, time::Duration};
 

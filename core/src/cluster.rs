@@ -1,0 +1,8 @@
+//! Decides who belongs to a cluster, outside of Raft: how a member starts or joins, which process may act as a
+//! member, which features all members know, and who continues after a lost quorum.
+
+pub mod admission;
+pub mod feature_level;
+pub mod joining;
+pub mod start;
+pub mod survivors;

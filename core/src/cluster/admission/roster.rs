@@ -1,0 +1,161 @@
+//! The members of the cluster, as one member knows them.
+
+use crate::command::{Command, ConfirmedLog, Member, decode_command};
+use crate::machine::View;
+use crate::storage::StateReader;
+use crate::types::entry::{Configuration, Entry, Payload};
+use crate::types::{ClusterId, LogId, MemberId};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    string::String,
+    vec::Vec,
+};
+use serde::{Deserialize, Serialize};
+
+/// The facts that members have announced about themselves through the log. Unapplied entries count too,
+/// because a restarted member applies its log only once there is a leader.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Announced {
+    /// Members that have published their name, so they have run.
+    pub started: BTreeSet<MemberId>,
+    /// See [`ConfirmedLog`].
+    pub confirmed: BTreeMap<MemberId, LogId>,
+}
+
+/// All members with their announcements, and the removed ones.
+#[derive(Clone, Debug, Default)]
+pub struct Roster {
+    pub members: Vec<Member>,
+    pub announced: Announced,
+    pub removed: BTreeSet<MemberId>,
+}
+
+/// The members of a cluster, as reported to a process that asks.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ClusterMembers {
+    pub cluster: ClusterId,
+    pub members: Vec<ClusterMember>,
+}
+
+/// One member of a cluster, as reported to a process that asks.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ClusterMember {
+    pub member: MemberId,
+    pub peer_urls: Vec<String>,
+    pub is_learner: bool,
+    /// Whether the member has run before.
+    pub has_started: bool,
+}
+
+impl Announced {
+    /// The announcements in these entries, committed or not.
+    #[must_use]
+    pub fn in_log(entries: &[Entry]) -> Self {
+        let mut announced = Self::default();
+        for entry in entries {
+            let Payload::Command { command, .. } = &entry.payload else { continue };
+            match decode_command(command) {
+                Ok(Command::Publish(attributes)) => drop(announced.started.insert(attributes.member)),
+                Ok(Command::ConfirmLog(confirmed)) => announced.confirm(confirmed),
+                _ => {}
+            }
+        }
+        announced
+    }
+
+    fn confirm(&mut self, ConfirmedLog { member, last }: ConfirmedLog) {
+        let confirmed = self.confirmed.entry(member).or_default();
+        *confirmed = last.max(*confirmed);
+    }
+}
+
+impl Roster {
+    /// The members according to the state and to the log that this process found at its start.
+    #[must_use]
+    pub fn new<R: StateReader>(view: &View<R>, logged: &Announced) -> Self {
+        let mut announced = logged.clone();
+        for (member, last) in view.confirmed_logs() {
+            announced.confirm(ConfirmedLog { member: *member, last: *last });
+        }
+        Self { members: view.members(), announced, removed: view.removed().clone() }
+    }
+
+    /// Whether a member has run before.
+    #[must_use]
+    pub fn has_started(&self, member: MemberId) -> bool {
+        self.announced.started.contains(&member)
+            || self.members.iter().any(|known| known.id == member && !known.name.is_empty())
+    }
+
+    /// Whether a log with this end lacks entries that the member has confirmed.
+    #[must_use]
+    pub(super) fn lacks_confirmed(&self, member: MemberId, log_end: LogId) -> bool {
+        self.announced.confirmed.get(&member).is_some_and(|last| log_end < *last)
+    }
+
+    /// Whether a joining process gets this list of members at once, without confirmation by a quorum. A
+    /// quorum may need a member that has never run, and that member needs the list to start. `has_leader`:
+    /// this member knows a leader, which can confirm the list.
+    #[must_use]
+    pub fn needs_no_quorum(&self, has_leader: bool) -> bool {
+        // If the voters that have started are no majority, no change can be committed, so no newer list
+        // exists. An example is a cluster of two whose second voter has never run.
+        let voters = || self.members.iter().filter(|member| !member.is_learner);
+        let waits = voters().filter(|voter| self.has_started(voter.id)).count() * 2 <= voters().count();
+        waits || !has_leader && self.has_newcomers()
+    }
+
+    /// The members according to this member's log, if the log has members that the applied state lacks. This
+    /// is for a joining process while no quorum is available: its addition may be committed without this
+    /// member knowing, the leader may be gone, and the next quorum may need the new member. Removals count
+    /// only once they are applied.
+    ///
+    /// The list has the outgoing voters of a joint configuration, too. They may be the only running members
+    /// that have this configuration, so the new voters must be able to ask them.
+    #[must_use]
+    pub fn as_logged(&self, newest: &Configuration) -> Self {
+        if newest.peer_urls.keys().all(|id| self.members.iter().any(|known| known.id == *id)) {
+            return self.clone();
+        }
+        let member = |(id, peer_urls): (&MemberId, &Vec<String>)| Member {
+            id: *id,
+            name: self
+                .members
+                .iter()
+                .find(|known| known.id == *id)
+                .map(|known| known.name.clone())
+                .unwrap_or_default(),
+            peer_urls: peer_urls.clone(),
+            client_urls: Vec::new(),
+            is_learner: newest.learners.contains(id),
+        };
+        Self { members: newest.peer_urls.iter().map(member).collect(), ..self.clone() }
+    }
+
+    /// Whether some member has never run. A quorum may need that member, so the member gets the list of
+    /// members even if no quorum confirms the list.
+    #[must_use]
+    pub fn has_newcomers(&self) -> bool {
+        self.members.iter().any(|member| !self.has_started(member.id))
+    }
+
+    /// The member at these addresses, if it has never run.
+    pub(super) fn awaited_at(&self, peer_urls: &[String]) -> Option<MemberId> {
+        self.members
+            .iter()
+            .find(|member| member.peer_urls == peer_urls && !self.has_started(member.id))
+            .map(|member| member.id)
+    }
+
+    /// The answer to a process that asks for the members.
+    #[must_use]
+    pub fn describe(&self, cluster: ClusterId) -> ClusterMembers {
+        let describe = |member: &Member| ClusterMember {
+            member: member.id,
+            peer_urls: member.peer_urls.clone(),
+            is_learner: member.is_learner,
+            has_started: self.has_started(member.id),
+        };
+        ClusterMembers { cluster, members: self.members.iter().map(describe).collect() }
+    }
+}

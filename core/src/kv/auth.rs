@@ -1,0 +1,282 @@
+//! Users, roles and permissions (etcd API, Auth). Users have roles, and roles may read and write ranges of
+//! keys.
+//!
+//! They are part of the replicated state. A read is checked on the state that it is served from, and a write
+//! on the state that it is applied to. So a revoked permission never works again, and changes to other users
+//! never fail a request.
+
+mod change;
+mod error;
+mod grants;
+mod interval;
+mod rows;
+mod rules;
+
+pub use change::AuthChange;
+pub use error::AuthError;
+pub use interval::Interval;
+pub(crate) use rows::{read, write_changed};
+pub use rules::Caller;
+
+use crate::command::{Command, KeyRange};
+use crate::kv::mvcc::hash::RunningHash;
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    string::String,
+    sync::Arc,
+    vec::Vec,
+};
+use bytes::Bytes;
+use grants::Grants;
+use serde::{Deserialize, Serialize};
+
+/// The name of the user that must exist before authentication can be enabled, and of the role that may do
+/// everything.
+pub const ROOT: &str = "root";
+
+/// Counts the changes to users and roles; 1 before the first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+pub struct AuthRevision(pub u64);
+
+/// Identifies a user by the auth revision that added it. A user that is deleted and added again gets a new
+/// id.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+pub struct UserId(pub u64);
+
+impl UserId {
+    /// The id of a user of a snapshot or of etcd, which know only names. It is above all auth revisions.
+    fn imported(name: &str) -> Self {
+        let mut hash = RunningHash::default();
+        hash.bytes(name.as_bytes());
+        Self((hash.value() >> 65) as u64 | 1 << 63)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub enum PermissionKind {
+    Read,
+    Write,
+    ReadWrite,
+}
+
+impl PermissionKind {
+    #[must_use]
+    pub const fn reads(self) -> bool {
+        matches!(self, Self::Read | Self::ReadWrite)
+    }
+
+    #[must_use]
+    pub const fn writes(self) -> bool {
+        matches!(self, Self::Write | Self::ReadWrite)
+    }
+}
+
+/// A permission to access the keys in a range.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Permission {
+    pub kind: PermissionKind,
+    pub range: KeyRange,
+}
+
+impl Permission {
+    /// Whether the key is in the range of this permission.
+    #[must_use]
+    pub fn covers(&self, key: &[u8]) -> bool {
+        Interval::of(&self.range).contains(key)
+    }
+}
+
+/// Stored. Fields are append-only, with a new version of the row's frame.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct User {
+    pub id: UserId,
+    /// A bcrypt hash. `None`: the user cannot log in with a password.
+    pub password_hash: Option<String>,
+    /// When the password was last changed. Older tokens are invalid.
+    pub password_since: AuthRevision,
+    pub roles: BTreeSet<String>,
+}
+
+/// Bytes that a user, a role, or a role of a user counts against the quota, in addition to its texts.
+const ENTRY_BYTES: usize = 128;
+
+/// A user with its permissions merged over all roles.
+#[derive(Clone, Debug)]
+struct Account {
+    name: String,
+    user: User,
+    grants: Grants,
+}
+
+impl Account {
+    fn bytes(&self) -> usize {
+        let hash = self.user.password_hash.as_ref().map_or(0, String::len);
+        let roles = self.user.roles.iter().map(|role| ENTRY_BYTES + role.len());
+        ENTRY_BYTES + self.name.len() + hash + roles.sum::<usize>()
+    }
+}
+
+fn role_bytes(name: &str, permissions: &[Permission]) -> usize {
+    let permissions =
+        permissions.iter().map(|Permission { range, .. }| ENTRY_BYTES + range.key.len() + range.end.len());
+    ENTRY_BYTES + name.len() + permissions.sum::<usize>()
+}
+
+/// Immutable once cloned, so readers can keep it.
+#[derive(Clone, Debug)]
+pub struct Auth {
+    is_enabled: bool,
+    revision: AuthRevision,
+    /// The secret that signs tokens, known only to the members. Enabling authentication replaces it.
+    /// It is empty after an import, until [`crate::command::ImportStep::Begin`].
+    token_key: Bytes,
+    names: BTreeMap<String, UserId>,
+    accounts: BTreeMap<UserId, Arc<Account>>,
+    /// Invariant: the permissions of a role are sorted by range, with one per range.
+    roles: BTreeMap<String, Arc<Vec<Permission>>>,
+    /// Quota bytes of all users and roles.
+    bytes: usize,
+}
+
+/// The state of a store without users.
+pub(crate) static NO_AUTH: Auth = Auth {
+    is_enabled: false,
+    revision: AuthRevision(1),
+    token_key: Bytes::new(),
+    names: BTreeMap::new(),
+    accounts: BTreeMap::new(),
+    roles: BTreeMap::new(),
+    bytes: 0,
+};
+
+impl Default for Auth {
+    fn default() -> Self {
+        NO_AUTH.clone()
+    }
+}
+
+impl Auth {
+    #[must_use]
+    pub const fn is_enabled(&self) -> bool {
+        self.is_enabled
+    }
+
+    #[must_use]
+    pub const fn revision(&self) -> AuthRevision {
+        self.revision
+    }
+
+    #[must_use]
+    pub const fn token_key(&self) -> &Bytes {
+        &self.token_key
+    }
+
+    #[must_use]
+    pub fn user(&self, name: &str) -> Option<&User> {
+        self.user_of(*self.names.get(name)?)
+    }
+
+    #[must_use]
+    pub fn user_of(&self, id: UserId) -> Option<&User> {
+        self.accounts.get(&id).map(|account| &account.user)
+    }
+
+    #[must_use]
+    pub fn name_of(&self, id: UserId) -> Option<&str> {
+        self.accounts.get(&id).map(|account| account.name.as_str())
+    }
+
+    /// Ordered by name.
+    pub fn users(&self) -> impl Iterator<Item = (&str, &User)> {
+        self.names.iter().filter_map(|(name, id)| Some((name.as_str(), self.user_of(*id)?)))
+    }
+
+    /// Sorted by range.
+    #[must_use]
+    pub fn role(&self, name: &str) -> Option<&[Permission]> {
+        self.roles.get(name).map(|permissions| permissions.as_slice())
+    }
+
+    /// Ordered by name.
+    pub fn roles(&self) -> impl Iterator<Item = (&str, &[Permission])> {
+        self.roles.iter().map(|(name, permissions)| (name.as_str(), permissions.as_slice()))
+    }
+
+    /// Creates users and roles from a snapshot or from etcd's database.
+    pub(crate) fn imported(
+        is_enabled: bool,
+        revision: AuthRevision,
+        roles: impl IntoIterator<Item = (String, Vec<Permission>)>,
+        users: impl IntoIterator<Item = (String, User)>,
+    ) -> Self {
+        let mut auth = Self { is_enabled, revision, ..Self::default() };
+        // Roles come first, because the permissions of users depend on them.
+        for (name, mut permissions) in roles {
+            permissions.sort_by(|a, b| change::order(&a.range, &b.range));
+            auth.set_role(&name, permissions);
+        }
+        for (name, user) in users {
+            let id = UserId::imported(&name);
+            auth.insert(name, User { id, password_since: revision, ..user });
+        }
+        auth
+    }
+
+    /// The same users and roles, as they would be after an import.
+    pub(crate) fn as_imported(&self) -> Self {
+        let roles = self.roles().map(|(name, permissions)| (name.into(), permissions.to_vec()));
+        let users = self.users().map(|(name, user)| (name.into(), user.clone()));
+        Self {
+            token_key: self.token_key.clone(),
+            ..Self::imported(self.is_enabled, self.revision, roles, users)
+        }
+    }
+
+    /// The caller of the next command in etcd's log. `name` and `revision` are from its header.
+    /// If the command changes users or roles, this applies it.
+    pub fn replay_etcd(&mut self, name: &str, revision: AuthRevision, command: &Command) -> Caller {
+        let is_old = revision < self.revision;
+        let caller = match command {
+            // With --client-cert-auth, etcd logs the name in the certificate even then.
+            _ if !self.is_enabled => Caller::Anonymous,
+            // etcd applies every grant that reaches its log.
+            Command::LeaseGrant(_) => Caller::User(UserId::imported(ROOT)),
+            Command::Put(_) | Command::DeleteRange(_) | Command::Txn(_) if is_old => Caller::Anonymous,
+            _ => Caller::User(UserId::imported(name)),
+        };
+        if let Command::Auth(change) = command
+            && self.check_root(caller).and_then(|()| self.change(change)).is_ok()
+        {
+            *self = self.as_imported();
+        }
+        caller
+    }
+
+    pub(crate) fn set_token_key(&mut self, token_key: &Bytes) {
+        self.token_key = token_key.clone();
+    }
+
+    /// Adds everything but the secrets. Each member of etcd 3.4 has hashed the passwords with its own salt.
+    pub(crate) fn hash_into(&self, hash: &mut RunningHash) {
+        hash.encoded(&(self.is_enabled, self.revision, &self.roles));
+        for (name, user) in self.users() {
+            hash.encoded(&(name, user.id, user.password_since, user.password_hash.is_some(), &user.roles));
+        }
+    }
+
+    /// Bytes that users and roles count against the quota.
+    #[must_use]
+    pub const fn bytes(&self) -> u64 {
+        self.bytes as u64
+    }
+
+    /// Whether permissions may have changed between the two states.
+    pub(crate) fn differs(&self, other: &Self) -> bool {
+        (self.is_enabled, self.revision) != (other.is_enabled, other.revision)
+    }
+
+    fn grants_of(&self, user: &User) -> Grants {
+        let permissions = user.roles.iter().filter_map(|role| self.role(role)).flatten();
+        Grants::new(user.roles.contains(ROOT), permissions)
+    }
+}

@@ -1,0 +1,87 @@
+//! One level of the keys, read as a tree. The index has the size of every interval, so a page takes
+//! logarithmic time per entry, however many keys lie below.
+
+use super::{PAGE_ENTRIES_MAX, PAGE_KEY_BYTES, Scope};
+use crate::kv::auth::Interval;
+use crate::kv::mvcc::{View, index::Version, store::successor};
+use crate::storage::StateReader;
+use crate::types::{LeaseId, Revision};
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Size {
+    pub keys: u64,
+    /// Encoded bytes of the keys with their newest values.
+    pub bytes: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Child {
+    Key {
+        key: Bytes,
+        bytes: u64,
+        modified: Revision,
+        lease: LeaseId,
+    },
+    /// All keys with `prefix`, which ends with the separator.
+    Folder {
+        prefix: Bytes,
+        size: Size,
+    },
+}
+
+/// One page of the children of a prefix.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Folder {
+    /// The size of the whole scope, not only of this page.
+    pub size: Size,
+    /// In ascending order.
+    pub children: Vec<Child>,
+    /// The first key of the next page; `None` on the last page.
+    pub next: Option<Bytes>,
+}
+
+impl<R: StateReader> View<R> {
+    /// Takes logarithmic time for each permission of the caller.
+    #[must_use]
+    pub fn size(&self, scope: &Scope) -> Size {
+        scope.measure(&self.store.index, Interval::with_prefix(&scope.prefix))
+    }
+
+    /// The children of the scope's prefix from the key `from` on. Without a separator, every key is a child.
+    #[must_use]
+    pub fn folder(&self, scope: &Scope, separator: Option<u8>, from: Bytes) -> Folder {
+        let (index, size) = (&self.store.index, self.size(scope));
+        let (mut children, mut key_bytes, mut from) = (Vec::new(), 0, Some(from));
+        while let Some((key, version)) = from.take().and_then(|from| self.first_key(scope, from)) {
+            if children.len() == PAGE_ENTRIES_MAX || key_bytes >= PAGE_KEY_BYTES {
+                return Folder { size, children, next: Some(key) };
+            }
+            key_bytes += key.len();
+            let name = &key[scope.prefix.len()..];
+            children.push(match name.iter().position(|byte| Some(*byte) == separator) {
+                Some(end) => {
+                    let below = Interval::with_prefix(&key[..=scope.prefix.len() + end]);
+                    from.clone_from(&below.end);
+                    Child::Folder { prefix: below.start.clone(), size: scope.measure(index, below) }
+                }
+                None => {
+                    from = Some(successor(&key));
+                    let (bytes, modified) = (version.length.into(), version.id.main);
+                    Child::Key { key, bytes, modified, lease: version.lease }
+                }
+            });
+        }
+        Folder { size, children, next: None }
+    }
+
+    fn first_key(&self, scope: &Scope, from: Bytes) -> Option<(Bytes, Version)> {
+        scope.starting_at(from).find_map(|interval| {
+            let records = self.store.index.range(Some(&interval.start[..]), interval.end.as_deref());
+            let (record, version) =
+                records.skipping_uncounted(true).find_map(|record| Some((record, record.live()?)))?;
+            Some((Bytes::copy_from_slice(&record.key()), version))
+        })
+    }
+}

@@ -1,0 +1,103 @@
+//! Reads every row back and compares it with the index, in slices. The result is the hash of
+//! [`super::hash_kv`], computed from the rows.
+
+use super::hash_kv::{HashWalk, folded, part_of};
+use super::index::Version;
+use super::stop::Stop;
+use super::store::{Scanned, Store};
+use super::{KvHash, Meter};
+use crate::storage::compression::Value;
+use crate::storage::{ReadFailed, StateReader};
+use crate::types::{Revision, RevisionId};
+use alloc::format;
+use core::ops::ControlFlow;
+
+/// A row of n times this size counts as n + 1 rows.
+const ROW_BYTES: usize = 4 << 10;
+
+/// A check of one state of the store.
+#[derive(Debug)]
+pub(crate) struct Scrub<R: StateReader> {
+    /// The state and its next row, until all rows are read.
+    rows: Option<(Store<R>, RevisionId)>,
+    /// Then this walk counts the rows that must exist.
+    index: HashWalk,
+    versions: u64,
+    pub sum: u128,
+    /// Bytes of the rows that were read.
+    pub bytes: usize,
+}
+
+impl<R: StateReader> Scrub<R> {
+    /// `revision` as in [`crate::command::Range`].
+    pub fn new(store: Store<R>, revision: Revision) -> Result<Self, Stop> {
+        let index = HashWalk::new(&store, store.readable(revision)?);
+        Ok(Self { rows: Some((store, RevisionId::default())), index, versions: 0, sum: 0, bytes: 0 })
+    }
+
+    pub const fn revision(&self) -> Revision {
+        self.index.revision()
+    }
+
+    /// Visits about `limit` rows or keys; a large row counts several times. Returns the hash after the last.
+    ///
+    /// # Errors
+    /// A row is missing, damaged or unreadable.
+    pub fn advance(&mut self, limit: usize) -> Result<Option<KvHash>, ReadFailed> {
+        if let Some((store, from)) = self.rows.take() {
+            self.rows = self.read(&store, from, limit)?.map(|next| (store, next));
+            if self.rows.is_some() {
+                return Ok(None);
+            }
+        }
+        let Some((hash, _)) = self.index.advance(limit) else { return Ok(None) };
+        let (found, expected) = (self.versions, self.index.versions);
+        if found != expected {
+            return Err(ReadFailed::Damaged(format!("rows are missing: found {found} of {expected}")));
+        }
+        Ok(Some(KvHash { hash: folded(self.sum), ..hash }))
+    }
+
+    /// Returns the next row, unless all are read.
+    fn read(
+        &mut self,
+        store: &Store<R>,
+        from: RevisionId,
+        limit: usize,
+    ) -> Result<Option<RevisionId>, ReadFailed> {
+        let (compacted, mut visited, mut next) = (store.compact_revision, 0, None);
+        store.scan(from, |Scanned { id, bytes, change }| {
+            if id.main > self.revision() || visited >= limit {
+                next = Some(id).filter(|id| id.main <= self.revision());
+                return ControlFlow::Break(());
+            }
+            visited += 1 + bytes / ROW_BYTES;
+            self.bytes += bytes;
+            if let Some(fields) = change.as_ref().map(|(_, kv)| kv.fields())
+                && (id.main != compacted || store.is_read_at_compaction(id, fields.key))
+            {
+                let version = Version::of(&fields, Value::Plain(fields.value), id.sub);
+                self.sum = self.sum.wrapping_add(part_of(fields.key, &version));
+                self.versions += 1;
+            }
+            ControlFlow::Continue(())
+        })?;
+        Ok(next)
+    }
+}
+
+/// Computes the whole hash, which reads every value.
+pub(crate) async fn hash_kv<R: StateReader>(
+    store: &Store<R>,
+    revision: Revision,
+    meter: &mut Meter,
+) -> Result<KvHash, Stop> {
+    const STEP_ROWS: usize = 256;
+    let mut scrub = Scrub::new(store.clone(), revision)?;
+    loop {
+        meter.spend((STEP_ROWS * ROW_BYTES) as u64).await;
+        if let Some(hash) = scrub.advance(STEP_ROWS)? {
+            return Ok(hash);
+        }
+    }
+}

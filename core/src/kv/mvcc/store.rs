@@ -1,0 +1,584 @@
+//! The key-values at one instant: the index, the cached rows, and a reader of the state store for all other
+//! rows.
+
+use super::index::{Index, KeyRecord, Size, Version};
+use super::row::{KeyValueRef, Row};
+use super::tree::{Measure, Sum, Tree};
+use super::{EncodedKeyValue, Event, EventKind, OpCounts};
+use crate::command::{ApplyError, KeyRange};
+use crate::kv::lease::table::{LeaseKeys, LeaseTable};
+use crate::storage::compression::Value;
+use crate::storage::{Direction, ReadFailed, StateReader, Table, parse_revision_key, revision_key};
+use crate::types::{LeaseId, Revision, RevisionId};
+use alloc::{format, vec::Vec};
+use bytes::Bytes;
+use core::ops::ControlFlow;
+
+/// For at least this many rows of neighbouring revisions, one scan is cheaper than single reads.
+const SCAN_FROM_ROWS: usize = 8;
+
+/// A scan of the revision table continues to the next wanted row if its revision is at most this far away.
+const SCAN_GAP_REVISIONS: i64 = 4;
+/// It ends if the rows in the gaps are larger than the wanted ones by more than this on average.
+const SCAN_GAP_BYTES: usize = 4 << 10;
+
+/// A delete adds this many rows to the cache in one step.
+const CACHED_AT_ONCE: usize = 1_024;
+
+impl Measure<RevisionId> for Row {
+    fn measure(&self, _: &RevisionId) -> Sum {
+        Sum { count: 1, entries: 1, bytes: self.len() as u64 }
+    }
+}
+
+/// Clones are independent: the machine changes its own, and readers keep theirs.
+#[derive(Clone, Debug)]
+pub(crate) struct Store<R: StateReader> {
+    pub index: Index,
+    /// The size of all versions in the index.
+    pub size: Size,
+    /// Includes the keys attached to each lease.
+    pub leases: LeaseTable,
+    /// Every row from `cached_from` on, persisted or not. Serves values and watch events from memory.
+    pub(super) cached: Tree<RevisionId, Row>,
+    pub(super) cached_from: RevisionId,
+    pub reader: R,
+    /// Index and revision table have every change from this revision on. It follows the compact revision once
+    /// this member begins to remove versions.
+    pub complete_from: Revision,
+    /// The newest revision.
+    pub revision: Revision,
+    /// The compact revision, -1 before the first compaction.
+    pub compact_revision: Revision,
+    /// Changes up to this revision may be missing, because the state was imported or its revision was bumped.
+    /// 0 for other states.
+    pub imported_through: Revision,
+    pub counts: OpCounts,
+}
+
+/// A key with the version that a read found.
+pub(crate) type Found<'a> = (KeyRecord<'a>, Version);
+
+/// A change that was just made: its version in the index, and its row for the state store.
+pub(crate) type Written = (Version, Row);
+
+/// A row of the revision table that [`Store::scan`] has read.
+#[derive(Debug)]
+pub(crate) struct Scanned {
+    pub id: RevisionId,
+    /// The bytes that were read or decompressed for it.
+    pub bytes: usize,
+    /// `None` for garbage.
+    pub change: Option<(EventKind, EncodedKeyValue)>,
+}
+
+impl<R: StateReader> Store<R> {
+    pub fn new(reader: R) -> Self {
+        Self {
+            index: Index::default(),
+            size: Size::default(),
+            leases: LeaseTable::default(),
+            cached: Tree::default(),
+            cached_from: RevisionId::default(),
+            reader,
+            complete_from: Revision(0),
+            revision: Revision(1),
+            compact_revision: Revision(-1),
+            imported_through: Revision(0),
+            counts: OpCounts::default(),
+        }
+    }
+
+    /// Completes a store whose index and revisions were read from the state store.
+    pub fn resume(&mut self) -> Result<(), ReadFailed> {
+        self.cached_from = first_of(self.revision.next());
+        self.leases
+            .attach_all(&self.index)
+            .map_err(|key| ReadFailed::Damaged(format!("the lease of key {key:?} is missing")))
+    }
+
+    /// Removes versions that a compaction at `revision` has made unreadable, from at most `leaves` leaves of
+    /// the index. Returns their number, which is at most `versions`.
+    pub fn compact(&mut self, revision: Revision, leaves: usize, versions: u64) -> u64 {
+        assert!(revision <= self.compact_revision, "revision {revision} is not compacted");
+        self.complete_from = self.complete_from.max(revision);
+        let mut removed = Size::default();
+        for _ in 0..leaves {
+            let left = versions - removed.versions;
+            match (left > 0).then(|| self.index.compact_leaf(revision, left)).flatten() {
+                Some(size) => removed += size,
+                None => break,
+            }
+        }
+        self.size -= removed;
+        removed.versions
+    }
+
+    /// Adds a version of `key`, attaches the key to `lease`, and detaches it from any previous lease.
+    pub fn put(&mut self, id: RevisionId, key: &[u8], value: Value<'_>, lease: LeaseId) -> Written {
+        let (written, from) = self.add(id, key, |previous| {
+            let (create, version) =
+                previous.map_or((id.main, 1), |before| (before.create, before.number + 1));
+            let fields = KeyValueRef { key, create, modified: id.main, version, value: &[], lease };
+            (Version::of(&fields, value, id.sub), Row::put(&fields, value))
+        });
+        self.leases.move_key(&self.index, key, from, lease);
+        written
+    }
+
+    /// Adds a tombstone to an existing key. If the key has a lease, the caller must remove that lease next.
+    pub fn delete(&mut self, id: RevisionId, key: &[u8]) -> Written {
+        self.add(id, key, |_| tombstone(id, key)).0
+    }
+
+    /// Adds a tombstone to each existing key of an interval, in ascending order and with ids from `first` on.
+    /// Passes each change to `write`, and returns their number.
+    pub fn delete_all(
+        &mut self,
+        first: RevisionId,
+        bounds: &KeyBounds<'_>,
+        mut write: impl FnMut(&[u8], Written),
+    ) -> u32 {
+        let count = self.index.measure(Some(bounds.start()), bounds.end()).count;
+        let count = u32::try_from(count).ok().filter(|count| first.sub.checked_add(*count).is_some());
+        let count = count.expect("a revision has less than 4 billion changes");
+        if count == 0 {
+            return 0;
+        }
+        self.advance_to(first);
+        let (mut rows, mut id) = (Vec::new(), first);
+        self.index.push_to_each(bounds.start(), bounds.end(), |key, before| {
+            if before.lease != LeaseId(0) {
+                self.leases.detach(before.lease, key.into());
+            }
+            let (version, row) = tombstone(id, key);
+            self.size.push(key, true, &version);
+            if rows.len() == CACHED_AT_ONCE {
+                self.cached.append(rows.drain(..));
+            }
+            rows.push((id, row.clone()));
+            write(key, (version, row));
+            id.sub += 1;
+            version
+        });
+        self.cached.append(rows);
+        count
+    }
+
+    /// Adds the version and the row that `next` computes from the key's live version. Also returns the lease of
+    /// that version, if there is one.
+    fn add(
+        &mut self,
+        id: RevisionId,
+        key: &[u8],
+        next: impl FnOnce(Option<Version>) -> Written,
+    ) -> (Written, Option<LeaseId>) {
+        self.advance_to(id);
+        let (written, lease) = self.index.push(key, |previous| {
+            let (version, row) = next(previous);
+            (version, ((version, row), previous.map(|previous| previous.lease)))
+        });
+        self.size.push(key, lease.is_some(), &written.0);
+        self.cached.append([(id, written.1.clone())]);
+        (written, lease)
+    }
+
+    /// The keys that are attached to leases.
+    pub fn lease_keys(&self) -> LeaseKeys<'_> {
+        self.leases.keys(&self.index)
+    }
+
+    fn advance_to(&mut self, id: RevisionId) {
+        let follows = id.main == self.revision.next() || (id.main == self.revision && id.sub > 0);
+        assert!(follows && id >= self.cached_from, "change {id} after revision {}", self.revision);
+        self.revision = id.main;
+    }
+
+    /// Evicts the oldest cached rows until at most `bytes` are left, but no row after `persisted`, which
+    /// `reader` may lack. Returns whether any row was evicted.
+    pub fn evict(&mut self, bytes: usize, persisted: Revision) -> bool {
+        let mut over = self.cached.sum().bytes.saturating_sub(bytes as u64);
+        let mut from = None;
+        for (id, row) in self.cached.range::<RevisionId>(None, None) {
+            if over == 0 || id.main > persisted {
+                break;
+            }
+            over = over.saturating_sub(row.len() as u64);
+            from = Some(after(*id));
+        }
+        if let Some(from) = from {
+            assert!(from > self.cached_from, "rows below {} are evicted already", self.cached_from);
+            self.cached.trim_below(&from);
+            self.cached_from = from;
+        }
+        from.is_some()
+    }
+
+    /// The revision to read for a request with revision `asked`.
+    pub fn readable(&self, asked: Revision) -> Result<Revision, ApplyError> {
+        if asked > self.revision {
+            Err(ApplyError::FutureRevision)
+        } else if asked.0 <= 0 {
+            Ok(self.revision)
+        } else if asked < self.compact_revision {
+            Err(ApplyError::Compacted)
+        } else {
+            Ok(asked)
+        }
+    }
+
+    /// Keys of an interval that exist at `revision`.
+    pub fn find<'a>(
+        &'a self,
+        bounds: &'a KeyBounds<'a>,
+        revision: Revision,
+        direction: Direction,
+    ) -> impl Iterator<Item = Found<'a>> {
+        let newest = revision >= self.revision;
+        self.records(bounds, newest, direction).filter_map(move |record| {
+            let version = if newest { record.live() } else { record.live_at(revision) };
+            Some((record, version?))
+        })
+    }
+
+    /// Keys of an interval in the index. For the newest revision, the walk skips tree nodes whose keys are all
+    /// deleted.
+    pub fn records<'a>(
+        &'a self,
+        bounds: &'a KeyBounds<'a>,
+        is_newest: bool,
+        direction: Direction,
+    ) -> impl Iterator<Item = KeyRecord<'a>> {
+        let (start, end) = (Some(bounds.start()), bounds.end());
+        let records = match direction {
+            Direction::Forward => self.index.range(start, end),
+            Direction::Backward => self.index.range_back(start, end),
+        };
+        records.skipping_uncounted(is_newest)
+    }
+
+    /// The number of keys of an interval that exist at `revision`.
+    pub fn count(&self, bounds: &KeyBounds<'_>, revision: Revision) -> u64 {
+        if revision >= self.revision {
+            return self.measure(bounds).count;
+        }
+        self.index.count_at(bounds.start(), bounds.end(), revision)
+    }
+
+    /// Count and encoded bytes of the keys of an interval at the newest revision.
+    pub fn measure(&self, bounds: &KeyBounds<'_>) -> Sum {
+        match bounds.single() {
+            Some(key) => self.index.get(key).map_or_else(Sum::default, KeyRecord::measure),
+            None => self.index.measure(Some(bounds.start()), bounds.end()),
+        }
+    }
+
+    /// The key-value of a version, from memory or from the state store.
+    pub fn row(&self, record: KeyRecord<'_>, version: &Version) -> Result<EncodedKeyValue, ReadFailed> {
+        let id = version.id;
+        if let Some(row) = (id >= self.cached_from).then(|| self.cached.get(&id)).flatten() {
+            // A look at the row itself would wait for the memory, once for each key of a range.
+            return if version.saved == 0 {
+                Ok(row.clone().into_uncompressed())
+            } else {
+                plain(id, row.clone())
+            };
+        }
+        plain(id, checked(self.stored_row(id)?, record, version)?)
+    }
+
+    /// As [`Self::row`], for a version in the index whose key is not known.
+    pub fn row_of(&self, id: RevisionId) -> Result<EncodedKeyValue, ReadFailed> {
+        let row = self.cached.get(&id).cloned().map_or_else(|| self.stored_row(id), Ok)?;
+        self.event(id, row, id.main, &mut None)?
+            .and_then(|event| event.kv.into_plain())
+            .ok_or_else(|| damaged(id))
+    }
+
+    fn stored_row(&self, id: RevisionId) -> Result<Row, ReadFailed> {
+        let stored = self.reader.get(Table::Revisions, &revision_key(id))?;
+        let stored =
+            stored.ok_or_else(|| ReadFailed::Damaged(format!("the row of revision {id} is missing")))?;
+        Row::parse(stored).ok_or_else(|| damaged(id))
+    }
+
+    /// The key-values of found versions.
+    pub fn rows(&self, found: &[Found<'_>]) -> Result<Vec<EncodedKeyValue>, ReadFailed> {
+        let mut scanned = self.uncached_rows(found)?.into_iter();
+        let row = |(record, version): &Found<'_>| match scanned.next().flatten() {
+            Some(row) => plain(version.id, checked(row, *record, version)?),
+            None => self.row(*record, version),
+        };
+        found.iter().map(row).collect()
+    }
+
+    /// Reads the rows that are not cached: with one scan if they are close together in [`Table::Revisions`], and
+    /// else at once. Returns them at the positions that their versions have in `found`, or an empty vector if
+    /// there are few or none.
+    fn uncached_rows(&self, found: &[Found<'_>]) -> Result<Vec<Option<Row>>, ReadFailed> {
+        let mut rows = Vec::new();
+        if found.len() < SCAN_FROM_ROWS {
+            return Ok(rows);
+        }
+        let mut cold: Vec<(RevisionId, usize)> = found
+            .iter()
+            .enumerate()
+            .map(|(at, (_, version))| (version.id, at))
+            .filter(|(id, _)| *id < self.cached_from)
+            .collect();
+        cold.sort_unstable();
+        rows.resize(if cold.is_empty() { 0 } else { found.len() }, None);
+        let mut scattered = Vec::new();
+        for run in cold.chunk_by(|(a, _), (b, _)| b.main.0 - a.main.0 <= SCAN_GAP_REVISIONS) {
+            let (Some((first, _)), Some((last, _))) = (run.first(), run.last()) else { continue };
+            if run.len() < SCAN_FROM_ROWS {
+                scattered.extend(run.iter().map(|(id, at)| (revision_key(*id), *at)));
+                continue;
+            }
+            let (mut wanted, mut spare_bytes) = (run.iter().peekable(), SCAN_GAP_BYTES * SCAN_FROM_ROWS);
+            self.reader.scan(
+                Table::Revisions,
+                &revision_key(*first),
+                &revision_key(after(*last)),
+                &mut |key, stored| {
+                    let Some(id) = parse_revision_key(key) else { return ControlFlow::Continue(()) };
+                    while wanted.next_if(|(next, _)| *next < id).is_some() {}
+                    if let Some((_, at)) = wanted.next_if(|(next, _)| *next == id) {
+                        spare_bytes += SCAN_GAP_BYTES + stored.len() * SCAN_GAP_REVISIONS as usize;
+                        rows[*at] = Row::parse(stored);
+                    } else if stored.len() > spare_bytes {
+                        return ControlFlow::Break(());
+                    } else {
+                        spare_bytes -= stored.len();
+                    }
+                    ControlFlow::Continue(())
+                },
+            )?;
+            scattered.extend(wanted.map(|(id, at)| (revision_key(*id), *at)));
+        }
+        let keys: Vec<&[u8]> = scattered.iter().map(|(key, _)| &key[..]).collect();
+        for ((_, at), stored) in scattered.iter().zip(self.reader.get_each(Table::Revisions, &keys)?) {
+            rows[*at] = stored.and_then(Row::parse);
+        }
+        Ok(rows)
+    }
+
+    /// Changes from `start` on, in order. Stops at the end of a revision once there are `limit` changes or
+    /// `bytes` of key-values. Revisions of which this member has removed a change are left out.
+    ///
+    /// Each event owns its bytes, because watchers may hold events for long, and a slice of a larger read
+    /// would keep all of it in memory.
+    pub fn events(&self, start: Revision, limit: usize, bytes: usize) -> Result<Vec<Event>, ReadFailed> {
+        let mut events: Vec<Event> = Vec::new();
+        let mut sum = 0;
+        let first_cached =
+            if self.cached_from.sub == 0 { self.cached_from.main } else { self.cached_from.main.next() };
+        let start = start.max(first_cached.min(self.complete_from));
+        self.scan_complete_from(first_of(start), start, |id, _, event| {
+            let Some(event) = event else { return Ok(ControlFlow::Continue(())) };
+            if (events.len() >= limit || sum >= bytes)
+                && events.last().is_some_and(|last| last.id.main != id.main)
+            {
+                return Ok(ControlFlow::Break(()));
+            }
+            sum += event.kv.plain_bytes();
+            events.push(event);
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(events)
+    }
+
+    /// Visits the rows from `start` on in order, until `visit` breaks. A row before the compact revision is
+    /// garbage unless a read at the compact revision returns it.
+    pub fn scan(
+        &self,
+        start: RevisionId,
+        mut visit: impl FnMut(Scanned) -> ControlFlow<()>,
+    ) -> Result<(), ReadFailed> {
+        self.scan_complete_from(start, self.compact_revision, |id, bytes, event| {
+            let Some(Event { kind, kv, .. }) = event else {
+                return Ok(visit(Scanned { id, bytes, change: None }));
+            };
+            let kv = kv.into_plain().ok_or_else(|| damaged(id))?;
+            Ok(visit(Scanned { id, bytes: kv.0.len(), change: Some((kind, kv)) }))
+        })
+    }
+
+    /// Visits the id, the stored size and the event of each row from `start` on. Garbage has no event. No row
+    /// from the revision `complete` on is garbage.
+    fn scan_complete_from(
+        &self,
+        start: RevisionId,
+        complete: Revision,
+        mut visit: impl FnMut(RevisionId, usize, Option<Event>) -> Result<ControlFlow<()>, ReadFailed>,
+    ) -> Result<(), ReadFailed> {
+        let mut last = None;
+        let mut visit = |id, row: Row| visit(id, row.len(), self.event(id, row, complete, &mut last)?);
+        // Negative revisions have no changes, but their encoded keys would sort last.
+        let start = start.max(first_of(Revision(0)));
+        if start < self.cached_from {
+            let mut flow = Ok(ControlFlow::Continue(()));
+            let (from, to) = (revision_key(start), revision_key(self.cached_from));
+            self.reader.scan(Table::Revisions, &from, &to, &mut |key, stored| {
+                let row = parse_revision_key(key).zip(Row::parse(Bytes::copy_from_slice(&stored)));
+                let malformed =
+                    || ReadFailed::Damaged(format!("malformed row {key:?} in the table of revisions"));
+                flow = row.ok_or_else(malformed).and_then(|(id, row)| visit(id, row));
+                *flow.as_ref().unwrap_or(&ControlFlow::Break(()))
+            })?;
+            if flow?.is_break() {
+                return Ok(());
+            }
+        }
+        for (id, row) in self.cached.range(Some(&start), None) {
+            if visit(*id, row.clone())?.is_break() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// `last` remembers the key of the previous row, because keys that are written together are often neighbours.
+    fn event<'a>(
+        &'a self,
+        id: RevisionId,
+        mut row: Row,
+        complete: Revision,
+        last: &mut Option<KeyRecord<'a>>,
+    ) -> Result<Option<Event>, ReadFailed> {
+        if id.main < complete && !self.is_read_at_compaction(id, row.key()) {
+            return Ok(None);
+        }
+        let kind = if row.is_delete() { EventKind::Delete } else { EventKind::Put };
+        if id < self.cached_from {
+            let key = row.key();
+            *last = last.and_then(|last| last.neighbour(key)).or_else(|| self.index.get(key));
+            let record = last.ok_or_else(|| damaged(id))?;
+            row = checked(row, record, &record.version(id).ok_or_else(|| damaged(id))?)?;
+        }
+        let kv = row.into_kv();
+        Ok(Some(Event { id, kind, key: kv.key(), kv }))
+    }
+
+    /// Whether a read of `key` at the compact revision returns the version `id`.
+    pub fn is_read_at_compaction(&self, id: RevisionId, key: &[u8]) -> bool {
+        let read = self.index.get(key).and_then(|record| record.live_at(self.compact_revision));
+        read.is_some_and(|read| read.id == id)
+    }
+
+    /// Panics if the index contradicts itself or the cached rows. Visits everything.
+    pub fn check_invariants(&self) {
+        self.index.check_invariants();
+        self.cached.check_invariants();
+        self.leases.check_invariants(&self.index);
+        let mut size = Size::default();
+        for record in self.index.records() {
+            record.versions().for_each(|version| size += Size::of(&version));
+            size.key_bytes += record.existing_key_bytes();
+            record.check_invariants(self.compact_revision);
+            assert!(
+                record.newest().id.main <= self.revision,
+                "{:?} has a version after the store's revision",
+                record.key()
+            );
+        }
+        assert_eq!(size, self.size, "the size differs from that of the versions");
+        for (id, row) in self.cached.range::<RevisionId>(None, None) {
+            assert!(
+                *id >= self.cached_from && id.main <= self.revision,
+                "the cached row of revision {id} is out of bounds"
+            );
+            let (fields, _) = row.parts();
+            assert!(fields.modified == id.main, "the row of revision {id} has revision {}", fields.modified);
+            // Compaction may have removed older versions from the index; all others must be there.
+            let known = self.index.get(fields.key).is_some_and(|record| record.version(*id).is_some());
+            assert!(known || id.main < self.compact_revision, "the index lacks revision {id}");
+        }
+    }
+
+    /// Bytes of cached rows.
+    pub fn cached_bytes(&self) -> u64 {
+        self.cached.sum().bytes
+    }
+}
+
+pub(crate) fn tombstone(id: RevisionId, key: &[u8]) -> Written {
+    let fields = KeyValueRef { key, modified: id.main, ..KeyValueRef::default() };
+    (Version::of(&fields, Value::Plain(&[]), id.sub), Row::delete(key, id.main))
+}
+
+/// Compares a row from the disk with its version in the index. So a file of another store is never served,
+/// although its own checksums are right. A compressed value is compared with its checksum when it is decompressed.
+fn checked(row: Row, record: KeyRecord<'_>, version: &Version) -> Result<Row, ReadFailed> {
+    let (stored, value) = row.parts();
+    // An import removes a missing lease only in the index, because a row never changes.
+    let fields =
+        if version.lease == LeaseId(0) { KeyValueRef { lease: LeaseId(0), ..stored } } else { stored };
+    let found = Version { saved: version.saved, ..Version::of(&fields, value, version.id.sub) };
+    if found != *version || record.cmp_key(fields.key).is_ne() {
+        return Err(damaged(version.id));
+    }
+    Ok(if fields.lease == stored.lease { row } else { Row::put(&fields, value) })
+}
+
+fn plain(id: RevisionId, row: Row) -> Result<EncodedKeyValue, ReadFailed> {
+    row.into_kv().into_plain().ok_or_else(|| damaged(id))
+}
+
+fn damaged(id: RevisionId) -> ReadFailed {
+    ReadFailed::Damaged(format!("the row of revision {id} is malformed or differs from the index"))
+}
+
+/// The first change of a revision.
+pub(crate) const fn first_of(main: Revision) -> RevisionId {
+    RevisionId { main, sub: 0 }
+}
+
+/// The last possible change of a revision.
+pub(crate) const fn last_of(main: Revision) -> RevisionId {
+    RevisionId { main, sub: u32::MAX }
+}
+
+/// The next possible change after `id`.
+pub(crate) const fn after(id: RevisionId) -> RevisionId {
+    match id.sub.checked_add(1) {
+        Some(sub) => RevisionId { main: id.main, sub },
+        None => RevisionId { main: id.main.next(), sub: 0 },
+    }
+}
+
+/// The smallest key above `key`.
+pub(crate) fn successor(key: &[u8]) -> Bytes {
+    let mut next = Vec::with_capacity(key.len() + 1);
+    next.extend_from_slice(key);
+    next.push(0);
+    next.into()
+}
+
+/// The bounds of a [`KeyRange`] (etcd API, KV: key ranges).
+#[derive(Debug)]
+pub(crate) struct KeyBounds<'a> {
+    range: &'a KeyRange,
+    /// The end of the range. For a single key, this is the smallest key above it.
+    end: Bytes,
+}
+
+impl<'a> KeyBounds<'a> {
+    pub fn of(range: &'a KeyRange) -> Self {
+        let end = if range.end.is_empty() { successor(&range.key) } else { range.end.clone() };
+        Self { range, end }
+    }
+
+    pub fn start(&self) -> &[u8] {
+        &self.range.key
+    }
+
+    /// `None`: no upper bound.
+    pub fn end(&self) -> Option<&[u8]> {
+        (self.end.as_ref() != b"\0").then_some(&self.end)
+    }
+
+    pub fn single(&self) -> Option<&[u8]> {
+        self.range.end.is_empty().then_some(&self.range.key)
+    }
+}
