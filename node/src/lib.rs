@@ -1,14 +1,14 @@
 //! One member of a cluster on a real machine: its configuration, files, sockets and threads. `quorate-core`
 //! makes the decisions.
 
-// `println!` and `eprintln!` panic if the reader has closed the pipe: use `commands::output`.
+// `println!` and `eprintln!` panic if the reader has closed the pipe: use `client::output`.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 // Unit tests play the part of the member, so `clippy.toml` does not apply to them.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod actors;
+pub mod client;
 pub mod clock;
-pub mod commands;
 pub mod config;
 pub mod limits;
 pub mod net;

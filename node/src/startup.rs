@@ -2,13 +2,11 @@
 //! exit.
 
 mod discovery;
-mod etcd_data;
-pub mod export;
+pub mod etcd_data;
 pub mod inspect;
 pub mod join;
 mod peers;
 pub mod recover;
-pub mod rehearsal;
 mod serve;
 mod service_manager;
 mod settings;

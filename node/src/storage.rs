@@ -1,6 +1,5 @@
 //! Files of the data directory: the write-ahead log (WAL), the state store, and their encryption.
 
-pub mod backup;
 pub mod data_dir;
 pub mod durable;
 pub mod encryption;

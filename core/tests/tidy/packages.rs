@@ -19,9 +19,9 @@ const CORE_DEPENDENCIES: [&str; 9] = [
 /// Each package with the packages that it must not depend on, directly or indirectly. The checker of
 /// histories stays independent of the product, and the product is built without the simulator.
 const UNREACHABLE: [(&str, &[&str]); 4] = [
-    ("quorate-checker", &["quorate-core", "quorate-web", "node", "madsim"]),
-    ("quorate-core", &["quorate-web", "node", "madsim", "tokio"]),
-    ("quorate-web", &["node", "madsim", "quorate-checker"]),
+    ("quorate-checker", &["quorate-core", "quorate-web", "quorate-node", "madsim"]),
+    ("quorate-core", &["quorate-web", "quorate-node", "madsim", "tokio"]),
+    ("quorate-web", &["quorate-node", "madsim", "quorate-checker"]),
     ("node", &["madsim", "sim", "quorate-checker"]),
 ];
 

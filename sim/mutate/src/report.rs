@@ -37,7 +37,7 @@ impl Row<'_> {
 pub fn summary(rows: &[Row], all: &[Mutation]) -> String {
     let mut text = String::from("module     generated  sampled  killed  survived  never met\n");
     for module in MODULES.into_iter().chain(["all"]) {
-        let belongs = |mutation: &Mutation| module == "all" || mutation.module() == module;
+        let belongs = |mutation: &Mutation| module == "all" || mutation.file.starts_with(module);
         let generated = all.iter().filter(|mutation| belongs(mutation)).count();
         let own = || rows.iter().filter(|row| belongs(row.mutation));
         let (sampled, survived) = (own().count(), own().filter(|row| row.has_survived()).count());

@@ -61,6 +61,8 @@ impl Pace {
 pub(crate) struct Turn {
     gate: Option<OwnedMutexGuard<Instant>>,
     begun: Instant,
+    /// A write counts twice, because the state store does as much work for it later.
+    weight: u32,
     _reserved: Reservation,
 }
 
@@ -111,7 +113,12 @@ impl Limits {
             gate = timeout_at(paced_until, enter).await.ok();
             reserved = reserved.wait_for(amount).await;
         }
-        Turn { gate, begun: Instant::now(), _reserved: reserved }
+        Turn {
+            gate,
+            begun: Instant::now(),
+            weight: 1 + u32::from(pool == Pool::LargeWrites),
+            _reserved: reserved,
+        }
     }
 }
 
@@ -119,7 +126,7 @@ impl Drop for Turn {
     fn drop(&mut self) {
         if let Some(gate) = &mut self.gate {
             let waiting = (Arc::strong_count(OwnedMutexGuard::mutex(gate)) - 2).min(PAUSE_TURNS_MAX);
-            **gate = Instant::now() + (self.begun.elapsed() * waiting as u32).min(PAUSE_MAX);
+            **gate = Instant::now() + (self.begun.elapsed() * self.weight * waiting as u32).min(PAUSE_MAX);
         }
     }
 }

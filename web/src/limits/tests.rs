@@ -80,7 +80,7 @@ async fn bulk_seconds(writers: u32, period: u32, paced_for: Duration) -> u64 {
 async fn bulk_work_pauses_only_while_many_small_requests_suffer() {
     assert_eq!(bulk_seconds(20, 50, HOUR).await, 20);
     assert_eq!(bulk_seconds(1, 1, HOUR).await, 20);
-    assert!((150..=160).contains(&bulk_seconds(20, 1, HOUR).await));
+    assert!((280..=300).contains(&bulk_seconds(20, 1, HOUR).await));
     assert_eq!(bulk_seconds(20, 1, Duration::from_secs(4)).await, 23);
 }
 

@@ -289,6 +289,6 @@ fn reference_page_lists_every_flag() {
     }
     assert!(
         page == expected,
-        "docs/reference/flags.md is out of date: UPDATE_DOCS=1 cargo test -p node --lib reference_page"
+        "docs/reference/flags.md is out of date: UPDATE_DOCS=1 cargo test -p quorate-node --lib reference_page"
     );
 }

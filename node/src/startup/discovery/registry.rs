@@ -7,8 +7,8 @@
 //! the cluster.
 
 use crate::{
-    commands::{
-        client::{Client, Connection, is_temporary},
+    client::{
+        Client, Connection, is_temporary,
         requests::{below, only, put, when},
         watch::follow,
     },

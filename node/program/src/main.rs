@@ -1,0 +1,72 @@
+//! `quorate`: a member of a cluster, and the client commands.
+
+// `println!` and `eprintln!` panic if the reader has closed the pipe: use `client::output`.
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
+use nix::sys::signal::{SigSet, Signal};
+use quorate_node::{client::output, config::Config, startup, telemetry::logging};
+use std::process::ExitCode;
+use tikv_jemallocator::Jemalloc;
+
+/// Rows and requests are allocated on one thread and freed on another. jemalloc returns such memory to the
+/// system; its settings are in `.cargo/config.toml`.
+#[global_allocator]
+static ALLOCATOR: Jemalloc = Jemalloc;
+
+fn main() -> ExitCode {
+    let arguments: Vec<_> = std::env::args_os().collect();
+    if let Some(exit) = quorate_tools::etcdutl::run(&arguments).or_else(|| quorate_tools::run(&arguments)) {
+        return exit;
+    }
+    let config = match Config::from_process(quorate_tools::overview()) {
+        Ok(config) => config,
+        Err(usage) => {
+            if usage.is_requested {
+                // The exit code of `--help` and `--version` does not depend on the reader.
+                let _ = output::print_line(usage.message);
+            } else {
+                output::report(usage.message);
+            }
+            return ExitCode::from(usage.exit);
+        }
+    };
+    if let Err(error) = logging::start(&config.log) {
+        output::report(error);
+        return ExitCode::FAILURE;
+    }
+    stop_on_panic();
+    if let Err(error) = survive_file_size_limit() {
+        tracing::error!(target: "quorate", %error, "cannot start this member");
+        return ExitCode::FAILURE;
+    }
+    match startup::run(config) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            tracing::error!(target: "quorate", error, "cannot start this member");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Blocks SIGXFSZ, so that a write beyond `RLIMIT_FSIZE` fails with an error that names the file instead of
+/// killing the process. Threads inherit the mask, so this must come before the first thread.
+fn survive_file_size_limit() -> nix::Result<()> {
+    let mut signals = SigSet::empty();
+    signals.add(Signal::SIGXFSZ);
+    signals.thread_block()
+}
+
+/// A member must not continue after one of its threads has panicked.
+fn stop_on_panic() {
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        let place = panic.location().map_or_else(String::new, ToString::to_string);
+        let what = panic.payload_as_str().unwrap_or("unknown");
+        tracing::error!(
+            target: "quorate", error = what, location = place,
+            "internal error: this member stops"
+        );
+        report(panic);
+        std::process::abort();
+    }));
+}

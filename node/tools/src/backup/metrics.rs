@@ -1,0 +1,119 @@
+//! The state of a backup, for monitoring.
+
+use crate::backup::directory::History;
+use prometheus_client::{
+    encoding::text::encode,
+    metrics::{counter::ConstCounter, gauge::ConstGauge},
+    registry::Registry,
+};
+use quorate_core::types::WallMs;
+use quorate_node::client::output::replace;
+use std::{collections::BTreeMap, path::Path};
+
+/// A part of the backup that can fail on its own.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Task {
+    Changes,
+    Checks,
+    Snapshots,
+    Verification,
+    Metrics,
+    Keys,
+}
+
+/// Times are `None` until the first success.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    /// All changes up to this time are on stable storage.
+    pub current: Option<WallMs>,
+    pub snapshot: Option<WallMs>,
+    pub verified: Option<WallMs>,
+    errors: u64,
+    /// The last error of each task that has not succeeded since.
+    failing: BTreeMap<Task, String>,
+    /// Whether the newest snapshot has failed a trial restore.
+    pub is_wrong: bool,
+    /// [`quorate_core::backup::Base::status`] at the last check of the cluster.
+    pub status: Option<u64>,
+}
+
+impl Progress {
+    /// Continues with the times that the directory contains.
+    pub fn of(histories: &[History]) -> Self {
+        let bases = || histories.iter().flat_map(|history| &history.bases);
+        Self {
+            snapshot: bases().map(|base| base.time).max(),
+            verified: bases().filter_map(|base| base.verified).max(),
+            ..Self::default()
+        }
+    }
+
+    /// Returns whether the error is new.
+    pub fn fail(&mut self, task: Task, error: &str) -> bool {
+        self.errors += 1;
+        self.failing.insert(task, error.to_owned()).is_none_or(|last| last != error)
+    }
+
+    /// Returns whether the task had failed before.
+    pub fn succeed(&mut self, task: Task) -> bool {
+        self.failing.remove(&task).is_some()
+    }
+
+    pub fn write(&self, path: &Path) -> Result<(), String> {
+        let mut metrics = Registry::default();
+        let times = [
+            (
+                "quorate_backup_changes_saved_until_timestamp_seconds",
+                "Time up to which all changes are saved",
+                self.current,
+            ),
+            ("quorate_backup_snapshot_timestamp_seconds", "Time of the newest snapshot", self.snapshot),
+            (
+                "quorate_backup_verified_timestamp_seconds",
+                "Time of the newest successful trial restore",
+                self.verified,
+            ),
+        ];
+        for (name, help, time) in times {
+            let seconds = time.map_or(0.0, |time| time.0 as f64 / 1_000.0);
+            metrics.register(name, help, ConstGauge::new(seconds));
+        }
+        metrics.register("quorate_backup_errors", "Failed attempts", ConstCounter::new(self.errors));
+        metrics.register(
+            "quorate_backup_failing",
+            "Tasks with a failed last attempt",
+            ConstGauge::new(self.failing.len() as i64),
+        );
+        let mut text = String::new();
+        encode(&mut text, &metrics).map_err(|error| error.to_string())?;
+        // The collector usually runs as another user.
+        replace(path, &text, Some(0o644))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_metrics_file_shows_times_and_failures() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("backup.prom");
+        let mut progress = Progress { snapshot: Some(WallMs(2_500)), ..Progress::default() };
+        progress.fail(Task::Changes, "no member responds");
+        progress.fail(Task::Verification, "the disk is full");
+        progress.succeed(Task::Changes);
+        progress.write(&path).unwrap();
+        let text = std::fs::read_to_string(&path).unwrap();
+        assert_eq!(std::os::unix::fs::MetadataExt::mode(&path.metadata().unwrap()) & 0o777, 0o644);
+        for line in [
+            "quorate_backup_changes_saved_until_timestamp_seconds 0.0",
+            "quorate_backup_snapshot_timestamp_seconds 2.5",
+            "quorate_backup_verified_timestamp_seconds 0.0",
+            "quorate_backup_errors_total 2",
+            "quorate_backup_failing 1",
+        ] {
+            assert!(text.lines().any(|found| found == line), "{line} is not in {text}");
+        }
+    }
+}

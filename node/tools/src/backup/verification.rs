@@ -1,0 +1,173 @@
+//! Restores the backup on trial, and compares the result with the cluster.
+
+use super::{Backup, PAUSE, metrics::Task, say};
+use crate::backup::directory::{History, Moment, Point, Source};
+use quorate_core::{
+    backup::{Base, Destination},
+    machine::{Machine, MachineLimits, MachineSettings},
+    types::{ClusterId, Incarnation, LogId, LogIndex, MemberId, Revision, Term, entry::Configuration},
+    wal::Identity,
+};
+use quorate_node::{
+    client::Channel,
+    clock::Clock,
+    storage::import::{self, LogToContinue, Unfinished},
+};
+use quorate_web::proto::etcdserverpb::{
+    HashKvRequest, HashKvResponse, maintenance_client::MaintenanceClient,
+};
+use std::{path::Path, time::Duration};
+use tokio::{task::spawn_blocking, time::sleep};
+use tonic::Status;
+
+/// The cluster reads all its data for the hash.
+const HASH_LIMIT: Duration = Duration::from_secs(600);
+/// The longest pause after a failure. Each attempt costs a whole restore.
+const PAUSE_MAX: Duration = Duration::from_secs(3_600);
+const MEMBER: MemberId = MemberId(1);
+
+impl Backup<'_> {
+    /// Regularly verifies the newest snapshot together with the changes after it.
+    pub(super) async fn verify_regularly(&self) {
+        let interval = self.options.verify_interval;
+        let mut pause = PAUSE;
+        loop {
+            sleep(pause).await;
+            let verified = self.progress.borrow().verified;
+            let age = verified.map(|time| Clock.now().wall.0.saturating_sub(time.0));
+            let is_due = age.is_none_or(|age| u128::from(age) >= interval.as_millis());
+            let history = self.recorder.borrow().history();
+            let Some((history, base)) =
+                history.and_then(|history| history.bases.last().copied().map(|base| (history, base)))
+            else {
+                continue;
+            };
+            if interval.is_zero() || !is_due {
+                pause = PAUSE;
+                continue;
+            }
+            let revision = self.recorder.borrow().newest().max(base.revision);
+            let synced = self.recorder.borrow_mut().sync();
+            let result = match synced {
+                Ok(()) => self.verify(&history, base, revision).await,
+                Err(error) => Err(error),
+            };
+            match result {
+                Ok(()) => {
+                    self.progress.borrow_mut().succeed(Task::Verification);
+                    say(&format!("verified a restore of revision {revision}"));
+                    pause = PAUSE;
+                }
+                Err(error) => {
+                    let error = format!("the trial restore of revision {revision} failed: {error}");
+                    self.failed(Task::Verification, &error);
+                    pause = (pause * 2).min(PAUSE_MAX);
+                }
+            }
+        }
+    }
+
+    /// The cluster's hash of its keys at a revision, or at the newest one if it is 0.
+    async fn hash(&self, revision: Revision) -> Result<HashKvResponse, String> {
+        let ask = async |channel: Channel| {
+            self.newest_revision(channel.clone()).await?;
+            Ok::<_, Status>(
+                MaintenanceClient::new(channel)
+                    .hash_kv(HashKvRequest { revision: revision.0 })
+                    .await?
+                    .into_inner(),
+            )
+        };
+        let response = self.client.ask_within(HASH_LIMIT, ask).await;
+        response.map_err(|status| format!("HashKV: {}", status.message()))
+    }
+
+    pub(super) async fn verify(
+        &self,
+        history: &History,
+        mut base: Base,
+        revision: Revision,
+    ) -> Result<(), String> {
+        let mut expected = self.hash(revision).await?;
+        let newest = expected.header.as_ref().map_or(0, |header| header.revision);
+        if newest == revision.0 {
+            // If this revision was compacted, the cluster has returned the hash of the data from before the
+            // compaction. A request without a revision returns the hash of the present data.
+            let present = self.hash(Revision(0)).await?;
+            if present.header.as_ref().is_some_and(|header| header.revision == revision.0) {
+                expected = present;
+            }
+        }
+        let (root, unfinished) = (self.directory.root().to_owned(), history.trial());
+        let key_file = self.options.encryption_key_file.clone();
+        let tried = spawn_blocking(move || {
+            let tried = try_restore(
+                &root,
+                key_file.as_deref(),
+                &unfinished,
+                Point { revision, snapshot: base.time },
+                &expected,
+            );
+            unfinished.remove()?;
+            tried
+        });
+        let tried = tried.await.map_err(|error| error.to_string())?;
+        // A new snapshot replaces a wrong or damaged one.
+        self.progress.borrow_mut().is_wrong = tried.is_err();
+        tried?;
+        base.verified = Some(Clock.now().wall);
+        history.describe(&base)?;
+        self.progress.borrow_mut().verified = base.verified;
+        Ok(())
+    }
+}
+
+/// Restores a revision like `quorate snapshot restore`, opens the state like a member, and compares its hash.
+fn try_restore(
+    root: &Path,
+    key_file: Option<&Path>,
+    unfinished: &Unfinished,
+    point @ Point { revision, .. }: Point,
+    expected: &HashKvResponse,
+) -> Result<(), String> {
+    let source = Source::backup(root, key_file, Moment::Point(point))?;
+    let directory = unfinished.create(key_file)?;
+    let to = Destination {
+        applied: LogId { term: Term(1), index: LogIndex(1) },
+        configuration: Configuration { voters: [MEMBER].into(), ..Configuration::default() },
+        attributes: [].into(),
+        removed: [].into(),
+        bump_revision: 0,
+        mark_compacted: false,
+    };
+    let identity = Identity { cluster: ClusterId(1), member: MEMBER };
+    let log = LogToContinue::empty(identity);
+    let restored = source.import(&directory, log, &to, &|_| {})?;
+    let (_store, reader) = import::open_state(&directory)?;
+    #[expect(clippy::disallowed_methods, reason = "a trial restore starts no member")]
+    let settings =
+        MachineSettings { member: MEMBER, incarnation: Incarnation(1), limits: MachineLimits::default() };
+    let machine = Machine::open(settings, reader).map_err(|error| error.to_string())?;
+    let view = machine.view();
+    let compacted = Revision(expected.compact_revision);
+    if view.revision() != revision || compacted < view.compact_revision() {
+        return Err(format!(
+            "revision {} compacted at {} was restored, but the cluster returned a hash of revision \
+             {revision} compacted at {compacted}",
+            view.revision(),
+            view.compact_revision()
+        ));
+    }
+    let read = |error| format!("cannot read the restored state ({error:?})");
+    // The cluster may be etcd or Quorate, which compute different hashes, so both are accepted.
+    if view.hash_of_etcd(compacted, restored.keys.placeholder).map_err(read)? == expected.hash
+        || view.hash_of_quorate(compacted).map_err(read)? == expected.hash
+    {
+        Ok(())
+    } else {
+        Err(format!(
+            "the restored data differs from that of the cluster (HashKV at revision {revision}): compare the \
+             members with `etcdctl endpoint hashkv --cluster`"
+        ))
+    }
+}

@@ -1,0 +1,115 @@
+//! `quorate check`: verifies the data directory of a stopped member without changing it.
+
+use clap::{Args, ValueEnum};
+use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use quorate_node::{
+    client::output::{Outcome, json, print, report},
+    startup::inspect::{Report, Source, inspect},
+};
+use std::{cell::Cell, fmt::Write as _, path::PathBuf, process::ExitCode};
+
+/// The directory cannot be checked.
+const CANNOT_CHECK: u8 = 2;
+
+#[derive(Args, Debug)]
+#[command(after_help = "Exit code: 0 no damage, 1 damage was found, 2 the directory cannot be checked.")]
+pub struct Options {
+    /// Data directory of a stopped member of Quorate or etcd
+    #[arg(value_name = "DIRECTORY")]
+    data_dir: PathBuf,
+    /// Directory of the write-ahead log, if the member runs with --wal-dir
+    #[arg(long, value_name = "DIRECTORY")]
+    wal_dir: Option<PathBuf>,
+    /// File with the master keys, if the member runs with --encryption-key-file
+    #[arg(long, value_name = "FILE")]
+    encryption_key_file: Option<PathBuf>,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t = Format::Simple)]
+    write_out: Format,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+enum Format {
+    /// Text for people
+    Simple,
+    /// JSON, also for `quorate recover` on another machine
+    Json,
+}
+
+pub fn run(options: &Options) -> Outcome {
+    let source = Source {
+        root: &options.data_dir,
+        wal: options.wal_dir.as_deref(),
+        encryption_key_file: options.encryption_key_file.as_deref(),
+    };
+    let found = match read(&source) {
+        Ok(found) => found,
+        Err(error) => {
+            report(error);
+            return Ok(ExitCode::from(CANNOT_CHECK));
+        }
+    };
+    print(&match options.write_out {
+        Format::Simple => show(&found),
+        Format::Json => json(&found)?,
+    })?;
+    Ok(if found.is_damaged() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}
+
+/// Reads a data directory and shows the progress on standard error.
+pub fn read(source: &Source<'_>) -> Result<Report, String> {
+    let bar = ProgressBar::new_spinner();
+    let style = ProgressStyle::with_template("checking the {msg}: {bytes} ({bytes_per_sec})");
+    bar.set_style(style.expect("a valid template"));
+    let part = Cell::new("");
+    let found = inspect(source, &|reading, bytes| {
+        if part.replace(reading) != reading {
+            bar.reset();
+            bar.set_message(reading);
+        }
+        bar.inc(bytes as u64);
+    });
+    bar.finish_and_clear();
+    found
+}
+
+fn show(found: &Report) -> String {
+    let Report { directory, log, state, .. } = found;
+    let mut text = format!("{}: ", directory.display());
+    if found.member_id.is_empty() {
+        text += &format!("data of {}\n", found.format);
+    } else {
+        let encrypted = if found.is_encrypted { ", encrypted" } else { "" };
+        let name = if found.name.is_empty() { String::new() } else { format!(" ({})", found.name) };
+        text += &format!(
+            "member {}{name} of cluster {}, data of {}{encrypted}\n",
+            found.member_id, found.cluster_id, found.format
+        );
+    }
+    if log.last_index > 0 {
+        let written = log.last_write.as_ref().map(|at| format!(", last written at {at}")).unwrap_or_default();
+        let _ = writeln!(
+            text,
+            "log: {} files, {}; the last entry is {} of term {}{written}",
+            log.segments,
+            HumanBytes(log.disk_bytes),
+            log.last_index,
+            log.last_term
+        );
+    }
+    if state.revision > 0 {
+        let _ = writeln!(
+            text,
+            "state: {}; entry {} applied, revision {}, {} rows, {} leases",
+            HumanBytes(state.disk_bytes),
+            state.applied_index,
+            state.revision,
+            state.rows,
+            state.leases
+        );
+    }
+    for finding in &found.findings {
+        let _ = writeln!(text, "{}: {}", finding.severity, finding.text);
+    }
+    text + if found.is_damaged() { "damage was found\n" } else { "no damage was found\n" }
+}

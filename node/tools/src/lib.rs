@@ -1,0 +1,165 @@
+//! The commands of `quorate` beside the server: for clients (locks, elections, queues, services, messages,
+//! barriers) and for operators (snapshots, backups, migration, checks, recovery). Those that use a running
+//! cluster work with Quorate and with etcd.
+//!
+//! A client command continues when a member or the leader fails, and reports that on standard error. Standard
+//! output is for programs.
+
+// `println!` and `eprintln!` panic if the reader has closed the pipe: use `client::output`.
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
+mod backup;
+mod check;
+pub mod etcdutl;
+mod migrate;
+mod monitor;
+mod new_member;
+mod recipes;
+mod recover;
+mod snapshot;
+
+use clap::{CommandFactory as _, Parser, Subcommand};
+use quorate_node::client::output;
+use quorate_node::client::{Client, Connection, output::Outcome};
+use recipes::{barrier, elect, lock, message, queue, service};
+use std::{ffi::OsString, io, process::ExitCode};
+use tokio::task::LocalSet;
+use tonic::Status;
+
+/// Commands that use a running cluster of Quorate or etcd
+#[derive(Parser, Debug)]
+#[command(name = "quorate")]
+struct Arguments {
+    #[command(flatten)]
+    connection: Connection,
+    #[command(subcommand)]
+    command: ClientCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum ClientCommand {
+    /// Run a command while holding a distributed lock
+    Lock(lock::Options),
+    /// Run a command when elected leader, or print the current leader
+    Elect(elect::Options),
+    /// Push jobs to a queue, and take them in order
+    #[command(subcommand)]
+    Queue(queue::Request),
+    /// Register the address of a service, or list its addresses
+    #[command(subcommand)]
+    Service(service::Request),
+    /// Send a message to all subscribers of a topic
+    Publish(message::Publish),
+    /// Print the messages of a topic as they are published
+    Subscribe(message::Subscribe),
+    /// Make processes wait until a barrier is released
+    #[command(subcommand)]
+    Barrier(barrier::Request),
+    /// Save, inspect and restore snapshots of a member
+    #[command(subcommand)]
+    Snapshot(snapshot::Request),
+    /// Copy a running etcd cluster and switch over, or check a switch in place
+    Migrate(migrate::Options),
+    /// Back up a cluster continuously, so that any moment can be restored
+    Backup(backup::Options),
+    /// Verify the data directory of a stopped member
+    Check(check::Options),
+    /// Continue with one member after a majority of the members is lost for good
+    Recover(recover::Options),
+    /// Show the members and the registered services, updated continuously
+    Monitor(monitor::Options),
+    /// Print the completion script for a shell
+    Completions {
+        /// Name of the shell
+        shell: clap_complete::Shell,
+    },
+}
+
+/// Runs a client command if the arguments begin with one, or with a flag that only these commands have. The
+/// first argument is the name of the program.
+#[must_use]
+pub fn run(arguments: &[OsString]) -> Option<ExitCode> {
+    let first = arguments.get(1)?.to_str()?;
+    let is_ours =
+        ["help", "--endpoints", "--patience", "--cacert", "--cert", "--key", "--user", "--password"]
+            .contains(&first.split('=').next()?);
+    if !is_ours && Arguments::command().find_subcommand(first).is_none() {
+        return None;
+    }
+    let parsed = match Arguments::try_parse_from(arguments) {
+        Ok(parsed) => parsed,
+        Err(usage) => {
+            // If the text cannot be printed, there is no other way to report it.
+            let _ = usage.print();
+            return Some(ExitCode::from(if usage.use_stderr() { 2 } else { 0 }));
+        }
+    };
+    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => {
+            output::report(format!("cannot start the asynchronous runtime: {error}"));
+            return Some(ExitCode::FAILURE);
+        }
+    };
+    Some(LocalSet::new().block_on(&runtime, perform(parsed)).unwrap_or_else(|error| {
+        match (error.downcast_ref::<Status>(), error.downcast_ref::<io::Error>()) {
+            // The reader has closed the pipe, as `head` does.
+            (_, Some(error)) if error.kind() == io::ErrorKind::BrokenPipe => {}
+            (Some(status), _) => output::report(status.message()),
+            _ => output::report(error),
+        }
+        ExitCode::FAILURE
+    }))
+}
+
+async fn perform(Arguments { mut connection, command }: Arguments) -> Outcome {
+    let command = match command {
+        ClientCommand::Check(options) => return check::run(&options),
+        ClientCommand::Recover(options) => return recover::run(&connection, options).await,
+        command => command,
+    };
+    connection.discover().await?;
+    let client = Client::new(&connection)?;
+    match command {
+        ClientCommand::Lock(options) => lock::run(&client, options).await,
+        ClientCommand::Elect(options) => elect::run(&client, options).await,
+        ClientCommand::Queue(request) => queue::run(&client, request).await,
+        ClientCommand::Service(request) => service::run(&client, request).await,
+        ClientCommand::Publish(request) => message::publish(&client, request).await,
+        ClientCommand::Subscribe(request) => message::subscribe(&client, request).await,
+        ClientCommand::Barrier(request) => barrier::run(&client, request).await,
+        ClientCommand::Snapshot(request) => snapshot::run(&client, request).await,
+        ClientCommand::Migrate(options) => migrate::run(&connection, options).await,
+        ClientCommand::Backup(options) => backup::run(&client, options).await,
+        ClientCommand::Monitor(options) => monitor::run(&client, options).await,
+        ClientCommand::Check(_) | ClientCommand::Recover(_) => unreachable!("they need no client"),
+        ClientCommand::Completions { shell } => {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Arguments::command(), "quorate", &mut script);
+            output::print(&String::from_utf8(script)?)?;
+            Ok(ExitCode::SUCCESS)
+        }
+    }
+}
+
+/// Lists the commands for the help of the server.
+#[must_use]
+pub fn overview() -> String {
+    let command = Arguments::command();
+    let lines = command.get_subcommands().map(|command| {
+        let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+        format!("  {:<11} {about}\n", command.get_name())
+    });
+    format!("Commands (quorate COMMAND --help):\n{}", lines.collect::<String>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_line_definition_is_valid() {
+        Arguments::command().debug_assert();
+        assert!(overview().lines().count() > 8);
+    }
+}

@@ -1,0 +1,126 @@
+//! `quorate migrate --check` without `--from`: finds the etcd of this machine, and prints what would go wrong if
+//! Quorate started in its place. [`rehearsal`] has the checks.
+
+use crate::migrate::rehearsal::{self, Findings};
+use clap::Args;
+use quorate_node::{
+    client::{
+        Connection,
+        output::{Outcome, print_line},
+    },
+    config::Config,
+};
+use std::{
+    env,
+    ffi::{OsStr, OsString},
+    fs, io,
+    os::unix::{
+        ffi::OsStrExt as _,
+        fs::{MetadataExt as _, chroot},
+    },
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
+
+#[derive(Args, Debug)]
+#[group(id = "in_place", conflicts_with = "from")]
+pub struct Flags {
+    /// For --check: the process of etcd, if several run on this machine
+    #[arg(long, conflicts_with = "member_flags")]
+    pid: Option<u32>,
+    /// For --check: certificates of etcd's clients, in PEM, comma separated. Their keys are not needed
+    #[arg(long, value_name = "FILES", value_delimiter = ',')]
+    client_certs: Vec<PathBuf>,
+    /// For --check: the flags that Quorate will get (default: the flags and variables of the running etcd)
+    #[arg(last = true, value_name = "FLAGS")]
+    member_flags: Vec<OsString>,
+}
+
+type Environment = Vec<(OsString, OsString)>;
+
+pub async fn check(connection: &Connection, flags: Flags) -> Outcome {
+    // These files may be outside of etcd's container.
+    let own = Some(&connection.cert).filter(|cert| !cert.is_empty()).map(PathBuf::from);
+    let clients = flags
+        .client_certs
+        .into_iter()
+        .chain(own)
+        .map(|file| Ok((quorate_node::net::tls::files::chain(&file)?, file)));
+    let clients = clients.collect::<Result<Vec<_>, String>>()?;
+    let (arguments, environment) = if flags.member_flags.is_empty() {
+        let pid = flags.pid.map_or_else(find_etcd, Ok)?;
+        print_line(format_args!("checking a start of Quorate in the place of process {pid}"))?;
+        enter(pid).map_err(|error| {
+            let remedy = if error.kind() == io::ErrorKind::PermissionDenied {
+                "; run this command as root"
+            } else {
+                ""
+            };
+            format!("cannot inspect process {pid}: {error}{remedy}")
+        })?
+    } else {
+        (flags.member_flags, env::vars_os().collect())
+    };
+    let Findings { problems, notes } = match Config::read(arguments, environment) {
+        Ok(config) => rehearsal::rehearse(&config, &clients).await,
+        Err(usage) => Findings {
+            problems: vec![format!(
+                "Quorate rejects the flags: {}",
+                usage.message.lines().next().unwrap_or_default()
+            )],
+            notes: vec![
+                "nothing else was checked. Give corrected flags: quorate migrate --check -- FLAGS".into(),
+            ],
+        },
+    };
+    problems.iter().try_for_each(|problem| print_line(format_args!("problem: {problem}")))?;
+    notes.iter().try_for_each(|note| print_line(format_args!("note: {note}")))?;
+    if !problems.is_empty() {
+        return Err("do not stop etcd yet: solve each problem, and check again".into());
+    }
+    print_line("no problem was found. Check the other members, too, each on its machine")?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn find_etcd() -> Result<u32, String> {
+    let processes = fs::read_dir("/proc").map_err(|error| format!("cannot read /proc: {error}"))?.flatten();
+    let named =
+        processes.filter(|process| fs::read(process.path().join("comm")).is_ok_and(|name| name == b"etcd\n"));
+    let found: Vec<u32> = named.filter_map(|process| process.file_name().to_str()?.parse().ok()).collect();
+    match found[..] {
+        [pid] => Ok(pid),
+        [] => Err(
+            "no process on this machine is called etcd: give its --pid, or its flags after `--`. To check a \
+                   copy of a remote cluster, add --from"
+                .into(),
+        ),
+        _ => Err(format!("several processes are called etcd: choose one of {found:?} with --pid")),
+    }
+}
+
+/// Returns the arguments and variables of a process. From now on, paths mean the same as for that process,
+/// which may be in a container.
+fn enter(pid: u32) -> io::Result<(Vec<OsString>, Environment)> {
+    let process = PathBuf::from(format!("/proc/{pid}"));
+    let words = |file| -> io::Result<Vec<OsString>> {
+        let text = fs::read(process.join(file))?;
+        let words = text.strip_suffix(b"\0").unwrap_or(&text).split(|byte| *byte == 0);
+        Ok(words.map(|word| OsStr::from_bytes(word).to_owned()).collect())
+    };
+    let variable =
+        |word: &OsString| word.to_str()?.split_once('=').map(|(name, value)| (name.into(), value.into()));
+    let launch = (words("cmdline")?.split_off(1), words("environ")?.iter().filter_map(variable).collect());
+    let identity = |path: PathBuf| fs::metadata(path).map(|found| (found.dev(), found.ino()));
+    let shares =
+        |part| io::Result::Ok(identity(process.join(part))? == identity(Path::new("/proc/self").join(part))?);
+    if !shares("ns/net")? {
+        return Err(io::Error::other(format!(
+            "it has a network of its own; put `nsenter --net --target {pid}` before this command"
+        )));
+    }
+    env::set_current_dir(process.join("cwd"))?;
+    if !shares("ns/mnt")? || !shares("root")? {
+        chroot(process.join("root"))?;
+    }
+    Ok(launch)
+}

@@ -1,0 +1,109 @@
+//! The queue for a lock or an election, in order of arrival. It uses the same keys as etcd's own clients, so
+//! that both can wait in one queue.
+
+use super::{
+    child_process,
+    session::{Session, in_session},
+};
+use quorate_node::client::{
+    Client,
+    output::{Outcome, print_line, report},
+    requests::{below, existing_key, is_missing, only, put, when},
+    watch::{deleted, gone},
+};
+use quorate_web::proto::etcdserverpb::{
+    RangeRequest,
+    range_request::{SortOrder, SortTarget},
+};
+use std::{error::Error, ffi::OsString, process::ExitCode};
+use tokio::time::Instant;
+
+#[derive(Debug)]
+pub struct LockRequest<'a> {
+    pub name: &'a str,
+    /// The value of the queue key, which other clients can read.
+    pub value: &'a str,
+    pub ttl_s: u32,
+    /// The command to run as the owner. The variable `QUORATE_FENCING_TOKEN` has a number that increases with
+    /// each owner.
+    pub command: &'a [OsString],
+}
+
+/// Waits for the lock, and holds it while the command runs. Without a command, holds it until this process
+/// ends.
+pub async fn hold(client: &Client, request: &LockRequest<'_>) -> Outcome {
+    in_session(client, request.ttl_s, async |session| hold_in(client, request, session).await).await
+}
+
+/// `None`: the session was lost before this process became the owner.
+async fn hold_in(
+    client: &Client,
+    request: &LockRequest<'_>,
+    session: &Session,
+) -> Result<Option<ExitCode>, Box<dyn Error>> {
+    let key = format!("{}/{:x}", request.name, session.lease);
+    let token = tokio::select! {
+        token = wait(client, request, session.lease, &key) => token?,
+        _ = session.lost() => {
+            report("the session expired before this process reached the front of the queue: queueing again \
+                 at the end");
+            return Ok(None);
+        }
+        code = child_process::interrupted() => return Ok(Some(ExitCode::from(code?))),
+    };
+    if request.command.is_empty() {
+        print_line(if request.value.is_empty() { &key } else { request.value })?;
+    }
+    let lost = async {
+        tokio::select! {
+            end = session.lost() => end,
+            // Another client may already be the owner.
+            () = gone(client, &key, Some(token)) => Instant::now(),
+        }
+    };
+    let token = token.to_string();
+    let environment =
+        [("QUORATE_FENCING_TOKEN", &*token), ("ETCD_LOCK_KEY", &key), ("ETCD_LOCK_REV", &token)];
+    child_process::run(request.command, &environment, lost).await.map(Some)
+}
+
+/// Waits until this process is the owner. Returns the revision at which its queue key was created.
+async fn wait(
+    client: &Client,
+    request: &LockRequest<'_>,
+    lease: i64,
+    key: &str,
+) -> Result<i64, Box<dyn Error>> {
+    let place =
+        client.txn(&when(vec![is_missing(key)], [put(key, request.value, lease)], Some(only(key)))).await?;
+    let taken_at = place.header.unwrap_or_default().revision;
+    // After a lost answer, the key may already exist.
+    let token = existing_key(place).map_or(taken_at, |kv| kv.create_revision);
+    let line = format!("{}/", request.name);
+    let mut earlier = RangeRequest {
+        max_create_revision: token - 1,
+        sort_order: SortOrder::Descend.into(),
+        sort_target: SortTarget::Create.into(),
+        limit: 1,
+        keys_only: true,
+        ..below(&line)
+    };
+    loop {
+        let found = client.range(&earlier).await?;
+        let Some(before) = found.kvs.first() else { break };
+        let place = std::str::from_utf8(&before.key)
+            .ok()
+            .filter(|key| key[line.len()..].bytes().all(|digit| digit.is_ascii_hexdigit()));
+        match place {
+            Some(place) => deleted(client, place, found.header.unwrap_or_default().revision + 1).await?,
+            // This key has the prefix of the lock but is not a queue key, so it is skipped.
+            None => earlier.max_create_revision = before.create_revision - 1,
+        }
+    }
+    let own = client.range(&only(key)).await?;
+    if own.kvs.first().is_some_and(|kv| kv.create_revision == token) {
+        Ok(token)
+    } else {
+        Err("another client deleted the queue key of this process".into())
+    }
+}

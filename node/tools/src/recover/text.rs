@@ -1,0 +1,239 @@
+//! The output of `quorate recover`: the members, the choice with its reasons, and the steps. Every command is
+//! on a line of its own, indented by four spaces.
+
+use super::{
+    Options, SUGGESTED_BUMP,
+    survey::{Origin, Stopped, Survey},
+};
+use quorate_core::{
+    cluster::survivors::{Choice, Objection, Survivor},
+    types::MemberId,
+};
+use quorate_node::{client::output::table, startup::inspect::MemberReport};
+use std::{collections::BTreeSet, fmt::Write as _, path::Path};
+
+const HEAD: [&str; 9] =
+    ["MEMBER", "ID", "ROLE", "DATA", "LAST TERM", "LAST ENTRY", "COMMITTED", "REVISION", "LAST WRITE"];
+
+/// The name of a member or, if it never had one, its id.
+fn name(member: &MemberReport) -> &str {
+    if member.name.is_empty() { &member.id } else { &member.name }
+}
+
+fn list(names: &[String]) -> String {
+    match names {
+        [] => "no member".into(),
+        [one] => one.clone(),
+        [first @ .., last] => format!("{} and {last}", first.join(", ")),
+    }
+}
+
+/// A word for the shell.
+fn word(text: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-:=,@%+".contains(&byte);
+    if !text.is_empty() && text.bytes().all(is_plain) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}
+
+impl Survey {
+    pub fn table(&self) -> String {
+        let members = self.members();
+        let listed: BTreeSet<&str> = members.iter().map(|member| member.id.as_str()).collect();
+        let known = members.iter().map(|member| self.row(member));
+        let others =
+            self.stopped.iter().filter(|stopped| !listed.contains(stopped.report.member_id.as_str()));
+        let others = others.map(|stopped| {
+            let directory = stopped.report.directory.display().to_string();
+            vec![directory, stopped.report.member_id.clone(), "unknown".into(), "damaged".into()]
+        });
+        let running = self.answers.iter().filter(|(member, _)| !listed.contains(member.to_string().as_str()));
+        let running = running.map(|(member, (url, _))| {
+            self.row(&MemberReport { id: member.to_string(), name: url.clone(), ..MemberReport::default() })
+        });
+        let head = HEAD.map(str::to_owned).to_vec();
+        table(&std::iter::once(head).chain(known).chain(others).chain(running).collect::<Vec<_>>())
+    }
+
+    fn row(&self, member: &MemberReport) -> Vec<String> {
+        let role = if member.is_learner { "learner" } else { "voter" };
+        let mut row = vec![name(member).to_owned(), member.id.clone(), role.into()];
+        let id = u64::from_str_radix(&member.id, 16).map(MemberId);
+        if let Some(Stopped { report, .. }) =
+            self.stopped.iter().find(|one| one.report.member_id == member.id)
+        {
+            let damage = if report.needs_state {
+                "state lost"
+            } else if !report.is_usable {
+                "damaged"
+            } else if report.is_damaged() {
+                "repairable"
+            } else {
+                "intact"
+            };
+            let log = &report.log;
+            row.extend([damage.into(), log.last_term.to_string(), log.last_index.to_string()]);
+            row.extend([log.committed_index.to_string(), report.state.revision.to_string()]);
+            row.extend(log.last_write.clone());
+        } else if let Some((_, status)) = id.ok().and_then(|id| self.answers.get(&id)) {
+            let revision = status.header.as_ref().map_or(0, |header| header.revision);
+            row.extend(["member runs".into(), "-".into(), "-".into()]);
+            row.extend([status.raft_index.to_string(), revision.to_string()]);
+        } else if u64::from_str_radix(&member.id, 16).is_ok_and(|id| self.listening.contains(&MemberId(id))) {
+            row.push("port is open".into());
+        } else {
+            row.push("not inspected".into());
+        }
+        row
+    }
+
+    fn name_of(&self, id: MemberId) -> String {
+        let id = id.to_string();
+        self.members().iter().find(|member| member.id == id).map_or(id, |member| name(member).to_owned())
+    }
+
+    /// The chosen survivor, and the writes that may be lost.
+    pub fn explain(&self, survivors: &[Survivor], choice: &Choice) -> String {
+        let chosen = &survivors[choice.position];
+        let (own_name, log) = (self.name_of(chosen.member), &self.stopped(chosen.member).report.log);
+        let is_best = !choice.objections.iter().any(|reason| matches!(reason, Objection::Older { .. }));
+        let mut text = format!(
+            "\n{}: {own_name}. Its log ends at entry {} of term {}.",
+            if is_best { "Best survivor" } else { "Chosen survivor" },
+            chosen.log_end.index,
+            chosen.log_end.term
+        );
+        let others = survivors.iter().filter(|survivor| survivor.member != chosen.member);
+        for other in others {
+            let _ = write!(
+                text,
+                " The log of {} ends at entry {} of term {}.",
+                self.name_of(other.member),
+                other.log_end.index,
+                other.log_end.term
+            );
+        }
+        if survivors.len() > 1 {
+            text += " The newest last term counts first, then the last entry.";
+        }
+        let _ = write!(text, "\nWrites that {own_name} has never received will be lost");
+        if let Some(at) = &log.last_write {
+            let _ = write!(text, ". The last change of its log is from {at}");
+        }
+        text += ".\n";
+        if choice.missing_entries > 0 {
+            let _ = writeln!(text, "At least {} committed entries are missing.", choice.missing_entries);
+        }
+        let unseen: Vec<String> = choice.unseen.iter().map(|member| self.name_of(*member)).collect();
+        if !unseen.is_empty() {
+            let _ = writeln!(
+                text,
+                "Not inspected: {}. If a disk of these members still exists, inspect it first: it may have \
+                 newer writes.",
+                list(&unseen)
+            );
+        }
+        text
+    }
+
+    /// Replaces the ids of members by their names.
+    pub fn with_names(&self, text: &str) -> String {
+        let members = self.members();
+        members.iter().fold(text.to_owned(), |text, member| text.replace(&member.id, name(member)))
+    }
+
+    /// The steps before anything is changed.
+    pub fn steps(&self, chosen: &Stopped, options: &Options) -> String {
+        let member = MemberId(u64::from_str_radix(&chosen.report.member_id, 16).unwrap_or_default());
+        let own_name = self.name_of(member);
+        let place = if chosen.origin == Origin::File { " on its machine" } else { "" };
+        let bump = if options.bump_revision > 0 { options.bump_revision } else { SUGGESTED_BUMP };
+        let mut command = format!(
+            "quorate recover {} --bump-revision {bump}",
+            word(&chosen.report.directory.display().to_string())
+        );
+        let path = |path: &Path| word(&path.display().to_string());
+        if let Some(wal) = &options.wal_dir {
+            let _ = write!(command, " --wal-dir {}", path(wal));
+        }
+        if let Some(keys) = &options.encryption_key_file {
+            let _ = write!(command, " --encryption-key-file {}", path(keys));
+        }
+        if let Some(urls) = &options.initial_advertise_peer_urls {
+            let _ = write!(command, " --initial-advertise-peer-urls {}", word(urls));
+        }
+        if !options.accept.is_empty() {
+            let reasons: Vec<String> = options.accept.iter().map(|reason| reason.name()).collect();
+            let _ = write!(command, " --accept {}", reasons.join(","));
+        }
+        format!(
+            "\nNext steps:\n1. Stop {others}, and make sure that nothing starts them again with their old \
+             data. A member that was left behind stops as soon as it reaches {own_name}. But if a majority \
+             of them runs and cannot reach {own_name}, they elect a leader and serve old data.\n2. Turn the \
+             data of {own_name} into a new cluster of one{place}. Run the command as the user that owns the \
+             data. The higher revision ends the watches of clients that may have seen lost writes:\n    \
+             {command} --yes\n{}",
+            self.last_steps(member, 3),
+            others =
+                list(&self.others(member).iter().map(|other| name(other).to_owned()).collect::<Vec<_>>())
+        )
+    }
+
+    /// The steps after the data was changed.
+    pub fn remaining_steps(&self, member: MemberId) -> String {
+        let others: Vec<String> = self.others(member).iter().map(|other| name(other).to_owned()).collect();
+        format!(
+            "\nNext steps:\n1. Never start {} again with their old data.\n{}",
+            list(&others),
+            self.last_steps(member, 2)
+        )
+    }
+
+    fn others(&self, member: MemberId) -> Vec<MemberReport> {
+        let id = member.to_string();
+        self.members().into_iter().filter(|other| other.id != id).collect()
+    }
+
+    fn last_steps(&self, member: MemberId, first: usize) -> String {
+        let own_name = self.name_of(member);
+        let id = member.to_string();
+        let own = self.members().into_iter().find(|known| known.id == id).unwrap_or_default();
+        let endpoint = own.client_urls.first().map_or("http://localhost:2379", String::as_str);
+        let mut text = format!(
+            "{first}. Start {own_name} with its usual flags.\n{}. Add the other members again, one after the \
+             other. Start each with an empty data directory and the flags that the command prints:\n",
+            first + 1
+        );
+        for other in self.others(member) {
+            let _ = writeln!(
+                text,
+                "    etcdctl --endpoints {} member add {} --peer-urls {}{}",
+                word(endpoint),
+                word(name(&other)),
+                word(&other.peer_urls.join(",")),
+                if other.is_learner { " --learner" } else { "" }
+            );
+        }
+        text
+    }
+
+    /// The steps if no data directory was given.
+    pub fn stop_and_inspect(&self) -> String {
+        if let Some((member, (url, _))) = self.answers.iter().find(|(_, (_, status))| status.leader != 0) {
+            return format!(
+                "\nNothing to recover: member {member} at {url} has a leader, so a majority of the members \
+                 runs.\n"
+            );
+        }
+        let damaged =
+            if self.stopped.is_empty() { "" } else { " No log of the given data directories can be read." };
+        format!(
+            "\nNo member has a leader, or none answers.{damaged} If a majority of the members is lost for \
+             good, stop the others, and check the data of each on its machine:\n    quorate check \
+             DATA-DIRECTORY -w json > NAME.json\nThen compare them on one machine:\n    quorate recover \
+             NAME.json ..\n"
+        )
+    }
+}

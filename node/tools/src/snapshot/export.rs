@@ -1,0 +1,73 @@
+//! Writes a snapshot from the data directory of a stopped member, and changes nothing in it. This works even if
+//! the member does not start, as long as its state store is intact.
+
+use quorate_core::{
+    backup::{BackupWalk, Versions},
+    machine::{Machine, MachineInput, MachineSettings},
+    types::{Incarnation, LogIndex, MemberId, Revision},
+};
+use quorate_node::{
+    limits::memory::MemoryBudget,
+    startup::{
+        inspect::Source,
+        recover::{Found, Phases, machine_limits},
+    },
+    storage::{data_dir::DataDir, wal},
+};
+use ring::digest::{self, SHA256};
+use std::{fs::File, io::Write as _, path::Path};
+
+/// Bytes of the snapshot that are in memory at a time.
+const PIECE_BYTES: usize = 1 << 20;
+
+#[derive(Debug)]
+pub struct Exported {
+    pub revision: Revision,
+    /// Why the entries of the log were left out, if they were.
+    pub without_log: Option<String>,
+}
+
+/// Writes the state with all entries of the log, committed or not, and syncs the file.
+///
+/// # Errors
+/// The directory is in use, its state cannot be read, or the disk fails.
+pub fn export(source: &Source<'_>, versions: Versions, path: &Path) -> Result<Exported, String> {
+    let directory = DataDir::open_shadow(source.root, source.wal, source.encryption_key_file)?;
+    let segments = wal::list(directory.wal()).map(|files| files.segments).unwrap_or_default();
+    let memory = MemoryBudget::of_process(None);
+    let found = Found::read(&directory, &segments, memory, LogIndex(0), &|_| {}, &mut Phases::default())?;
+    let unusable = |reason: &str| {
+        format!("cannot use the state in {}: {reason}. Use the data of another member", source.root.display())
+    };
+    let state = found.state.as_ref().map_err(|failed| unusable(failed.reason()))?;
+    #[expect(clippy::disallowed_methods, reason = "an export starts no member")]
+    let settings =
+        MachineSettings { member: MemberId(1), incarnation: Incarnation(1), limits: machine_limits(memory) };
+    let mut machine =
+        Machine::open(settings, state.store.reader()).map_err(|failed| unusable(failed.reason()))?;
+    let log = found.log.as_ref().ok().filter(|_| found.state_found().is_usable());
+    if let Some(log) = log {
+        #[expect(clippy::disallowed_methods, reason = "the result stays in memory, and no member runs")]
+        machine.step(MachineInput::Apply(log.entries.as_slice().into()), &mut Vec::new());
+        machine.flush(&mut Vec::new());
+    }
+    let view = machine.view();
+    if machine.is_diverged() || view.applied().index == LogIndex(0) {
+        return Err(unusable("it is empty, or differs from that of the other members"));
+    }
+    let has_log = log.is_some_and(|log| log.planner.end().index == view.applied().index);
+
+    let failed = |error| format!("cannot write {}: {error}", path.display());
+    let (mut file, mut digest) = (File::create(path).map_err(failed)?, digest::Context::new(&SHA256));
+    let mut walk = BackupWalk::begin(&view, versions);
+    loop {
+        let piece = walk.advance(&view, PIECE_BYTES).map_err(|_| unusable("some values cannot be read"))?;
+        if piece.is_empty() {
+            break;
+        }
+        digest.update(&piece);
+        file.write_all(&piece).map_err(failed)?;
+    }
+    file.write_all(digest.finish().as_ref()).and_then(|()| file.sync_all()).map_err(failed)?;
+    Ok(Exported { revision: view.revision(), without_log: (!has_log).then(|| found.describe_log()) })
+}

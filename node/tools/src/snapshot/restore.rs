@@ -1,0 +1,134 @@
+//! Creates a data directory from a snapshot. The directory gets its final name only when it is complete.
+
+use crate::{
+    backup::directory::{ENDED_LEASE_TTL_S, Moment, RestoredFrom, Source, show_time},
+    new_member::{self, NewMember},
+};
+use clap::{ArgAction, Args};
+use indicatif::{ProgressBar, ProgressStyle};
+use quorate_core::{backup::Destination, types::Revision};
+use quorate_node::{client::output::report, config::identity::restored_cluster_id};
+use std::{error::Error, fmt, path::PathBuf};
+
+#[derive(Args, Debug)]
+pub struct Options {
+    /// Snapshot file, or directory of `quorate backup`
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Moment to restore from a backup directory: a revision, a time such as 2026-12-24T14:30:00Z or "5m ago",
+    /// or the restore point that another restore has printed (default: the newest)
+    #[arg(long, value_name = "REVISION|TIME|POINT", value_parser = Moment::parse)]
+    at: Option<Moment>,
+    #[command(flatten)]
+    member: new_member::Flags,
+    /// Accept a file without a digest, such as a copy of etcd's member/snap/db
+    #[arg(long, num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", default_value = "false")]
+    #[arg(value_name = "BOOLEAN", action = ArgAction::Set)]
+    #[arg(hide_possible_values = true, hide_default_value = true)]
+    skip_hash_check: bool,
+    /// Number to add to the revision, so that clients never see a revision twice with different content
+    #[arg(long, value_name = "REVISIONS", default_value_t = 0)]
+    #[arg(value_parser = clap::value_parser!(i64).range(0..1 << 62))]
+    bump_revision: i64,
+    /// Mark all revisions up to the new one as compacted, so that watches from older revisions end. Requires
+    /// --bump-revision
+    #[arg(long, num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true", default_value = "false")]
+    #[arg(value_name = "BOOLEAN", action = ArgAction::Set)]
+    #[arg(hide_possible_values = true, hide_default_value = true)]
+    mark_compacted: bool,
+}
+
+/// Flags that contradict each other.
+#[derive(Debug)]
+pub struct BadFlags(&'static str);
+
+impl fmt::Display for BadFlags {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.0)
+    }
+}
+
+impl Error for BadFlags {}
+
+pub fn run(options: &Options) -> Result<(), Box<dyn Error>> {
+    match (options.bump_revision > 0, options.mark_compacted) {
+        (true, false) => return Err(BadFlags("--mark-compacted required if --bump-revision > 0").into()),
+        (false, true) => return Err(BadFlags("--mark-compacted requires --bump-revision > 0").into()),
+        _ => {}
+    }
+    let mut member = NewMember::new(&options.member)?;
+    let path = options.file.display();
+    let source = if options.file.is_dir() {
+        Source::backup(
+            &options.file,
+            options.member.encryption_key_file.as_deref(),
+            options.at.unwrap_or(Moment::Newest),
+        )?
+    } else if options.at.is_some() {
+        return Err(format!("--at needs a directory of `quorate backup`, but {path} is a file").into());
+    } else {
+        Source::file(&options.file, None, options.skip_hash_check)?
+    };
+
+    let revision = Revision(source.revision().0.saturating_add(options.bump_revision));
+    member.founding.cluster = restored_cluster_id(member.founding.cluster, revision);
+    let destination = Destination {
+        bump_revision: options.bump_revision,
+        mark_compacted: options.mark_compacted,
+        ..member.destination()
+    };
+    let point = source.point;
+    if let Some(point) =
+        point.filter(|point| source.has_old_users && options.at != Some(Moment::Point(*point)))
+    {
+        return Err(format!(
+            "users, roles or alarms may have changed before this moment, but the backup has not saved them. \
+             Authentication may have been enabled. To restore with the earlier ones, use --at {point}"
+        )
+        .into());
+    }
+    let bar = ProgressBar::new(source.bytes());
+    bar.set_style(ProgressStyle::with_template("restoring {bar:40} {bytes} of {total_bytes}")?);
+    let write = || {
+        let directory = member.create()?;
+        let progress = |bytes| bar.set_position(bytes);
+        let imported = source.import(&directory, member.log(), &destination, &progress);
+        let imported = imported.map_err(|error| format!("cannot restore {path}: {error}"))?;
+        member.unfinished.finish()?;
+        Ok::<_, String>(imported)
+    };
+    let imported = write();
+    bar.finish_and_clear();
+    if imported.is_err() {
+        // The unfinished files may have filled the disk.
+        let _ = member.unfinished.remove();
+    }
+    let RestoredFrom { keys: imported, time, unknown_ttls } = imported?;
+    report(format_args!(
+        "restored revision {}{} with {} changes to {}, as member {} of cluster {}",
+        imported.revision,
+        time.map(|time| format!(" of {}", show_time(time))).unwrap_or_default(),
+        imported.changes,
+        member.data_dir.display(),
+        member.founding.member,
+        member.founding.cluster
+    ));
+    if let Some(point) = point {
+        report(format_args!("to restore the same data for other members, use --at {point}"));
+    }
+    if unknown_ttls > 0 {
+        report(format_args!(
+            "the backup lacks the TTL of {unknown_ttls} leases; they expire after {ENDED_LEASE_TTL_S} s \
+             unless their clients renew them"
+        ));
+    }
+    if imported.orphans > 0 {
+        report(format_args!(
+            "{} keys name leases that do not exist; they were restored without a lease",
+            imported.orphans
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,153 @@
+//! Saves the snapshot that a member sends. The file gets its final name after a check.
+
+use crate::snapshot::export::export;
+use clap::Args;
+use quorate_core::backup::{DIGEST_BYTES, EtcdState, Versions};
+use quorate_node::{
+    client::{
+        Channel, Client,
+        output::{print_line, report},
+    },
+    startup::inspect::Source,
+    storage::{
+        encryption::{
+            FileKey,
+            sealed_file::{self, BLOCK_BYTES},
+        },
+        import::{self, DatabaseFile},
+    },
+};
+use quorate_web::{
+    ETCD_RELEASE,
+    proto::etcdserverpb::{SnapshotRequest, maintenance_client::MaintenanceClient},
+};
+use ring::digest::{self, SHA256};
+use std::{
+    error::Error,
+    fs,
+    io::Write,
+    path::{Path, PathBuf},
+};
+use tokio::task::spawn_blocking;
+use tonic::{Request, Status};
+
+/// The releases of etcd for which a snapshot can be written. The last one is the default.
+const RELEASES: [&str; 4] = ["3.4", "3.5", "3.6", "3.7"];
+
+#[derive(Args, Debug)]
+pub struct Options {
+    /// File to write
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Release of etcd that will restore the snapshot. etcd 3.6 rejects snapshots for 3.7, the default
+    #[arg(long, value_name = "RELEASE", value_parser = RELEASES)]
+    etcd_version: Option<String>,
+    /// Read this data directory of a stopped member instead of asking a running one. If its log is damaged, the
+    /// snapshot lacks the last writes
+    #[arg(long, value_name = "DIRECTORY")]
+    data_dir: Option<PathBuf>,
+    /// Directory of the write-ahead log, if the stopped member ran with --wal-dir
+    #[arg(long, value_name = "DIRECTORY", requires = "data_dir")]
+    wal_dir: Option<PathBuf>,
+    /// File with the master keys, if the stopped member ran with --encryption-key-file
+    #[arg(long, value_name = "FILE", requires = "data_dir")]
+    encryption_key_file: Option<PathBuf>,
+}
+
+pub async fn run(client: &Client, options: &Options) -> Result<(), Box<dyn Error>> {
+    let mut unfinished = options.file.as_os_str().to_owned();
+    unfinished.push(".part");
+    let unfinished = Path::new(&unfinished);
+    let result = write(client, options, unfinished).await;
+    if result.is_err() {
+        // An incomplete file is useless.
+        let _ = fs::remove_file(unfinished);
+    }
+    let version = result?;
+    import::rename(unfinished, &options.file)?;
+    print_line(format_args!("Snapshot saved at {}", options.file.display()))?;
+    if !version.is_empty() {
+        print_line(format_args!("Server version {version}"))?;
+    }
+    Ok(())
+}
+
+/// Returns the version of the server's storage, if there is one.
+async fn write(client: &Client, options: &Options, path: &Path) -> Result<String, Box<dyn Error>> {
+    let (release, [.., newest]) = (options.etcd_version.as_deref(), RELEASES);
+    let versions = Versions::of_release(release.unwrap_or(newest)).ok_or("unknown release of etcd")?;
+    if let Some(root) = &options.data_dir {
+        let (wal, encryption_key_file) = (options.wal_dir.as_deref(), options.encryption_key_file.as_deref());
+        let exported = export(&Source { root, wal, encryption_key_file }, versions, path)?;
+        if let Some(reason) = exported.without_log {
+            report(format_args!(
+                "writes after revision {} may be missing, because not all of the log could be applied to the \
+                 state (log: {reason})",
+                exported.revision
+            ));
+        }
+        return Ok(String::new());
+    }
+    let [(_, member)] = client.members() else {
+        return Err("a snapshot is the state of one member: give only one address in --endpoints".into());
+    };
+    let version = receive(client, member, release, path, None, &|_, _| {}).await?;
+    if release.is_some() {
+        let found = EtcdState::read(&DatabaseFile::database(path, None)?)?.cluster_version;
+        if found != versions.cluster {
+            return Err(format!(
+                "the member has sent a snapshot for etcd {found}: only members of Quorate follow --etcd-version"
+            )
+            .into());
+        }
+    }
+    Ok(version)
+}
+
+/// Writes the file and checks its digest. Returns the version of the storage. `progress` is called with the
+/// bytes received and those still to come.
+pub async fn receive(
+    client: &Client,
+    member: &Channel,
+    etcd_release: Option<&str>,
+    path: &Path,
+    key: FileKey,
+    progress: &dyn Fn(u64, u64),
+) -> Result<String, Box<dyn Error>> {
+    let failed = |error: std::io::Error| format!("cannot write {}: {error}", path.display());
+    let request = async |channel| {
+        let mut request = Request::new(SnapshotRequest {});
+        if let Some(release) = etcd_release.and_then(|release| release.parse().ok()) {
+            request.metadata_mut().insert(ETCD_RELEASE, release);
+        }
+        Ok::<_, Status>(MaintenanceClient::new(channel).snapshot(request).await?.into_inner())
+    };
+    let mut messages = client.ask_member(member, request).await?;
+    let mut file = fs::File::create(path).map_err(failed)?;
+    let (mut digest, mut tail, mut version) = (digest::Context::new(&SHA256), Vec::new(), String::new());
+    let (mut received, mut written) = (0, 0);
+    let mut write = |plain: &[u8]| {
+        let sealed = key.as_ref().map(|key| sealed_file::seal(key, written, plain));
+        written += plain.len() as u64;
+        file.write_all(sealed.as_deref().unwrap_or(plain)).map_err(failed)
+    };
+    while let Some(message) = messages.message().await? {
+        received += message.blob.len() as u64;
+        progress(received, message.remaining_bytes);
+        version = message.version;
+        // The last bytes may be the digest.
+        tail.extend_from_slice(&message.blob);
+        let content = tail.len().saturating_sub(DIGEST_BYTES) / BLOCK_BYTES * BLOCK_BYTES;
+        write(&tail[..content])?;
+        digest.update(&tail[..content]);
+        tail.drain(..content);
+    }
+    write(&tail)?;
+    let (content, stored) = tail.split_at(tail.len().saturating_sub(DIGEST_BYTES));
+    digest.update(content);
+    import::compare_digests(stored, digest.finish().as_ref())
+        .map_err(|error| format!("the member did not send a complete snapshot: {error}; save it again"))?;
+    // Other tasks of the command continue in the meantime.
+    spawn_blocking(move || file.sync_all()).await?.map_err(failed)?;
+    Ok(version)
+}

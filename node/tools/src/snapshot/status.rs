@@ -1,0 +1,70 @@
+//! Verifies a snapshot and prints a summary.
+
+use super::{
+    format::{Cell, Format, show},
+    spans::Contents,
+};
+use clap::Args;
+use quorate_core::backup::{Database, Summary};
+use quorate_node::{client::output::print, storage::import::DatabaseFile};
+use std::{error::Error, path::PathBuf};
+
+#[derive(Args, Debug)]
+pub struct Options {
+    /// Snapshot file, or directory of `quorate backup`
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// File with the master keys, if `quorate backup` ran with --encryption-key-file
+    #[arg(long, value_name = "FILE")]
+    encryption_key_file: Option<PathBuf>,
+}
+
+pub fn run(options: &Options, format: Format) -> Result<(), Box<dyn Error>> {
+    if options.file.is_dir() {
+        let contents = Contents::read(&options.file, options.encryption_key_file.as_deref())?;
+        print(&match format {
+            Format::Json => format!("{}\n", contents.json()),
+            _ => contents.table(),
+        })?;
+        return if contents.damage.is_empty() { Ok(()) } else { Err(contents.damage.join("\n").into()) };
+    }
+    let summary = summarise(DatabaseFile::open(&options.file)?)
+        .map_err(|error| format!("{}: {error}", options.file.display()))?;
+    Ok(print(&show(&cells(summary), format))?)
+}
+
+/// Checks the digest, if there is one, and every row.
+fn summarise(file: DatabaseFile) -> Result<Summary, String> {
+    let has_digest = file.has_digest();
+    let database = Database::open(file).map_err(|damage| damage.to_string())?;
+    if has_digest {
+        database.file().check_digest()?;
+    }
+    database.summarise().map_err(|damage| damage.to_string())
+}
+
+fn cells(Summary { hash, revision, keys, bytes, version }: Summary) -> [Cell; 5] {
+    [
+        Cell::new("hash", "Hash", "HASH", hash).shown_as(format!("{hash:x}")),
+        Cell::new("revision", "Revision", "REVISION", revision.0),
+        Cell::new("totalKey", "Keys", "TOTAL KEYS", keys),
+        Cell::new("totalSize", "Size", "TOTAL SIZE", bytes).shown_as(human(bytes)),
+        Cell::new("version", "Version", "VERSION", version),
+    ]
+}
+
+/// Bytes with a decimal unit, as etcd's tools print them: two digits at least.
+fn human(bytes: u64) -> String {
+    const UNITS: [&str; 6] = ["B", "kB", "MB", "GB", "TB", "PB"];
+    if bytes < 10 {
+        return format!("{bytes} B");
+    }
+    let mut unit = 0;
+    let mut value = bytes as f64;
+    while value >= 1_000.0 && unit + 1 < UNITS.len() {
+        value /= 1_000.0;
+        unit += 1;
+    }
+    let value = (value * 10.0 + 0.5).floor() / 10.0;
+    if value < 10.0 { format!("{value:.1} {}", UNITS[unit]) } else { format!("{value:.0} {}", UNITS[unit]) }
+}
