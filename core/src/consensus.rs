@@ -65,6 +65,7 @@ mod io;
 mod leader;
 mod log;
 mod log_check;
+mod log_tail;
 mod membership;
 mod message;
 mod proposal;
@@ -94,8 +95,8 @@ use self::{
     durability::Durability,
     follower::Append,
     leader::Leader,
-    log::Log,
     log_check::LogCheck,
+    log_tail::Log,
     membership::Membership,
     proposal::{Content, Proposals},
     read_index::Reads,

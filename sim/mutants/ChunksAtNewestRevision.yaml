@@ -3,4 +3,4 @@ changes:
   - file: core/src/kv/mvcc/unread.rs
     after: 'Selection { store, request, bounds: KeyBounds::of(&request.range), through:'
     old: self.through
-    new: super::store::last_of(store.revision)
+    new: super::revision_id::last_of(store.revision)

@@ -2,7 +2,7 @@ harm: >-
   V2 nodes that are created in order get their names from the leader's wall clock, so another leader breaks
   the order.
 changes:
-  - file: core/src/consensus/cluster_clock.rs
+  - file: core/src/consensus/shared.rs
     old: self.cluster_clock.at(self.now)
     new: self.wall
   - file: core/src/v2/space.rs

@@ -5,7 +5,6 @@
 //! monotonic clock. So the cluster's time never goes back, and a step of a wall clock has no effect within a
 //! term.
 
-use super::shared::Shared;
 use crate::command;
 use crate::types::entry::{Entry, Payload};
 use crate::types::{Monotonic, WallMs};
@@ -13,7 +12,7 @@ use crate::types::{Monotonic, WallMs};
 #[derive(Debug, Default)]
 pub(super) struct ClusterClock {
     /// The latest time in any entry of this log.
-    logged: WallMs,
+    pub(super) logged: WallMs,
     /// When this member began to lead, and the cluster's time at that moment.
     began: (Monotonic, WallMs),
 }
@@ -31,27 +30,15 @@ impl ClusterClock {
         }
     }
 
-    fn begin(&mut self, now: Monotonic, wall: WallMs) {
+    pub(super) fn begin(&mut self, now: Monotonic, wall: WallMs) {
         self.began = (now, wall.max(self.logged));
     }
 
-    fn at(&self, now: Monotonic) -> WallMs {
+    pub(super) fn at(&self, now: Monotonic) -> WallMs {
         let (then, time) = self.began;
         let passed_ms = u64::try_from(now.since(then).as_millis()).unwrap_or(u64::MAX);
         let time = WallMs(time.0.saturating_add(passed_ms));
         time.max(self.logged)
-    }
-}
-
-impl Shared {
-    /// Starts the clock of a new leader.
-    pub(super) fn begin_cluster_time(&mut self) {
-        self.cluster_clock.begin(self.now, self.wall);
-    }
-
-    /// For leaders only.
-    pub(super) fn cluster_time(&self) -> WallMs {
-        self.cluster_clock.at(self.now)
     }
 }
 

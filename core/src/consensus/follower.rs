@@ -1,17 +1,12 @@
 //! A follower accepts its leader's entries and acknowledges them once they are durable (Raft §5.3).
 
-use super::{ConsensusEffect, RaftMessage, shared::Shared};
+use super::{
+    ConsensusEffect, RaftMessage,
+    shared::{Acknowledgement, Shared},
+};
 use crate::types::entry::Entry;
 use crate::types::{LogId, LogIndex, MemberId, Term};
 use alloc::vec::Vec;
-
-/// The newest acknowledgement due, gathered over one flush.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Acknowledgement {
-    to: MemberId,
-    pub(super) matched: LogIndex,
-    round: u64,
-}
 
 /// An append from the leader of this term.
 pub(super) struct Append {

@@ -3,8 +3,7 @@
 
 use super::{
     ConsensusEffect, Envelope, Message, Role, Settings, cluster_clock::ClusterClock, durability::Durability,
-    follower::Acknowledgement, log::Log, log_check::LogCheck, membership::Membership, proposal::Proposals,
-    read_index::Reads,
+    log_check::LogCheck, log_tail::Log, membership::Membership, proposal::Proposals, read_index::Reads,
 };
 use crate::command::LeaderCounts;
 use crate::types::entry::{Configuration, MemberHistory};
@@ -66,6 +65,14 @@ pub(super) struct Shared {
     pub(super) log_check: LogCheck,
 }
 
+/// The newest acknowledgement due, gathered over one flush.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Acknowledgement {
+    pub(super) to: MemberId,
+    pub(super) matched: LogIndex,
+    pub(super) round: u64,
+}
+
 impl Shared {
     pub(super) fn member(&self) -> MemberId {
         self.settings.member
@@ -73,6 +80,16 @@ impl Shared {
 
     pub(super) fn configuration(&self) -> &Configuration {
         self.membership.current()
+    }
+
+    /// Starts the clock of a new leader.
+    pub(super) fn begin_cluster_time(&mut self) {
+        self.cluster_clock.begin(self.now, self.wall);
+    }
+
+    /// For leaders only.
+    pub(super) fn cluster_time(&self) -> WallMs {
+        self.cluster_clock.at(self.now)
     }
 
     // Messages.

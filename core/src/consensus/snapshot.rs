@@ -22,7 +22,7 @@
 //! a state contains only committed entries.
 
 use super::{
-    Consensus, ConsensusEffect, ToStateHalf, leader::Leader, log::Log, membership::Membership,
+    Consensus, ConsensusEffect, ToStateHalf, leader::Leader, log_tail::Log, membership::Membership,
     replication::Progress, shared::Shared,
 };
 use crate::storage::Table;

@@ -48,6 +48,7 @@ pub(crate) mod index_log;
 mod meter;
 pub(crate) mod read;
 pub(crate) mod recorder;
+pub(crate) mod revision_id;
 #[cfg(feature = "memory-store")]
 mod rot;
 pub(crate) mod row;

@@ -5,7 +5,7 @@ use crate::kv::lease::Lease;
 use crate::kv::lease::table::LeaseTable;
 use crate::kv::lease::zones::ZONE_KEYS_MAX;
 use crate::kv::mvcc::index::Version;
-use crate::kv::mvcc::store::first_of;
+use crate::kv::mvcc::revision_id::first_of;
 use crate::types::{LogIndex, Revision, RevisionId};
 use alloc::{collections::BTreeMap, format};
 use core::ops::Range;

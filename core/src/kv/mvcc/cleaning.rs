@@ -197,7 +197,7 @@ impl Cleaning {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kv::mvcc::store::first_of;
+    use crate::kv::mvcc::revision_id::first_of;
     use crate::storage::MemoryStore;
     use crate::storage::compression::Value;
     use crate::types::LeaseId;

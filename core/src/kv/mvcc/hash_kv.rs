@@ -8,7 +8,8 @@
 use super::KvHash;
 use super::hash::RunningHash;
 use super::index::{KeyRecord, PackedLeaf, Version};
-use super::store::{Store, first_of};
+use super::revision_id::first_of;
+use super::store::Store;
 use super::tree::{Leaf as _, Leaves};
 use crate::storage::StateReader;
 use crate::types::{Revision, RevisionId};

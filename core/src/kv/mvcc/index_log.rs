@@ -13,7 +13,7 @@
 //! checkpoint's first row. Compactions are not recorded, because a start repeats the last one.
 
 use super::index::{Index, LeafReader, LeafWriter, Size, Version};
-use super::store::{after, first_of};
+use super::revision_id::{after, first_of};
 use crate::storage::codec;
 use crate::storage::protobuf::{put_varint, take_varint};
 use crate::storage::{ReadFailed, StateReader, Table, WriteBatch};

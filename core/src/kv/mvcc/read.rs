@@ -2,9 +2,10 @@
 
 use super::index::Version;
 use super::meter::{KEY_WORK_BYTES, Meter, ROW_WORK_BYTES};
+use super::revision_id::last_of;
 use super::row::{KeyValueRef, bytes_field_len};
 use super::stop::Stop;
-use super::store::{Found, KeyBounds, Store, last_of};
+use super::store::{Found, KeyBounds, Store};
 use super::tree::Sum;
 use super::{EncodedKeyValue, Unread, sort};
 use crate::command::{ApplyError, Range, RangeReply, SortOrder, SortTarget};

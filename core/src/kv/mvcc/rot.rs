@@ -1,8 +1,9 @@
 //! Flips bits in memory, where no checksum covers them. For tests and the simulator.
 
 use super::index::{KeyRecord, Version};
+use super::revision_id::after;
 use super::row::Row;
-use super::store::{Store, after};
+use super::store::Store;
 use crate::storage::StateReader;
 
 impl<R: StateReader> Store<R> {

@@ -2,6 +2,7 @@
 //! rows.
 
 use super::index::{Index, KeyRecord, Size, Version};
+use super::revision_id::{after, first_of};
 use super::row::{KeyValueRef, Row};
 use super::tree::{Measure, Sum, Tree};
 use super::{EncodedKeyValue, Event, EventKind, OpCounts};
@@ -527,24 +528,6 @@ fn plain(id: RevisionId, row: Row) -> Result<EncodedKeyValue, ReadFailed> {
 
 fn damaged(id: RevisionId) -> ReadFailed {
     ReadFailed::Damaged(format!("the row of revision {id} is malformed or differs from the index"))
-}
-
-/// The first change of a revision.
-pub(crate) const fn first_of(main: Revision) -> RevisionId {
-    RevisionId { main, sub: 0 }
-}
-
-/// The last possible change of a revision.
-pub(crate) const fn last_of(main: Revision) -> RevisionId {
-    RevisionId { main, sub: u32::MAX }
-}
-
-/// The next possible change after `id`.
-pub(crate) const fn after(id: RevisionId) -> RevisionId {
-    match id.sub.checked_add(1) {
-        Some(sub) => RevisionId { main: id.main, sub },
-        None => RevisionId { main: id.main.next(), sub: 0 },
-    }
 }
 
 /// The smallest key above `key`.

@@ -6,8 +6,9 @@ use super::index::KeyRecord;
 use super::meter::{KEY_WORK_BYTES, Meter, ROW_WORK_BYTES, at_once};
 use super::read::range;
 use super::recorder::Recorder;
+use super::revision_id::last_of;
 use super::stop::Stop;
-use super::store::{KeyBounds, Store, last_of};
+use super::store::{KeyBounds, Store};
 use crate::command::walk::{Branches, Visitor, walk};
 use crate::command::{
     ApplyError, Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply, KeyRange, Op, OpReply,

@@ -65,8 +65,7 @@ fn limits(budget_bytes: u64) -> Vec<(&'static str, String)> {
         SnapshotLimits in halves.snapshot => chunk_bytes idle stall window_bytes;
         SyncLimits in halves.sync => bytes;
     };
-    let all =
-        [quorate_core::command::limit::CONSTANTS, quorate_web::LIMIT_CONSTANTS, CONSTANTS, &fields].concat();
+    let all = [quorate_core::LIMIT_CONSTANTS, quorate_web::LIMIT_CONSTANTS, CONSTANTS, &fields].concat();
     let sizes =
         [("--max-request-bytes", config.max_request_bytes), ("PEER_INBOX", config.memory.of(PEER_INBOX))];
     let sizes = sizes.map(|(name, bytes)| (name, size(bytes as u64)));

@@ -2,7 +2,7 @@
 //! tree of their own.
 
 use super::version::{Run, Version};
-use crate::kv::mvcc::store::after;
+use crate::kv::mvcc::revision_id::after;
 use crate::kv::mvcc::tree::{Measure, Sum, Tree};
 use crate::types::RevisionId;
 use alloc::sync::Arc;

@@ -18,7 +18,7 @@ use super::bound::Bound;
 use super::history::History;
 use super::version::{PACKED_BYTES_MAX, Run, Version};
 use super::{Key, Marks, Size};
-use crate::kv::mvcc::store::{after, first_of};
+use crate::kv::mvcc::revision_id::{after, first_of};
 use crate::kv::mvcc::tree::{Join as _, Leaf, Search, Sum};
 use crate::types::{LeaseId, Revision, RevisionId};
 use alloc::{sync::Arc, vec::Vec};

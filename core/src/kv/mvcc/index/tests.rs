@@ -1,7 +1,7 @@
 //! Compares the packed index with a map of vectors, using keys and numbers at the limits of the layout.
 
 use super::*;
-use crate::kv::mvcc::store::{after, first_of};
+use crate::kv::mvcc::revision_id::{after, first_of};
 use crate::kv::mvcc::tree::Sum;
 use crate::types::LeaseId;
 use alloc::{collections::BTreeMap, vec};

@@ -14,7 +14,7 @@ use super::{
     KEYS_MAX, KeyRecord, PackedLeaf, RUN_BYTES_MAX, SHORT_KEY_BYTES_MAX, Slot, narrow, size_of_newest,
 };
 use crate::kv::mvcc::index::{Index, Size, Version};
-use crate::kv::mvcc::store::after;
+use crate::kv::mvcc::revision_id::after;
 use crate::kv::mvcc::tree::{Leaf as _, Leaves};
 use crate::storage::protobuf::{put_varint, take_varint};
 use crate::types::RevisionId;
