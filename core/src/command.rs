@@ -226,6 +226,17 @@ pub enum AlarmKind {
 }
 
 impl AlarmKind {
+    /// The name that clients of etcd know. etcd has no separate alarm for a full disk.
+    #[must_use]
+    pub const fn etcd_name(self) -> &'static str {
+        match self {
+            Self::NoSpace | Self::DiskFull => "NOSPACE",
+            Self::Corrupt => "CORRUPT",
+        }
+    }
+}
+
+impl AlarmKind {
     /// The kind as clients see it, and by which it rejects commands.
     #[must_use]
     pub const fn public(self) -> Self {

@@ -7,10 +7,9 @@
 mod cluster;
 mod endpoint;
 mod files;
-pub(crate) mod json;
+mod json;
 mod keys;
 mod leases;
-pub(crate) mod observations;
 pub(crate) mod reports;
 mod requests;
 pub(crate) mod search;
@@ -23,26 +22,9 @@ use actix_web::{
     web::{self, ServiceConfig},
 };
 use endpoint::endpoint;
-use observations::Observations;
-use reports::Reports;
-use search::SearchTurns;
 
 /// The number of endpoints. The test of their permissions has a table of this length, so it cannot omit one.
 pub const CONSOLE_ENDPOINTS: usize = 12;
-
-/// State of the console that all workers share.
-#[derive(Debug)]
-pub(crate) struct Console {
-    pub observations: Observations,
-    pub reports: Reports,
-    searches: SearchTurns,
-}
-
-impl Console {
-    pub fn new(observations: Observations) -> Self {
-        Self { observations, reports: Reports::default(), searches: SearchTurns::default() }
-    }
-}
 
 pub(crate) fn configure<B: Backend>(config: &mut ServiceConfig, service: &Service<B>) {
     let options = service.server.options();

@@ -1,4 +1,4 @@
-//! Events that the host writes to the process log.
+//! Events that the host writes to the process log, and the level of that log.
 
 use crate::metrics::slow_request::SlowRequest;
 use std::{fmt, net::SocketAddr, sync::OnceLock};
@@ -24,6 +24,14 @@ pub struct FailedLogin<'a> {
     /// The user name in the request, if it had one.
     pub user: Option<&'a str>,
     pub why: &'static str,
+}
+
+/// Access of the client API to the log level of its host.
+#[derive(Clone, Copy, Debug)]
+pub struct LogControl {
+    pub level: fn() -> &'static str,
+    /// Changes the level, or returns the reason why it cannot be changed.
+    pub set_level: fn(&str) -> Result<(), String>,
 }
 
 type Listener = Box<dyn Fn(ServerEvent<'_>) + Send + Sync>;

@@ -16,8 +16,10 @@ pub mod etcd_entry;
 mod events;
 pub mod grpc;
 mod http;
+mod limit_constants;
 mod limits;
 mod metrics;
+mod observations;
 mod ops;
 mod options;
 pub mod proto;
@@ -29,35 +31,26 @@ mod v2;
 
 pub use audit::AuditLog;
 pub use auth::tokens::{JsonTokens, SignMethod, TOKEN_KEY_BYTES};
-pub use console::{
-    CONSOLE_ENDPOINTS,
-    json::HexId,
-    observations::{Event, Observations},
-    reports::AskMember,
-};
-pub use events::{FailedLogin, ServerEvent};
+pub use console::CONSOLE_ENDPOINTS;
+pub use events::{FailedLogin, LogControl, ServerEvent};
 pub use grpc::{ResponseBody, Routes};
 pub use http::middleware::handle_http;
-pub use limits::{
-    LIMIT_CONSTANTS,
-    connection::{Connection, Origin, remote_addr},
-};
+pub use limit_constants::LIMIT_CONSTANTS;
+pub use limits::connection::{Connection, Origin, remote_addr};
 pub use metrics::{
     durations::ApplyTimer,
     request_kind::RequestKind,
     slow_request::{RequestOutcome, SlowRequest},
 };
-pub use ops::{log_level::LogControl, metrics::prometheus_text};
+pub use observations::{Event, Observations, json::HexId, reports::AskMember};
+pub use ops::metrics::prometheus_text;
 pub use options::{
     METADATA_BYTES, Options, SNAPSHOTS_MAX, STREAM_BYTES, Versions, cors::Cors, hosts::Hosts,
     v2_access::V2Access,
 };
 pub use server_context::ServerContext;
+pub use service::ETCD_RELEASE;
 pub use spans::{FindSync, SpanSource};
-
-/// The key in the metadata of a request for a snapshot that names the release of etcd that will restore it,
-/// such as `3.6`.
-pub const ETCD_RELEASE: &str = "quorate-etcd-release";
 
 use crate::{backend::Backend, http::gateway, service::Service};
 use actix_web::web::ServiceConfig;

@@ -6,23 +6,22 @@ pub(crate) mod pace;
 pub(crate) mod permit;
 pub(crate) mod pool;
 pub(crate) mod refusals;
+mod search_turn;
 #[cfg(test)]
 mod tests;
 pub(crate) mod timeout;
 mod turns;
 
-use crate::{
-    auth::passwords::{HASHED_AT_ONCE, PASSWORDS_WAITING_MAX},
-    options::{Options, SNAPSHOTS_MAX, STREAM_BYTES},
-};
+use crate::options::{Options, SNAPSHOTS_MAX, STREAM_BYTES};
 use client::Clients;
 use futures::future::BoxFuture;
 use pace::Pace;
 use pool::{Account, POOLS, Pool, Waiters};
 use refusals::Refusals;
-use std::{fmt::Debug, num::NonZero, sync::Arc, thread::available_parallelism};
+use search_turn::SearchTurn;
+use std::{num::NonZero, sync::Arc, thread::available_parallelism};
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
+    sync::{Mutex, OwnedSemaphorePermit, Semaphore},
     task::JoinError,
 };
 use tokio_util::task::AbortOnDropHandle;
@@ -34,6 +33,10 @@ pub(crate) const PROGRESS_BYTES: usize = 16 << 10;
 pub(crate) const UNCOUNTED_BYTES: usize = 16 << 10;
 /// Total size of the large writes that are proposed at once.
 pub(crate) const LARGE_WRITES_BYTES: usize = 4 << 20;
+/// Passwords hashed at once, so that many logins leave processors to other requests.
+pub(crate) const HASHED_AT_ONCE: usize = 1;
+/// Passwords that may wait to be hashed; logins above this number are rejected.
+pub(crate) const PASSWORDS_WAITING_MAX: usize = 4_096;
 
 /// Bounds of the process, which all its connections share.
 #[derive(Debug)]
@@ -41,6 +44,7 @@ pub(crate) struct Limits {
     pub options: Arc<Options>,
     pub refusals: Refusals,
     pub clients: Clients,
+    pub search_turn: Mutex<SearchTurn>,
     accounts: [Account; POOLS],
     waiters: [Waiters; POOLS],
     pace: Pace,
@@ -54,6 +58,7 @@ impl Limits {
             options,
             refusals: Refusals::default(),
             clients: Clients::default(),
+            search_turn: Mutex::default(),
             accounts: Default::default(),
             waiters: Default::default(),
             pace: Pace::new(),
@@ -97,29 +102,3 @@ async fn joined<T>(task: impl Future<Output = Result<T, JoinError>>) -> T {
         Err(Err(_)) => std::future::pending().await,
     }
 }
-
-/// The constants of this package from which docs/reference/limits.md gets its values.
-pub const LIMIT_CONSTANTS: &[(&str, &dyn Debug)] = quorate_core::named_constants! {
-    crate::audit => QUEUE_BYTES UNAUTHENTICATED_PER_MINUTE;
-    crate::audit::subject => KEY_BYTES_MAX SPANS_MAX;
-    crate::auth::passwords => HASHED_AT_ONCE PASSWORDS_WAITING_MAX PASSWORD_BYTES_MAX REMEMBERED_MAX;
-    crate::auth::tokens::json => REMEMBERED_MAX;
-    crate::auth::tokens::simple => REMEMBERED_MAX;
-    crate::backend::watch_stream => STREAM_REQUESTS;
-    crate::console::observations => EVENTS_MAX;
-    crate::console::search => SEARCH_CPU_PERCENT;
-    crate::grpc::lease => KEEP_ALIVES_AHEAD;
-    crate::grpc::lock_queue => LEAVE_ATTEMPTS;
-    crate::grpc::maintenance::snapshot => PIECE_BYTES;
-    crate::grpc::running_rpc => UNCOUNTED_STREAMS;
-    crate::grpc::responses => RESPONSE_BYTES_MAX;
-    crate::http::gateway::stream => REQUESTS_AHEAD;
-    crate::http::websocket => PARTS_AHEAD;
-    crate::limits => LARGE_WRITES_BYTES PROGRESS_BYTES UNCOUNTED_BYTES;
-    crate::limits::pace => PAUSE_MAX PAUSE_TURNS_MAX;
-    crate::limits::permit => CONNECTION_RESPONSE_BYTES;
-    crate::limits::pool => STUCK_AFTER;
-    crate::limits::refusals => REFUSED_CLIENTS_MAX;
-    crate::options => METADATA_BYTES RECEIVE_OVERHEAD_BYTES SNAPSHOTS_MAX;
-    crate::service => INLINE_BYTES INLINE_FIELDS LARGE_WRITE_BYTES PROPOSALS_MAX SLICE_BYTES UNPACED_SLICES;
-};

@@ -7,14 +7,16 @@ use crate::{
         passwords::Passwords,
         tokens::{JsonTokens, Tokens},
     },
-    console::{Console, observations::Observations, reports::AskMember},
-    events::{Events, ServerEvent},
+    events::{Events, LogControl, ServerEvent},
     limits::{
         Limits,
         connection::{Connection, Origin},
     },
     metrics::{Metrics, durations::ApplyTimer},
-    ops::log_level::LogControl,
+    observations::{
+        Observations,
+        reports::{AskMember, Reports},
+    },
     options::Options,
     spans::SpanSource,
 };
@@ -41,7 +43,8 @@ struct Parts {
     metrics: Metrics,
     events: Arc<Events>,
     audit: Option<AuditLog>,
-    console: Console,
+    observations: Observations,
+    reports: Reports,
     passwords: Passwords,
     tokens: Tokens,
     spans: OnceLock<SpanSource>,
@@ -77,7 +80,8 @@ impl ServerContext {
             metrics: Metrics::register(registry, &options, Arc::clone(&events)),
             events,
             audit,
-            console: Console::new(observations),
+            observations,
+            reports: Reports::default(),
             tokens: Tokens::new(options.auth_token_ttl),
             spans: OnceLock::new(),
             leases_generated: AtomicU64::new(0),
@@ -124,12 +128,12 @@ impl ServerContext {
 
     #[must_use]
     pub fn observations(&self) -> &Observations {
-        &self.0.console.observations
+        &self.0.observations
     }
 
     /// For the host: lets the console reach the other members. Only the first call has an effect.
     pub fn reach_members(&self, ask: AskMember) {
-        let _ = self.0.console.reports.ask.set(ask);
+        let _ = self.0.reports.ask.set(ask);
     }
 
     /// For the host: traces requests from now on. Only the first source is kept.
@@ -154,8 +158,8 @@ impl ServerContext {
         error
     }
 
-    pub(crate) fn console(&self) -> &Console {
-        &self.0.console
+    pub(crate) fn reports(&self) -> &Reports {
+        &self.0.reports
     }
 
     pub(crate) fn limits(&self) -> &Arc<Limits> {

@@ -35,6 +35,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+/// The key in the metadata of a request for a snapshot that names the release of etcd that will restore it,
+/// such as `3.6`.
+pub const ETCD_RELEASE: &str = "quorate-etcd-release";
+
 /// A backend with the shared state of the client API.
 #[derive(Clone, Debug)]
 pub(crate) struct Service<B> {
@@ -50,7 +54,7 @@ pub(crate) struct Call {
     pub connection: Option<Connection>,
     /// The token in the request's metadata.
     pub token: Option<Bytes>,
-    /// The value of [`crate::ETCD_RELEASE`] in the request's metadata.
+    /// The value of [`ETCD_RELEASE`] in the request's metadata.
     pub etcd_release: Option<Bytes>,
     pub audit_entry: AuditEntry,
     /// The span of the operation, which ends with the call.
@@ -111,7 +115,7 @@ impl Call {
         let context =
             Context { deadline, require_leader, source, request_bytes: 0, caller: Caller::Anonymous };
         let (audit_entry, span) = (AuditEntry::default(), RequestSpan::default());
-        let etcd_release = metadata(crate::ETCD_RELEASE).map(Bytes::copy_from_slice);
+        let etcd_release = metadata(ETCD_RELEASE).map(Bytes::copy_from_slice);
         Ok(Self { context, connection, token, etcd_release, audit_entry, span, begun, decoded: None })
     }
 

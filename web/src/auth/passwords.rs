@@ -9,10 +9,6 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-/// Passwords hashed at once, so that many logins leave processors to other requests.
-pub(crate) const HASHED_AT_ONCE: usize = 1;
-/// Passwords that may wait to be hashed; logins above this number are rejected.
-pub(crate) const PASSWORDS_WAITING_MAX: usize = 4_096;
 /// Number of remembered correct passwords. At this number all are forgotten, and each user's next login is
 /// hashed again.
 pub(crate) const REMEMBERED_MAX: usize = 16_384;
@@ -122,6 +118,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::PASSWORDS_WAITING_MAX;
     use crate::{limits::connection::Origin, metrics::counters::Traffic, options::Options};
     use futures::future::{join, join_all};
     use quorate_core::command::limit::Limit;

@@ -2,7 +2,6 @@
 
 use super::{
     endpoint::{Served, request},
-    json::{HexId, now_ms},
     reports,
     stopping::Health,
 };
@@ -10,7 +9,7 @@ use crate::{
     api_error::ApiError,
     backend::Backend,
     limits::permit::WithPermit,
-    ops::health::alarm_name,
+    observations::json::{HexId, now_ms},
     service::{Call, Service},
 };
 use bytes::Bytes;
@@ -85,7 +84,7 @@ fn alarm(alarm: &Alarm) -> Value {
              restore a backup, and then run `etcdctl alarm disarm`.",
         ),
     };
-    let (alarm, member) = (alarm_name(alarm.kind), HexId(alarm.member));
+    let (alarm, member) = (alarm.kind.etcd_name(), HexId(alarm.member));
     json!({ "alarm": alarm, "member": member, "reason": reason, "next_step": next_step })
 }
 

@@ -2,9 +2,8 @@
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use quorate_core::types::{LeaseId, MemberId};
+use quorate_core::types::LeaseId;
 use serde::{Deserialize, Serialize};
-use std::time::{Duration, SystemTime};
 
 /// Bytes in base64, as in the gateway.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -26,26 +25,6 @@ impl TryFrom<String> for Base64 {
     }
 }
 
-/// A member id in hexadecimal, as etcdctl prints it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[serde(into = "String", try_from = "String")]
-pub struct HexId(pub MemberId);
-
-impl From<HexId> for String {
-    fn from(id: HexId) -> Self {
-        id.0.to_string()
-    }
-}
-
-impl TryFrom<String> for HexId {
-    type Error = &'static str;
-
-    fn try_from(text: String) -> Result<Self, &'static str> {
-        let id = u64::from_str_radix(&text, 16).map_err(|_| "a member ID must be a hexadecimal number")?;
-        Ok(Self(MemberId(id)))
-    }
-}
-
 /// A lease id as a decimal number in a string, as in the gateway.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
@@ -63,17 +42,4 @@ impl TryFrom<String> for DecimalId {
     fn try_from(text: String) -> Result<Self, &'static str> {
         Ok(Self(LeaseId(text.parse().map_err(|_| "a lease ID must be a decimal number")?)))
     }
-}
-
-pub(super) fn milliseconds(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// Milliseconds since 1970.
-pub(super) fn unix_ms(time: SystemTime) -> u64 {
-    milliseconds(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
-}
-
-pub(super) fn now_ms() -> u64 {
-    unix_ms(SystemTime::now())
 }

@@ -4,25 +4,23 @@
 //! The host carries questions and answers over the peer port without reading them. They are JSON, so that
 //! members of different releases understand each other. They contain no key and no address of a client.
 
-use super::{
-    json::{HexId, now_ms, unix_ms},
-    observations::TimedEvent,
-};
 use crate::{
     api_error::ApiError,
     backend::{Backend, Context},
+    observations::{
+        json::{HexId, now_ms, unix_ms},
+        reports::{Gathered, Report},
+    },
     service::Service,
 };
-use futures::future::{BoxFuture, join_all};
-use quorate_core::{command::Member, types::MemberId};
+use futures::future::join_all;
+use quorate_core::command::Member;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
-    collections::BTreeMap,
-    fmt,
-    sync::{Arc, OnceLock},
+    sync::Arc,
     time::{Duration, Instant},
 };
-use tokio::{sync::Mutex, time::timeout};
+use tokio::time::timeout;
 
 /// Time for the report of another member.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -30,10 +28,6 @@ const REPORT_TIMEOUT: Duration = Duration::from_millis(1_500);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Reports are reused for this time, so the traffic between members does not grow with the open pages.
 const REPORTS_FRESH: Duration = Duration::from_millis(500);
-
-/// Sends a question to the member at these peer URLs. Returns its answer, or the reason why there is none.
-pub type AskMember =
-    Box<dyn Fn(&[String], Vec<u8>) -> BoxFuture<'static, Result<Vec<u8>, String>> + Send + Sync>;
 
 #[derive(Serialize, Deserialize)]
 struct Question {
@@ -50,53 +44,9 @@ enum Topic {
     TransferTo(HexId),
 }
 
-/// The status of one member, as it sees itself.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Report {
-    pub version: String,
-    /// The member's own clock, in milliseconds since 1970.
-    pub now_ms: u64,
-    pub uptime_ms: u64,
-    pub term: u64,
-    pub leader: Option<HexId>,
-    pub commit_index: u64,
-    pub applied_index: u64,
-    pub db_bytes: i64,
-    pub db_bytes_in_use: i64,
-    pub quota_bytes: i64,
-    pub fsync_median_us: Option<u64>,
-    pub fsync_longest_us: Option<u64>,
-    pub connected_peers: Vec<HexId>,
-    /// The newest entry at which a quorum had this member's digest; 0 if none was compared yet.
-    pub agreed_index: u64,
-    pub is_diverged: bool,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub events: Vec<TimedEvent>,
-}
-
-/// The report of each member, or the reason why it is missing.
-pub(super) type Gathered = BTreeMap<MemberId, Result<Report, String>>;
-
-/// Reports with the time at which the last of them arrived.
-type Dated = (Instant, Arc<Gathered>);
-
-#[derive(Default)]
-pub(crate) struct Reports {
-    pub ask: OnceLock<AskMember>,
-    /// The last reports without and with events. The lock is held while they are gathered.
-    last: [Mutex<Option<Dated>>; 2],
-}
-
-impl fmt::Debug for Reports {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Reports").finish_non_exhaustive()
-    }
-}
-
 /// The reports of all members. The times of their events are on this member's clock.
 pub(super) async fn gather<B: Backend>(service: &Service<B>, with_events: bool) -> Arc<Gathered> {
-    let mut last = service.server.console().reports.last[usize::from(with_events)].lock().await;
+    let mut last = service.server.reports().last[usize::from(with_events)].lock().await;
     if let Some((_, gathered)) = last.as_ref().filter(|(at, _)| at.elapsed() < REPORTS_FRESH) {
         return Arc::clone(gathered);
     }
@@ -127,7 +77,7 @@ pub(super) async fn transfer<B: Backend>(
     target: HexId,
 ) -> Result<(), String> {
     ask::<_, ()>(service, leader, Topic::TransferTo(target), TRANSFER_TIMEOUT).await?;
-    for last in &service.server.console().reports.last {
+    for last in &service.server.reports().last {
         *last.lock().await = None;
     }
     Ok(())
@@ -144,7 +94,7 @@ async fn ask<B: Backend, A: DeserializeOwned>(
     let answer = if member.id == status.raft.member {
         answer(service, &question).await
     } else {
-        let ask = service.server.console().reports.ask.get().ok_or("this member has no peer connections")?;
+        let ask = service.server.reports().ask.get().ok_or("this member has no peer connections")?;
         let answering = timeout(limit, ask(&member.peer_urls, question));
         answering.await.map_err(|_| format!("no answer within {limit:?}"))??
     };
@@ -182,7 +132,7 @@ fn encode(value: &impl Serialize) -> Vec<u8> {
 
 fn report<B: Backend>(service: &Service<B>, with_events: bool) -> Report {
     let (status, view, now_ms) = (service.backend.status(), service.backend.current(), now_ms());
-    let observations = &service.server.console().observations;
+    let observations = service.server.observations();
     let (fsync_median_us, fsync_longest_us) = observations.syncs_us().unzip();
     Report {
         version: env!("CARGO_PKG_VERSION").into(),
@@ -207,7 +157,7 @@ fn report<B: Backend>(service: &Service<B>, with_events: bool) -> Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::console::observations::Event;
+    use crate::observations::{Event, TimedEvent};
 
     #[test]
     fn events_of_a_member_with_a_wrong_clock_are_moved() {

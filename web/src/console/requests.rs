@@ -1,13 +1,11 @@
 //! Slow requests, refusals and connected clients of this member. Only root sees them, because they name the
 //! keys and addresses of all users.
 
-use super::{
-    endpoint::{Served, request},
-    json::{milliseconds, unix_ms},
-};
+use super::endpoint::{Served, request};
 use crate::{
     backend::Backend,
     limits::{client::ClientId, permit::WithPermit},
+    observations::json::{milliseconds, unix_ms},
     service::{Call, Service},
 };
 use quorate_core::kv::auth::Auth;
@@ -45,7 +43,7 @@ pub(super) async fn list<B: Backend>(service: Service<B>, _: RequestsRequest, ca
     });
     Ok(WithPermit::free(json!({
         "slow_after_ms": milliseconds(service.server.options().slow_request),
-        "slow": service.server.console().observations.slow_requests(),
+        "slow": service.server.observations().slow_requests(),
         "refused_by_limit": by_limit.collect::<Value>(),
         "refused_by_client": by_client.collect::<Value>(),
         "client_count": client_count,

@@ -17,7 +17,6 @@ use quorate_core::{
     command::RequestError,
     kv::{browse::SearchCursor, mvcc::View},
     storage::codec,
-    types::LogIndex,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -27,10 +26,7 @@ use std::{
     thread::{self, available_parallelism},
     time::Duration,
 };
-use tokio::{
-    sync::Mutex,
-    time::{Instant, sleep_until},
-};
+use tokio::time::{Instant, sleep_until};
 
 /// While the member applies writes, all searches together use at most this percentage of its processors.
 pub(crate) const SEARCH_CPU_PERCENT: u32 = 5;
@@ -40,17 +36,6 @@ const SEARCH_NICENESS: i32 = 10;
 static PROCESSORS: LazyLock<usize> = LazyLock::new(|| available_parallelism().map_or(1, NonZero::get));
 /// The format of cursors.
 const CURSOR_VERSION: u8 = 1;
-
-/// One slice runs at a time, after a pause in proportion to the processor time of the previous slice.
-#[derive(Debug, Default)]
-pub(super) struct SearchTurns(Mutex<Turn>);
-
-#[derive(Debug, Default)]
-struct Turn {
-    /// The applied index at the end of the last slice.
-    applied: LogIndex,
-    paused_until: Option<Instant>,
-}
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -71,7 +56,7 @@ pub(super) async fn slice<B: Backend>(service: Service<B>, request: SearchReques
     // A caller waits for its memory before its turn, so that it cannot delay the searches of others. It
     // keeps no view while it waits for the turn.
     let (_, permit) = page_view(&service, &call).await?;
-    let mut turn = service.server.console().searches.0.lock().await;
+    let mut turn = service.server.limits().search_turn.lock().await;
     if let Some(until) = turn.paused_until {
         sleep_until(until).await;
     }

@@ -1,6 +1,6 @@
 //! Whether the cluster keeps its quorum if an operator stops a member.
 
-use super::{json::HexId, reports::Gathered};
+use crate::observations::{json::HexId, reports::Gathered};
 use quorate_core::types::{MemberId, entry::Configuration};
 use serde::Serialize;
 
@@ -90,7 +90,7 @@ impl Health<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::console::reports::Report;
+    use crate::observations::reports::Report;
 
     /// Asks about `member` of three voters and the learner 4. Member 1 leads; `change` alters member 3.
     fn verdict(member: u64, change: impl Fn(Report) -> Result<Report, String>) -> (bool, String) {

@@ -2,11 +2,12 @@
 
 use super::{
     endpoint::{Served, page_view, request},
-    json::{Base64, HexId},
+    json::Base64,
 };
 use crate::{
     backend::Backend,
     limits::permit::WithPermit,
+    observations::json::HexId,
     options::{cors::Cors, v2_access::V2Access},
     service::{Call, Service},
 };

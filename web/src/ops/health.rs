@@ -53,7 +53,7 @@ async fn unhealthy<B: Backend>(
         .current()
         .alarms()
         .iter()
-        .map(|alarm| alarm_name(alarm.kind))
+        .map(|alarm| alarm.kind.etcd_name())
         .find(|name| !excluded.iter().any(|e| e == name));
     if let Some(alarm) = alarm {
         return Some(format!("ALARM {alarm}"));
@@ -63,13 +63,6 @@ async fn unhealthy<B: Backend>(
     }
     let consistency = if serializable { Consistency::Serializable } else { Consistency::Linearizable };
     read(service, consistency).await.err().map(|error| format!("RANGE ERROR:{}", error_text(error)))
-}
-
-pub(crate) const fn alarm_name(kind: AlarmKind) -> &'static str {
-    match kind {
-        AlarmKind::NoSpace | AlarmKind::DiskFull => "NOSPACE",
-        AlarmKind::Corrupt => "CORRUPT",
-    }
 }
 
 /// Reads the first key of the store.

@@ -4,6 +4,7 @@ use crate::{
     api_error::ApiError,
     audit::AuditEntry,
     backend::{Backend, Source},
+    events::LogControl,
     http::plain_text::method_not_allowed,
     limits::connection::Connection,
     service::{Call, Service},
@@ -18,14 +19,6 @@ use serde_json::json;
 
 /// Maximum size of a request body.
 const BODY_BYTES_MAX: usize = 1 << 10;
-
-/// Access of the client API to the log level of its host.
-#[derive(Clone, Copy, Debug)]
-pub struct LogControl {
-    pub level: fn() -> &'static str,
-    /// Changes the level, or returns the reason why it cannot be changed.
-    pub set_level: fn(&str) -> Result<(), String>,
-}
 
 #[derive(Serialize, Deserialize)]
 struct LogLevel<'a> {

@@ -2,7 +2,7 @@
 //! and state for each request. Names and meanings are etcd's; metrics of etcd that have no exact counterpart
 //! in Quorate are not exported.
 
-use crate::{backend::Backend, ops::health::alarm_name, service::Service};
+use crate::{backend::Backend, service::Service};
 use actix_web::{
     HttpRequest, HttpResponse,
     http::header::{ACCEPT_ENCODING, ContentEncoding},
@@ -195,7 +195,7 @@ fn current_values<B: Backend>(service: &Service<B>) -> Registry {
     family("etcd_network_known_peers", "Members of the cluster", view.members().iter().map(known).collect());
     let alarms = view.alarms().iter();
     let alarms = alarms.map(|alarm| {
-        vec![("alarm_type", alarm_name(alarm.kind).to_owned()), ("server_id", alarm.member.to_string())]
+        vec![("alarm_type", alarm.kind.etcd_name().to_owned()), ("server_id", alarm.member.to_string())]
     });
     family("etcd_debugging_server_alarms", "Active alarms", alarms.collect());
     registry

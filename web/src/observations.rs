@@ -1,8 +1,11 @@
 //! The recent past of a member, as its host reports it: events, slow requests and the durations of syncs.
 //! It is kept only in memory.
 
-use super::json::{HexId, milliseconds, now_ms};
-use crate::{limits::connection::remote_addr, metrics::slow_request::SlowRequest, ops::health::alarm_name};
+pub(crate) mod json;
+pub(crate) mod reports;
+
+use self::json::{HexId, milliseconds, now_ms};
+use crate::{limits::connection::remote_addr, metrics::slow_request::SlowRequest};
 use quorate_core::{
     command::Alarm,
     kv::mvcc::View,
@@ -87,7 +90,7 @@ pub enum Event {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct TimedEvent {
+pub(crate) struct TimedEvent {
     /// Milliseconds since 1970.
     pub at_ms: u64,
     #[serde(flatten)]
@@ -162,7 +165,7 @@ impl Observations {
         if !std::ptr::eq(before.configuration(), after.configuration()) {
             member_changes(before.configuration(), after.configuration()).for_each(|event| self.add(event));
         }
-        let parts = |alarm: &Alarm| (HexId(alarm.member), alarm_name(alarm.kind).to_owned());
+        let parts = |alarm: &Alarm| (HexId(alarm.member), alarm.kind.etcd_name().to_owned());
         for (member, alarm) in
             after.alarms().iter().filter(|alarm| !before.alarms().contains(alarm)).map(parts)
         {
@@ -222,7 +225,7 @@ impl Observations {
     }
 
     /// Oldest first.
-    pub(super) fn events(&self) -> Vec<TimedEvent> {
+    pub(crate) fn events(&self) -> Vec<TimedEvent> {
         let mut events: Vec<_> = {
             let recent = self.recent();
             recent.events.iter().chain(&recent.slow_periods).cloned().collect()
@@ -232,20 +235,20 @@ impl Observations {
     }
 
     /// Newest first.
-    pub(super) fn slow_requests(&self) -> Value {
+    pub(crate) fn slow_requests(&self) -> Value {
         self.recent().slow_requests.iter().rev().cloned().collect()
     }
 
-    pub(super) fn connected_peers(&self) -> Vec<HexId> {
+    pub(crate) fn connected_peers(&self) -> Vec<HexId> {
         self.recent().peers.iter().copied().collect()
     }
 
-    pub(super) fn agreed(&self) -> u64 {
+    pub(crate) fn agreed(&self) -> u64 {
         self.0.agreed.load(Relaxed)
     }
 
     /// The median and the longest of the last syncs, in microseconds; `None` before the first.
-    pub(super) fn syncs_us(&self) -> Option<(u64, u64)> {
+    pub(crate) fn syncs_us(&self) -> Option<(u64, u64)> {
         let kept = self.0.syncs_us.iter().take(self.0.sync_count.load(Relaxed));
         let mut syncs: Vec<u64> = kept.map(|took| took.load(Relaxed)).collect();
         syncs.sort_unstable();

@@ -1,0 +1,29 @@
+//! Lists the limits of all modules for the reference page.
+
+use std::fmt::Debug;
+
+/// The constants of this package from which docs/reference/limits.md gets its values.
+pub const LIMIT_CONSTANTS: &[(&str, &dyn Debug)] = quorate_core::named_constants! {
+    crate::audit => QUEUE_BYTES UNAUTHENTICATED_PER_MINUTE;
+    crate::audit::subject => KEY_BYTES_MAX SPANS_MAX;
+    crate::auth::passwords => PASSWORD_BYTES_MAX REMEMBERED_MAX;
+    crate::auth::tokens::json => REMEMBERED_MAX;
+    crate::auth::tokens::simple => REMEMBERED_MAX;
+    crate::backend::watch_stream => STREAM_REQUESTS;
+    crate::console::search => SEARCH_CPU_PERCENT;
+    crate::grpc::lease => KEEP_ALIVES_AHEAD;
+    crate::grpc::lock_queue => LEAVE_ATTEMPTS;
+    crate::grpc::maintenance::snapshot => PIECE_BYTES;
+    crate::grpc::running_rpc => UNCOUNTED_STREAMS;
+    crate::grpc::responses => RESPONSE_BYTES_MAX;
+    crate::http::gateway::stream => REQUESTS_AHEAD;
+    crate::http::websocket => PARTS_AHEAD;
+    crate::limits => HASHED_AT_ONCE LARGE_WRITES_BYTES PASSWORDS_WAITING_MAX PROGRESS_BYTES UNCOUNTED_BYTES;
+    crate::limits::pace => PAUSE_MAX PAUSE_TURNS_MAX;
+    crate::limits::permit => CONNECTION_RESPONSE_BYTES;
+    crate::limits::pool => STUCK_AFTER;
+    crate::limits::refusals => REFUSED_CLIENTS_MAX;
+    crate::observations => EVENTS_MAX;
+    crate::options => METADATA_BYTES RECEIVE_OVERHEAD_BYTES SNAPSHOTS_MAX;
+    crate::service => INLINE_BYTES INLINE_FIELDS LARGE_WRITE_BYTES PROPOSALS_MAX SLICE_BYTES UNPACED_SLICES;
+};
