@@ -14,9 +14,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Version of a command's frame. Version 1 had only the command, version 2 has a header before it.
+/// Version of a command's frame.
 const COMMAND_VERSION: u8 = 2;
-const WITHOUT_HEADER: u8 = 1;
 
 /// A field of the header. Each occurs at most once. Append-only.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -180,16 +179,10 @@ impl ValueForm {
 
 /// Decodes a command with its header, but leaves its values compressed.
 pub(crate) fn decode_stored(bytes: &[u8]) -> Result<(Command, Header, ValueForm), FrameError> {
-    let (version, body, taken) = codec::split(bytes, bytes.len())?;
+    let (Framed { header, mut command }, taken) = codec::decode(COMMAND_VERSION, bytes, bytes.len())?;
     if taken != bytes.len() {
         return Err(FrameError::Body);
     }
-    let framed = match version {
-        WITHOUT_HEADER => postcard::from_bytes(body).map(|command| Framed { header: Vec::new(), command }),
-        COMMAND_VERSION => postcard::from_bytes(body),
-        found => return Err(FrameError::Version { found, newest: COMMAND_VERSION }),
-    };
-    let Framed { header, mut command } = framed.map_err(|_| FrameError::Body)?;
     let form = if header.contains(&HeaderField::TaggedValues) { ValueForm::Tagged } else { ValueForm::Plain };
     let is_malformed = |put: &&mut Put| Value::of_tagged(&put.value).is_none();
     if form == ValueForm::Tagged && puts_of(&mut command).iter().any(is_malformed) {
@@ -202,7 +195,6 @@ pub(crate) fn decode_stored(bytes: &[u8]) -> Result<(Command, Header, ValueForm)
 mod tests {
     use super::*;
     use crate::command::{Compact, Put};
-    use crate::types::Revision;
     use crate::v2::{Change, NodePath, Request};
     use alloc::{string::String, vec};
 
@@ -264,17 +256,14 @@ mod tests {
             codec::encode(COMMAND_VERSION, &Later { header, command }, &mut bytes);
             assert_eq!(decode_command(&bytes), Err(FrameError::Body));
         }
-        let mut bytes = Vec::new();
-        codec::encode(COMMAND_VERSION + 1, &Command::Put(put()), &mut bytes);
-        assert_eq!(decode_command(&bytes), Err(FrameError::Version { found: 3, newest: 2 }));
     }
 
     #[test]
-    fn a_command_without_a_header_is_read() {
-        let command = Command::Compact(Compact { revision: Revision(9), physical: true });
-        let mut bytes = Vec::new();
-        codec::encode(WITHOUT_HEADER, &command, &mut bytes);
-        assert_eq!(decode_command(&bytes), Ok(command));
+    fn unknown_versions_are_errors() {
+        for found in [COMMAND_VERSION - 1, COMMAND_VERSION + 1] {
+            let bytes = codec::encoded(found, &Command::Put(put()));
+            assert_eq!(decode_command(&bytes), Err(FrameError::Version { found, newest: COMMAND_VERSION }));
+        }
     }
 
     #[test]

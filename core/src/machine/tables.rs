@@ -20,8 +20,7 @@ use alloc::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Version of the state store: its tables and the meaning of their keys. No release has written the versions
-/// before 5, and the host refuses their files.
+/// Version of the state store: its tables and the meaning of their keys.
 ///
 /// A release that adds a table, a group of keys or a row that older releases must not ignore increments the
 /// version. It must read older versions, in which the new data is empty. Older releases refuse to open a
@@ -75,7 +74,7 @@ impl Applied {
 /// with their number.
 #[derive(Debug)]
 pub(super) struct Tables {
-    /// Whether the store has the current format version.
+    /// `false` for a new store, which has no row for its format yet.
     pub has_format: bool,
     pub applied: Applied,
     pub compact_revision: Revision,
@@ -96,10 +95,10 @@ pub(super) struct Tables {
 impl Tables {
     pub fn load<R: StateReader>(reader: &R) -> Result<Self, ReadFailed> {
         let format: Option<u32> = rows::get(reader, FORMAT)?;
-        if let Some(found) = format.filter(|found| *found > STATE_FORMAT) {
+        if let Some(found) = format.filter(|found| *found != STATE_FORMAT) {
             return Err(ReadFailed::Refused(format!(
-                "the state store has format {found}, but this release supports only formats up to \
-                 {STATE_FORMAT}; start the release that wrote the data, or a newer release"
+                "the state store has format {found}, but this release supports only format \
+                 {STATE_FORMAT}; start the release that wrote the data"
             )));
         }
         let fresh =
@@ -108,10 +107,10 @@ impl Tables {
             return Err(ReadFailed::Damaged("the state store has an incomplete snapshot".into()));
         }
         let configuration: Option<Configuration> = rows::get(reader, CONFIGURATION)?;
-        // Stores without a row for the founders are from releases that could not change the members.
+        // The row for the founders is missing until the first configuration entry is applied.
         let members = configuration.as_ref().map_or(0, |configuration| configuration.peer_urls.len() as u64);
         Ok(Self {
-            has_format: format == Some(STATE_FORMAT),
+            has_format: format.is_some(),
             applied: rows::get(reader, APPLIED)?.unwrap_or(fresh),
             compact_revision: rows::get(reader, COMPACT_REVISION)?.unwrap_or(Revision(-1)),
             checkpoint: rows::get(reader, CHECKPOINT)?.unwrap_or_default(),

@@ -24,7 +24,7 @@ pub enum FrameError {
         limit: usize,
     },
     Checksum,
-    /// The frame was written by a newer release.
+    /// This release does not know the version of the frame.
     Version {
         found: u8,
         newest: u8,
@@ -41,6 +41,9 @@ impl fmt::Display for FrameError {
                 write!(f, "frame of {length} bytes is over the limit of {limit}")
             }
             Self::Checksum => write!(f, "checksum mismatch"),
+            Self::Version { found, newest } if found < newest => {
+                write!(f, "format version {found} is unknown, expected version {newest}")
+            }
             Self::Version { found, newest } => {
                 write!(f, "format version {found} is newer than {newest}, the newest known here")
             }

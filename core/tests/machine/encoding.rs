@@ -10,8 +10,8 @@ use quorate_core::machine::MachineLimits;
 use quorate_core::storage::{RowOp, StateReader, Table};
 use quorate_core::types::{LeaseId, MemberId, Revision};
 
-/// A command of each kind, with its bytes from the first release, which had no header.
-fn commands_with_their_first_bytes() -> [(Command, &'static str); 6] {
+/// A command of each kind.
+fn commands() -> [Command; 6] {
     let compare = Compare {
         range: key("a"),
         result: CompareResult::Less,
@@ -26,27 +26,18 @@ fn commands_with_their_first_bytes() -> [(Command, &'static str); 6] {
     let attributes =
         MemberAttributes { member: MemberId(7), name: "n".into(), client_urls: vec!["http://a".into()] };
     [
-        (
-            Command::Put(Put { lease: LeaseId(9), ..put("foo", "bar") }),
-            "0e00000008ea1a33010003666f6f0362617212000000",
-        ),
-        (
-            Command::DeleteRange(DeleteRange { range: key("foo"), prev_kv: true }),
-            "080000008ca4192e010103666f6f0001",
-        ),
-        (
-            Command::Txn(txn),
-            "2f000000ac99bc990102050301016100020301760201010161013100000000030001000201620000000161000000000000000000000000",
-        ),
-        (Command::Compact(Compact { revision: Revision(5), physical: true }), "040000005951363701030a01"),
-        (Command::Alarm(AlarmChange { alarm, active: true }), "060000008cf7b8ed0104ac020001"),
-        (Command::Publish(attributes), "0f0000006ac4db5c010507016e0108687474703a2f2f61"),
+        Command::Put(Put { lease: LeaseId(9), ..put("foo", "bar") }),
+        Command::DeleteRange(DeleteRange { range: key("foo"), prev_kv: true }),
+        Command::Txn(txn),
+        Command::Compact(Compact { revision: Revision(5), physical: true }),
+        Command::Alarm(AlarmChange { alarm, active: true }),
+        Command::Publish(attributes),
     ]
 }
 
 #[test]
 fn the_bytes_of_a_command_never_change() {
-    let commands = commands_with_their_first_bytes().map(|(command, _)| {
+    let commands = commands().map(|command| {
         let bytes = encode_command(&command);
         assert_eq!(decode_command(&bytes).as_ref(), Ok(&command));
         hex(&bytes)
@@ -59,15 +50,6 @@ fn the_bytes_of_a_command_never_change() {
 07000000e2d39a3e020004ac020001
 100000009c1adfcb02000507016e0108687474703a2f2f61
 ");
-}
-
-#[test]
-fn commands_of_an_earlier_release_are_decoded() {
-    for (command, first) in commands_with_their_first_bytes() {
-        let byte = |at: usize| u8::from_str_radix(&first[at..at + 2], 16).unwrap();
-        let bytes: Vec<u8> = (0..first.len()).step_by(2).map(byte).collect();
-        assert_eq!(decode_command(&bytes), Ok(command));
-    }
 }
 
 #[test]

@@ -17,15 +17,15 @@ fn write_format(member: &mut Member, format: u32) {
 }
 
 #[test]
-fn a_store_with_a_newer_format_is_not_opened() {
+fn a_store_with_an_unknown_format_is_not_opened() {
     let mut member = Member::new(10);
     member.persist();
-    write_format(&mut member, 6);
-    let error = Machine::open(settings(limits(1)), member.store.clone()).unwrap_err();
-    assert!(
-        matches!(&error, ReadFailed::Refused(reason) if reason.starts_with("the state store has format 6")),
-        "{error}"
-    );
+    for format in [4, 6] {
+        write_format(&mut member, format);
+        let expected = format!("the state store has format {format}");
+        let error = Machine::open(settings(limits(1)), member.store.clone()).unwrap_err();
+        assert!(matches!(&error, ReadFailed::Refused(reason) if reason.starts_with(&expected)), "{error}");
+    }
 }
 
 fn open(store: &MemoryStore, checked_bytes: u64) -> Result<Machine<MemoryStore>, ReadFailed> {

@@ -263,7 +263,7 @@ fn make_with(path: &Path, sync: &mut dyn FnMut(&Path) -> io::Result<()>) -> Resu
 }
 
 /// Restricts the permissions of existing log segments: the log directory may be readable for other users, and
-/// earlier releases did not restrict its files.
+/// files that an operator has copied may have lost their mode.
 fn restrict_permissions(wal: &Path) {
     let segments = wal::list(wal).map(|found| found.segments).unwrap_or_default();
     for (_, path) in segments {

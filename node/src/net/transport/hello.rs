@@ -15,7 +15,7 @@ use quorate_core::{
     cluster::admission::{AdmissionError, REMOVED},
     types::{MemberId, WallMs},
 };
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
 /// The first bytes of each connection between members.
 pub const MAGIC: &[u8; 8] = b"QUORATE\n";
@@ -32,10 +32,8 @@ pub struct Hello {
     pub to: MemberId,
     pub channel: Channel,
     /// The URLs of the sender. The receiver may not know this member or its new address.
-    #[serde(deserialize_with = "or_none")]
     pub peer_urls: Vec<String>,
     /// The sender's time, because the clocks of the members may differ.
-    #[serde(deserialize_with = "or_none")]
     pub time: Option<WallMs>,
 }
 
@@ -45,11 +43,6 @@ pub struct Question {
     /// The URLs of the sender, for the check of its certificate.
     pub peer_urls: Vec<String>,
     pub body: Vec<u8>,
-}
-
-/// For fields that older releases do not send.
-fn or_none<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(deserializer: D) -> Result<T, D::Error> {
-    Ok(T::deserialize(deserializer).unwrap_or_default())
 }
 
 /// The response to a hello. Either side also sends it before it closes a connection.
@@ -155,23 +148,6 @@ mod tests {
         let members = ClusterMembers { cluster: ClusterId(7), members: vec![member] };
         insta::assert_snapshot!(hex(&encoded(&ClusterReply::Members(members))), @"1300000044e5fbe60100070105010a687474703a2f2f613a310100");
         insta::assert_snapshot!(hex(&encoded(&ClusterReply::Unknown("no".into()))), @"05000000e6f9dba40101026e6f");
-    }
-
-    /// The hello of the first release.
-    #[derive(Serialize)]
-    struct FirstHello(PeerIdentity, MemberId, Channel);
-
-    #[test]
-    fn a_hello_without_urls_and_time_is_accepted() {
-        let bytes = encoded(&FirstHello(identity(), MemberId(0xddee), Channel::Control));
-        let hello = Hello {
-            from: identity(),
-            to: MemberId(0xddee),
-            channel: Channel::Control,
-            peer_urls: Vec::new(),
-            time: None,
-        };
-        assert_eq!(codec::decode::<Hello>(PROTOCOL, &bytes, 4_096), Ok((hello, bytes.len())));
     }
 
     /// A hello with a field that a newer release might append.

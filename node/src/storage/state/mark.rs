@@ -62,12 +62,6 @@ impl MarkFile {
         for slot in bytes.chunks(usize::try_from(SLOT_BYTES).map_err(io::Error::other)?) {
             match codec::decode::<Mark>(VERSION, slot, slot.len()) {
                 Ok((found, _)) if found.number >= mark.number => mark = found,
-                Err(codec::FrameError::Version { found, .. }) if found < VERSION => {
-                    return Err(io::Error::other(
-                        "the state store is from before the first release; save a snapshot with the program \
-                         that wrote the data, and restore that snapshot",
-                    ));
-                }
                 Err(error @ codec::FrameError::Version { .. }) => {
                     return Err(io::Error::other(format!("{}: {error}", path.display())));
                 }
