@@ -3,15 +3,15 @@
 //! failure, and the history is checked.
 //!
 //! The variable `QUORATE_EARLIER` names the program of an earlier release. Without it, this release is
-//! upgraded to one that only claims to be newer.
+//! upgraded to a test build that only claims to be newer.
 
 use Release::{Earlier, Later};
 use harness::{history::WHOLE_LOG, prelude::*};
 use quorate_core::cluster::feature_level::FeatureLevel;
 
 const EARLIER: &str = "QUORATE_EARLIER";
-/// Makes a member claim the feature level of a later release.
-const CLAIM: &str = "QUORATE_TEST_FEATURE_LEVEL";
+/// Makes the test build claim the next feature level. A released program has no such switch.
+const CLAIM: &str = "QUORATE_TEST_LATER_RELEASE";
 const LEVEL: &str = "quorate_feature_level";
 /// The error of a release that is too old for the cluster.
 const TOO_OLD: &str = "all members were upgraded to a newer release";
@@ -81,7 +81,8 @@ fn install(member: &mut Member, release: Release) -> Result<()> {
     match (release, std::env::var_os(EARLIER)) {
         (Earlier, Some(program)) => member.binary = programs::workspace().join(program),
         (Later, None) => {
-            member.environment.push((CLAIM.to_owned(), (FeatureLevel::NEWEST.0 + 1).to_string()))
+            member.binary = programs::test_build()?;
+            member.environment.push((CLAIM.to_owned(), "1".to_owned()));
         }
         (Earlier, None) | (Later, Some(_)) => {}
     }

@@ -36,8 +36,8 @@ fn tree(arguments: &str) -> Vec<(String, String)> {
     packages.map(|(name, rest)| (name.into(), rest.rsplit(' ').next().unwrap_or_default().into())).collect()
 }
 
-fn core_has_feature(feature: &str, arguments: &str) -> bool {
-    tree(arguments).iter().any(|(name, features)| name == "quorate-core" && features.contains(feature))
+fn has_feature(feature: &str, arguments: &str) -> bool {
+    tree(arguments).iter().any(|(_, features)| features.contains(feature))
 }
 
 #[test]
@@ -61,10 +61,12 @@ fn no_package_reaches_a_forbidden_package() {
 }
 
 #[test]
-fn the_product_is_built_without_the_memory_store() {
-    assert!(core_has_feature("memory-store", "-p sim --edges=normal"), "the feature was renamed");
-    assert!(
-        !core_has_feature("memory-store", "-p node -p tests -p bench --edges=normal"),
-        "enable it only for tests"
-    );
+fn the_product_is_built_without_the_features_for_tests() {
+    for feature in ["memory-store", "later-release"] {
+        assert!(has_feature(feature, "--workspace"), "{feature} was renamed");
+        assert!(
+            !has_feature(feature, "-p node -p tests -p bench --edges=normal"),
+            "enable {feature} only for tests"
+        );
+    }
 }

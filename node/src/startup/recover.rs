@@ -443,19 +443,13 @@ fn open_machine(
     )
 }
 
-/// The newest feature level that this release supports. Tests of upgrades make a member claim a later one.
+/// The newest feature level that this release supports.
 fn feature_level() -> FeatureLevel {
-    let Some(claimed) =
-        std::env::var("QUORATE_TEST_FEATURE_LEVEL").ok().and_then(|level| level.parse::<u32>().ok())
-    else {
-        return FeatureLevel::NEWEST;
-    };
-    tracing::warn!(
-        target: "quorate", feature_level = claimed,
-        "this member claims to be of a later release (QUORATE_TEST_FEATURE_LEVEL): never use this outside \
-         of tests, because real releases will refuse the data"
-    );
-    FeatureLevel(claimed)
+    #[cfg(feature = "later-release")]
+    if std::env::var_os("QUORATE_TEST_LATER_RELEASE").is_some() {
+        return FeatureLevel(FeatureLevel::NEWEST.0 + 1);
+    }
+    FeatureLevel::NEWEST
 }
 
 /// Encrypts and decrypts the log.
