@@ -234,9 +234,7 @@ impl AlarmKind {
             Self::Corrupt => "CORRUPT",
         }
     }
-}
 
-impl AlarmKind {
     /// The kind as clients see it, and by which it rejects commands.
     #[must_use]
     pub const fn public(self) -> Self {
