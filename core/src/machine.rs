@@ -30,7 +30,7 @@ use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::command::{AlarmKind, ApplyError, Command};
 use crate::kv::lease::Lease;
 use crate::kv::mvcc::{Cleaning, CleaningLimits};
-use crate::storage::{ReadFailed, StateReader, Table, WriteBatch};
+use crate::storage::{ReadFailed, StateReader, Table};
 use crate::types::entry::{Configuration, Entry, MemberHistory};
 use crate::types::{BatchNumber, Incarnation, LeaseId, LogId, LogIndex, MemberId, Revision, WallMs};
 use crate::v2::SpaceWriter;

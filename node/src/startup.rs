@@ -3,6 +3,7 @@
 
 mod discovery;
 pub mod etcd_data;
+pub mod export;
 pub mod inspect;
 pub mod join;
 mod peers;

@@ -3,3 +3,6 @@ changes:
   - file: core/src/member/state_half/install.rs
     old: self.sync.wanted
     new: crate::types::LogIndex(0)
+  - file: core/src/member/state_half/install.rs
+    old: out.push(StateEffect::Log(ToLogHalf::Synced(last)));
+    new: ''

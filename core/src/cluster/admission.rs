@@ -236,7 +236,7 @@ impl Facts {
             Self { is_fresh: true, earlier: Earlier::After, .. } => Verdict::Wiped,
             Self { lacks_confirmed: true, .. } => Verdict::OldCopy,
             Self { earlier: Earlier::After, .. } => Verdict::OldIncarnation,
-            Self { earlier: Earlier::None | Earlier::Same | Earlier::Before, .. } => Verdict::Accepted,
+            Self { earlier: Earlier::None | Earlier::Before, .. } => Verdict::Accepted,
         }
     }
 }

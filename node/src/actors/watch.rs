@@ -48,8 +48,8 @@ pub struct HubActor {
     timer: Timer,
 }
 
-/// Pauses after each turn for as long as the turn took. So reading history uses at most half of a
-/// processor, however often the hub is woken.
+/// Pauses after each turn for a quarter of the time that the turn took. So reading history leaves time for
+/// synced watches, however often the hub is woken.
 #[derive(Debug, Default)]
 struct Pace {
     rests_until: Monotonic,
@@ -57,7 +57,7 @@ struct Pace {
 
 impl Pace {
     fn worked(&mut self, from: Monotonic, to: Monotonic) {
-        self.rests_until = to + to.since(from).min(REST_MAX);
+        self.rests_until = to + (to.since(from) / 4).min(REST_MAX);
     }
 
     fn rests(&self, now: Monotonic) -> bool {
@@ -215,11 +215,11 @@ mod tests {
     use quorate_web::backend::watch_stream::{WatchMetrics, WatchStreamRequest, responses};
 
     #[test]
-    fn reading_history_pauses_for_as_long_as_it_took() {
+    fn reading_history_pauses_after_each_turn() {
         let at = |milliseconds| Monotonic(Duration::from_millis(milliseconds));
         let mut pace = Pace::default();
         assert!(!pace.rests(at(0)));
-        pace.worked(at(10), at(13));
+        pace.worked(at(1), at(13));
         assert!(pace.rests(at(13)) && pace.rests(at(15)));
         assert!(!pace.rests(at(16)));
         pace.worked(at(20), at(60_000));

@@ -6,7 +6,7 @@
 
 mod address;
 mod authorities;
-pub(crate) mod files;
+pub mod files;
 mod reload;
 mod revocations;
 pub mod self_signed;

@@ -387,7 +387,7 @@ fn reject_etcd(root: &Path, wal: Option<&Path>) -> Result<(), DataDirError> {
 }
 
 /// Keeps members out while a stopped one is read. Several readers may have the lock.
-pub(crate) fn lock_to_read(root: &Path) -> Result<Option<Flock<fs::File>>, DataDirError> {
+pub fn lock_to_read(root: &Path) -> Result<Option<Flock<fs::File>>, DataDirError> {
     let path = root.join(LOCK);
     let file = match fs::File::open(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

@@ -12,7 +12,7 @@
 
 pub(crate) mod data_key;
 mod keeper;
-pub(crate) mod master_keys;
+pub mod master_keys;
 pub mod sealed_file;
 #[cfg(test)]
 pub(crate) mod tests;

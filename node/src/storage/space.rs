@@ -5,7 +5,7 @@ use quorate_core::member::{DISK_INTERVAL, DiskSpace, FileSystem};
 use std::{io, path::Path, thread};
 
 /// The size of the file system of a path, and the free space that is available to this user.
-pub(crate) fn file_system(path: &Path) -> io::Result<FileSystem> {
+pub fn file_system(path: &Path) -> io::Result<FileSystem> {
     let found = statvfs(path)?;
     // Some virtual file systems report no size.
     if found.blocks() == 0 {

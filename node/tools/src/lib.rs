@@ -19,8 +19,10 @@ mod recover;
 mod snapshot;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
-use quorate_node::client::output;
-use quorate_node::client::{Client, Connection, output::Outcome};
+use quorate_node::client::{
+    Client, Connection,
+    output::{self, Outcome},
+};
 use recipes::{barrier, elect, lock, message, queue, service};
 use std::{ffi::OsString, io, process::ExitCode};
 use tokio::task::LocalSet;

@@ -3,7 +3,6 @@
 //!
 //! Flags and output are those of `etcdutl`.
 
-pub mod export;
 pub(super) mod format;
 pub(super) mod hashkv;
 pub(super) mod restore;

@@ -39,7 +39,7 @@ impl Mutants {
         Ok(self.all[switch].0.into())
     }
 
-    fn remove(&self) {
+    pub fn remove(&self) {
         (0..self.all.len()).for_each(self.reset);
     }
 }

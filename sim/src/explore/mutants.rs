@@ -40,6 +40,6 @@ pub fn find_mutants(mutants: &Mutants) -> Result<u8, String> {
             }
         }
     }
-    plant(None);
+    mutants.remove();
     Ok(code)
 }

@@ -4,7 +4,7 @@ use super::EncodedKeyValue;
 use super::meter::{KEY_WORK_BYTES, Meter};
 use super::read::{self, Selection, field_bytes};
 use super::sort::{self, Ranked};
-use super::store::{KeyBounds, Store, after, last_of, successor};
+use super::store::{KeyBounds, Store, after, successor};
 use crate::command::{OpReply, Range, SortTarget};
 use crate::storage::{Direction, ReadFailed, StateReader};
 use crate::types::{Revision, RevisionId};

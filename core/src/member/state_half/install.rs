@@ -120,7 +120,7 @@ impl<R: StateReader> StateHalf<R> {
         out.push(StateEffect::Log(ToLogHalf::Members(self.machine.history())));
         self.report(out);
         // The log of a diverged state continues unchanged. Its damaged segments wait for this message.
-        if had_diverged && resumes_repair {
+        if had_diverged {
             out.push(StateEffect::Log(ToLogHalf::Synced(last)));
         }
         self.check_invariants();

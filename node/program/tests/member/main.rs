@@ -2,7 +2,7 @@
 
 mod file_size_limit;
 mod metrics_page;
-#[path = "../../../tests/src/ports.rs"]
+#[path = "../../../../tests/src/ports.rs"]
 mod ports;
 mod thread_names;
 

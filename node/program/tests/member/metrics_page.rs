@@ -125,7 +125,8 @@ fn heading(name: &str) -> &'static str {
 fn metrics_page_lists_the_metrics_of_a_member() {
     const BEGIN: &str = "generated from the metrics of a member. -->\n";
     const END: &str = "\n<!-- End of the generated tables. -->\n";
-    let path = std::env::var("CARGO_MANIFEST_DIR").expect("run by cargo") + "/../../docs/reference/metrics.md";
+    let path =
+        std::env::var("CARGO_MANIFEST_DIR").expect("run by cargo") + "/../../docs/reference/metrics.md";
     let (page, text) = (fs::read_to_string(&path).unwrap(), of_a_member() + &of_peers());
     let (before, after) = (page.split_once(BEGIN).expect(BEGIN).0, page.split_once(END).expect(END).1);
     let (rows, mut tables) = (rows(&text), String::new());

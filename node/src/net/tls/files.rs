@@ -84,12 +84,12 @@ impl Files {
 }
 
 /// Reads a chain of at least one certificate.
-pub(crate) fn chain(path: &PathBuf) -> Result<Vec<CertificateDer<'static>>, String> {
+pub fn chain(path: &PathBuf) -> Result<Vec<CertificateDer<'static>>, String> {
     Files::read([path].into_iter())?.certificates(path)
 }
 
 /// Reads a file of at most [`FILE_BYTES_MAX`].
-pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
+pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
         return Err(io::Error::other(format!("the file is longer than {FILE_BYTES_MAX} bytes")));

@@ -54,6 +54,7 @@ impl Flags {
 }
 
 /// Everything that an import writes. The keys are still in `database`.
+#[derive(Debug)]
 pub struct Converted {
     pub database: Database<DatabaseFile>,
     pub state: EtcdState,

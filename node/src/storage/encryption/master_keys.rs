@@ -54,3 +54,11 @@ pub(crate) fn read(path: &Path) -> Result<Vec<MasterKey>, String> {
     }
     if keys.is_empty() { Err(failed(&"the file has no master key")) } else { Ok(keys) }
 }
+
+/// Checks that a file has master keys.
+///
+/// # Errors
+/// The file cannot be read, or is malformed.
+pub fn check(path: &Path) -> Result<(), String> {
+    read(path).map(drop)
+}

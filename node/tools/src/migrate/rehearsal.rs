@@ -44,7 +44,7 @@ pub async fn rehearse(config: &Config, clients: &[Shown]) -> Findings {
     }
     findings
         .problems
-        .extend(config.encryption_key_file.as_deref().and_then(|file| master_keys::read(file).err()));
+        .extend(config.encryption_key_file.as_deref().and_then(|file| master_keys::check(file).err()));
     findings.check_clients(config, clients);
     let members = findings.check_data(config);
     findings.check_peers(config, &members).await;

@@ -1,6 +1,5 @@
 //! Saves the snapshot that a member sends. The file gets its final name after a check.
 
-use crate::snapshot::export::export;
 use clap::Args;
 use quorate_core::backup::{DIGEST_BYTES, EtcdState, Versions};
 use quorate_node::{
@@ -8,7 +7,7 @@ use quorate_node::{
         Channel, Client,
         output::{print_line, report},
     },
-    startup::inspect::Source,
+    startup::{export::export, inspect::Source},
     storage::{
         encryption::{
             FileKey,

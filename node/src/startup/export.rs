@@ -1,18 +1,18 @@
 //! Writes a snapshot from the data directory of a stopped member, and changes nothing in it. This works even if
 //! the member does not start, as long as its state store is intact.
 
+use super::{
+    inspect::Source,
+    recover::{Found, Phases, machine_limits},
+};
+use crate::{
+    limits::memory::MemoryBudget,
+    storage::{data_dir::DataDir, wal},
+};
 use quorate_core::{
     backup::{BackupWalk, Versions},
     machine::{Machine, MachineInput, MachineSettings},
     types::{Incarnation, LogIndex, MemberId, Revision},
-};
-use quorate_node::{
-    limits::memory::MemoryBudget,
-    startup::{
-        inspect::Source,
-        recover::{Found, Phases, machine_limits},
-    },
-    storage::{data_dir::DataDir, wal},
 };
 use ring::digest::{self, SHA256};
 use std::{fs::File, io::Write as _, path::Path};
