@@ -3,7 +3,7 @@
 use super::EncodedKeyValue;
 use super::meter::{KEY_WORK_BYTES, Meter};
 use super::read::{self, Selection, field_bytes};
-use super::revision_id::{after, last_of};
+use super::revision_id::after;
 use super::sort::{self, Ranked};
 use super::store::{KeyBounds, Store, successor};
 use crate::command::{OpReply, Range, SortTarget};
