@@ -190,7 +190,7 @@ impl Connection {
                 // etcd disconnects clients that ping more often.
                 keepalive_interval: registry.keepalive_time.max(KEEPALIVE),
                 keepalive_timeout: registry.keepalive_timeout,
-                uses_tls: registry.uses_tls,
+                uses_tls: !registry.insecure_transport,
                 logs: true,
             },
         }

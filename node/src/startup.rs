@@ -53,7 +53,7 @@ pub fn run(config: Config) -> Result<(), String> {
         |known| system.block_on(join::join(&members()?.members, &config.name, known, &tls.peers));
     let found = || {
         let FirstMembers { members, token } = members()?;
-        Founding::new(&members, &config.name, &token)
+        Founding::new(&members, &config.name, &token).map_err(|error| error.to_string())
     };
     let is_discovered = config.discovery.is_some();
     let flags = Flags {

@@ -1,15 +1,39 @@
-//! `--auth-token`: the token type, followed by options as `name=value`, all comma separated.
+//! The flags for authentication.
 
-use super::Invalid;
-use crate::config::{flags::parse_duration, token_keys::TokenSettings};
+use super::{
+    notation::{ValueError, parse_duration, seconds},
+    token_keys::TokenSettings,
+};
+use clap::Args;
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 /// The validity of a JSON web token without the option `ttl`.
 const TTL: Duration = Duration::from_secs(300);
 
-/// `None`: tokens of type "simple". Unknown options cause a warning.
-pub(super) fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Option<TokenSettings>, Invalid> {
-    let wrong = |why: &str| Invalid::from(format!("invalid auth options: {why} (--auth-token={text})"));
+#[derive(Args)]
+pub(super) struct AuthFlags {
+    /// Token type: "simple", or "jwt" with sign-method=, priv-key=, pub-key= and ttl=, comma separated
+    #[arg(long, default_value = "simple", value_parser = auth_token)]
+    pub auth_token: AuthToken,
+    /// Seconds after its last use until a token of type "simple" expires
+    #[arg(long, default_value = "300", value_parser = seconds)]
+    pub auth_token_ttl: u64,
+    /// Cost of hashing a password, from 4 to 31. Each step doubles the time
+    #[arg(long, default_value = "10")]
+    pub bcrypt_cost: u32,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct AuthToken {
+    /// `None`: tokens of type "simple".
+    pub settings: Option<TokenSettings>,
+    pub warning: Option<String>,
+}
+
+/// Parses the token type, followed by options as `name=value`. Unknown options cause a warning.
+fn auth_token(text: &str) -> Result<AuthToken, ValueError> {
+    let wrong =
+        |why: &str| ValueError::Verbatim(format!("invalid auth options: {why} (--auth-token={text})"));
     let (kind, rest) = text.split_once(',').map_or((text, None), |(kind, rest)| (kind, Some(rest)));
     let mut options = BTreeMap::new();
     for option in rest.into_iter().flat_map(|rest| rest.split(',')) {
@@ -22,7 +46,7 @@ pub(super) fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Option<Tok
         }
     }
     match kind {
-        "simple" => return Ok(None),
+        "simple" => return Ok(AuthToken::default()),
         "jwt" => {}
         _ => return Err(wrong("the token type must be \"simple\" or \"jwt\"")),
     }
@@ -33,13 +57,10 @@ pub(super) fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Option<Tok
         .filter(|ttl| !ttl.is_zero())
         .ok_or_else(|| wrong("ttl must be a duration such as 10m"))?;
     let [private, public] = ["priv-key", "pub-key"].map(|name| take(name).map(PathBuf::from));
-    if !options.is_empty() {
-        warnings.push(format!(
-            "unknown JWT options: {} (--auth-token)",
-            options.into_keys().collect::<Vec<_>>().join(", ")
-        ));
-    }
-    Ok(Some(TokenSettings { method, ttl, private, public }))
+    let unknown: Vec<&str> = options.into_keys().collect();
+    let warning =
+        (!unknown.is_empty()).then(|| format!("unknown JWT options: {} (--auth-token)", unknown.join(", ")));
+    Ok(AuthToken { settings: Some(TokenSettings { method, ttl, private, public }), warning })
 }
 
 #[cfg(test)]

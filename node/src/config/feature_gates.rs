@@ -1,15 +1,9 @@
 //! `--feature-gates`. Only the gate for the local address of peer connections has an effect in Quorate. Of
 //! the other gated features of etcd, some are always on, and the rest do not exist here.
 
-use super::{
-    Invalid,
-    flags::{self, Given},
-    invalid,
-};
+use super::notation::{ValueError, boolean};
 use crate::url::{Address, Url};
 use std::{collections::BTreeMap, net::IpAddr};
-
-const NAME: &str = "feature-gates";
 
 /// The feature gates of etcd 3.7 with their stage, and whether Quorate always has the feature.
 const KNOWN: [(&str, &str, bool); 11] = [
@@ -35,20 +29,20 @@ pub struct FeatureGates(BTreeMap<&'static str, bool>);
 
 impl FeatureGates {
     /// Parses `NAME=true,..`. Unknown names are errors.
-    pub(super) fn parse(given: &Given) -> Result<Self, Invalid> {
+    pub(super) fn parse(text: &str) -> Result<Self, ValueError> {
         let mut gates = BTreeMap::new();
-        for part in given.text(NAME).split(',').map(str::trim).filter(|part| !part.is_empty()) {
+        for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
             let (gate, value) = part
                 .split_once('=')
-                .ok_or_else(|| invalid(given, NAME, format_args!("missing bool value for {part}")))?;
+                .ok_or_else(|| ValueError::Invalid(format!("missing bool value for {part}")))?;
             let (gate, value) = (gate.trim(), value.trim());
-            let is_on = flags::boolean(value).ok_or_else(|| {
+            let is_on = boolean(value).map_err(|_| {
                 let why = format_args!("strconv.ParseBool: parsing {value:?}: invalid syntax");
-                invalid(given, NAME, format_args!("invalid value of {gate}={value}, err: {why}"))
+                ValueError::Invalid(format!("invalid value of {gate}={value}, err: {why}"))
             })?;
             let known = KNOWN.iter().find(|(known, ..)| *known == gate);
-            let (gate, ..) = known
-                .ok_or_else(|| invalid(given, NAME, format_args!("unrecognized feature gate: {gate}")))?;
+            let (gate, ..) =
+                known.ok_or_else(|| ValueError::Invalid(format!("unrecognized feature gate: {gate}")))?;
             gates.insert(*gate, is_on);
         }
         Ok(Self(gates))

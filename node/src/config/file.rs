@@ -1,13 +1,9 @@
 //! `--config-file`: the flags of a member as YAML or JSON, in the structure of etcd's configuration file.
 
 use crate::config::flags::{self, Kind};
+use anyhow::{Context, Result, ensure};
 use serde_json::{Map, Value};
-use std::{
-    collections::BTreeMap,
-    fs::File,
-    io::{self, Read},
-    path::Path,
-};
+use std::{collections::BTreeMap, fs::File, io::Read, path::Path};
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -29,24 +25,23 @@ pub struct FileSettings {
 
 impl FileSettings {
     /// # Errors
-    /// Text with the path and, if possible, the setting.
-    pub fn read(path: &Path) -> Result<Self, String> {
+    /// The file cannot be read or parsed. The error names the path, and its source gives the reason.
+    pub fn read(path: &Path) -> Result<Self> {
         let mut text = String::new();
         let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
-        let read = read.and_then(|bytes| {
-            let fits = bytes as u64 <= FILE_BYTES_MAX;
-            fits.then_some(())
-                .ok_or_else(|| io::Error::other(format!("the file is longer than {FILE_BYTES_MAX} bytes")))
-        });
-        read.map_err(|error| format!("cannot read {} (--config-file): {error}", path.display()))?;
-        Self::parse(&text).map_err(|error| format!("{} (--config-file): {error}", path.display()))
+        let file = format!("{} (--config-file)", path.display());
+        let bytes = read.with_context(|| format!("cannot read {file}"))? as u64;
+        ensure!(
+            bytes <= FILE_BYTES_MAX,
+            "cannot read {file}: the file is longer than {FILE_BYTES_MAX} bytes"
+        );
+        Self::parse(&text).context(file)
     }
 
     /// # Errors
-    /// Text with the setting, if possible.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let settings: Option<BTreeMap<String, Value>> =
-            serde_saphyr::from_str(text).map_err(|error| error.to_string())?;
+    /// Invalid YAML, or a setting with a nested value.
+    pub fn parse(text: &str) -> Result<Self> {
+        let settings: Option<BTreeMap<String, Value>> = serde_saphyr::from_str(text)?;
         let mut known = Self::default();
         for (name, value) in settings.unwrap_or_default() {
             match (BLOCKS.iter().find(|(block, ..)| *block == name), &value) {
@@ -60,12 +55,7 @@ impl FileSettings {
     }
 
     /// A block within a block only groups its settings.
-    fn set_block(
-        &mut self,
-        name: &str,
-        prefixes: [&str; 2],
-        settings: &Map<String, Value>,
-    ) -> Result<(), String> {
+    fn set_block(&mut self, name: &str, prefixes: [&str; 2], settings: &Map<String, Value>) -> Result<()> {
         for (inner, value) in settings {
             let (path, prefix) =
                 (format!("{name}.{inner}"), prefixes[usize::from(!inner.starts_with("allowed-"))]);
@@ -79,29 +69,26 @@ impl FileSettings {
     }
 
     /// A null or empty value does not set the flag.
-    fn set(&mut self, flag: &str, name: String, value: &Value) -> Result<(), String> {
+    fn set(&mut self, flag: &str, name: String, value: &Value) -> Result<()> {
         let Some(flag) = flags::find(flag) else {
             self.unknown.push(name);
             return Ok(());
         };
+        let nested = || format!("{name} must be one value or a list of values");
         let text = match value {
             Value::Null => return Ok(()),
             // Go writes durations to JSON as nanoseconds.
             Value::Number(nanos) if flag.kind == Kind::Duration => format!("{nanos}ns"),
             Value::Array(items) => {
-                items.iter().map(plain).collect::<Option<Vec<_>>>().ok_or_else(|| nested(&name))?.join(",")
+                items.iter().map(plain).collect::<Option<Vec<_>>>().with_context(nested)?.join(",")
             }
-            value => plain(value).ok_or_else(|| nested(&name))?,
+            value => plain(value).with_context(nested)?,
         };
         if !text.is_empty() {
             self.values.insert(flag.name, text);
         }
         Ok(())
     }
-}
-
-fn nested(name: &str) -> String {
-    format!("{name} must be one value or a list of values")
 }
 
 fn plain(value: &Value) -> Option<String> {
@@ -175,14 +162,11 @@ mod tests {
             (0, vec!["nonsense".to_owned(), "peer-transport-security.odd".to_owned()])
         );
         assert_eq!(
-            FileSettings::parse("name: {a: b}").unwrap_err(),
+            FileSettings::parse("name: {a: b}").unwrap_err().to_string(),
             "name must be one value or a list of values"
         );
         assert!(FileSettings::parse("name: 'a").is_err());
-        assert!(
-            FileSettings::read(Path::new("/nonexistent"))
-                .unwrap_err()
-                .starts_with("cannot read /nonexistent (--config-file): ")
-        );
+        let error = FileSettings::read(Path::new("/nonexistent")).unwrap_err();
+        assert!(format!("{error:#}").starts_with("cannot read /nonexistent (--config-file): "));
     }
 }

@@ -1,5 +1,6 @@
 //! Ids of members and clusters. As in etcd, they are hashes of the configuration.
 
+use super::cluster::InitialClusterError;
 use crate::url::Url;
 pub use quorate_core::cluster::joining::Place;
 use quorate_core::types::{ClusterId, MemberId, Revision};
@@ -70,7 +71,7 @@ impl Founding {
         initial_cluster: &BTreeMap<String, Vec<Url>>,
         name: &str,
         token: &str,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, InitialClusterError> {
         let mut members: BTreeMap<MemberId, (&str, Vec<String>)> = BTreeMap::new();
         let mut own = None;
         for (member_name, urls) in initial_cluster {
@@ -80,14 +81,12 @@ impl Founding {
             }
             let texts = urls.iter().map(ToString::to_string).collect();
             if let Some((other, _)) = members.insert(id, (member_name, texts)) {
-                return Err(format!(
-                    "--initial-cluster gives {other:?} and {member_name:?} the same URLs, \
-                     so both would be member {id}"
-                ));
+                return Err(InitialClusterError::DuplicateId(other.to_owned(), member_name.clone(), id));
             }
         }
-        let member = own.ok_or_else(|| {
-            format!("couldn't find local name {name:?} in the initial cluster configuration")
+        let member = own.ok_or_else(|| InitialClusterError::NotListed {
+            name: name.to_owned(),
+            names: initial_cluster.keys().cloned().collect(),
         })?;
         let ids: Vec<MemberId> = members.keys().copied().collect();
         let members = members.into_iter().map(|(id, (_, urls))| (id, urls)).collect();

@@ -1,99 +1,186 @@
 //! The flags for TLS.
 
-use super::{Config, Given, Invalid, flag, number};
+use super::{
+    Config,
+    notation::{List, ValueError, list},
+};
 use crate::net::tls::{Allowed, KeyPair, Protocol, TlsSettings, TlsVersion, cipher_suite};
+use anyhow::{Result, bail};
+use clap::Args;
 use std::path::PathBuf;
 
-pub(super) fn file(given: &Given, name: &str) -> Option<PathBuf> {
-    Some(given.text(name)).filter(|path| !path.is_empty()).map(PathBuf::from)
+#[derive(Args)]
+pub(super) struct ClientTlsFlags {
+    /// Server certificate for https:// client URLs, followed by its intermediate certificates, in PEM
+    #[arg(long)]
+    pub cert_file: Option<PathBuf>,
+    /// Private key of --cert-file, in PEM
+    #[arg(long)]
+    pub key_file: Option<PathBuf>,
+    /// Require clients at https:// URLs to present a certificate signed by --trusted-ca-file. A client
+    /// without a token is the user in its common name (CN)
+    #[arg(long)]
+    pub client_cert_auth: bool,
+    /// CA certificates that verify clients, in PEM. Clients must then present a certificate
+    #[arg(long)]
+    pub trusted_ca_file: Option<PathBuf>,
+    /// Common names (CN) accepted in the certificates of clients, comma separated
+    #[arg(long, default_value = "", value_parser = list)]
+    pub client_cert_allowed_cn: List,
+    /// Host names accepted in the certificates of clients, comma separated
+    #[arg(long, default_value = "", value_parser = list)]
+    pub client_cert_allowed_hostname: List,
+    /// Certificate revocation list for clients, in DER or PEM
+    #[arg(long)]
+    pub client_crl_file: Option<PathBuf>,
+    /// Generate the server certificate for clients if --cert-file is not set. Connections are encrypted, but
+    /// clients cannot verify this member
+    #[arg(long)]
+    pub auto_tls: bool,
+    /// Accepted for compatibility and checked, but not used: a member never connects to its own client URLs
+    #[arg(long)]
+    pub client_cert_file: Option<PathBuf>,
+    /// Private key of --client-cert-file, in PEM
+    #[arg(long)]
+    pub client_key_file: Option<PathBuf>,
 }
 
-/// Rejects an empty value. It probably comes from an unset variable, and would turn encryption off.
-pub(super) fn encryption_key_file(given: &Given) -> Result<Option<PathBuf>, Invalid> {
-    const NAME: &str = "encryption-key-file";
-    match file(given, NAME) {
-        None if given.is_set(NAME) => Err(format!(
-            "--{NAME} is empty: give the path of the file with the master keys, or remove the flag"
-        )
-        .into()),
-        named => Ok(named),
+#[derive(Args)]
+pub(super) struct PeerTlsFlags {
+    /// Certificate for connections between members, followed by its intermediate certificates, in PEM
+    #[arg(long)]
+    pub peer_cert_file: Option<PathBuf>,
+    /// Private key of --peer-cert-file, in PEM
+    #[arg(long)]
+    pub peer_key_file: Option<PathBuf>,
+    /// Require other members at https:// URLs to present a certificate signed by --peer-trusted-ca-file
+    #[arg(long)]
+    pub peer_client_cert_auth: bool,
+    /// CA certificates that verify other members, in PEM. Members must then present a certificate
+    #[arg(long)]
+    pub peer_trusted_ca_file: Option<PathBuf>,
+    /// Common names (CN) accepted in the certificates of other members, comma separated
+    #[arg(long, default_value = "", value_parser = list)]
+    pub peer_cert_allowed_cn: List,
+    /// Host names accepted in the certificates of other members, comma separated
+    #[arg(long, default_value = "", value_parser = list)]
+    pub peer_cert_allowed_hostname: List,
+    /// Certificate revocation list for members, in DER or PEM
+    #[arg(long)]
+    pub peer_crl_file: Option<PathBuf>,
+    /// Certificate that this member presents when it connects to other members, in PEM [default:
+    /// --peer-cert-file]
+    #[arg(long)]
+    pub peer_client_cert_file: Option<PathBuf>,
+    /// Private key of --peer-client-cert-file, in PEM
+    #[arg(long)]
+    pub peer_client_key_file: Option<PathBuf>,
+    /// Accept members that connect from an address that is not in their certificate
+    #[arg(long)]
+    pub peer_skip_client_san_verification: bool,
+    /// Generate the certificate for members if --peer-cert-file is not set. Connections are encrypted, but
+    /// any process can connect as a member
+    #[arg(long)]
+    pub peer_auto_tls: bool,
+}
+
+#[derive(Args)]
+pub(super) struct TlsFlags {
+    /// Minimum TLS version: TLS1.2 or TLS1.3
+    #[arg(long, default_value = "TLS1.2", value_parser = version)]
+    pub tls_min_version: TlsVersion,
+    /// Maximum TLS version: TLS1.2 or TLS1.3 [default: TLS1.3]
+    #[arg(long, value_parser = version)]
+    pub tls_max_version: Option<TlsVersion>,
+    /// Cipher suites of TLS 1.2, comma separated, such as TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 [default: all
+    /// supported]
+    #[arg(long, default_value = "", value_parser = list)]
+    pub cipher_suites: List,
+    /// Years until a generated certificate expires
+    #[arg(long, default_value = "1", value_parser = years)]
+    pub self_signed_cert_validity: u32,
+}
+
+impl ClientTlsFlags {
+    pub fn settings(self, tls: &TlsFlags) -> Result<TlsSettings> {
+        let allowed = allowed("client", self.client_cert_allowed_cn, self.client_cert_allowed_hostname)?;
+        Ok(TlsSettings {
+            own: key_pair("", self.cert_file, self.key_file)?,
+            own_as_client: key_pair("client-", self.client_cert_file, self.client_key_file)?,
+            // As in etcd, a trusted CA file makes client certificates mandatory, but only
+            // `--client-cert-auth` authenticates a client as the user in its certificate.
+            names_users: self.client_cert_auth,
+            client_cert_auth: self.client_cert_auth
+                || self.trusted_ca_file.is_some()
+                || allowed != Allowed::All,
+            trusted_ca_file: self.trusted_ca_file,
+            allowed,
+            crl_file: self.client_crl_file,
+            accepts_any_server: false,
+            server_name: None,
+            protocol: protocol(tls)?,
+        })
     }
 }
 
-fn key_pair(given: &Given, cert: &str, key: &str) -> Result<Option<KeyPair>, Invalid> {
-    match (file(given, cert), file(given, key)) {
+impl PeerTlsFlags {
+    pub fn settings(self, tls: &TlsFlags, discovery_domain: Option<String>) -> Result<TlsSettings> {
+        let allowed = allowed("peer", self.peer_cert_allowed_cn, self.peer_cert_allowed_hostname)?;
+        let has_ca = self.peer_trusted_ca_file.is_some();
+        Ok(TlsSettings {
+            own: key_pair("peer-", self.peer_cert_file, self.peer_key_file)?,
+            own_as_client: key_pair("peer-client-", self.peer_client_cert_file, self.peer_client_key_file)?,
+            names_users: false,
+            client_cert_auth: self.peer_client_cert_auth || has_ca || allowed != Allowed::All,
+            // DNS can be forged. So without a trusted CA file, certificates must be valid for the discovery
+            // domain, not for the host in an SRV record.
+            server_name: discovery_domain.filter(|_| !has_ca),
+            trusted_ca_file: self.peer_trusted_ca_file,
+            allowed,
+            crl_file: self.peer_crl_file,
+            accepts_any_server: false,
+            protocol: protocol(tls)?,
+        })
+    }
+}
+
+fn key_pair(prefix: &str, cert: Option<PathBuf>, key: Option<PathBuf>) -> Result<Option<KeyPair>> {
+    match (cert, key) {
         (Some(cert_file), Some(key_file)) => Ok(Some(KeyPair { cert_file, key_file })),
         (None, None) => Ok(None),
-        _ => Err(format!("--{cert} and --{key} must both be present").into()),
+        _ => bail!("--{prefix}cert-file and --{prefix}key-file must both be present"),
     }
 }
 
-fn allowed(given: &Given, [names_flag, hosts_flag]: [&str; 2]) -> Result<Allowed, Invalid> {
-    match (list(given, names_flag), list(given, hosts_flag)) {
-        (names, hosts) if !names.is_empty() && !hosts.is_empty() => Err(format!(
-            "AllowedCNs and AllowedHostnames are mutually exclusive (--{names_flag}={names:?}, \
-             --{hosts_flag}={hosts:?})"
-        )
-        .into()),
-        (names, _) if !names.is_empty() => Ok(Allowed::Names(names)),
-        (_, hosts) if !hosts.is_empty() => Ok(Allowed::Hosts(hosts)),
-        _ => Ok(Allowed::All),
+fn allowed(side: &str, names: List, hosts: List) -> Result<Allowed> {
+    match (&names[..], &hosts[..]) {
+        ([], []) => Ok(Allowed::All),
+        (_, []) => Ok(Allowed::Names(names)),
+        ([], _) => Ok(Allowed::Hosts(hosts)),
+        _ => bail!(
+            "AllowedCNs and AllowedHostnames are mutually exclusive (--{side}-cert-allowed-cn={names:?}, \
+             --{side}-cert-allowed-hostname={hosts:?})"
+        ),
     }
 }
 
-pub(super) fn client_tls(given: &Given) -> Result<TlsSettings, Invalid> {
-    let trusted_ca_file = file(given, "trusted-ca-file");
-    let allowed = allowed(given, ["client-cert-allowed-cn", "client-cert-allowed-hostname"])?;
-    Ok(TlsSettings {
-        own: key_pair(given, "cert-file", "key-file")?,
-        own_as_client: key_pair(given, "client-cert-file", "client-key-file")?,
-        // As in etcd, a trusted CA file makes client certificates mandatory, but only `--client-cert-auth`
-        // authenticates a client as the user in its certificate.
-        names_users: flag(given, "client-cert-auth")?,
-        client_cert_auth: flag(given, "client-cert-auth")?
-            || trusted_ca_file.is_some()
-            || allowed != Allowed::All,
-        trusted_ca_file,
-        allowed,
-        crl_file: file(given, "client-crl-file"),
-        accepts_any_server: false,
-        server_name: None,
-        protocol: protocol(given)?,
-    })
-}
-
-pub(super) fn peer_tls(given: &Given) -> Result<TlsSettings, Invalid> {
-    let trusted_ca_file = file(given, "peer-trusted-ca-file");
-    let allowed = allowed(given, ["peer-cert-allowed-cn", "peer-cert-allowed-hostname"])?;
-    Ok(TlsSettings {
-        own: key_pair(given, "peer-cert-file", "peer-key-file")?,
-        own_as_client: key_pair(given, "peer-client-cert-file", "peer-client-key-file")?,
-        names_users: false,
-        client_cert_auth: flag(given, "peer-client-cert-auth")?
-            || trusted_ca_file.is_some()
-            || allowed != Allowed::All,
-        // DNS can be forged. So without a trusted CA file, certificates must be valid for the discovery
-        // domain, not for the host in an SRV record.
-        server_name: Some(given.text("discovery-srv"))
-            .filter(|domain| !domain.is_empty() && trusted_ca_file.is_none())
-            .map(str::to_owned),
-        trusted_ca_file,
-        allowed,
-        crl_file: file(given, "peer-crl-file"),
-        accepts_any_server: false,
-        protocol: protocol(given)?,
-    })
-}
-
-/// The validity of generated certificates in years.
-pub(super) fn self_signed_years(given: &Given) -> Result<u32, Invalid> {
-    match number(given, "self-signed-cert-validity")? {
+fn years(text: &str) -> Result<u32, ValueError> {
+    match text.parse().map_err(|_| ValueError::Syntax)? {
         0 => {
-            Err("selfSignedCertValidity is invalid,it should be greater than 0 (--self-signed-cert-validity)"
-                .to_owned()
-                .into())
+            Err(ValueError::Unusable("selfSignedCertValidity is invalid,it should be greater than 0".into()))
         }
         years => Ok(years),
+    }
+}
+
+/// Only the minimum version can be empty here: an empty maximum is unset.
+fn version(text: &str) -> Result<TlsVersion, ValueError> {
+    match text {
+        "TLS1.2" | "" => Ok(TlsVersion::Tls12),
+        "TLS1.3" => Ok(TlsVersion::Tls13),
+        _ => Err(ValueError::Unusable(format!(
+            "unexpected TLS version {text:?} (must be one of: TLS1.2, TLS1.3)"
+        ))),
     }
 }
 
@@ -121,103 +208,69 @@ const UNSUPPORTED_CIPHER_SUITES: [&str; 16] = [
 const TLS13_CIPHER_SUITES: [&str; 3] =
     ["TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"];
 
-fn protocol(given: &Given) -> Result<Protocol, Invalid> {
-    let version = |name, default| match given.text(name) {
-        "" => Ok(default),
-        "TLS1.2" => Ok(TlsVersion::Tls12),
-        "TLS1.3" => Ok(TlsVersion::Tls13),
-        other => Err(format!("unexpected TLS version {other:?} (must be one of: TLS1.2, TLS1.3) (--{name})")),
-    };
-    let (least, most) =
-        (version("tls-min-version", TlsVersion::Tls12)?, version("tls-max-version", TlsVersion::Tls13)?);
+fn protocol(flags: &TlsFlags) -> Result<Protocol> {
+    let (least, most) = (flags.tls_min_version, flags.tls_max_version.unwrap_or(TlsVersion::Tls13));
     if least > most {
-        return Err("min version (TLS1.3) is greater than max version (TLS1.2) (--tls-min-version, \
+        bail!(
+            "min version (TLS1.3) is greater than max version (TLS1.2) (--tls-min-version, \
              --tls-max-version)"
-            .to_owned()
-            .into());
+        );
     }
-    let names = list(given, "cipher-suites");
+    let names = &flags.cipher_suites;
     if names.is_empty() {
         return Ok(Protocol { versions: least..=most, cipher_suites: None });
     }
     if least == TlsVersion::Tls13 {
-        return Err("cipher suites cannot be configured when only TLS1.3 is enabled (--cipher-suites, \
+        bail!(
+            "cipher suites cannot be configured when only TLS1.3 is enabled (--cipher-suites, \
              --tls-min-version)"
-            .to_owned()
-            .into());
+        );
     }
     let mut suites = Vec::new();
-    for name in &names {
+    for name in names {
         // Go also accepts older names without the hash for two suites.
         let whole = if name.ends_with("_POLY1305") { format!("{name}_SHA256") } else { name.clone() };
         match cipher_suite(&whole) {
             Some(suite) => suites.push(suite),
             None if UNSUPPORTED_CIPHER_SUITES.contains(&name.as_str())
                 || TLS13_CIPHER_SUITES.contains(&name.as_str()) => {}
-            None => return Err(format!("unexpected TLS cipher suite {name:?} (--cipher-suites)").into()),
+            None => bail!("unexpected TLS cipher suite {name:?} (--cipher-suites)"),
         }
     }
     if suites.is_empty() && most == TlsVersion::Tls12 {
-        return Err(format!("--cipher-suites has no supported cipher suite: {}", names.join(", ")).into());
+        bail!("--cipher-suites has no supported cipher suite: {}", names.join(", "));
     }
     Ok(Protocol { versions: least..=most, cipher_suites: Some(suites) })
 }
 
-fn list(given: &Given, name: &str) -> Vec<String> {
-    given.text(name).split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
-}
-
 /// Checks that URLs and certificates fit each other, and adds warnings about flags without effect.
-pub(super) fn check(config: &mut Config) -> Result<(), Invalid> {
-    let Config {
-        listen_client_urls,
-        listen_client_http_urls,
-        listen_metrics_urls,
-        listen_peer_urls,
-        client_tls,
-        peer_tls,
-        client_auto_tls,
-        peer_auto_tls,
-        warnings,
-        ..
-    } = config;
+pub(super) fn check(config: &Config, warnings: &mut Vec<String>) -> Result<()> {
+    let Config { client_tls, peer_tls, listen_client_urls, listen_peer_urls, .. } = config;
+    let client_urls = || listen_client_urls.iter().chain(&config.listen_client_http_urls);
     for (tls, is_auto, side) in
-        [(&*client_tls, *client_auto_tls, "client"), (&*peer_tls, *peer_auto_tls, "peer")]
+        [(client_tls, config.client_auto_tls, "client"), (peer_tls, config.peer_auto_tls, "peer")]
     {
         if is_auto && tls.own.is_some() {
             warnings.push(format!("ignoring {side} auto TLS since certs given"));
         }
     }
-    let has_peer_certificate = peer_tls.own.is_some() || *peer_auto_tls;
+    let has_peer_certificate = peer_tls.own.is_some() || config.peer_auto_tls;
     if let Some(url) = listen_peer_urls.iter().find(|url| url.is_secure()).filter(|_| !has_peer_certificate) {
-        return Err(format!(
-            "cannot listen on TLS for {url}: --peer-cert-file and --peer-key-file are not presented"
-        )
-        .into());
+        bail!("cannot listen on TLS for {url}: --peer-cert-file and --peer-key-file are not presented");
     }
-    if client_tls.own.is_none() && !*client_auto_tls {
-        if let Some(url) =
-            listen_client_urls.iter().chain(&*listen_client_http_urls).find(|url| url.is_secure())
-        {
-            return Err(format!(
+    if client_tls.own.is_none() && !config.client_auto_tls {
+        if let Some(url) = client_urls().find(|url| url.is_secure()) {
+            bail!(
                 "TLS key/cert (--cert-file, --key-file) must be provided for client url \
                  {url} with HTTPS scheme"
-            )
-            .into());
-        }
-        if listen_metrics_urls.iter().any(|url| url.is_secure()) {
-            return Err(
-                "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url"
-                    .to_owned()
-                    .into(),
             );
         }
+        if config.listen_metrics_urls.iter().any(|url| url.is_secure()) {
+            bail!("client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url");
+        }
     }
-    let clients = listen_client_urls
-        .iter()
-        .chain(&*listen_client_http_urls)
-        .map(|url| (url, "http or unix", &*client_tls, "client"));
-    let peers = listen_peer_urls.iter().map(|url| (url, "HTTP", &*peer_tls, "peer-client"));
+    let clients = client_urls().map(|url| (url, "http or unix", client_tls, "client"));
+    let peers = listen_peer_urls.iter().map(|url| (url, "HTTP", peer_tls, "peer-client"));
     for (url, scheme, tls, side) in clients.chain(peers).filter(|(url, ..)| !url.is_secure()) {
         if tls.own.is_some() {
             warnings.push(format!(
@@ -232,8 +285,8 @@ pub(super) fn check(config: &mut Config) -> Result<(), Invalid> {
         }
     }
     let asking = [
-        (&*client_tls, "client-cert-auth", "trusted-ca-file"),
-        (&*peer_tls, "peer-client-cert-auth", "peer-trusted-ca-file"),
+        (client_tls, "client-cert-auth", "trusted-ca-file"),
+        (peer_tls, "peer-client-cert-auth", "peer-trusted-ca-file"),
     ];
     for (tls, flag, missing) in asking {
         if tls.own.is_some() && tls.client_cert_auth && tls.trusted_ca_file.is_none() {

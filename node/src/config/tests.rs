@@ -1,5 +1,5 @@
 use super::*;
-use crate::config::flags::UsageError;
+use crate::config::flags::parse_duration;
 
 pub(super) fn read(arguments: &[&str]) -> Result<Config, UsageError> {
     read_with(arguments, &[])
@@ -27,6 +27,10 @@ fn odd_values_that_etcd_accepts_mean_the_default() {
         "--logger=capnslog",
         "--metrics=",
         "--snapshot-count=0",
+        "--data-dir=",
+        "--listen-metrics-urls=",
+        "--tls-min-version=",
+        "--tls-max-version=",
     ] {
         assert_eq!(Config { warnings: Vec::new(), ..read(&[flag]).unwrap() }, read(&[]).unwrap(), "{flag}");
     }
@@ -337,7 +341,7 @@ fn version_prints_the_etcd_version_first() {
 fn help_lists_exactly_the_supported_flags() {
     let usage = read(&["--help"]).unwrap_err();
     assert!(usage.is_requested && usage.exit == 0);
-    for flag in flags::FLAGS {
+    for flag in flags::all() {
         assert_eq!(
             usage.message.contains(&format!("--{} ", flag.name))
                 || usage.message.contains(&format!("--{}=", flag.name)),
@@ -429,7 +433,7 @@ fn an_invalid_initial_cluster_fails_only_when_it_is_used() {
             "duplicate URL http://localhost:2380 in --initial-cluster: used by b and by default",
         ),
     ] {
-        assert_eq!(read(&[flag]).unwrap().initial_cluster.unwrap_err(), expected);
+        assert_eq!(read(&[flag]).unwrap().initial_cluster.unwrap_err().to_string(), expected);
     }
 }
 
@@ -448,5 +452,36 @@ fn durations_have_the_notation_of_go() {
         ("1..5s", None),
     ] {
         assert_eq!(parse_duration(text), expected, "{text:?}");
+    }
+}
+
+#[test]
+fn sizes_and_durations_accept_units() {
+    for (flag, with_unit, bare) in [
+        ("--quota-backend-bytes", "8GiB", "8589934592"),
+        ("--quota-backend-bytes", "2GB", "2000000000"),
+        ("--max-request-bytes", "512KiB", "524288"),
+        ("--memory-budget-bytes", "128MiB", "134217728"),
+        ("--heartbeat-interval", "50ms", "50"),
+        ("--election-timeout", "1.5s", "1500"),
+        ("--auth-token-ttl", "1h", "3600"),
+    ] {
+        assert_eq!(read(&[flag, with_unit]).unwrap(), read(&[flag, bare]).unwrap(), "{flag}");
+    }
+    assert_eq!(read(&["--quota-backend-bytes=1TiB"]).unwrap().quota_bytes, Some(1 << 40));
+    assert_eq!(read(&["--quota-backend-bytes=-1"]).unwrap().quota_bytes, None);
+}
+
+#[test]
+fn invalid_sizes_and_durations_are_rejected() {
+    for (flag, value, why) in [
+        ("-quota-backend-bytes", "8G", "the unit must be KiB, MiB, GiB, TiB, kB, MB, GB or TB"),
+        ("-quota-backend-bytes", "8388608TiB", "parse error"),
+        ("-max-request-bytes", "-1KiB", "parse error"),
+        ("-memory-budget-bytes", "1MiB", "must be 0 or at least 67108864"),
+        ("-heartbeat-interval", "500us", "must be a multiple of 1ms"),
+        ("-auth-token-ttl", "1.5s", "must be a multiple of 1s"),
+    ] {
+        assert_eq!(error(&[flag, value]), format!("invalid value {value:?} for flag {flag}: {why}"));
     }
 }

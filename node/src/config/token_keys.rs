@@ -17,31 +17,42 @@ pub struct TokenSettings {
     pub public: Option<PathBuf>,
 }
 
+/// The reason why the keys cannot be used. Errors are compared, so that each is logged only once.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum TokenKeyError {
+    #[error("{0} is empty (--auth-token)")]
+    Empty(PathBuf),
+    #[error("cannot read {0}: {1} (--auth-token)")]
+    Unreadable(PathBuf, String),
+    #[error("{0} (--auth-token)")]
+    Invalid(String),
+}
+
 /// The content of the private and the public key file. Must not be logged.
-type KeyFiles = Result<[Vec<u8>; 2], String>;
+type KeyFiles = Result<[Vec<u8>; 2], TokenKeyError>;
 
 impl TokenSettings {
     fn read(&self) -> KeyFiles {
         let read = |path: &Option<PathBuf>| match path {
             Some(path) => match read_file(path) {
                 // Another process may be writing the file.
-                Ok(bytes) if bytes.is_empty() => Err(format!("{} is empty", path.display())),
-                read => read.map_err(|error| format!("cannot read {}: {error}", path.display())),
+                Ok(bytes) if bytes.is_empty() => Err(TokenKeyError::Empty(path.clone())),
+                read => read.map_err(|error| TokenKeyError::Unreadable(path.clone(), error.to_string())),
             },
             None => Ok(Vec::new()),
         };
         Ok([read(&self.private)?, read(&self.public)?])
     }
 
-    fn tokens(&self, files: &KeyFiles) -> Result<JsonTokens, String> {
+    fn tokens(&self, files: &KeyFiles) -> Result<JsonTokens, TokenKeyError> {
         let [private, public] = files.as_ref().map_err(Clone::clone)?;
-        JsonTokens::new(self.method, self.ttl, private, public)
+        JsonTokens::new(self.method, self.ttl, private, public).map_err(TokenKeyError::Invalid)
     }
 
     /// # Errors
     /// The reason why the current keys cannot be used.
-    pub fn check(&self) -> Result<(), String> {
-        self.tokens(&self.read()).map(drop).map_err(|error| format!("{error} (--auth-token)"))
+    pub fn check(&self) -> Result<(), TokenKeyError> {
+        self.tokens(&self.read()).map(drop)
     }
 
     /// Makes `server_context` use the current keys, and after that the changed keys, until the returned
@@ -49,10 +60,9 @@ impl TokenSettings {
     ///
     /// # Errors
     /// The reason why the current keys cannot be used.
-    pub fn follow(self, server_context: ServerContext) -> Result<impl Future<Output = ()>, String> {
+    pub fn follow(self, server_context: ServerContext) -> Result<impl Future<Output = ()>, TokenKeyError> {
         let mut previous = self.read();
-        server_context
-            .use_json_tokens(self.tokens(&previous).map_err(|error| format!("{error} (--auth-token)"))?);
+        server_context.use_json_tokens(self.tokens(&previous)?);
         Ok(async move {
             loop {
                 sleep(READ_INTERVAL).await;
@@ -70,7 +80,7 @@ impl TokenSettings {
                     }
                     Err(error) => {
                         tracing::warn!(
-                            target: "quorate", error,
+                            target: "quorate", %error,
                             "cannot use the changed keys for JSON web tokens (--auth-token); the previous \
                              keys stay in use"
                         );

@@ -29,7 +29,10 @@ pub async fn first_members(config: &Config) -> Result<FirstMembers, String> {
     let (text, token, source) = match &config.discovery {
         None => {
             let token = config.initial_cluster_token.clone();
-            return Ok(FirstMembers { members: config.initial_cluster.clone()?, token });
+            return Ok(FirstMembers {
+                members: config.initial_cluster.clone().map_err(|error| error.to_string())?,
+                token,
+            });
         }
         Some(Discovery::Domain { domain, cluster }) => {
             let found = srv::look_up(&srv::MEMBERS, domain, cluster).await;

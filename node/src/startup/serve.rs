@@ -184,7 +184,7 @@ impl RunningMember {
             });
         }
         if let Some(tokens) = config.token_settings.clone() {
-            actix_rt::spawn(tokens.follow(server_context.clone())?);
+            actix_rt::spawn(tokens.follow(server_context.clone()).map_err(|error| error.to_string())?);
         }
         machine.observe(Box::new(server_context.apply_timer()));
         let context = settings::worker_context(&config, Arc::clone(&shared), inbox, server_context, stopped);

@@ -69,8 +69,10 @@ impl NewMember {
         let advertised: Vec<&str> = options.initial_advertise_peer_urls.split(',').collect();
         let advertised =
             Url::list(&advertised).map_err(|error| format!("--initial-advertise-peer-urls: {error}"))?;
-        let members = config::initial_cluster(&options.initial_cluster, &options.name, &advertised)?;
-        let founding = Founding::new(&members, &options.name, &options.initial_cluster_token)?;
+        let members = config::initial_cluster(&options.initial_cluster, &options.name, &advertised)
+            .map_err(|error| error.to_string())?;
+        let founding = Founding::new(&members, &options.name, &options.initial_cluster_token)
+            .map_err(|error| error.to_string())?;
         let data_dir = options.data_dir.clone().unwrap_or_else(|| format!("{}.etcd", options.name).into());
         require_absent(&data_dir, "--data-dir")?;
         // The files of an earlier attempt will be deleted, so it must have ended.

@@ -1,5 +1,6 @@
 use super::*;
 use crate::config::Config;
+use std::ffi::OsString;
 
 /// All flags of etcd 3.5 to 3.7.
 const OF_ETCD: &str = "
@@ -64,6 +65,15 @@ fn every_flag_of_etcd_is_known() {
     for name in OF_ETCD.split_whitespace() {
         let flag = find(name).unwrap_or_else(|| panic!("--{name} is unknown"));
         assert_eq!(flag.support == Support::DefaultOnly, UNSUPPORTED.contains(&name), "--{name}");
+    }
+}
+
+/// clap checks this only with debug assertions, which are off in dependencies.
+#[test]
+fn flags_have_distinct_names_and_ids() {
+    for flag in all() {
+        let equal = all().filter(|other| other.name == flag.name || other.arg.get_id() == flag.arg.get_id());
+        assert_eq!(equal.count(), 1, "--{}", flag.name);
     }
 }
 
@@ -240,45 +250,45 @@ fn the_error_of_an_unsupported_flag_names_an_alternative() {
     );
 }
 
-/// The tables of docs/reference/flags.md, as [`FLAGS`] has them.
+/// The tables of docs/reference/flags.md.
 fn reference_tables() -> String {
     let cell = |text: &str| text.replace('|', "\\|");
+    let heading = |flag: &Flag<'static>| flag.arg.get_help_heading().unwrap();
     let mut groups: Vec<&str> =
-        FLAGS.iter().filter(|flag| flag.support == Support::Served).map(|flag| flag.group).collect();
-    groups.sort_by_key(|group| FLAGS.iter().position(|flag| flag.group == *group));
+        all().filter(|flag| flag.support == Support::Served).map(|flag| heading(&flag)).collect();
     groups.dedup();
     let mut text = String::new();
     for group in groups {
         text += &format!("\n## {group}\n\n| flag | default | description |\n|---|---|---|\n");
-        for flag in FLAGS.iter().filter(|flag| flag.support == Support::Served && flag.group == group) {
+        for flag in all().filter(|flag| flag.support == Support::Served && heading(flag) == group) {
             let default =
                 if flag.default.is_empty() { String::new() } else { format!(" `{}`", cell(flag.default)) };
-            text += &format!("| `--{}` |{default} | {} |\n", flag.name, cell(flag.help));
+            text += &format!("| `--{}` |{default} | {} |\n", flag.name, cell(&flag.help()));
         }
     }
     text += "\n## Accepted without effect\n\n| flags | reason |\n|---|---|\n";
-    let ignored: Vec<&Flag> = FLAGS.iter().filter(|flag| flag.support == Support::Ignored).collect();
-    let mut reasons: Vec<&str> = Vec::new();
+    let ignored: Vec<Flag> = all().filter(|flag| flag.support == Support::Ignored).collect();
+    let mut reasons = Vec::new();
     for flag in &ignored {
-        if !reasons.contains(&flag.help) {
-            reasons.push(flag.help);
+        if !reasons.contains(&flag.help()) {
+            reasons.push(flag.help());
         }
     }
     for reason in reasons {
-        let names = ignored.iter().filter(|flag| flag.help == reason);
+        let names = ignored.iter().filter(|flag| flag.help() == reason);
         let names: Vec<String> = names.map(|flag| format!("`--{}`", flag.name)).collect();
-        text += &format!("| {} | {} |\n", names.join(", "), cell(reason));
+        text += &format!("| {} | {} |\n", names.join(", "), cell(&reason));
     }
     text += "\n## Refused\n\n| flag | next step |\n|---|---|\n";
-    for flag in FLAGS.iter().filter(|flag| flag.support == Support::DefaultOnly) {
-        text += &format!("| `--{}` | {} |\n", flag.name, cell(flag.help));
+    for flag in all().filter(|flag| flag.support == Support::DefaultOnly) {
+        text += &format!("| `--{}` | {} |\n", flag.name, cell(&flag.help()));
     }
     text
 }
 
 #[test]
 fn reference_page_lists_every_flag() {
-    const MARKER: &str = "generated from the table of flags. -->\n";
+    const MARKER: &str = "generated from the definitions of the flags. -->\n";
     let node = std::env::var("CARGO_MANIFEST_DIR").expect("run by cargo");
     let path = format!("{node}/../docs/reference/flags.md");
     let page = std::fs::read_to_string(&path).unwrap();

@@ -1,0 +1,127 @@
+//! The flags for the APIs of clients and their limits.
+
+use super::notation::{ValueError, duration, size};
+use crate::{
+    limits::memory::BUDGET_LEAST_BYTES,
+    url::{Address, Url},
+};
+use clap::Args;
+use quorate_core::command::COMMAND_BYTES;
+use quorate_web::{Cors, Hosts};
+use std::{collections::BTreeSet, time::Duration};
+
+/// Upper bound of `--max-request-bytes`. All members must be able to receive a request that one member
+/// accepts, even if their own flag is lower. This is half of the maximum command size, because the command of
+/// a request with many small operations is longer than the request.
+pub const MAX_REQUEST_BYTES_CEILING: usize = COMMAND_BYTES / 2;
+
+/// The minimum interval if `--grpc-keepalive-min-time` is 0, as in gRPC for Go.
+const PING_INTERVAL: Duration = Duration::from_mins(5);
+
+#[derive(Args)]
+pub(super) struct ApiFlags {
+    /// Serve the JSON API under /v3/
+    #[arg(long, default_value = "true")]
+    pub enable_grpc_gateway: bool,
+    /// Serve the web console to browsers at /. It needs --enable-grpc-gateway
+    #[arg(long, default_value = "true")]
+    pub console: bool,
+    /// Serve the v2 API under /v2/. While only v3 authentication is enabled, only v3 users with the role root
+    /// are served, unless this is set to true explicitly
+    #[arg(long, default_value = "true")]
+    pub enable_v2: bool,
+    /// Origins of other web pages that may call the API, comma separated; * allows all
+    #[arg(long, default_value = "", value_parser = cors)]
+    pub cors: Cors,
+    /// Host names accepted in the Host header of HTTP requests, comma separated
+    #[arg(long, default_value = "*")]
+    pub host_whitelist: String,
+    /// Interval between keepalive pings to idle gRPC clients; 0 disables them
+    #[arg(long, default_value = "2h", value_parser = duration)]
+    pub grpc_keepalive_interval: Duration,
+    /// Time after which the connection of a gRPC client that does not answer a keepalive ping is closed
+    #[arg(long, default_value = "20s", value_parser = duration)]
+    pub grpc_keepalive_timeout: Duration,
+    /// Minimum interval between keepalive pings of a gRPC client. Clients that ping more often are
+    /// disconnected; 0 is 5m
+    #[arg(long, default_value = "5s", value_parser = duration)]
+    pub grpc_keepalive_min_time: Duration,
+    /// Interval between progress notifications of idle watches
+    #[arg(long, default_value = "10m", value_parser = duration)]
+    pub watch_progress_notify_interval: Duration,
+}
+
+#[derive(Args)]
+pub(super) struct LimitFlags {
+    /// Maximum size of a request in bytes
+    #[arg(long, default_value = "1572864", value_parser = request_bytes)]
+    pub max_request_bytes: usize,
+    /// Maximum number of operations in a transaction
+    #[arg(long, default_value = "128")]
+    pub max_txn_ops: usize,
+    /// Maximum number of concurrent gRPC streams per client connection
+    #[arg(long, default_value = "4294967295")]
+    pub max_concurrent_streams: u32,
+    /// Memory for buffers and caches in bytes, in addition to the key index; 0 is half of the available
+    /// memory, at most 2 GiB
+    #[arg(long, default_value = "0", value_parser = memory_budget)]
+    pub memory_budget_bytes: u64,
+}
+
+/// Keepalive pings of gRPC connections.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Keepalive {
+    /// Interval between pings to idle clients; `None` disables them.
+    pub interval: Option<Duration>,
+    pub timeout: Duration,
+    /// Minimum interval between pings of a client.
+    pub ping_interval: Duration,
+}
+
+impl ApiFlags {
+    pub fn keepalive(&self) -> Keepalive {
+        let unless_zero = |time: Duration| (!time.is_zero()).then_some(time);
+        Keepalive {
+            interval: unless_zero(self.grpc_keepalive_interval),
+            timeout: self.grpc_keepalive_timeout,
+            ping_interval: unless_zero(self.grpc_keepalive_min_time).unwrap_or(PING_INTERVAL),
+        }
+    }
+
+    pub fn hosts(&self, advertised: &[Url]) -> Hosts {
+        let hosts: BTreeSet<String> = self.host_whitelist.split(',').map(str::to_owned).collect();
+        if !hosts.contains("*") {
+            return Hosts::Only(hosts);
+        }
+        let name = |url: &Url| match url.address() {
+            Address::Tcp { host, .. } => Some(host.to_ascii_lowercase()),
+            Address::Unix(_) => None,
+        };
+        Hosts::Own(advertised.iter().filter_map(name).collect())
+    }
+}
+
+fn cors(text: &str) -> Result<Cors, ValueError> {
+    let origin = |part: &str| Url::parse(part).map(|_| part.trim().to_owned()).map_err(ValueError::Invalid);
+    Ok(match text {
+        "" => Cors::SameOrigin,
+        "*" => Cors::Any,
+        _ => Cors::Only(text.split(',').map(origin).collect::<Result<_, _>>()?),
+    })
+}
+
+fn request_bytes(text: &str) -> Result<usize, ValueError> {
+    match size(text)? {
+        bytes @ ..=MAX_REQUEST_BYTES_CEILING => Ok(bytes),
+        _ => Err(ValueError::Verbatim(format!(
+            "--max-request-bytes={text} is too large: the maximum is {MAX_REQUEST_BYTES_CEILING}"
+        ))),
+    }
+}
+
+fn memory_budget(text: &str) -> Result<u64, ValueError> {
+    match size(text)? {
+        bytes @ (0 | BUDGET_LEAST_BYTES..) => Ok(bytes),
+        _ => Err(ValueError::Invalid(format!("must be 0 or at least {BUDGET_LEAST_BYTES}"))),
+    }
+}

@@ -1,0 +1,119 @@
+//! Collects the values of flags from the command line, the environment or a file, by the rules of etcd.
+
+use super::{
+    file::FileSettings,
+    flags::{self, Kind, Support, find},
+    given::{Given, UsageError},
+};
+use anyhow::{Result, bail, ensure};
+use std::{ffi::OsString, path::PathBuf};
+
+/// Reads the arguments (without the program's name) and the environment. The help lists `commands`.
+pub(super) fn read(
+    arguments: Vec<OsString>,
+    environment: Vec<(OsString, OsString)>,
+    commands: String,
+) -> Result<Given> {
+    let mut given = read_arguments(arguments, commands)?;
+    let variable = environment.iter().find(|(name, value)| name == "ETCD_CONFIG_FILE" && !value.is_empty());
+    let flag = given.values.remove("config-file").map(PathBuf::from);
+    match flag.or_else(|| variable.map(|(_, path)| path.into())) {
+        Some(file) => given = read_file(file, &given)?,
+        None => read_environment(environment, &mut given)?,
+    }
+    for (name, value) in &given.values {
+        let Some(flag) = find(name).filter(|flag| !flag.is_default(value)) else { continue };
+        let (source, help) = (given.source(name), flag.help());
+        match flag.support {
+            Support::Served => {}
+            Support::Ignored => given.warnings.push(format!("{source} has no effect in Quorate: {help}")),
+            Support::DefaultOnly => bail!("{source} is not supported (value {value:?}): {help}"),
+        }
+    }
+    Ok(given)
+}
+
+/// Accepts the forms of Go, which clap does not: one dash or two, and booleans with or without `=value`.
+fn read_arguments(arguments: Vec<OsString>, commands: String) -> Result<Given, UsageError> {
+    let (mut given, mut others) = (Given::default(), Vec::new());
+    let not_text = |raw| UsageError::new(format!("{raw:?} is not valid UTF-8"), 2);
+    let mut arguments = arguments.into_iter().map(|argument| argument.into_string().map_err(not_text));
+    while let Some(text) = arguments.next().transpose()? {
+        let body = text.strip_prefix("--").or_else(|| text.strip_prefix('-')).unwrap_or_default();
+        let (name, value) = body.split_once('=').map_or((body, None), |(name, value)| (name, Some(value)));
+        match (name, find(name)) {
+            ("", _) => return Err(UsageError::new(unknown_command(&text), 1)),
+            ("h" | "help" | "version", _) if value == Some("false") => {}
+            ("h" | "help", _) => others.push("--help".to_owned()),
+            ("version", _) => others.push("--version".to_owned()),
+            (_, None) => {
+                others.push(format!("--{name}"));
+                break;
+            }
+            (_, Some(flag)) => {
+                let missing = || UsageError::new(format!("flag needs an argument: -{name}"), 2);
+                let value = match value {
+                    Some(value) => value.to_owned(),
+                    None if flag.kind == Kind::Boolean => "true".to_owned(),
+                    None => arguments.next().ok_or_else(missing)??,
+                };
+                given.values.insert(flag.name, value);
+            }
+        }
+    }
+    if others.is_empty() { Ok(given) } else { Err(flags::usage(others, commands)) }
+}
+
+/// The error for an argument that is no flag. For a command that only etcd has, it names a replacement.
+fn unknown_command(name: &str) -> String {
+    let instead = match name {
+        "gateway" => "put a TCP load balancer, such as HAProxy, in front of the members",
+        "grpc-proxy" => "run `etcd grpc-proxy` with the program of etcd in front of the members",
+        _ => return format!("{name:?} is not a valid flag or command; see `quorate --help`"),
+    };
+    format!(
+        "Quorate does not support etcd's command {name:?}: give clients the client URLs of all members, or \
+         {instead}"
+    )
+}
+
+/// As in etcd, a file replaces all other settings. Flags on the command line then cause a warning.
+fn read_file(file: PathBuf, beside: &Given) -> Result<Given> {
+    let FileSettings { values, unknown } = FileSettings::read(&file)?;
+    let unknown = unknown
+        .iter()
+        .map(|name| format!("ignoring the unknown setting {name} in {} (--config-file)", file.display()));
+    let idle = beside.values.keys().map(|name| {
+        format!("ignoring --{name}: with --config-file={}, all settings come from the file", file.display())
+    });
+    Ok(Given { warnings: unknown.chain(idle).collect(), values, file: Some(file), ..Given::default() })
+}
+
+fn read_environment(environment: Vec<(OsString, OsString)>, given: &mut Given) -> Result<()> {
+    let mut found: Vec<(String, String)> = environment
+        .into_iter()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())))
+        .filter(|(name, value)| name.starts_with("ETCD_") && !value.is_empty())
+        .collect();
+    // The older name is applied first, so that the newer name wins.
+    found.sort_by_key(|(name, _)| (!name.starts_with("ETCD_EXPERIMENTAL_"), name.clone()));
+    for (name, value) in found {
+        // Package managers and container images set these for their own use.
+        if matches!(name.as_str(), "ETCD_VERSION" | "ETCD_HELP" | "ETCD_UNSUPPORTED_ARCH") {
+            continue;
+        }
+        let Some(flag) = find(&name["ETCD_".len()..].to_lowercase().replace('_', "-")) else {
+            // The value is not logged: container images pass passwords in such variables.
+            given.warnings.push(format!("unrecognized environment variable {name}"));
+            continue;
+        };
+        ensure!(
+            !given.is_set(flag.name) || given.from_environment.contains(flag.name),
+            "conflicting environment variable {name:?} is shadowed by corresponding command-line flag \
+             (either unset environment variable or disable flag)"
+        );
+        given.values.insert(flag.name, value);
+        given.from_environment.insert(flag.name);
+    }
+    Ok(())
+}
