@@ -75,7 +75,8 @@ pub(super) struct TracingFlags {
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub struct SpanSettings {
     /// Host and port of the collector, which receives OTLP over gRPC without TLS
-    #[arg(id = "distributed-tracing-address", long, default_value = "localhost:4317", value_parser = collector)]
+    #[arg(id = "distributed-tracing-address", long, default_value = "localhost:4317")]
+    #[arg(value_parser = collector)]
     pub address: String,
     /// Name of the service in spans (service.name), equal on all members
     #[arg(id = "distributed-tracing-service-name", long, default_value = "etcd")]
