@@ -42,7 +42,8 @@ impl FileSettings {
     /// Invalid YAML, or a setting with a nested value.
     pub fn parse(text: &str) -> Result<Self> {
         // The text of a YAML error already contains its cause.
-        let settings: Option<BTreeMap<String, Value>> = serde_saphyr::from_str(text).map_err(anyhow::Error::msg)?;
+        let settings: Option<BTreeMap<String, Value>> =
+            serde_saphyr::from_str(text).map_err(anyhow::Error::msg)?;
         let mut known = Self::default();
         for (name, value) in settings.unwrap_or_default() {
             match (BLOCKS.iter().find(|(block, ..)| *block == name), &value) {
