@@ -12,7 +12,7 @@ pub(crate) const FILE_BYTES_MAX: u64 = 64 << 10;
 const NAME_BYTES_MAX: usize = 256;
 
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct MasterKey {
+pub struct MasterKey {
     pub name: String,
     pub key: [u8; KEY_BYTES],
 }
@@ -24,7 +24,7 @@ impl fmt::Debug for MasterKey {
 }
 
 /// Reads at least one key. Errors never contain a key.
-pub(crate) fn read(path: &Path) -> Result<Vec<MasterKey>, String> {
+pub fn read(path: &Path) -> Result<Vec<MasterKey>, String> {
     let failed = |what: &dyn fmt::Display| format!("--encryption-key-file={}: {what}", path.display());
     let mut text = String::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
