@@ -21,4 +21,5 @@ mod opening;
 mod releases;
 #[path = "../support/rows.rs"]
 mod rows;
+mod size_limits;
 mod validation;

@@ -426,6 +426,21 @@ fn a_memtable_that_is_full_after_a_restart_blocks_no_write() {
 }
 
 #[test]
+fn single_large_rows_become_a_file_before_the_memtable_is_full() {
+    for (rows, row_bytes, left) in [(3, 1_000_000, 0), (30, 100_000, 30)] {
+        let directory = tempfile::tempdir().unwrap();
+        let store = StateStore::open(directory.path(), MemoryBudget::default(), data_key()).unwrap();
+        let mut writer = writer::StateWriter::new(store).unwrap();
+        for main in 2..rows + 2 {
+            let mut batch = WriteBatch::default();
+            batch.put(Table::Revisions, revision_key(id(main)).to_vec().into(), vec![7; row_bytes].into());
+            writer.write(BatchNumber(1), batch).unwrap();
+        }
+        assert_eq!(writer.store.keyspaces.revisions.tree.active_memtable().len(), left);
+    }
+}
+
+#[test]
 fn rows_of_the_revision_table_can_only_be_appended() {
     let directory = tempfile::tempdir().unwrap();
     for (main, is_accepted) in [(5, true), (5, false), (4, false), (6, true)] {

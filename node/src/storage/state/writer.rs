@@ -91,6 +91,7 @@ impl StateWriter {
             thread::sleep(FLUSH_PAUSE);
         }
         let revisions = &keyspaces.revisions;
+        // Several of them in one batch show that this thread is behind already.
         if large_rows == 1
             && revisions.sealed_memtable_count() == 0
             && revisions.tree.active_memtable().size() > EARLY_FLUSH_BYTES
