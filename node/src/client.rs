@@ -15,6 +15,7 @@ use crate::{
         tls::{Connector, KeyPair, TlsSettings, server_verifier},
     },
 };
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
 use hyper::{StatusCode, Uri};
 use quorate_web::proto::etcdserverpb::{
@@ -200,7 +201,7 @@ impl Connection {
     ///
     /// # Errors
     /// The domain has no usable record.
-    pub async fn discover(&mut self) -> Result<(), String> {
+    pub async fn discover(&mut self) -> Result<()> {
         if self.discovery_srv.is_empty() {
             return Ok(());
         }
@@ -212,12 +213,11 @@ impl Connection {
                 insecure.map(|url| format!("{url} is ignored because of --insecure-discovery=false")),
             );
         }
-        if found.urls.is_empty() {
-            return Err(format!(
-                "no endpoint found for --discovery-srv={domain}: {}",
-                found.missing.join("; ")
-            ));
-        }
+        ensure!(
+            !found.urls.is_empty(),
+            "no endpoint found for --discovery-srv={domain}: {}",
+            found.missing.join("; ")
+        );
         self.endpoints = found.urls;
         Ok(())
     }
@@ -230,7 +230,7 @@ impl Connection {
     }
 
     /// As [`page::get`], on a new connection to a member.
-    async fn page(&self, address: &str, path: &str) -> Result<(StatusCode, String), Box<dyn Error>> {
+    async fn page(&self, address: &str, path: &str) -> Result<(StatusCode, String)> {
         let url: Uri = self.url(address).parse()?;
         let (host, is_secure) = (url.host().unwrap_or_default(), url.scheme_str() == Some("https"));
         let name = host.trim_matches(['[', ']']);
@@ -249,8 +249,9 @@ impl Connection {
             server_name: self.server_name().cloned(),
             ..TlsSettings::default()
         };
-        Ok(page::get(Connector::new(&settings)?.connect(name, stream).await?, host, path, String::new())
-            .await?)
+        // Callers show only the root cause, which must name the file.
+        let connector = Connector::new(&settings).map_err(|error| anyhow!(crate::full_text(&error)))?;
+        Ok(page::get(connector.connect(name, stream).await?, host, path, String::new()).await?)
     }
 
     /// DNS can be forged, so a certificate must prove the domain and not the host in the SRV record.
@@ -258,8 +259,8 @@ impl Connection {
         Some(&self.discovery_srv).filter(|domain| !self.insecure_discovery && !domain.is_empty())
     }
 
-    fn tls(&self) -> Result<ClientTlsConfig, String> {
-        let read = |path: &str| fs::read(path).map_err(|error| format!("cannot read {path}: {error}"));
+    fn tls(&self) -> Result<ClientTlsConfig> {
+        let read = |path: &str| fs::read(path).with_context(|| format!("cannot read {path}"));
         let mut tls = ClientTlsConfig::new();
         if let Some(name) = self.server_name() {
             tls = tls.domain_name(name);
@@ -267,21 +268,19 @@ impl Connection {
         let flags = self.profile.flags;
         match (self.cert.as_str(), self.key.as_str()) {
             ("", "") => Ok(tls),
-            ("", _) | (_, "") => Err(format!("{flags}cert and {flags}key must be given together")),
+            ("", _) | (_, "") => bail!("{flags}cert and {flags}key must be given together"),
             (cert, key) => Ok(tls.identity(Identity::from_pem(read(cert)?, read(key)?))),
         }
     }
 
-    fn login(&self) -> Result<Option<AuthenticateRequest>, String> {
+    fn login(&self) -> Result<Option<AuthenticateRequest>> {
         let Self { user, password, .. } = self;
         let (name, password) = match (user.as_str(), password.as_str(), user.split_once(':')) {
             // As in etcdctl, a password without a user is ignored.
             ("", ..) => return Ok(None),
             (_, "", Some(pair)) => pair,
             (_, "", None) => {
-                return Err(format!(
-                    "--user={user} has no password: use --user={user}:PASSWORD, or set ETCDCTL_PASSWORD"
-                ));
+                bail!("--user={user} has no password: use --user={user}:PASSWORD, or set ETCDCTL_PASSWORD");
             }
             (name, password, _) => (name, password),
         };
@@ -349,7 +348,7 @@ struct Members {
 
 impl Client {
     /// Must be called within a runtime. The connection is opened by the first request.
-    pub fn new(connection: &Connection) -> Result<Self, String> {
+    pub fn new(connection: &Connection) -> Result<Self> {
         let (tls, login, token) = (connection.tls()?, connection.login()?, Token::default());
         let profile = connection.profile;
         let flags = profile.flags;
@@ -358,27 +357,25 @@ impl Client {
             let url = connection.url(address);
             let is_secure = url.starts_with("https:");
             let mut endpoint = Endpoint::from_shared(url)
-                .map_err(|error| format!("{flags}endpoints: invalid address {address:?}: {error}"))?;
+                .map_err(|error| anyhow!("{flags}endpoints: invalid address {address:?}: {error}"))?;
             if is_secure {
                 let cacert = Some(connection.cacert.as_str()).filter(|file| !file.is_empty()).map(Into::into);
                 let verifier = server_verifier(cacert, connection.insecure_skip_tls_verify)
-                    .map_err(|error| format!("{flags}cacert: {error}"))?;
+                    .with_context(|| format!("{flags}cacert"))?;
                 endpoint = endpoint
                     .tls_config_with_verifier(tls.clone(), verifier)
-                    .map_err(|error| format!("{flags}cert, {flags}key: {}", root_cause(&error)))?;
+                    .map_err(|error| anyhow!("{flags}cert, {flags}key: {}", root_cause(&error)))?;
             }
             let endpoint = endpoint
                 .connect_timeout(profile.connect_limit)
                 .http2_keep_alive_interval(profile.keepalive_interval)
                 .keep_alive_timeout(profile.keepalive_timeout);
-            Ok::<_, String>((address.to_owned(), Channel::new(endpoint.connect_lazy(), token.clone())))
+            anyhow::Ok((address.to_owned(), Channel::new(endpoint.connect_lazy(), token.clone())))
         };
         let addresses =
             connection.endpoints.iter().map(|address| address.trim()).filter(|address| !address.is_empty());
         let all: Vec<_> = addresses.map(channel).collect::<Result<_, _>>()?;
-        if all.is_empty() {
-            return Err(format!("{flags}endpoints is empty: give the client URL of at least one member"));
-        }
+        ensure!(!all.is_empty(), "{flags}endpoints is empty: give the client URL of at least one member");
         Ok(Self(Rc::new(Members {
             all,
             login,

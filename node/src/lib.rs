@@ -24,3 +24,9 @@ pub fn fatal(reason: &str) -> ! {
     tracing::error!(target: "quorate", error = reason, "this member stops");
     std::process::exit(1)
 }
+
+/// Returns the text of an error, followed by those of its sources, as `{:#}` does for [`anyhow::Error`].
+#[must_use]
+pub fn full_text(error: &(dyn std::error::Error + 'static)) -> String {
+    anyhow::Chain::new(error).map(ToString::to_string).collect::<Vec<_>>().join(": ")
+}

@@ -24,6 +24,7 @@ use crate::{
     telemetry::threads,
     url::Url,
 };
+use anyhow::{Context as _, Result, anyhow};
 use discovery::FirstMembers;
 use inspect::Source;
 use nix::sys::mman::{MlockAllFlags, mlockall};
@@ -38,7 +39,7 @@ use recover::{Flags, RecoveredMember};
 ///
 /// # Errors
 /// The reason why the member cannot start, for the operator.
-pub fn run(config: Config) -> Result<(), String> {
+pub fn run(config: Config) -> Result<()> {
     for warning in &config.warnings {
         tracing::warn!(target: "quorate", "{warning}");
     }
@@ -53,11 +54,11 @@ pub fn run(config: Config) -> Result<(), String> {
         |known| system.block_on(join::join(&members()?.members, &config.name, known, &tls.peers));
     let found = || {
         let FirstMembers { members, token } = members()?;
-        Founding::new(&members, &config.name, &token)
+        Founding::new(&members, &config.name, &token).map_err(anyhow::Error::msg)
     };
     let is_discovered = config.discovery.is_some();
     let flags = Flags {
-        founding: if is_discovered { Err("the members are not in the flags".into()) } else { found() },
+        founding: if is_discovered { Err(anyhow!("the members are not in the flags")) } else { found() },
         discover: if is_discovered { Some(&found) } else { None },
         join: if config.initial_cluster_state == ClusterState::Existing { Some(&ask_cluster) } else { None },
     };
@@ -85,7 +86,7 @@ pub fn run(config: Config) -> Result<(), String> {
     system.block_on(serve::serve(config, directory, recovered, sockets, tls))
 }
 
-fn raise_limits(config: &Config) -> Result<(), String> {
+fn raise_limits(config: &Config) -> Result<()> {
     if let Err(error) = descriptors::raise_limit() {
         tracing::warn!(
             target: "quorate", %error,
@@ -96,11 +97,11 @@ fn raise_limits(config: &Config) -> Result<(), String> {
 }
 
 /// Locks each page on its first use (`MCL_ONFAULT`), so that reserved but unused memory stays unallocated.
-fn lock_memory() -> Result<(), String> {
+fn lock_memory() -> Result<()> {
     let on_fault = MlockAllFlags::from_bits_retain(nix::libc::MCL_ONFAULT);
     let locked = mlockall(MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE | on_fault);
     locked.map_err(|error| {
-        format!(
+        anyhow!(
             "cannot lock memory (--memory-mlock): {error}; raise the limit of locked memory (ulimit \
              -l, LimitMEMLOCK)"
         )
@@ -119,7 +120,7 @@ struct Sockets {
 }
 
 impl Sockets {
-    fn bind(config: &Config) -> Result<Self, String> {
+    fn bind(config: &Config) -> Result<Self> {
         let bind = |urls: &[Url], flag| listen::bind_all(urls, flag, config.reuse_port);
         Ok(Self {
             clients: bind(&config.listen_client_urls, "listen-client-urls")?,
@@ -130,17 +131,16 @@ impl Sockets {
     }
 }
 
-fn open_directory(config: &Config) -> Result<DataDir, String> {
+fn open_directory(config: &Config) -> Result<DataDir> {
     // The state store creates files with default permissions. The mask is set after the sockets are bound,
     // because other users may need access to a Unix socket.
     keep_files_private();
     import::require_finished_restore(&config.data_dir)?;
     etcd_data::take_over(config)?;
-    let mut directory =
-        DataDir::open(&config.data_dir, config.wal_dir.as_deref()).map_err(|error| error.to_string())?;
+    let mut directory = DataDir::open(&config.data_dir, config.wal_dir.as_deref())?;
     if let Some(keeper) = directory.unlock(config.encryption_key_file.as_deref())? {
         keeper.start().map_err(|error| {
-            format!("cannot start a thread: {error}; check the limit of processes (ulimit -u)")
+            anyhow!("cannot start a thread: {error}; check the limit of processes (ulimit -u)")
         })?;
     }
     Ok(directory)
@@ -153,7 +153,7 @@ struct Tls {
 }
 
 impl Tls {
-    fn read(config: &Config, directory: &DataDir) -> Result<Self, String> {
+    fn read(config: &Config, directory: &DataDir) -> Result<Self> {
         let own = |settings: &TlsSettings, is_auto: bool, side: &str, urls: &[Url]| match settings.own {
             None if is_auto => self_signed::with_own(
                 settings.clone(),
@@ -166,11 +166,10 @@ impl Tls {
         let client_urls = [&config.listen_client_urls[..], &config.listen_client_http_urls].concat();
         let clients = own(&config.client_tls, config.client_auto_tls, "client", &client_urls)?;
         let clients = clients.own.is_some().then(|| Acceptor::new(&clients)).transpose();
-        let clients = clients.map_err(|error| format!("cannot serve clients over TLS: {error}"))?;
+        let clients = clients.context("cannot serve clients over TLS")?;
         let peers = if config.uses_tls_with_peers() {
             let peers = own(&config.peer_tls, config.peer_auto_tls, "peer", &config.listen_peer_urls)?;
-            let peers = PeerTls::new(&peers, config.checks_peer_addresses);
-            peers.map_err(|error| format!("cannot use TLS between members: {error}"))?
+            PeerTls::new(&peers, config.checks_peer_addresses).context("cannot use TLS between members")?
         } else {
             PeerTls::default()
         };
@@ -193,7 +192,7 @@ fn warn_of_ignored_flags(config: &Config, flags: &Flags<'_>, recovered: &Recover
         Ok(founding) => {
             format!("the flags describe member {} of cluster {}", founding.member, founding.cluster)
         }
-        Err(error) => error.clone(),
+        Err(error) => format!("{error:#}"),
     };
     tracing::warn!(
         target: "quorate", member_id = %recovered.identity.member, cluster_id = %recovered.identity.cluster,
@@ -209,11 +208,11 @@ fn leave_others(
     recovered: &mut RecoveredMember,
     peer_urls: Option<Vec<String>>,
     bump_revision: i64,
-) -> Result<bool, String> {
+) -> Result<bool> {
     let RecoveredMember { log, machine, identity, .. } = recovered;
     let has_changed = survivors::continue_alone(log, machine, peer_urls, bump_revision);
     identity.clone_from(&log.identity);
-    has_changed.map_err(|error| error.to_string())
+    Ok(has_changed?)
 }
 
 /// Does to the data directory of a stopped member what `--force-new-cluster` does at a start. Returns the
@@ -225,11 +224,12 @@ pub fn continue_alone(
     source: &Source<'_>,
     peer_urls: Option<Vec<String>>,
     bump_revision: i64,
-) -> Result<Option<Identity>, String> {
+) -> Result<Option<Identity>> {
     keep_files_private();
-    let mut directory = DataDir::open(source.root, source.wal).map_err(|error| error.to_string())?;
+    let mut directory = DataDir::open(source.root, source.wal)?;
     directory.unlock(source.encryption_key_file)?;
-    let flags = Flags { founding: Err("the data directory has no data".into()), discover: None, join: None };
+    let flags =
+        Flags { founding: Err(anyhow!("the data directory has no data")), discover: None, join: None };
     let mut recovered = recover::recover(&directory, &flags, MemoryBudget::of_process(None))?;
     if !leave_others(&mut recovered, peer_urls, bump_revision)? {
         return Ok(None);

@@ -3,6 +3,7 @@
 pub mod data_dir;
 pub mod durable;
 pub mod encryption;
+pub mod error;
 pub mod import;
 pub mod owner;
 pub mod space;

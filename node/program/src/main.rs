@@ -31,7 +31,7 @@ fn main() -> ExitCode {
         }
     };
     if let Err(error) = logging::start(&config.log) {
-        output::report(error);
+        output::report(quorate_node::full_text(&error));
         return ExitCode::FAILURE;
     }
     stop_on_panic();
@@ -42,7 +42,7 @@ fn main() -> ExitCode {
     match startup::run(config) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            tracing::error!(target: "quorate", error, "cannot start this member");
+            tracing::error!(target: "quorate", error = format!("{error:#}"), "cannot start this member");
             ExitCode::FAILURE
         }
     }

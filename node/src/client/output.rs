@@ -1,9 +1,9 @@
 //! Output of commands. A reader that closes the pipe, such as `head`, must not make a command panic.
 
+use anyhow::{Context as _, Result};
 use clap::ValueEnum;
 use serde::Serialize;
 use std::{
-    error::Error,
     fmt::Display,
     fs::Permissions,
     io::{self, Write as _},
@@ -13,7 +13,7 @@ use std::{
 };
 
 /// The exit code of a command, or the error to print.
-pub type Outcome = Result<ExitCode, Box<dyn Error>>;
+pub type Outcome = Result<ExitCode>;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Format {
@@ -57,7 +57,7 @@ pub fn yaml(value: &impl Serialize) -> Result<String, serde_saphyr::ser::Error> 
 }
 
 /// Replaces a file atomically, so that readers see the old or the new text. `mode` overrides the umask.
-pub fn replace(file: &Path, text: &str, mode: Option<u32>) -> Result<(), String> {
+pub fn replace(file: &Path, text: &str, mode: Option<u32>) -> Result<()> {
     let mut new = file.to_path_buf().into_os_string();
     new.push(".new");
     std::fs::write(&new, text)
@@ -65,7 +65,7 @@ pub fn replace(file: &Path, text: &str, mode: Option<u32>) -> Result<(), String>
             mode.map_or(Ok(()), |mode| std::fs::set_permissions(&new, Permissions::from_mode(mode)))
         })
         .and_then(|()| std::fs::rename(&new, file))
-        .map_err(|error| format!("cannot write {}: {error}", file.display()))
+        .with_context(|| format!("cannot write {}", file.display()))
 }
 
 /// Formats rows as text. Each column is as wide as its longest cell.

@@ -1,6 +1,7 @@
 //! Requests for the content of a cluster that changes without a revision, so that no watch reports it.
 
 use crate::client::{ANSWER_LIMIT, AUTH_NOT_ENABLED, Channel, Client, newest_revision, root_cause};
+use anyhow::{Context as _, Result, bail};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use hyper::StatusCode;
 use quorate_core::{kv::auth::AuthRevision, types::LeaseId};
@@ -37,7 +38,7 @@ pub async fn leases(
 
 impl Client {
     /// Whether authentication is enabled, and the revision of users and roles, or why that is unknown.
-    pub async fn auth_status(&self, member: Channel) -> Result<(bool, Result<AuthRevision, String>), Status> {
+    pub async fn auth_status(&self, member: Channel) -> Result<(bool, Result<AuthRevision>), Status> {
         let mut auth = AuthClient::new(member);
         match auth.auth_status(AuthStatusRequest {}).await.map(tonic::Response::into_inner) {
             // The member is etcd 3.4.
@@ -47,16 +48,15 @@ impl Client {
         let revision = self.page("/metrics").await.and_then(|(_, metrics)| {
             let value =
                 metrics.lines().find_map(|line| line.strip_prefix(AUTH_REVISION_METRIC)?.trim().parse().ok());
-            value.map(AuthRevision).ok_or_else(|| format!("etcd lacks the metric {AUTH_REVISION_METRIC}"))
+            value.map(AuthRevision).with_context(|| format!("etcd lacks the metric {AUTH_REVISION_METRIC}"))
         });
-        let revision =
-            revision.map_err(|reason| format!("cannot detect changes of users and roles: {reason}"));
+        let revision = revision.context("cannot detect changes of users and roles");
         // etcd logs each failed login. One is enough, because `auth disable` raises the revision.
-        if self.0.enabled_at.get().is_none_or(|known| revision != Ok(known)) {
+        if self.0.enabled_at.get().is_none_or(|known| revision.as_ref().ok() != Some(&known)) {
             match auth.authenticate(AuthenticateRequest::default()).await {
                 Err(status) if status.message() == AUTH_NOT_ENABLED => return Ok((false, revision)),
                 Err(status) if status.code() != Code::InvalidArgument => return Err(status),
-                _ => self.0.enabled_at.set(revision.clone().ok()),
+                _ => self.0.enabled_at.set(revision.as_ref().ok().copied()),
             }
         }
         Ok((true, revision))
@@ -69,12 +69,12 @@ impl Client {
         match self.page("/v2/stats/store").await {
             Ok((StatusCode::NOT_FOUND, _)) => None,
             Ok(_) => Some("etcd serves the v2 API, so it may have v2 keys or v2 users".into()),
-            Err(reason) => Some(format!("etcd may have v2 keys or v2 users ({reason})")),
+            Err(reason) => Some(format!("etcd may have v2 keys or v2 users ({reason:#})")),
         }
     }
 
     /// A page of a member that has applied all acknowledged writes.
-    async fn page(&self, path: &str) -> Result<(StatusCode, String), String> {
+    async fn page(&self, path: &str) -> Result<(StatusCode, String)> {
         let (members, mut failure) = (self.members(), String::new());
         for (address, member) in
             members.iter().cycle().skip(self.0.next.get() % members.len()).take(members.len())
@@ -88,6 +88,6 @@ impl Client {
                 Err(error) => failure = format!("cannot read {address}{path}: {}", root_cause(&*error)),
             }
         }
-        Err(failure)
+        bail!(failure)
     }
 }

@@ -30,6 +30,14 @@ pub fn raise_limit() -> nix::Result<()> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Descriptors(usize);
 
+/// The limit of open files is too low for a member.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the limit of open files is {0}, but a member needs at least {OWN}; raise the limit (ulimit -n, \
+     LimitNOFILE)"
+)]
+pub struct TooFewDescriptors(usize);
+
 impl Descriptors {
     #[must_use]
     pub fn of_process() -> Self {
@@ -41,15 +49,8 @@ impl Descriptors {
     ///
     /// # Errors
     /// The limit is below the needs of the member itself. The text contains the next step.
-    pub fn require_enough(self) -> Result<(), String> {
-        if self.0 >= OWN {
-            return Ok(());
-        }
-        Err(format!(
-            "the limit of open files is {}, but a member needs at least {OWN}; raise the limit (ulimit -n, \
-             LimitNOFILE)",
-            self.0
-        ))
+    pub fn require_enough(self) -> Result<(), TooFewDescriptors> {
+        if self.0 >= OWN { Ok(()) } else { Err(TooFewDescriptors(self.0)) }
     }
 
     /// Table files of one state store.
@@ -78,8 +79,8 @@ mod tests {
 
     #[test]
     fn a_limit_below_the_needs_of_a_member_is_rejected() {
-        assert_eq!(Descriptors(OWN).require_enough(), Ok(()));
-        assert!(Descriptors(OWN - 1).require_enough().unwrap_err().contains("ulimit -n"));
+        Descriptors(OWN).require_enough().unwrap();
+        assert!(Descriptors(OWN - 1).require_enough().unwrap_err().to_string().contains("ulimit -n"));
     }
 
     #[test]

@@ -39,7 +39,7 @@ use quorate_web::{
 use socket2::{Domain, Socket, Type};
 use std::{
     cell::OnceCell,
-    fmt, io,
+    io,
     net::{SocketAddr, ToSocketAddrs as _},
     pin::pin,
     rc::Rc,
@@ -134,11 +134,20 @@ impl Endpoint {
     }
 }
 
+/// The URL of a flag cannot be bound.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot listen on {url} (--{flag})")]
+pub struct ListenError {
+    url: Url,
+    flag: String,
+    source: io::Error,
+}
+
 /// Binds the URLs of a flag. Two URLs that differ only in their scheme share a socket.
 ///
 /// # Errors
 /// As [`bind`].
-pub fn bind_all(urls: &[Url], flag: &str, reuse_port: bool) -> Result<Vec<Endpoint>, String> {
+pub fn bind_all(urls: &[Url], flag: &str, reuse_port: bool) -> Result<Vec<Endpoint>, ListenError> {
     let mut endpoints: Vec<(Address, Endpoint)> = Vec::new();
     for url in urls {
         let (address, is_secure) = (url.address(), url.is_secure());
@@ -158,7 +167,7 @@ pub fn bind_all(urls: &[Url], flag: &str, reuse_port: bool) -> Result<Vec<Endpoi
 ///
 /// # Errors
 /// Text with the flag and, if it can be found, the process that uses the port.
-pub fn bind(url: &Url, flag: &str, reuse_port: bool) -> Result<Bound, String> {
+pub fn bind(url: &Url, flag: &str, reuse_port: bool) -> Result<Bound, ListenError> {
     let bound = match url.address() {
         Address::Unix(path) => {
             // Remove the socket file of a process that is gone.
@@ -180,7 +189,7 @@ pub fn bind(url: &Url, flag: &str, reuse_port: bool) -> Result<Bound, String> {
             listener.map(Bound::Tcp)
         }
     };
-    bound.map_err(|error| match (error.kind(), url.address()) {
+    let explain = |error: io::Error| match (error.kind(), url.address()) {
         (io::ErrorKind::AddrInUse, Address::Tcp { port, .. }) => {
             let (by, remedy) = match holder::of_port(port) {
                 Some(Holder::Own) => {
@@ -191,10 +200,11 @@ pub fn bind(url: &Url, flag: &str, reuse_port: bool) -> Result<Bound, String> {
                 }
                 None => (String::new(), format!("stop the process that uses it, or use another --{flag}")),
             };
-            format!("cannot listen on {url} (--{flag}): the address is already in use{by}; {remedy}")
+            io::Error::new(error.kind(), format!("the address is already in use{by}; {remedy}"))
         }
-        _ => format!("cannot listen on {url} (--{flag}): {error}"),
-    })
+        _ => error,
+    };
+    bound.map_err(|error| ListenError { url: url.clone(), flag: flag.to_owned(), source: explain(error) })
 }
 
 /// Binds like the standard library, and sets SO_REUSEPORT before.
@@ -555,47 +565,31 @@ pub enum HttpVersion {
     Http2,
 }
 
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 enum Rejected {
     /// The client closed the connection before it sent a byte.
+    #[error("closed")]
     Closed,
+    #[error("no data received within {} s", FIRST_BYTES_TIMEOUT.as_secs())]
     Timeout,
+    #[error("received a TLS handshake, but this endpoint does not use TLS: use http://")]
     Tls,
+    #[error("received a request without TLS, but this endpoint requires TLS: use https://")]
     Plain,
+    #[error("received neither HTTP/1.1 nor HTTP/2")]
     UnknownProtocol,
+    #[error("received a connection of a member, but this endpoint is for clients: check the peer URLs")]
     Peer,
     /// Other URLs serve this protocol.
+    #[error("received {}", match .0 {
+        HttpVersion::Http1 => "HTTP/1.1, which is served at --listen-client-http-urls",
+        HttpVersion::Http2 => "HTTP/2, which is served at --listen-client-urls",
+    })]
     WrongEndpoint(HttpVersion),
+    #[error("the client closed the connection after a few bytes")]
     Incomplete,
+    #[error("{0}")]
     Io(io::Error),
-}
-
-impl fmt::Display for Rejected {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Closed => write!(f, "closed"),
-            Self::Timeout => write!(f, "no data received within {} s", FIRST_BYTES_TIMEOUT.as_secs()),
-            Self::Tls => {
-                write!(f, "received a TLS handshake, but this endpoint does not use TLS: use http://")
-            }
-            Self::Plain => {
-                write!(f, "received a request without TLS, but this endpoint requires TLS: use https://")
-            }
-            Self::UnknownProtocol => write!(f, "received neither HTTP/1.1 nor HTTP/2"),
-            Self::Peer => write!(
-                f,
-                "received a connection of a member, but this endpoint is for clients: check the peer URLs"
-            ),
-            Self::WrongEndpoint(HttpVersion::Http1) => {
-                write!(f, "received HTTP/1.1, which is served at --listen-client-http-urls")
-            }
-            Self::WrongEndpoint(HttpVersion::Http2) => {
-                write!(f, "received HTTP/2, which is served at --listen-client-urls")
-            }
-            Self::Incomplete => write!(f, "the client closed the connection after a few bytes"),
-            Self::Io(error) => write!(f, "{error}"),
-        }
-    }
 }
 
 /// The meaning of the first bytes of a connection.

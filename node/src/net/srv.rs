@@ -11,6 +11,11 @@ pub const MEMBERS: [(&str, &str); 2] = [("etcd-server-ssl", "https"), ("etcd-ser
 /// Services with the records of client endpoints.
 pub const CLIENTS: [(&str, &str); 2] = [("etcd-client-ssl", "https"), ("etcd-client", "http")];
 
+/// The DNS configuration of the system is unusable.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot use /etc/resolv.conf: {0}")]
+pub struct ResolverError(hickory_resolver::net::NetError);
+
 /// The URLs of two services of a domain, and the reasons why a service has none.
 #[derive(PartialEq, Eq, Debug, Default)]
 pub struct Found {
@@ -23,9 +28,9 @@ pub struct Found {
 ///
 /// # Errors
 /// `/etc/resolv.conf` cannot be used.
-pub async fn look_up(services: &[(&str, &str)], domain: &str, cluster: &str) -> Result<Found, String> {
-    let resolver = TokioResolver::builder_tokio().and_then(|builder| builder.build());
-    let resolver = resolver.map_err(|error| format!("cannot use /etc/resolv.conf: {error}"))?;
+pub async fn look_up(services: &[(&str, &str)], domain: &str, cluster: &str) -> Result<Found, ResolverError> {
+    let resolver =
+        TokioResolver::builder_tokio().and_then(|builder| builder.build()).map_err(ResolverError)?;
     let mut found = Found::default();
     for (service, scheme) in services {
         let suffix = if cluster.is_empty() { String::new() } else { format!("-{cluster}") };

@@ -6,6 +6,7 @@
 
 mod address;
 mod authorities;
+mod error;
 pub(crate) mod files;
 mod reload;
 mod revocations;
@@ -17,6 +18,7 @@ pub(crate) mod trust;
 
 use crate::net::slots::Slots;
 pub use address::KnownAddresses;
+pub use error::{CertificateRejection, TlsError};
 pub use files::KeyPair;
 pub(crate) use files::read as read_file;
 use reload::Reloaded;
@@ -57,11 +59,11 @@ struct AcceptorState {
 impl Acceptor {
     /// # Errors
     /// A file that cannot be used, with the reason.
-    pub fn new(settings: &TlsSettings) -> Result<Self, String> {
+    pub fn new(settings: &TlsSettings) -> Result<Self, TlsError> {
         Self::with_limit(HANDSHAKES_MAX, settings)
     }
 
-    fn with_limit(handshakes: usize, settings: &TlsSettings) -> Result<Self, String> {
+    fn with_limit(handshakes: usize, settings: &TlsSettings) -> Result<Self, TlsError> {
         let config = Reloaded::new(settings.clone(), TlsSettings::server_config)?;
         let revocations = Revocations::follow(settings.crl_file.as_ref())?;
         Ok(Self(Arc::new(AcceptorState { config, handshakes: Slots::new(handshakes), revocations })))
@@ -93,8 +95,8 @@ impl Acceptor {
     ///
     /// # Errors
     /// The reason for the rejection.
-    pub fn check_allowed(&self, presented: Option<&[CertificateDer<'_>]>) -> Result<(), String> {
-        self.0.config.settings.allowed.check(presented)
+    pub fn check_allowed(&self, chain: Option<&[CertificateDer<'_>]>) -> Result<(), CertificateRejection> {
+        self.0.config.settings.allowed.check(chain)
     }
 
     /// As [`Acceptor::accept`], without the check of the flags. The caller must call
@@ -123,7 +125,7 @@ pub struct Connector(Arc<Reloaded<ClientConfig>>);
 impl Connector {
     /// # Errors
     /// A file that cannot be used, with the reason.
-    pub fn new(settings: &TlsSettings) -> Result<Self, String> {
+    pub fn new(settings: &TlsSettings) -> Result<Self, TlsError> {
         Reloaded::new(settings.clone(), TlsSettings::client_config).map(|config| Self(Arc::new(config)))
     }
 

@@ -8,6 +8,7 @@ use crate::{
     net::{resolve::reach_same, srv},
     url::Url,
 };
+use anyhow::{Result, anyhow, bail, ensure};
 use std::collections::BTreeMap;
 use tokio::sync::watch;
 
@@ -24,27 +25,25 @@ pub struct FirstMembers {
 ///
 /// # Errors
 /// The source cannot be used, or does not contain this member. The text names the next step.
-pub async fn first_members(config: &Config) -> Result<FirstMembers, String> {
+pub async fn first_members(config: &Config) -> Result<FirstMembers> {
     let (name, own) = (&config.name, &config.advertise_peer_urls);
     let (text, token, source) = match &config.discovery {
         None => {
             let token = config.initial_cluster_token.clone();
-            return Ok(FirstMembers { members: config.initial_cluster.clone()?, token });
+            let members = config.initial_cluster.clone().map_err(anyhow::Error::msg)?;
+            return Ok(FirstMembers { members, token });
         }
         Some(Discovery::Domain { domain, cluster }) => {
             let found = srv::look_up(&srv::MEMBERS, domain, cluster).await;
-            let text = name_members(
-                &found.map_err(|error| format!("{error} (--discovery-srv)"))?,
-                domain,
-                name,
-                own,
-            )?;
+            let found = found.map_err(|error| anyhow!("{error} (--discovery-srv)"))?;
+            let text = name_members(&found, domain, name, own)?;
             (text, config.initial_cluster_token.clone(), format!("the SRV records of {domain}"))
         }
         Some(Discovery::Registry(_)) if config.initial_cluster_state == ClusterState::Existing => {
-            return Err("--discovery-endpoints is only for new clusters: to join a running one \
-                        (--initial-cluster-state=existing), list its members in --initial-cluster"
-                .into());
+            bail!(
+                "--discovery-endpoints is only for new clusters: to join a running one \
+                 (--initial-cluster-state=existing), list its members in --initial-cluster"
+            );
         }
         Some(Discovery::Registry(registry)) => {
             let (token, source) = (registry.token.clone(), registry.endpoints.join(","));
@@ -54,16 +53,16 @@ pub async fn first_members(config: &Config) -> Result<FirstMembers, String> {
             let (mut signals, own_urls) = (Signals::new(removed)?, listed(name, own));
             let joined = tokio::select! {
                 joined = registry::join(registry, member_id(own, &token), &own_urls) => joined,
-                _ = signals.next() => Err("stopped by a signal while waiting for the other members".into()),
+                _ = signals.next() => Err(anyhow!("stopped by a signal while waiting for the other members")),
             };
             let flags = format!("--discovery-token={token}, --discovery-endpoints={source}");
-            let text = joined.map_err(|error| format!("{error} ({flags})"))?;
+            let text = joined.map_err(|error| anyhow!("{error:#} ({flags})"))?;
             (text, token, format!("the registry at {source}"))
         }
     };
     tracing::info!(target: "quorate", members = text, source, "discovered the members of the cluster");
     let members = config::initial_cluster(&text, name, own)
-        .map_err(|error| format!("{source} gives --initial-cluster={text}: {error}"))?;
+        .map_err(|error| anyhow!("{source} gives --initial-cluster={text}: {error}"))?;
     Ok(FirstMembers { members, token })
 }
 
@@ -74,15 +73,14 @@ fn listed(name: &str, urls: &[Url]) -> String {
 
 /// SRV records have no names of members. This member recognises its own record by the address, and calls the
 /// others by their addresses: ids are derived from URLs alone.
-fn name_members(found: &srv::Found, domain: &str, name: &str, own: &[Url]) -> Result<String, String> {
-    if found.urls.is_empty() {
-        return Err(format!(
-            "no member found for --discovery-srv={domain}: {}; create one record for each member",
-            found.missing.join("; ")
-        ));
-    }
+fn name_members(found: &srv::Found, domain: &str, name: &str, own: &[Url]) -> Result<String> {
+    ensure!(
+        !found.urls.is_empty(),
+        "no member found for --discovery-srv={domain}: {}; create one record for each member",
+        found.missing.join("; ")
+    );
     let urls = found.urls.iter().map(|url| Url::parse(url)).collect::<Result<Vec<_>, _>>();
-    let urls = urls.map_err(|error| format!("invalid SRV record of {domain}: {error}"))?;
+    let urls = urls.map_err(|error| anyhow!("invalid SRV record of {domain}: {error}"))?;
     let (mut members, mut is_member) = (Vec::new(), false);
     for url in &urls {
         let address = authority(url);
@@ -96,23 +94,22 @@ fn name_members(found: &srv::Found, domain: &str, name: &str, own: &[Url]) -> Re
             continue;
         }
         if let Some(same) = same.filter(|same| same.is_secure() != url.is_secure()) {
-            return Err(format!(
+            bail!(
                 "the SRV records of {domain} give this member the URL {url}, but \
                  --initial-advertise-peer-urls has {same}: https:// URLs need records of _etcd-server-ssl, \
                  http:// URLs records of _etcd-server"
-            ));
+            );
         }
         is_member |= same.is_some();
         members.push(format!("{}={url}", if same.is_some() { name } else { address }));
     }
-    if !is_member {
-        return Err(format!(
-            "cannot find local etcd member {name:?} in SRV records: none of {} leads to the address of {} \
-             (--initial-advertise-peer-urls)",
-            found.urls.join(", "),
-            own.iter().map(Url::as_str).collect::<Vec<_>>().join(",")
-        ));
-    }
+    ensure!(
+        is_member,
+        "cannot find local etcd member {name:?} in SRV records: none of {} leads to the address of {} \
+         (--initial-advertise-peer-urls)",
+        found.urls.join(", "),
+        own.iter().map(Url::as_str).collect::<Vec<_>>().join(",")
+    );
     Ok(members.join(","))
 }
 
@@ -125,7 +122,7 @@ fn authority(url: &Url) -> &str {
 mod tests {
     use super::*;
 
-    fn name_members(urls: &[&str], own: &str) -> Result<String, String> {
+    fn name_members(urls: &[&str], own: &str) -> Result<String> {
         let found =
             srv::Found { urls: urls.iter().map(ToString::to_string).collect(), ..srv::Found::default() };
         super::name_members(&found, "a.test", "m1", &Url::list(own.split(',')).unwrap())
@@ -150,10 +147,12 @@ mod tests {
 
     #[test]
     fn a_member_without_a_usable_srv_record_is_told_the_reason() {
-        let error = name_members(&["http://10.0.0.1:2380"], "http://127.0.0.1:2380").unwrap_err();
+        let error = name_members(&["http://10.0.0.1:2380"], "http://127.0.0.1:2380").unwrap_err().to_string();
         assert!(error.starts_with("cannot find local etcd member \"m1\" in SRV records"), "{error}");
-        let error = name_members(&["http://127.0.0.1:2380"], "https://127.0.0.1:2380").unwrap_err();
+        let error =
+            name_members(&["http://127.0.0.1:2380"], "https://127.0.0.1:2380").unwrap_err().to_string();
         assert!(error.contains("https:// URLs need records of _etcd-server-ssl"), "{error}");
-        assert!(name_members(&[], "http://127.0.0.1:1").unwrap_err().starts_with("no member found"));
+        let error = name_members(&[], "http://127.0.0.1:1").unwrap_err().to_string();
+        assert!(error.starts_with("no member found"));
     }
 }

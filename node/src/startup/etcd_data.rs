@@ -15,6 +15,7 @@ use crate::{
     config::Config,
     storage::{data_dir, disk_bytes, import},
 };
+use anyhow::{Context as _, Result, anyhow, bail};
 use conversion::{Converted, Flags};
 use nix::fcntl::{Flock, FlockArg};
 use places::{Found, Places};
@@ -25,18 +26,18 @@ use std::fs;
 ///
 /// # Errors
 /// The reason why the data cannot be imported, and the next step. etcd's files are unchanged then.
-pub fn take_over(config: &Config) -> Result<(), String> {
+pub fn take_over(config: &Config) -> Result<()> {
     let root = &config.data_dir;
     let places = Places::of(root, config.wal_dir.as_deref());
     match places.find()? {
         Found::Nothing => return Ok(()),
         Found::Interrupted => return places.switch(),
-        Found::Unusable(reason) => return Err(reason),
+        Found::Unusable(reason) => bail!(reason),
         Found::Whole => data_dir::separate_wal(root, config.wal_dir.as_deref())?,
     };
     // After the import, etcd would no longer start on this directory.
     if let Some(problem) = config.unusable_files().first() {
-        return Err(format!("the data of etcd was not imported, and is unchanged: {problem}"));
+        bail!("the data of etcd was not imported, and is unchanged: {problem}");
     }
     tracing::info!(target: "quorate", data_dir = %root.display(), "importing the data of etcd");
     // The lock also keeps out a second start of this member.
@@ -44,22 +45,22 @@ pub fn take_over(config: &Config) -> Result<(), String> {
     if let Err(error) = import(config, &places) {
         // The unfinished files may have filled the disk.
         let _ = places.unfinished().remove();
-        return Err(format!("cannot import the data of etcd in {}: {error}", root.display()));
+        return Err(error.context(format!("cannot import the data of etcd in {}", root.display())));
     }
     places.switch()
 }
 
-fn lock(places: &Places, how: FlockArg) -> Result<Flock<fs::File>, String> {
+fn lock(places: &Places, how: FlockArg) -> Result<Flock<fs::File>> {
     let path = places.database();
     // Network file systems give an exclusive lock only for files that are open for writing.
     let opened = fs::OpenOptions::new().read(true).write(how == FlockArg::LockExclusiveNonblock).open(&path);
-    let file = opened.map_err(|error| format!("cannot open {}: {error}", path.display()))?;
+    let file = opened.with_context(|| format!("cannot open {}", path.display()))?;
     Flock::lock(file, how).map_err(|_| {
-        format!("{} is in use by a running etcd; stop etcd with SIGTERM, then try again", path.display())
+        anyhow!("{} is in use by a running etcd; stop etcd with SIGTERM, then try again", path.display())
     })
 }
 
-fn convert(config: &Config, places: &Places) -> Result<Converted, String> {
+fn convert(config: &Config, places: &Places) -> Result<Converted> {
     conversion::convert(
         places,
         Flags { lease_ttl_min_s: config.lease_ttl_min_s(), learners_max: config.learners_max },
@@ -70,19 +71,21 @@ fn convert(config: &Config, places: &Places) -> Result<Converted, String> {
 ///
 /// # Errors
 /// As [`take_over`], and if etcd has changed a file in the meantime.
-pub fn convert_running(config: &Config) -> Result<Converted, String> {
+pub fn convert_running(config: &Config) -> Result<Converted> {
     let places = Places::of(&config.data_dir, config.wal_dir.as_deref());
     match places.find()? {
-        Found::Whole => data_dir::separate_wal(&config.data_dir, config.wal_dir.as_deref())
-            .and_then(|_| convert(config, &places)),
-        Found::Unusable(reason) => Err(reason),
+        Found::Whole => {
+            data_dir::separate_wal(&config.data_dir, config.wal_dir.as_deref())?;
+            convert(config, &places)
+        }
+        Found::Unusable(reason) => bail!(reason),
         Found::Nothing | Found::Interrupted => {
-            Err(format!("{} has no data of etcd: check --data-dir", config.data_dir.display()))
+            bail!("{} has no data of etcd: check --data-dir", config.data_dir.display())
         }
     }
 }
 
-fn import(config: &Config, places: &Places) -> Result<(), String> {
+fn import(config: &Config, places: &Places) -> Result<()> {
     let Converted { database, state, destination, log, members, notes, .. } = convert(config, places)?;
     let directory = places.unfinished().create(config.encryption_key_file.as_deref())?;
     let (identity, replayed) =
@@ -109,7 +112,7 @@ fn import(config: &Config, places: &Places) -> Result<(), String> {
 ///
 /// # Errors
 /// The data cannot be checked: etcd runs, or the disk fails.
-pub fn inspect(source: &Source<'_>, progress: Progress<'_>, report: &mut Report) -> Result<bool, String> {
+pub fn inspect(source: &Source<'_>, progress: Progress<'_>, report: &mut Report) -> Result<bool> {
     let places = Places::of(source.root, source.wal);
     match places.find()? {
         Found::Nothing => return Ok(false),
@@ -122,7 +125,7 @@ pub fn inspect(source: &Source<'_>, progress: Progress<'_>, report: &mut Report)
             let _lock = lock(&places, FlockArg::LockSharedNonblock)?;
             match describe(&places, progress, report) {
                 Ok(()) => report.is_usable = true,
-                Err(damage) => report.find(Severity::Fatal, damage),
+                Err(damage) => report.find(Severity::Fatal, format!("{damage:#}")),
             }
         }
     }
@@ -130,12 +133,11 @@ pub fn inspect(source: &Source<'_>, progress: Progress<'_>, report: &mut Report)
     Ok(true)
 }
 
-fn describe(places: &Places, progress: Progress<'_>, report: &mut Report) -> Result<(), String> {
+fn describe(places: &Places, progress: Progress<'_>, report: &mut Report) -> Result<()> {
     progress("database of etcd", 0);
     let Converted { database, state, destination, log, members, notes, .. } =
         conversion::convert(places, Flags::DEFAULT)?;
-    let summary =
-        database.summarise().map_err(|damage| format!("{}: {damage}", places.database().display()))?;
+    let summary = database.summarise().with_context(|| places.database().display().to_string())?;
     progress("database of etcd", usize::try_from(summary.bytes).unwrap_or(usize::MAX));
     notes.into_iter().for_each(|note| report.find(Severity::Note, note));
     (report.cluster_id, report.member_id) =

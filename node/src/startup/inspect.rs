@@ -14,6 +14,7 @@ use crate::{
         wal,
     },
 };
+use anyhow::{Context as _, Result};
 use chrono::{DateTime, SecondsFormat, Utc};
 use quorate_core::{
     cluster::{
@@ -155,7 +156,7 @@ impl Report {
 /// # Errors
 /// The directory cannot be checked: it is in use, missing or unreadable, or its key is. The text contains
 /// the next step.
-pub fn inspect(source: &Source<'_>, progress: Progress<'_>) -> Result<Report, String> {
+pub fn inspect(source: &Source<'_>, progress: Progress<'_>) -> Result<Report> {
     // A relative path means nothing on another machine.
     let directory = std::path::absolute(source.root).unwrap_or_else(|_| source.root.to_path_buf());
     let mut report = Report { directory, ..Report::default() };
@@ -164,7 +165,7 @@ pub fn inspect(source: &Source<'_>, progress: Progress<'_>) -> Result<Report, St
     }
     report.format = "quorate".into();
     if let Err(unfinished) = import::require_finished_restore(source.root) {
-        report.find(Severity::Fatal, unfinished);
+        report.find(Severity::Fatal, unfinished.to_string());
         return Ok(report);
     }
     let directory = DataDir::open_shadow(source.root, source.wal, source.encryption_key_file)?;
@@ -179,19 +180,14 @@ pub fn inspect(source: &Source<'_>, progress: Progress<'_>) -> Result<Report, St
     Ok(report)
 }
 
-fn read(
-    source: &Source<'_>,
-    directory: &DataDir,
-    progress: Progress<'_>,
-    report: &mut Report,
-) -> Result<(), String> {
+fn read(source: &Source<'_>, directory: &DataDir, progress: Progress<'_>, report: &mut Report) -> Result<()> {
     let files = match wal::list(directory.wal()) {
         Err(error) if error.kind == io::ErrorKind::NotFound => wal::Listing::default(),
         Err(error) if error.kind == io::ErrorKind::InvalidData => {
             report.find(Severity::Fatal, error.to_string());
             return Ok(());
         }
-        listed => listed.map_err(|error| error.to_string())?,
+        listed => listed?,
     };
     report.log = describe_segments(&files.segments);
     let unapplied = if report.log.disk_bytes <= SMALL_LOG_BYTES { LogIndex(0) } else { LogIndex(u64::MAX) };
@@ -203,7 +199,7 @@ fn read(
     let original = source.root.join(original.strip_prefix(directory.root()).unwrap_or(&original));
     report.state.disk_bytes = disk_bytes(&original);
     let damaged_files = check_files(&original, &|bytes| progress("tables of the state store", bytes))
-        .map_err(|error| format!("cannot read {}: {error}", original.display()))?;
+        .with_context(|| format!("cannot read {}", original.display()))?;
     let summary = check_rows(&mut found, progress);
     let is_hidden = !damaged_files.is_empty() && found.state.is_ok();
     if is_hidden {
@@ -296,7 +292,7 @@ fn judge(found: &Found, has_others: bool, (source, state): (&Source<'_>, &Path),
 }
 
 /// Reports damage to one copy of data that is stored twice, and files that an earlier start has moved aside.
-fn find_small_damage(source: &Source<'_>, report: &mut Report) -> Result<(), String> {
+fn find_small_damage(source: &Source<'_>, report: &mut Report) -> Result<()> {
     let member = source.root.join("member");
     if encryption::has_damaged_copy(&source.root.join(KEY)) {
         let text = format!(
@@ -306,13 +302,13 @@ fn find_small_damage(source: &Source<'_>, report: &mut Report) -> Result<(), Str
         );
         report.find(Severity::Repairable, text);
     }
-    let unreadable = |error: io::Error| format!("cannot read {}: {error}", member.display());
+    let unreadable = || format!("cannot read {}", member.display());
     let entries = match fs::read_dir(&member) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        entries => entries.map_err(unreadable)?,
+        entries => entries.with_context(unreadable)?,
     };
     for entry in entries {
-        let path = entry.map_err(unreadable)?.path();
+        let path = entry.with_context(unreadable)?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         if name.contains(".damaged-") {
             let bytes = disk_bytes(&path);
@@ -322,7 +318,7 @@ fn find_small_damage(source: &Source<'_>, report: &mut Report) -> Result<(), Str
                 path.display()
             );
             report.find(Severity::Note, text);
-        } else if name.starts_with("state") && has_damaged_mark(&path).map_err(unreadable)? {
+        } else if name.starts_with("state") && has_damaged_mark(&path).with_context(unreadable)? {
             let text = format!(
                 "one of the two sync marks in {} is damaged. The next start replaces it; check the disk",
                 path.display()

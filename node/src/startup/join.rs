@@ -7,6 +7,7 @@ use crate::{
     },
     url::Url,
 };
+use anyhow::{Result, bail};
 use futures::{StreamExt, stream::FuturesUnordered};
 use quorate_core::cluster::admission::ClusterMembers;
 use quorate_core::cluster::joining::{ASK_AGAIN_AFTER, JOIN_TIMEOUT, Joining, Place};
@@ -27,7 +28,7 @@ pub async fn join(
     name: &str,
     known: Option<Identity>,
     tls: &PeerTls,
-) -> Result<Place, String> {
+) -> Result<Place> {
     let texts = initial_cluster
         .iter()
         .map(|(member, urls)| (member.clone(), urls.iter().map(ToString::to_string).collect()));
@@ -55,12 +56,12 @@ pub async fn join(
             Ok(ClusterReply::Unknown(reason)) | Err(reason) => reason.clone(),
             Ok(ClusterReply::Members(_)) => String::new(),
         };
-        if let Some(place) = joining.on_answer(&member, answer).map_err(|error| error.to_string())? {
+        if let Some(place) = joining.on_answer(&member, answer).map_err(anyhow::Error::msg)? {
             return Ok(place);
         }
         asked.push(ask(member, ASK_AGAIN_AFTER, reason));
     }
-    Err(joining.give_up().to_string())
+    bail!(joining.give_up())
 }
 
 /// [`Joining`] compares URLs as text. So if the URLs of a running member lead to the same addresses as URLs

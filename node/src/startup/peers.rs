@@ -12,6 +12,7 @@ use crate::{
     url::{NO_UNIX_PEERS, Url},
 };
 use actix::Arbiter;
+use anyhow::{Context as _, Result};
 use quorate_core::{
     cluster::{
         admission::{Announced, OwnLog, Roster},
@@ -124,7 +125,7 @@ pub(super) async fn confirm_log(backend: MemberHandle, own_log: Arc<Mutex<OwnLog
 }
 
 /// Accepts connections of peers on the thread of `arbiter`.
-pub(super) fn serve(arbiter: &Arbiter, transport: Transport, socket: Endpoint) -> Result<(), String> {
+pub(super) fn serve(arbiter: &Arbiter, transport: Transport, socket: Endpoint) -> Result<()> {
     let address = socket.bound.describe(socket.is_secure);
     let Bound::Tcp(listener) = socket.bound else {
         // The configuration allows a Unix socket only with --force-new-cluster, so this member is alone.
@@ -134,7 +135,7 @@ pub(super) fn serve(arbiter: &Arbiter, transport: Transport, socket: Endpoint) -
         );
         return Ok(());
     };
-    listener.set_nonblocking(true).map_err(|error| format!("cannot serve members on {address}: {error}"))?;
+    listener.set_nonblocking(true).with_context(|| format!("cannot serve members on {address}"))?;
     tracing::info!(target: "quorate", address, "serving peer traffic");
     arbiter.spawn(async move {
         match tokio::net::TcpListener::from_std(listener) {

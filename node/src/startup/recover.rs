@@ -11,6 +11,7 @@ use crate::{
         wal,
     },
 };
+use anyhow::{Context as _, Result, anyhow, bail};
 use bytes::Bytes;
 use quorate_core::{
     cluster::{
@@ -41,15 +42,15 @@ use std::{
 
 /// Asks the running cluster for the id of this member and the other members. The argument is the identity in
 /// the log, if there is a log.
-pub type Join<'a> = &'a dyn Fn(Option<Identity>) -> Result<identity::Place, String>;
+pub type Join<'a> = &'a dyn Fn(Option<Identity>) -> Result<identity::Place>;
 
 /// Learns the first members of a new cluster. May wait until the last one has started.
-pub type Discover<'a> = &'a dyn Fn() -> Result<Founding, String>;
+pub type Discover<'a> = &'a dyn Fn() -> Result<Founding>;
 
 /// The flags that describe the cluster. They count only as long as the member has no data.
 pub struct Flags<'a> {
     /// The members of `--initial-cluster`, or the reason why the flag cannot be used.
-    pub founding: Result<Founding, String>,
+    pub founding: Result<Founding>,
     /// Learns the members from another source than `--initial-cluster`, and then `founding` does not count.
     pub discover: Option<Discover<'a>>,
     /// Only with `--initial-cluster-state=existing`.
@@ -93,19 +94,17 @@ pub struct RecoveredMember {
 ///
 /// # Errors
 /// The reason why this member must not start, with the file and the next step.
-pub fn recover(
-    directory: &DataDir,
-    flags: &Flags<'_>,
-    memory: MemoryBudget,
-) -> Result<RecoveredMember, String> {
+pub fn recover(directory: &DataDir, flags: &Flags<'_>, memory: MemoryBudget) -> Result<RecoveredMember> {
     let mut phases = Phases::default();
-    let files = wal::list(directory.wal()).map_err(|error| error.to_string())?;
+    let files = wal::list(directory.wal())?;
     let mut found = Found::read(directory, &files.segments, memory, LogIndex(0), &|_| {}, &mut phases)?;
     found.load_index(memory);
     phases.index_ms = phases.lap();
     let decision = found.decide(directory, flags)?;
-    if let Ok(log) = &found.log {
-        owner::conflict(directory.root(), log.identity.member)?.map_or(Ok(()), Err)?;
+    if let Ok(log) = &found.log
+        && let Some(conflict) = owner::conflict(directory.root(), log.identity.member)?
+    {
+        bail!(conflict);
     }
     if matches!(decision, Start::Replay | Start::AwaitState) && found.state_found() != StateFound::Empty {
         found.replace_lost_state(directory, memory)?;
@@ -116,7 +115,7 @@ pub fn recover(
         return recover(directory, flags, memory);
     }
     let Found { log, state, machine, state_number, .. } = found;
-    let store = state.map_err(|failed| failed.to_string())?.store;
+    let store = state.map_err(anyhow::Error::msg)?.store;
     let founded = decision == Start::BeginAsNew;
     let (identity, entries, bootstrap) = begin(directory, log.as_ref().ok(), flags)?;
     tidy_log(directory, &files, founded)?;
@@ -127,7 +126,7 @@ pub fn recover(
     log_repairs(directory, &log, &store);
     let mut machine = match machine {
         Some(machine) => machine,
-        None => open_machine(&log, &store, memory).map_err(|failed| failed.to_string())?,
+        None => open_machine(&log, &store, memory).map_err(anyhow::Error::msg)?,
     };
     if decision == Start::AwaitState {
         tracing::warn!(
@@ -180,10 +179,10 @@ impl Found {
         applied: LogIndex,
         read: &dyn Fn(usize),
         phases: &mut Phases,
-    ) -> Result<Self, String> {
+    ) -> Result<Self> {
         let contents = read_ahead(segments)?;
         let states = directory.states();
-        let oldest = states.oldest().map_err(|error| unreadable(directory, &error))?;
+        let oldest = states.oldest().with_context(|| unreadable(directory))?;
         let mut state = open_state(directory, &states.path(oldest), memory);
         phases.state_ms = phases.lap();
         let stored = state.as_ref().ok().and_then(|state| state.applied);
@@ -246,7 +245,7 @@ impl Found {
     }
 
     /// An error if the member must not start.
-    fn decide(&self, directory: &DataDir, flags: &Flags<'_>) -> Result<Start, String> {
+    fn decide(&self, directory: &DataDir, flags: &Flags<'_>) -> Result<Start> {
         let log = self.log.as_ref();
         let has_others = log.ok().and_then(start::has_others).unwrap_or_else(|| flags.name_others());
         let decision =
@@ -258,19 +257,18 @@ impl Found {
             directory.states().path(self.state_number).display().to_string(),
         );
         let in_state = self.describe_state();
-        Err(refused.explain(
+        bail!(refused.explain(
             Place { directory: &wal, found: &in_log },
             Place { directory: &state, found: &in_state },
         ))
     }
 
     /// Replaces a state store that cannot be used by an empty one, and keeps the damaged files.
-    fn replace_lost_state(self, directory: &DataDir, memory: MemoryBudget) -> Result<(), String> {
+    fn replace_lost_state(self, directory: &DataDir, memory: MemoryBudget) -> Result<()> {
         let (path, reason) = (directory.states().path(self.state_number), self.describe_state());
         // The files must be closed first.
         drop(self);
-        let emptied = StateStore::replace_lost(&path, memory, directory.data_key(), &reason)
-            .map_err(|error| error.to_string())?;
+        let emptied = StateStore::replace_lost(&path, memory, directory.data_key(), &reason)?;
         tracing::warn!(
             target: "quorate", reason = emptied.repaired,
             "the state store is lost; rebuilding it from the log or from another member"
@@ -288,14 +286,14 @@ impl Found {
     }
 
     /// Empties the data directory. The state comes first, because a state without a log prevents a start.
-    fn leave_founder(self, directory: &DataDir, files: &wal::Listing) -> Result<(), String> {
+    fn leave_founder(self, directory: &DataDir, files: &wal::Listing) -> Result<()> {
         let state = directory.states().path(self.state_number);
         // The files must be closed first.
         drop(self);
-        StateStore::delete(&state).map_err(|error| error.to_string())?;
+        StateStore::delete(&state)?;
         let created = fs::create_dir(&state).and_then(|()| durable::sync_name(&state));
-        created.map_err(|error| format!("cannot create {}: {error}", state.display()))?;
-        let aside = files.move_aside(directory.wal()).map_err(|error| error.to_string())?;
+        created.with_context(|| format!("cannot create {}", state.display()))?;
+        let aside = files.move_aside(directory.wal())?;
         tracing::warn!(
             target: "quorate", moved_to = %aside.unwrap_or_default().display(),
             "the log of an earlier start with --initial-cluster-state=new has no data and was moved aside; \
@@ -305,18 +303,18 @@ impl Found {
     }
 }
 
-fn unreadable(directory: &DataDir, error: &io::Error) -> String {
-    format!("cannot read the data directory {}: {error}", directory.root().display())
+fn unreadable(directory: &DataDir) -> String {
+    format!("cannot read the data directory {}", directory.root().display())
 }
 
 /// Removes segments that were never finished. A new member moves the files of an interrupted first start
 /// aside.
-fn tidy_log(directory: &DataDir, files: &wal::Listing, founded: bool) -> Result<(), String> {
+fn tidy_log(directory: &DataDir, files: &wal::Listing, founded: bool) -> Result<()> {
     for path in &files.foreign {
         tracing::warn!(target: "quorate", path = %path.display(), "ignored file in WAL directory");
     }
-    files.remove_unfinished().map_err(|error| error.to_string())?;
-    if founded && let Some(aside) = files.move_aside(directory.wal()).map_err(|error| error.to_string())? {
+    files.remove_unfinished()?;
+    if founded && let Some(aside) = files.move_aside(directory.wal())? {
         tracing::warn!(
             target: "quorate", moved_to = %aside.display(),
             "an earlier start was interrupted before its first write; its files were moved aside, and this \
@@ -346,19 +344,19 @@ fn log_repairs(directory: &DataDir, log: &Recovered, store: &StateStore) {
 }
 
 /// Deletes states that the log does not continue.
-fn delete_unused_states(directory: &DataDir, current: StateNumber, log: &Recovered) -> Result<(), String> {
-    let unused = directory.states().unused(current).map_err(|error| unreadable(directory, &error))?;
+fn delete_unused_states(directory: &DataDir, current: StateNumber, log: &Recovered) -> Result<()> {
+    let unused = directory.states().unused(current).with_context(|| unreadable(directory))?;
     if !unused.is_empty() {
         // The record that names the current state may have been read from the page cache only. It must be
         // durable before another state is deleted.
-        wal::write_ahead(directory.wal(), &log.rewrites).map_err(|error| error.to_string())?;
+        wal::write_ahead(directory.wal(), &log.rewrites)?;
     }
     for path in unused {
         tracing::info!(
             target: "quorate", path = %path.display(), state = current.0,
             "deleting an unused state directory"
         );
-        StateStore::delete(&path).map_err(|error| error.to_string())?;
+        StateStore::delete(&path)?;
     }
     Ok(())
 }
@@ -370,12 +368,12 @@ fn begin(
     directory: &DataDir,
     log: Option<&Recovered>,
     flags: &Flags<'_>,
-) -> Result<(Identity, Vec<Entry>, Configuration), String> {
+) -> Result<(Identity, Vec<Entry>, Configuration)> {
     let is_empty = log.is_none_or(|log| log.planner.end().index == LogIndex(0));
     if let (Some(join), true) = (flags.join, is_empty) {
         let identity::Place { identity, configuration } = join(log.map(|log| log.identity.clone()))?;
         return match log.map(|log| &log.identity) {
-            Some(owner) if *owner != identity => Err(format!(
+            Some(owner) if *owner != identity => bail!(
                 "the data directory {} belongs to member {} of cluster {}, but the running cluster knows \
                  this member as {} of cluster {}. The directory has no data yet: delete it and start \
                  again",
@@ -384,12 +382,13 @@ fn begin(
                 owner.cluster,
                 identity.member,
                 identity.cluster
-            )),
+            ),
             _ => Ok((identity, Vec::new(), configuration)),
         };
     }
     let Some(log) = log else {
-        let founding = flags.discover.map_or_else(|| flags.founding.clone(), |discover| discover())?;
+        let given = || flags.founding.as_ref().cloned().map_err(|error| anyhow!("{error:#}"));
+        let founding = flags.discover.map_or_else(given, |discover| discover())?;
         let (entries, bootstrap) = bootstrap_entries(&founding.members);
         return Ok((founding.identity(), entries, bootstrap));
     };
@@ -516,7 +515,7 @@ impl Content {
 
 /// Reads the segments on a thread: the first while the state store opens, then each while the previous one is
 /// processed.
-fn read_ahead(segments: &[(SegmentId, PathBuf)]) -> Result<mpsc::Receiver<io::Result<Content>>, String> {
+fn read_ahead(segments: &[(SegmentId, PathBuf)]) -> Result<mpsc::Receiver<io::Result<Content>>> {
     let segments = segments.to_vec();
     let (sender, contents) = mpsc::sync_channel(0);
     let read = move || {
@@ -528,17 +527,22 @@ fn read_ahead(segments: &[(SegmentId, PathBuf)]) -> Result<mpsc::Receiver<io::Re
         }
     };
     thread::Builder::new().name("wal-read".into()).spawn(read).map_err(|error| {
-        format!("cannot start a thread: {error}; check the limit of processes (ulimit -u)")
+        anyhow!("cannot start a thread: {error}; check the limit of processes (ulimit -u)")
     })?;
     Ok(contents)
 }
 
 /// The reason why the log cannot be continued.
+#[derive(Debug, thiserror::Error)]
 pub(super) enum LogError {
+    #[error("no log segment")]
     Missing,
     /// Segments without a complete first write.
+    #[error("{0}")]
     Unfinished(String),
+    #[error("{0}")]
     Unreadable(String),
+    #[error("{0}")]
     Damaged(WalDamage),
 }
 
@@ -549,16 +553,6 @@ impl LogError {
             Self::Unfinished(_) => LogFound::Unfinished,
             Self::Unreadable(_) => LogFound::Unreadable,
             Self::Damaged(_) => LogFound::Damaged,
-        }
-    }
-}
-
-impl fmt::Display for LogError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Missing => write!(f, "no log segment"),
-            Self::Unfinished(what) | Self::Unreadable(what) => f.write_str(what),
-            Self::Damaged(damage) => damage.fmt(f),
         }
     }
 }

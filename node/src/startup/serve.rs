@@ -28,6 +28,7 @@ use crate::{
 };
 use actix::{Actor, Arbiter};
 use actix_server::ServerHandle;
+use anyhow::{Context as _, Result, anyhow};
 use prometheus_client::{
     metrics::{family::Family, gauge::Gauge},
     registry::Registry,
@@ -82,7 +83,7 @@ pub(super) async fn serve(
     recovered: RecoveredMember,
     sockets: Sockets,
     tls: Tls,
-) -> Result<(), String> {
+) -> Result<()> {
     Descriptors::of_process().require_enough()?;
     let member = RunningMember::start(config, directory, recovered, tls)?;
     member.serve_peers(sockets.peers)?;
@@ -129,12 +130,7 @@ struct RunningMember {
 }
 
 impl RunningMember {
-    fn start(
-        config: Config,
-        directory: DataDir,
-        recovered: RecoveredMember,
-        tls: Tls,
-    ) -> Result<Self, String> {
+    fn start(config: Config, directory: DataDir, recovered: RecoveredMember, tls: Tls) -> Result<Self> {
         let RecoveredMember { identity, incarnation, announced, log, store, mut machine, bootstrap, .. } =
             recovered;
         let mut random = ChaCha20Rng::from_os_rng();
@@ -152,12 +148,11 @@ impl RunningMember {
         };
         let (durable, slow_syncs) = (Arc::clone(&listener.durable), Arc::clone(&listener.slow_syncs));
         let start_wal = if config.unsafe_no_fsync { Wal::start_unsynced } else { Wal::start };
-        let (wal, _) = start_wal(directory.wal(), listener).map_err(|error| error.to_string())?;
+        let (wal, _) = start_wal(directory.wal(), listener)?;
         let store_queue = state_queue.clone();
         let persister = Persister::start(store, directory.states(), move |event| {
             drop(store_queue.send(store_done(event)))
-        })
-        .map_err(|error| error.to_string())?;
+        })?;
 
         let facts = settings::member(&config, &identity, incarnation);
         let shared = Arc::new(Shared::new(facts, Clock, machine.view()));
@@ -184,7 +179,7 @@ impl RunningMember {
             });
         }
         if let Some(tokens) = config.token_settings.clone() {
-            actix_rt::spawn(tokens.follow(server_context.clone())?);
+            actix_rt::spawn(tokens.follow(server_context.clone()).map_err(anyhow::Error::msg)?);
         }
         machine.observe(Box::new(server_context.apply_timer()));
         let context = settings::worker_context(&config, Arc::clone(&shared), inbox, server_context, stopped);
@@ -253,14 +248,14 @@ impl RunningMember {
         })
     }
 
-    fn serve_peers(&self, endpoints: Vec<Endpoint>) -> Result<(), String> {
+    fn serve_peers(&self, endpoints: Vec<Endpoint>) -> Result<()> {
         endpoints
             .into_iter()
             .try_for_each(|endpoint| peers::serve(&self.log_thread, self.transport.clone(), endpoint))
     }
 
     /// Serves metrics and health checks on `--listen-metrics-urls`.
-    fn serve_probes(&self, endpoints: Vec<Endpoint>) -> Result<(), String> {
+    fn serve_probes(&self, endpoints: Vec<Endpoint>) -> Result<()> {
         if endpoints.is_empty() {
             return Ok(());
         }
@@ -272,8 +267,8 @@ impl RunningMember {
             ..ListenerOptions::default()
         };
         let sockets = endpoints.into_iter().map(|endpoint| endpoint.with_options(&options)).collect();
-        let server = listen::serve(sockets, 1, PROBE_CONNECTIONS, &self.context)
-            .map_err(|error| format!("cannot serve metrics: {error}"))?;
+        let server =
+            listen::serve(sockets, 1, PROBE_CONNECTIONS, &self.context).context("cannot serve metrics")?;
         actix_rt::spawn(listen::run(server));
         tracing::info!(target: "quorate", addresses = addresses.join(","), "serving metrics");
         Ok(())
@@ -367,11 +362,7 @@ impl RunningMember {
         );
     }
 
-    fn serve_clients(
-        &self,
-        clients: Vec<Endpoint>,
-        http_clients: Vec<Endpoint>,
-    ) -> Result<ServerHandle, String> {
+    fn serve_clients(&self, clients: Vec<Endpoint>, http_clients: Vec<Endpoint>) -> Result<ServerHandle> {
         let addresses: Vec<String> = clients.iter().chain(&http_clients).flat_map(Endpoint::urls).collect();
         let only_grpc = (!http_clients.is_empty()).then_some(HttpVersion::Http2);
         let options =
@@ -384,7 +375,7 @@ impl RunningMember {
         let connections = Descriptors::of_process().for_clients().min(workers * WORKER_CONNECTIONS);
         let server =
             listen::serve(clients.chain(http_clients).collect(), workers, connections, &self.context)
-                .map_err(|error| format!("cannot serve clients: {error}"))?;
+                .context("cannot serve clients")?;
         let handle = server.handle();
         actix_rt::spawn(listen::run(server));
         log_ready(&addresses);
@@ -439,14 +430,14 @@ impl RunningMember {
     }
 }
 
-fn watch_disk(directory: &DataDir, shared: Arc<Shared>, log: LogQueue) -> Result<(), String> {
+fn watch_disk(directory: &DataDir, shared: Arc<Shared>, log: LogQueue) -> Result<()> {
     let report = move |space| {
         shared.disk.send_replace(space);
         // If the log half has ended, the process is ending.
         let _ = log.send(LogInput::Disk(space));
     };
     space::watch(&directory.root().join("member"), directory.wal(), report)
-        .map_err(|error| format!("cannot start a thread: {error}; check the limit of processes (ulimit -u)"))
+        .map_err(|error| anyhow!("cannot start a thread: {error}; check the limit of processes (ulimit -u)"))
 }
 
 fn register_metrics(metrics: &mut Registry, wal: &Wal, persister: &Persister, shared: &Shared) {

@@ -1,5 +1,6 @@
 //! The events that stop this process: signals, and the removal of this member.
 
+use anyhow::{Context as _, Result};
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
     sync::watch,
@@ -21,8 +22,8 @@ pub(super) enum StopReason {
 }
 
 impl Signals {
-    pub(super) fn new(removed: watch::Receiver<bool>) -> Result<Self, String> {
-        let listen = |kind| signal(kind).map_err(|error| format!("cannot install signal handlers: {error}"));
+    pub(super) fn new(removed: watch::Receiver<bool>) -> Result<Self> {
+        let listen = |kind| signal(kind).context("cannot install signal handlers");
         Ok(Self {
             terminate: listen(SignalKind::terminate())?,
             interrupt: listen(SignalKind::interrupt())?,

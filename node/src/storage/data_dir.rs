@@ -8,6 +8,7 @@ pub use states::{DELETED_EXTENSION, StateDirectories, is_being_deleted};
 use crate::storage::{
     durable,
     encryption::{self, DataKey, Keeper},
+    error::{Result, StorageError, failed},
     wal,
 };
 use nix::{
@@ -19,7 +20,7 @@ use nix::{
 use quorate_core::types::StateNumber;
 use std::{
     collections::BTreeSet,
-    fmt, fs,
+    fs,
     io::{self, Write},
     os::unix::fs::{DirBuilderExt, PermissionsExt},
     path::{Path, PathBuf},
@@ -49,55 +50,13 @@ pub struct DataDir {
     shadow: Option<TempDir>,
 }
 
-/// The reason why a data directory cannot be used. Each text contains the next step.
-#[derive(Debug)]
-pub enum DataDirError {
-    NotADirectory(PathBuf),
-    Etcd(PathBuf),
-    Locked { path: PathBuf, holder: Option<i32> },
-    WalLocked(PathBuf),
-    Io { path: PathBuf, doing: &'static str, error: io::Error },
-}
-
-impl fmt::Display for DataDirError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotADirectory(path) => {
-                write!(f, "{} is not a directory; use another --data-dir", path.display())
-            }
-            Self::Etcd(path) => write!(
-                f,
-                "{} contains only a part of the data of etcd; nothing was changed. Restore member/snap/db \
-                 and the write-ahead log (check --wal-dir), or use another --data-dir",
-                path.display()
-            ),
-            Self::Locked { path, holder } => {
-                write!(f, "{} is in use by another process", path.display())?;
-                if let Some(pid) = holder {
-                    write!(f, " (pid {pid})")?;
-                }
-                write!(f, "; stop that process, or use another --data-dir")
-            }
-            Self::WalLocked(path) => write!(
-                f,
-                "the write-ahead log in {} is in use by another process; stop that process, or use another \
-                 --wal-dir",
-                path.display()
-            ),
-            Self::Io { path, doing, error } => write!(f, "cannot {doing} {}: {error}", path.display()),
-        }
-    }
-}
-
-impl std::error::Error for DataDirError {}
-
 impl DataDir {
     /// Locks the data directory, and creates it if it is missing (mode 0700). A directory with other data is
     /// not changed.
     ///
     /// # Errors
-    /// [`DataDirError`]. Its text contains the directory and the next step.
-    pub fn open(root: &Path, wal: Option<&Path>) -> Result<Self, DataDirError> {
+    /// [`StorageError`]. Its text contains the directory and the next step.
+    pub fn open(root: &Path, wal: Option<&Path>) -> Result<Self> {
         make(root)?;
         reject_etcd(root, wal)?;
         // Launchers of etcd take a missing `snap` for lost data.
@@ -118,7 +77,7 @@ impl DataDir {
             shadow: None,
         };
         let states = opened.states();
-        if states.numbers().map_err(failed(root, "read"))?.is_empty() {
+        if states.numbers().map_err(failed("read", root))?.is_empty() {
             make(&states.path(StateNumber(0)))?;
         }
         Ok(opened)
@@ -130,22 +89,17 @@ impl DataDir {
     ///
     /// # Errors
     /// As [`Self::open`], a missing directory, a data key that cannot be read, or no space for the copies.
-    pub fn open_shadow(
-        root: &Path,
-        wal: Option<&Path>,
-        encryption_key_file: Option<&Path>,
-    ) -> Result<Self, String> {
-        let stated =
-            fs::metadata(root).map_err(|error| format!("cannot read {}: {error}", root.display()))?;
+    pub fn open_shadow(root: &Path, wal: Option<&Path>, encryption_key_file: Option<&Path>) -> Result<Self> {
+        let stated = fs::metadata(root).map_err(failed("read", root))?;
         if !stated.is_dir() {
-            return Err(format!("{} is not a directory", root.display()));
+            return Err(StorageError::NotADirectory(root.into()));
         }
-        let lock = lock_to_read(root).map_err(|error| error.to_string())?;
+        let lock = lock_to_read(root)?;
         let wal = wal.map_or_else(|| root.join("member/wal"), Path::to_path_buf);
-        let wal_lock = lock_wal(&wal, FlockArg::LockSharedNonblock).map_err(|error| error.to_string())?;
+        let wal_lock = lock_wal(&wal, FlockArg::LockSharedNonblock)?;
         let data_key = encryption::read_data_key(&root.join(KEY), encryption_key_file)?;
         let shadow = tempfile::Builder::new().prefix("quorate-check-").tempdir();
-        let shadow = shadow.map_err(|error| format!("cannot create a temporary directory: {error}"))?;
+        let shadow = shadow.map_err(StorageError::TemporaryDirectory)?;
         let member = shadow.path().join("member");
         let first = root.join(STATE);
         let copied = fs::create_dir(&member).and_then(|()| {
@@ -156,13 +110,7 @@ impl DataDir {
                 .into_iter()
                 .try_for_each(|number| shadow::link_files(&states.path(number), &own.path(number)))
         });
-        copied.map_err(|error| {
-            format!(
-                "cannot copy the journals of {} to {}: {error}; TMPDIR selects another place",
-                root.display(),
-                shadow.path().display()
-            )
-        })?;
+        copied.map_err(|error| StorageError::Journals(root.into(), shadow.path().into(), error))?;
         Ok(Self {
             root: shadow.path().to_path_buf(),
             wal,
@@ -199,7 +147,7 @@ impl DataDir {
     ///
     /// # Errors
     /// Data that cannot be read with these master keys, or without any. The text contains the next step.
-    pub fn unlock(&mut self, master_file: Option<&Path>) -> Result<Option<Keeper>, String> {
+    pub fn unlock(&mut self, master_file: Option<&Path>) -> Result<Option<Keeper>> {
         let keeper = Keeper::open(&self.root.join(KEY), master_file, self.holds_data()?)?;
         self.data_key = keeper.as_ref().map(|keeper| Arc::new(keeper.data_key()));
         Ok(keeper)
@@ -211,54 +159,48 @@ impl DataDir {
         self.data_key.clone()
     }
 
-    fn holds_data(&self) -> Result<bool, String> {
-        if !wal::list(&self.wal).map_err(|error| error.to_string())?.segments.is_empty() {
+    fn holds_data(&self) -> Result<bool> {
+        if !wal::list(&self.wal)?.segments.is_empty() {
             return Ok(true);
         }
         let states = self.states();
         let holds_files = |state: StateNumber| Ok(fs::read_dir(states.path(state))?.next().is_some());
         let found: io::Result<Vec<bool>> =
             states.numbers().and_then(|numbers| numbers.into_iter().map(holds_files).collect());
-        found
-            .map(|found| found.contains(&true))
-            .map_err(|error| format!("cannot read {}: {error}", self.root.display()))
+        found.map(|found| found.contains(&true)).map_err(failed("read", &self.root))
     }
 }
 
-fn failed(path: &Path, doing: &'static str) -> impl FnOnce(io::Error) -> DataDirError {
-    move |error| DataDirError::Io { path: path.to_path_buf(), doing, error }
-}
-
-fn make(path: &Path) -> Result<(), DataDirError> {
+fn make(path: &Path) -> Result<()> {
     make_with(path, &mut durable::sync_directory)
 }
 
 /// `sync` makes the entries of a directory durable.
-fn make_with(path: &Path, sync: &mut dyn FnMut(&Path) -> io::Result<()>) -> Result<(), DataDirError> {
+fn make_with(path: &Path, sync: &mut dyn FnMut(&Path) -> io::Result<()>) -> Result<()> {
     match fs::metadata(path) {
         Ok(found) if found.is_dir() => {
-            fs::read_dir(path).map_err(failed(path, "read"))?;
+            fs::read_dir(path).map_err(failed("read", path))?;
             Ok(())
         }
-        Ok(_) => Err(DataDirError::NotADirectory(path.to_path_buf())),
+        Ok(_) => Err(StorageError::NotADataDirectory(path.to_path_buf())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             for made in missing(path) {
                 match fs::DirBuilder::new().mode(MODE).create(made) {
                     Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-                        return Err(failed(made, "create")(error));
+                        return Err(failed("create", made)(error));
                     }
                     _ => {}
                 }
                 // The parent contains the new name.
                 let parent = durable::parent(made);
-                sync(parent).map_err(failed(parent, "sync"))?;
+                sync(parent).map_err(failed("sync", parent))?;
             }
             Ok(())
         }
         Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
-            Err(DataDirError::NotADirectory(path.to_path_buf()))
+            Err(StorageError::NotADataDirectory(path.to_path_buf()))
         }
-        Err(error) => Err(failed(path, "read")(error)),
+        Err(error) => Err(failed("read", path)(error)),
     }
 }
 
@@ -328,7 +270,7 @@ pub fn logs_of_etcd(directory: &Path) -> Vec<PathBuf> {
 /// # Errors
 /// The log is elsewhere in `member`, or in the data directory itself. `member` is moved as a whole, so a
 /// separate log needs a directory of its own.
-pub fn separate_wal<'a>(root: &Path, wal: Option<&'a Path>) -> Result<Option<&'a Path>, String> {
+pub fn separate_wal<'a>(root: &Path, wal: Option<&'a Path>) -> Result<Option<&'a Path>> {
     let Some(wal) = wal else { return Ok(None) };
     let member = resolve(&root.join("member"));
     // The last component of the path is not resolved: it may be a symbolic link, which moves with the
@@ -339,11 +281,7 @@ pub fn separate_wal<'a>(root: &Path, wal: Option<&'a Path>) -> Result<Option<&'a
     if place == member.join("wal") {
         Ok(None)
     } else if place.starts_with(&member) || resolve(wal) == resolve(root) {
-        Err(format!(
-            "--wal-dir={} is not possible: use {}, or a separate directory",
-            wal.display(),
-            member.join("wal").display()
-        ))
+        Err(StorageError::WalPlace { given: wal.into(), usual: member.join("wal") })
     } else {
         Ok(Some(wal))
     }
@@ -374,24 +312,24 @@ pub fn has_log_of_etcd(directory: &Path) -> bool {
 
 /// Rejects data of etcd. The import runs before the directory is opened, so any such data that is still here
 /// could not be imported.
-fn reject_etcd(root: &Path, wal: Option<&Path>) -> Result<(), DataDirError> {
+fn reject_etcd(root: &Path, wal: Option<&Path>) -> Result<()> {
     let default = root.join("member/wal");
     let has_database = root.join("member/snap/db").exists() && !has_own_data(root, wal.unwrap_or(&default));
     if has_database || has_log_of_etcd(&default) {
-        return Err(DataDirError::Etcd(root.to_path_buf()));
+        return Err(StorageError::Etcd(root.to_path_buf()));
     }
     match wal {
-        Some(wal) if has_log_of_etcd(wal) => Err(DataDirError::Etcd(wal.to_path_buf())),
+        Some(wal) if has_log_of_etcd(wal) => Err(StorageError::Etcd(wal.to_path_buf())),
         _ => Ok(()),
     }
 }
 
 /// Keeps members out while a stopped one is read. Several readers may have the lock.
-pub(crate) fn lock_to_read(root: &Path) -> Result<Option<Flock<fs::File>>, DataDirError> {
+pub(crate) fn lock_to_read(root: &Path) -> Result<Option<Flock<fs::File>>> {
     let path = root.join(LOCK);
     let file = match fs::File::open(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        opened => opened.map_err(failed(&path, "open"))?,
+        opened => opened.map_err(failed("open", &path))?,
     };
     match Flock::lock(file, FlockArg::LockSharedNonblock) {
         Ok(lock) => Ok(Some(lock)),
@@ -401,29 +339,29 @@ pub(crate) fn lock_to_read(root: &Path) -> Result<Option<Flock<fs::File>>, DataD
 
 /// Locks the directory of the log, because a process with another data directory may name it in `--wal-dir`.
 /// `None`: the directory is missing, or its file system cannot lock directories.
-fn lock_wal(wal: &Path, how: FlockArg) -> Result<Option<Flock<fs::File>>, DataDirError> {
+fn lock_wal(wal: &Path, how: FlockArg) -> Result<Option<Flock<fs::File>>> {
     let directory = match fs::File::open(wal) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        opened => opened.map_err(failed(wal, "open"))?,
+        opened => opened.map_err(failed("open", wal))?,
     };
     match Flock::lock(directory, how) {
-        Err((_, Errno::EWOULDBLOCK)) => Err(DataDirError::WalLocked(wal.to_path_buf())),
+        Err((_, Errno::EWOULDBLOCK)) => Err(StorageError::WalLocked(wal.to_path_buf())),
         locked => Ok(locked.ok()),
     }
 }
 
-fn not_locked(root: &Path, path: &Path, errno: Errno) -> DataDirError {
+fn not_locked(root: &Path, path: &Path, errno: Errno) -> StorageError {
     if errno != Errno::EWOULDBLOCK {
-        return failed(path, "lock")(errno.into());
+        return failed("lock", path)(errno.into());
     }
     // A process that only reads the directory does not write its id to the file. So the file may contain the
     // id of a process that has ended.
     let holder: Option<i32> = fs::read_to_string(path).ok().and_then(|text| text.trim().parse().ok());
     let holder = holder.filter(|pid| kill(Pid::from_raw(*pid), None::<Signal>) != Err(Errno::ESRCH));
-    DataDirError::Locked { path: root.to_path_buf(), holder }
+    StorageError::Locked { path: root.to_path_buf(), holder }
 }
 
-fn lock(root: &Path) -> Result<Flock<fs::File>, DataDirError> {
+fn lock(root: &Path) -> Result<Flock<fs::File>> {
     let path = root.join(LOCK);
     let file = fs::OpenOptions::new()
         .read(true)
@@ -431,12 +369,12 @@ fn lock(root: &Path) -> Result<Flock<fs::File>, DataDirError> {
         .create(true)
         .truncate(false)
         .open(&path)
-        .map_err(failed(&path, "open"))?;
+        .map_err(failed("open", &path))?;
     match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
         Ok(mut lock) => {
             // The process id only helps the operator. The kernel holds the lock.
             let text = format!("{}\n", std::process::id());
-            lock.set_len(0).and_then(|()| lock.write_all(text.as_bytes())).map_err(failed(&path, "write"))?;
+            lock.set_len(0).and_then(|()| lock.write_all(text.as_bytes())).map_err(failed("write", &path))?;
             Ok(lock)
         }
         Err((_, errno)) => Err(not_locked(root, &path, errno)),
@@ -472,10 +410,10 @@ mod tests {
         let (root, other) = (temporary.path().join("root"), temporary.path().join("other"));
         let default = root.join("member/wal");
         for exists in [false, true] {
-            assert_eq!(separate_wal(&root, None), Ok(None));
-            assert_eq!(separate_wal(&root, Some(&default)), Ok(None), "exists: {exists}");
-            assert_eq!(separate_wal(&root, Some(&other)), Ok(Some(&*other)));
-            assert_eq!(separate_wal(&root, Some(&root.join("wal"))), Ok(Some(&*root.join("wal"))));
+            assert_eq!(separate_wal(&root, None).unwrap(), None);
+            assert_eq!(separate_wal(&root, Some(&default)).unwrap(), None, "exists: {exists}");
+            assert_eq!(separate_wal(&root, Some(&other)).unwrap(), Some(&*other));
+            assert_eq!(separate_wal(&root, Some(&root.join("wal"))).unwrap(), Some(&*root.join("wal")));
             assert!(separate_wal(&root, Some(&root.join("member/log"))).is_err());
             assert!(separate_wal(&root, Some(&root)).is_err());
             fs::create_dir_all(&default).unwrap();
@@ -484,8 +422,8 @@ mod tests {
         fs::remove_dir(&default).unwrap();
         std::os::unix::fs::symlink(&other, &default).unwrap();
         fs::create_dir(&other).unwrap();
-        assert_eq!(separate_wal(&root, Some(&default)), Ok(None));
-        assert_eq!(separate_wal(&root, Some(&other)), Ok(Some(&*other)));
+        assert_eq!(separate_wal(&root, Some(&default)).unwrap(), None);
+        assert_eq!(separate_wal(&root, Some(&other)).unwrap(), Some(&*other));
     }
 
     /// Each directory must be created and synced before the next.
@@ -518,7 +456,7 @@ mod tests {
         let refused = make_with(&temporary.path().join("d"), &mut |_| Err(io::ErrorKind::StorageFull.into()))
             .unwrap_err();
         assert!(
-            refused.to_string().starts_with(&format!("cannot sync {}", temporary.path().display())),
+            crate::full_text(&refused).starts_with(&format!("cannot sync {}", temporary.path().display())),
             "{refused}"
         );
     }
@@ -552,7 +490,7 @@ mod tests {
     fn a_locked_data_directory_is_rejected_with_the_process_id() {
         let temporary = tempfile::tempdir().unwrap();
         let first = DataDir::open(temporary.path(), None).unwrap();
-        let error = DataDir::open(temporary.path(), None).unwrap_err().to_string();
+        let error = crate::full_text(&DataDir::open(temporary.path(), None).unwrap_err());
         assert!(
             error.contains("in use by another process")
                 && error.contains(&format!("pid {}", std::process::id())),
@@ -569,7 +507,7 @@ mod tests {
         for (own, named) in [(Some(&*wal), &wal), (None, &first.join("member/wal"))] {
             let running = DataDir::open(&first, own).unwrap();
             let opened = DataDir::open(&second, Some(named)).unwrap_err().to_string();
-            let checked = DataDir::open_shadow(&second, Some(named), None).unwrap_err();
+            let checked = DataDir::open_shadow(&second, Some(named), None).unwrap_err().to_string();
             for error in [opened, checked] {
                 assert!(
                     error.contains("in use by another process") && error.contains("--wal-dir"),
@@ -598,7 +536,7 @@ mod tests {
         let temporary = tempfile::tempdir().unwrap();
         fs::create_dir_all(temporary.path().join("member/wal")).unwrap();
         fs::write(temporary.path().join("member/wal/0000000000000000-0000000000000000.wal"), b"x").unwrap();
-        let error = DataDir::open(temporary.path(), None).unwrap_err().to_string();
+        let error = crate::full_text(&DataDir::open(temporary.path(), None).unwrap_err());
         assert!(
             error.contains("only a part of the data of etcd") && error.contains("nothing was changed"),
             "{error}"
@@ -612,7 +550,7 @@ mod tests {
     fn a_wal_dir_with_a_log_of_etcd_is_rejected() {
         let (root, wal) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         fs::write(wal.path().join("0000000000000001-00000000000000af.wal"), b"x").unwrap();
-        assert!(matches!(DataDir::open(root.path(), Some(wal.path())), Err(DataDirError::Etcd(_))));
+        assert!(matches!(DataDir::open(root.path(), Some(wal.path())), Err(StorageError::Etcd(_))));
     }
 
     #[test]
@@ -629,7 +567,7 @@ mod tests {
         }
         let temporary = tempfile::tempdir().unwrap();
         fs::set_permissions(temporary.path(), fs::Permissions::from_mode(0o500)).unwrap();
-        let error = DataDir::open(temporary.path(), None).unwrap_err().to_string();
+        let error = crate::full_text(&DataDir::open(temporary.path(), None).unwrap_err());
         assert!(error.contains("cannot create") && error.contains("Permission denied"), "{error}");
     }
 }

@@ -9,6 +9,7 @@ use super::{
     wal::{self, Wal, WalError, WalListener},
 };
 use crate::limits::memory::MemoryBudget;
+use crate::storage::error::{DigestMismatch, Result, StorageError, failed};
 use quorate_core::{
     backup::{
         BLOCK_BYTES, DIGEST_BYTES, Database, Destination, EtcdState, FileBytes, ImportedKeys, Importer,
@@ -48,11 +49,11 @@ pub struct DatabaseFile {
 impl DatabaseFile {
     /// # Errors
     /// The file cannot be opened.
-    pub fn open(path: &Path) -> Result<Self, String> {
+    pub fn open(path: &Path) -> Result<Self> {
         let opened = File::open(path).and_then(|file| Ok((file.metadata()?, file)));
-        let (found, file) = opened.map_err(|error| format!("cannot open {}: {error}", path.display()))?;
+        let (found, file) = opened.map_err(failed("open", path))?;
         if !found.is_file() {
-            return Err(format!("{} is not a file", path.display()));
+            return Err(StorageError::NotAFile(path.into()));
         }
         Ok(Self { file, file_bytes: found.len(), key: None })
     }
@@ -61,9 +62,9 @@ impl DatabaseFile {
     ///
     /// # Errors
     /// The file cannot be read, or is no database. The text names the file.
-    pub fn database(path: &Path, key: FileKey) -> Result<Database<Self>, String> {
+    pub fn database(path: &Path, key: FileKey) -> Result<Database<Self>> {
         Database::open(Self { key, ..Self::open(path)? })
-            .map_err(|damage| format!("{}: {damage}", path.display()))
+            .map_err(|damage| StorageError::Database(path.into(), damage))
     }
 
     /// Whether the file ends with a digest, as a snapshot does.
@@ -76,28 +77,22 @@ impl DatabaseFile {
     ///
     /// # Errors
     /// The digest differs, or the file cannot be read.
-    pub fn check_digest(&self) -> Result<(), String> {
+    pub fn check_digest(&self) -> Result<()> {
         let (end, mut digest) = (self.bytes() - DIGEST_BYTES as u64, digest::Context::new(&SHA256));
         for offset in (0..end).step_by(READ_BYTES) {
-            digest.update(
-                &self.read(offset, READ_BYTES.min(usize::try_from(end - offset).unwrap_or(usize::MAX)))?,
-            );
+            let bytes = READ_BYTES.min(usize::try_from(end - offset).unwrap_or(usize::MAX));
+            digest.update(&self.read(offset, bytes).map_err(StorageError::Import)?);
         }
-        let stored = self.read(end, DIGEST_BYTES)?;
-        compare_digests(&stored, digest.finish().as_ref())
-            .map_err(|error| error + ": the file was changed or is incomplete")
+        let stored = self.read(end, DIGEST_BYTES).map_err(StorageError::Import)?;
+        compare_digests(&stored, digest.finish().as_ref()).map_err(StorageError::Changed)
     }
 }
 
 /// # Errors
 /// The digests differ. The text begins as that of `etcdutl`.
-pub fn compare_digests(stored: &[u8], computed: &[u8]) -> Result<(), String> {
+pub fn compare_digests(stored: &[u8], computed: &[u8]) -> Result<(), DigestMismatch> {
     let show = |digest: &[u8]| format!("{digest:?}").replace(',', "");
-    if stored == computed {
-        Ok(())
-    } else {
-        Err(format!("expected sha256 {}, got {}", show(stored), show(computed)))
-    }
+    if stored == computed { Ok(()) } else { Err(DigestMismatch(show(stored), show(computed))) }
 }
 
 impl FileBytes for DatabaseFile {
@@ -160,7 +155,7 @@ impl Unfinished {
     ///
     /// # Errors
     /// The disk fails.
-    pub fn has_state(&self) -> Result<bool, String> {
+    pub fn has_state(&self) -> Result<bool> {
         exists(&self.root.join("member"))
     }
 
@@ -168,10 +163,9 @@ impl Unfinished {
     ///
     /// # Errors
     /// The disk fails, or the file with the master keys is invalid.
-    pub fn create(&self, encryption_key_file: Option<&Path>) -> Result<DataDir, String> {
+    pub fn create(&self, encryption_key_file: Option<&Path>) -> Result<DataDir> {
         self.remove()?;
-        let mut directory =
-            DataDir::open(&self.root, self.wal.as_deref()).map_err(|error| error.to_string())?;
+        let mut directory = DataDir::open(&self.root, self.wal.as_deref())?;
         directory.unlock(encryption_key_file)?;
         Ok(directory)
     }
@@ -180,7 +174,7 @@ impl Unfinished {
     ///
     /// # Errors
     /// The disk fails.
-    pub fn finish(&self) -> Result<(), String> {
+    pub fn finish(&self) -> Result<()> {
         // The log first: a member does not start from a state without its log.
         self.move_log()?;
         rename(&self.root.join("member"), &parent(&self.root).join("member"))?;
@@ -191,11 +185,11 @@ impl Unfinished {
     ///
     /// # Errors
     /// The disk fails.
-    pub fn move_log(&self) -> Result<(), String> {
+    pub fn move_log(&self) -> Result<()> {
         if let Some(wal) = &self.wal
             && exists(wal)?
         {
-            for (_, segment) in wal::list(wal).map_err(|error| error.to_string())?.segments {
+            for (_, segment) in wal::list(wal)?.segments {
                 rename(&segment, &parent(wal).join(segment.file_name().unwrap_or_default()))?;
             }
         }
@@ -206,11 +200,11 @@ impl Unfinished {
     ///
     /// # Errors
     /// The disk fails.
-    pub fn remove(&self) -> Result<(), String> {
+    pub fn remove(&self) -> Result<()> {
         for path in [Some(&self.root), self.wal.as_ref()].into_iter().flatten() {
             match fs::remove_dir_all(path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(format!("cannot delete {}: {error}", path.display()));
+                    return Err(failed("delete", path)(error));
                 }
                 _ => {}
             }
@@ -223,11 +217,11 @@ impl Unfinished {
 ///
 /// # Errors
 /// The disk fails.
-pub fn exists(path: &Path) -> Result<bool, String> {
+pub fn exists(path: &Path) -> Result<bool> {
     match path.try_exists() {
         // The data directory is a file. Opening the directory reports that.
         Err(error) if error.kind() == io::ErrorKind::NotADirectory => Ok(false),
-        found => found.map_err(|error| format!("cannot read {}: {error}", path.display())),
+        found => found.map_err(failed("read", path)),
     }
 }
 
@@ -235,9 +229,8 @@ pub fn exists(path: &Path) -> Result<bool, String> {
 ///
 /// # Errors
 /// The disk fails, or neither path exists.
-pub fn rename(from: &Path, to: &Path) -> Result<(), String> {
-    durable::rename(from, to)
-        .map_err(|error| format!("cannot rename {} to {}: {error}", from.display(), to.display()))
+pub fn rename(from: &Path, to: &Path) -> Result<()> {
+    durable::rename(from, to).map_err(|error| StorageError::Rename(from.into(), to.into(), error))
 }
 
 /// Rejects a data directory in which `snapshot restore` or `migrate` was interrupted. Otherwise, the member
@@ -245,17 +238,12 @@ pub fn rename(from: &Path, to: &Path) -> Result<(), String> {
 ///
 /// # Errors
 /// The text contains the next step.
-pub fn require_finished_restore(root: &Path) -> Result<(), String> {
+pub fn require_finished_restore(root: &Path) -> Result<()> {
     let unfinished = root.join(RESTORING);
     if root.join("member").exists() || !unfinished.join("member").exists() {
         return Ok(());
     }
-    Err(format!(
-        "{} is incomplete, because `quorate snapshot restore` or `quorate migrate` was interrupted: run that \
-         command again, or delete {} to start without data",
-        root.display(),
-        unfinished.display()
-    ))
+    Err(StorageError::Interrupted { root: root.into(), unfinished })
 }
 
 /// The data directory of a new member whose rows arrive step by step. Without [`Import::finish`], no member
@@ -275,18 +263,15 @@ struct Store {
     written: u64,
     /// The error of a failed write. It is kept so that a full disk is not reported as damage of the imported
     /// file.
-    error: Option<String>,
+    error: Option<StorageError>,
 }
 
 impl Store {
     fn write(&mut self, batch: WriteBatch) -> Result<(), String> {
         let bytes = batch.bytes as u64;
         let stored = self.receiver.store(IMPORTED_STATE, batch);
-        stored.map_err(|error| {
-            let error = format!("cannot write {}: {error}", self.root.display());
-            self.error = Some(error.clone());
-            error
-        })?;
+        let stored = stored.map_err(|error| StorageError::Rows(self.root.clone(), error));
+        stored.map_err(|error| crate::full_text(self.error.insert(error)))?;
         self.written += bytes;
         Ok(())
     }
@@ -302,12 +287,12 @@ impl<'a> Import<'a> {
         state: &EtcdState,
         to: &Destination,
         newest: Revision,
-    ) -> Result<Self, String> {
+    ) -> Result<Self> {
         let mut receiver = Receiver::new(directory.states(), MemoryBudget::of_process(None));
-        receiver.begin(IMPORTED_STATE, true).map_err(|error| error.to_string())?;
+        receiver.begin(IMPORTED_STATE, true)?;
         // A member that finds no log reads the oldest state. If the empty state 0 remained, the member would
         // start without data.
-        StateStore::delete(&directory.states().path(StateNumber(0))).map_err(|error| error.to_string())?;
+        StateStore::delete(&directory.states().path(StateNumber(0)))?;
         let root = directory.root().to_owned();
         let store = Store { receiver, root, written: 0, error: None };
         Ok(Self { directory, importer: Importer::begin(state, to, newest), store })
@@ -318,27 +303,23 @@ impl<'a> Import<'a> {
     ///
     /// # Errors
     /// The row is malformed, or the disk fails.
-    pub fn take(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
+    pub fn take(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
         let Self { importer, store, .. } = self;
-        importer.take(key, value, &mut |batch| store.write(batch))
+        importer.take(key, value, &mut |batch| store.write(batch)).map_err(StorageError::Import)
     }
 
     /// Takes all keys of a database. `progress` is called with the bytes of rows written so far.
     ///
     /// # Errors
     /// The file is damaged, or the disk fails.
-    pub fn take_all(
-        &mut self,
-        database: &Database<DatabaseFile>,
-        progress: &dyn Fn(u64),
-    ) -> Result<(), String> {
+    pub fn take_all(&mut self, database: &Database<DatabaseFile>, progress: &dyn Fn(u64)) -> Result<()> {
         let Self { importer, store, .. } = self;
         let taken = importer.take_all(database, &mut |batch| {
             store.write(batch)?;
             progress(store.written);
             Ok(())
         });
-        taken.map_err(|damage| store.error.take().unwrap_or_else(|| damage.to_string()))
+        taken.map_err(|damage| store.error.take().unwrap_or_else(|| damage.into()))
     }
 
     /// As [`Importer::new_leases`].
@@ -357,25 +338,21 @@ impl<'a> Import<'a> {
     ///
     /// # Errors
     /// The disk fails.
-    pub fn sync(&mut self) -> Result<(), String> {
+    pub fn sync(&mut self) -> Result<()> {
         let Self { importer, store, .. } = self;
-        importer.flush(&mut |batch| store.write(batch))?;
-        store.receiver.sync(IMPORTED_STATE).map(drop).map_err(|error| error.to_string())
+        importer.flush(&mut |batch| store.write(batch)).map_err(StorageError::Import)?;
+        store.receiver.sync(IMPORTED_STATE).map(drop).map_err(StorageError::State)
     }
 
     /// Writes everything except keys as it is at the end, and then the log.
     ///
     /// # Errors
     /// The disk fails.
-    pub fn finish(
-        self,
-        log: LogToContinue,
-        state: &EtcdState,
-        to: &Destination,
-    ) -> Result<ImportedKeys, String> {
+    pub fn finish(self, log: LogToContinue, state: &EtcdState, to: &Destination) -> Result<ImportedKeys> {
         let Self { directory, importer, mut store } = self;
-        let imported = importer.finish(state, to, &mut |batch| store.write(batch))?;
-        store.receiver.sync(IMPORTED_STATE).map_err(|error| error.to_string())?;
+        let imported =
+            importer.finish(state, to, &mut |batch| store.write(batch)).map_err(StorageError::Import)?;
+        store.receiver.sync(IMPORTED_STATE)?;
         drop(store);
         write_log(directory, log, to)?;
         Ok(imported)
@@ -386,9 +363,9 @@ impl<'a> Import<'a> {
 ///
 /// # Errors
 /// The state cannot be read.
-pub fn open_state(directory: &DataDir) -> Result<(Receiver, FjallReader), String> {
+pub fn open_state(directory: &DataDir) -> Result<(Receiver, FjallReader)> {
     let mut receiver = Receiver::new(directory.states(), MemoryBudget::of_process(None));
-    let reader = receiver.begin(IMPORTED_STATE, false).map_err(|error| error.to_string())?;
+    let reader = receiver.begin(IMPORTED_STATE, false)?;
     Ok((receiver, reader))
 }
 
@@ -405,8 +382,8 @@ pub fn write(
     state: &EtcdState,
     to: &Destination,
     progress: &dyn Fn(u64),
-) -> Result<ImportedKeys, String> {
-    let newest = database.newest_revision().map_err(|damage| damage.to_string())?;
+) -> Result<ImportedKeys> {
+    let newest = database.newest_revision()?;
     let mut import = Import::begin(directory, state, to, newest)?;
     import.take_all(database, progress)?;
     import.finish(log, state, to)
@@ -417,7 +394,7 @@ fn write_log(
     directory: &DataDir,
     LogToContinue { identity, term, vote, after, entries }: LogToContinue,
     to: &Destination,
-) -> Result<(), String> {
+) -> Result<()> {
     let mut seed = [0; 32];
     ChaCha20Rng::from_os_rng().fill_bytes(&mut seed);
     let cipher = directory.data_key().map(|key| key as Arc<dyn Cipher>);
@@ -436,15 +413,15 @@ fn write_log(
 ///
 /// # Errors
 /// The disk fails.
-pub fn write_and_stop(directory: &DataDir, planner: &mut Planner) -> Result<(), String> {
-    let (number, ops) = planner.seal().ok_or("the log has nothing to write")?;
+pub fn write_and_stop(directory: &DataDir, planner: &mut Planner) -> Result<()> {
+    let (number, ops) = planner.seal().ok_or(StorageError::NothingToWrite)?;
     let (done, outcome) = mpsc::channel();
-    let (wal, threads) = Wal::start(directory.wal(), FirstWrite(done)).map_err(|error| error.to_string())?;
-    wal.write(number, ops).map_err(|_| "the thread of the write-ahead log has ended")?;
-    let outcome = outcome.recv().map_err(|_| "the thread of the write-ahead log has ended")?;
+    let (wal, threads) = Wal::start(directory.wal(), FirstWrite(done))?;
+    wal.write(number, ops).map_err(|_| StorageError::WalEnded)?;
+    let outcome = outcome.recv().map_err(|_| StorageError::WalEnded)?;
     drop(wal);
     threads.join();
-    outcome.map_err(|error| error.to_string())
+    Ok(outcome?)
 }
 
 /// Waits for the only write.
@@ -467,10 +444,11 @@ mod tests {
     #[test]
     fn an_interrupted_restore_prevents_a_start_without_data() {
         let root = tempfile::tempdir().unwrap();
-        assert_eq!(require_finished_restore(root.path()), Ok(()));
+        require_finished_restore(root.path()).unwrap();
         fs::create_dir_all(root.path().join(RESTORING).join("member")).unwrap();
-        assert!(require_finished_restore(root.path()).unwrap_err().contains("run that command again"));
+        let error = require_finished_restore(root.path()).unwrap_err();
+        assert!(error.to_string().contains("run that command again"));
         fs::create_dir(root.path().join("member")).unwrap();
-        assert_eq!(require_finished_restore(root.path()), Ok(()));
+        require_finished_restore(root.path()).unwrap();
     }
 }

@@ -5,6 +5,7 @@
 //! a start detects the wrong log.
 
 use crate::storage::durable;
+use crate::storage::error::{Result, failed};
 use quorate_core::{storage::codec, types::MemberId};
 use std::{fs, io, path::Path};
 
@@ -15,7 +16,7 @@ const VERSION: u8 = 1;
 ///
 /// # Errors
 /// The file cannot be read.
-pub fn conflict(root: &Path, member: MemberId) -> Result<Option<String>, String> {
+pub fn conflict(root: &Path, member: MemberId) -> Result<Option<String>> {
     Ok(read(root)?.filter(|owner| *owner != member).map(|owner| {
         format!(
             "the write-ahead log belongs to member {member}, but {} names member {owner}. Nothing was \
@@ -31,21 +32,20 @@ pub fn conflict(root: &Path, member: MemberId) -> Result<Option<String>, String>
 ///
 /// # Errors
 /// The file cannot be read or written.
-pub fn record(root: &Path, member: MemberId) -> Result<(), String> {
+pub fn record(root: &Path, member: MemberId) -> Result<()> {
     if read(root)? == Some(member) {
         return Ok(());
     }
     let path = root.join(NAME);
-    durable::replace(&path, &codec::encoded(VERSION, &member))
-        .map_err(|error| format!("cannot write {}: {error}", path.display()))
+    durable::replace(&path, &codec::encoded(VERSION, &member)).map_err(failed("write", &path))
 }
 
 /// Returns `None` if the file is damaged or missing, as after an import. The id in the log is then trusted.
-fn read(root: &Path) -> Result<Option<MemberId>, String> {
+fn read(root: &Path) -> Result<Option<MemberId>> {
     let path = root.join(NAME);
     match fs::read(&path) {
         Ok(bytes) => Ok(codec::decode(VERSION, &bytes, bytes.len()).ok().map(|(owner, _)| owner)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(format!("cannot read {}: {error}", path.display())),
+        Err(error) => Err(failed("read", &path)(error)),
     }
 }

@@ -88,25 +88,17 @@ const FORMAT: &[u8] = b"FJL\x03";
 const FORMAT_NAME: &[u8] = b"FJL";
 
 /// An error that prevents the store from opening or from continuing.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum StateError {
+    #[error("state store: {0}")]
     Failed(String),
     /// Stored data is missing or damaged.
+    #[error("state store: {0}")]
     Lost(String),
     /// A write on a background thread of fjall has failed. fjall does not report the reason.
+    #[error("state store: a background write failed")]
     Poisoned,
 }
-
-impl fmt::Display for StateError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Failed(what) | Self::Lost(what) => write!(f, "state store: {what}"),
-            Self::Poisoned => write!(f, "state store: a background write failed"),
-        }
-    }
-}
-
-impl std::error::Error for StateError {}
 
 impl From<fjall::Error> for StateError {
     fn from(error: fjall::Error) -> Self {

@@ -26,7 +26,6 @@ use quorate_core::{
 };
 use std::{
     collections::BTreeMap,
-    fmt,
     fs::{File, OpenOptions},
     io,
     os::unix::fs::FileExt,
@@ -61,21 +60,14 @@ pub const ETCD_ASIDE: &str = "aside-etcd";
 
 /// A failed operation with its file and the error of the system. It is never retried: after a failed sync,
 /// the kernel may have discarded data that was written before.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("write-ahead log: cannot {operation} {path}: {message}")]
 pub struct WalError {
     pub operation: &'static str,
     pub path: PathBuf,
     pub kind: io::ErrorKind,
     pub message: String,
 }
-
-impl fmt::Display for WalError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "write-ahead log: cannot {} {}: {}", self.operation, self.path.display(), self.message)
-    }
-}
-
-impl std::error::Error for WalError {}
 
 fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> WalError {
     move |error| WalError { operation, path: path.to_owned(), kind: error.kind(), message: error.to_string() }
@@ -385,16 +377,9 @@ impl Wal {
 }
 
 /// The WAL thread has ended.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("the write-ahead log has stopped")]
 pub struct WalStopped;
-
-impl fmt::Display for WalStopped {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the write-ahead log has stopped")
-    }
-}
-
-impl std::error::Error for WalStopped {}
 
 struct WalWriter<L> {
     directory: PathBuf,

@@ -1,5 +1,6 @@
 //! The file of the audit log (`--audit-log`). A thread writes it, so that requests do not wait.
 
+use crate::telemetry::TelemetryError;
 use crate::{config::AuditSettings, telemetry::log_file::LogFile};
 use prometheus_client::registry::Registry;
 use quorate_web::AuditLog;
@@ -28,9 +29,8 @@ pub struct AuditFile {
 impl AuditFile {
     /// # Errors
     /// The file cannot be opened.
-    pub fn start(settings: &AuditSettings, registry: &mut Registry) -> Result<Self, String> {
-        let path = settings.path.display().to_string();
-        let failed = |error| format!("cannot open the audit log {path}: {error} (--audit-log)");
+    pub fn start(settings: &AuditSettings, registry: &mut Registry) -> Result<Self, TelemetryError> {
+        let failed = |error| TelemetryError::AuditLog(settings.path.clone(), error);
         let mut file = LogFile::open(&settings.path, settings.rotation).map_err(failed)?;
         let log = AuditLog::new(settings.reads, registry);
         let (writing, written) = channel();

@@ -1,6 +1,7 @@
 //! The process log: one JSON object per line with the keys of etcd, or lines for people with
 //! `--log-format=console`.
 
+use crate::telemetry::TelemetryError;
 use crate::{
     config::{LogFormat, LogOutput, LogSettings},
     telemetry::log_file::LogFile,
@@ -28,12 +29,12 @@ use tracing_subscriber::{
 ///
 /// # Errors
 /// A log file that cannot be opened, or a second call.
-pub fn start(settings: &LogSettings) -> Result<(), String> {
+pub fn start(settings: &LogSettings) -> Result<(), TelemetryError> {
     let sink = Sink::open(settings)?;
     let to_terminal = settings.outputs == [LogOutput::Stderr] && io::stderr().is_terminal();
     let console = settings.format == LogFormat::Console;
     let (filter, handle) = reload::Layer::new(filter_of(settings.level));
-    let set = move |level| handle.reload(filter_of(level)).map_err(|error| error.to_string());
+    let set = move |level| handle.reload(filter_of(level));
     let _ = LEVEL.set((Mutex::new(settings.level), Box::new(set)));
     let registry = tracing_subscriber::registry().with(filter);
     let layer = tracing_subscriber::fmt::layer().with_writer(sink).with_ansi(to_terminal);
@@ -42,14 +43,14 @@ pub fn start(settings: &LogSettings) -> Result<(), String> {
     } else {
         registry.with(layer.event_format(Json)).try_init()
     }
-    .map_err(|error| error.to_string())
+    .map_err(TelemetryError::Subscriber)
 }
 
 /// The current level, and the function that changes the filter. Like the log itself, there is one for the
 /// process.
 static LEVEL: OnceLock<(Mutex<Level>, SetFilter)> = OnceLock::new();
 
-type SetFilter = Box<dyn Fn(Level) -> Result<(), String> + Send + Sync>;
+type SetFilter = Box<dyn Fn(Level) -> Result<(), reload::Error> + Send + Sync>;
 
 /// Libraries log warnings and errors only.
 fn filter_of(level: Level) -> Targets {
@@ -81,7 +82,7 @@ pub fn set_level(name: &str) -> Result<(), String> {
     if level < *current {
         log();
     }
-    set_filter(level)?;
+    set_filter(level).map_err(|error| error.to_string())?;
     if level >= *current {
         log();
     }
@@ -120,7 +121,7 @@ enum Output {
 }
 
 impl Sink {
-    fn open(settings: &LogSettings) -> Result<Self, String> {
+    fn open(settings: &LogSettings) -> Result<Self, TelemetryError> {
         let open = |output: &LogOutput| {
             let path = match output {
                 LogOutput::Stderr => return Ok(Output::Stderr),
@@ -135,9 +136,7 @@ impl Sink {
                     .open(path)
                     .map(|file| Output::File(Mutex::new(file))),
             };
-            opened.map_err(|error| {
-                format!("cannot open log output {}: {error} (--log-outputs)", path.display())
-            })
+            opened.map_err(|error| TelemetryError::LogOutput(path.clone(), error))
         };
         Ok(Self(settings.outputs.iter().map(open).collect::<Result<_, _>>()?))
     }
@@ -408,7 +407,7 @@ mod tests {
 
     #[test]
     fn the_error_of_an_unusable_log_file_names_the_path() {
-        let error = Sink::open(&to_file("/nonexistent/x.log".as_ref())).unwrap_err();
+        let error = Sink::open(&to_file("/nonexistent/x.log".as_ref())).unwrap_err().to_string();
         assert!(error.contains("/nonexistent/x.log") && error.contains("--log-outputs"), "{error}");
     }
 }

@@ -5,6 +5,7 @@
 //! dropped and counted.
 
 use crate::config::{MILLION, SpanSettings};
+use crate::telemetry::TelemetryError;
 use opentelemetry::{Context, KeyValue, trace::TracerProvider as _};
 use opentelemetry_otlp::{SpanExporter, WithExportConfig as _};
 use opentelemetry_sdk::{
@@ -44,13 +45,13 @@ impl Spans {
     ///
     /// # Errors
     /// The address is invalid.
-    pub fn start(settings: &SpanSettings, registry: &mut Registry) -> Result<Self, String> {
+    pub fn start(settings: &SpanSettings, registry: &mut Registry) -> Result<Self, TelemetryError> {
         let mut exporter = SpanExporter::builder()
             .with_tonic()
             .with_endpoint(format!("http://{}", settings.address))
             .with_timeout(SEND_TIMEOUT)
             .build()
-            .map_err(|error| format!("{error} (--distributed-tracing-address={})", settings.address))?;
+            .map_err(|error| TelemetryError::Exporter(settings.address.clone(), error))?;
         let mut resource = Resource::builder().with_service_name(settings.service_name.clone());
         if !settings.instance_id.is_empty() {
             resource =

@@ -21,6 +21,7 @@ mod snapshots;
 mod verification;
 
 use crate::backup::directory::{BackupDir, History, Unversioned};
+use anyhow::{Context as _, Result};
 use clap::Args;
 use metrics::{Progress, Task};
 use quorate_core::{
@@ -101,8 +102,8 @@ pub struct Options {
     metrics_file: Option<PathBuf>,
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
-    parse_duration(text).ok_or_else(|| "expected a duration such as 30s or 1h30m".into())
+fn duration(text: &str) -> Result<Duration> {
+    parse_duration(text).context("expected a duration such as 30s or 1h30m")
 }
 
 /// The state that all tasks of a backup share.
@@ -146,7 +147,7 @@ pub async fn run(client: &Client, options: Options) -> Outcome {
     if options.once {
         let saved = backup.save_once().await;
         if let Err(error) = &saved {
-            backup.progress.borrow_mut().fail(Task::Snapshots, error);
+            backup.progress.borrow_mut().fail(Task::Snapshots, &format!("{error:#}"));
         }
         backup.write_metrics();
         saved?;
@@ -210,7 +211,7 @@ impl Backup<'_> {
                 .directory
                 .begin_history()
                 .and_then(|history| self.recorder.borrow_mut().begin(history, revision.next()));
-            begun.map_err(Status::data_loss)?;
+            begun.map_err(|error| Status::data_loss(format!("{error:#}")))?;
         }
         let watch = async |channel: Channel| {
             self.newest_revision(channel.clone()).await?;
@@ -254,7 +255,7 @@ impl Backup<'_> {
             if let Err(error) = synced {
                 self.failed(
                     Task::Changes,
-                    &format!("{error}; trying again. If the disk is full, free space"),
+                    &format!("{error:#}; trying again. If the disk is full, free space"),
                 );
                 // Old data may have filled the disk. If pruning fails, the error is reported with the next
                 // snapshot, which prunes again.
@@ -270,7 +271,7 @@ impl Backup<'_> {
             sleep(KEYS_INTERVAL).await;
             match self.directory.follow_master_keys() {
                 Ok(()) => drop(self.progress.borrow_mut().succeed(Task::Keys)),
-                Err(error) => self.failed(Task::Keys, &error),
+                Err(error) => self.failed(Task::Keys, &format!("{error:#}")),
             }
         }
     }
@@ -346,14 +347,14 @@ impl Backup<'_> {
     }
 
     /// Saves and verifies one snapshot.
-    async fn save_once(&self) -> Result<(), String> {
+    async fn save_once(&self) -> Result<()> {
         // Old data may have filled the disk.
         self.prune()?;
         let history = self.directory.begin_history()?;
         let mut saved = self.save_snapshot(&history, Revision(0)).await;
         for _ in 1..self.client.members().len() {
             if let Err(error) = &saved {
-                report(format_args!("{error}; trying the next member"));
+                report(format_args!("{error:#}; trying the next member"));
                 saved = self.save_snapshot(&history, Revision(0)).await;
             }
         }
@@ -378,12 +379,12 @@ impl Backup<'_> {
         let Some(path) = &self.options.metrics_file else { return };
         let written = self.progress.borrow().write(path);
         if let Err(error) = written {
-            self.failed(Task::Metrics, &error);
+            self.failed(Task::Metrics, &format!("{error:#}"));
         }
     }
 
     /// Deletes data that is older than the retention.
-    fn prune(&self) -> Result<(), String> {
+    fn prune(&self) -> Result<()> {
         let retention = u64::try_from(self.options.retention.as_millis()).unwrap_or(u64::MAX);
         let cutoff = WallMs(Clock.now().wall.0.saturating_sub(retention));
         self.directory.prune(cutoff, !self.options.verify_interval.is_zero())

@@ -1,5 +1,6 @@
 //! `quorate check`: verifies the data directory of a stopped member without changing it.
 
+use anyhow::Result;
 use clap::{Args, ValueEnum};
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use quorate_node::{
@@ -45,7 +46,7 @@ pub fn run(options: &Options) -> Outcome {
     let found = match read(&source) {
         Ok(found) => found,
         Err(error) => {
-            report(error);
+            report(format_args!("{error:#}"));
             return Ok(ExitCode::from(CANNOT_CHECK));
         }
     };
@@ -57,7 +58,7 @@ pub fn run(options: &Options) -> Outcome {
 }
 
 /// Reads a data directory and shows the progress on standard error.
-pub fn read(source: &Source<'_>) -> Result<Report, String> {
+pub fn read(source: &Source<'_>) -> Result<Report> {
     let bar = ProgressBar::new_spinner();
     let style = ProgressStyle::with_template("checking the {msg}: {bytes} ({bytes_per_sec})");
     bar.set_style(style.expect("a valid template"));

@@ -7,6 +7,7 @@ use crate::snapshot::{
     restore::{self, BadFlags},
     status,
 };
+use anyhow::{Result, bail, ensure};
 use clap::{
     CommandFactory as _, Parser, Subcommand, ValueEnum as _,
     error::{ContextKind, ContextValue, ErrorKind},
@@ -16,7 +17,7 @@ use quorate_node::{
     config::flags::ETCD_VERSION,
     storage::{data_dir, keep_files_private},
 };
-use std::{error::Error, ffi::OsString, path::PathBuf, process::ExitCode};
+use std::{ffi::OsString, path::PathBuf, process::ExitCode};
 
 /// Exit codes of etcd's tools.
 const FAILED: u8 = 1;
@@ -120,7 +121,7 @@ pub fn run(arguments: &[OsString]) -> Option<ExitCode> {
     Some(match perform(parsed) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            report(format_args!("Error: {error}"));
+            report(format_args!("Error: {error:#}"));
             ExitCode::from(match (error.is::<BadFlags>(), error.is::<BadFormat>()) {
                 (true, _) => BAD_ARGUMENTS,
                 (_, true) => BAD_FORMAT,
@@ -156,22 +157,19 @@ fn exit_code(usage: &clap::Error, is_snapshot: bool) -> u8 {
     if is_snapshot && is_count && !is_flag { BAD_ARGUMENTS } else { FAILED }
 }
 
-#[derive(Debug)]
-struct BadFormat(&'static str);
-
-impl std::fmt::Display for BadFormat {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(self.0)
-    }
+#[derive(Debug, thiserror::Error)]
+enum BadFormat {
+    #[error("protobuf not supported as output format")]
+    Protobuf,
+    #[error("unsupported output format")]
+    Unknown,
 }
 
-impl Error for BadFormat {}
-
-fn perform(Arguments { write_out, command, .. }: Arguments) -> Result<(), Box<dyn Error>> {
+fn perform(Arguments { write_out, command, .. }: Arguments) -> Result<()> {
     let format = || match (Format::from_str(&write_out, false), write_out.as_str()) {
         (Ok(format), _) => Ok(format),
-        (_, "protobuf") => Err(BadFormat("protobuf not supported as output format")),
-        _ => Err(BadFormat("unsupported output format")),
+        (_, "protobuf") => Err(BadFormat::Protobuf),
+        _ => Err(BadFormat::Unknown),
     };
     keep_files_private();
     match command {
@@ -204,41 +202,37 @@ fn perform(Arguments { write_out, command, .. }: Arguments) -> Result<(), Box<dy
 
 /// Checks that the directory has data of Quorate. Data of etcd needs neither `defrag` nor `migrate`, because
 /// Quorate imports it at its first start.
-fn require_own(directory: &std::path::Path) -> Result<(), String> {
+fn require_own(directory: &std::path::Path) -> Result<()> {
     let shown = directory.display();
     if data_dir::has_own_data(directory, &directory.join("member/wal")) {
         return Ok(());
     }
-    if directory.join("member/snap/db").exists() {
-        return Err(format!(
-            "{shown} has data of etcd: start `quorate` on it, which imports the data, or use the etcdutl of \
-             etcd"
-        ));
-    }
-    Err(format!("{shown} has no data of a member; check --data-dir"))
+    ensure!(
+        !directory.join("member/snap/db").exists(),
+        "{shown} has data of etcd: start `quorate` on it, which imports the data, or use the etcdutl of \
+         etcd"
+    );
+    bail!("{shown} has no data of a member; check --data-dir")
 }
 
 /// Quorate has one format for all releases of etcd.
-fn migrate(target: &str) -> Result<(), Box<dyn Error>> {
+fn migrate(target: &str) -> Result<()> {
     let version =
         target.split_once('.').and_then(|(major, minor)| Some((major.parse().ok()?, minor.parse().ok()?)));
     match version {
-        None => Err(format!("--target-version={target}: expected a release such as 3.7").into()),
+        None => bail!("--target-version={target}: expected a release such as 3.7"),
         Some((3, 7)) => {
             report("storage version up-to-date");
             Ok(())
         }
-        Some((3, 5 | 6)) => Err(format!(
+        Some((3, 5 | 6)) => bail!(
             "etcd {target} cannot use the data directory of Quorate: save a snapshot, restore it with the \
              etcdutl of etcd 3.7, and migrate that directory"
-        )
-        .into()),
+        ),
         Some(version) if version < (3_u32, 5_u32) => {
-            Err(format!("target version {target:?} not supported. Minimal \"3.5\"").into())
+            bail!("target version {target:?} not supported. Minimal \"3.5\"")
         }
-        Some(_) => {
-            Err(format!("cannot create migration plan: version \"{target}.0\" is not supported").into())
-        }
+        Some(_) => bail!("cannot create migration plan: version \"{target}.0\" is not supported"),
     }
 }
 

@@ -102,11 +102,13 @@ pub fn run(arguments: &[OsString]) -> Option<ExitCode> {
         }
     };
     Some(LocalSet::new().block_on(&runtime, perform(parsed)).unwrap_or_else(|error| {
-        match (error.downcast_ref::<Status>(), error.downcast_ref::<io::Error>()) {
+        // Only the outermost error counts: a broken pipe with a context is not standard output.
+        let outermost: &dyn std::error::Error = &*error;
+        match (outermost.downcast_ref::<Status>(), outermost.downcast_ref::<io::Error>()) {
             // The reader has closed the pipe, as `head` does.
             (_, Some(error)) if error.kind() == io::ErrorKind::BrokenPipe => {}
             (Some(status), _) => output::report(status.message()),
-            _ => output::report(error),
+            _ => output::report(format_args!("{error:#}")),
         }
         ExitCode::FAILURE
     }))

@@ -29,6 +29,7 @@ mod rehearsal;
 mod source;
 
 use crate::new_member::{self, NewMember};
+use anyhow::{Result, anyhow};
 use clap::Args;
 use confirmation::Confirmation;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -41,7 +42,7 @@ use quorate_node::{
 };
 use quorate_web::proto::etcdserverpb::alarm_request::AlarmAction;
 use source::Writes;
-use std::{cell::Cell, error::Error, fmt, process::ExitCode, sync::Arc, time::Duration};
+use std::{cell::Cell, fmt, process::ExitCode, sync::Arc, time::Duration};
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
     time::{Instant, sleep},
@@ -80,16 +81,15 @@ pub struct Options {
 }
 
 /// The copy must begin again.
-#[derive(Debug)]
-struct Again(&'static str);
-
-impl fmt::Display for Again {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.0)
-    }
+#[derive(Debug, thiserror::Error)]
+enum Again {
+    #[error("the source has changed too much since the copy began")]
+    TooManyChanges,
+    #[error("the source has compacted changes that were not copied yet")]
+    Compacted,
+    #[error("the switch-over was aborted by another command")]
+    Aborted,
 }
-
-impl Error for Again {}
 
 pub async fn run(connection: &Connection, options: Options) -> Outcome {
     keep_files_private();
@@ -122,7 +122,7 @@ pub async fn run(connection: &Connection, options: Options) -> Outcome {
     migration.bar.set_style(ProgressStyle::with_template("{spinner} {msg}")?);
     let outcome = tokio::select! {
         outcome = Box::pin(migration.run(&mut confirmation)) => outcome,
-        () = migration.stopped(&mut stops) => Err("stopped by a signal; the source is unchanged".into()),
+        () = migration.stopped(&mut stops) => Err(anyhow!("stopped by a signal; the source is unchanged")),
     };
     migration.bar.finish_and_clear();
     if outcome.is_err() {
@@ -142,7 +142,7 @@ struct Migration {
 }
 
 impl Migration {
-    async fn run(&self, confirmation: &mut Confirmation) -> Result<(), Box<dyn Error>> {
+    async fn run(&self, confirmation: &mut Confirmation) -> Result<()> {
         self.settle().await?;
         loop {
             match Box::pin(self.attempt(confirmation)).await {

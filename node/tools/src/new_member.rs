@@ -1,6 +1,7 @@
 //! Creates the data directory of a new member that starts with existing data. The directory gets its final
 //! name only when it is complete.
 
+use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use quorate_core::{
     backup::Destination,
@@ -65,16 +66,18 @@ impl NewMember {
     ///
     /// # Errors
     /// The text names the flag.
-    pub fn new(options: &Flags) -> Result<Self, String> {
+    pub fn new(options: &Flags) -> Result<Self> {
         let advertised: Vec<&str> = options.initial_advertise_peer_urls.split(',').collect();
         let advertised =
-            Url::list(&advertised).map_err(|error| format!("--initial-advertise-peer-urls: {error}"))?;
-        let members = config::initial_cluster(&options.initial_cluster, &options.name, &advertised)?;
-        let founding = Founding::new(&members, &options.name, &options.initial_cluster_token)?;
+            Url::list(&advertised).map_err(|error| anyhow!("--initial-advertise-peer-urls: {error}"))?;
+        let members = config::initial_cluster(&options.initial_cluster, &options.name, &advertised)
+            .map_err(anyhow::Error::msg)?;
+        let founding = Founding::new(&members, &options.name, &options.initial_cluster_token)
+            .map_err(anyhow::Error::msg)?;
         let data_dir = options.data_dir.clone().unwrap_or_else(|| format!("{}.etcd", options.name).into());
         require_absent(&data_dir, "--data-dir")?;
         // The files of an earlier attempt will be deleted, so it must have ended.
-        data_dir::lock_to_read(&data_dir.join(RESTORING)).map_err(|error| error.to_string())?;
+        data_dir::lock_to_read(&data_dir.join(RESTORING))?;
         let wal_dir = data_dir::separate_wal(&data_dir, options.wal_dir.as_deref())?;
         wal_dir.map_or(Ok(()), |wal| require_absent(wal, "--wal-dir"))?;
         Ok(Self {
@@ -116,24 +119,24 @@ impl NewMember {
     ///
     /// # Errors
     /// The disk fails, or the file with the master keys is invalid.
-    pub fn create(&self) -> Result<DataDir, String> {
-        self.unfinished.create(self.encryption_key_file.as_deref())
+    pub fn create(&self) -> Result<DataDir> {
+        Ok(self.unfinished.create(self.encryption_key_file.as_deref())?)
     }
 }
 
 /// An empty directory may exist already: it may be the mount point of a volume. So the files are moved into
 /// it when all are complete.
-fn require_absent(path: &Path, flag: &str) -> Result<(), String> {
+fn require_absent(path: &Path, flag: &str) -> Result<()> {
     let is_foreign = |file: io::Result<fs::DirEntry>| {
         file.map(|file| file.file_name() != RESTORING && file.file_name() != LOST_AND_FOUND)
     };
     match fs::read_dir(path).and_then(|files| files.map(is_foreign).collect::<Result<Vec<_>, _>>()) {
         Ok(found) if found.contains(&true) => {
-            Err(format!("{flag} {path:?} is not empty; choose another directory, or delete it"))
+            bail!("{flag} {path:?} is not empty; choose another directory, or delete it")
         }
         Ok(_) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(format!("cannot read {flag} {path:?}: {error}")),
+        Err(error) => bail!("cannot read {flag} {path:?}: {error}"),
     }
 }
 
@@ -150,6 +153,6 @@ mod tests {
         let matches = Flags::augment_args(Command::new("restore")).get_matches_from(arguments);
         let flags = Flags::from_arg_matches(&matches).unwrap();
         let _first = NewMember::new(&flags).unwrap().create().unwrap();
-        assert!(NewMember::new(&flags).unwrap_err().contains("in use by another process"));
+        assert!(NewMember::new(&flags).unwrap_err().to_string().contains("in use by another process"));
     }
 }

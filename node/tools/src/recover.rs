@@ -5,6 +5,7 @@ mod survey;
 mod text;
 
 use crate::check;
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::{Args, ValueEnum};
 use nix::unistd::{Uid, geteuid};
 use quorate_core::cluster::survivors::{Choice, Objection, choose};
@@ -97,9 +98,10 @@ pub async fn run(connection: &Connection, options: Options) -> Outcome {
     let mut survey = Survey::default();
     let directories = options.survivors.iter().filter(|given| Path::new(given).is_dir()).count();
     if options.wal_dir.is_some() && directories != 1 {
-        return Err("--wal-dir belongs to one data directory: run `quorate check DIRECTORY --wal-dir \
-                    DIRECTORY -w json > FILE` for each of them, and give the files"
-            .into());
+        bail!(
+            "--wal-dir belongs to one data directory: run `quorate check DIRECTORY --wal-dir \
+             DIRECTORY -w json > FILE` for each of them, and give the files"
+        );
     }
     for given in &options.survivors {
         survey.add(given, options.wal_dir.as_deref(), options.encryption_key_file.as_deref())?;
@@ -124,7 +126,7 @@ pub async fn run(connection: &Connection, options: Options) -> Outcome {
     }
     let Origin::Directory = chosen.origin else {
         print(&survey.steps(chosen, &options))?;
-        return Err("nothing was changed, because the data of the best survivor is on another machine".into());
+        bail!("nothing was changed, because the data of the best survivor is on another machine");
     };
     require_owner(&chosen.report.directory, geteuid())?;
     continue_alone(chosen.report.directory.clone(), options).await?;
@@ -147,24 +149,23 @@ fn refuses(survey: &Survey, choice: &Choice, accepted: &[Reason]) -> bool {
 }
 
 /// New files are private, so the member could not read those of another user.
-fn require_owner(root: &Path, user: Uid) -> Result<(), String> {
+fn require_owner(root: &Path, user: Uid) -> Result<()> {
     let files = root.join("member");
-    let owner = files.metadata().map_err(|error| format!("cannot read {}: {error}", files.display()))?.uid();
-    if owner == user.as_raw() {
-        return Ok(());
-    }
-    Err(format!(
+    let owner = files.metadata().with_context(|| format!("cannot read {}", files.display()))?.uid();
+    ensure!(
+        owner == user.as_raw(),
         "nothing was changed, because {} belongs to user {owner}, and the member could not read files \
          of user {user}: run this command with sudo -u '#{owner}'",
         files.display()
-    ))
+    );
+    Ok(())
 }
 
 /// Changes the data directory, on a thread that may wait for the disk.
-async fn continue_alone(root: PathBuf, options: Options) -> Result<(), String> {
+async fn continue_alone(root: PathBuf, options: Options) -> Result<()> {
     let urls = options.initial_advertise_peer_urls.as_ref().map(|urls| {
         let urls: Vec<&str> = urls.split(',').collect();
-        Url::list(&urls).map_err(|error| format!("--initial-advertise-peer-urls: {error}"))
+        Url::list(&urls).map_err(|error| anyhow!("--initial-advertise-peer-urls: {error}"))
     });
     let urls = urls.transpose()?.map(|urls| urls.iter().map(ToString::to_string).collect());
     let change = move || {
@@ -174,9 +175,9 @@ async fn continue_alone(root: PathBuf, options: Options) -> Result<(), String> {
             encryption_key_file: options.encryption_key_file.as_deref(),
         };
         startup::continue_alone(&source, urls, options.bump_revision)
-            .map_err(|error| format!("cannot change {}: {error}", root.display()))
+            .with_context(|| format!("cannot change {}", root.display()))
     };
-    let changed = tokio::task::spawn_blocking(change).await.map_err(|error| error.to_string())??;
+    let changed = tokio::task::spawn_blocking(change).await??;
     report(match changed {
         Some(identity) => {
             format!(
@@ -197,8 +198,8 @@ mod tests {
     fn only_the_owner_of_the_data_may_recover_it() {
         let root = tempfile::tempdir().unwrap();
         std::fs::create_dir(root.path().join("member")).unwrap();
-        assert_eq!(require_owner(root.path(), geteuid()), Ok(()));
+        require_owner(root.path(), geteuid()).unwrap();
         let other = Uid::from_raw(geteuid().as_raw() + 1);
-        assert!(require_owner(root.path(), other).unwrap_err().contains("sudo -u"));
+        assert!(require_owner(root.path(), other).unwrap_err().to_string().contains("sudo -u"));
     }
 }

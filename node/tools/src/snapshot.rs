@@ -55,12 +55,7 @@ pub async fn run(client: &Client, request: Request) -> Outcome {
         Request::Status { options, output } => status::run(&options, output.write_out)?,
         Request::Hashkv { options, output } => hashkv::run(&options, output.write_out)?,
         // A restore blocks while it waits for the WAL thread, and the current thread must not block.
-        Request::Restore(options) => {
-            let restored = tokio::task::spawn_blocking(move || {
-                restore::run(&options).map_err(|error| error.to_string())
-            });
-            restored.await??;
-        }
+        Request::Restore(options) => tokio::task::spawn_blocking(move || restore::run(&options)).await??,
     }
     Ok(ExitCode::SUCCESS)
 }

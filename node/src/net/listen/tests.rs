@@ -72,7 +72,7 @@ fn the_error_of_a_used_port_names_its_process() {
         panic!("a TCP URL")
     };
     let url = Url::parse(&format!("http://{}", first.local_addr().unwrap())).unwrap();
-    let error = bind(&url, "listen-peer-urls", false).unwrap_err();
+    let error = crate::full_text(&bind(&url, "listen-peer-urls", false).unwrap_err());
     assert!(error.contains("already in use by this member; use a different port for every URL"), "{error}");
     assert!(error.contains("--listen-peer-urls") && !error.contains("pid"), "{error}");
 }

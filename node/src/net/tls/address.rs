@@ -1,5 +1,6 @@
 //! Checks that a peer connects from an address of the hosts in its certificate.
 
+use super::error::CertificateRejection;
 use super::trust::{describe, is_for};
 use crate::url::{Address, Url};
 use futures::{
@@ -44,7 +45,7 @@ impl KnownAddresses {
         certificate: &CertificateDer<'_>,
         address: IpAddr,
         peer_urls: &[String],
-    ) -> Result<(), String> {
+    ) -> Result<(), CertificateRejection> {
         let failed = |_| Err(io::Error::other("the lookup was cancelled"));
         let name_of_address = async move {
             spawn_blocking(move || dns_lookup::lookup_addr(&address.to_canonical()))
@@ -63,7 +64,7 @@ impl KnownAddresses {
         peer_urls: &[String],
         name_of_address: impl Future<Output = io::Result<String>>,
         addresses_of: impl Fn(String) -> F,
-    ) -> Result<(), String> {
+    ) -> Result<(), CertificateRejection> {
         // A listener on [::] receives IPv4 addresses as ::ffff:a.b.c.d.
         let address = address.to_canonical();
         let (mut names, mut has_addresses) = (Vec::new(), false);
@@ -87,11 +88,7 @@ impl KnownAddresses {
         }
         names.extend(peer_urls.iter().filter_map(|url| host(url)).filter(|host| is_for(certificate, host)));
         if !matches_a_name(address, &names, name_of_address, addresses_of).await {
-            return Err(format!(
-                "{} is not valid for {address}, the address of the connection (see \
-                 --peer-skip-client-san-verification)",
-                describe(certificate)
-            ));
+            return Err(CertificateRejection::Address { certificate: describe(certificate), address });
         }
         let mut known = self.lock();
         known.push_front((checked, Instant::now()));
@@ -166,8 +163,8 @@ mod tests {
                 .check_with(&certificate, address.parse().unwrap(), &[], nameless, |_| ready(Ok(Vec::new())))
                 .await
         };
-        assert_eq!(check("::ffff:10.0.0.7").await, Ok(()));
-        let error = check("::ffff:10.0.0.8").await.unwrap_err();
+        check("::ffff:10.0.0.7").await.unwrap();
+        let error = check("::ffff:10.0.0.8").await.unwrap_err().to_string();
         assert!(error.contains("is not valid for 10.0.0.8, the address of the connection"), "{error}");
     }
 
@@ -197,7 +194,7 @@ mod tests {
             known.check_with(&certificate, HOME, urls, ready(Ok("another.name".into())), forward).await
         };
         assert!(check(&urls[..1], true).await.is_err());
-        assert_eq!(check(&urls, true).await, Ok(()));
-        assert_eq!(check(&urls, false).await, Ok(()));
+        check(&urls, true).await.unwrap();
+        check(&urls, false).await.unwrap();
     }
 }

@@ -6,6 +6,7 @@
 //! they are in the file of authorities. Their validity, purpose and revocation are checked as for other
 //! certificates.
 
+use super::error::TlsError;
 use super::revocations::Identity;
 use std::{collections::BTreeSet, sync::Arc};
 use tokio_rustls::rustls::{
@@ -47,14 +48,11 @@ impl Authorities {
         certificates: Vec<CertificateDer<'static>>,
         revoked: BTreeSet<Identity>,
         provider: &CryptoProvider,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, TlsError> {
         let mut roots = RootCertStore::empty();
-        certificates
-            .iter()
-            .try_for_each(|certificate| roots.add(certificate.clone()))
-            .map_err(|error| error.to_string())?;
+        certificates.iter().try_for_each(|certificate| roots.add(certificate.clone()))?;
         if let Some(unsupported) = certificates.iter().map(unsupported_key).collect::<Option<Vec<_>>>() {
-            return Err(unsupported.join("; "));
+            return Err(TlsError::UnsupportedKeys(unsupported));
         }
         Ok(Self {
             certificates,

@@ -1,5 +1,6 @@
 //! Reads the files with certificates, keys and revocation lists.
 
+use super::error::{TlsError, in_file};
 use std::{
     collections::BTreeMap,
     fs::File,
@@ -29,10 +30,10 @@ pub struct KeyPair {
 pub(super) struct Files(BTreeMap<PathBuf, Vec<u8>>);
 
 impl Files {
-    pub(super) fn read<'a>(paths: impl Iterator<Item = &'a PathBuf>) -> Result<Self, String> {
+    pub(super) fn read<'a>(paths: impl Iterator<Item = &'a PathBuf>) -> Result<Self, TlsError> {
         let read = |path: &PathBuf| match read(path) {
             Ok(bytes) => Ok((path.clone(), bytes)),
-            Err(error) => Err(format!("cannot read {}: {error}", path.display())),
+            Err(error) => Err(TlsError::Read(path.clone(), error)),
         };
         paths.map(read).collect::<Result<_, _>>().map(Self)
     }
@@ -42,41 +43,39 @@ impl Files {
     }
 
     /// Returns at least one certificate.
-    pub(super) fn certificates(&self, path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    pub(super) fn certificates(&self, path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(self.bytes(path)).collect();
         match certificates {
-            Ok(certificates) if certificates.is_empty() => {
-                Err(format!("{} contains no certificate in PEM format", path.display()))
-            }
+            Ok(certificates) if certificates.is_empty() => Err(TlsError::NoCertificate(path.into())),
             Ok(certificates) => Ok(certificates),
-            Err(error) => Err(format!("{}: {error}", path.display())),
+            Err(error) => Err(in_file(path, error)),
         }
     }
 
     /// Accepts DER, as etcd does, and PEM.
-    pub(super) fn revoked(&self, path: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, String> {
+    pub(super) fn revoked(
+        &self,
+        path: &Path,
+    ) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
         let lists: Result<Vec<_>, _> =
             CertificateRevocationListDer::pem_slice_iter(self.bytes(path)).collect();
         match lists {
             Ok(lists) if lists.is_empty() => Ok(vec![self.bytes(path).to_vec().into()]),
             Ok(lists) => Ok(lists),
-            Err(error) => Err(format!("{}: {error}", path.display())),
+            Err(error) => Err(in_file(path, error)),
         }
     }
 
     pub(super) fn key_pair(
         &self,
         pair: &KeyPair,
-    ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), String> {
-        let (path, bytes) = (pair.key_file.display(), self.bytes(&pair.key_file));
+    ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsError> {
+        let (path, bytes) = (pair.key_file.clone(), self.bytes(&pair.key_file));
         let key = PrivateKeyDer::from_pem_slice(bytes).map_err(|error| {
             if bytes.windows(ENCRYPTED.len()).any(|part| part == ENCRYPTED) {
-                format!(
-                    "the private key in {path} is encrypted; decrypt it: openssl pkey -in {path} -out \
-                     NEW_FILE"
-                )
+                TlsError::EncryptedKey(path)
             } else {
-                format!("{path} contains no private key in PEM format: {error}")
+                TlsError::NoKey(path, error)
             }
         })?;
         Ok((self.certificates(&pair.cert_file)?, key))
@@ -84,7 +83,7 @@ impl Files {
 }
 
 /// Reads a chain of at least one certificate.
-pub(crate) fn chain(path: &PathBuf) -> Result<Vec<CertificateDer<'static>>, String> {
+pub(crate) fn chain(path: &PathBuf) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     Files::read([path].into_iter())?.certificates(path)
 }
 

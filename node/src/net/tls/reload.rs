@@ -1,13 +1,15 @@
 //! A configuration of rustls that is built from files, and built again when they change.
 
+use super::error::TlsError;
 use super::{files::Files, settings::TlsSettings};
+use crate::full_text;
 use std::{
     fmt,
     sync::{Arc, Mutex, PoisonError},
 };
 
 /// Builds a configuration from the content of files.
-type Build<C> = fn(&TlsSettings, &Files) -> Result<C, String>;
+type Build<C> = fn(&TlsSettings, &Files) -> Result<C, TlsError>;
 
 /// A configuration, and the settings that name its files.
 pub(super) struct Reloaded<C> {
@@ -30,7 +32,7 @@ impl<C> fmt::Debug for Reloaded<C> {
 }
 
 impl<C> Reloaded<C> {
-    pub(super) fn new(settings: TlsSettings, build: Build<C>) -> Result<Self, String> {
+    pub(super) fn new(settings: TlsSettings, build: Build<C>) -> Result<Self, TlsError> {
         let files = Files::read(settings.files())?;
         let config = Arc::new(build(&settings, &files)?);
         Ok(Self { settings, build, last: Mutex::new(Last { config, content: Ok(files) }) })
@@ -41,11 +43,10 @@ impl<C> Reloaded<C> {
     /// has not changed. The cost is small compared with the handshake.
     pub(super) fn current(&self) -> Arc<C> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        let files = Files::read(self.settings.files());
+        let files = Files::read(self.settings.files()).map_err(|error| full_text(&error));
         if files != last.content {
-            let built =
-                files.as_ref().map_err(Clone::clone).and_then(|files| (self.build)(&self.settings, files));
-            match built {
+            let build = |files| (self.build)(&self.settings, files).map_err(|error| full_text(&error));
+            match files.as_ref().map_err(Clone::clone).and_then(build) {
                 Ok(config) => {
                     last.config = Arc::new(config);
                     tracing::info!(

@@ -1,5 +1,6 @@
 //! Revocation of certificates during a connection.
 
+use super::error::{TlsError, in_file};
 use super::files::Files;
 use std::{
     collections::BTreeSet,
@@ -31,11 +32,11 @@ impl Revocations {
     ///
     /// # Errors
     /// A file that cannot be read, or a thread that cannot be started.
-    pub fn follow(file: Option<&PathBuf>) -> Result<Self, String> {
+    pub fn follow(file: Option<&PathBuf>) -> Result<Self, TlsError> {
         Self::follow_at(READ_INTERVAL, file)
     }
 
-    pub(super) fn follow_at(interval: Duration, file: Option<&PathBuf>) -> Result<Self, String> {
+    pub(super) fn follow_at(interval: Duration, file: Option<&PathBuf>) -> Result<Self, TlsError> {
         let Some(file) = file.cloned() else { return Ok(Self(None)) };
         let mut previous = Files::read([&file].into_iter())?;
         let (sender, receiver) = watch::channel(Arc::new(identities(&previous, &file)?));
@@ -52,7 +53,7 @@ impl Revocations {
                 }
             }
         };
-        thread::Builder::new().name("revocations".into()).spawn(read).map_err(|error| error.to_string())?;
+        thread::Builder::new().name("revocations".into()).spawn(read)?;
         Ok(Self(Some(receiver)))
     }
 
@@ -85,10 +86,10 @@ fn identity(certificate: &CertificateDer<'_>) -> Option<Identity> {
     Some((certificate.issuer().as_raw().to_vec(), certificate.raw_serial().to_vec()))
 }
 
-pub(super) fn identities(files: &Files, file: &Path) -> Result<BTreeSet<Identity>, String> {
+pub(super) fn identities(files: &Files, file: &Path) -> Result<BTreeSet<Identity>, TlsError> {
     let mut revoked = BTreeSet::new();
     for list in files.revoked(file)? {
-        let (_, list) = parse_x509_crl(&list).map_err(|error| format!("{}: {error}", file.display()))?;
+        let (_, list) = parse_x509_crl(&list).map_err(|error| in_file(file, error))?;
         let issuer = list.issuer().as_raw();
         revoked
             .extend(list.iter_revoked_certificates().map(|one| (issuer.to_vec(), one.raw_serial().to_vec())));

@@ -2,6 +2,7 @@
 
 use super::{
     authorities::unsupported_key,
+    error::{Cause, TlsError},
     files::{self, KeyPair},
     settings::TlsSettings,
 };
@@ -28,19 +29,18 @@ pub fn with_own(
     folder: &Path,
     urls: &[Url],
     years: u32,
-) -> Result<TlsSettings, String> {
+) -> Result<TlsSettings, TlsError> {
     let pair = KeyPair { cert_file: folder.join("cert.pem"), key_file: folder.join("key.pem") };
     // etcd generates its keys on the curve P-521, in the same place.
     let is_of_etcd = files::chain(&pair.cert_file).is_ok_and(|chain| unsupported_key(&chain[0]).is_some());
     if is_of_etcd {
         for file in [&pair.key_file, &pair.cert_file] {
             fs::copy(file, file.with_extension("pem.etcd"))
-                .map_err(|error| format!("cannot copy {}: {error}", file.display()))?;
+                .map_err(|error| TlsError::Copy(file.clone(), error))?;
         }
     }
     if is_of_etcd || !(is_good(&pair.cert_file) && pair.key_file.is_file()) {
-        make(folder, &pair, urls, years)
-            .map_err(|error| format!("cannot generate a certificate in {}: {error}", folder.display()))?;
+        make(folder, &pair, urls, years).map_err(|error| TlsError::Generate(folder.into(), error))?;
         tracing::info!(
             target: "quorate", path = %pair.cert_file.display(), years,
             "automatically generated a certificate"
@@ -56,7 +56,7 @@ fn is_good(path: &Path) -> bool {
     })
 }
 
-fn make(folder: &Path, pair: &KeyPair, urls: &[Url], years: u32) -> Result<(), Box<dyn std::error::Error>> {
+fn make(folder: &Path, pair: &KeyPair, urls: &[Url], years: u32) -> Result<(), Cause> {
     let hosts = urls.iter().filter_map(|url| match url.address() {
         Address::Tcp { host, .. } if !host.is_empty() => Some(host),
         _ => None,

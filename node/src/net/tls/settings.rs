@@ -2,6 +2,7 @@
 
 use super::{
     authorities::{Authorities, unsupported_key},
+    error::{TlsError, in_file},
     files::{Files, KeyPair, chain},
     revocations,
     trust::{Allowed, ClientVerifier, ServerVerifier, describe},
@@ -20,11 +21,6 @@ use x509_parser::parse_x509_certificate;
 
 /// In order of preference. A client that offers both gets HTTP/1.1, because HTTP/2 serves gRPC only.
 const PROTOCOLS: [&[u8]; 2] = [b"http/1.1", b"h2"];
-
-/// Ends an error about an unsupported key.
-const NEW_KEY: &str = "Create a new key, and let your CA sign the request: openssl req -newkey ec -pkeyopt \
-     ec_paramgen_curve:P-256 -nodes -subj /CN=NAME -addext subjectAltName=DNS:NAME,IP:ADDRESS -keyout \
-     key.pem -out request.pem";
 
 /// The TLS flags for clients, or those for peers.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -112,17 +108,16 @@ impl TlsSettings {
             .chain(&self.crl_file)
     }
 
-    fn authorities(&self, files: &Files, provider: &CryptoProvider) -> Result<Authorities, String> {
+    fn authorities(&self, files: &Files, provider: &CryptoProvider) -> Result<Authorities, TlsError> {
         let revoked = self
             .crl_file
             .as_ref()
             .map_or(Ok(BTreeSet::new()), |file| revocations::identities(files, file))?;
         let Some(file) = &self.trusted_ca_file else { return Ok(Authorities::of_system(revoked, provider)) };
-        Authorities::named(files.certificates(file)?, revoked, provider)
-            .map_err(|error| format!("{}: {error}", file.display()))
+        Authorities::named(files.certificates(file)?, revoked, provider).map_err(|error| in_file(file, error))
     }
 
-    fn revoked(&self, files: &Files) -> Result<Vec<CertificateRevocationListDer<'static>>, String> {
+    fn revoked(&self, files: &Files) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
         self.crl_file.as_ref().map_or(Ok(Vec::new()), |file| files.revoked(file))
     }
 
@@ -130,7 +125,7 @@ impl TlsSettings {
         &self,
         files: &Files,
         provider: &Arc<CryptoProvider>,
-    ) -> Result<Arc<dyn ClientCertVerifier>, String> {
+    ) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
         if !self.client_cert_auth {
             return Ok(WebPkiClientVerifier::no_client_auth());
         }
@@ -138,8 +133,7 @@ impl TlsSettings {
         let strict =
             WebPkiClientVerifier::builder_with_provider(Arc::clone(&authorities.roots), Arc::clone(provider));
         let strict = strict.with_crls(self.revoked(files)?).allow_unknown_revocation_status().build();
-        let strict = strict.map_err(|error| format!("cannot verify client certificates: {error}"))?;
-        Ok(Arc::new(ClientVerifier { strict, authorities }))
+        Ok(Arc::new(ClientVerifier { strict: strict.map_err(TlsError::ClientVerifier)?, authorities }))
     }
 
     /// Reads the files as a start would, if there is a certificate.
@@ -147,43 +141,43 @@ impl TlsSettings {
     /// # Errors
     /// A file that cannot be used, with the reason.
     pub fn check(&self) -> Result<(), String> {
-        if self.own.is_some() { self.server_config(&Files::read(self.files())?).map(drop) } else { Ok(()) }
+        let build = || self.server_config(&Files::read(self.files())?).map(drop);
+        if self.own.is_some() { build().map_err(|error| crate::full_text(&error)) } else { Ok(()) }
     }
 
     /// Verifies the certificate chain of a client as a handshake would.
     ///
     /// # Errors
     /// The reason for the rejection.
-    pub fn check_client(&self, chain: &[CertificateDer<'_>]) -> Result<(), String> {
+    pub fn check_client(&self, chain: &[CertificateDer<'_>]) -> Result<(), TlsError> {
         let Some((own, intermediates)) = chain.split_first().filter(|_| self.client_cert_auth) else {
             return Ok(());
         };
         self.client_verifier(&Files::read(self.files())?, &self.protocol.provider())?
             .verify_client_cert(own, intermediates, UnixTime::now())
-            .map_err(|error| super::explain(std::io::Error::other(error), None).to_string())?;
-        self.allowed.check(Some(chain))
+            .map_err(|error| super::explain(std::io::Error::other(error), None))?;
+        Ok(self.allowed.check(Some(chain))?)
     }
 
     /// A member starts if one trusted authority has a supported key. This requires it of all.
     ///
     /// # Errors
     /// The first authority with an unsupported key.
-    pub fn check_authorities(&self) -> Result<(), String> {
+    pub fn check_authorities(&self) -> Result<(), TlsError> {
         let authorities = self.trusted_ca_file.as_ref().map(chain).transpose()?.unwrap_or_default();
         let objection = |authority| Some(format!("{}: {}", describe(authority), unsupported_key(authority)?));
-        authorities.iter().find_map(objection).map_or(Ok(()), Err)
+        authorities.iter().find_map(objection).map_or(Ok(()), |key| Err(TlsError::UnsupportedKeys(vec![key])))
     }
 
-    pub(super) fn server_config(&self, files: &Files) -> Result<ServerConfig, String> {
-        let own = self.own.as_ref().ok_or("no certificate is configured")?;
+    pub(super) fn server_config(&self, files: &Files) -> Result<ServerConfig, TlsError> {
+        let own = self.own.as_ref().ok_or(TlsError::NotConfigured)?;
         let provider = self.protocol.provider();
         self.own_as_client.as_ref().map(|pair| pair.certified(files, &provider)).transpose()?;
         let verifier = self.client_verifier(files, &provider)?;
         let certified = own.certified(files, &provider)?;
-        let builder =
-            ServerConfig::builder_with_provider(provider).with_protocol_versions(&self.protocol.versions());
-        let builder = builder.map_err(|error| error.to_string())?.with_client_cert_verifier(verifier);
-        let mut config = builder.with_cert_resolver(certified);
+        let builder = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(&self.protocol.versions())?;
+        let mut config = builder.with_client_cert_verifier(verifier).with_cert_resolver(certified);
         config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).into();
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
@@ -194,7 +188,7 @@ impl TlsSettings {
         &self,
         files: &Files,
         provider: &Arc<CryptoProvider>,
-    ) -> Result<Arc<dyn ServerCertVerifier>, String> {
+    ) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
         if self.accepts_any_server {
             return Ok(Arc::new(ServerVerifier { strict: None, authorities: Authorities::none(provider) }));
         }
@@ -202,16 +196,16 @@ impl TlsSettings {
         let strict =
             WebPkiServerVerifier::builder_with_provider(Arc::clone(&authorities.roots), Arc::clone(provider));
         let strict = strict.with_crls(self.revoked(files)?).allow_unknown_revocation_status().build();
-        let strict = strict.map_err(|error| format!("cannot verify the certificates of members: {error}"))?;
+        let strict = strict.map_err(TlsError::ServerVerifier)?;
         Ok(Arc::new(ServerVerifier { strict: Some(strict), authorities }))
     }
 
-    pub(super) fn client_config(&self, files: &Files) -> Result<ClientConfig, String> {
+    pub(super) fn client_config(&self, files: &Files) -> Result<ClientConfig, TlsError> {
         let provider = self.protocol.provider();
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
-            .with_protocol_versions(&self.protocol.versions());
-        let builder = builder.map_err(|error| error.to_string())?.dangerous();
-        let builder = builder.with_custom_certificate_verifier(self.server_verifier(files, &provider)?);
+            .with_protocol_versions(&self.protocol.versions())?;
+        let builder =
+            builder.dangerous().with_custom_certificate_verifier(self.server_verifier(files, &provider)?);
         let mut config = match self.own_as_client.as_ref().or(self.own.as_ref()) {
             Some(own) => builder.with_client_cert_resolver(own.certified(files, &provider)?),
             None => builder.with_no_client_auth(),
@@ -223,20 +217,18 @@ impl TlsSettings {
 
 impl KeyPair {
     /// Does not check that rustls would accept the certificate: only the other side verifies it.
-    fn certified(&self, files: &Files, provider: &CryptoProvider) -> Result<Arc<SingleCertAndKey>, String> {
-        let (cert_file, key_file) = (self.cert_file.display(), self.key_file.display());
+    fn certified(&self, files: &Files, provider: &CryptoProvider) -> Result<Arc<SingleCertAndKey>, TlsError> {
+        let Self { cert_file, key_file } = self;
         let (chain, key) = files.key_pair(self)?;
         let key = provider.key_provider.load_private_key(key).map_err(|error| {
             let why = unsupported_key(&chain[0])
                 .unwrap_or_else(|| format!("{error} (an RSA key has 4096 bits at most)"));
-            format!("cannot use {key_file} and {cert_file}: {why}. {NEW_KEY}")
+            TlsError::UnusableKey { key_file: key_file.clone(), cert_file: cert_file.clone(), why }
         })?;
         let (_, parsed) = parse_x509_certificate(&chain[0])
-            .map_err(|error| format!("cannot read the certificate in {cert_file}: {error}"))?;
+            .map_err(|error| TlsError::InvalidCertificate(cert_file.clone(), error.into()))?;
         if key.public_key().is_some_and(|public| *public != *parsed.public_key().raw) {
-            return Err(format!(
-                "{cert_file} and {key_file} do not match: the certificate belongs to another private key"
-            ));
+            return Err(TlsError::KeyMismatch { cert_file: cert_file.clone(), key_file: key_file.clone() });
         }
         Ok(Arc::new(CertifiedKey::new(chain, key).into()))
     }
@@ -250,7 +242,7 @@ impl KeyPair {
 pub fn server_verifier(
     trusted_ca_file: Option<PathBuf>,
     accepts_any_server: bool,
-) -> Result<Arc<dyn ServerCertVerifier>, String> {
+) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
     let settings = TlsSettings { trusted_ca_file, accepts_any_server, ..TlsSettings::default() };
     settings.server_verifier(&Files::read(settings.files())?, &settings.protocol.provider())
 }

@@ -135,7 +135,7 @@ async fn a_rejected_certificate_is_described_briefly() {
 #[test]
 fn errors_about_certificates_name_the_file() {
     let own = Own::new();
-    let refused = |settings: TlsSettings| Acceptor::new(&settings).unwrap_err();
+    let refused = |settings: TlsSettings| crate::full_text(&Acceptor::new(&settings).unwrap_err());
     let key = own.path("key").display().to_string();
     let pair = |cert: &str, key: &str| Some(KeyPair { cert_file: own.path(cert), key_file: own.path(key) });
     assert!(

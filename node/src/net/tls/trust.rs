@@ -1,6 +1,7 @@
 //! Verification of certificates: which are trusted, and which of these may connect.
 
 use super::authorities::{Authorities, Purpose, unsupported_key};
+use super::error::CertificateRejection;
 use std::{cell::RefCell, fmt, sync::Arc};
 use tokio_rustls::rustls::{
     DigitallySignedStruct, DistinguishedName, Error, SignatureScheme,
@@ -163,10 +164,10 @@ pub enum Allowed {
 
 impl Allowed {
     /// Checks the certificate chain of the other side, which begins with its own certificate.
-    pub(super) fn check(&self, presented: Option<&[CertificateDer<'_>]>) -> Result<(), String> {
+    pub(super) fn check(&self, presented: Option<&[CertificateDer<'_>]>) -> Result<(), CertificateRejection> {
         let certificate = match (self, presented.and_then(<[_]>::first)) {
             (Self::All, _) => return Ok(()),
-            (_, None) => return Err(format!("no certificate was presented, {self}")),
+            (_, None) => return Err(CertificateRejection::Missing { allowed: self.to_string() }),
             (_, Some(certificate)) => certificate,
         };
         let is_allowed = match self {
@@ -177,7 +178,7 @@ impl Allowed {
         if is_allowed {
             Ok(())
         } else {
-            Err(format!("client certificate authentication failed: {}, {self}", describe(certificate)))
+            Err(CertificateRejection::Name { certificate: describe(certificate), allowed: self.to_string() })
         }
     }
 }

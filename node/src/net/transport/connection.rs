@@ -10,6 +10,7 @@ use super::{
     peer_tls::{PeerTls, Stream},
     queue::Queue,
 };
+use crate::net::tls::CertificateRejection;
 use crate::{
     clock::Clock,
     limits::byte_budget::ByteBudget,
@@ -74,40 +75,28 @@ const HTTP: usize = u32::from_le_bytes(*b"HTTP") as usize;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The reason why a connection ended.
+#[derive(Debug, thiserror::Error)]
 enum End {
-    Io(io::Error),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Certificate(#[from] CertificateRejection),
+    #[error("connection closed")]
     Closed,
+    #[error("{0}")]
     Frame(FrameError),
+    #[error("{0}")]
     Rejection(PeerRejection),
     /// The peer has rejected this member.
+    #[error("{}", match .0 {
+        HelloReply::Refused(reason) | HelloReply::Banned(reason) => format!("rejected by the peer: {reason}"),
+        HelloReply::Removed => REMOVED.into(),
+        HelloReply::Accepted(_) => "unexpected reply: the peer accepted the connection twice".into(),
+    })]
     Reply(HelloReply),
     /// The other side does not follow the protocol between members.
+    #[error("{0}")]
     Foreign(&'static str),
-}
-
-impl fmt::Display for End {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io(error) => write!(f, "{error}"),
-            Self::Closed => write!(f, "connection closed"),
-            Self::Frame(error) => write!(f, "{error}"),
-            Self::Rejection(rejection) => write!(f, "{rejection}"),
-            Self::Reply(HelloReply::Refused(reason) | HelloReply::Banned(reason)) => {
-                write!(f, "rejected by the peer: {reason}")
-            }
-            Self::Reply(HelloReply::Removed) => f.write_str(REMOVED),
-            Self::Reply(HelloReply::Accepted(_)) => {
-                write!(f, "unexpected reply: the peer accepted the connection twice")
-            }
-            Self::Foreign(what) => f.write_str(what),
-        }
-    }
-}
-
-impl From<io::Error> for End {
-    fn from(error: io::Error) -> Self {
-        Self::Io(error)
-    }
 }
 
 impl From<ReadError> for End {
@@ -438,7 +427,7 @@ async fn accept_hello(
     let hello = match hello {
         Ok(Ok(Opening::Hello(hello))) => hello,
         Ok(Ok(Opening::Question(question))) => {
-            certificate.map_err(|reason| End::Rejection(PeerRejection::Refused(reason)))?;
+            certificate?;
             let mut out = Vec::new();
             codec::encode(PROTOCOL, &(settings.answer)(question.body).await, &mut out);
             write_all(&mut stream, &out, transport.stall()).await?;
@@ -447,9 +436,7 @@ async fn accept_hello(
         }
         Ok(Ok(Opening::MembersRequest)) => {
             answer(transport, &mut stream, certificate.clone()).await?;
-            return certificate
-                .map(|()| None)
-                .map_err(|reason| End::Rejection(PeerRejection::Refused(reason)));
+            return certificate.map(|()| None).map_err(End::Certificate);
         }
         Ok(Err(End::Frame(error @ FrameError::Version { .. }))) => {
             // A newer release needs a reply that it can read.
@@ -467,7 +454,7 @@ async fn accept_hello(
         Err(_) => return Err(End::Foreign("no data received in time")),
     };
     let admitted = if let Err(reason) = certificate {
-        Err(PeerRejection::Refused(reason))
+        Err(PeerRejection::Refused(reason.to_string()))
     } else if hello.to == settings.member {
         transport.admit(&hello.from, &hello.peer_urls)
     } else if hello.from.cluster != settings.cluster {
@@ -561,11 +548,11 @@ fn is_member(transport: &Transport, id: MemberId) -> bool {
 async fn answer(
     transport: &Transport,
     stream: &mut Stream,
-    certificate: Result<(), String>,
+    certificate: Result<(), CertificateRejection>,
 ) -> io::Result<()> {
     let settings = &transport.0.settings;
     let roster = async {
-        certificate?;
+        certificate.map_err(|rejection| rejection.to_string())?;
         (settings.newest_roster)().await
     };
     let reply = match timeout(ANSWER_TIMEOUT, roster).await {

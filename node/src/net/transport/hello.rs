@@ -65,10 +65,13 @@ pub enum HelloReply {
 }
 
 /// The reason why a connection is rejected.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PeerRejection {
+    #[error("{0}")]
     Refused(String),
+    #[error("{0}")]
     Banned(String),
+    #[error("{REMOVED}")]
     Removed,
 }
 
@@ -89,15 +92,6 @@ impl PeerRejection {
             Self::Banned(reason) => HelloReply::Banned(reason),
             Self::Removed => HelloReply::Removed,
         }
-    }
-}
-
-impl std::fmt::Display for PeerRejection {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::Refused(reason) | Self::Banned(reason) => reason,
-            Self::Removed => REMOVED,
-        })
     }
 }
 

@@ -4,6 +4,7 @@ use super::{
     connection::{SILENCES_MAX, prepare},
     reach::{NEXT_ADDRESS_AFTER, reach},
 };
+use crate::net::tls::{CertificateRejection, TlsError};
 use crate::{
     net::tls::{Acceptor, Connector, KnownAddresses, Revocations, TlsSettings},
     url::{Address, Url},
@@ -48,21 +49,17 @@ struct Secure {
 impl PeerTls {
     /// # Errors
     /// A file that cannot be used, with the reason.
-    pub fn new(settings: &TlsSettings, checks_addresses: bool) -> Result<Self, String> {
+    pub fn new(settings: &TlsSettings, checks_addresses: bool) -> Result<Self, TlsError> {
         let acceptor = settings.own.as_ref().map(|_| Acceptor::new(settings)).transpose()?;
         let connector = Connector::new(settings)?;
         let revocations = match &acceptor {
             Some(acceptor) => acceptor.revocations().clone(),
             None => Revocations::follow(settings.crl_file.as_ref())?,
         };
-        let runtime =
-            Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
+        let runtime = Builder::new_current_thread().enable_all().build()?;
         let handshakes = runtime.handle().clone();
         let run = move || runtime.block_on(future::pending::<()>());
-        thread::Builder::new()
-            .name("peer-handshakes".into())
-            .spawn(run)
-            .map_err(|error| error.to_string())?;
+        thread::Builder::new().name("peer-handshakes".into()).spawn(run)?;
         Ok(Self {
             secure: Some(Secure {
                 acceptor,
@@ -159,7 +156,7 @@ impl PeerTls {
         stream: &Stream,
         address: SocketAddr,
         peer_urls: &[String],
-    ) -> Result<(), String> {
+    ) -> Result<(), CertificateRejection> {
         let (Stream::Right(stream), Some(Secure { acceptor: Some(acceptor), addresses, .. })) =
             (stream, &self.secure)
         else {

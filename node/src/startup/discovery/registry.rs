@@ -14,6 +14,7 @@ use crate::{
     },
     config::discovery::Registry,
 };
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use quorate_core::types::MemberId;
 use quorate_web::proto::mvccpb::KeyValue;
 use std::{collections::BTreeSet, ops::ControlFlow, time::Duration};
@@ -28,12 +29,12 @@ const PAUSE: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// The registry rejects a request, or has no place for this member.
-pub async fn join(registry: &Registry, member: MemberId, own: &str) -> Result<String, String> {
+pub async fn join(registry: &Registry, member: MemberId, own: &str) -> Result<String> {
     let client = Client::new(&Connection::to_registry(registry))?;
     let folder = format!("{PREFIX}/{}", registry.token.trim_matches('/'));
     let (members, key) = (format!("{folder}/members/"), format!("{folder}/members/{member}"));
     let size = size(&client, &format!("{folder}/_config/size")).await?;
-    let rejected = |status: Status| format!("the registry rejected a request: {}", status.message());
+    let rejected = |status: Status| anyhow!("the registry rejected a request: {}", status.message());
     // Checks for a free place before writing, so that a full registry stays unchanged.
     first_members(client.range(&below(&members)).await.map_err(rejected)?.kvs, size, &key)?;
     client.txn(&when(Vec::new(), [put(&key, own, 0)], None)).await.map_err(rejected)?;
@@ -60,43 +61,41 @@ pub async fn join(registry: &Registry, member: MemberId, own: &str) -> Result<St
     }
 }
 
-async fn size(client: &Client, key: &str) -> Result<usize, String> {
+async fn size(client: &Client, key: &str) -> Result<usize> {
     let next_step = format!("run `etcdctl put {key} NUMBER-OF-MEMBERS` in the cluster of the registry");
-    let found = client.range(&only(key)).await.map_err(|status| status.message().to_owned())?;
+    let found = client.range(&only(key)).await.map_err(|status| anyhow!("{}", status.message()))?;
     let Some(size) = found.kvs.first() else {
-        return Err(format!("discovery: size key not found; {next_step}"));
+        bail!("discovery: size key not found; {next_step}");
     };
     let text = String::from_utf8_lossy(&size.value);
     let size = text.trim().parse().ok().filter(|size| *size > 0);
-    size.ok_or_else(|| {
+    size.with_context(|| {
         format!("discovery: size key is bad: {text:?} is not a number of members; {next_step}")
     })
 }
 
 /// The members that registered first, at most as many as the cluster has. `own`: the key of this member.
-fn first_members(mut registered: Vec<KeyValue>, size: usize, own: &str) -> Result<Vec<KeyValue>, String> {
+fn first_members(mut registered: Vec<KeyValue>, size: usize, own: &str) -> Result<Vec<KeyValue>> {
     registered.retain(|member| member.value.contains(&b'='));
     registered.sort_by_key(|member| member.create_revision);
     let has_place = registered.len() < size || registered[..size].iter().any(|member| member.key == own);
-    if !has_place {
-        return Err(format!(
-            "discovery: cluster is full: {size} other members have registered; use a new token for each new \
-             cluster"
-        ));
-    }
+    ensure!(
+        has_place,
+        "discovery: cluster is full: {size} other members have registered; use a new token for each new \
+         cluster"
+    );
     registered.truncate(size);
     Ok(registered)
 }
 
-fn list(members: &[KeyValue]) -> Result<String, String> {
+fn list(members: &[KeyValue]) -> Result<String> {
     let texts: Vec<_> = members.iter().map(|member| String::from_utf8_lossy(&member.value)).collect();
     let names: BTreeSet<&str> = texts.iter().filter_map(|text| Some(text.split_once('=')?.0)).collect();
     let text = texts.join(",");
-    if names.len() < members.len() {
-        return Err(format!(
-            "two members have the same name: {text}; give each member its own --name, and use a new token"
-        ));
-    }
+    ensure!(
+        names.len() >= members.len(),
+        "two members have the same name: {text}; give each member its own --name, and use a new token"
+    );
     Ok(text)
 }
 
@@ -124,7 +123,7 @@ mod tests {
         };
         let first = first_members(registered(), 2, "3").unwrap();
         assert_eq!(list(&first).unwrap(), "b=http://b:1,c=http://c:1");
-        let full = first_members(registered(), 2, "1").unwrap_err();
+        let full = first_members(registered(), 2, "1").unwrap_err().to_string();
         assert!(full.starts_with("discovery: cluster is full"), "{full}");
         assert_eq!(first_members(registered(), 4, "4").unwrap().len(), 3);
     }
@@ -132,6 +131,6 @@ mod tests {
     #[test]
     fn two_members_of_one_name_are_rejected() {
         let members = [member("1", "default=http://a:1", 1), member("2", "default=http://b:1", 2)];
-        assert!(list(&members).unwrap_err().starts_with("two members have the same name"));
+        assert!(list(&members).unwrap_err().to_string().starts_with("two members have the same name"));
     }
 }

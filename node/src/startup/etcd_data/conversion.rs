@@ -25,6 +25,7 @@ use crate::{
         import::{DatabaseFile, LogToContinue},
     },
 };
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 #[expect(clippy::disallowed_types, reason = "entries of etcd have no request id")]
 use quorate_core::types::RequestId;
 use quorate_core::{
@@ -71,10 +72,10 @@ pub struct Converted {
 ///
 /// # Errors
 /// The files are damaged, incomplete or contradict each other. The text has the next step.
-pub fn convert(places: &Places, flags: Flags) -> Result<Converted, String> {
-    let damaged = |damage| format!("{}: {damage}", places.database().display());
+pub fn convert(places: &Places, flags: Flags) -> Result<Converted> {
+    let file = || places.database().display().to_string();
     let database = DatabaseFile::database(&places.database(), None)?;
-    let mut state = EtcdState::read(&database).map_err(damaged)?;
+    let mut state = EtcdState::read(&database).with_context(file)?;
     // The checkpoints in the log are skipped, so other members would have other ones.
     state.forget_lease_checkpoints();
     let applied = state.applied.index;
@@ -82,7 +83,7 @@ pub fn convert(places: &Places, flags: Flags) -> Result<Converted, String> {
     let snapshot = newest_snapshot(&places.snap, applied, &mut notes)?;
     let log = read_log(&places.log, snapshot.last.index, applied)?;
     notes.extend(log.torn.iter().map(|torn| format!("the log of etcd ends as after a crash, with {torn}")));
-    let (cluster, member) = log.identity.ok_or("the write-ahead log does not name the member")?;
+    let (cluster, member) = log.identity.context("the write-ahead log does not name the member")?;
     let after = |index| log.entries.partition_point(|entry| entry.id.index <= index);
     let (past, rest) =
         (&log.entries[after(snapshot.last.index)..after(applied)], &log.entries[after(applied)..]);
@@ -133,18 +134,16 @@ pub fn convert(places: &Places, flags: Flags) -> Result<Converted, String> {
         entries.push(replay.convert(entry)?);
     }
     let mut after = (!earlier.is_empty()).then(|| past.last().map_or(snapshot.last, |entry| entry.id));
-    if let Some(doubted) = replay.doubts.last(&replay.auth, &database).map_err(damaged)? {
-        if doubted > applied {
-            return Err(format!(
-                "entry {doubted} of the log is a transaction that only some releases of etcd permit; {STOP_CLEANLY}"
-            ));
-        }
+    if let Some(doubted) = replay.doubts.last(&replay.auth, &database).with_context(file)? {
+        ensure!(
+            doubted <= applied,
+            "entry {doubted} of the log is a transaction that only some releases of etcd permit; {STOP_CLEANLY}"
+        );
         let count = entries.partition_point(|entry| entry.id.index <= doubted);
         after = entries.drain(..count).next_back().map(|entry| entry.id);
     }
-    if replay.members.configuration().voters.is_empty() {
-        return Err(format!("the data names no voting member; {STOP_CLEANLY}"));
-    }
+    let voters = replay.members.configuration().voters;
+    ensure!(!voters.is_empty(), "the data names no voting member; {STOP_CLEANLY}");
     let log = LogToContinue {
         identity: Identity { cluster, member },
         term: log.term,
@@ -173,18 +172,14 @@ fn count_earlier(past: &[EtcdEntry], emptied: LogIndex, has_v2_store: bool) -> u
 
 /// The newest intact file `*.snap` that the database has reached; the state before the first entry if there
 /// is none.
-fn newest_snapshot(
-    directory: &Path,
-    applied: LogIndex,
-    notes: &mut Vec<String>,
-) -> Result<EtcdSnapshot, String> {
+fn newest_snapshot(directory: &Path, applied: LogIndex, notes: &mut Vec<String>) -> Result<EtcdSnapshot> {
     // etcd names such a file after the last entry that it holds.
     let is_ahead = |name: &str| name.strip_suffix(".snap.db").is_some_and(|index| index_in(index) > applied);
     if let Some(received) = list(directory, is_ahead)?.first() {
-        return Err(format!(
+        bail!(
             "{} is a snapshot that etcd has received and not yet applied; {STOP_CLEANLY}",
             received.display()
-        ));
+        );
     }
     let is_reached = |name: &str| name.strip_suffix(".snap").is_some_and(|name| index_in(name) <= applied);
     for path in list(directory, is_reached)?.iter().rev() {
@@ -201,12 +196,12 @@ fn index_in(name: &str) -> LogIndex {
     LogIndex(name.rsplit('-').next().and_then(|index| u64::from_str_radix(index, 16).ok()).unwrap_or(0))
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, String> {
-    fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
+fn read(path: &Path) -> Result<Vec<u8>> {
+    fs::read(path).with_context(|| format!("cannot read {}", path.display()))
 }
 
 /// Reads the log from the last file that may hold the entry that follows `after`.
-fn read_log(directory: &Path, after: LogIndex, applied: LogIndex) -> Result<EtcdLog, String> {
+fn read_log(directory: &Path, after: LogIndex, applied: LogIndex) -> Result<EtcdLog> {
     let files = data_dir::logs_of_etcd(directory);
     let first_index =
         |path: &Path| index_in(path.file_stem().and_then(|name| name.to_str()).unwrap_or_default());
@@ -214,7 +209,7 @@ fn read_log(directory: &Path, after: LogIndex, applied: LogIndex) -> Result<Etcd
     let mut log = EtcdLog::new(applied);
     for (place, path) in files.iter().enumerate().skip(start) {
         let is_last = place + 1 == files.len();
-        log.read(&read(path)?, is_last).map_err(|damage| format!("{}: {damage}", path.display()))?;
+        log.read(&read(path)?, is_last).map_err(|damage| anyhow!("{}: {damage}", path.display()))?;
     }
     Ok(log)
 }
@@ -239,7 +234,7 @@ impl Replay {
         is_whole: bool,
         flags: Flags,
         notes: &mut Vec<String>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self> {
         let listed = Members::of_database(state)?;
         let has_store = !snapshot.v2_store.is_empty() || snapshot.last.index == LogIndex(0);
         if !(state.has_members_in_v2_store() && has_store) {
@@ -255,14 +250,14 @@ impl Replay {
                 doubts: Doubts::default(),
             });
         }
-        if !is_whole {
-            return Err(format!(
-                "the members are unknown, because the log lacks entries between {}, the newest file *.snap, \
-                 and {}, the database; nothing was changed. Start the other members, and replace this one. If \
-                 there is no other, run `quorate snapshot restore --skip-hash-check` with member/snap/db",
-                snapshot.last.index, state.applied.index
-            ));
-        }
+        ensure!(
+            is_whole,
+            "the members are unknown, because the log lacks entries between {}, the newest file *.snap, \
+             and {}, the database; nothing was changed. Start the other members, and replace this one. If \
+             there is no other, run `quorate snapshot restore --skip-hash-check` with member/snap/db",
+            snapshot.last.index,
+            state.applied.index
+        );
         let store = V2Store::parse(&snapshot.v2_store)?;
         let mut replay = Self {
             flags,
@@ -289,9 +284,9 @@ impl Replay {
 
     /// Converts the next entry. A request in it is checked again when the entry is applied.
     #[expect(clippy::disallowed_types, reason = "entries of etcd have no request id")]
-    fn convert(&mut self, entry: &EtcdEntry) -> Result<Entry, String> {
+    fn convert(&mut self, entry: &EtcdEntry) -> Result<Entry> {
         let request = |replay: &Self| RequestId::of_etcd(replay.v2.as_ref().map_or(0, V2Store::index));
-        let mut payload = || -> Result<_, String> {
+        let mut payload = || -> Result<_> {
             if entry.is_member_change {
                 let changes = self.members.change(&member_change(entry)?, self.flags.learners_max)?;
                 self.count(changes)?;
@@ -305,13 +300,13 @@ impl Replay {
             Ok(command.map(|command| Payload::Command { request: request(self), command }))
         };
         let payload = payload()
-            .map_err(|error| format!("entry {} of the log: {error}; {STOP_CLEANLY}", entry.id.index))?;
+            .map_err(|error| anyhow!("entry {} of the log: {error:#}; {STOP_CLEANLY}", entry.id.index))?;
         Ok(Entry { id: entry.id, payload: payload.unwrap_or(Payload::Empty) })
     }
 
     /// `None` if the entry changes nothing.
-    fn command(&mut self, data: &[u8]) -> Result<Option<(Caller, Command)>, String> {
-        let (caller, mut command) = match logged_request(data)? {
+    fn command(&mut self, data: &[u8]) -> Result<Option<(Caller, Command)>> {
+        let (caller, mut command) = match logged_request(data).map_err(anyhow::Error::msg)? {
             Logged::Nothing => return Ok(None),
             Logged::V2(request) => match self.v2_command(&request)? {
                 Some(command) => (Caller::Anonymous, command),
@@ -329,7 +324,7 @@ impl Replay {
         Ok(Some((caller, command)))
     }
 
-    fn v2_command(&mut self, request: &V2Request) -> Result<Option<Command>, String> {
+    fn v2_command(&mut self, request: &V2Request) -> Result<Option<Command>> {
         let path = request.path();
         if let Some(id) = path.strip_prefix("/0/members/").and_then(|rest| rest.strip_suffix("/attributes")) {
             return Ok(Some(Command::Publish(Member::parse(&request.value)?.attributes(member_id(id)?))));
@@ -337,15 +332,15 @@ impl Replay {
         match &mut self.v2 {
             Some(store) => Ok(Some(Command::Import(ImportStep::V2Nodes(store.apply(request)?)))),
             None if path.starts_with("/0/") || request.change().is_none() => Ok(None),
-            None => Err("it changes v2 data, but the v2 store is not in use".into()),
+            None => bail!("it changes v2 data, but the v2 store is not in use"),
         }
     }
 
-    fn count(&mut self, changes: u64) -> Result<(), String> {
+    fn count(&mut self, changes: u64) -> Result<()> {
         self.v2.as_mut().map_or(Ok(()), |store| store.count(changes))
     }
 }
 
-fn member_change(entry: &EtcdEntry) -> Result<MemberChange, String> {
-    MemberChange::decode(&entry.data).ok_or_else(|| "malformed change of the members".into())
+fn member_change(entry: &EtcdEntry) -> Result<MemberChange> {
+    MemberChange::decode(&entry.data).context("malformed change of the members")
 }

@@ -1,6 +1,7 @@
 //! The members of an etcd cluster, as its log changes them.
 
 use crate::startup::inspect::MemberReport;
+use anyhow::{Context as _, Result, anyhow};
 use quorate_core::{
     backup::{EtcdSnapshot, EtcdState, MemberChange, MemberChangeKind},
     command::MemberAttributes,
@@ -24,8 +25,8 @@ pub struct Member {
 }
 
 impl Member {
-    pub fn parse(json: &[u8]) -> Result<Self, String> {
-        serde_json::from_slice(json).map_err(|error| format!("malformed description of a member: {error}"))
+    pub fn parse(json: &[u8]) -> Result<Self> {
+        serde_json::from_slice(json).context("malformed description of a member")
     }
 
     pub fn attributes(&self, member: MemberId) -> MemberAttributes {
@@ -40,14 +41,14 @@ pub struct Members {
 }
 
 impl Members {
-    pub fn of_database(state: &EtcdState) -> Result<Self, String> {
+    pub fn of_database(state: &EtcdState) -> Result<Self> {
         let current = state.members.iter().map(|(id, json)| Ok((*id, Member::parse(json)?)));
-        Ok(Self { current: current.collect::<Result<_, String>>()?, removed: state.removed.clone() })
+        Ok(Self { current: current.collect::<Result<_>>()?, removed: state.removed.clone() })
     }
 
     /// Applies a logged change, unless etcd rejects it at this point. Returns the number of changes that it
     /// makes in etcd's v2 store: 0 if it is rejected.
-    pub fn change(&mut self, change: &MemberChange, learners_max: usize) -> Result<u64, String> {
+    pub fn change(&mut self, change: &MemberChange, learners_max: usize) -> Result<u64> {
         let id = change.member;
         if change.kind == MemberChangeKind::Remove {
             return Ok(if self.current.remove(&id).is_some() && self.removed.insert(id) { 2 } else { 0 });
@@ -88,7 +89,7 @@ impl Members {
     ///
     /// # Errors
     /// The first difference, and the next step.
-    pub fn compare_with_raft(&self, snapshot: &EtcdSnapshot, changes: &[MemberChange]) -> Result<(), String> {
+    pub fn compare_with_raft(&self, snapshot: &EtcdSnapshot, changes: &[MemberChange]) -> Result<()> {
         let (mut voters, mut certain) = (snapshot.voters.clone(), &snapshot.voters | &snapshot.learners);
         let mut possible = certain.clone();
         for MemberChange { kind, member, context } in changes {
@@ -100,7 +101,7 @@ impl Members {
             }
         }
         let differs = |id: MemberId, listed: &str, counted: &str, step: &str| {
-            Err(format!(
+            Err(anyhow!(
                 "etcd lists member {id} {listed}, but its Raft counts it {counted}; nothing was changed. Start \
                  etcd once more, {step}, stop it with SIGTERM, then start this member again"
             ))
@@ -206,8 +207,10 @@ mod tests {
         let mut members = Members::default();
         let (added, none) = (change(Add, 7, LEARNER), EtcdSnapshot::default());
         members.change(&added, 1).unwrap();
-        let compare =
-            |snapshot, changes: &[_]| members.compare_with_raft(snapshot, changes).err().unwrap_or_default();
+        let compare = |snapshot, changes: &[_]| match members.compare_with_raft(snapshot, changes) {
+            Ok(()) => String::new(),
+            Err(error) => error.to_string(),
+        };
         assert_eq!(compare(&none, &[added.clone(), change(Add, 8, LEARNER)]), "");
         assert!(compare(&none, &[]).contains("member remove 7"));
         assert!(compare(&none, &[added.clone(), change(Add, 7, PROMOTION)]).contains("member promote 7"));

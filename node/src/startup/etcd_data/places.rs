@@ -9,11 +9,12 @@
 //! ```
 
 use crate::storage::{
-    data_dir::{self, DataDirError},
-    durable,
+    data_dir, durable,
+    error::StorageError,
     import::{Unfinished, exists, rename},
     wal,
 };
+use anyhow::{Context as _, Result};
 use std::{
     fs, io,
     os::unix::fs::{MetadataExt as _, chown},
@@ -61,7 +62,7 @@ impl Places {
 
     /// # Errors
     /// The disk fails.
-    pub fn find(&self) -> Result<Found, String> {
+    pub fn find(&self) -> Result<Found> {
         let moved = [self.root.join(ASIDE).join("snap/db"), self.snap.join(wal::ETCD_ASIDE).join("db")];
         let moved = moved.into_iter().find(|path| path.exists());
         let (has_database, has_log) = (exists(&self.database())?, data_dir::has_log_of_etcd(&self.log));
@@ -94,7 +95,7 @@ impl Places {
                 self.member.display(),
                 moved.display()
             )),
-            _ => Found::Unusable(DataDirError::Etcd(self.root.clone()).to_string()),
+            _ => Found::Unusable(StorageError::Etcd(self.root.clone()).to_string()),
         })
     }
 
@@ -112,7 +113,7 @@ impl Places {
     ///
     /// # Errors
     /// The disk fails.
-    pub fn switch(&self) -> Result<(), String> {
+    pub fn switch(&self) -> Result<()> {
         let is_snapshot = |name: &str| name.ends_with(".snap") || name.ends_with(".snap.db");
         let states = [vec![self.database()], list(&self.snap, is_snapshot)?].concat();
         let states_aside = self.move_aside(&self.snap, "snap", &states)?;
@@ -135,7 +136,7 @@ impl Places {
     }
 
     /// Moves files out of a directory whose usual place is `member/NAME`. Returns their new place.
-    fn move_aside(&self, directory: &Path, name: &str, files: &[PathBuf]) -> Result<PathBuf, String> {
+    fn move_aside(&self, directory: &Path, name: &str, files: &[PathBuf]) -> Result<PathBuf> {
         let usual = fs::canonicalize(&self.root).map(|root| root.join("member").join(name)).ok();
         // Linux compares the mounts before it looks for the file.
         let probe =
@@ -155,16 +156,15 @@ impl Places {
                 rename(file, &moved)?;
             }
         }
-        durable::sync_directory(directory)
-            .map_err(|error| format!("cannot sync {}: {error}", directory.display()))?;
+        durable::sync_directory(directory).with_context(|| format!("cannot sync {}", directory.display()))?;
         Ok(aside)
     }
 }
 
 /// The entries of a directory that have a wanted name, in order.
-pub fn list(directory: &Path, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<PathBuf>, String> {
+pub fn list(directory: &Path, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<PathBuf>> {
     let entries = fs::read_dir(directory).and_then(Iterator::collect::<io::Result<Vec<_>>>);
-    let entries = entries.map_err(|error| format!("cannot read {}: {error}", directory.display()))?;
+    let entries = entries.with_context(|| format!("cannot read {}", directory.display()))?;
     let wanted = entries.iter().filter(|entry| entry.file_name().to_str().is_some_and(&is_wanted));
     let mut paths: Vec<_> = wanted.map(fs::DirEntry::path).collect();
     paths.sort_unstable();
@@ -172,7 +172,7 @@ pub fn list(directory: &Path, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Pa
 }
 
 /// Creates a directory with the owner and the permissions of `model`, so that etcd can use it again.
-fn create_like(path: &Path, model: &Path) -> Result<(), String> {
+fn create_like(path: &Path, model: &Path) -> Result<()> {
     let create = || {
         let model = fs::metadata(model)?;
         fs::create_dir_all(path)?;
@@ -181,5 +181,5 @@ fn create_like(path: &Path, model: &Path) -> Result<(), String> {
         let _ = chown(path, Some(model.uid()), Some(model.gid()));
         durable::sync_name(path)
     };
-    create().map_err(|error| format!("cannot create {}: {error}", path.display()))
+    create().with_context(|| format!("cannot create {}", path.display()))
 }

@@ -2,6 +2,7 @@
 //! Times in the store are nanoseconds, so that each node expires at the same entry as in etcd.
 
 use super::members::{Member, Members};
+use anyhow::{Context as _, Result, anyhow};
 use quorate_core::{
     types::{MemberId, WallMs},
     v2::{
@@ -56,13 +57,13 @@ pub struct V2Store(EtcdStore);
 
 impl V2Store {
     /// Reads the store of a snapshot file. `json` is empty for the store before the first entry.
-    pub fn parse(json: &[u8]) -> Result<Self, String> {
+    pub fn parse(json: &[u8]) -> Result<Self> {
         if json.is_empty() {
             let keys = Node { value: None, created: 0, modified: 0, expires: None };
             return Ok(Self(EtcdStore::new(0, &vec![(path("/1")?, Some(keys))])));
         }
         let store: StoreJson =
-            serde_json::from_slice(json).map_err(|error| format!("cannot read the v2 store: {error}. If it has keys that are more than 60 directories deep, start etcd \
+            serde_json::from_slice(json).map_err(|error| anyhow!("cannot read the v2 store: {error}. If it has keys that are more than 60 directories deep, start etcd \
                  with --snapshot-count=1, delete them, and write two other keys"))?;
         let mut open: Vec<_> = store.root.children.into_iter().flat_map(BTreeMap::into_values).collect();
         let mut nodes = Vec::new();
@@ -80,7 +81,7 @@ impl V2Store {
     }
 
     /// The members in a store that was just parsed.
-    pub fn members(&self) -> Result<Members, String> {
+    pub fn members(&self) -> Result<Members> {
         let mut members = Members::default();
         for (path, node) in self.0.nodes() {
             let json = node.value.as_deref().unwrap_or_default();
@@ -106,7 +107,7 @@ impl V2Store {
     }
 
     /// Raises the index, for changes of the members.
-    pub fn count(&mut self, changes: u64) -> Result<(), String> {
+    pub fn count(&mut self, changes: u64) -> Result<()> {
         let write = Write {
             value: "".into(),
             is_directory: false,
@@ -120,7 +121,7 @@ impl V2Store {
     }
 
     /// Applies a logged request, and returns the changes of Quorate's tree.
-    pub fn apply(&mut self, logged: &V2Request) -> Result<NodeChanges, String> {
+    pub fn apply(&mut self, logged: &V2Request) -> Result<NodeChanges> {
         let time = |nanoseconds| u64::try_from(nanoseconds).ok().filter(|time| *time > 0).map(WallMs);
         let changes = match logged.change() {
             None if logged.method == "SYNC" => self.0.expire(time(logged.time).unwrap_or_default()),
@@ -135,21 +136,21 @@ impl V2Store {
     }
 
     /// The nodes of Quorate's tree.
-    pub fn nodes(&self) -> Result<NodeChanges, String> {
+    pub fn nodes(&self) -> Result<NodeChanges> {
         self.0.nodes().filter_map(|(path, node)| convert(&path, Some(node.clone())).transpose()).collect()
     }
 }
 
-pub fn member_id(digits: &str) -> Result<MemberId, String> {
-    u64::from_str_radix(digits, 16).map(MemberId).map_err(|_| format!("{digits:?} is not the ID of a member"))
+pub fn member_id(digits: &str) -> Result<MemberId> {
+    u64::from_str_radix(digits, 16).map(MemberId).map_err(|_| anyhow!("{digits:?} is not the ID of a member"))
 }
 
-fn path(text: &str) -> Result<NodePath, String> {
-    NodePath::parse(text).map_err(|error| format!("the v2 key {text:.100?}: {}", error.cause))
+fn path(text: &str) -> Result<NodePath> {
+    NodePath::parse(text).map_err(|error| anyhow!("the v2 key {text:.100?}: {}", error.cause))
 }
 
 /// `None` for a node that is neither a key of a client nor a part of v2 authentication.
-fn convert(etcd: &NodePath, mut node: Option<Node>) -> Result<Option<(NodePath, Option<Node>)>, String> {
+fn convert(etcd: &NodePath, mut node: Option<Node>) -> Result<Option<(NodePath, Option<Node>)>> {
     let names: Vec<&str> = etcd.as_str().split('/').skip(1).collect();
     let converted = match names[..] {
         ["1", _, ..] => path(&etcd.as_str()["/1".len()..])?,
@@ -167,7 +168,7 @@ fn convert(etcd: &NodePath, mut node: Option<Node>) -> Result<Option<(NodePath, 
                 }
                 _ => serde_json::from_slice(json).map(|is_enabled: bool| encoded_auth(&is_enabled)),
             };
-            *json = encoded.map_err(|error| format!("the node {etcd} of v2 authentication: {error}"))?;
+            *json = encoded.with_context(|| format!("the node {etcd} of v2 authentication"))?;
         }
     }
     Ok(Some((converted, node)))

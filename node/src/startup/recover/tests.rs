@@ -122,9 +122,9 @@ fn content(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 fn initial_flags_are_ignored_once_there_is_data() {
     let home = tempfile::tempdir().unwrap();
     found(home.path(), &[]);
-    let unanswered = |_| Err("no member answers".to_owned());
+    let unanswered = |_| Err(anyhow!("no member answers"));
     let listed = |known: Option<Identity>| Ok(identity::Place { identity: known.unwrap(), ..place(9) });
-    let unusable = Flags { founding: Err("couldn't find local name".into()), join: None, discover: None };
+    let unusable = Flags { founding: Err(anyhow!("couldn't find local name")), join: None, discover: None };
     for flags in [flags("another"), alone("one"), unusable, joining(&unanswered), joining(&listed)] {
         let recovery = recover(&open(home.path()), &flags, MemoryBudget::default()).unwrap();
         assert_eq!((recovery.identity, recovery.founded), (founding("one").identity(), false));
@@ -168,7 +168,8 @@ fn a_joining_member_asks_for_its_id_until_its_log_has_entries() {
         write_and_stop(&directory, recovery.log.planner, &[]);
     }
     let other = |_| Ok(place(10));
-    let error = recover(&open(home.path()), &joining(&other), MemoryBudget::default()).unwrap_err();
+    let error =
+        recover(&open(home.path()), &joining(&other), MemoryBudget::default()).unwrap_err().to_string();
     assert!(
         error.contains("belongs to member 9 of cluster 7") && error.contains("as a of cluster 7"),
         "{error}"
@@ -193,7 +194,7 @@ fn the_log_of_another_member_is_rejected() {
     found(home.path(), &[]);
     owner::record(home.path(), MemberId(9)).unwrap();
     let start = || recover(&open(home.path()), &flags("one"), MemoryBudget::default()).map(drop);
-    let error = start().unwrap_err();
+    let error = start().unwrap_err().to_string();
     assert!(error.contains("names member 9") && error.contains("etcdctl member remove"), "{error}");
     fs::write(home.path().join("member/owner"), "damaged").unwrap();
     start().unwrap();
@@ -203,8 +204,9 @@ fn the_log_of_another_member_is_rejected() {
 #[test]
 fn a_failed_join_leaves_the_data_directory_empty() {
     let home = tempfile::tempdir().unwrap();
-    let join = |_| Err("no member answers".to_owned());
-    let error = recover(&open(home.path()), &joining(&join), MemoryBudget::default()).unwrap_err();
+    let join = |_| Err(anyhow!("no member answers"));
+    let error =
+        recover(&open(home.path()), &joining(&join), MemoryBudget::default()).unwrap_err().to_string();
     assert_eq!(error, "no member answers");
     found(home.path(), &[]);
 }
@@ -283,7 +285,7 @@ fn a_single_member_that_lost_its_state_does_not_start() {
     let home = tempfile::tempdir().unwrap();
     let directory = open(home.path());
     let behind = release(&directory, founding("one").member);
-    let error = recover(&directory, &alone("one"), MemoryBudget::default()).unwrap_err();
+    let error = recover(&directory, &alone("one"), MemoryBudget::default()).unwrap_err().to_string();
     let places = [
         directory.states().path(StateNumber(0)).display().to_string(),
         directory.wal().display().to_string(),
@@ -489,7 +491,7 @@ fn write_and_compact(root: &Path) -> u32 {
 /// A start with damaged files must either fail with a complete error or have all data.
 fn recover_or_reject(directory: &DataDir, hash: u32) -> Option<String> {
     match recover(directory, &alone("one"), MemoryBudget::default()) {
-        Err(error) => Some(error),
+        Err(error) => Some(format!("{error:#}")),
         Ok(recovery) => {
             let view = recovery.machine.view();
             assert_eq!(view.key_count(), 1_800);
@@ -583,7 +585,7 @@ fn a_log_without_its_beginning_is_rejected_and_unchanged() {
         fs::write(&path, bytes).unwrap();
         fs::write(directory.wal().join("7.tmp"), b"half").unwrap();
         let before = content(directory.wal());
-        let error = recover(&directory, &flags("one"), MemoryBudget::default()).unwrap_err();
+        let error = recover(&directory, &flags("one"), MemoryBudget::default()).unwrap_err().to_string();
         for part in [path.file_name().unwrap().to_str().unwrap(), "this member", "remove"] {
             assert!(error.contains(part), "{part:?} is missing in: {error}");
         }
@@ -599,7 +601,7 @@ fn a_truncated_segment_is_rejected_and_unchanged() {
         let directory = open(home.path());
         let path = only_segment(&directory);
         fs::OpenOptions::new().write(true).open(&path).unwrap().set_len(length).unwrap();
-        let error = recover(&directory, &flags("one"), MemoryBudget::default()).unwrap_err();
+        let error = recover(&directory, &flags("one"), MemoryBudget::default()).unwrap_err().to_string();
         for part in [path.file_name().unwrap().to_str().unwrap(), "this member", "remove"] {
             assert!(error.contains(part), "{length}: {part:?} is missing in: {error}");
         }
@@ -624,7 +626,7 @@ fn a_log_that_ends_before_the_applied_index_is_rejected() {
         cipher(&directory),
     );
     write_and_stop(&directory, founded.planner, &[]);
-    let error = recover(&directory, &flags("one"), MemoryBudget::default()).unwrap_err();
+    let error = recover(&directory, &flags("one"), MemoryBudget::default()).unwrap_err().to_string();
     for part in ["has applied the entries up to 52", "up to 2", "Restore the log"] {
         assert!(error.contains(part), "{part:?} is missing in: {error}");
     }

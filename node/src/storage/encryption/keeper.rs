@@ -5,6 +5,7 @@ use super::{
     master_keys::{self, MasterKey},
 };
 use crate::storage::durable;
+use crate::storage::error::{Result, StorageError, failed};
 use quorate_core::storage::codec;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use serde::{Deserialize, Serialize};
@@ -56,33 +57,23 @@ impl Wrapped {
 
     /// Reads each copy separately, because one may be valid when the other is damaged. `None`: there is no
     /// file.
-    fn copies(path: &Path) -> Result<Option<[Result<Self, String>; COPIES]>, String> {
+    fn copies(path: &Path) -> Result<Option<[io::Result<Self>; COPIES]>> {
         let file = match File::open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            opened => opened.map_err(|error| format!("cannot read {}: {error}", path.display()))?,
+            opened => opened.map_err(failed("read", path))?,
         };
         let copy = |number: usize| {
             let mut bytes = vec![0; COPY_BYTES];
-            file.read_exact_at(&mut bytes, (number * COPY_BYTES) as u64)
-                .map_err(|error| error.to_string())?;
-            codec::decode(VERSION, &bytes, COPY_BYTES)
-                .map(|(wrapped, _)| wrapped)
-                .map_err(|error| error.to_string())
+            file.read_exact_at(&mut bytes, (number * COPY_BYTES) as u64)?;
+            codec::decode(VERSION, &bytes, COPY_BYTES).map(|(wrapped, _)| wrapped).map_err(io::Error::other)
         };
         Ok(Some(std::array::from_fn(copy)))
     }
 
     /// `None`: there is no file.
-    fn read(path: &Path) -> Result<Option<Self>, String> {
+    fn read(path: &Path) -> Result<Option<Self>> {
         let Some([first, second]) = Self::copies(path)? else { return Ok(None) };
-        first.or(second).map(Some).map_err(|error| {
-            format!(
-                "the data key in {} is damaged ({error}), so the data directory cannot be decrypted. \
-                 Restore the file from a copy, or replace this member: run `etcdctl member remove` and \
-                 `etcdctl member add`, and start it with an empty data directory (and an empty --wal-dir)",
-                path.display()
-            )
-        })
+        first.or(second).map(Some).map_err(|error| StorageError::DamagedDataKey(path.into(), error))
     }
 
     /// Whether all copies are stored and valid.
@@ -111,8 +102,8 @@ fn cipher(master: &MasterKey) -> LessSafeKey {
 ///
 /// # Errors
 /// The reason why it cannot be decrypted, for the operator.
-pub fn unwrap(wrapped: &Path, master_file: &Path) -> Result<Arc<DataKey>, String> {
-    let found = Wrapped::read(wrapped)?.ok_or_else(|| format!("{} is missing", wrapped.display()))?;
+pub fn unwrap(wrapped: &Path, master_file: &Path) -> Result<Arc<DataKey>> {
+    let found = Wrapped::read(wrapped)?.ok_or_else(|| StorageError::Missing(wrapped.into()))?;
     unwrap_by(&found, wrapped, &master_keys::read(master_file)?, master_file)
         .map(|(_, key)| Arc::new(DataKey::new(&key)))
 }
@@ -121,11 +112,11 @@ pub fn unwrap(wrapped: &Path, master_file: &Path) -> Result<Arc<DataKey>, String
 ///
 /// # Errors
 /// As [`Keeper::open`] for a directory with data.
-pub fn read_data_key(wrapped: &Path, master_file: Option<&Path>) -> Result<Option<Arc<DataKey>>, String> {
+pub fn read_data_key(wrapped: &Path, master_file: Option<&Path>) -> Result<Option<Arc<DataKey>>> {
     match (Wrapped::read(wrapped)?, master_file) {
         (None, None) => Ok(None),
-        (None, Some(_)) => Err(missing_data_key(wrapped)),
-        (Some(found), None) => Err(missing_master_file(wrapped, &found)),
+        (None, Some(_)) => Err(StorageError::NoDataKey(wrapped.into())),
+        (Some(found), None) => Err(StorageError::Encrypted { path: wrapped.into(), master: found.master }),
         (Some(_), Some(master_file)) => unwrap(wrapped, master_file).map(Some),
     }
 }
@@ -137,39 +128,15 @@ pub fn has_damaged_copy(wrapped: &Path) -> bool {
         .is_ok_and(|copies| copies.is_some_and(|copies| copies.iter().any(Result::is_err)))
 }
 
-fn missing_master_file(path: &Path, wrapped: &Wrapped) -> String {
-    format!(
-        "the directory is encrypted ({}): set --encryption-key-file to a file that contains the master \
-         key {:?}",
-        path.display(),
-        wrapped.master
-    )
-}
-
-fn missing_data_key(path: &Path) -> String {
-    format!(
-        "--encryption-key-file is set, but the data directory has no data key ({} is missing). If the data \
-         is encrypted, restore this file. If not, start without --encryption-key-file; to encrypt the data, \
-         replace this member: run `etcdctl member remove` and `etcdctl member add`, and start it with an \
-         empty data directory (and an empty --wal-dir)",
-        path.display()
-    )
-}
-
 fn unwrap_by(
     wrapped: &Wrapped,
     path: &Path,
     masters: &[MasterKey],
     master_file: &Path,
-) -> Result<(MasterKey, [u8; KEY_BYTES]), String> {
+) -> Result<(MasterKey, [u8; KEY_BYTES])> {
     masters.iter().find_map(|master| Some((master.clone(), wrapped.open(master)?))).ok_or_else(|| {
-        format!(
-            "--encryption-key-file={} has no master key that decrypts {}. Add the master key {:?} to the \
-             file again, below the first line and with a unique name",
-            master_file.display(),
-            path.display(),
-            wrapped.master
-        )
+        let master = wrapped.master.clone();
+        StorageError::NoMasterKey { file: master_file.into(), path: path.into(), master }
     })
 }
 
@@ -182,7 +149,7 @@ pub struct Keeper {
     master: MasterKey,
     wrapped: Wrapped,
     /// The error of the last attempt to read the master keys.
-    trouble: Option<String>,
+    trouble: Option<StorageError>,
 }
 
 impl std::fmt::Debug for Keeper {
@@ -199,10 +166,12 @@ impl Keeper {
     ///
     /// # Errors
     /// The reason why the directory cannot be opened with or without these master keys, and the next step.
-    pub fn open(path: &Path, master_file: Option<&Path>, holds_data: bool) -> Result<Option<Self>, String> {
+    pub fn open(path: &Path, master_file: Option<&Path>, holds_data: bool) -> Result<Option<Self>> {
         let wrapped = Wrapped::read(path)?;
         let Some(master_file) = master_file else {
-            return wrapped.map_or(Ok(None), |wrapped| Err(missing_master_file(path, &wrapped)));
+            return wrapped.map_or(Ok(None), |wrapped| {
+                Err(StorageError::Encrypted { path: path.into(), master: wrapped.master })
+            });
         };
         let masters = master_keys::read(master_file)?;
         let (master, key, wrapped) = match wrapped {
@@ -210,11 +179,11 @@ impl Keeper {
                 let (master, key) = unwrap_by(&wrapped, path, &masters, master_file)?;
                 (master, key, wrapped)
             }
-            None if holds_data => return Err(missing_data_key(path)),
+            None if holds_data => return Err(StorageError::NoDataKey(path.into())),
             None => {
                 let (master, key) = (masters[0].clone(), random());
                 let wrapped = Wrapped::new(&master, &key);
-                wrapped.write(path).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+                wrapped.write(path).map_err(failed("write", path))?;
                 (master, key, wrapped)
             }
         };
@@ -234,7 +203,7 @@ impl Keeper {
     ///
     /// # Errors
     /// The reason why another master key is still needed.
-    pub fn check(self) -> Result<(), String> {
+    pub fn check(self) -> Result<()> {
         self.trouble.map_or(Ok(()), Err)
     }
 
@@ -246,10 +215,11 @@ impl Keeper {
     /// Reads the master keys again. If the first one has changed, encrypts the data key with it. An error is
     /// logged once, and the next call tries again. A damaged or missing file with the data key is written
     /// again.
-    pub(super) fn follow(&mut self, read: impl FnOnce(&Path) -> Result<Vec<MasterKey>, String>) {
+    pub(super) fn follow(&mut self, read: impl FnOnce(&Path) -> Result<Vec<MasterKey>>) {
         self.mend();
         let trouble = read(&self.master_file).and_then(|masters| self.wrap_by_first(masters)).err();
-        if let Some(error) = trouble.as_ref().filter(|_| trouble != self.trouble) {
+        let [now, before] = [&trouble, &self.trouble].map(|error| Some(crate::full_text(error.as_ref()?)));
+        if let Some(error) = now.as_ref().filter(|_| now != before) {
             let master_key = &self.master.name;
             tracing::warn!(
                 target: "quorate", error, master_key,
@@ -280,15 +250,13 @@ impl Keeper {
         }
     }
 
-    fn wrap_by_first(&mut self, mut masters: Vec<MasterKey>) -> Result<(), String> {
+    fn wrap_by_first(&mut self, mut masters: Vec<MasterKey>) -> Result<()> {
         let first = masters.swap_remove(0);
         if first == self.master {
             return Ok(());
         }
         let wrapped = Wrapped::new(&first, &self.key);
-        wrapped
-            .write(&self.path)
-            .map_err(|error| format!("cannot write {}: {error}", self.path.display()))?;
+        wrapped.write(&self.path).map_err(failed("write", &self.path))?;
         self.wrapped = wrapped;
         let before = std::mem::replace(&mut self.master, first).name;
         tracing::info!(

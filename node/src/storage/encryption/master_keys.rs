@@ -3,6 +3,7 @@
 //! lines and lines that begin with `#` are ignored.
 
 use super::data_key::KEY_BYTES;
+use crate::storage::error::{MasterFileError, Result, StorageError};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use std::{fmt, fs::File, io::Read, path::Path};
 
@@ -24,12 +25,12 @@ impl fmt::Debug for MasterKey {
 }
 
 /// Reads at least one key. Errors never contain a key.
-pub(crate) fn read(path: &Path) -> Result<Vec<MasterKey>, String> {
-    let failed = |what: &dyn fmt::Display| format!("--encryption-key-file={}: {what}", path.display());
+pub(crate) fn read(path: &Path) -> Result<Vec<MasterKey>> {
+    let failed = |error| StorageError::MasterFile(path.into(), error);
     let mut text = String::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
-    if read.map_err(|error| failed(&error))? as u64 > FILE_BYTES_MAX {
-        return Err(failed(&format_args!("the file is longer than {FILE_BYTES_MAX} bytes")));
+    if read.map_err(|error| failed(MasterFileError::Io(error)))? as u64 > FILE_BYTES_MAX {
+        return Err(failed(MasterFileError::TooLong(FILE_BYTES_MAX)));
     }
     let mut keys: Vec<MasterKey> = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
@@ -39,18 +40,14 @@ pub(crate) fn read(path: &Path) -> Result<Vec<MasterKey>, String> {
             .next()
             .filter(|_| words.next().is_none())
             .and_then(|key| STANDARD.decode(key).ok()?.try_into().ok());
-        let key = key.ok_or_else(|| {
-            failed(&format_args!("line {number} must be a name and {KEY_BYTES} bytes in base64"))
-        })?;
+        let key = key.ok_or_else(|| failed(MasterFileError::Malformed { line: number, bytes: KEY_BYTES }))?;
         if name.len() > NAME_BYTES_MAX {
-            return Err(failed(&format_args!(
-                "the name in line {number} is longer than {NAME_BYTES_MAX} bytes"
-            )));
+            return Err(failed(MasterFileError::LongName { line: number, limit: NAME_BYTES_MAX }));
         }
         if keys.iter().any(|known| known.name == name) {
-            return Err(failed(&format_args!("line {number} repeats the name {name:?}")));
+            return Err(failed(MasterFileError::RepeatedName { line: number, name: name.into() }));
         }
         keys.push(MasterKey { name: name.to_owned(), key });
     }
-    if keys.is_empty() { Err(failed(&"the file has no master key")) } else { Ok(keys) }
+    if keys.is_empty() { Err(failed(MasterFileError::Empty)) } else { Ok(keys) }
 }

@@ -1,5 +1,6 @@
 use super::*;
 use crate::storage::data_dir::{DataDir, KEY};
+use crate::{full_text, storage::error::StorageError};
 use quorate_core::wal::Cipher;
 use std::{
     fs,
@@ -49,7 +50,7 @@ impl Home {
         self.home.path().join("data")
     }
 
-    fn open(&self, masters: Option<&Path>) -> Result<Option<Keeper>, String> {
+    fn open(&self, masters: Option<&Path>) -> Result<Option<Keeper>, StorageError> {
         DataDir::open(&self.data(), None).unwrap().unlock(masters)
     }
 
@@ -75,7 +76,7 @@ fn the_data_key_survives_changes_of_the_master_key() {
     home.hold(&[SECOND]);
     assert!(opens());
     home.hold(&[FIRST]);
-    let error = home.open(Some(&home.masters)).unwrap_err();
+    let error = full_text(&home.open(Some(&home.masters)).unwrap_err());
     assert!(error.contains("has no master key that decrypts") && error.contains("\"second\""), "{error}");
 }
 
@@ -110,7 +111,7 @@ fn one_damaged_copy_of_the_data_key_is_tolerated() {
     assert!(home.keeper().data_key().open(b"here", &text).is_some());
     bytes[4096 + 20] ^= 1;
     fs::write(&path, &bytes).unwrap();
-    let error = home.open(Some(&home.masters)).unwrap_err();
+    let error = full_text(&home.open(Some(&home.masters)).unwrap_err());
     assert!(
         error.contains("is damaged (checksum mismatch)") && error.contains("Restore the file from a copy"),
         "{error}"
@@ -140,13 +141,13 @@ fn encryption_cannot_be_turned_on_or_off_for_existing_data() {
     let home = Home::new(&[FIRST]);
     assert!(home.open(None).unwrap().is_none());
     home.keeper();
-    let error = home.open(None).unwrap_err();
+    let error = full_text(&home.open(None).unwrap_err());
     assert!(error.contains("set --encryption-key-file") && error.contains("\"first\""), "{error}");
 
     let home = Home::new(&[FIRST]);
     home.open(None).unwrap();
     fs::write(home.data().join("member/wal/0000000000000001.wal"), b"data").unwrap();
-    let error = home.open(Some(&home.masters)).unwrap_err();
+    let error = full_text(&home.open(Some(&home.masters)).unwrap_err());
     assert!(
         error.contains("the data directory has no data key") && error.contains("empty data directory"),
         "{error}"
@@ -166,16 +167,16 @@ fn errors_about_master_keys_contain_no_key() {
         (&[&huge], "longer than 65536 bytes"),
     ] {
         let home = Home::new(lines);
-        let error = home.open(Some(&home.masters)).unwrap_err();
+        let error = full_text(&home.open(Some(&home.masters)).unwrap_err());
         assert!(
             error.contains("--encryption-key-file") && error.contains(wrong) && !error.contains("BwcH"),
             "{error}"
         );
     }
     let long = FIRST.replace("first", &"n".repeat(257));
-    assert!(Home::new(&[&long]).open(Some(Path::new("/nowhere"))).unwrap_err().contains("No such file"));
+    let error = full_text(&Home::new(&[&long]).open(Some(Path::new("/nowhere"))).unwrap_err());
+    assert!(error.contains("No such file"));
     let home = Home::new(&[&long]);
-    assert!(
-        home.open(Some(&home.masters)).unwrap_err().contains("the name in line 1 is longer than 256 bytes")
-    );
+    let error = full_text(&home.open(Some(&home.masters)).unwrap_err());
+    assert!(error.contains("the name in line 1 is longer than 256 bytes"));
 }

@@ -3,6 +3,7 @@
 
 use super::Backup;
 use crate::backup::directory::Unversioned;
+use anyhow::{Result, bail};
 use futures::future::join_all;
 use quorate_core::types::{ClusterId, Revision};
 use quorate_node::client::{ANSWER_LIMIT, Channel, leases, output::report, reader, requests::only};
@@ -29,7 +30,7 @@ impl Backup<'_> {
     ///
     /// # Errors
     /// The members belong to different clusters.
-    pub(super) async fn identify_cluster(&self) -> Result<(), String> {
+    pub(super) async fn identify_cluster(&self) -> Result<()> {
         if self.cluster.get().is_some() || self.client.members().len() == 1 {
             return Ok(());
         }
@@ -40,10 +41,10 @@ impl Backup<'_> {
             join_all(self.client.members().iter().map(ask)).await.into_iter().flatten().collect();
         if found.len() > 1 {
             let ids: Vec<String> = found.iter().map(ToString::to_string).collect();
-            return Err(format!(
+            bail!(
                 "the members in --endpoints belong to different clusters ({}): choose one with --cluster-id",
                 ids.join(", ")
-            ));
+            );
         }
         self.cluster.set(found.first().copied());
         Ok(())
@@ -115,7 +116,7 @@ impl Backup<'_> {
         if let Ok(Ok((_, Err(reason)))) =
             tokio::time::timeout(ANSWER_LIMIT, self.client.auth_status(member.clone())).await
         {
-            report(format_args!("{reason}. This backup saves them only with each snapshot"));
+            report(format_args!("{reason:#}. This backup saves them only with each snapshot"));
         }
         let version = self.client.status(member, ANSWER_LIMIT).await.map(|status| status.version);
         if let Some(reason) = self.client.v2_data_of_etcd(version.as_slice()).await {

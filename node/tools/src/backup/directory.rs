@@ -22,12 +22,14 @@ pub use changes::{ChangeReader, ChangeWriter};
 pub use samples::{SampleWriter, Unversioned};
 pub use source::{ENDED_LEASE_TTL_S, RestoredFrom, Source};
 
+use anyhow::{Context as _, Result, anyhow, bail};
 use bytes::Bytes;
 use nix::fcntl::{Flock, FlockArg};
 use quorate_core::{
     backup::{Base, Confirmation, HistoryRecord, first_kept},
     types::{Revision, WallMs},
 };
+use quorate_node::storage::error::{StorageError, failed};
 use quorate_node::{
     clock::Clock,
     config::flags::parse_duration,
@@ -43,6 +45,7 @@ use std::{
     fs::{self, File},
     io,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 const HISTORY: &str = "history-";
@@ -76,7 +79,7 @@ pub struct History {
     /// Files with changes, by the first revision that each may contain.
     pub changes: Vec<(Revision, PathBuf)>,
     /// An error matters only when the data is read. So an old history with a lost key can still be deleted.
-    pub key: Result<FileKey, String>,
+    pub key: Result<FileKey, Arc<StorageError>>,
 }
 
 /// The moment to restore.
@@ -107,7 +110,7 @@ impl Moment {
     ///
     /// # Errors
     /// The text has none of these forms.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self> {
         if let Ok(revision) = text.parse::<i64>()
             && revision > 0
         {
@@ -125,9 +128,8 @@ impl Moment {
                 .ok()
                 .and_then(|time| u64::try_from(time.timestamp_millis()).ok()),
         };
-        time.map(|time| Self::Time(WallMs(time))).ok_or_else(|| {
-            r#"expected a revision, a restore point, a time like 2026-12-24T14:30:00Z, or "5m ago""#.into()
-        })
+        time.map(|time| Self::Time(WallMs(time)))
+            .context(r#"expected a revision, a restore point, a time like 2026-12-24T14:30:00Z, or "5m ago""#)
     }
 }
 
@@ -138,22 +140,18 @@ pub fn show_time(time: WallMs) -> String {
     time.map_or_else(String::new, |time| time.to_rfc3339_opts(chrono::SecondsFormat::Millis, true))
 }
 
-fn failed(doing: &str, path: &Path) -> impl FnOnce(io::Error) -> String {
-    move |error| format!("cannot {doing} {}: {error}", path.display())
-}
-
 impl BackupDir {
     /// Creates the directory if it does not exist.
     ///
     /// # Errors
     /// The disk fails, another process writes to the directory, or the key of the newest history is missing.
-    pub fn open(root: &Path, key_file: Option<&Path>) -> Result<Self, String> {
+    pub fn open(root: &Path, key_file: Option<&Path>) -> Result<Self> {
         fs::create_dir_all(root).map_err(failed("create", root))?;
         let path = root.join("lock");
         let file = fs::OpenOptions::new().create(true).append(true).open(&path);
         let lock = Flock::lock(file.map_err(failed("open", &path))?, FlockArg::LockExclusiveNonblock);
         let lock = lock.map_err(|_| {
-            format!(
+            anyhow!(
                 "another `quorate backup` writes to {}: stop it, or choose another directory with --to",
                 root.display()
             )
@@ -167,7 +165,7 @@ impl BackupDir {
     ///
     /// # Errors
     /// The disk fails, or the key of the newest history is missing.
-    pub fn follow_master_keys(&self) -> Result<(), String> {
+    pub fn follow_master_keys(&self) -> Result<()> {
         let key_file = self.key_file.as_deref();
         key_file.map(encryption::master_keys::read).transpose()?;
         let histories = History::all(&self.root, key_file)?;
@@ -187,7 +185,7 @@ impl BackupDir {
     ///
     /// # Errors
     /// The disk fails.
-    pub fn begin_history(&self) -> Result<History, String> {
+    pub fn begin_history(&self) -> Result<History> {
         let first = History::all(&self.root, None)?.last().map_or(1, |last| last.number + 1);
         let mut places = (first..).map(|number| (number, self.root.join(format!("{HISTORY}{number:04}"))));
         let (number, path) =
@@ -197,12 +195,13 @@ impl BackupDir {
         if let Err(error) = File::create(&marker).and_then(|_| durable::sync_name(&marker)) {
             // Each attempt would leave another directory.
             let _ = fs::remove_dir(&path);
-            return Err(failed("create", &marker)(error));
+            bail!(failed("create", &marker)(error));
         }
         durable::sync_directory(&self.root).map_err(failed("sync", &self.root))?;
         let keeper = Keeper::open(&path.join(KEY), self.key_file.as_deref(), false);
         let key = keeper.map(|keeper| keeper.map(|keeper| keeper.data_key().into()));
-        let history = History { path, number, bases: Vec::new(), changes: Vec::new(), key };
+        let history =
+            History { path, number, bases: Vec::new(), changes: Vec::new(), key: key.map_err(Arc::new) };
         history.key.clone().inspect_err(|_| drop(history.delete()))?;
         Ok(history)
     }
@@ -213,7 +212,7 @@ impl BackupDir {
     ///
     /// # Errors
     /// The disk fails.
-    pub fn prune(&self, cutoff: WallMs, verifies: bool) -> Result<(), String> {
+    pub fn prune(&self, cutoff: WallMs, verifies: bool) -> Result<()> {
         let mut histories = History::all(&self.root, None)?;
         if !verifies {
             for base in histories.iter_mut().flat_map(|history| &mut history.bases) {
@@ -244,7 +243,7 @@ impl History {
     ///
     /// # Errors
     /// The directory cannot be read.
-    pub fn all(root: &Path, key_file: Option<&Path>) -> Result<Vec<Self>, String> {
+    pub fn all(root: &Path, key_file: Option<&Path>) -> Result<Vec<Self>> {
         let mut found = Vec::new();
         for entry in fs::read_dir(root).map_err(failed("read", root))? {
             let path = entry.map_err(failed("read", root))?.path();
@@ -256,10 +255,11 @@ impl History {
         Ok(found)
     }
 
-    fn read(path: PathBuf, number: u64, key_file: Option<&Path>) -> Result<Self, String> {
+    fn read(path: PathBuf, number: u64, key_file: Option<&Path>) -> Result<Self> {
         let key_file = import::exists(&path.join(KEY))?.then_some(key_file);
         let key = key_file.map_or(Ok(None), |file| encryption::read_data_key(&path.join(KEY), file));
-        let mut history = Self { path, number, bases: Vec::new(), changes: Vec::new(), key };
+        let mut history =
+            Self { path, number, bases: Vec::new(), changes: Vec::new(), key: key.map_err(Arc::new) };
         for entry in fs::read_dir(&history.path).map_err(failed("read", &history.path))? {
             let path = entry.map_err(failed("read", &history.path))?.path();
             if let Some(first) = number_in(&path, CHANGES) {
@@ -269,7 +269,7 @@ impl History {
                 let text = fs::read(&description).map_err(failed("read", &description))?;
                 let base = serde_json::from_slice(&text);
                 history.bases.push(base.map_err(|error| {
-                    format!("{}: {error}: move this file and its snapshot away", description.display())
+                    anyhow!("{}: {error}: move this file and its snapshot away", description.display())
                 })?);
             }
         }
@@ -287,7 +287,7 @@ impl History {
     ///
     /// # Errors
     /// The file or its key cannot be read.
-    pub fn reader(&self, path: &Path) -> Result<ChangeReader, String> {
+    pub fn reader(&self, path: &Path) -> Result<ChangeReader> {
         ChangeReader::open(path, self.key.clone()?)
     }
 
@@ -295,7 +295,7 @@ impl History {
     ///
     /// # Errors
     /// The disk fails.
-    pub fn writer(&self, first: Revision) -> Result<ChangeWriter, String> {
+    pub fn writer(&self, first: Revision) -> Result<ChangeWriter> {
         ChangeWriter::create(&self.changes_from(first), self.key.clone()?)
     }
 
@@ -320,7 +320,7 @@ impl History {
     ///
     /// # Errors
     /// The disk fails.
-    pub fn delete(&self) -> Result<(), String> {
+    pub fn delete(&self) -> Result<()> {
         self.trial().remove()?;
         let files =
             fs::read_dir(&self.path).map_err(failed("read", &self.path))?.flatten().map(|file| file.path());
@@ -343,23 +343,23 @@ impl History {
     ///
     /// # Errors
     /// The disk fails.
-    pub fn add(&self, base: &Base) -> Result<(), String> {
+    pub fn add(&self, base: &Base) -> Result<()> {
         self.describe(base)?;
         ChangeWriter::create(&self.snapshot(base).with_extension(SAMPLES), None)?;
-        import::rename(&self.unfinished_snapshot(), &self.snapshot(base))
+        Ok(import::rename(&self.unfinished_snapshot(), &self.snapshot(base))?)
     }
 
     /// Writes the description of a snapshot.
     ///
     /// # Errors
     /// The disk fails.
-    pub fn describe(&self, base: &Base) -> Result<(), String> {
+    pub fn describe(&self, base: &Base) -> Result<()> {
         let path = self.snapshot(base).with_extension(DESCRIPTION);
-        let text = serde_json::to_vec(base).map_err(|error| error.to_string())?;
-        durable::replace(&path, &text).map_err(failed("write", &path))
+        let text = serde_json::to_vec(base)?;
+        Ok(durable::replace(&path, &text).map_err(failed("write", &path))?)
     }
 
-    fn prune(&self, cutoff: WallMs) -> Result<(), String> {
+    fn prune(&self, cutoff: WallMs) -> Result<()> {
         let Some(kept) = self.bases.get(first_kept(&self.bases, cutoff)) else { return Ok(()) };
         for base in self.bases.iter().take_while(|base| *base != kept) {
             // The snapshot first: a description without a snapshot is ignored.
@@ -375,7 +375,7 @@ impl History {
     ///
     /// # Errors
     /// A file cannot be opened. A damaged record is no error: see [`End::damage`].
-    pub fn end(&self) -> Result<Option<End>, String> {
+    pub fn end(&self) -> Result<Option<End>> {
         let base = self.bases.last();
         let mut end = End::default();
         for (place, (_, path)) in self.changes.iter().enumerate().rev() {
@@ -388,7 +388,7 @@ impl History {
                     Ok(Some(record)) => record,
                     Ok(None) => break,
                     Err(damage) => {
-                        end.damage = end.damage.or((!is_in_snapshot).then_some(damage));
+                        end.damage = end.damage.or((!is_in_snapshot).then(|| format!("{damage:#}")));
                         break;
                     }
                 };
@@ -431,9 +431,9 @@ pub struct End {
 }
 
 /// Deletes those of the files that exist, in this order.
-fn delete_files(paths: impl IntoIterator<Item = PathBuf>) -> Result<(), String> {
+fn delete_files(paths: impl IntoIterator<Item = PathBuf>) -> Result<()> {
     paths.into_iter().try_for_each(|path| match fs::remove_file(&path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed("delete", &path)(error)),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => bail!(failed("delete", &path)(error)),
         _ => Ok(()),
     })
 }
@@ -495,8 +495,8 @@ mod tests {
 
     #[test]
     fn a_moment_is_a_revision_a_time_or_a_duration() {
-        assert_eq!(Moment::parse("4711"), Ok(Moment::Revision(Revision(4711))));
-        assert_eq!(Moment::parse("1970-01-01T01:00:01.5+01:00"), Ok(Moment::Time(WallMs(1_500))));
+        assert_eq!(Moment::parse("4711").unwrap(), Moment::Revision(Revision(4711)));
+        assert_eq!(Moment::parse("1970-01-01T01:00:01.5+01:00").unwrap(), Moment::Time(WallMs(1_500)));
         assert!(matches!(Moment::parse("1h30m ago"), Ok(Moment::Time(_))));
         for text in ["", "0", "-1", "yesterday", "ago", "2026-12-24"] {
             assert!(Moment::parse(text).is_err(), "{text}");

@@ -1,6 +1,7 @@
 //! The state of a backup, for monitoring.
 
 use crate::backup::directory::History;
+use anyhow::Result;
 use prometheus_client::{
     encoding::text::encode,
     metrics::{counter::ConstCounter, gauge::ConstGauge},
@@ -59,7 +60,7 @@ impl Progress {
         self.failing.remove(&task).is_some()
     }
 
-    pub fn write(&self, path: &Path) -> Result<(), String> {
+    pub fn write(&self, path: &Path) -> Result<()> {
         let mut metrics = Registry::default();
         let times = [
             (
@@ -85,7 +86,7 @@ impl Progress {
             ConstGauge::new(self.failing.len() as i64),
         );
         let mut text = String::new();
-        encode(&mut text, &metrics).map_err(|error| error.to_string())?;
+        encode(&mut text, &metrics)?;
         // The collector usually runs as another user.
         replace(path, &text, Some(0o644))
     }

@@ -1,6 +1,7 @@
 //! Turns events of the watch into records, and checks that no revision is missing.
 
 use crate::backup::directory::{ChangeWriter, History, SampleWriter, Unversioned};
+use anyhow::Result;
 use bytes::Bytes;
 use quorate_core::{
     backup::{Base, Confirmation, HistoryRecord},
@@ -52,7 +53,7 @@ struct Open {
 
 impl Recorder {
     /// Continues a history after its last complete record. If that is not possible, a new history begins.
-    pub fn resume(history: &History) -> Result<Self, String> {
+    pub fn resume(history: &History) -> Result<Self> {
         let Some(mut end) = history.end()? else { return Ok(Self::default()) };
         let Some(base) = history.bases.last() else { return Ok(Self::default()) };
         if end.damage.is_some() {
@@ -105,7 +106,7 @@ impl Recorder {
     }
 
     /// Begins a history with the changes from a revision on.
-    pub fn begin(&mut self, history: History, first: Revision) -> Result<(), String> {
+    pub fn begin(&mut self, history: History, first: Revision) -> Result<()> {
         let writer = history.writer(first)?;
         let newest = Revision(first.0 - 1);
         let (rows, time) = (Vec::new(), WallMs(0));
@@ -173,7 +174,7 @@ impl Recorder {
             Ok(_) => {
                 ControlFlow::Break(Stop::Gap("the cluster may have other data than the snapshot".into()))
             }
-            Err(damage) => ControlFlow::Break(Stop::Gap(damage)),
+            Err(damage) => ControlFlow::Break(Stop::Gap(format!("{damage:#}"))),
         }
     }
 
@@ -228,7 +229,7 @@ impl Recorder {
     }
 
     /// Writes everything to stable storage.
-    pub fn sync(&mut self) -> Result<(), String> {
+    pub fn sync(&mut self) -> Result<()> {
         let Some(open) = &mut self.open else { return Ok(()) };
         // A confirmation among the changes also covers the samples.
         open.samples.as_mut().map_or(Ok(()), |samples| samples.file.sync())?;
@@ -261,7 +262,7 @@ impl Recorder {
 
     /// Adds a snapshot, and continues in a new file of changes, so that the older files can be deleted
     /// together with the previous snapshot.
-    pub fn add_snapshot(&mut self, base: Base, samples: Option<SampleWriter>) -> Result<(), String> {
+    pub fn add_snapshot(&mut self, base: Base, samples: Option<SampleWriter>) -> Result<()> {
         self.sync()?;
         let Some(open) = &mut self.open else { return Ok(()) };
         open.history.bases.push(base);
@@ -279,7 +280,7 @@ impl Open {
     }
 
     /// All records must have been synced.
-    fn next_file(&mut self) -> Result<(), String> {
+    fn next_file(&mut self) -> Result<()> {
         let next = self.history.changes_from(self.newest.next());
         // If the current file has no changes yet, it stays in use.
         if next != self.writer.path() {

@@ -5,6 +5,7 @@ use crate::{
     backup::directory::{History, SampleWriter},
     snapshot::save,
 };
+use anyhow::{Result, anyhow, bail, ensure};
 use quorate_core::{
     backup::{Base, EtcdState},
     types::Revision,
@@ -46,7 +47,7 @@ impl Backup<'_> {
                     pause = PAUSE;
                 }
                 Err(error) => {
-                    self.failed(Task::Snapshots, &format!("cannot save a snapshot: {error}"));
+                    self.failed(Task::Snapshots, &format!("cannot save a snapshot: {error:#}"));
                     pause = (pause * 2).min(PAUSE_MAX);
                 }
             }
@@ -64,22 +65,18 @@ impl Backup<'_> {
     }
 
     /// `least`: the revision that the snapshot must have reached, so that it joins the saved changes.
-    pub(super) async fn save_snapshot(&self, history: &History, least: Revision) -> Result<Base, String> {
+    pub(super) async fn save_snapshot(&self, history: &History, least: Revision) -> Result<Base> {
         let members = self.client.members();
         let (address, member) = &members[self.source.get() % members.len()];
         let path = history.unfinished_snapshot();
         let described = self.receive_snapshot(member, &path, history.key.clone()?).await;
         let described = described.and_then(|(base, state)| {
-            if base.revision < least {
-                return Err(format!(
-                    "the member is behind: it has revision {}, but {least} is needed",
-                    base.revision
-                ));
-            }
+            let found = base.revision;
+            ensure!(found >= least, "the member is behind: it has revision {found}, but {least} is needed");
             // The watch may have begun another history in the meantime.
             let current = self.recorder.borrow().history().map(|current| current.number);
             if !self.options.once && current != Some(history.number) {
-                return Err("the changes could not be followed in the meantime".into());
+                bail!("the changes could not be followed in the meantime");
             }
             // On a full disk, the recorder could not adopt the snapshot.
             self.recorder.borrow_mut().sync()?;
@@ -90,7 +87,7 @@ impl Backup<'_> {
             // The unfinished file may have filled the disk. The next attempt may succeed with another member.
             let _ = fs::remove_file(&path);
             self.source.set(self.source.get() + 1);
-            format!("{address}: {error}")
+            error.context(address.clone())
         })?;
         self.recorder.borrow_mut().add_snapshot(base, Some(SampleWriter::open(history, &base, state)?))?;
         let mut progress = self.progress.borrow_mut();
@@ -106,21 +103,20 @@ impl Backup<'_> {
         member: &Channel,
         path: &Path,
         key: FileKey,
-    ) -> Result<(Base, EtcdState), String> {
+    ) -> Result<(Base, EtcdState)> {
         let time = Clock.now().wall;
         // A member that is cut off from the others would send old data.
         let seen =
             timeout(ANSWER_LIMIT, self.client.ask_member(member, async |member| self.look(member).await))
                 .await;
-        let seen = seen.map_err(|_| "the member does not answer, or has no leader")?;
-        let Seen { cluster, status, .. } = seen.map_err(|status| next_step(&status))?;
+        let seen = seen.map_err(|_| anyhow!("the member does not answer, or has no leader"))?;
+        let Seen { cluster, status, .. } = seen.map_err(|status| anyhow!(next_step(&status)))?;
         save::receive(self.client, member, None, path, key.clone(), &|_, _| {})
             .await
-            .map_err(|error| error.to_string())?;
+            .map_err(save::flatten_status)?;
         self.warn_of_missing_content(member).await;
         let path = path.to_owned();
-        let (base, state) =
-            spawn_blocking(move || describe(&path, key)).await.map_err(|error| error.to_string())??;
+        let (base, state) = spawn_blocking(move || describe(&path, key)).await??;
         Ok((
             Base { cluster, time, status, previous_until: self.recorder.borrow().confirmed(), ..base },
             state,
@@ -129,10 +125,10 @@ impl Backup<'_> {
 }
 
 /// Reads the revisions of a snapshot.
-fn describe(path: &Path, key: FileKey) -> Result<(Base, EtcdState), String> {
+fn describe(path: &Path, key: FileKey) -> Result<(Base, EtcdState)> {
     let database = DatabaseFile::database(path, key)?;
-    let state = EtcdState::read(&database).map_err(|damage| damage.to_string())?;
-    let newest = database.newest_revision().map_err(|damage| damage.to_string())?;
+    let state = EtcdState::read(&database)?;
+    let newest = database.newest_revision()?;
     let compact_revision = state.compact_revision;
     let revision = newest.max(compact_revision).max(Revision(1));
     Ok((Base { revision, compact_revision, unversioned: state.unversioned_hash(), ..Base::default() }, state))

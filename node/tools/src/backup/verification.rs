@@ -2,6 +2,7 @@
 
 use super::{Backup, PAUSE, metrics::Task, say};
 use crate::backup::directory::{History, Moment, Point, Source};
+use anyhow::{Result, anyhow, bail, ensure};
 use quorate_core::{
     backup::{Base, Destination},
     machine::{Machine, MachineLimits, MachineSettings},
@@ -59,7 +60,7 @@ impl Backup<'_> {
                     pause = PAUSE;
                 }
                 Err(error) => {
-                    let error = format!("the trial restore of revision {revision} failed: {error}");
+                    let error = format!("the trial restore of revision {revision} failed: {error:#}");
                     self.failed(Task::Verification, &error);
                     pause = (pause * 2).min(PAUSE_MAX);
                 }
@@ -68,7 +69,7 @@ impl Backup<'_> {
     }
 
     /// The cluster's hash of its keys at a revision, or at the newest one if it is 0.
-    async fn hash(&self, revision: Revision) -> Result<HashKvResponse, String> {
+    async fn hash(&self, revision: Revision) -> Result<HashKvResponse> {
         let ask = async |channel: Channel| {
             self.newest_revision(channel.clone()).await?;
             Ok::<_, Status>(
@@ -79,15 +80,10 @@ impl Backup<'_> {
             )
         };
         let response = self.client.ask_within(HASH_LIMIT, ask).await;
-        response.map_err(|status| format!("HashKV: {}", status.message()))
+        response.map_err(|status| anyhow!("HashKV: {}", status.message()))
     }
 
-    pub(super) async fn verify(
-        &self,
-        history: &History,
-        mut base: Base,
-        revision: Revision,
-    ) -> Result<(), String> {
+    pub(super) async fn verify(&self, history: &History, mut base: Base, revision: Revision) -> Result<()> {
         let mut expected = self.hash(revision).await?;
         let newest = expected.header.as_ref().map_or(0, |header| header.revision);
         if newest == revision.0 {
@@ -111,7 +107,7 @@ impl Backup<'_> {
             unfinished.remove()?;
             tried
         });
-        let tried = tried.await.map_err(|error| error.to_string())?;
+        let tried = tried.await?;
         // A new snapshot replaces a wrong or damaged one.
         self.progress.borrow_mut().is_wrong = tried.is_err();
         tried?;
@@ -129,7 +125,7 @@ fn try_restore(
     unfinished: &Unfinished,
     point @ Point { revision, .. }: Point,
     expected: &HashKvResponse,
-) -> Result<(), String> {
+) -> Result<()> {
     let source = Source::backup(root, key_file, Moment::Point(point))?;
     let directory = unfinished.create(key_file)?;
     let to = Destination {
@@ -147,27 +143,24 @@ fn try_restore(
     #[expect(clippy::disallowed_methods, reason = "a trial restore starts no member")]
     let settings =
         MachineSettings { member: MEMBER, incarnation: Incarnation(1), limits: MachineLimits::default() };
-    let machine = Machine::open(settings, reader).map_err(|error| error.to_string())?;
+    let machine = Machine::open(settings, reader).map_err(anyhow::Error::msg)?;
     let view = machine.view();
     let compacted = Revision(expected.compact_revision);
     if view.revision() != revision || compacted < view.compact_revision() {
-        return Err(format!(
+        bail!(
             "revision {} compacted at {} was restored, but the cluster returned a hash of revision \
              {revision} compacted at {compacted}",
             view.revision(),
             view.compact_revision()
-        ));
+        );
     }
-    let read = |error| format!("cannot read the restored state ({error:?})");
+    let read = |error| anyhow!("cannot read the restored state ({error:?})");
     // The cluster may be etcd or Quorate, which compute different hashes, so both are accepted.
-    if view.hash_of_etcd(compacted, restored.keys.placeholder).map_err(read)? == expected.hash
-        || view.hash_of_quorate(compacted).map_err(read)? == expected.hash
-    {
-        Ok(())
-    } else {
-        Err(format!(
-            "the restored data differs from that of the cluster (HashKV at revision {revision}): compare the \
-             members with `etcdctl endpoint hashkv --cluster`"
-        ))
-    }
+    ensure!(
+        view.hash_of_etcd(compacted, restored.keys.placeholder).map_err(read)? == expected.hash
+            || view.hash_of_quorate(compacted).map_err(read)? == expected.hash,
+        "the restored data differs from that of the cluster (HashKV at revision {revision}): compare the \
+         members with `etcdctl endpoint hashkv --cluster`"
+    );
+    Ok(())
 }

@@ -10,6 +10,7 @@ use crate::{
     backup::directory::{ChangeReader, ChangeWriter},
     snapshot::save,
 };
+use anyhow::{Result, bail};
 use quorate_core::{
     backup::{Database, EtcdState, HistoryRecord},
     types::WallMs,
@@ -23,7 +24,7 @@ use quorate_node::{
     storage::{data_dir::DataDir, encryption::FileKey, import::DatabaseFile},
 };
 use quorate_web::proto::mvccpb::Event;
-use std::{error::Error, ops::ControlFlow, path::Path, sync::Arc};
+use std::{ops::ControlFlow, path::Path, sync::Arc};
 use tokio::sync::watch;
 use tonic::Code;
 
@@ -32,7 +33,7 @@ const CHANGES_BYTES_MAX: u64 = 1 << 30;
 
 impl Migration {
     /// Copies the source and switches over. [`Again`] if the copy must begin again.
-    pub(super) async fn attempt(&self, confirmation: &mut Confirmation) -> Result<(), Box<dyn Error>> {
+    pub(super) async fn attempt(&self, confirmation: &mut Confirmation) -> Result<()> {
         let directory = self.member.create()?;
         let path = directory.root().join("changes");
         let mut writer = ChangeWriter::create(&path, directory.data_key())?;
@@ -47,12 +48,10 @@ impl Migration {
                 last = revision.0;
             }
             if let Err(error) = writer.write() {
-                return ControlFlow::Break(Box::<dyn Error>::from(error));
+                return ControlFlow::Break(error);
             }
             if writer.bytes() > CHANGES_BYTES_MAX {
-                return ControlFlow::Break(
-                    Again("the source has changed too much since the copy began").into(),
-                );
+                return ControlFlow::Break(Again::TooManyChanges.into());
             }
             newest.send_replace(last);
             ControlFlow::Continue(())
@@ -61,9 +60,7 @@ impl Migration {
         tokio::select! {
             ended = follow_revisions(&self.client, &every_key, from + 1, keep) => Err(match ended {
                 Ok(error) => error,
-                Err(status) if status.code() == Code::Aborted => {
-                    Again("the source has compacted changes that were not copied yet").into()
-                }
+                Err(status) if status.code() == Code::Aborted => Again::Compacted.into(),
                 Err(status) => status.into(),
             }),
             done = Box::pin(self.copy(directory, changes, seen, confirmation)) => done,
@@ -76,7 +73,7 @@ impl Migration {
         changes: ChangeReader,
         seen: watch::Receiver<i64>,
         confirmation: &mut Confirmation,
-    ) -> Result<(), Box<dyn Error>> {
+    ) -> Result<()> {
         let base_path = directory.root().join("base");
         let key = directory.data_key();
         let base = self.snapshot(&base_path, &key).await?;
@@ -99,11 +96,7 @@ impl Migration {
     }
 
     /// Saves a snapshot with everything that was acknowledged before.
-    pub(super) async fn snapshot(
-        &self,
-        path: &Path,
-        key: &FileKey,
-    ) -> Result<Database<DatabaseFile>, Box<dyn Error>> {
+    pub(super) async fn snapshot(&self, path: &Path, key: &FileKey) -> Result<Database<DatabaseFile>> {
         let progress = |received: u64, left: u64| {
             let (received, total) = (received >> 20, (received + left) >> 20);
             self.bar.set_message(format!("receiving a snapshot: {received} of {total} MiB"));
@@ -114,12 +107,12 @@ impl Migration {
                 self.client.ask_member(member, newest_revision).await?;
                 save::receive(&self.client, member, None, path, key.clone(), &progress).await
             };
-            match received.await {
+            match received.await.map_err(save::flatten_status) {
                 Ok(_) => return Ok(DatabaseFile::database(path, key.clone())?),
-                Err(error) => failure = format!("cannot receive a snapshot from {address}: {error}"),
+                Err(error) => failure = format!("cannot receive a snapshot from {address}: {error:#}"),
             }
             self.say(&failure);
         }
-        Err(failure.into())
+        bail!(failure)
     }
 }

@@ -1,6 +1,7 @@
 //! The thread that writes the data of the new member: first the base snapshot, then the later changes.
 
 use crate::{backup::directory::ChangeReader, new_member::NewMember};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use quorate_core::{
     backup::{Database, EtcdState, HistoryRecord, ImportedKeys, KeyHash},
     types::Revision,
@@ -57,7 +58,7 @@ pub struct Parts {
 pub struct Copier {
     requests: Option<mpsc::Sender<Request>>,
     is_stopped: Arc<AtomicBool>,
-    thread: Option<JoinHandle<Result<(), String>>>,
+    thread: Option<JoinHandle<Result<()>>>,
 }
 
 impl Copier {
@@ -65,7 +66,7 @@ impl Copier {
     ///
     /// # Errors
     /// The system has no room for a thread.
-    pub fn start(parts: Parts) -> Result<(Self, watch::Receiver<Progress>), String> {
+    pub fn start(parts: Parts) -> Result<(Self, watch::Receiver<Progress>)> {
         let (requests, received) = mpsc::channel();
         let (progress, shown) = watch::channel(Progress::Base(0));
         let is_stopped = Arc::new(AtomicBool::new(false));
@@ -73,7 +74,7 @@ impl Copier {
         let thread = thread::Builder::new()
             .name("import".into())
             .spawn(move || run(parts, &received, &progress, &stopped))
-            .map_err(|error| format!("cannot start a thread: {error}"))?;
+            .context("cannot start a thread")?;
         Ok((Self { requests: Some(requests), is_stopped, thread: Some(thread) }, shown))
     }
 
@@ -81,7 +82,7 @@ impl Copier {
     ///
     /// # Errors
     /// The reason why the thread has ended.
-    pub async fn hash(&mut self, revision: Revision, compacted: Revision) -> Result<u32, String> {
+    pub async fn hash(&mut self, revision: Revision, compacted: Revision) -> Result<u32> {
         self.ask(|response| Request::Hash { revision, compacted, response }).await
     }
 
@@ -89,11 +90,11 @@ impl Copier {
     ///
     /// # Errors
     /// The reason why the thread has ended.
-    pub async fn finish(&mut self, state: EtcdState) -> Result<ImportedKeys, String> {
+    pub async fn finish(&mut self, state: EtcdState) -> Result<ImportedKeys> {
         self.ask(|response| Request::Finish { state: Box::new(state), response }).await
     }
 
-    async fn ask<T>(&mut self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Result<T, String> {
+    async fn ask<T>(&mut self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Result<T> {
         let (response, received) = oneshot::channel();
         if let Some(requests) = &self.requests {
             // If the thread has ended, so has the sender of the response.
@@ -103,10 +104,10 @@ impl Copier {
     }
 
     /// The reason why the thread has ended. Waits for its end.
-    pub fn failure(&mut self) -> String {
+    pub fn failure(&mut self) -> anyhow::Error {
         match self.thread.take().map(JoinHandle::join) {
             Some(Ok(Err(error))) => error,
-            _ => "the thread that imports the data has ended".into(),
+            _ => anyhow!("the thread that imports the data has ended"),
         }
     }
 }
@@ -125,14 +126,13 @@ fn run(
     requests: &mpsc::Receiver<Request>,
     progress: &watch::Sender<Progress>,
     is_stopped: &AtomicBool,
-) -> Result<(), String> {
-    let base_end = base.newest_revision().map_err(|damage| damage.to_string())?.max(state.compact_revision);
+) -> Result<()> {
+    let base_end = base.newest_revision()?.max(state.compact_revision);
     let mut import = Import::begin(&directory, &state, &member.destination(), Revision(i64::MAX))?;
     let mut hash = KeyHash::default();
     take_base(&base, &mut import, &mut hash, progress, is_stopped)?;
     drop(base);
-    std::fs::remove_file(&base_path)
-        .map_err(|error| format!("cannot delete {}: {error}", base_path.display()))?;
+    std::fs::remove_file(&base_path).with_context(|| format!("cannot delete {}", base_path.display()))?;
     import.sync()?;
 
     let mut copied = base_end;
@@ -144,11 +144,10 @@ fn run(
             if revision <= base_end {
                 continue;
             }
-            if revision > copied.next() {
-                return Err(format!("the source has reported no changes for revision {}", copied.next()));
-            }
+            let next = copied.next();
+            ensure!(revision <= next, "the source has reported no changes for revision {next}");
             for (key, value) in &rows {
-                hash.take(key, value)?;
+                hash.take(key, value).map_err(anyhow::Error::msg)?;
                 import.take(key, value)?;
             }
             copied = revision;
@@ -180,18 +179,18 @@ fn take_base(
     hash: &mut KeyHash,
     progress: &watch::Sender<Progress>,
     is_stopped: &AtomicBool,
-) -> Result<(), String> {
+) -> Result<()> {
     let (mut bytes, mut failure) = (0, None);
     let taken = base.changes(&mut |key, value| {
         bytes += (key.len() + value.len()) as u64;
         progress.send_replace(Progress::Base(bytes));
         let taken = if is_stopped.load(Ordering::Relaxed) {
-            Err("the import was stopped".into())
+            Err(anyhow!("the import was stopped"))
         } else {
-            hash.take(key, value).and_then(|()| import.take(key, value))
+            hash.take(key, value).map_err(anyhow::Error::msg).and_then(|()| Ok(import.take(key, value)?))
         };
-        taken.inspect_err(|error| failure = Some(error.clone()))
+        taken.map_err(|error| failure.insert(error).to_string())
     });
     // An error of the import, such as a full disk, must not be reported as damage of the snapshot file.
-    taken.map_err(|damage| failure.unwrap_or_else(|| damage.to_string()))
+    taken.map_err(|damage| failure.unwrap_or_else(|| damage.into()))
 }

@@ -12,6 +12,7 @@
 //! ```
 
 use super::{input, source};
+use anyhow::{Context as _, Result, bail};
 use quorate_node::client::{
     Client,
     output::{Outcome, print_line, report},
@@ -52,8 +53,7 @@ impl Fence {
     ///
     /// # Errors
     /// The source did not accept the alarm.
-    pub fn raise() -> Result<Self, String> {
-        let failed = |error| format!("cannot start the process that holds the fence: {error}");
+    pub fn raise() -> Result<Self> {
         let mut guard = Command::new("/proc/self/exe")
             .arg0("quorate")
             .args(std::env::args_os().skip(1))
@@ -63,9 +63,9 @@ impl Fence {
             // Ctrl-C in the terminal must not end the guard.
             .process_group(0)
             .spawn()
-            .map_err(failed)?;
+            .context("cannot start the process that holds the fence")?;
         let requests = guard.stdin.take();
-        let responses = guard.stdout.take().ok_or("the process that holds the fence has no output")?;
+        let responses = guard.stdout.take().context("the process that holds the fence has no output")?;
         let mut fence = Self { guard, requests, responses: BufReader::new(responses) };
         fence.request(RAISE)?;
         Ok(fence)
@@ -75,20 +75,20 @@ impl Fence {
     ///
     /// # Errors
     /// The source has accepted writes since `revision`, or does not answer. The fence is lowered.
-    pub fn keep(mut self, revision: i64) -> Result<(), String> {
+    pub fn keep(mut self, revision: i64) -> Result<()> {
         self.request(&format!("{KEEP} {revision}"))
     }
 
-    fn request(&mut self, request: &str) -> Result<(), String> {
+    fn request(&mut self, request: &str) -> Result<()> {
         let mut response = String::new();
-        let requests = self.requests.as_mut().ok_or("the fence is lowered")?;
+        let requests = self.requests.as_mut().context("the fence is lowered")?;
         writeln!(requests, "{request}")
             .and_then(|()| self.responses.read_line(&mut response))
-            .map_err(|error| format!("the process that holds the fence has ended: {error}"))?;
+            .context("the process that holds the fence has ended")?;
         match response.trim_end() {
             DONE => Ok(()),
-            "" => Err("the process that holds the fence has ended".into()),
-            error => Err(error.into()),
+            "" => bail!("the process that holds the fence has ended"),
+            error => bail!("{error}"),
         }
     }
 }

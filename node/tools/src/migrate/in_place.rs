@@ -2,6 +2,7 @@
 //! Quorate started in its place. [`rehearsal`] has the checks.
 
 use crate::migrate::rehearsal::{self, Findings};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
 use quorate_node::{
     client::{
@@ -46,7 +47,7 @@ pub async fn check(connection: &Connection, flags: Flags) -> Outcome {
         .into_iter()
         .chain(own)
         .map(|file| Ok((quorate_node::net::tls::files::chain(&file)?, file)));
-    let clients = clients.collect::<Result<Vec<_>, String>>()?;
+    let clients = clients.collect::<Result<Vec<_>>>()?;
     let (arguments, environment) = if flags.member_flags.is_empty() {
         let pid = flags.pid.map_or_else(find_etcd, Ok)?;
         print_line(format_args!("checking a start of Quorate in the place of process {pid}"))?;
@@ -56,7 +57,7 @@ pub async fn check(connection: &Connection, flags: Flags) -> Outcome {
             } else {
                 ""
             };
-            format!("cannot inspect process {pid}: {error}{remedy}")
+            anyhow!("cannot inspect process {pid}: {error}{remedy}")
         })?
     } else {
         (flags.member_flags, env::vars_os().collect())
@@ -75,26 +76,23 @@ pub async fn check(connection: &Connection, flags: Flags) -> Outcome {
     };
     problems.iter().try_for_each(|problem| print_line(format_args!("problem: {problem}")))?;
     notes.iter().try_for_each(|note| print_line(format_args!("note: {note}")))?;
-    if !problems.is_empty() {
-        return Err("do not stop etcd yet: solve each problem, and check again".into());
-    }
+    ensure!(problems.is_empty(), "do not stop etcd yet: solve each problem, and check again");
     print_line("no problem was found. Check the other members, too, each on its machine")?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn find_etcd() -> Result<u32, String> {
-    let processes = fs::read_dir("/proc").map_err(|error| format!("cannot read /proc: {error}"))?.flatten();
+fn find_etcd() -> Result<u32> {
+    let processes = fs::read_dir("/proc").context("cannot read /proc")?.flatten();
     let named =
         processes.filter(|process| fs::read(process.path().join("comm")).is_ok_and(|name| name == b"etcd\n"));
     let found: Vec<u32> = named.filter_map(|process| process.file_name().to_str()?.parse().ok()).collect();
     match found[..] {
         [pid] => Ok(pid),
-        [] => Err(
+        [] => bail!(
             "no process on this machine is called etcd: give its --pid, or its flags after `--`. To check a \
-                   copy of a remote cluster, add --from"
-                .into(),
+             copy of a remote cluster, add --from"
         ),
-        _ => Err(format!("several processes are called etcd: choose one of {found:?} with --pid")),
+        _ => bail!("several processes are called etcd: choose one of {found:?} with --pid"),
     }
 }
 

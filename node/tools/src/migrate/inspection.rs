@@ -1,9 +1,10 @@
 //! Inspects the source before the migration: problems, size, and the expected length of the switch-over.
 
 use super::source::{self, DISARM, Writes};
+use anyhow::{Result, bail, ensure};
 use quorate_node::client::{ANSWER_LIMIT, Client, output::table, requests::every_key};
 use quorate_web::proto::etcdserverpb::RangeRequest;
-use std::{error::Error, fmt, time::Duration};
+use std::{fmt, time::Duration};
 use tokio::time::Instant;
 
 /// The oldest release of etcd with a compatible database.
@@ -28,7 +29,7 @@ pub struct Inspection {
 
 /// # Errors
 /// A problem that prevents the migration, with the next step.
-pub async fn inspect(client: &Client, without_v2: bool) -> Result<Inspection, Box<dyn Error>> {
+pub async fn inspect(client: &Client, without_v2: bool) -> Result<Inspection> {
     let writes = source::writes(client).await?;
     let (mut versions, mut unreachable, mut bytes) = (Vec::new(), Vec::new(), 0);
     for (address, member) in client.members() {
@@ -43,15 +44,12 @@ pub async fn inspect(client: &Client, without_v2: bool) -> Result<Inspection, Bo
     }
     versions.sort_unstable();
     versions.dedup();
-    if versions.is_empty() {
-        return Err("no member in --from tells its version: try again".into());
-    }
+    ensure!(!versions.is_empty(), "no member in --from tells its version: try again");
     if !without_v2 && let Some(reason) = client.v2_data_of_etcd(&versions).await {
-        return Err(format!(
+        bail!(
             "{reason}, which a copy lacks. To keep them, start Quorate on the data directories of etcd instead. \
              To leave them behind, add --without-v2"
-        )
-        .into());
+        );
     }
     let count = RangeRequest { count_only: true, ..every_key() };
     let (is_auth_enabled, _) = source::auth(client).await?;
@@ -72,11 +70,11 @@ pub async fn inspect(client: &Client, without_v2: bool) -> Result<Inspection, Bo
     })
 }
 
-fn require_version(address: &str, version: &str) -> Result<(), String> {
+fn require_version(address: &str, version: &str) -> Result<()> {
     let mut numbers = version.split('.').map_while(|number| number.parse().ok());
     match numbers.next().zip(numbers.next()) {
         Some(found) if found >= VERSION_MIN => Ok(()),
-        _ => Err(format!("{address} runs etcd {version}: upgrade all members to etcd 3.4 or newer first")),
+        _ => bail!("{address} runs etcd {version}: upgrade all members to etcd 3.4 or newer first"),
     }
 }
 

@@ -7,9 +7,10 @@ use super::{
     fence::Fence,
     source::{self, Writes},
 };
+use anyhow::{Context as _, Result, anyhow, ensure};
 use quorate_core::{backup::EtcdState, types::Revision};
 use quorate_node::storage::{encryption::FileKey, import::RESTORING};
-use std::{error::Error, time::Duration};
+use std::time::Duration;
 use tokio::{
     sync::watch,
     task::spawn_blocking,
@@ -34,7 +35,7 @@ pub(super) struct LiveCopy<'a> {
 }
 
 impl LiveCopy<'_> {
-    pub async fn catch_up(&mut self, total: u64) -> Result<(), Box<dyn Error>> {
+    pub async fn catch_up(&mut self, total: u64) -> Result<()> {
         self.migration.say("copying the data; the source continues to accept writes");
         loop {
             self.progress.changed().await.map_err(|_| self.copier.failure())?;
@@ -59,25 +60,23 @@ impl LiveCopy<'_> {
 
     /// Compares all keys of the copy with those of the source at its newest revision. `None` as in
     /// [`source::hash`].
-    pub async fn compare(&mut self) -> Result<Option<source::Hash>, Box<dyn Error>> {
+    pub async fn compare(&mut self) -> Result<Option<source::Hash>> {
         let Some(source) = source::hash(&self.migration.client).await? else { return Ok(None) };
         let (revision, compacted) = (Revision(source.revision), Revision(source.compact_revision));
         self.seen.wait_for(|seen| *seen >= revision.0).await?;
         let copy = self.copier.hash(revision, compacted).await?;
-        if copy == source.hash {
-            return Ok(Some(source));
-        }
-        Err(format!(
+        ensure!(
+            copy == source.hash,
             "the copy differs from the source at revision {revision}: its hash is {copy} instead of {}. \
              Check that all members of the source have the same hash: etcdctl endpoint hashkv --cluster. If \
              the source is Quorate, move it with `etcdctl member add` or with a snapshot instead",
             source.hash
-        )
-        .into())
+        );
+        Ok(Some(source))
     }
 
     /// Copies users and roles again if they have changed. Only a snapshot has the hashes of passwords.
-    async fn update_users(&mut self) -> Result<(), Box<dyn Error>> {
+    async fn update_users(&mut self) -> Result<()> {
         if source::auth(&self.migration.client).await? != self.state.auth_status() {
             let path = self.migration.member.data_dir.join(RESTORING).join("second");
             let database = self.migration.snapshot(&path, &self.key).await?;
@@ -88,7 +87,7 @@ impl LiveCopy<'_> {
     }
 
     /// Waits until the switch-over may begin. Returns whether it is this command that raises the fence.
-    pub async fn confirm(&mut self, confirmation: &mut Confirmation) -> Result<bool, Box<dyn Error>> {
+    pub async fn confirm(&mut self, confirmation: &mut Confirmation) -> Result<bool> {
         let Migration { client, options, .. } = self.migration;
         if !options.yes {
             confirmation.discard_typed().await;
@@ -117,7 +116,7 @@ impl LiveCopy<'_> {
         }
     }
 
-    pub async fn switch_over(&mut self, is_ours: bool) -> Result<(), Box<dyn Error>> {
+    pub async fn switch_over(&mut self, is_ours: bool) -> Result<()> {
         let migration = self.migration;
         let fence = if is_ours {
             self.update_users().await?;
@@ -132,7 +131,7 @@ impl LiveCopy<'_> {
         };
         let began = Instant::now();
         let late = |_| {
-            format!("the switch-over took longer than --max-pause={} seconds", migration.options.max_pause)
+            anyhow!("the switch-over took longer than --max-pause={} seconds", migration.options.max_pause)
         };
         let revision = timeout(migration.max_pause(), Box::pin(self.finish())).await.map_err(late)??;
         match fence {
@@ -144,7 +143,7 @@ impl LiveCopy<'_> {
                 if migration.settle().await? != Writes::Moved
                     || migration.client.revision().await? != revision
                 {
-                    return Err(Again("the switch-over was aborted by another command").into());
+                    return Err(Again::Aborted.into());
                 }
             }
         }
@@ -161,11 +160,11 @@ impl LiveCopy<'_> {
     }
 
     /// Completes the copy while the source rejects writes. Returns its final revision.
-    async fn finish(&mut self) -> Result<i64, Box<dyn Error>> {
+    async fn finish(&mut self) -> Result<i64> {
         let Migration { client, .. } = self.migration;
         let leases = async { Ok(source::leases(client).await?) };
         let (leases, source) = futures::try_join!(leases, self.compare())?;
-        let source = source.ok_or("the source has accepted writes during the switch-over")?;
+        let source = source.context("the source has accepted writes during the switch-over")?;
         self.update_users().await?;
         let mut state = self.state.clone();
         state.replace_leases(leases);

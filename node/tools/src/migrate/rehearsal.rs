@@ -1,5 +1,6 @@
 //! Tries the steps of a start in the place of a running etcd, with the code of the real start. Changes nothing.
 
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures::future::try_join_all;
 use indicatif::HumanBytes;
 use quorate_node::{
@@ -42,9 +43,8 @@ pub async fn rehearse(config: &Config, clients: &[Shown]) -> Findings {
     if config.force_new_cluster.is_some() {
         findings.problems.push("--force-new-cluster would remove all other members: remove this flag".into());
     }
-    findings
-        .problems
-        .extend(config.encryption_key_file.as_deref().and_then(|file| master_keys::read(file).err()));
+    let unusable_keys = config.encryption_key_file.as_deref().and_then(|file| master_keys::read(file).err());
+    findings.problems.extend(unusable_keys.map(|error| quorate_node::full_text(&error)));
     findings.check_clients(config, clients);
     let members = findings.check_data(config);
     findings.check_peers(config, &members).await;
@@ -52,8 +52,8 @@ pub async fn rehearse(config: &Config, clients: &[Shown]) -> Findings {
 }
 
 impl Findings {
-    fn require<T>(&mut self, subject: &str, result: Result<T, String>) -> Option<T> {
-        result.map_err(|error| self.problems.push(format!("{subject}: {error}"))).ok()
+    fn require<T>(&mut self, subject: &str, result: Result<T, impl Into<anyhow::Error>>) -> Option<T> {
+        result.map_err(|error| self.problems.push(format!("{subject}: {:#}", error.into()))).ok()
     }
 
     fn check_clients(&mut self, config: &Config, clients: &[Shown]) {
@@ -146,7 +146,7 @@ impl Findings {
             if let Err(error) = ask(peer_urls, PEER_LIMIT, greet).await {
                 can_compare = false;
                 self.problems.push(format!(
-                    "cannot connect to the member {name} at {}: {error}. If that member runs, search its log for \
+                    "cannot connect to the member {name} at {}: {error:#}. If that member runs, search its log for \
                      \"rejected connection\", and check firewalls. If it is lost, run `etcdctl member remove {id}`",
                     peer_urls.join(",")
                 ));
@@ -166,22 +166,20 @@ async fn ask<T>(
     urls: &[String],
     limit: Duration,
     request: impl AsyncFnOnce(&[Url]) -> io::Result<T>,
-) -> Result<T, String> {
-    let asked = timeout(limit, request(&Url::list(urls)?)).await;
-    asked.unwrap_or_else(|late| Err(late.into())).map_err(|error| root_cause(&error))
+) -> Result<T> {
+    let asked = timeout(limit, request(&Url::list(urls).map_err(anyhow::Error::msg)?)).await;
+    asked.unwrap_or_else(|late| Err(late.into())).map_err(|error| anyhow!(root_cause(&error)))
 }
 
 /// etcd keeps serving with members that differ, but Quorate would not start.
-async fn compare_keys(tls: &PeerTls, members: &[MemberReport]) -> Result<(), String> {
+async fn compare_keys(tls: &PeerTls, members: &[MemberReport]) -> Result<()> {
     // 0 is the newest revision of each member.
     let (mut revision, mut pages) = (0, Vec::new());
     for _ in 0..COMPARISONS_MAX {
         let hash = async |member: &MemberReport| {
             let body = json!({ "revision": revision }).to_string();
             let request = async |urls: &[Url]| tls.ask_etcd(urls, "/members/hashkv", body, PEER_LIMIT).await;
-            ask(&member.peer_urls, HASH_LIMIT, request)
-                .await
-                .map_err(|error| format!("{}: {error}", member.name))
+            ask(&member.peer_urls, HASH_LIMIT, request).await.with_context(|| member.name.clone())
         };
         pages = try_join_all(members.iter().map(hash)).await?;
         let found: Vec<Value> =
@@ -195,26 +193,25 @@ async fn compare_keys(tls: &PeerTls, members: &[MemberReport]) -> Result<(), Str
     }
     let answers =
         members.iter().zip(pages).map(|(member, page)| format!("{}: {:.200}; ", member.name, page.trim()));
-    Err(answers.collect::<String>()
-        + "see `etcdctl endpoint hashkv --cluster`, and replace each member with wrong keys")
+    let answers: String = answers.collect();
+    bail!("{answers}see `etcdctl endpoint hashkv --cluster`, and replace each member with wrong keys")
 }
 
 /// The copy of the data must fit even if it does not compress, and must leave the reserve of a member.
-fn check_space(config: &Config, data_bytes: u64) -> Result<(), String> {
+fn check_space(config: &Config, data_bytes: u64) -> Result<()> {
     let state = config.data_dir.join("member");
     let wal = config.wal_dir.clone().unwrap_or_else(|| state.join("wal"));
     for (path, data_bytes) in [(state, data_bytes), (wal, 0)] {
-        let disk = file_system(&path).map_err(|error| format!("{}: {error}", path.display()))?;
+        let disk = file_system(&path).with_context(|| path.display().to_string())?;
         // The second reserve is for the first segments of the WAL and the journal.
         let needed = data_bytes + 2 * disk.least_reserve();
-        if disk.free_bytes < needed {
-            return Err(format!(
-                "{} has {} free, but needs {}. Free space, or run `etcdctl compact` and `etcdctl defrag`",
-                path.display(),
-                HumanBytes(disk.free_bytes),
-                HumanBytes(needed)
-            ));
-        }
+        ensure!(
+            disk.free_bytes >= needed,
+            "{} has {} free, but needs {}. Free space, or run `etcdctl compact` and `etcdctl defrag`",
+            path.display(),
+            HumanBytes(disk.free_bytes),
+            HumanBytes(needed)
+        );
     }
     Ok(())
 }

@@ -122,7 +122,7 @@ pub async fn leases(client: &Client) -> Result<BTreeMap<LeaseId, i64>, Status> {
 pub async fn auth(client: &Client) -> Result<(bool, AuthRevision), Status> {
     let ask = async |member| {
         let (is_enabled, revision) = client.auth_status(member).await?;
-        Ok((is_enabled, revision.map_err(Status::unavailable)?))
+        Ok((is_enabled, revision.map_err(|error| Status::unavailable(format!("{error:#}")))?))
     };
     client.ask(ask).await
 }

@@ -1,5 +1,6 @@
 //! Runs a child process while a session lasts.
 
+use anyhow::Context as _;
 use futures::future::{pending, select_all};
 use nix::{
     sys::signal::{Signal, kill},
@@ -86,7 +87,7 @@ pub async fn run(
     if has_group {
         command.process_group(0);
     }
-    let mut child = command.spawn().map_err(|error| format!("cannot run {}: {error}", program.display()))?;
+    let mut child = command.spawn().with_context(|| format!("cannot run {}", program.display()))?;
     let id = i32::try_from(child.id().unwrap_or_default())?;
     let signal_all = |signal| {
         if has_group {

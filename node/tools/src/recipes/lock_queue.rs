@@ -5,6 +5,7 @@ use super::{
     child_process,
     session::{Session, in_session},
 };
+use anyhow::{Result, ensure};
 use quorate_node::client::{
     Client,
     output::{Outcome, print_line, report},
@@ -15,7 +16,7 @@ use quorate_web::proto::etcdserverpb::{
     RangeRequest,
     range_request::{SortOrder, SortTarget},
 };
-use std::{error::Error, ffi::OsString, process::ExitCode};
+use std::{ffi::OsString, process::ExitCode};
 use tokio::time::Instant;
 
 #[derive(Debug)]
@@ -36,11 +37,7 @@ pub async fn hold(client: &Client, request: &LockRequest<'_>) -> Outcome {
 }
 
 /// `None`: the session was lost before this process became the owner.
-async fn hold_in(
-    client: &Client,
-    request: &LockRequest<'_>,
-    session: &Session,
-) -> Result<Option<ExitCode>, Box<dyn Error>> {
+async fn hold_in(client: &Client, request: &LockRequest<'_>, session: &Session) -> Result<Option<ExitCode>> {
     let key = format!("{}/{:x}", request.name, session.lease);
     let token = tokio::select! {
         token = wait(client, request, session.lease, &key) => token?,
@@ -68,12 +65,7 @@ async fn hold_in(
 }
 
 /// Waits until this process is the owner. Returns the revision at which its queue key was created.
-async fn wait(
-    client: &Client,
-    request: &LockRequest<'_>,
-    lease: i64,
-    key: &str,
-) -> Result<i64, Box<dyn Error>> {
+async fn wait(client: &Client, request: &LockRequest<'_>, lease: i64, key: &str) -> Result<i64> {
     let place =
         client.txn(&when(vec![is_missing(key)], [put(key, request.value, lease)], Some(only(key)))).await?;
     let taken_at = place.header.unwrap_or_default().revision;
@@ -101,9 +93,7 @@ async fn wait(
         }
     }
     let own = client.range(&only(key)).await?;
-    if own.kvs.first().is_some_and(|kv| kv.create_revision == token) {
-        Ok(token)
-    } else {
-        Err("another client deleted the queue key of this process".into())
-    }
+    let is_queued = own.kvs.first().is_some_and(|kv| kv.create_revision == token);
+    ensure!(is_queued, "another client deleted the queue key of this process");
+    Ok(token)
 }

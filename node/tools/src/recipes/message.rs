@@ -2,6 +2,7 @@
 //! not compacted.
 
 use super::session::write_once;
+use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use quorate_node::client::{
     Client,
@@ -10,7 +11,7 @@ use quorate_node::client::{
     watch::follow,
 };
 use quorate_web::proto::mvccpb::event::EventType;
-use std::{error::Error, fs, io, ops::ControlFlow, path::PathBuf, process::ExitCode};
+use std::{fs, io, ops::ControlFlow, path::PathBuf, process::ExitCode};
 use tonic::Code;
 
 #[derive(Args, Debug)]
@@ -50,12 +51,12 @@ struct Printer {
 }
 
 impl Printer {
-    fn keep(&self, revision: i64) -> Result<(), String> {
+    fn keep(&self, revision: i64) -> Result<()> {
         self.state.as_ref().map_or(Ok(()), |file| replace(file, &revision.to_string(), None))
     }
 
     /// Returns whether enough messages were printed.
-    fn print(&mut self, message: &[u8], revision: i64) -> Result<bool, Box<dyn Error>> {
+    fn print(&mut self, message: &[u8], revision: i64) -> Result<bool> {
         print_line(String::from_utf8_lossy(message))?;
         self.keep(revision)?;
         self.left -= 1;
@@ -67,13 +68,13 @@ pub async fn subscribe(client: &Client, request: Subscribe) -> Outcome {
     let keys = only(&key(&request.topic));
     let read = match request.state.as_ref().map(fs::read_to_string) {
         Some(Ok(text)) => Some(text.trim().parse::<i64>().map_err(|error| {
-            format!(
+            anyhow!(
                 "--state: the file has {text:?} instead of a revision ({error}); delete it to start \
                  with new messages"
             )
         })?),
         Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => {
-            return Err(format!("cannot read the file of --state: {error}").into());
+            bail!("cannot read the file of --state: {error}");
         }
         _ => None,
     };

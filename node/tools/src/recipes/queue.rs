@@ -11,6 +11,7 @@ use super::{
     child_process::{self, LOST},
     session::{Session, in_session, write_once},
 };
+use anyhow::{Result, anyhow, ensure};
 use clap::{Args, Subcommand};
 use quorate_node::client::{
     Client,
@@ -20,9 +21,7 @@ use quorate_node::client::{
 };
 use quorate_web::proto::{etcdserverpb::RangeRequest, mvccpb::KeyValue};
 use serde::{Deserialize, Serialize};
-use std::{
-    collections::BTreeSet, error::Error, ffi::OsString, ops::ControlFlow, process::ExitCode, time::Duration,
-};
+use std::{collections::BTreeSet, ffi::OsString, ops::ControlFlow, process::ExitCode, time::Duration};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
@@ -111,14 +110,12 @@ pub async fn run(client: &Client, request: Request) -> Outcome {
 }
 
 async fn push(client: &Client, name: &str, job: String, priority: u16) -> Outcome {
-    if job.len() > JOB_BYTES_MAX {
-        let bytes = job.len();
-        return Err(format!(
-            "the job has {bytes} bytes, the limit is {JOB_BYTES_MAX}: store the data elsewhere and \
-             push its location"
-        )
-        .into());
-    }
+    let bytes = job.len();
+    ensure!(
+        bytes <= JOB_BYTES_MAX,
+        "the job has {bytes} bytes, the limit is {JOB_BYTES_MAX}: store the data elsewhere and \
+         push its location"
+    );
     let newest = client.range(&only(&place(name))).await?;
     // The current revision orders jobs by arrival: a job that is pushed later reads a higher one.
     let arrival = newest.header.unwrap_or_default().revision;
@@ -135,7 +132,7 @@ async fn take(client: &Client, pop: Pop) -> Outcome {
 }
 
 /// `None`: the session was lost before a job was available.
-async fn take_in(client: &Client, pop: &Pop, session: &Session) -> Result<Option<ExitCode>, Box<dyn Error>> {
+async fn take_in(client: &Client, pop: &Pop, session: &Session) -> Result<Option<ExitCode>> {
     let taken = tokio::select! {
         taken = claim(client, pop, session.lease) => taken?,
         _ = session.lost() => return Ok(None),
@@ -164,7 +161,7 @@ async fn take_in(client: &Client, pop: &Pop, session: &Session) -> Result<Option
 }
 
 /// Claims the first free job with the lease. Returns its key below the folder of jobs, and the job.
-async fn claim(client: &Client, pop: &Pop, lease: i64) -> Result<Option<(String, KeyValue)>, Box<dyn Error>> {
+async fn claim(client: &Client, pop: &Pop, lease: i64) -> Result<Option<(String, KeyValue)>> {
     loop {
         // If a condition is not met, every change is relevant.
         let is_met = met(client, &pop.name).await?;
@@ -217,12 +214,12 @@ async fn first_free(client: &Client, name: &str) -> Result<(Option<(String, KeyV
 }
 
 /// Whether consumers may continue. A condition on the number of jobs is removed once it is met.
-async fn met(client: &Client, name: &str) -> Result<bool, Box<dyn Error>> {
+async fn met(client: &Client, name: &str) -> Result<bool> {
     let place = place(name);
     let found = client.range(&only(&place)).await?.kvs;
     let Some(held) = found.first() else { return Ok(true) };
     let condition: Condition = serde_json::from_slice(&held.value).map_err(|error| {
-        format!(
+        anyhow!(
             "the key {place} has an invalid condition: {error}; to remove it, run `quorate queue \
              condition {name}`"
         )

@@ -1,6 +1,7 @@
 //! `quorate service`: the addresses of services, for clients and load balancers.
 
 use super::{child_process, session::Session};
+use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_node::client::{
     Client, is_temporary,
@@ -11,7 +12,6 @@ use quorate_node::client::{
 use quorate_web::proto::mvccpb::KeyValue;
 use serde::{Deserialize, Serialize};
 use std::{
-    error::Error,
     ffi::OsString,
     fmt::{Display, Write as _},
     future::{Future, pending},
@@ -228,7 +228,7 @@ async fn watch_service(client: &Client, watch: Watch) -> Outcome {
     }
 }
 
-async fn load(watch: &Watch, text: &str) -> Result<(), Box<dyn Error>> {
+async fn load(watch: &Watch, text: &str) -> Result<()> {
     match &watch.file {
         None => print(text)?,
         Some(file) => replace(file, text, None)?,
@@ -238,7 +238,7 @@ async fn load(watch: &Watch, text: &str) -> Result<(), Box<dyn Error>> {
             .args(arguments)
             .status()
             .await
-            .map_err(|error| format!("cannot run {}: {error}", program.display()))?;
+            .with_context(|| format!("cannot run {}", program.display()))?;
         if !status.success() {
             report(format!("{} failed: {status}", program.display()));
         }
@@ -246,7 +246,7 @@ async fn load(watch: &Watch, text: &str) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-fn render(name: &str, instances: &[Instance], format: Format) -> Result<String, Box<dyn Error>> {
+fn render(name: &str, instances: &[Instance], format: Format) -> Result<String> {
     let mut text = String::new();
     match format {
         Format::Json => text = json(&instances)?,

@@ -1,5 +1,6 @@
 //! A session keeps a lease alive. If renewals fail, it warns its user before the lease can expire.
 
+use anyhow::Result;
 use quorate_node::client::{
     Channel, Client,
     output::Outcome,
@@ -9,7 +10,7 @@ use quorate_web::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest, lease_client::LeaseClient,
     request_op::Request as Op,
 };
-use std::{error::Error, process::ExitCode, time::Duration};
+use std::{process::ExitCode, time::Duration};
 use tokio::{
     sync::watch,
     task::AbortHandle,
@@ -73,7 +74,7 @@ impl Session {
 pub async fn in_session(
     client: &Client,
     ttl_s: u32,
-    act: impl AsyncFn(&Session) -> Result<Option<ExitCode>, Box<dyn Error>>,
+    act: impl AsyncFn(&Session) -> Result<Option<ExitCode>>,
 ) -> Outcome {
     loop {
         let session = Session::open(client, ttl_s).await?;

@@ -2,6 +2,7 @@
 //! members that answer.
 
 use super::check;
+use anyhow::{Context as _, Result, bail};
 use futures::future::join_all;
 use quorate_core::{
     cluster::survivors::Survivor,
@@ -51,7 +52,7 @@ pub struct Survey {
 }
 
 impl Survey {
-    pub fn add(&mut self, given: &str, wal: Option<&Path>, key_file: Option<&Path>) -> Result<(), String> {
+    pub fn add(&mut self, given: &str, wal: Option<&Path>, key_file: Option<&Path>) -> Result<()> {
         let path = Path::new(given);
         if path.is_dir() {
             let encryption_key_file = key_file.filter(|_| path.join(KEY).exists());
@@ -60,21 +61,20 @@ impl Survey {
         } else if given.contains("://") {
             self.urls.push(given.to_owned());
         } else {
-            let text = fs::read_to_string(path).map_err(|error| {
-                format!("{given} is neither a data directory nor a URL such as http://HOST:2379: {error}")
+            let text = fs::read_to_string(path).with_context(|| {
+                format!("{given} is neither a data directory nor a URL such as http://HOST:2379")
             })?;
-            let report = serde_json::from_str(&text).map_err(|error| {
-                format!("{given} was not written by `quorate check DIRECTORY -w json`: {error}")
-            })?;
+            let report = serde_json::from_str(&text)
+                .with_context(|| format!("{given} was not written by `quorate check DIRECTORY -w json`"))?;
             self.stopped.push(Stopped { origin: Origin::File, report });
         }
         let found = self.stopped.last().map(|stopped| &stopped.report);
         match found.filter(|report| report.format == "etcd") {
-            Some(report) => Err(format!(
+            Some(report) => bail!(
                 "{} has data of etcd: start one member on it with --force-new-cluster, which imports the \
                  data",
                 report.directory.display()
-            )),
+            ),
             None => Ok(()),
         }
     }
@@ -84,7 +84,7 @@ impl Survey {
     ///
     /// # Errors
     /// A URL of the operator accepts connections, but it is unknown which member that is.
-    pub async fn ask_members(&mut self, connection: &Connection) -> Result<(), String> {
+    pub async fn ask_members(&mut self, connection: &Connection) -> Result<()> {
         let members = self.members();
         let published: BTreeSet<&String> = members.iter().flat_map(|member| &member.client_urls).collect();
         let urls: BTreeSet<String> = self.urls.iter().chain(published.iter().copied()).cloned().collect();
@@ -105,10 +105,10 @@ impl Survey {
                 && status(connection, url.clone()).await.is_none()
                 && accepts(url).await
             {
-                return Err(format!(
+                bail!(
                     "{url} accepts connections, but does not tell its status: add --cacert, --cert, --key and \
                      --user as the member needs them, or stop it"
-                ));
+                );
             }
         }
         Ok(())
@@ -141,10 +141,10 @@ impl Survey {
     }
 
     /// The member with this name or id.
-    pub fn find(&self, wanted: &str) -> Result<MemberId, String> {
+    pub fn find(&self, wanted: &str) -> Result<MemberId> {
         let known = self.members();
         let found = known.iter().find(|member| member.name == wanted || member.id == wanted);
-        found.and_then(|member| u64::from_str_radix(&member.id, 16).ok()).map(MemberId).ok_or_else(|| {
+        found.and_then(|member| u64::from_str_radix(&member.id, 16).ok()).map(MemberId).with_context(|| {
             let names: Vec<&str> = known.iter().map(|member| member.name.as_str()).collect();
             format!("--member {wanted}: the cluster has no such member, only {}", names.join(", "))
         })

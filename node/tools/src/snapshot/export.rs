@@ -1,6 +1,7 @@
 //! Writes a snapshot from the data directory of a stopped member, and changes nothing in it. This works even if
 //! the member does not start, as long as its state store is intact.
 
+use anyhow::{Result, anyhow};
 use quorate_core::{
     backup::{BackupWalk, Versions},
     machine::{Machine, MachineInput, MachineSettings},
@@ -31,13 +32,13 @@ pub struct Exported {
 ///
 /// # Errors
 /// The directory is in use, its state cannot be read, or the disk fails.
-pub fn export(source: &Source<'_>, versions: Versions, path: &Path) -> Result<Exported, String> {
+pub fn export(source: &Source<'_>, versions: Versions, path: &Path) -> Result<Exported> {
     let directory = DataDir::open_shadow(source.root, source.wal, source.encryption_key_file)?;
     let segments = wal::list(directory.wal()).map(|files| files.segments).unwrap_or_default();
     let memory = MemoryBudget::of_process(None);
     let found = Found::read(&directory, &segments, memory, LogIndex(0), &|_| {}, &mut Phases::default())?;
     let unusable = |reason: &str| {
-        format!("cannot use the state in {}: {reason}. Use the data of another member", source.root.display())
+        anyhow!("cannot use the state in {}: {reason}. Use the data of another member", source.root.display())
     };
     let state = found.state.as_ref().map_err(|failed| unusable(failed.reason()))?;
     #[expect(clippy::disallowed_methods, reason = "an export starts no member")]
@@ -57,7 +58,7 @@ pub fn export(source: &Source<'_>, versions: Versions, path: &Path) -> Result<Ex
     }
     let has_log = log.is_some_and(|log| log.planner.end().index == view.applied().index);
 
-    let failed = |error| format!("cannot write {}: {error}", path.display());
+    let failed = quorate_node::storage::error::failed("write", path);
     let (mut file, mut digest) = (File::create(path).map_err(failed)?, digest::Context::new(&SHA256));
     let mut walk = BackupWalk::begin(&view, versions);
     loop {

@@ -1,10 +1,11 @@
 //! Computes the hash that etcd returns for the keys in a snapshot. The file is only read.
 
 use super::format::{Cell, Format, show};
+use anyhow::{Result, anyhow};
 use clap::Args;
 use quorate_core::{backup::KvSummary, types::Revision};
 use quorate_node::{client::output::print, storage::import::DatabaseFile};
-use std::{error::Error, path::PathBuf};
+use std::path::PathBuf;
 
 #[derive(Args, Debug)]
 pub struct Options {
@@ -16,8 +17,8 @@ pub struct Options {
     rev: i64,
 }
 
-pub fn run(options: &Options, format: Format) -> Result<(), Box<dyn Error>> {
-    let failed = |error: String| format!("{}: {error}", options.file.display());
+pub fn run(options: &Options, format: Format) -> Result<()> {
+    let failed = |error: String| anyhow!("{}: {error}", options.file.display());
     let database = DatabaseFile::database(&options.file, None)?;
     let KvSummary { hash, revision, compact_revision } =
         database.hash_kv(Revision(options.rev)).map_err(failed)?;

@@ -4,11 +4,12 @@ use crate::{
     backup::directory::{ENDED_LEASE_TTL_S, Moment, RestoredFrom, Source, show_time},
     new_member::{self, NewMember},
 };
+use anyhow::{Context as _, Result, bail};
 use clap::{ArgAction, Args};
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate_core::{backup::Destination, types::Revision};
 use quorate_node::{client::output::report, config::identity::restored_cluster_id};
-use std::{error::Error, fmt, path::PathBuf};
+use std::path::PathBuf;
 
 #[derive(Args, Debug)]
 pub struct Options {
@@ -41,21 +42,18 @@ pub struct Options {
 }
 
 /// Flags that contradict each other.
-#[derive(Debug)]
-pub struct BadFlags(&'static str);
-
-impl fmt::Display for BadFlags {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.0)
-    }
+#[derive(Debug, thiserror::Error)]
+pub enum BadFlags {
+    #[error("--mark-compacted required if --bump-revision > 0")]
+    BumpWithoutMark,
+    #[error("--mark-compacted requires --bump-revision > 0")]
+    MarkWithoutBump,
 }
 
-impl Error for BadFlags {}
-
-pub fn run(options: &Options) -> Result<(), Box<dyn Error>> {
+pub fn run(options: &Options) -> Result<()> {
     match (options.bump_revision > 0, options.mark_compacted) {
-        (true, false) => return Err(BadFlags("--mark-compacted required if --bump-revision > 0").into()),
-        (false, true) => return Err(BadFlags("--mark-compacted requires --bump-revision > 0").into()),
+        (true, false) => return Err(BadFlags::BumpWithoutMark.into()),
+        (false, true) => return Err(BadFlags::MarkWithoutBump.into()),
         _ => {}
     }
     let mut member = NewMember::new(&options.member)?;
@@ -67,7 +65,7 @@ pub fn run(options: &Options) -> Result<(), Box<dyn Error>> {
             options.at.unwrap_or(Moment::Newest),
         )?
     } else if options.at.is_some() {
-        return Err(format!("--at needs a directory of `quorate backup`, but {path} is a file").into());
+        bail!("--at needs a directory of `quorate backup`, but {path} is a file");
     } else {
         Source::file(&options.file, None, options.skip_hash_check)?
     };
@@ -83,11 +81,10 @@ pub fn run(options: &Options) -> Result<(), Box<dyn Error>> {
     if let Some(point) =
         point.filter(|point| source.has_old_users && options.at != Some(Moment::Point(*point)))
     {
-        return Err(format!(
+        bail!(
             "users, roles or alarms may have changed before this moment, but the backup has not saved them. \
              Authentication may have been enabled. To restore with the earlier ones, use --at {point}"
-        )
-        .into());
+        );
     }
     let bar = ProgressBar::new(source.bytes());
     bar.set_style(ProgressStyle::with_template("restoring {bar:40} {bytes} of {total_bytes}")?);
@@ -95,9 +92,9 @@ pub fn run(options: &Options) -> Result<(), Box<dyn Error>> {
         let directory = member.create()?;
         let progress = |bytes| bar.set_position(bytes);
         let imported = source.import(&directory, member.log(), &destination, &progress);
-        let imported = imported.map_err(|error| format!("cannot restore {path}: {error}"))?;
+        let imported = imported.with_context(|| format!("cannot restore {path}"))?;
         member.unfinished.finish()?;
-        Ok::<_, String>(imported)
+        anyhow::Ok(imported)
     };
     let imported = write();
     bar.finish_and_clear();

@@ -1,6 +1,7 @@
 //! Saves the snapshot that a member sends. The file gets its final name after a check.
 
 use crate::snapshot::export::export;
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
 use quorate_core::backup::{DIGEST_BYTES, EtcdState, Versions};
 use quorate_node::{
@@ -23,7 +24,6 @@ use quorate_web::{
 };
 use ring::digest::{self, SHA256};
 use std::{
-    error::Error,
     fs,
     io::Write,
     path::{Path, PathBuf},
@@ -54,7 +54,7 @@ pub struct Options {
     encryption_key_file: Option<PathBuf>,
 }
 
-pub async fn run(client: &Client, options: &Options) -> Result<(), Box<dyn Error>> {
+pub async fn run(client: &Client, options: &Options) -> Result<()> {
     let mut unfinished = options.file.as_os_str().to_owned();
     unfinished.push(".part");
     let unfinished = Path::new(&unfinished);
@@ -73,9 +73,9 @@ pub async fn run(client: &Client, options: &Options) -> Result<(), Box<dyn Error
 }
 
 /// Returns the version of the server's storage, if there is one.
-async fn write(client: &Client, options: &Options, path: &Path) -> Result<String, Box<dyn Error>> {
+async fn write(client: &Client, options: &Options, path: &Path) -> Result<String> {
     let (release, [.., newest]) = (options.etcd_version.as_deref(), RELEASES);
-    let versions = Versions::of_release(release.unwrap_or(newest)).ok_or("unknown release of etcd")?;
+    let versions = Versions::of_release(release.unwrap_or(newest)).context("unknown release of etcd")?;
     if let Some(root) = &options.data_dir {
         let (wal, encryption_key_file) = (options.wal_dir.as_deref(), options.encryption_key_file.as_deref());
         let exported = export(&Source { root, wal, encryption_key_file }, versions, path)?;
@@ -89,17 +89,15 @@ async fn write(client: &Client, options: &Options, path: &Path) -> Result<String
         return Ok(String::new());
     }
     let [(_, member)] = client.members() else {
-        return Err("a snapshot is the state of one member: give only one address in --endpoints".into());
+        bail!("a snapshot is the state of one member: give only one address in --endpoints");
     };
     let version = receive(client, member, release, path, None, &|_, _| {}).await?;
     if release.is_some() {
         let found = EtcdState::read(&DatabaseFile::database(path, None)?)?.cluster_version;
-        if found != versions.cluster {
-            return Err(format!(
-                "the member has sent a snapshot for etcd {found}: only members of Quorate follow --etcd-version"
-            )
-            .into());
-        }
+        ensure!(
+            found == versions.cluster,
+            "the member has sent a snapshot for etcd {found}: only members of Quorate follow --etcd-version"
+        );
     }
     Ok(version)
 }
@@ -113,8 +111,8 @@ pub async fn receive(
     path: &Path,
     key: FileKey,
     progress: &dyn Fn(u64, u64),
-) -> Result<String, Box<dyn Error>> {
-    let failed = |error: std::io::Error| format!("cannot write {}: {error}", path.display());
+) -> Result<String> {
+    let failed = quorate_node::storage::error::failed("write", path);
     let request = async |channel| {
         let mut request = Request::new(SnapshotRequest {});
         if let Some(release) = etcd_release.and_then(|release| release.parse().ok()) {
@@ -146,8 +144,13 @@ pub async fn receive(
     let (content, stored) = tail.split_at(tail.len().saturating_sub(DIGEST_BYTES));
     digest.update(content);
     import::compare_digests(stored, digest.finish().as_ref())
-        .map_err(|error| format!("the member did not send a complete snapshot: {error}; save it again"))?;
+        .map_err(|error| anyhow!("the member did not send a complete snapshot: {error}; save it again"))?;
     // Other tasks of the command continue in the meantime.
     spawn_blocking(move || file.sync_all()).await?.map_err(failed)?;
     Ok(version)
+}
+
+/// Drops the sources of a [`Status`], because its text already contains them.
+pub fn flatten_status(error: anyhow::Error) -> anyhow::Error {
+    if error.is::<Status>() { anyhow!("{error}") } else { error }
 }

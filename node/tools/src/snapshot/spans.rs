@@ -1,6 +1,7 @@
 //! Lists the revisions and times that can be restored from a backup directory. Reads and checks all files.
 
 use crate::backup::directory::{History, Source, show_time};
+use anyhow::Result;
 use quorate_core::{
     backup::{Base, HistoryRecord},
     types::{Revision, WallMs},
@@ -30,15 +31,15 @@ pub(super) struct Contents {
 }
 
 impl Contents {
-    pub fn read(root: &Path, key_file: Option<&Path>) -> Result<Self, String> {
+    pub fn read(root: &Path, key_file: Option<&Path>) -> Result<Self> {
         let mut contents = Self::default();
         for history in History::all(root, key_file)? {
             let changes = contents.changes(&history)?;
             let mut spans: Vec<Span> = Vec::new();
             for base in &history.bases {
-                contents.damage.extend(history.samples(base, drop).err());
+                contents.damage.extend(history.samples(base, drop).err().map(|error| format!("{error:#}")));
                 if let Err(damage) = Source::file(&history.snapshot(base), history.key.clone()?, false) {
-                    contents.damage.push(damage);
+                    contents.damage.push(format!("{damage:#}"));
                     continue;
                 }
                 let span = span(base, &changes);
@@ -53,7 +54,7 @@ impl Contents {
     }
 
     /// The changes without the snapshots. An incomplete record at the end of the newest file is no damage.
-    fn changes(&mut self, history: &History) -> Result<Vec<Span>, String> {
+    fn changes(&mut self, history: &History) -> Result<Vec<Span>> {
         let mut found: Vec<Span> = Vec::new();
         for (place, (first, path)) in history.changes.iter().enumerate() {
             let mut reader = history.reader(path)?;
@@ -80,7 +81,7 @@ impl Contents {
                     }
                     Ok(Some(_)) => {}
                     Ok(None) => break None,
-                    Err(damage) => break Some(damage),
+                    Err(damage) => break Some(format!("{damage:#}")),
                 }
             };
             let expected = found.last().map_or(*first, |last| last.last.next().max(*first));

@@ -4,10 +4,11 @@ use super::{
     format::{Cell, Format, show},
     spans::Contents,
 };
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use quorate_core::backup::{Database, Summary};
 use quorate_node::{client::output::print, storage::import::DatabaseFile};
-use std::{error::Error, path::PathBuf};
+use std::path::PathBuf;
 
 #[derive(Args, Debug)]
 pub struct Options {
@@ -19,28 +20,29 @@ pub struct Options {
     encryption_key_file: Option<PathBuf>,
 }
 
-pub fn run(options: &Options, format: Format) -> Result<(), Box<dyn Error>> {
+pub fn run(options: &Options, format: Format) -> Result<()> {
     if options.file.is_dir() {
         let contents = Contents::read(&options.file, options.encryption_key_file.as_deref())?;
         print(&match format {
             Format::Json => format!("{}\n", contents.json()),
             _ => contents.table(),
         })?;
-        return if contents.damage.is_empty() { Ok(()) } else { Err(contents.damage.join("\n").into()) };
+        ensure!(contents.damage.is_empty(), contents.damage.join("\n"));
+        return Ok(());
     }
-    let summary = summarise(DatabaseFile::open(&options.file)?)
-        .map_err(|error| format!("{}: {error}", options.file.display()))?;
+    let summary =
+        summarise(DatabaseFile::open(&options.file)?).with_context(|| options.file.display().to_string())?;
     Ok(print(&show(&cells(summary), format))?)
 }
 
 /// Checks the digest, if there is one, and every row.
-fn summarise(file: DatabaseFile) -> Result<Summary, String> {
+fn summarise(file: DatabaseFile) -> Result<Summary> {
     let has_digest = file.has_digest();
-    let database = Database::open(file).map_err(|damage| damage.to_string())?;
+    let database = Database::open(file)?;
     if has_digest {
         database.file().check_digest()?;
     }
-    database.summarise().map_err(|damage| damage.to_string())
+    Ok(database.summarise()?)
 }
 
 fn cells(Summary { hash, revision, keys, bytes, version }: Summary) -> [Cell; 5] {

@@ -2,6 +2,7 @@
 //! file, which begins with the revision after the last complete record.
 
 use super::failed;
+use anyhow::{Result, anyhow};
 use quorate_core::{backup::HistoryRecord, storage::codec::FrameError, types::Revision, wal::Cipher as _};
 use quorate_node::storage::{durable, encryption::FileKey};
 use std::{
@@ -24,7 +25,7 @@ pub struct ChangeReader {
 impl ChangeReader {
     /// # Errors
     /// The file cannot be opened.
-    pub fn open(path: &Path, key: FileKey) -> Result<Self, String> {
+    pub fn open(path: &Path, key: FileKey) -> Result<Self> {
         let file = File::open(path).map_err(failed("open", path))?;
         let file = BufReader::with_capacity(1 << 20, file);
         Ok(Self { file, path: path.to_owned(), key, offset: 0, buffer: Vec::new() })
@@ -35,7 +36,7 @@ impl ChangeReader {
     ///
     /// # Errors
     /// The record is damaged, or the disk fails. The file cannot be read further.
-    pub fn read(&mut self) -> Result<Option<HistoryRecord>, String> {
+    pub fn read(&mut self) -> Result<Option<HistoryRecord>> {
         self.buffer.clear();
         let mut needed = HistoryRecord::HEADER_BYTES;
         loop {
@@ -51,19 +52,16 @@ impl ChangeReader {
                     needed = more;
                 }
                 Err(error) if self.is_cut(error)? => {
-                    return self
-                        .file
-                        .seek(SeekFrom::Start(self.offset))
-                        .map(|_| None)
-                        .map_err(failed("read", &self.path));
+                    self.file.seek(SeekFrom::Start(self.offset)).map_err(failed("read", &self.path))?;
+                    return Ok(None);
                 }
                 Err(error) => return Err(self.damage(error)),
             }
         }
     }
 
-    fn damage(&self, what: impl std::fmt::Display) -> String {
-        format!("{} at offset {}: {what}", self.path.display(), self.offset)
+    fn damage(&self, what: impl std::fmt::Display) -> anyhow::Error {
+        anyhow!("{} at offset {}: {what}", self.path.display(), self.offset)
     }
 
     fn unseal(&self, record: HistoryRecord) -> Option<HistoryRecord> {
@@ -80,7 +78,7 @@ impl ChangeReader {
     ///
     /// # Errors
     /// The disk fails.
-    pub fn into_writer(self) -> Result<ChangeWriter, String> {
+    pub fn into_writer(self) -> Result<ChangeWriter> {
         let Self { path, key, offset, .. } = self;
         let file = File::options().write(true).open(&path).map_err(failed("open", &path))?;
         file.set_len(offset).and_then(|()| file.sync_all()).map_err(failed("write", &path))?;
@@ -88,7 +86,7 @@ impl ChangeReader {
     }
 
     /// Whether the rest of the file is an interrupted write. After a power failure, it may end with zeros.
-    fn is_cut(&mut self, error: FrameError) -> Result<bool, String> {
+    fn is_cut(&mut self, error: FrameError) -> Result<bool> {
         // A short record means that the end of the file was reached. Reading further could find records that
         // a running backup has appended since.
         if !matches!(error, FrameError::Short { .. }) {
@@ -99,10 +97,10 @@ impl ChangeReader {
     }
 
     /// Reads up to `bytes` bytes of the record, or to the end of the file.
-    fn fill(&mut self, bytes: usize) -> Result<(), String> {
+    fn fill(&mut self, bytes: usize) -> Result<()> {
         let missing = (bytes - self.buffer.len()) as u64;
         let read = self.file.by_ref().take(missing).read_to_end(&mut self.buffer);
-        read.map(drop).map_err(failed("read", &self.path))
+        Ok(read.map(drop).map_err(failed("read", &self.path))?)
     }
 }
 
@@ -127,7 +125,7 @@ impl ChangeWriter {
     ///
     /// # Errors
     /// The disk fails.
-    pub fn create(path: &Path, key: FileKey) -> Result<Self, String> {
+    pub fn create(path: &Path, key: FileKey) -> Result<Self> {
         let file = File::create(path).map_err(failed("create", path))?;
         durable::sync_name(path).map_err(failed("sync the directory of", path))?;
         Ok(Self { file, path: path.to_owned(), key, length: 0, waiting: Vec::new() })
@@ -162,7 +160,7 @@ impl ChangeWriter {
     ///
     /// # Errors
     /// The disk fails.
-    pub fn sync(&mut self) -> Result<(), String> {
+    pub fn sync(&mut self) -> Result<()> {
         self.write_then(File::sync_data)
     }
 
@@ -170,11 +168,11 @@ impl ChangeWriter {
     ///
     /// # Errors
     /// The disk fails.
-    pub fn write(&mut self) -> Result<(), String> {
+    pub fn write(&mut self) -> Result<()> {
         self.write_then(|_| Ok(()))
     }
 
-    fn write_then(&mut self, finish: fn(&File) -> io::Result<()>) -> Result<(), String> {
+    fn write_then(&mut self, finish: fn(&File) -> io::Result<()>) -> Result<()> {
         if self.waiting.is_empty() {
             return Ok(());
         }
@@ -207,7 +205,7 @@ mod tests {
             ChangeReader::open(file.path(), None).unwrap().read()
         };
         for written in 0..record.len() {
-            assert_eq!(read(&[&record[..written], &[0; 64]]), Ok(None));
+            assert_eq!(read(&[&record[..written], &[0; 64]]).unwrap(), None);
         }
         assert!(read(&[&[0; 64], &record]).is_err());
     }
@@ -225,10 +223,10 @@ mod tests {
             (fs::read(&file).unwrap(), ChangeReader::open(file.path(), key()).unwrap());
         for written in 0..sealed.len() {
             fs::write(&file, &sealed[..written]).unwrap();
-            assert_eq!(reader.read(), Ok(None));
+            assert_eq!(reader.read().unwrap(), None);
         }
         fs::write(&file, sealed.repeat(2)).unwrap();
-        assert_eq!(reader.read(), Ok(Some(record)));
+        assert_eq!(reader.read().unwrap(), Some(record));
         assert!(reader.read().is_err());
     }
 }

@@ -1,6 +1,7 @@
 //! The file beside a snapshot with the later changes of leases and v2 keys.
 
 use super::{ChangeReader, ChangeWriter, History, SAMPLES};
+use anyhow::Result;
 use bytes::Bytes;
 use quorate_core::{
     backup::{Base, Confirmation, EtcdState, HistoryRecord, Sample},
@@ -37,7 +38,7 @@ impl SampleWriter {
     ///
     /// # Errors
     /// The file is damaged, or the disk fails.
-    pub fn open(history: &History, base: &Base, mut state: EtcdState) -> Result<Self, String> {
+    pub fn open(history: &History, base: &Base, mut state: EtcdState) -> Result<Self> {
         let mut result = *base;
         let reader = history.samples(base, |sample| {
             result = sample.result;
@@ -101,7 +102,7 @@ impl History {
     ///
     /// # Errors
     /// The file is missing or damaged. The samples before the damage were visited.
-    pub fn samples(&self, base: &Base, mut visit: impl FnMut(Sample)) -> Result<ChangeReader, String> {
+    pub fn samples(&self, base: &Base, mut visit: impl FnMut(Sample)) -> Result<ChangeReader> {
         let mut reader = self.reader(&self.snapshot(base).with_extension(SAMPLES))?;
         while let Some(HistoryRecord::Sample(sample)) = reader.read()? {
             visit(sample);

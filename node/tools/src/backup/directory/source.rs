@@ -1,6 +1,7 @@
 //! Reads a cluster's state at one point in time, from a snapshot file or from a backup directory.
 
 use super::{History, Moment, Point, changes::files_after, failed, show_time};
+use anyhow::{Context as _, Result, anyhow, bail};
 use bytes::Bytes;
 use quorate_core::{
     backup::{
@@ -73,16 +74,16 @@ impl Source {
     ///
     /// # Errors
     /// The file is damaged. Without a digest, it is rejected unless `skip_hash_check` is set.
-    pub fn file(path: &Path, key: FileKey, skip_hash_check: bool) -> Result<Self, String> {
-        let in_file = |error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
+    pub fn file(path: &Path, key: FileKey, skip_hash_check: bool) -> Result<Self> {
+        let in_file = || path.display().to_string();
         let database = DatabaseFile::database(path, key)?;
         if database.file().has_digest() && !skip_hash_check {
-            database.file().check_digest().map_err(|error| in_file(&error))?;
+            database.file().check_digest().with_context(in_file)?;
         } else if !skip_hash_check {
-            return Err(in_file(&"snapshot missing hash but --skip-hash-check=false"));
+            bail!("{}: snapshot missing hash but --skip-hash-check=false", path.display());
         }
-        let state = EtcdState::read(&database).map_err(|damage| in_file(&damage))?;
-        let newest = database.newest_revision().map_err(|damage| in_file(&damage))?;
+        let state = EtcdState::read(&database).with_context(in_file)?;
+        let newest = database.newest_revision().with_context(in_file)?;
         Ok(Self { database, state, newest, changes: None, point: None, has_old_users: false })
     }
 
@@ -90,16 +91,13 @@ impl Source {
     ///
     /// # Errors
     /// The backup does not contain the moment, has several contents for it, or is damaged.
-    pub fn backup(root: &Path, key_file: Option<&Path>, moment: Moment) -> Result<Self, String> {
+    pub fn backup(root: &Path, key_file: Option<&Path>, moment: Moment) -> Result<Self> {
         let histories = History::all(root, key_file)?;
         let mut choices = Vec::new();
         for history in histories.iter().rev() {
             match choices_in(history, moment) {
                 Err(error) if !choices.is_empty() => {
-                    return Err(format!(
-                        "{}\nAn older history may have this revision, too: {error}",
-                        ambiguous(&choices)
-                    ));
+                    bail!("{}\nAn older history may have this revision, too: {error:#}", ambiguous(&choices));
                 }
                 found => choices.extend(found?),
             }
@@ -109,29 +107,26 @@ impl Source {
             }
         }
         match &choices[..] {
-            [] => Err(missing(root, moment, &histories)),
+            [] => bail!(missing(root, moment, &histories)),
             [(Content { damage: Some(damage), result, .. }, revision)]
                 if !matches!(moment, Moment::Point(_)) =>
             {
-                Err(format!(
+                bail!(
                     "{damage}: changes of leases and v2 keys after {} cannot be read. To restore without them, use \
                      --at {}",
                     show_time(result.time),
                     Point { revision: *revision, snapshot: result.time }
-                ))
+                )
             }
             [(content, revision)] => Self::with(content, *revision),
-            _ => Err(ambiguous(&choices)),
+            _ => bail!(ambiguous(&choices)),
         }
     }
 
-    fn with(
-        &Content { history, base, result, .. }: &Content<'_>,
-        revision: Revision,
-    ) -> Result<Self, String> {
+    fn with(&Content { history, base, result, .. }: &Content<'_>, revision: Revision) -> Result<Self> {
         let mut source =
             Self::file(&history.snapshot(base), history.key.clone()?, false).map_err(|damage| {
-                format!("{damage}. To restore from another snapshot of the backup, move this file away")
+                anyhow!("{damage:#}. To restore from another snapshot of the backup, move this file away")
             })?;
         let mut sampled = base.time;
         let read = history.samples(base, |sample| {
@@ -174,7 +169,7 @@ impl Source {
         log: LogToContinue,
         to: &Destination,
         progress: &dyn Fn(u64),
-    ) -> Result<RestoredFrom, String> {
+    ) -> Result<RestoredFrom> {
         let mut import = Import::begin(directory, &self.state, to, self.newest)?;
         import.take_all(&self.database, progress)?;
         let (mut time, mut unknown_ttls) = (None, 0);
@@ -195,12 +190,7 @@ impl Source {
 
 impl Changes {
     /// Imports changes up to the revision `last`, and returns the time of that revision.
-    fn replay(
-        &self,
-        last: Revision,
-        import: &mut Import<'_>,
-        progress: &dyn Fn(u64),
-    ) -> Result<WallMs, String> {
+    fn replay(&self, last: Revision, import: &mut Import<'_>, progress: &dyn Fn(u64)) -> Result<WallMs> {
         let (mut newest, mut newest_time, mut damage) = (self.base.revision, self.base.time, None);
         for (_, path) in files_after(&self.history.changes, newest) {
             let mut reader = self.history.reader(path)?;
@@ -250,9 +240,9 @@ impl Changes {
     }
 }
 
-fn gap(newest: Revision, next: Revision, damage: Option<String>) -> String {
-    let reason = damage.map(|damage| format!(" ({damage})")).unwrap_or_default();
-    format!(
+fn gap(newest: Revision, next: Revision, damage: Option<anyhow::Error>) -> anyhow::Error {
+    let reason = damage.map(|damage| format!(" ({damage:#})")).unwrap_or_default();
+    anyhow!(
         "changes between revisions {newest} and {next} are missing{reason}: restore revision {newest} or an older \
          one with --at {newest}, or a later one from the next snapshot that `quorate snapshot status` lists"
     )
@@ -295,14 +285,14 @@ fn contents(history: &History) -> Vec<Content<'_>> {
         let content = |result| Content { history, base, result, damage: None };
         all.push(content(*base));
         let read = history.samples(base, |sample| all.push(content(sample.result)));
-        all.last_mut().expect("the snapshot is there").damage = read.err();
+        all.last_mut().expect("the snapshot is there").damage = read.err().map(|error| format!("{error:#}"));
     }
     all.sort_by_key(|content| (content.result.revision, content.result.time));
     all
 }
 
 /// The contents of a history that a moment may have had, each with the revision of the moment.
-fn choices_in(history: &History, moment: Moment) -> Result<Vec<(Content<'_>, Revision)>, String> {
+fn choices_in(history: &History, moment: Moment) -> Result<Vec<(Content<'_>, Revision)>> {
     let mut contents = contents(history);
     contents.retain(|Content { base, result, damage, .. }| match moment {
         Moment::Point(point) => result.time == point.snapshot && base.first() <= point.revision,
@@ -319,10 +309,10 @@ fn choices_in(history: &History, moment: Moment) -> Result<Vec<(Content<'_>, Rev
         Moment::Time(time) => time <= end.time,
     };
     if let Some(damage) = end.damage.filter(|_| !is_before_end) {
-        return Err(format!(
+        bail!(
             "{damage}: changes after revision {0} cannot be read. To restore without them, use --at {0}",
             end.revision
-        ));
+        );
     }
     let (revision, time) = match moment {
         Moment::Newest => {
@@ -347,7 +337,7 @@ fn choices_in(history: &History, moment: Moment) -> Result<Vec<(Content<'_>, Rev
 ///
 /// # Errors
 /// The backup did not follow the cluster at that time, so it knows only when it has received the changes.
-fn revision_at(history: &History, time: WallMs) -> Result<Option<Revision>, String> {
+fn revision_at(history: &History, time: WallMs) -> Result<Option<Revision>> {
     let base = history.bases.iter().rfind(|base| base.time <= time);
     let (mut found, mut confirmations) = (None, Vec::new());
     for (place, (first, path)) in history.changes.iter().enumerate().rev() {
@@ -365,10 +355,10 @@ fn revision_at(history: &History, time: WallMs) -> Result<Option<Revision>, Stri
                 // After a crash, the next file continues with the next revision, so nothing is lost.
                 Err(_) if next_file == Some(last.map_or(*first, Revision::next)) => break,
                 Err(damage) => {
-                    return Err(format!(
-                        "{damage}: the revision of that time is unknown. Use --at with a revision that \
+                    bail!(
+                        "{damage:#}: the revision of that time is unknown. Use --at with a revision that \
                          `quorate snapshot status` lists"
-                    ));
+                    );
                 }
             }
         }
@@ -381,12 +371,12 @@ fn revision_at(history: &History, time: WallMs) -> Result<Option<Revision>, Stri
     let Some(revision) = found.max(base.map(|base| base.revision)) else { return Ok(None) };
     let current = confirmations.iter().filter(|at| at.revision <= revision).map(|at| at.time).max();
     match current.max(base.map(|base| base.time)) {
-        Some(current) if current.0.saturating_add(UNCONFIRMED_MS_MAX) < time.0 => Err(format!(
+        Some(current) if current.0.saturating_add(UNCONFIRMED_MS_MAX) < time.0 => bail!(
             "the revision of {} is unknown, because the backup did not follow the cluster then. It last had \
              all changes at {}. Use --at {revision} for the last change that it had received, or a later revision",
             show_time(time),
             show_time(current)
-        )),
+        ),
         _ => Ok(Some(revision)),
     }
 }
@@ -394,7 +384,7 @@ fn revision_at(history: &History, time: WallMs) -> Result<Option<Revision>, Stri
 /// The error for a moment that no history contains.
 fn missing(root: &Path, moment: Moment, histories: &[History]) -> String {
     if let Some(locked) = histories.iter().find_map(|history| history.key.clone().err()) {
-        return locked;
+        return quorate_node::full_text(&locked);
     }
     let moment = match moment {
         Moment::Newest => return format!("{} has no complete snapshot", root.display()),
@@ -425,17 +415,17 @@ impl History {
     ///
     /// # Errors
     /// The file cannot be read.
-    pub fn state(&self, base: &Base) -> Result<EtcdState, String> {
+    pub fn state(&self, base: &Base) -> Result<EtcdState> {
         let path = self.snapshot(base);
         EtcdState::read(&DatabaseFile::database(&path, self.key.clone()?)?)
-            .map_err(|damage| format!("{}: {damage}", path.display()))
+            .with_context(|| path.display().to_string())
     }
 
     /// The changes of a snapshot's newest revision. Empty if they were compacted.
     ///
     /// # Errors
     /// The file cannot be read.
-    pub fn last_changes(&self, base: &Base) -> Result<Vec<(Bytes, Bytes)>, String> {
+    pub fn last_changes(&self, base: &Base) -> Result<Vec<(Bytes, Bytes)>> {
         let (path, mut rows) = (self.snapshot(base), Vec::new());
         DatabaseFile::database(&path, self.key.clone()?)?
             .changes(&mut |key, value| {
@@ -444,7 +434,7 @@ impl History {
                 }
                 Ok(())
             })
-            .map_err(|damage| format!("{}: {damage}", path.display()))?;
+            .with_context(|| path.display().to_string())?;
         Ok(rows)
     }
 
@@ -452,7 +442,7 @@ impl History {
     ///
     /// # Errors
     /// The files cannot be read.
-    pub fn change_bytes(&self, base: &Base) -> Result<u64, String> {
+    pub fn change_bytes(&self, base: &Base) -> Result<u64> {
         let files = files_after(&self.changes, base.revision).iter();
         files.map(|(_, path)| Ok(path.metadata().map_err(failed("read", path))?.len())).sum()
     }
