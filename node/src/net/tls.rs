@@ -7,7 +7,7 @@
 mod address;
 mod authorities;
 mod error;
-pub(crate) mod files;
+pub mod files;
 mod reload;
 mod revocations;
 pub mod self_signed;

@@ -325,7 +325,7 @@ fn reject_etcd(root: &Path, wal: Option<&Path>) -> Result<()> {
 }
 
 /// Keeps members out while a stopped one is read. Several readers may have the lock.
-pub(crate) fn lock_to_read(root: &Path) -> Result<Option<Flock<fs::File>>> {
+pub fn lock_to_read(root: &Path) -> Result<Option<Flock<fs::File>>> {
     let path = root.join(LOCK);
     let file = match fs::File::open(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

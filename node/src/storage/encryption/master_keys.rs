@@ -51,3 +51,11 @@ pub(crate) fn read(path: &Path) -> Result<Vec<MasterKey>> {
     }
     if keys.is_empty() { Err(failed(MasterFileError::Empty)) } else { Ok(keys) }
 }
+
+/// Checks that a file has master keys.
+///
+/// # Errors
+/// The file cannot be read, or is malformed.
+pub fn check(path: &Path) -> Result<()> {
+    read(path).map(drop)
+}

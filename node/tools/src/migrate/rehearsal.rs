@@ -43,7 +43,7 @@ pub async fn rehearse(config: &Config, clients: &[Shown]) -> Findings {
     if config.force_new_cluster.is_some() {
         findings.problems.push("--force-new-cluster would remove all other members: remove this flag".into());
     }
-    let unusable_keys = config.encryption_key_file.as_deref().and_then(|file| master_keys::read(file).err());
+    let unusable_keys = config.encryption_key_file.as_deref().and_then(|file| master_keys::check(file).err());
     findings.problems.extend(unusable_keys.map(|error| quorate_node::full_text(&error)));
     findings.check_clients(config, clients);
     let members = findings.check_data(config);
