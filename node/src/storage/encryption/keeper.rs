@@ -79,7 +79,7 @@ impl Wrapped {
     /// Whether all copies are stored and valid.
     fn is_stored(&self, path: &Path) -> bool {
         Self::copies(path).is_ok_and(|copies| {
-            copies.is_some_and(|copies| copies.iter().all(|copy| copy.as_ref() == Ok(self)))
+            copies.is_some_and(|copies| copies.iter().all(|copy| copy.as_ref().ok() == Some(self)))
         })
     }
 
