@@ -679,7 +679,7 @@ fn a_member_continues_alone_only_once() {
     let alone = continue_alone(&source(home.path()), None, 5).unwrap().expect("there was another member");
     assert_eq!(alone.member, founding("one").member);
     assert_ne!(alone.cluster, founding("one").cluster);
-    assert_eq!(continue_alone(&source(home.path()), None, 0), Ok(None));
+    assert_eq!(continue_alone(&source(home.path()), None, 0).unwrap(), None);
     let recovery = recover(&open(home.path()), &flags("one"), MemoryBudget::default()).unwrap();
     assert_eq!(recovery.identity, alone);
 }

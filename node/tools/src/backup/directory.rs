@@ -167,7 +167,7 @@ impl BackupDir {
     /// The disk fails, or the key of the newest history is missing.
     pub fn follow_master_keys(&self) -> Result<()> {
         let key_file = self.key_file.as_deref();
-        key_file.map(encryption::master_keys::read).transpose()?;
+        key_file.map(encryption::master_keys::check).transpose()?;
         let histories = History::all(&self.root, key_file)?;
         histories.last().map(|history| history.key.clone()).transpose()?;
         for history in histories.iter().filter(|history| history.is_encrypted() && history.key.is_ok()) {
