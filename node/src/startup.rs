@@ -55,7 +55,7 @@ pub fn run(config: Config) -> Result<()> {
         |known| system.block_on(join::join(&members()?.members, &config.name, known, &tls.peers));
     let found = || {
         let FirstMembers { members, token } = members()?;
-        Founding::new(&members, &config.name, &token).map_err(anyhow::Error::msg)
+        anyhow::Ok(Founding::new(&members, &config.name, &token)?)
     };
     let is_discovered = config.discovery.is_some();
     let flags = Flags {

@@ -30,8 +30,7 @@ pub async fn first_members(config: &Config) -> Result<FirstMembers> {
     let (text, token, source) = match &config.discovery {
         None => {
             let token = config.initial_cluster_token.clone();
-            let members = config.initial_cluster.clone().map_err(anyhow::Error::msg)?;
-            return Ok(FirstMembers { members, token });
+            return Ok(FirstMembers { members: config.initial_cluster.clone()?, token });
         }
         Some(Discovery::Domain { domain, cluster }) => {
             let found = srv::look_up(&srv::MEMBERS, domain, cluster).await;

@@ -179,7 +179,7 @@ impl RunningMember {
             });
         }
         if let Some(tokens) = config.token_settings.clone() {
-            actix_rt::spawn(tokens.follow(server_context.clone()).map_err(anyhow::Error::msg)?);
+            actix_rt::spawn(tokens.follow(server_context.clone())?);
         }
         machine.observe(Box::new(server_context.apply_timer()));
         let context = settings::worker_context(&config, Arc::clone(&shared), inbox, server_context, stopped);
