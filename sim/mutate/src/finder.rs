@@ -217,7 +217,13 @@ impl<'a> Finder<'a> {
     fn add(&mut self, kind: Kind, node: &impl Spanned, edits: impl FnOnce(usize) -> Vec<Edit>) {
         let Some((function, function_lines)) = self.function.clone() else { return };
         let code = self.code(node).split_whitespace().collect::<Vec<_>>().join(" ").replace(" .", ".");
-        let key = format!("{} {function} {}: {}", self.file, kind.name(), code.trim_end_matches(';'));
+        // The keys decide the sample, so they leave out the folder that only groups modules.
+        let key = format!(
+            "{} {function} {}: {}",
+            self.file.trim_start_matches("kv/"),
+            kind.name(),
+            code.trim_end_matches(';')
+        );
         let key = key.chars().take(KEY_CHARACTERS_MAX).collect::<String>().trim_end().to_owned();
         let ordinal = self.keys.entry(key.clone()).and_modify(|count| *count += 1).or_insert(1);
         let key = if *ordinal == 1 { key } else { format!("{key} #{ordinal}") };

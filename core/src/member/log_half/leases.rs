@@ -81,7 +81,7 @@ impl LogHalf {
         if !self.leases.gathered.is_empty() {
             self.ask_about_leases(now, out);
         }
-        self.append_due(now, out);
+        self.append_due(now);
         self.send_lease_answers(now, out);
         for (to, message) in core::mem::take(&mut self.leases.outbox) {
             self.step_consensus(now, ConsensusInput::Lease { to, message }, out);
@@ -114,26 +114,18 @@ impl LogHalf {
 
     /// Appends the expiries and checkpoints that are due. Only a leader appends them, and it never forwards
     /// them.
-    fn append_due(&mut self, now: Now, out: &mut Vec<LogEffect>) {
+    fn append_due(&mut self, now: Now) {
         self.leases.clock.load();
         let time = now.monotonic;
         if self.leases.clock.deadline() > time || self.leases.blocked_until > now.monotonic {
             return;
         }
-        loop {
-            let leads = self.consensus.accepts_own();
-            if !leads {
-                self.leases.blocked_until = now.monotonic + BLOCKED_PAUSE;
-                return;
-            }
+        while self.consensus.accepts_own() {
             let Some(command) = self.leases.clock.next_command(time) else { return };
             let request = self.next_request();
-            if leads {
-                self.consensus.append_own(Proposal { request, command: encode_command(&command) });
-            } else {
-                self.propose_own(now, request, &command, out);
-            }
+            self.consensus.append_own(Proposal { request, command: encode_command(&command) });
         }
+        self.leases.blocked_until = now.monotonic + BLOCKED_PAUSE;
     }
 
     fn send_lease_answers(&mut self, now: Now, out: &mut Vec<LogEffect>) {

@@ -96,7 +96,7 @@ impl StateWriter {
             && revisions.sealed_memtable_count() == 0
             && revisions.tree.active_memtable().size() > EARLY_FLUSH_BYTES
         {
-            // A table must not contain a batch that the journal can still lose.
+            // fjall's thread may have made its own sync already, and would then flush batches that are not durable.
             self.store.database.persist(PersistMode::SyncData)?;
             revisions.rotate_memtable()?;
         }
