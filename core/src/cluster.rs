@@ -1,5 +1,5 @@
-//! Decides who belongs to a cluster, outside of Raft: how a member starts or joins, which process may act as a
-//! member, which features all members know, and who continues after a lost quorum.
+//! Decides the membership of a cluster outside of Raft: how a member starts or joins, which process may act as a
+//! member, which features all members know, and which member continues after a lost quorum.
 
 pub mod admission;
 pub mod feature_level;

@@ -1,4 +1,4 @@
-//! The v3 key space, and what is built on its keys. Begin with [`mvcc`].
+//! The v3 key space, with leases, users and locks. Begin with [`mvcc`].
 
 pub mod auth;
 pub mod browse;

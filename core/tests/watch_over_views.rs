@@ -95,6 +95,8 @@ impl World {
         machine.bootstrap(Configuration { voters: [MemberId(1)].into(), ..Configuration::default() });
         let view = machine.view();
         let limits = HubLimits {
+            // The stream of this test never drains.
+            stalled_responses: usize::MAX,
             slice_events: 7,
             slice_bytes: 120,
             catch_up_revisions: 4,

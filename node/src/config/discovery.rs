@@ -35,7 +35,7 @@ pub(super) struct DiscoveryFlags {
     registry: Registry,
 }
 
-/// Another cluster of Quorate or etcd, in whose keys the members of a new cluster register.
+/// Another cluster of Quorate or etcd. The members of a new cluster register in its keys.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[allow(rustdoc::broken_intra_doc_links, reason = "the comments are the text of --help")]
 pub struct Registry {

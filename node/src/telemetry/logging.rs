@@ -402,7 +402,7 @@ mod tests {
         let keys: Vec<&String> = lines[1].as_object().unwrap().keys().collect();
         assert_eq!(keys, ["level", "ts", "caller", "msg"]);
         assert_eq!(place("h2::proto", Some(("/builds/registry/h2/src/proto/mod.rs", 7))), "h2::proto");
-        assert_eq!(place("crate::startup", Some(("/builds/node/src/startup.rs", 7))), "startup.rs:7");
+        assert_eq!(place("quorate_node::startup", Some(("/builds/node/src/startup.rs", 7))), "startup.rs:7");
     }
 
     #[test]
