@@ -574,11 +574,11 @@ impl Consensus {
     }
 
     fn on_durable(&mut self, number: WriteNumber, out: &mut Vec<ConsensusEffect>) {
+        while let Some(envelope) = self.shared.durability.released(number) {
+            out.push(ConsensusEffect::Send(envelope));
+        }
         if self.shared.durability.on_durable(number) {
             self.on_own_vote_durable(out);
-        }
-        while let Some(envelope) = self.shared.durability.released() {
-            out.push(ConsensusEffect::Send(envelope));
         }
         if let Some((leader, shared)) = self.leading() {
             leader.advance_commit(shared);

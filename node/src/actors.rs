@@ -4,6 +4,7 @@
 mod compactions;
 mod handle;
 mod log;
+mod messages;
 mod queues;
 mod shared;
 mod snapshots;
@@ -13,9 +14,10 @@ pub(crate) mod watch;
 
 pub use compactions::CompactionMetrics;
 pub use handle::{MemberHandle, PendingReplies};
-pub use log::{LogActor, LogParts, WalReporter};
+pub(crate) use log::{LogActor, LogParts, WalReporter};
+pub(crate) use messages::{DiskMeasured, Stop};
 pub use queues::{INBOX_INPUTS, Inbound, LogQueue, PeerInbox, StateQueue};
 pub use shared::{Leadership, Member, Shared};
 pub use snapshots::SnapshotMetrics;
-pub use state::{StateActor, StateParts, store_done};
-pub use watch::{HubActor, HubHandle};
+pub(crate) use state::{StateActor, StateParts};
+pub(crate) use watch::HubActor;

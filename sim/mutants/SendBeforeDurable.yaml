@@ -1,5 +1,7 @@
 harm: A message is sent before the write that it depends on is durable.
 changes:
-  - file: core/src/member/log_half.rs
-    old: out.push(LogEffect::Wal(work));
-    new: out.push(LogEffect::Wal(work)); self.send_held(WriteNumber(u64::MAX), out);
+  - file: core/src/consensus/log.rs
+    old: out.push(ConsensusEffect::Wal(WalWork::Write { number, ops }));
+    new: |-
+      out.push(ConsensusEffect::Wal(WalWork::Write { number, ops }));
+      out.extend(core::iter::from_fn(|| self.durability.released(number)).map(ConsensusEffect::Send));

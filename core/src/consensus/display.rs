@@ -196,16 +196,11 @@ impl Display for ConsensusInput {
     }
 }
 
-/// A `|` before a message means that it waits for the disk.
 impl Display for ConsensusEffect {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Wal(WalWork::Read { segment, .. }, _) => write!(f, "read log in segment {segment}"),
-            Self::Wal(work, then) if then.is_empty() => write!(f, "{work}"),
-            Self::Wal(work, then) => {
-                write!(f, "{work}, then")?;
-                then.iter().try_for_each(|envelope| write!(f, "\n| {envelope}"))
-            }
+            Self::Wal(WalWork::Read { segment, .. }) => write!(f, "read log in segment {segment}"),
+            Self::Wal(work) => write!(f, "{work}"),
             Self::Send(envelope) => write!(f, "{envelope}"),
             Self::State(ToStateHalf::Apply { entries, .. }) => write!(f, "committed {}", List(entries)),
             Self::State(ToStateHalf::Snapshot { from, message }) => write!(f, "from n{from}: {message:?}"),

@@ -1,4 +1,7 @@
 //! Writes that are not durable yet, and the messages that wait for them.
+//!
+//! This is the only place where a message waits for the disk (Raft, figure 2: persistent state is updated
+//! before a member responds). Hosts send every message at once.
 
 use super::Envelope;
 use crate::types::{LogId, LogIndex, Monotonic, SegmentId, StateNumber, WriteNumber};
@@ -8,7 +11,7 @@ use core::time::Duration;
 
 /// Writes handed to the host and not yet durable. At this limit, records gather for one larger write.
 pub(crate) const OUTSTANDING_WRITES_MAX: usize = 128;
-/// Messages that wait for a write already handed over. Further ones are dropped, as a network might.
+/// Messages that wait for a write. Further ones are dropped, as a network might.
 pub(crate) const WAITING_MESSAGES_MAX: usize = 4_096;
 
 /// The write that contains the newest term and vote.
@@ -32,11 +35,9 @@ pub(super) struct Durability {
     planner: Planner,
     /// Whether there are records since the last seal.
     unsealed: bool,
-    /// Messages that leave once the next write is durable.
-    then: Vec<Envelope>,
     /// Invariant: numbers ascend.
     outstanding: VecDeque<Outstanding>,
-    /// Invariant: numbers ascend.
+    /// Messages, each with the write that must be durable before it leaves. Invariant: numbers ascend.
     waiting: VecDeque<(WriteNumber, Envelope)>,
     hard_state: HardStateAt,
     durable: LogIndex,
@@ -51,7 +52,6 @@ impl Durability {
         Self {
             planner,
             unsealed: true,
-            then: Vec::new(),
             outstanding: VecDeque::new(),
             waiting: VecDeque::new(),
             hard_state: HardStateAt::Unsealed,
@@ -78,9 +78,9 @@ impl Durability {
         self.failed
     }
 
+    /// The waiting messages promise data that will never be durable, so they are dropped.
     pub(super) fn fail(&mut self) {
         self.failed = true;
-        self.then.clear();
         self.waiting.clear();
     }
 
@@ -169,9 +169,7 @@ impl Durability {
 
     fn hold(&mut self, envelope: Envelope) {
         assert!(self.unsealed || self.failed, "{envelope} waits for the disk, but no write is pending");
-        if !self.failed && self.then.len() < WAITING_MESSAGES_MAX {
-            self.then.push(envelope);
-        }
+        self.wait(self.planner.next_write(), envelope);
     }
 
     fn wait(&mut self, number: WriteNumber, envelope: Envelope) {
@@ -202,7 +200,7 @@ impl Durability {
         &mut self,
         now: Monotonic,
         end: LogIndex,
-    ) -> Option<(WriteNumber, Vec<crate::storage::WalOp>, Vec<Envelope>)> {
+    ) -> Option<(WriteNumber, Vec<crate::storage::WalOp>)> {
         if !self.may_seal() {
             return None;
         }
@@ -213,7 +211,7 @@ impl Durability {
             self.hard_state = HardStateAt::Sealed(number);
         }
         self.outstanding.push_back(Outstanding { number, begun: now, end });
-        Some((number, ops, core::mem::take(&mut self.then)))
+        Some((number, ops))
     }
 
     /// Records that a write is durable. Returns whether term and vote became durable with it.
@@ -234,11 +232,8 @@ impl Durability {
         }
     }
 
-    /// The next message that may be sent because the write that it waited for is durable.
-    pub(super) fn released(&mut self) -> Option<Envelope> {
-        let oldest = self.outstanding.front().map(|write| write.number);
-        let (_, envelope) =
-            self.waiting.pop_front_if(|(number, _)| oldest.is_none_or(|oldest| *number < oldest))?;
-        Some(envelope)
+    /// The next message that may be sent now that the writes through `durable` are durable.
+    pub(super) fn released(&mut self, durable: WriteNumber) -> Option<Envelope> {
+        self.waiting.pop_front_if(|(number, _)| *number <= durable).map(|(_, envelope)| envelope)
     }
 }

@@ -87,11 +87,9 @@ pub struct Waiter {
 
 #[derive(Clone, PartialEq, Debug)]
 pub enum ConsensusEffect {
-    /// Once a `Write` is durable, send the messages and report `Durable`. Further writes may be handed over
-    /// before that. Other work has no messages.
-    Wal(WalWork, Vec<Envelope>),
-    /// Contains no promise that a crash could break, so the message may leave before earlier writes are
-    /// durable.
+    /// Once a `Write` is durable, report `Durable`. Further writes may be handed over before that.
+    Wal(WalWork),
+    /// Send at once: everything that the message promises is durable.
     Send(Envelope),
     State(ToStateHalf),
     /// Any state applied through this index or beyond may answer the read.

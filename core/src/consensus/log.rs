@@ -67,11 +67,11 @@ impl Shared {
             self.commit_recorded = self.commit;
             self.durability.record(&Record::Commit(self.commit));
         }
-        if let Some((number, ops, then)) = self.durability.seal(self.now, self.log.last().index) {
-            out.push(ConsensusEffect::Wal(WalWork::Write { number, ops }, then));
+        if let Some((number, ops)) = self.durability.seal(self.now, self.log.last().index) {
+            out.push(ConsensusEffect::Wal(WalWork::Write { number, ops }));
         }
         while let Some((segment, length)) = self.durability.planner_mut().prepare() {
-            out.push(ConsensusEffect::Wal(WalWork::Prepare { segment, length }, Vec::new()));
+            out.push(ConsensusEffect::Wal(WalWork::Prepare { segment, length }));
         }
     }
 

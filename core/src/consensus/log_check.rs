@@ -48,7 +48,7 @@ impl Shared {
             u32::try_from(limits.append_bytes).unwrap_or(u32::MAX),
         );
         if let Some(Location { segment, offset, length }) = check.reading {
-            out.push(ConsensusEffect::Wal(WalWork::Read { segment, offset, length }, Vec::new()));
+            out.push(ConsensusEffect::Wal(WalWork::Read { segment, offset, length }));
         } else {
             (check.next, check.due) = ((SegmentId(0), 0), self.now + limits.check_log_every);
         }

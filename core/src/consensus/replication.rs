@@ -131,7 +131,7 @@ impl Leader {
         let Some(location) = shared.durability.planner().locate(progress.next, bytes) else { return };
         progress.reading = Some(location);
         let Location { segment, offset, length } = location;
-        out.push(ConsensusEffect::Wal(WalWork::Read { segment, offset, length }, Vec::new()));
+        out.push(ConsensusEffect::Wal(WalWork::Read { segment, offset, length }));
     }
 
     pub(super) fn on_log_read(

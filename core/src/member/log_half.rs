@@ -1,5 +1,4 @@
-//! The half that must never wait: consensus, messages that wait for the disk, and clients' requests until the
-//! log has decided them.
+//! The half that must never wait: consensus, and clients' requests until the log has decided them.
 
 mod alarms;
 mod deadlines;
@@ -13,7 +12,7 @@ use self::leases::Leases;
 use super::MemberSettings;
 use super::auto_compaction::AutoCompaction;
 use super::disk::DiskGuard;
-use super::io::{LogEffect, LogInput, MemberEvent, SpaceAlarms, ToStateHalf, WalDone, WalWork};
+use super::io::{LogEffect, LogInput, MemberEvent, SpaceAlarms, ToStateHalf, WalDone};
 use super::next_deadline::NextDeadline;
 use super::reads::Reads;
 use super::request::{Answer, Body, Request};
@@ -64,8 +63,6 @@ pub struct LogHalf {
     reads: Reads,
     leases: Leases,
     transfers: Vec<Transfer>,
-    /// Messages that wait for a write to become durable, in the order of the writes.
-    held: VecDeque<(WriteNumber, Vec<Envelope>)>,
     durable: WriteNumber,
     /// The durable log, as last reported to the state half.
     reported_durable: (LogIndex, WriteNumber),
@@ -126,7 +123,6 @@ impl LogHalf {
             due: NextDeadline::default(),
             reads: Reads::default(),
             transfers: Vec::new(),
-            held: VecDeque::new(),
             durable: WriteNumber::default(),
             reported_durable: (LogIndex::default(), WriteNumber::default()),
             applied,
@@ -437,7 +433,6 @@ impl LogHalf {
         match done {
             WalDone::Durable(number) => {
                 self.durable = self.durable.max(number);
-                self.send_held(number, out);
                 self.step_consensus(now, ConsensusInput::Durable(number), out);
                 self.open(now, out);
             }
@@ -445,9 +440,6 @@ impl LogHalf {
                 self.step_consensus(now, ConsensusInput::LogRead { segment, offset, bytes }, out);
             }
             WalDone::Failed(reason) => {
-                // The held messages promise data that will never be durable, so they are dropped. All that
-                // this member can still do is transfer its leadership.
-                self.held.clear();
                 self.step_consensus(now, ConsensusInput::DiskFailed, out);
                 self.ends.get_or_insert((now.monotonic + self.settings.disk_failure_grace, reason));
             }
@@ -476,31 +468,9 @@ impl LogHalf {
     fn route(&mut self, now: Now, out: &mut Vec<LogEffect>) {
         let mut effects = core::mem::take(&mut self.effects);
         for effect in effects.drain(..) {
-            match effect {
-                ConsensusEffect::Wal(work, then) => {
-                    if let WalWork::Write { number, .. } = work
-                        && !then.is_empty()
-                    {
-                        self.held.push_back((number, then));
-                    }
-                    out.push(LogEffect::Wal(work));
-                }
-                ConsensusEffect::Send(envelope) => {
-                    assert!(self.is_open, "{envelope} would leave before this incarnation is durable");
-                    out.push(LogEffect::Send(envelope));
-                }
-                ConsensusEffect::State(message) => self.send_to_state_half(message, out),
-                effect => self.on_outcome(now, effect, out),
-            }
+            self.on_effect(now, effect, out);
         }
         self.effects = effects;
-    }
-
-    /// Sends the messages that waited for this write or an earlier one.
-    fn send_held(&mut self, durable: WriteNumber, out: &mut Vec<LogEffect>) {
-        while let Some((_, envelopes)) = self.held.pop_front_if(|(held, _)| *held <= durable) {
-            out.extend(envelopes.into_iter().map(LogEffect::Send));
-        }
     }
 
     fn send_to_state_half(&mut self, message: ToStateHalf, out: &mut Vec<LogEffect>) {
@@ -522,9 +492,14 @@ impl LogHalf {
         out.push(LogEffect::State(message));
     }
 
-    /// Handles the outcome of a read or request, a change of the leader, and problems with the log or a peer.
-    fn on_outcome(&mut self, now: Now, effect: ConsensusEffect, out: &mut Vec<LogEffect>) {
+    fn on_effect(&mut self, now: Now, effect: ConsensusEffect, out: &mut Vec<LogEffect>) {
         match effect {
+            ConsensusEffect::Wal(work) => out.push(LogEffect::Wal(work)),
+            ConsensusEffect::Send(envelope) => {
+                assert!(self.is_open, "{envelope} would leave before this incarnation is durable");
+                out.push(LogEffect::Send(envelope));
+            }
+            ConsensusEffect::State(message) => self.send_to_state_half(message, out),
             ConsensusEffect::ReadReady(read, index) => {
                 if !self.on_lease_round(now, read.sequence, index, out) {
                     self.serve(now, read, index, out);
@@ -546,9 +521,6 @@ impl LogHalf {
             }
             ConsensusEffect::InvalidMessage { peer, reason } => {
                 out.push(LogEffect::Event(MemberEvent::InvalidMessage { peer, reason }))
-            }
-            ConsensusEffect::Wal(..) | ConsensusEffect::Send(_) | ConsensusEffect::State(_) => {
-                unreachable!("handled by `route`")
             }
         }
     }

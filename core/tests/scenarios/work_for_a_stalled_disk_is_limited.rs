@@ -23,7 +23,7 @@ fn writes_to_a_stalled_disk_are_limited() {
     let writes = world
         .effects
         .iter()
-        .filter(|(id, effect)| *id == 1 && matches!(effect, ConsensusEffect::Wal(WalWork::Write { .. }, _)))
+        .filter(|(id, effect)| *id == 1 && matches!(effect, ConsensusEffect::Wal(WalWork::Write { .. })))
         .count();
     assert_eq!(writes, WRITES_MAX);
     world.resume_disk(1);
@@ -60,5 +60,5 @@ fn messages_waiting_for_a_stalled_disk_are_limited() {
     assert_eq!(sent(&world), 0);
     world.resume_disk(2);
     world.settle();
-    assert_eq!(sent(&world), MESSAGES_MAX, "the first message waits for the current write");
+    assert_eq!(sent(&world), MESSAGES_MAX);
 }

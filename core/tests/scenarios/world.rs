@@ -72,7 +72,6 @@ enum Event {
         restarts: u64,
         number: quorate_core::types::WriteNumber,
         ops: Vec<WalOp>,
-        then: Vec<Envelope>,
     },
     Step {
         member: u64,
@@ -604,18 +603,18 @@ impl World {
     }
 
     fn carry_out(&mut self, id: u64, effect: ConsensusEffect) {
-        if self.traced && !matches!(effect, ConsensusEffect::Wal(WalWork::Prepare { .. }, _)) {
+        if self.traced && !matches!(effect, ConsensusEffect::Wal(WalWork::Prepare { .. })) {
             for line in effect.to_string().lines() {
                 writeln!(self.trace, "          {line}").unwrap();
             }
         }
         let restarts = self.members[&id].restarts;
         match effect.clone() {
-            ConsensusEffect::Wal(WalWork::Write { number, ops }, then) => {
-                self.write(id, Event::Durable { member: id, restarts, number, ops, then })
+            ConsensusEffect::Wal(WalWork::Write { number, ops }) => {
+                self.write(id, Event::Durable { member: id, restarts, number, ops })
             }
             ConsensusEffect::Send(envelope) => self.transmit(envelope),
-            ConsensusEffect::Wal(WalWork::Read { segment, offset, length }, _) => {
+            ConsensusEffect::Wal(WalWork::Read { segment, offset, length }) => {
                 let content = self.members[&id].segments.get(&segment).map_or(&[][..], |content| content);
                 let length = if self.has_unreadable_log { 0 } else { length as usize };
                 let end = content.len().min(offset as usize + length);
@@ -656,7 +655,7 @@ impl World {
                 self.members.get_mut(&id).unwrap().applied = last.index
             }
             ConsensusEffect::State(_)
-            | ConsensusEffect::Wal(WalWork::Prepare { .. }, _)
+            | ConsensusEffect::Wal(WalWork::Prepare { .. })
             | ConsensusEffect::Refuse(..)
             | ConsensusEffect::RoleChanged { .. }
             | ConsensusEffect::Lease { .. }
@@ -713,16 +712,15 @@ impl World {
                     self.step(to, ConsensusInput::Receive(envelope));
                 }
             }
-            Event::Durable { member: id, restarts, number, ops, then } => {
+            Event::Durable { member: id, restarts, number, ops } => {
                 let member = self.members.get_mut(&id).unwrap();
                 if member.restarts != restarts {
                     return;
                 }
                 if member.disk_stalled {
-                    return member.stalled.push(Event::Durable { member: id, restarts, number, ops, then });
+                    return member.stalled.push(Event::Durable { member: id, restarts, number, ops });
                 }
                 ops.into_iter().for_each(|op| execute(&mut member.segments, op));
-                then.into_iter().for_each(|envelope| self.transmit(envelope));
                 self.step(id, ConsensusInput::Durable(number));
             }
             Event::Snapshot { from, to, last } => {

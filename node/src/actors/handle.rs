@@ -11,7 +11,7 @@ use super::{
     shared::Shared,
     watch::HubHandle,
 };
-use crate::{config::identity::added_member_id, storage::state::FjallReader};
+use crate::{clock::Clock, config::identity::added_member_id, storage::state::FjallReader};
 use quorate_core::{
     command::{Command, Member, Reply, RequestError, check_and_prepare},
     kv::{
@@ -100,7 +100,7 @@ impl MemberHandle {
         let until = context.deadline.map_or(own, |theirs| theirs.min(own));
         // The same deadline on the clock of the member.
         let remaining = context.deadline.map(|theirs| theirs.saturating_duration_since(now));
-        let deadline = remaining.map(|remaining| self.shared.clock.now().monotonic + remaining);
+        let deadline = remaining.map(|remaining| Clock.now().monotonic + remaining);
         let request = Request { local_id, deadline, require_leader: context.require_leader, body };
         // If the worker or the member has ended, the process is ending.
         let _ = self.requests.send((LogInput::Client(request), until));
@@ -223,7 +223,7 @@ impl Backend for MemberHandle {
     }
 
     fn time_of(&self, member: MemberId) -> WallMs {
-        self.shared.clocks.of(member)
+        Clocks.of(member)
     }
 
     async fn reconfigure(

@@ -2,6 +2,7 @@
 //! executes the effects.
 
 use super::{
+    messages::{DiskMeasured, LogRead, Stop, Wake},
     queues::{Inbound, LogQueue, StateQueue},
     shared::{Leadership, Shared},
     timer::Timer,
@@ -13,7 +14,7 @@ use crate::{
     storage::wal::{Wal, WalError, WalListener},
     telemetry::slow_syncs::SlowSyncs,
 };
-use actix::{Actor, AsyncContext, Context, StreamHandler};
+use actix::{Actor, Addr, Arbiter, AsyncContext, Context, Handler, StreamHandler};
 use quorate_core::{
     consensus::{Configuration, Role},
     member::{
@@ -24,7 +25,6 @@ use quorate_core::{
 };
 use quorate_web::{Event, HexId, Observations};
 use std::{
-    fmt,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -38,72 +38,56 @@ const READ_RETRIES: usize = 10;
 const READ_PAUSE: Duration = Duration::from_secs(1);
 
 /// The log half with everything that it is connected to.
-pub struct LogParts {
+pub(crate) struct LogParts {
     pub half: LogHalf,
     pub wal: Wal,
     pub transport: Transport,
     pub shared: Arc<Shared>,
     /// See [`crate::net::transport::PeerSettings::fresh`].
     pub fresh: Arc<AtomicBool>,
-    pub inbox: mpsc::Receiver<Inbound>,
-    pub inputs: mpsc::UnboundedReceiver<LogInput>,
-    pub log_queue: LogQueue,
     pub state_queue: StateQueue,
     pub observations: Observations,
 }
 
-impl fmt::Debug for LogParts {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LogParts").field("shared", &self.shared).finish_non_exhaustive()
-    }
-}
-
 /// The log half's actor.
-pub struct LogActor {
+pub(crate) struct LogActor {
     parts: LogParts,
     effects: Vec<LogEffect>,
     timer: Timer,
     invalid_messages: u64,
 }
 
-impl fmt::Debug for LogActor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LogActor").field("parts", &self.parts).finish_non_exhaustive()
-    }
-}
-
 impl LogActor {
-    #[must_use]
-    pub fn new(parts: LogParts) -> Self {
-        Self { parts, effects: Vec::new(), timer: Timer::default(), invalid_messages: 0 }
+    /// Starts the actor on a thread, with the receivers of its two queues.
+    pub(crate) fn start_on(
+        thread: &Arbiter,
+        parts: LogParts,
+        own: mpsc::UnboundedReceiver<LogInput>,
+        inbox: mpsc::Receiver<Inbound>,
+    ) -> Addr<Self> {
+        Self::start_in_arbiter(&thread.handle(), |ctx| {
+            ctx.add_stream(log_batches(own, inbox));
+            Self { parts, effects: Vec::new(), timer: Timer::default(), invalid_messages: 0 }
+        })
     }
 
     fn step(&mut self, input: LogInput) {
-        self.parts.half.step(self.parts.shared.clock.now(), input, &mut self.effects);
+        self.parts.half.step(Clock.now(), input, &mut self.effects);
     }
 
     /// Ends a batch of inputs: sends the effects to the disk, the peers and the state half.
     fn flush(&mut self, ctx: &mut Context<Self>) {
-        self.parts.half.flush(self.parts.shared.clock.now(), &mut self.effects);
+        self.parts.half.flush(Clock.now(), &mut self.effects);
         let mut effects = std::mem::take(&mut self.effects);
         for effect in effects.drain(..) {
-            self.carry_out(effect);
+            self.carry_out(effect, ctx);
         }
         self.effects = effects;
         self.parts.shared.set_status(self.parts.half.status());
-        self.wake_at_deadline(ctx);
+        self.timer.arm(ctx, self.parts.half.deadline());
     }
 
-    fn wake_at_deadline(&mut self, ctx: &mut Context<Self>) {
-        let (clock, deadline) = (self.parts.shared.clock, self.parts.half.deadline());
-        self.timer.arm(ctx, clock, deadline, |actor, ctx| {
-            actor.timer.fired();
-            actor.step(LogInput::Wake);
-            actor.flush(ctx);
-        });
-    }
-
-    fn carry_out(&mut self, effect: LogEffect) {
+    fn carry_out(&mut self, effect: LogEffect, ctx: &Context<Self>) {
         match effect {
             // If the queue of the WAL thread is full, the disk has stalled. Then this blocks the log half, so
             // that it acknowledges nothing before the queued writes are durable. If that thread has ended, it
@@ -111,7 +95,7 @@ impl LogActor {
             LogEffect::Wal(WalWork::Write { number, ops }) => drop(self.parts.wal.write(number, ops)),
             LogEffect::Wal(WalWork::Prepare { segment, length }) => self.parts.wal.prepare(segment, length),
             LogEffect::Wal(WalWork::Read { segment, offset, length }) => {
-                self.read_log(segment, offset, length)
+                self.read_log(segment, offset, length, ctx.address())
             }
             LogEffect::Send(envelope) => self.parts.transport.send(envelope),
             // If the state half has ended, it has logged the reason, and the process ends.
@@ -130,8 +114,8 @@ impl LogActor {
         self.parts.shared.configuration.send_replace(self.parts.half.consensus().configuration().clone());
     }
 
-    fn read_log(&self, segment: SegmentId, offset: u64, length: u32) {
-        let (wal, queue) = (self.parts.wal.clone(), self.parts.log_queue.clone());
+    fn read_log(&self, segment: SegmentId, offset: u64, length: u32, actor: Addr<Self>) {
+        let wal = self.parts.wal.clone();
         tokio::task::spawn_blocking(move || {
             let mut read = wal.read(segment, offset, length);
             // Retry: the error may be temporary, such as a shortage of file descriptors, and no client waits
@@ -142,7 +126,7 @@ impl LogActor {
                 std::thread::sleep(READ_PAUSE);
                 read = wal.read(segment, offset, length);
             }
-            let _ = queue.send(LogInput::Wal(match read {
+            actor.do_send(LogRead(match read {
                 Ok(bytes) => WalDone::Read { segment, offset, bytes },
                 Err(error) => WalDone::Failed(error.to_string()),
             }));
@@ -256,12 +240,6 @@ impl Actor for LogActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        let closed = || (mpsc::channel(1).1, mpsc::unbounded_channel().1);
-        let (no_inbox, no_inputs) = closed();
-        ctx.add_stream(log_batches(
-            std::mem::replace(&mut self.parts.inputs, no_inputs),
-            std::mem::replace(&mut self.parts.inbox, no_inbox),
-        ));
         self.flush(ctx);
     }
 }
@@ -294,6 +272,43 @@ impl StreamHandler<Vec<Inbound>> for LogActor {
         for inbound in batch {
             self.step(inbound.input);
         }
+        self.flush(ctx);
+    }
+}
+
+impl Handler<Wake> for LogActor {
+    type Result = ();
+
+    fn handle(&mut self, _: Wake, ctx: &mut Self::Context) {
+        self.timer.fired();
+        self.step(LogInput::Wake);
+        self.flush(ctx);
+    }
+}
+
+impl Handler<Stop> for LogActor {
+    type Result = ();
+
+    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
+        self.step(LogInput::Stop);
+        self.flush(ctx);
+    }
+}
+
+impl Handler<DiskMeasured> for LogActor {
+    type Result = ();
+
+    fn handle(&mut self, DiskMeasured(space): DiskMeasured, ctx: &mut Self::Context) {
+        self.step(LogInput::Disk(space));
+        self.flush(ctx);
+    }
+}
+
+impl Handler<LogRead> for LogActor {
+    type Result = ();
+
+    fn handle(&mut self, LogRead(done): LogRead, ctx: &mut Self::Context) {
+        self.step(LogInput::Wal(done));
         self.flush(ctx);
     }
 }

@@ -46,7 +46,6 @@ pub struct Member {
 /// Shared by all threads of the process.
 pub struct Shared {
     pub member: Member,
-    pub clock: Clock,
     /// The newest measurement of the free space.
     pub disk: watch::Sender<DiskSpace>,
     /// The last published state.
@@ -81,10 +80,9 @@ impl fmt::Debug for Shared {
 
 impl Shared {
     #[must_use]
-    pub fn new(member: Member, clock: Clock, view: Arc<View<FjallReader>>) -> Self {
+    pub fn new(member: Member, view: Arc<View<FjallReader>>) -> Self {
         let status = RaftStatus { member: member.member, ..RaftStatus::default() };
         Self {
-            clock,
             disk: watch::Sender::new(DiskSpace::UNLIMITED),
             v2_index: watch::Sender::new(view.v2_index()),
             view: watch::Sender::new(view),
@@ -96,7 +94,7 @@ impl Shared {
             pending_replies: PendingReplies::default(),
             proposals_failed: Counter::default(),
             traffic: Traffic::default(),
-            clocks: MemberClocks::new(member.member, clock.now()),
+            clocks: MemberClocks::new(member.member, Clock.now()),
             watches: WatchMetrics::default(),
             status: Mutex::new((status, SystemTime::now())),
             member,
@@ -157,6 +155,6 @@ impl Shared {
             request_timeout: Duration::from_secs(5),
             election_timeout: Duration::from_secs(1),
         };
-        Arc::new(Self::new(member, Clock, machine.view()))
+        Arc::new(Self::new(member, machine.view()))
     }
 }

@@ -2,23 +2,24 @@
 
 use super::{
     compactions::CompactionMetrics,
-    queues::{LogQueue, StateQueue, unbounded_batches},
+    messages::{SnapshotRead, Wake},
+    queues::{LogQueue, unbounded_batches},
     shared::Shared,
     snapshots::SnapshotMetrics,
     timer::Timer,
 };
 use crate::{
+    clock::Clock,
     fatal,
-    storage::state::{FjallReader, Persister, StateEvent},
+    storage::state::{FjallReader, Persister},
 };
-use actix::{Actor, AsyncContext, Context, StreamHandler};
+use actix::{Actor, Arbiter, AsyncContext, Context, Handler, StreamHandler};
 use quorate_core::{
-    member::{LogInput, StateEffect, StateHalf, StateInput, StoreDone, StoreWork},
+    member::{LogInput, StateEffect, StateHalf, StateInput},
     types::WriteNumber,
 };
 use quorate_web::Observations;
 use std::{
-    fmt,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -27,29 +28,11 @@ use std::{
 };
 use tokio::sync::mpsc;
 
-/// Converts a result of the persister into an input.
-#[must_use]
-pub fn store_done(event: StateEvent) -> StateInput<FjallReader> {
-    StateInput::Store(match event {
-        StateEvent::Persisted(number, reader) => StoreDone::Persisted { number, reader },
-        StateEvent::Cleaned(reader) => StoreDone::Cleaned { reader },
-        StateEvent::Synced(number) => StoreDone::Synced(number),
-        StateEvent::Begun(reader) => StoreDone::StateBegun { reader },
-        StateEvent::Stored(reader) => StoreDone::StateStored { reader },
-        StateEvent::NotStored(error) => StoreDone::StateFailed(error),
-        StateEvent::Switched => StoreDone::Switched,
-        StateEvent::Failed(error) => StoreDone::Failed(format!("the state store failed: {error}")),
-    })
-}
-
 /// The state half with everything that it is connected to.
-pub struct StateParts {
+pub(crate) struct StateParts {
     pub half: StateHalf<FjallReader>,
     pub persister: Persister,
     pub shared: Arc<Shared>,
-    pub inputs: mpsc::UnboundedReceiver<StateInput<FjallReader>>,
-    /// The sender for `inputs`.
-    pub state_queue: StateQueue,
     pub log_queue: LogQueue,
     pub snapshots: SnapshotMetrics,
     pub compactions: CompactionMetrics,
@@ -58,44 +41,39 @@ pub struct StateParts {
     pub durable: Arc<AtomicU64>,
 }
 
-impl fmt::Debug for StateParts {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StateParts").field("shared", &self.shared).finish_non_exhaustive()
-    }
-}
-
 /// The state half's actor.
-pub struct StateActor {
+pub(crate) struct StateActor {
     parts: StateParts,
     effects: Vec<StateEffect<FjallReader>>,
     timer: Timer,
 }
 
-impl fmt::Debug for StateActor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StateActor").field("parts", &self.parts).finish_non_exhaustive()
-    }
-}
-
 impl StateActor {
-    #[must_use]
-    pub fn new(parts: StateParts) -> Self {
-        Self { parts, effects: Vec::new(), timer: Timer::default() }
+    /// Starts the actor on a thread, with the receiver of its queue.
+    pub(crate) fn start_on(
+        thread: &Arbiter,
+        parts: StateParts,
+        inputs: mpsc::UnboundedReceiver<StateInput<FjallReader>>,
+    ) {
+        Self::start_in_arbiter(&thread.handle(), |ctx| {
+            ctx.add_stream(unbounded_batches(inputs));
+            Self { parts, effects: Vec::new(), timer: Timer::default() }
+        });
     }
 
     fn step(&mut self, input: StateInput<FjallReader>) {
-        self.parts.half.step(self.parts.shared.clock.now(), input, &mut self.effects);
+        self.parts.half.step(Clock.now(), input, &mut self.effects);
     }
 
     fn flush(&mut self, ctx: &mut Context<Self>) {
-        self.parts.half.flush(self.parts.shared.clock.now(), &mut self.effects);
+        self.parts.half.flush(Clock.now(), &mut self.effects);
         let mut effects = std::mem::take(&mut self.effects);
         for effect in effects.drain(..) {
-            self.carry_out(effect);
+            self.carry_out(effect, ctx);
         }
         self.effects = effects;
         self.report_progress();
-        self.wake_at_deadline(ctx);
+        self.timer.arm(ctx, self.parts.half.deadline());
     }
 
     /// Reports how far the comparison of states and the compaction have come.
@@ -107,18 +85,7 @@ impl StateActor {
         shared.compaction_finished.send_if_modified(|before| std::mem::replace(before, finished) != finished);
     }
 
-    fn wake_at_deadline(&mut self, ctx: &mut Context<Self>) {
-        let (clock, deadline) = (self.parts.shared.clock, self.parts.half.deadline());
-        self.timer.arm(ctx, clock, deadline, |actor, ctx| {
-            actor.timer.fired();
-            let begun = Instant::now();
-            actor.step(StateInput::Wake);
-            actor.parts.compactions.on_slice(begun.elapsed(), actor.parts.half.compaction_counts());
-            actor.flush(ctx);
-        });
-    }
-
-    fn carry_out(&mut self, effect: StateEffect<FjallReader>) {
+    fn carry_out(&mut self, effect: StateEffect<FjallReader>, ctx: &Context<Self>) {
         match effect {
             StateEffect::Publish(view) => {
                 self.parts.observations.published(&self.parts.shared.view.borrow(), &view);
@@ -127,16 +94,12 @@ impl StateActor {
             StateEffect::Answer(local_id, answer, timeline) => {
                 self.parts.shared.pending_replies.reply(local_id, (answer, timeline))
             }
-            StateEffect::Store(StoreWork::Persist { number, batch, after, .. }) => {
-                let durable = WriteNumber(self.parts.durable.load(Ordering::Acquire));
-                self.parts.persister.commit(number, batch, after, durable);
+            StateEffect::Store(work) => {
+                self.parts.persister.queue(work, WriteNumber(self.parts.durable.load(Ordering::Acquire)))
             }
-            StateEffect::Store(StoreWork::Sync) => self.parts.persister.sync(),
-            StateEffect::Store(StoreWork::Clean(cleaning)) => self.parts.persister.clean(cleaning),
-            StateEffect::Store(work) => self.parts.persister.receive(work),
             StateEffect::ReadChunk(read) => {
-                let queue = self.parts.state_queue.clone();
-                tokio::task::spawn_blocking(move || drop(queue.send(StateInput::ChunkRead(read.run()))));
+                let actor = ctx.address();
+                tokio::task::spawn_blocking(move || actor.do_send(SnapshotRead(read.run())));
             }
             StateEffect::Snapshot(notice) => self.parts.snapshots.note(&notice, &self.parts.observations),
             StateEffect::Digest(notice) => {
@@ -156,8 +119,6 @@ impl Actor for StateActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        let (_, nothing) = mpsc::unbounded_channel();
-        ctx.add_stream(unbounded_batches(std::mem::replace(&mut self.parts.inputs, nothing)));
         self.flush(ctx);
     }
 }
@@ -167,6 +128,27 @@ impl StreamHandler<Vec<StateInput<FjallReader>>> for StateActor {
         for input in batch {
             self.step(input);
         }
+        self.flush(ctx);
+    }
+}
+
+impl Handler<Wake> for StateActor {
+    type Result = ();
+
+    fn handle(&mut self, _: Wake, ctx: &mut Self::Context) {
+        self.timer.fired();
+        let begun = Instant::now();
+        self.step(StateInput::Wake);
+        self.parts.compactions.on_slice(begun.elapsed(), self.parts.half.compaction_counts());
+        self.flush(ctx);
+    }
+}
+
+impl Handler<SnapshotRead> for StateActor {
+    type Result = ();
+
+    fn handle(&mut self, SnapshotRead(chunk): SnapshotRead, ctx: &mut Self::Context) {
+        self.step(StateInput::ChunkRead(chunk));
         self.flush(ctx);
     }
 }

@@ -1,7 +1,8 @@
 //! A timer that wakes an actor at its next deadline.
 
+use super::messages::Wake;
 use crate::clock::Clock;
-use actix::{Actor, AsyncContext, Context, SpawnHandle};
+use actix::{Actor, AsyncContext, Context, Handler, SpawnHandle};
 use quorate_core::types::Monotonic;
 use std::time::Duration;
 
@@ -15,25 +16,20 @@ const WAIT_MIN: Duration = Duration::from_millis(1);
 pub(super) struct Timer(Option<(Monotonic, SpawnHandle)>);
 
 impl Timer {
-    /// Calls `fire` at the deadline, unless an earlier timer is armed. `fire` must call [`Self::fired`]
-    /// first.
-    pub(super) fn arm<A>(
+    /// Sends [`Wake`] at the deadline, unless an earlier timer is armed. The handler must call [`Self::fired`].
+    pub(super) fn arm<A: Actor<Context = Context<A>> + Handler<Wake>>(
         &mut self,
         ctx: &mut Context<A>,
-        clock: Clock,
         deadline: Monotonic,
-        fire: fn(&mut A, &mut Context<A>),
-    ) where
-        A: Actor<Context = Context<A>>,
-    {
+    ) {
         if deadline == Monotonic::NEVER || self.0.as_ref().is_some_and(|(armed, _)| *armed <= deadline) {
             return;
         }
         if let Some((_, handle)) = self.0.take() {
             ctx.cancel_future(handle);
         }
-        let wait = deadline.since(clock.now().monotonic).max(WAIT_MIN);
-        self.0 = Some((deadline, ctx.run_later(wait, fire)));
+        let wait = deadline.since(Clock.now().monotonic).max(WAIT_MIN);
+        self.0 = Some((deadline, ctx.notify_later(Wake, wait)));
     }
 
     pub(super) fn fired(&mut self) {

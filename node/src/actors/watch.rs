@@ -1,16 +1,16 @@
 //! Runs a watch hub for the watch streams of each worker. A hub has a thread of its own, because it waits for the
 //! disk when it reads history and previous values.
 
-use super::{queues::batches, shared::Shared, timer::Timer};
-use crate::storage::state::FjallReader;
-use actix::{Actor, ArbiterHandle, AsyncContext, Context, StreamHandler};
+use super::{messages::Wake, queues::batches, shared::Shared, timer::Timer};
+use crate::{clock::Clock, storage::state::FjallReader};
+use actix::{Actor, ArbiterHandle, AsyncContext, Context, Handler, StreamHandler};
 use quorate_core::{
     kv::mvcc::View,
     types::{Monotonic, StreamId},
     watch::{Hub, HubEffect, HubInput, HubLimits},
 };
 use quorate_web::backend::watch_stream::{HubRequest, ResponseSender};
-use std::{collections::HashMap, fmt, sync::Arc, time::Duration};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::sync::{mpsc, watch};
 
 /// Maximum number of queued requests of all streams of a worker.
@@ -29,7 +29,7 @@ struct Client {
 }
 
 /// The actor of a watch hub.
-pub struct HubActor {
+pub(crate) struct HubActor {
     /// `None` while there are no streams. A hub keeps a state in memory, and freeing an old state here costs
     /// several times as much as in the state half, which still has it in the cache of its processor.
     hub: Option<Hub<FjallReader>>,
@@ -65,12 +65,6 @@ impl Pace {
     }
 }
 
-impl fmt::Debug for HubActor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("HubActor").field("streams", &self.streams.len()).finish_non_exhaustive()
-    }
-}
-
 impl HubActor {
     /// Starts a hub on a thread.
     #[must_use]
@@ -94,7 +88,7 @@ impl HubActor {
 
     fn step(&mut self, input: HubInput<FjallReader>) {
         if let Some(hub) = &mut self.hub {
-            hub.step(self.shared.clock.now(), input, &mut self.effects);
+            hub.step(Clock.now(), input, &mut self.effects);
         }
     }
 
@@ -102,8 +96,9 @@ impl HubActor {
         match request {
             HubRequest::Open { stream, responses, full } => {
                 self.streams.insert(stream, Client { responses, full });
-                let Shared { view, clock, .. } = &*self.shared;
-                self.hub.get_or_insert_with(|| Hub::new(self.limits, view.borrow().clone(), clock.now()));
+                self.hub.get_or_insert_with(|| {
+                    Hub::new(self.limits, self.shared.view.borrow().clone(), Clock.now())
+                });
                 self.step(HubInput::Open(stream));
             }
             HubRequest::Stream(stream, request) => {
@@ -133,10 +128,10 @@ impl HubActor {
         let is_watched = !self.streams.is_empty();
         self.is_watched.send_replace(is_watched);
         let Some(hub) = self.hub.as_mut().filter(|_| is_watched) else { return self.drop_hub() };
-        let now = self.shared.clock.now();
+        let now = Clock.now();
         if !self.pace.rests(now.monotonic) {
             hub.flush(now, &mut self.effects);
-            self.pace.worked(now.monotonic, self.shared.clock.now().monotonic);
+            self.pace.worked(now.monotonic, Clock.now().monotonic);
         }
         for HubEffect { stream, response } in self.effects.drain(..) {
             // The stream may have closed meanwhile.
@@ -153,12 +148,7 @@ impl HubActor {
             }
         }
         self.shared.watches.are_behind(hub.behind(), &mut self.behind);
-        let (clock, deadline) = (self.shared.clock, hub.deadline().max(self.pace.rests_until));
-        self.timer.arm(ctx, clock, deadline, |actor, ctx| {
-            actor.timer.fired();
-            actor.step(HubInput::Wake);
-            actor.flush(ctx);
-        });
+        self.timer.arm(ctx, hub.deadline().max(self.pace.rests_until));
     }
 
     fn drop_hub(&mut self) {
@@ -204,6 +194,16 @@ impl StreamHandler<Vec<HubRequest>> for HubActor {
 impl StreamHandler<Arc<View<FjallReader>>> for HubActor {
     fn handle(&mut self, view: Arc<View<FjallReader>>, ctx: &mut Self::Context) {
         self.step(HubInput::Published(view));
+        self.flush(ctx);
+    }
+}
+
+impl Handler<Wake> for HubActor {
+    type Result = ();
+
+    fn handle(&mut self, _: Wake, ctx: &mut Self::Context) {
+        self.timer.fired();
+        self.step(HubInput::Wake);
         self.flush(ctx);
     }
 }

@@ -9,8 +9,8 @@ use super::{
 };
 use crate::{
     actors::{
-        CompactionMetrics, Inbound, LogActor, LogParts, LogQueue, MemberHandle, Shared, SnapshotMetrics,
-        StateActor, StateParts, WalReporter, store_done,
+        CompactionMetrics, DiskMeasured, Inbound, LogActor, LogParts, MemberHandle, Shared, SnapshotMetrics,
+        StateActor, StateParts, Stop, WalReporter,
     },
     clock::Clock,
     config::{Config, FeatureGates},
@@ -26,7 +26,7 @@ use crate::{
         slow_syncs::SlowSyncs, spans::Spans, threads,
     },
 };
-use actix::{Actor, Arbiter};
+use actix::{Addr, Arbiter};
 use actix_server::ServerHandle;
 use anyhow::{Context as _, Result, anyhow};
 use prometheus_client::{
@@ -36,7 +36,7 @@ use prometheus_client::{
 use quorate_core::{
     cluster::admission::OwnLog,
     command::{Command, MemberAttributes},
-    member::{self, Body, LogInput},
+    member::{self, Body, StateInput},
     types::timeline::Timeline,
 };
 use quorate_web::{
@@ -118,6 +118,7 @@ struct RunningMember {
     transport: Transport,
     /// The thread of the log half, which also reads from peers.
     log_thread: Arbiter,
+    log_actor: Addr<LogActor>,
     /// See [`crate::net::transport::PeerSettings::fresh`].
     fresh: Arc<AtomicBool>,
     /// See [`crate::net::transport::PeerSettings::own_log`].
@@ -151,12 +152,11 @@ impl RunningMember {
         let (wal, _) = start_wal(directory.wal(), listener)?;
         let store_queue = state_queue.clone();
         let persister = Persister::start(store, directory.states(), move |event| {
-            drop(store_queue.send(store_done(event)))
+            drop(store_queue.send(StateInput::Store(event)))
         })?;
 
         let facts = settings::member(&config, &identity, incarnation);
-        let shared = Arc::new(Shared::new(facts, Clock, machine.view()));
-        watch_disk(&directory, Arc::clone(&shared), log_queue.clone())?;
+        let shared = Arc::new(Shared::new(facts, machine.view()));
         let (snapshots, compactions) = (SnapshotMetrics::default(), CompactionMetrics::default());
         let mut metrics = Registry::default();
         snapshots.register(&mut metrics);
@@ -205,9 +205,7 @@ impl RunningMember {
             half: state_half,
             persister,
             shared: Arc::clone(&shared),
-            inputs: state_inputs,
-            state_queue: state_queue.clone(),
-            log_queue: log_queue.clone(),
+            log_queue,
             snapshots,
             compactions,
             observations: observations.clone(),
@@ -219,17 +217,13 @@ impl RunningMember {
             transport: transport.clone(),
             shared,
             fresh: Arc::clone(&fresh),
-            inbox: inbox_inputs,
-            inputs: log_inputs,
-            log_queue,
             state_queue,
             observations,
         };
-        StateActor::start_in_arbiter(&threads::arbiter("state-half").handle(), |_| {
-            StateActor::new(state_parts)
-        });
+        StateActor::start_on(&threads::arbiter("state-half"), state_parts, state_inputs);
         let log_thread = threads::arbiter("log-half");
-        LogActor::start_in_arbiter(&log_thread.handle(), |_| LogActor::new(log_parts));
+        let log_actor = LogActor::start_on(&log_thread, log_parts, log_inputs, inbox_inputs);
+        watch_disk(&directory, Arc::clone(&context.shared), log_actor.clone())?;
         let backend = context.backend();
         Ok(Self {
             config,
@@ -239,6 +233,7 @@ impl RunningMember {
             client_tls: tls.clients,
             transport,
             log_thread,
+            log_actor,
             fresh,
             own_log,
             audit,
@@ -394,8 +389,7 @@ impl RunningMember {
             }
             StopReason::Removed => log_removed(&self.directory, self.context.shared.member.member),
         }
-        // This fails only if the log half has ended, and then the process ends anyway.
-        let _ = self.context.inbox.send(LogInput::Stop.into()).await;
+        self.log_actor.do_send(Stop);
         self.context.server_context.stop();
         let _ = self.stop.send(true);
         // After the timeout, streams without an end, such as watches, are cut.
@@ -430,11 +424,10 @@ impl RunningMember {
     }
 }
 
-fn watch_disk(directory: &DataDir, shared: Arc<Shared>, log: LogQueue) -> Result<()> {
+fn watch_disk(directory: &DataDir, shared: Arc<Shared>, log: Addr<LogActor>) -> Result<()> {
     let report = move |space| {
         shared.disk.send_replace(space);
-        // If the log half has ended, the process is ending.
-        let _ = log.send(LogInput::Disk(space));
+        log.do_send(DiskMeasured(space));
     };
     space::watch(&directory.root().join("member"), directory.wal(), report)
         .map_err(|error| anyhow!("cannot start a thread: {error}; check the limit of processes (ulimit -u)"))

@@ -21,7 +21,7 @@ mod writer;
 
 pub use mark::is_damaged as has_damaged_mark;
 pub use metrics::StoreMetrics;
-pub use persister::{Persister, StateEvent};
+pub use persister::Persister;
 pub use reader::FjallReader;
 pub use receiving::Receiver;
 pub use tables::check as check_files;

@@ -85,8 +85,8 @@ pub struct Host {
 #[derive(Debug)]
 struct Process {
     consensus: Consensus,
-    /// Each write with the messages that wait for it, oldest first.
-    pending: VecDeque<(WriteNumber, Vec<WalOp>, Vec<Envelope>)>,
+    /// Writes that are not durable, oldest first.
+    pending: VecDeque<(WriteNumber, Vec<WalOp>)>,
     last_request: RequestId,
 }
 
@@ -174,9 +174,8 @@ impl Host {
     }
 
     fn sync(&mut self, output: &mut Output) {
-        let (number, ops, waiting) = self.process.pending.pop_front().expect("a write is pending");
+        let (number, ops) = self.process.pending.pop_front().expect("a write is pending");
         ops.into_iter().for_each(|op| self.disk.execute(op));
-        output.sent.extend(waiting);
         self.input(ConsensusInput::Durable(number), output);
     }
 
@@ -204,20 +203,20 @@ impl Host {
 
     fn execute(&mut self, effects: Vec<ConsensusEffect>, output: &mut Output) {
         for effect in effects {
-            if !matches!(effect, ConsensusEffect::Wal(WalWork::Prepare { .. }, _)) {
+            if !matches!(effect, ConsensusEffect::Wal(WalWork::Prepare { .. })) {
                 output.note(4, &effect);
             }
             match effect {
                 ConsensusEffect::Send(envelope) => output.sent.push(envelope),
-                ConsensusEffect::Wal(WalWork::Write { number, ops }, waiting) => {
-                    self.process.pending.push_back((number, ops, waiting));
+                ConsensusEffect::Wal(WalWork::Write { number, ops }) => {
+                    self.process.pending.push_back((number, ops));
                 }
                 ConsensusEffect::State(ToStateHalf::Apply { entries, .. }) => self.on_committed(&entries),
                 ConsensusEffect::RoleChanged { term, role: Role::Leader, .. } => {
                     self.history.led.push((term, self.log()));
                 }
                 ConsensusEffect::InvalidMessage { .. } => output.invalid = Some(effect.to_string()),
-                ConsensusEffect::Wal(WalWork::Prepare { .. }, _)
+                ConsensusEffect::Wal(WalWork::Prepare { .. })
                 | ConsensusEffect::RoleChanged { .. }
                 | ConsensusEffect::Refuse(..) => {}
                 effect => unreachable!("the exploration has no model for this effect: {effect}"),

@@ -5,7 +5,7 @@ use crate::{
         inspect::{Source, inspect},
     },
     storage::{
-        state::{Persister, StateEvent},
+        state::Persister,
         wal::{Wal, WalError, WalListener},
     },
     url::Url,
@@ -14,6 +14,7 @@ use quorate_core::{
     command::{Command, MemberAttributes, encode_command},
     consensus::Payload,
     machine::{MachineEffect, MachineInput},
+    member::{StoreDone, StoreWork},
     types::{MemberId, RequestId, Revision, Term, WriteNumber},
     wal::Record,
 };
@@ -336,7 +337,7 @@ struct SingleMember {
     threads: crate::storage::wal::WalThreads,
     durable: mpsc::Receiver<WriteNumber>,
     persister: Persister,
-    events: mpsc::Receiver<StateEvent>,
+    events: mpsc::Receiver<StoreDone<FjallReader>>,
 }
 
 impl SingleMember {
@@ -389,8 +390,8 @@ impl SingleMember {
         }
     }
 
-    fn next_event(&self) -> StateEvent {
-        self.events.iter().find(|event| !matches!(event, StateEvent::Cleaned(_))).unwrap()
+    fn next_event(&self) -> StoreDone<FjallReader> {
+        self.events.iter().find(|event| !matches!(event, StoreDone::Cleaned { .. })).unwrap()
     }
 
     fn step(&mut self, input: MachineInput<FjallReader>) {
@@ -400,19 +401,29 @@ impl SingleMember {
         for effect in effects {
             match effect {
                 MachineEffect::Persist { number, batch, .. } => {
-                    self.persister.commit(number, batch, WriteNumber(1), WriteNumber(1));
-                    let StateEvent::Persisted(done, reader) = self.next_event() else {
+                    self.persister.queue(
+                        StoreWork::Persist {
+                            number,
+                            batch,
+                            applied: Default::default(),
+                            after: WriteNumber(1),
+                        },
+                        WriteNumber(1),
+                    );
+                    let StoreDone::Persisted { number: done, reader } = self.next_event() else {
                         panic!("not persisted")
                     };
                     assert_eq!(done, number);
                     self.step(MachineInput::Persisted(number, reader));
                 }
                 MachineEffect::SyncState => {
-                    self.persister.sync();
-                    let StateEvent::Synced(number) = self.next_event() else { panic!("not synced") };
+                    self.persister.queue(StoreWork::Sync, WriteNumber(1));
+                    let StoreDone::Synced(number) = self.next_event() else { panic!("not synced") };
                     self.step(MachineInput::Synced(number));
                 }
-                MachineEffect::Clean(cleaning) => self.persister.clean(cleaning),
+                MachineEffect::Clean(cleaning) => {
+                    self.persister.queue(StoreWork::Clean(cleaning), WriteNumber(1))
+                }
                 MachineEffect::Fatal(reason) => panic!("{reason}"),
                 MachineEffect::Reply(..)
                 | MachineEffect::Publish(_)
@@ -530,7 +541,7 @@ fn a_lost_state_is_rebuilt_from_a_complete_log() {
     let home = tempfile::tempdir().unwrap();
     let mut member = SingleMember::found(home.path(), WalSettings::default());
     member.run(&(0..50).map(put).collect::<Vec<_>>());
-    member.persister.sync();
+    member.persister.queue(StoreWork::Sync, WriteNumber(1));
     member.end();
     let directory = open(home.path());
     let (path, end) = journal(&directory);

@@ -6,10 +6,9 @@ use super::{
 };
 use crate::storage::data_dir::StateDirectories;
 use quorate_core::{
-    kv::mvcc::Cleaning,
-    member::StoreWork,
+    member::{StoreDone, StoreWork},
     storage::WriteBatch,
-    types::{BatchNumber, StateNumber, WriteNumber},
+    types::{BatchNumber, WriteNumber},
 };
 use std::{
     fs,
@@ -27,44 +26,13 @@ const TEND_INTERVAL: Duration = Duration::from_millis(100);
 /// Queued batches are merged into one atomic write up to this size.
 const MERGE_BYTES: usize = 4 << 20;
 
-/// The result of a job.
-#[derive(Clone, Debug)]
-pub enum StateEvent {
-    /// Batches up to this one are written, but not synced. The reader includes them.
-    Persisted(BatchNumber, FjallReader),
-    /// The files have changed. Use this reader in place of all earlier ones, which keep the earlier files on
-    /// disk.
-    Cleaned(FjallReader),
-    /// Batches up to this one are on stable storage.
-    Synced(BatchNumber),
-    /// The directory for a snapshot is open.
-    Begun(FjallReader),
-    /// Rows of a snapshot are stored, or the whole snapshot is synced.
-    Stored(FjallReader),
-    /// The snapshot could not be stored. The current state is not affected.
-    NotStored(String),
-    /// The received snapshot is the current state.
-    Switched,
-    /// The store cannot be written. The thread has ended.
-    Failed(String),
-}
-
-enum Job {
-    Commit { number: BatchNumber, batch: WriteBatch },
-    Sync,
-    Clean(Cleaning),
-    Begin { state: StateNumber, anew: bool },
-    Store { state: StateNumber, batch: WriteBatch },
-    SyncState { state: StateNumber },
-    Switch { state: StateNumber },
-    Drop { state: StateNumber },
-}
+type Done = StoreDone<FjallReader>;
 
 /// Queues jobs for the thread. [`quorate_core::machine::MachineLimits`]'s `unpersisted_bytes` limits the
 /// queue. When this is dropped, the thread finishes the queue and ends; [`Persister::close`] waits for that.
 #[derive(Debug)]
 pub struct Persister {
-    jobs: mpsc::Sender<Job>,
+    jobs: mpsc::Sender<StoreWork>,
     metrics: StoreMetrics,
     /// The directory of the current state.
     path: Arc<Mutex<PathBuf>>,
@@ -79,7 +47,7 @@ impl Persister {
     pub fn start(
         store: StateStore,
         directories: StateDirectories,
-        report: impl FnMut(StateEvent) + Send + 'static,
+        report: impl FnMut(Done) + Send + 'static,
     ) -> Result<Self, StateError> {
         // The start has checked a suspect store completely. If the file remains, the next start does so again.
         let _ = fs::remove_file(store.path.join(SUSPECT));
@@ -104,17 +72,19 @@ impl Persister {
         }
     }
 
-    /// Queues a batch. `durable` is the newest durable write of the log, which must include `after`: the
-    /// store must never be ahead of the log.
+    /// Queues a job. `durable` is the newest durable write of the log: the store must never be ahead of it.
     ///
     /// # Panics
-    /// If `after` is not durable. Continuing could lose acknowledged writes.
-    pub fn commit(&self, number: BatchNumber, batch: WriteBatch, after: WriteNumber, durable: WriteNumber) {
-        assert!(
-            after <= durable,
-            "batch {number} needs write {after} of the log, but only {durable} is durable"
-        );
-        self.send(Job::Commit { number, batch });
+    /// If a batch needs a later write. Continuing could lose acknowledged writes.
+    pub fn queue(&self, job: StoreWork, durable: WriteNumber) {
+        if let StoreWork::Persist { number, after, .. } = job {
+            assert!(
+                after <= durable,
+                "batch {number} needs write {after} of the log, but only {durable} is durable"
+            );
+        }
+        // If the thread has ended, it has reported `Failed`, which ends the process.
+        let _ = self.jobs.send(job);
     }
 
     #[must_use]
@@ -122,39 +92,9 @@ impl Persister {
         &self.metrics
     }
 
-    pub fn sync(&self) {
-        self.send(Job::Sync);
-    }
-
-    pub fn clean(&self, cleaning: Cleaning) {
-        self.send(Job::Clean(cleaning));
-    }
-
-    /// Queues work on a snapshot that is being received.
-    ///
-    /// # Panics
-    /// For work on the current state.
-    pub fn receive(&self, work: StoreWork) {
-        self.send(match work {
-            StoreWork::BeginState { state, anew } => Job::Begin { state, anew },
-            StoreWork::StoreRows { state, batch } => Job::Store { state, batch },
-            StoreWork::SyncState { state } => Job::SyncState { state },
-            StoreWork::SwitchState { state } => Job::Switch { state },
-            StoreWork::DropState { state } => Job::Drop { state },
-            StoreWork::Persist { .. } | StoreWork::Sync | StoreWork::Clean(_) => {
-                unreachable!("work on the current state")
-            }
-        });
-    }
-
-    fn send(&self, job: Job) {
-        // If the thread has ended, it has reported `Failed`, which ends the process.
-        let _ = self.jobs.send(job);
-    }
-
     /// Writes and syncs all queued jobs, and ends the thread.
     pub fn close(self) {
-        self.send(Job::Sync);
+        let _ = self.jobs.send(StoreWork::Sync);
         drop(self.jobs);
         let _ = self.thread.join();
     }
@@ -172,13 +112,14 @@ impl Persister {
 fn run(
     store: StateStore,
     mut receiver: Receiver,
-    queue: &mpsc::Receiver<Job>,
+    queue: &mpsc::Receiver<StoreWork>,
     (metrics, path): (&StoreMetrics, &Mutex<PathBuf>),
-    mut report: impl FnMut(StateEvent),
+    mut report: impl FnMut(Done),
 ) {
+    let failed = |error| Done::Failed(format!("the state store failed: {error}"));
     let mut writer = match StateWriter::new(store) {
         Ok(writer) => writer,
-        Err(error) => return report(StateEvent::Failed(error.to_string())),
+        Err(error) => return report(failed(error.to_string())),
     };
     metrics.readers.follow(&writer.store.readers);
     let mut waiting = None;
@@ -187,66 +128,69 @@ fn run(
     loop {
         match writer.tend() {
             Ok(false) => {}
-            Ok(true) => report(StateEvent::Cleaned(writer.store.reader())),
-            Err(error) => return report(StateEvent::Failed(writer.store.explain(&error))),
+            Ok(true) => report(Done::Cleaned { reader: writer.store.reader() }),
+            Err(error) => return report(failed(writer.store.explain(&error))),
         }
         let job = match waiting.take().map_or_else(|| next_job(queue, &writer), Ok) {
             Ok(job) => job,
             Err(RecvTimeoutError::Timeout) => continue,
             Err(RecvTimeoutError::Disconnected) => return,
         };
+        let not_stored = |error| Done::StateFailed(writer.store.explain(&error));
+        let stored = |reader| Done::StateStored { reader };
         let done = match job {
-            Job::Commit { mut number, mut batch } => {
+            StoreWork::Persist { mut number, mut batch, .. } => {
                 waiting = merge_next(queue, &mut number, &mut batch);
-                timed(&metrics.write_seconds, || writer.write(number, batch)).map(Done::Persisted)
+                timed(&metrics.write_seconds, || writer.write(number, batch))
+                    .map(|number| Done::Persisted { number, reader: writer.store.reader() })
             }
-            Job::Sync => timed(&metrics.sync_seconds, || writer.sync()).map(Done::Synced),
-            Job::Clean(cleaning) => {
+            StoreWork::Sync => timed(&metrics.sync_seconds, || writer.sync()).map(Done::Synced),
+            StoreWork::Clean(cleaning) => {
                 writer.clean(cleaning);
                 continue;
             }
-            Job::Begin { state, anew } => {
+            StoreWork::BeginState { state, anew } => {
                 receiving = Some(Instant::now());
-                Ok(Done::Received(receiver.begin(state, anew).map(StateEvent::Begun)))
+                Ok(receiver.begin(state, anew).map_or_else(not_stored, |reader| Done::StateBegun { reader }))
             }
-            Job::Store { state, batch } => {
-                Ok(Done::Received(receiver.store(state, batch).map(StateEvent::Stored)))
+            StoreWork::StoreRows { state, batch } => {
+                Ok(receiver.store(state, batch).map_or_else(not_stored, stored))
             }
-            Job::SyncState { state } => {
+            StoreWork::SyncState { state } => {
                 let synced = timed(&metrics.received_sync_seconds, || receiver.sync(state));
                 if let (Ok(_), Some(begun)) = (&synced, receiving.take()) {
                     metrics.received_seconds.observe(begun.elapsed().as_secs_f64());
                 }
-                Ok(Done::Received(synced.map(StateEvent::Stored)))
+                Ok(synced.map_or_else(not_stored, stored))
             }
-            Job::Switch { state } => receiver.switch(state, &mut writer).map(|()| {
+            StoreWork::SwitchState { state } => receiver.switch(state, &mut writer).map(|()| {
                 metrics.readers.follow(&writer.store.readers);
                 path.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&writer.store.path);
                 Done::Switched
             }),
-            Job::Drop { state } => {
+            StoreWork::DropState { state } => {
                 receiver.drop_state(state);
                 continue;
             }
         };
         receiver.sweep();
         match done {
-            Ok(Done::Persisted(number)) => report(StateEvent::Persisted(number, writer.store.reader())),
-            Ok(Done::Synced(number)) => report(StateEvent::Synced(number)),
-            Ok(Done::Received(Ok(event))) => report(event),
-            Ok(Done::Received(Err(error))) => report(StateEvent::NotStored(writer.store.explain(&error))),
-            Ok(Done::Switched) => report(StateEvent::Switched),
-            Err(error) => return report(StateEvent::Failed(writer.store.explain(&error))),
+            Ok(done) => report(done),
+            Err(error) => return report(failed(writer.store.explain(&error))),
         }
     }
 }
 
 /// Adds the batches that follow in the queue, up to [`MERGE_BYTES`]. Returns the job after them if it was
 /// taken from the queue.
-fn merge_next(queue: &mpsc::Receiver<Job>, number: &mut BatchNumber, batch: &mut WriteBatch) -> Option<Job> {
+fn merge_next(
+    queue: &mpsc::Receiver<StoreWork>,
+    number: &mut BatchNumber,
+    batch: &mut WriteBatch,
+) -> Option<StoreWork> {
     while batch.bytes < MERGE_BYTES {
         match queue.try_recv().ok()? {
-            Job::Commit { number: later, batch: next } => {
+            StoreWork::Persist { number: later, batch: next, .. } => {
                 *number = later;
                 batch.absorb(next);
             }
@@ -257,13 +201,6 @@ fn merge_next(queue: &mpsc::Receiver<Job>, number: &mut BatchNumber, batch: &mut
 }
 
 /// Waits for a job, but only briefly while there is space to free.
-fn next_job(queue: &mpsc::Receiver<Job>, writer: &StateWriter) -> Result<Job, RecvTimeoutError> {
+fn next_job(queue: &mpsc::Receiver<StoreWork>, writer: &StateWriter) -> Result<StoreWork, RecvTimeoutError> {
     if writer.is_idle() { Ok(queue.recv()?) } else { queue.recv_timeout(TEND_INTERVAL) }
-}
-
-enum Done {
-    Persisted(BatchNumber),
-    Synced(BatchNumber),
-    Received(Result<StateEvent, StateError>),
-    Switched,
 }

@@ -4,7 +4,7 @@ use super::*;
 use crate::storage::{data_dir::StateDirectories, encryption::tests::data_key};
 use bytes::Bytes;
 use quorate_core::{
-    member::StoreWork,
+    member::{StoreDone, StoreWork},
     storage::{StateReader, Table, WriteBatch, revision_key},
     types::{BatchNumber, Revision, RevisionId, StateNumber, WriteNumber},
 };
@@ -13,7 +13,7 @@ use std::{ops::ControlFlow, sync::mpsc};
 
 struct Host {
     persister: Persister,
-    events: mpsc::Receiver<StateEvent>,
+    events: mpsc::Receiver<StoreDone<FjallReader>>,
     number: BatchNumber,
 }
 
@@ -42,22 +42,30 @@ impl Host {
             }
         }
         self.number = self.number.next();
-        self.persister.commit(self.number, batch, WriteNumber(1), WriteNumber(1));
+        self.persister.queue(
+            StoreWork::Persist {
+                number: self.number,
+                batch,
+                applied: Default::default(),
+                after: WriteNumber(1),
+            },
+            WriteNumber(1),
+        );
         loop {
             match self.events.recv().unwrap() {
-                StateEvent::Persisted(number, reader) if number == self.number => return reader,
-                StateEvent::Failed(error) => panic!("{error}"),
+                StoreDone::Persisted { number, reader } if number == self.number => return reader,
+                StoreDone::Failed(error) => panic!("{error}"),
                 _ => {}
             }
         }
     }
 
     fn sync(&self) -> BatchNumber {
-        self.persister.sync();
+        self.persister.queue(StoreWork::Sync, WriteNumber(1));
         loop {
             match self.events.recv().unwrap() {
-                StateEvent::Synced(number) => return number,
-                StateEvent::Failed(error) => panic!("{error}"),
+                StoreDone::Synced(number) => return number,
+                StoreDone::Failed(error) => panic!("{error}"),
                 other => drop(other),
             }
         }
@@ -492,7 +500,15 @@ fn a_background_error_on_a_full_disk_names_the_free_space() {
 fn a_batch_ahead_of_the_log_panics() {
     let directory = tempfile::tempdir().unwrap();
     let host = Host::open(directory.path());
-    host.persister.commit(BatchNumber(1), WriteBatch::default(), WriteNumber(2), WriteNumber(1));
+    host.persister.queue(
+        StoreWork::Persist {
+            number: BatchNumber(1),
+            batch: WriteBatch::default(),
+            applied: Default::default(),
+            after: WriteNumber(2),
+        },
+        WriteNumber(1),
+    );
 }
 
 #[test]
@@ -596,15 +612,15 @@ fn a_damaged_block_is_an_error_that_names_its_directory() {
 
 impl Host {
     /// The result of work on a snapshot.
-    fn receive(&self, work: StoreWork) -> StateEvent {
-        self.persister.receive(work);
+    fn receive(&self, work: StoreWork) -> StoreDone<FjallReader> {
+        self.persister.queue(work, WriteNumber(1));
         self.events.recv().unwrap()
     }
 
     fn store_row(&self, state: StateNumber, key: &'static [u8]) -> FjallReader {
         let mut batch = WriteBatch::default();
         batch.put(Table::Meta, Bytes::from_static(key), Bytes::from_static(b"received"));
-        let StateEvent::Stored(reader) = self.receive(StoreWork::StoreRows { state, batch }) else {
+        let StoreDone::StateStored { reader } = self.receive(StoreWork::StoreRows { state, batch }) else {
             panic!("not stored")
         };
         reader
@@ -619,15 +635,18 @@ fn a_received_snapshot_replaces_the_current_state() {
     let state = StateNumber(1);
     let mut host = Host::open(&path);
     let reading = host.commit(&[(Table::Meta, b"old", Some(b"old"))]);
-    assert!(matches!(host.receive(StoreWork::BeginState { state, anew: false }), StateEvent::Begun(_)));
+    assert!(matches!(
+        host.receive(StoreWork::BeginState { state, anew: false }),
+        StoreDone::StateBegun { .. }
+    ));
     drop(host.store_row(state, b"given up"));
     assert!(matches!(
         host.receive(StoreWork::BeginState { state, anew: true }),
-        StateEvent::Begun(reader) if reader.get(Table::Meta, b"given up").unwrap().is_none()
+        StoreDone::StateBegun { reader } if reader.get(Table::Meta, b"given up").unwrap().is_none()
     ));
     drop(host.store_row(state, b"k"));
-    assert!(matches!(host.receive(StoreWork::SyncState { state }), StateEvent::Stored(_)));
-    assert!(matches!(host.receive(StoreWork::SwitchState { state }), StateEvent::Switched));
+    assert!(matches!(host.receive(StoreWork::SyncState { state }), StoreDone::StateStored { .. }));
+    assert!(matches!(host.receive(StoreWork::SwitchState { state }), StoreDone::Switched));
     let reader = host.commit(&[(Table::Meta, b"new", Some(b"new"))]);
     assert_eq!(reader.get(Table::Meta, b"k").unwrap().unwrap()[..], *b"received");
     assert!(reader.get(Table::Meta, b"old").unwrap().is_none());
@@ -653,13 +672,16 @@ fn a_failed_snapshot_leaves_the_current_state_unchanged() {
     // A file is in the place of the directory.
     fs::write(temporary.path().join("state-1"), b"in the way").unwrap();
     let state = StateNumber(1);
-    let StateEvent::NotStored(error) = host.receive(StoreWork::BeginState { state, anew: false }) else {
+    let StoreDone::StateFailed(error) = host.receive(StoreWork::BeginState { state, anew: false }) else {
         panic!("stored")
     };
     assert!(error.contains("state-1"), "{error}");
-    assert!(matches!(host.receive(StoreWork::BeginState { state, anew: true }), StateEvent::Begun(_)));
+    assert!(matches!(
+        host.receive(StoreWork::BeginState { state, anew: true }),
+        StoreDone::StateBegun { .. }
+    ));
     drop(host.store_row(state, b"k"));
-    host.persister.receive(StoreWork::DropState { state });
+    host.persister.queue(StoreWork::DropState { state }, WriteNumber(1));
     let reader = host.commit(&[(Table::Meta, b"k", Some(b"v"))]);
     assert_eq!(reader.get(Table::Meta, b"k").unwrap().unwrap()[..], *b"v");
     assert!(!temporary.path().join("state-1").exists());
