@@ -118,6 +118,7 @@ use rand_core::SeedableRng;
 /// `retained_entries` needs it. Bounded by `kept_bytes`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct KeptForOthers {
+    /// Number of such entries.
     pub entries: u64,
     /// Total size of whole segments, because only whole segments are removed.
     pub bytes: u64,
@@ -392,6 +393,7 @@ impl Consensus {
         self.shared.proposals.waited_for_after(sequence)
     }
 
+    /// Term, leader and positions in the log. The counts of leases are left at zero.
     #[must_use]
     pub fn status(&self) -> RaftStatus {
         let shared = &self.shared;

@@ -14,7 +14,6 @@
 //! LogHalf = Consensus and clients' requests; StateHalf = Machine and its answers: see [`member`]
 //! ```
 #![no_std]
-#![warn(missing_docs, clippy::missing_errors_doc)]
 #![forbid(unsafe_code)]
 #![deny(clippy::float_arithmetic)]
 

@@ -75,6 +75,7 @@ pub const INPUTS_PER_FLUSH: usize = 1_024;
 
 /// Settings of a member, beside those of its consensus actor.
 #[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "each part is documented at its type")]
 pub struct MemberSettings {
     /// Size of the state store above which commands that grow it are rejected. `None`: only the disk
     /// limits the size.

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// Sent to every other member, and repeated, so a lost message does no harm.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum DigestMessage {
     /// The digest of the sender's state.
     Is { of: DigestOf, digest: u128 },
@@ -14,6 +15,7 @@ pub enum DigestMessage {
 
 /// The subject of a digest. If two members' digests of one subject differ, at least one state is wrong.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum DigestOf {
     /// Everything applied through that entry, and the rows written: the divergence chain.
     Log(LogIndex),
@@ -23,6 +25,7 @@ pub enum DigestOf {
 }
 
 impl DigestOf {
+    /// Whether this is the divergence chain, which costs no read of the keys.
     #[must_use]
     pub const fn is_of_log(&self) -> bool {
         matches!(self, Self::Log(_))

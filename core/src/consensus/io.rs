@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 /// A command on its way into the log, encoded once by the member that received it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Proposal {
+    /// Unique in the cluster, so that a leader appends the command at most once.
     pub request: RequestId,
     /// The framed [`crate::command::Command`], see [`crate::command::encode_command`].
     pub command: Bytes,
@@ -23,30 +24,32 @@ pub struct Proposal {
 /// A membership change on its way into the log. The leader checks it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Reconfiguration {
+    /// As in a [`Proposal`].
     pub request: RequestId,
+    /// Relative to the configuration that the leader has when it appends the entry.
     pub change: MembershipChange,
 }
 
+/// Inputs of [`super::Consensus::step`].
 #[derive(Clone, PartialEq, Debug)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum ConsensusInput {
     /// [`super::Consensus::deadline`] may have passed. Waking too early is harmless.
     Wake,
+    /// A message of a peer. Messages may be lost, repeated or out of order.
     Receive(Envelope),
     /// The connection from a peer closed. If the peer was the leader, an early pre-vote may follow.
     PeerClosed(MemberId),
     /// A request of this member, with its waiter, if there is one.
     Propose(Proposal, Option<Waiter>),
+    /// As `Propose`, for a change of the members.
     Reconfigure(Reconfiguration, Option<Waiter>),
     /// A linearizable read arrived at this member.
     Read(ReadId),
     /// All operations of this write and of earlier ones are on stable storage.
     Durable(WriteNumber),
     /// The result of a `Read` from the WAL.
-    LogRead {
-        segment: SegmentId,
-        offset: u64,
-        bytes: Bytes,
-    },
+    LogRead { segment: SegmentId, offset: u64, bytes: Bytes },
     /// The members that have started and those that were removed, according to the state machine. Comes
     /// before the `Applied` that covers it.
     Members(MemberHistory),
@@ -62,18 +65,13 @@ pub enum ConsensusInput {
     Install(Installable),
     /// This member's state has diverged: ask the leader for a state to which a log from `first` on can be
     /// applied.
-    AskForState {
-        first: LogIndex,
-    },
+    AskForState { first: LogIndex },
     /// A WAL operation failed. Nothing more will become durable in this incarnation.
     DiskFailed,
     /// Transfer leadership to that member.
     Transfer(MemberId),
     /// Send a message about leases to another member.
-    Lease {
-        to: MemberId,
-        message: LeaseMessage,
-    },
+    Lease { to: MemberId, message: LeaseMessage },
 }
 
 /// The client, or this member itself, that waits for the outcome of a request, and the deadline.
@@ -81,16 +79,21 @@ pub enum ConsensusInput {
 pub struct Waiter {
     /// `None`: this member itself made the request and needs no answer.
     pub local_id: Option<LocalRequestId>,
+    /// When the waiter gets an error instead of the outcome.
     pub deadline: Monotonic,
+    /// The steps that the request has passed so far.
     pub timeline: Timeline,
 }
 
+/// Effects of the consensus actor, to be carried out in order.
 #[derive(Clone, PartialEq, Debug)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum ConsensusEffect {
     /// Once a `Write` is durable, report `Durable`. Further writes may be handed over before that.
     Wal(WalWork),
     /// Send at once: everything that the message promises is durable.
     Send(Envelope),
+    /// Pass this on to the state half, in order and without loss.
     State(ToStateHalf),
     /// Any state applied through this index or beyond may answer the read.
     ReadReady(ReadId, LogIndex),
@@ -98,31 +101,20 @@ pub enum ConsensusEffect {
     RefuseRead(ReadId, RequestError),
     /// The request will not be answered by the state half. The waiter is `Some` if a client still waits.
     Refuse(RequestId, Option<Waiter>, RequestError),
-    RoleChanged {
-        term: Term,
-        role: Role,
-        leader: Option<MemberId>,
-    },
+    /// The term, the role or the known leader has changed.
+    RoleChanged { term: Term, role: Role, leader: Option<MemberId> },
     /// A message about leases from another member in the current term.
-    Lease {
-        from: MemberId,
-        message: LeaseMessage,
-    },
+    Lease { from: MemberId, message: LeaseMessage },
     /// A segment of this member's log is corrupt. It is removed once the state is synced through that entry.
-    LogDamaged {
-        segment: SegmentId,
-        through: LogIndex,
-    },
+    LogDamaged { segment: SegmentId, through: LogIndex },
     /// A peer sent a message that no correct peer sends: count it, log it, close the connection. This is
     /// never an assertion, because one cloned data directory could then stop every healthy member.
-    InvalidMessage {
-        peer: MemberId,
-        reason: &'static str,
-    },
+    InvalidMessage { peer: MemberId, reason: &'static str },
 }
 
 /// Work for the WAL's thread.
 #[derive(Clone, PartialEq, Debug)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum WalWork {
     /// Carry out the operations in order and report once the last is durable. The next write may be handed
     /// over before that.
@@ -136,6 +128,7 @@ pub enum WalWork {
 /// Messages from the log half to the state half. The number in flight is bounded by the consensus limits
 /// `unapplied_entries`, `unapplied_bytes` and `pending_reads`.
 #[derive(Clone, PartialEq, Debug)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum ToStateHalf {
     /// Apply these committed entries in order, and answer the clients that wait for them.
     Apply { entries: Arc<[Entry]>, replies: Vec<PendingReply> },
@@ -170,6 +163,7 @@ pub enum ToStateHalf {
 
 /// A client to answer once an entry is applied. `sequence` is the number in the entry's [`RequestId`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the text above explains the fields")]
 pub struct PendingReply {
     pub sequence: u64,
     pub local_id: LocalRequestId,

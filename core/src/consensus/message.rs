@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 /// An addressed message. `term` is the sender's, except in pre-votes, where it is the term asked about.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the text above explains the fields")]
 pub struct Envelope {
     pub from: MemberId,
     pub to: MemberId,
@@ -19,6 +20,7 @@ pub struct Envelope {
 
 /// All concerns. A new concern gets a new variant.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "each part is documented at its type")]
 pub enum Message {
     Raft(RaftMessage),
     Read(ReadMessage),
@@ -30,71 +32,47 @@ pub enum Message {
 
 /// Elections and replication.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum RaftMessage {
     /// Asks whether the receiver would vote for the sender in this term. Changes no state (Raft thesis §9.6).
-    PreVote {
-        end: LogId,
-    },
-    PreVoteReply {
-        granted: bool,
-    },
+    PreVote { end: LogId },
+    /// Whether the sender would vote. It promises nothing.
+    PreVoteReply { granted: bool },
     /// With `transfer`, the leader itself asked for this campaign, so the receiver votes although the leader
     /// is live.
-    RequestVote {
-        end: LogId,
-        transfer: bool,
-    },
-    Vote {
-        granted: bool,
-    },
+    RequestVote { end: LogId, transfer: bool },
+    /// The reply to `RequestVote`. It leaves only once the vote is durable (Raft §5.2).
+    Vote { granted: bool },
     /// Entries after `previous`. `round` is the newest read round at the time of sending.
-    Append {
-        previous: LogId,
-        entries: Vec<Entry>,
-        commit: LogIndex,
-        round: u64,
-    },
+    Append { previous: LogId, entries: Vec<Entry>, commit: LogIndex, round: u64 },
     /// The sender's log durably agrees with the leader's through `matched`.
-    Appended {
-        matched: LogIndex,
-        round: u64,
-    },
+    Appended { matched: LogIndex, round: u64 },
     /// The log has no entry `previous`. `hint` is the sender's guess at the last entry that agrees.
-    AppendRejected {
-        previous: LogId,
-        hint: LogId,
-        round: u64,
-    },
+    AppendRejected { previous: LogId, hint: LogId, round: u64 },
     /// `commit` is at most what the receiver has acknowledged. All members that the sender hears agree
     /// durably through `replicated`, so none of them needs the log up to there from another member.
-    Heartbeat {
-        commit: LogIndex,
-        round: u64,
-        replicated: LogIndex,
-    },
-    HeartbeatReply {
-        round: u64,
-    },
+    Heartbeat { commit: LogIndex, round: u64, replicated: LogIndex },
+    /// Confirms the leader for the reads of this round and of earlier ones.
+    HeartbeatReply { round: u64 },
     /// Start a campaign now (leadership transfer, Raft thesis §3.10).
     TimeoutNow,
 }
 
 /// Linearizable reads that a follower received (ReadIndex, Raft thesis §6.4).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum ReadMessage {
     /// Each read has a new id.
     Request(Vec<ReadId>),
-    Reply {
-        reads: Vec<ReadId>,
-        index: LogIndex,
-    },
-    Refused {
-        reads: Vec<ReadId>,
-    },
+    /// Any state that is applied through `index` may serve these reads.
+    Reply { reads: Vec<ReadId>, index: LogIndex },
+    /// The sender cannot confirm these reads. They may be sent again under new ids.
+    Refused { reads: Vec<ReadId> },
 }
 
 /// Proposals that a follower received.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum ForwardMessage {
     /// Only the leader of the envelope's term appends these, each once.
     Request(Vec<Proposal>),
@@ -111,13 +89,16 @@ pub enum LeaseMessage {
     Request(Vec<(ReadId, LeaseCall)>),
     /// `None`: the lease does not exist.
     Reply(Vec<(ReadId, Option<LeaseTime>)>),
+    /// The sender cannot serve these calls. They may be sent again under new ids.
     Refused(Vec<ReadId>),
 }
 
 /// Why a leader rejected a forwarded proposal. Nothing was appended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ForwardError {
+    /// The receiver of the proposal does not lead in its term.
     NotLeader,
+    /// The leader has reached a limit, such as that of unapplied entries.
     TooMany,
     /// The membership change is not allowed.
     Change(ChangeError),
@@ -126,9 +107,13 @@ pub enum ForwardError {
 /// A member's role in its term.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Role {
+    /// Accepts entries from a leader. Learners have this role, too.
     Follower,
+    /// Asks for pre-votes, without a new term (Raft thesis §9.6).
     PreCandidate,
+    /// Has voted for itself, and asks for votes (Raft §5.2).
     Candidate,
+    /// Has the votes of a quorum.
     Leader,
 }
 

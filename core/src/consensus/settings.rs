@@ -6,11 +6,15 @@ use core::time::Duration;
 /// Settings that do not change within an incarnation.
 #[derive(Clone, Debug)]
 pub struct Settings {
+    /// The member that runs this actor.
     pub member: MemberId,
+    /// The number of this start, which makes request ids unique.
     pub incarnation: Incarnation,
+    /// Time between two heartbeats of a leader. Must be well below `election_timeout`.
     pub heartbeat_interval: Duration,
     /// T: the election timeout is random in [T, 1.5 T).
     pub election_timeout: Duration,
+    /// Ask for pre-votes before a campaign (Raft thesis §9.6).
     pub pre_vote: bool,
     /// Shorten the first election timeout after a start if `pre_vote` is on; with pre-votes, an early
     /// campaign cannot depose a leader (etcd's `--initial-election-tick-advance`).
@@ -21,14 +25,16 @@ pub struct Settings {
     pub learners_max: usize,
     /// Seed of this actor's randomness.
     pub seed: [u8; 32],
+    /// Bounds of queues, of messages and of the log.
     pub limits: Limits,
 }
 
 /// Limits of the consensus actor. The simulator sets tiny ones to reach rare paths.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Entries and bytes per append message.
+    /// Entries per append message.
     pub append_entries: usize,
+    /// Bytes per append message. A larger entry is sent alone.
     pub append_bytes: usize,
     /// Unacknowledged append messages per follower.
     pub inflight_appends: usize,

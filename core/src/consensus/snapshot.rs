@@ -34,6 +34,7 @@ use serde::{Deserialize, Serialize};
 
 /// Messages about a snapshot. Each names its snapshot and is ignored for any other.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum SnapshotMessage {
     /// The state that the receiver needs. Repeated until the transfer ends, as a sign of life.
     Offer(Box<Snapshot>),
@@ -58,20 +59,26 @@ pub enum SnapshotMessage {
 /// Identifies a pinned state. States of two members have the same content but different row positions.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct SnapshotId {
+    /// The member that has pinned the state.
     pub sender: MemberId,
+    /// A restart of the sender ends all its snapshots.
     pub incarnation: Incarnation,
+    /// Distinguishes the snapshots of one incarnation.
     pub number: u64,
 }
 
 /// Describes a snapshot. The receiver compares this with the received state before installing it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Snapshot {
+    /// Named by every later message of the transfer.
     pub id: SnapshotId,
     /// The last entry applied to the state.
     pub last: LogId,
     /// The divergence chain at that entry.
     pub digest: u128,
+    /// The revision of the keys at `last`.
     pub revision: Revision,
+    /// The oldest readable revision at `last`.
     pub compact_revision: Revision,
     /// The configuration at `last`, with both halves if it is joint.
     pub configuration: Configuration,
@@ -81,6 +88,7 @@ pub struct Snapshot {
 
 /// The position of a row. Snapshots are ordered by table, then by key.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the text above explains the fields")]
 pub struct Position {
     pub table: Table,
     pub key: Bytes,
@@ -89,6 +97,7 @@ pub struct Position {
 /// Consecutive rows, see [`crate::member::Rows`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Chunk {
+    /// The encoded rows.
     pub body: Bytes,
     /// CRC-32C of the body, made when it was read from the sender's store. It is checked before the rows
     /// enter the receiver's.
@@ -110,10 +119,13 @@ impl SnapshotMessage {
 /// A received state that is ready to replace this member's.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Installable {
+    /// The last entry applied to the state.
     pub last: LogId,
+    /// The configuration at `last`.
     pub configuration: Configuration,
     /// The cluster's time according to the entries through `last`.
     pub time: WallMs,
+    /// The number of the directory that holds the state.
     pub state: StateNumber,
     /// This member's state has diverged. So the received state replaces it even if the log has reached `last`
     /// by itself.

@@ -31,8 +31,9 @@ pub struct AgreementLimits {
     pub repeat: Duration,
     /// Interval between two digests of all keys.
     pub scrub: Duration,
-    /// Approximate number of versions per slice, and the pause between slices.
+    /// Approximate number of versions per slice.
     pub scrub_versions: usize,
+    /// Pause between two slices.
     pub scrub_pause: Duration,
 }
 

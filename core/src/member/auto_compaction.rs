@@ -6,6 +6,7 @@ use core::time::Duration;
 
 /// How much history is kept. Older history is compacted from time to time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum Retention {
     /// Keep everything until a client compacts.
     #[default]

@@ -30,6 +30,7 @@ const RETRY: Duration = Duration::from_millis(200);
 
 /// The size of a file system, and the part that this process may still use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the text above explains the fields")]
 pub struct FileSystem {
     pub total_bytes: u64,
     pub free_bytes: u64,
@@ -48,6 +49,7 @@ impl FileSystem {
 
 /// The file systems of the state store and of the WAL, which may be the same.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the text above explains the fields")]
 pub struct DiskSpace {
     pub state: FileSystem,
     pub wal: FileSystem,
@@ -77,6 +79,7 @@ impl DiskSpace {
 
 /// The free space of one file system after the writes that are on their way, and its reserve.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the text above explains the fields")]
 pub struct Headroom {
     pub free_bytes: u64,
     pub reserve_bytes: u64,

@@ -26,9 +26,11 @@ pub use crate::consensus::{PendingReply, ToStateHalf, WalWork};
 /// Inputs of the log half.
 #[derive(Clone, PartialEq, Debug)]
 pub enum LogInput {
+    /// A request, which gets exactly one reply from one of the halves.
     Client(Request),
     /// The client no longer waits for this request; do not answer it.
     Cancel(LocalRequestId),
+    /// A message of a peer. It is dropped until this incarnation is durable.
     Peer(Envelope),
     /// The connection from a peer closed.
     PeerClosed(MemberId),
@@ -38,7 +40,9 @@ pub enum LogInput {
     Removed,
     /// A measurement of the free space, every [`super::DISK_INTERVAL`].
     Disk(DiskSpace),
+    /// The result of a [`LogEffect::Wal`].
     Wal(WalDone),
+    /// A [`StateEffect::Log`] of the other half.
     State(ToLogHalf),
     /// [`super::LogHalf::deadline`] may have passed. Waking too early is harmless.
     Wake,
@@ -48,14 +52,12 @@ pub enum LogInput {
 
 /// Progress of the WAL's thread.
 #[derive(Clone, PartialEq, Debug)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum WalDone {
     /// All operations of this write and of earlier ones are on stable storage.
     Durable(WriteNumber),
-    Read {
-        segment: SegmentId,
-        offset: u64,
-        bytes: Bytes,
-    },
+    /// The result of a [`WalWork::Read`].
+    Read { segment: SegmentId, offset: u64, bytes: Bytes },
     /// An operation failed. Nothing more will become durable in this incarnation.
     Failed(String),
 }
@@ -63,14 +65,19 @@ pub enum WalDone {
 /// Effects of the log half, grouped by the component that carries them out.
 #[derive(Clone, PartialEq, Debug)]
 pub enum LogEffect {
+    /// Work for the WAL's thread, in order.
     Wal(WalWork),
+    /// Send at once. The message may be lost.
     Send(Envelope),
+    /// Pass this to the other half as [`StateInput::Log`].
     State(ToStateHalf),
+    /// The only reply to that request.
     Answer(LocalRequestId, Result<Answer, RequestError>, Timeline),
     /// The members to connect to; never emitted before this incarnation is durable. A peer that connects to
     /// this member is answered at the address that it gives, even if it is not in this configuration. That
     /// peer may be a newer leader, and without answering it, this member would never learn of newer members.
     Connect(Configuration),
+    /// Log, count or show this.
     Event(MemberEvent),
     /// End the process, for this reason.
     Fatal(String),
@@ -78,19 +85,14 @@ pub enum LogEffect {
 
 /// Events for the host to log, count or show.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum MemberEvent {
     /// This incarnation is durable. From now on the member handles requests and peer messages.
     Opened,
-    RoleChanged {
-        term: Term,
-        role: Role,
-        leader: Option<MemberId>,
-    },
+    /// The term, the role or the known leader has changed.
+    RoleChanged { term: Term, role: Role, leader: Option<MemberId> },
     /// A peer sent a message that no correct peer sends. The message was dropped.
-    InvalidMessage {
-        peer: MemberId,
-        reason: &'static str,
-    },
+    InvalidMessage { peer: MemberId, reason: &'static str },
     /// The log durably holds entries from a leader, so this member ignores [`LogInput::Banned`] from now on.
     /// The member must not publish its name before that: after a crash it would look like a member that has
     /// lost its data.
@@ -100,23 +102,16 @@ pub enum MemberEvent {
     /// This member was removed from the cluster. The host ends the process and keeps the data; the member can
     /// never run again.
     Removed,
-    HandingOver {
-        to: MemberId,
-    },
+    /// This leader transfers its leadership, because it is about to stop.
+    HandingOver { to: MemberId },
     /// A segment of the log is corrupt. It is removed once the state is synced beyond it.
     LogDamaged(SegmentId),
     /// This leader compacts up to that revision, according to its retention settings.
     Compacting(Revision),
     /// A request was rejected because of the quota, and the NOSPACE alarm is being raised.
-    QuotaExceeded {
-        stored_bytes: u64,
-        quota_bytes: u64,
-    },
+    QuotaExceeded { stored_bytes: u64, quota_bytes: u64 },
     /// This member raises the NOSPACE alarm because its disk is nearly full, or clears that alarm.
-    DiskAlarm {
-        active: bool,
-        headroom: Headroom,
-    },
+    DiskAlarm { active: bool, headroom: Headroom },
     /// Whether the disk is so full that this member keeps new rows in memory.
     DiskExhausted(bool),
     /// The cluster uses this feature level from now on.
@@ -126,8 +121,11 @@ pub enum MemberEvent {
 /// Inputs of the state half.
 #[derive(Clone, Debug)]
 pub enum StateInput<R: StateReader> {
+    /// A [`LogEffect::State`] of the other half.
     Log(ToStateHalf),
+    /// The result of a [`StateEffect::Store`].
     Store(StoreDone<R>),
+    /// The result of a [`StateEffect::ReadChunk`].
     ChunkRead(ChunkRead),
     /// [`super::StateHalf::deadline`] may have passed. Waking too early is harmless.
     Wake,
@@ -135,30 +133,23 @@ pub enum StateInput<R: StateReader> {
 
 /// Progress of the state store's thread.
 #[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum StoreDone<R: StateReader> {
     /// Batches through this one are stored but not synced. `reader` sees them.
-    Persisted {
-        number: BatchNumber,
-        reader: R,
-    },
+    Persisted { number: BatchNumber, reader: R },
     /// Garbage was deleted. `reader` no longer keeps it on disk.
-    Cleaned {
-        reader: R,
-    },
+    Cleaned { reader: R },
     /// Batches through this one are on stable storage.
     Synced(BatchNumber),
     /// The directory for a state to be received exists. `reader` sees its content.
-    StateBegun {
-        reader: R,
-    },
+    StateBegun { reader: R },
     /// Rows of a state being received are stored, or synced.
-    StateStored {
-        reader: R,
-    },
+    StateStored { reader: R },
     /// A state being received could not be stored. The current state is intact.
     StateFailed(String),
     /// The received state is now the current one. Earlier reports were about the previous one.
     Switched,
+    /// The current state cannot be written, so the process must end.
     Failed(String),
 }
 
@@ -166,14 +157,19 @@ pub enum StoreDone<R: StateReader> {
 /// order.
 #[derive(Clone, Debug)]
 pub enum StateEffect<R: StateReader> {
+    /// Work for the state store's thread.
     Store(StoreWork),
     /// The newest state for readers and watch hubs.
     Publish(Arc<View<R>>),
+    /// The only reply to that request.
     Answer(LocalRequestId, Result<Answer, RequestError>, Timeline),
+    /// Pass this to the other half as [`LogInput::State`].
     Log(ToLogHalf),
     /// Read on a thread that may block, and return the chunk.
     ReadChunk(ReadChunk<R>),
+    /// Log and count this step of a transfer.
     Snapshot(SnapshotEvent),
+    /// Log and count this result of a comparison.
     Digest(DigestEvent),
     /// End the process, for this reason.
     Fatal(String),
@@ -181,6 +177,7 @@ pub enum StateEffect<R: StateReader> {
 
 /// Work for the state store's thread, in order.
 #[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum StoreWork {
     /// Write the batch atomically, without a sync. `after` is the WAL write that made the batch's entries
     /// durable; the host asserts that this write is durable.
@@ -207,6 +204,7 @@ pub enum StoreWork {
 /// Messages from the state half to the log half. Apart from messages about snapshots, a flush emits each at
 /// most once.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum ToLogHalf {
     /// The state is applied and published through `index`.
     Applied {

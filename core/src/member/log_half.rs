@@ -151,6 +151,7 @@ impl LogHalf {
         consensus.min(self.due.at()).min(self.reads.due()).min(clocks).min(ends)
     }
 
+    /// Term, leader, positions in the log and counts, after the last input.
     #[must_use]
     pub fn status(&self) -> RaftStatus {
         RaftStatus { applied: self.applied, leases: self.leases.counts(), ..self.consensus.status() }

@@ -5,18 +5,23 @@ use crate::kv::lease::{LeaseCall, LeaseTime};
 use crate::types::entry::MembershipChange;
 use crate::types::{LocalRequestId, MemberId, Monotonic};
 
+/// A request of a client, or of the host itself.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Request {
+    /// Chosen by the host, and unique within the process. The reply names it.
     pub local_id: LocalRequestId,
     /// When the client gives up. [`super::MemberSettings::request_timeout`] applies as well.
     pub deadline: Option<Monotonic>,
     /// Reject the request at once if no leader is known (`hasleader`).
     pub require_leader: bool,
+    /// Decides the kind of the reply.
     pub body: Body,
 }
 
+/// The kinds of requests.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Body {
+    /// Append a command to the log. The reply comes once this member has applied it.
     Propose(Prepared),
     /// Change the members. Answered by [`Reply::Members`], like a command.
     Reconfigure(MembershipChange),

@@ -51,56 +51,35 @@ impl Default for SnapshotLimits {
 
 /// Events for logs and metrics.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
 pub enum SnapshotEvent {
     /// A state is pinned for this member.
-    Sending {
-        to: MemberId,
-        last: LogId,
-    },
-    SentChunk {
-        to: MemberId,
-        bytes: usize,
-    },
+    Sending { to: MemberId, last: LogId },
+    /// A chunk of this size is on its way to that member.
+    SentChunk { to: MemberId, bytes: usize },
     /// The transfer ended. `over` is false if this member gave up: the receiver was silent or made no
     /// progress for too long, or this member's state has diverged.
-    SendingEnded {
-        to: MemberId,
-        over: bool,
-    },
+    SendingEnded { to: MemberId, over: bool },
     /// With `resumed`, rows received by an earlier incarnation are not requested again.
-    Receiving {
-        from: MemberId,
-        last: LogId,
-        resumed: bool,
-    },
+    Receiving { from: MemberId, last: LogId, resumed: bool },
     /// With `last`, the state is complete and will replace this member's.
-    ReceivedChunk {
-        bytes: usize,
-        last: bool,
-    },
+    ReceivedChunk { bytes: usize, last: bool },
     /// A chunk or the whole state differs from what the sender read. It is requested again.
-    ReceivedBad {
-        from: MemberId,
-        what: String,
-    },
+    ReceivedBad { from: MemberId, what: String },
     /// The state could not be stored. The next offer starts from the beginning.
-    NotStored {
-        reason: String,
-    },
+    NotStored { reason: String },
     /// The snapshot is not needed, because this member has reached the entry `last` through its log.
-    NotNeeded {
-        last: LogId,
-    },
-    Installed {
-        last: LogId,
-        state: StateNumber,
-    },
+    NotNeeded { last: LogId },
+    /// The received state is now the current one.
+    Installed { last: LogId, state: StateNumber },
 }
 
 /// A read from the pinned state, for a thread that may block. [`Self::run`] returns the answer.
 #[derive(Clone, Debug)]
 pub struct ReadChunk<R: StateReader> {
+    /// The receiver.
     pub to: MemberId,
+    /// The pinned state.
     pub snapshot: SnapshotId,
     run: u64,
     reader: R,
@@ -111,7 +90,9 @@ pub struct ReadChunk<R: StateReader> {
 /// The answer to a [`ReadChunk`].
 #[derive(Clone, PartialEq, Debug)]
 pub struct ChunkRead {
+    /// The receiver.
     pub to: MemberId,
+    /// The pinned state.
     pub snapshot: SnapshotId,
     run: u64,
     part: Result<Part, ReadFailed>,
@@ -127,6 +108,7 @@ struct Part {
 }
 
 impl<R: StateReader> ReadChunk<R> {
+    /// Reads the rows of one chunk. A failure is part of the result.
     #[must_use]
     pub fn run(self) -> ChunkRead {
         let rows = read_rows(&self.reader, self.after, self.bytes);
@@ -195,6 +177,7 @@ impl Rows {
             .or_else(|| self.after.clone())
     }
 
+    /// Encodes the rows, and adds their checksum.
     #[must_use]
     pub fn encode(&self) -> Chunk {
         let body: Bytes = postcard::to_allocvec(self).expect("serialising to memory").into();

@@ -317,11 +317,13 @@ impl<R: StateReader> StateHalf<R> {
         self.agreement.agreed
     }
 
+    /// The last applied entry, which may not be published yet.
     #[must_use]
     pub fn applied(&self) -> LogIndex {
         self.machine.applied().index
     }
 
+    /// The last published state.
     #[must_use]
     pub fn view(&self) -> Arc<View<R>> {
         self.machine.view()

@@ -223,7 +223,7 @@ impl Backend for MemberHandle {
     }
 
     fn time_of(&self, member: MemberId) -> WallMs {
-        Clocks.of(member)
+        self.shared.clocks.of(member)
     }
 
     async fn reconfigure(
