@@ -287,6 +287,7 @@ mod encoding;
 mod flat_txn;
 mod lease;
 mod prepare;
+mod proposable;
 mod size_limit;
 pub(crate) mod walk;
 pub use apply_error::ApplyError;
@@ -297,6 +298,7 @@ pub use lease::{Checkpointed, LEASE_TTL_MAX_S, LeaseCheckpoint, LeaseExpire, Lea
 pub use prepare::{
     COMMAND_BYTES, Prepared, check_and_prepare, growth_bytes, prepare, raft_request_bytes, validate,
 };
+pub use proposable::{Proposable, V2AuthChange, V2Change};
 pub use size_limit::SizeLimit;
 
 /// A command may visit each key of the store once, plus this many additional keys: see
@@ -471,8 +473,7 @@ impl OpReply {
     }
 }
 
-/// Why a request failed. One table in `web` maps each variant to its gRPC code and text, its HTTP status and
-/// its v2 error code.
+/// Why a request failed. One table in `web` maps each variant to its gRPC code and text.
 ///
 /// An error means that the request had no effect, with one exception: [`RequestError::OutcomeUnknown`].
 #[derive(Clone, PartialEq, Eq, Debug)]

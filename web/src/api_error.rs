@@ -1,16 +1,25 @@
-//! Errors that clients receive: one table with the gRPC code, the v2 code and the text of each. Clients
+//! Errors that clients receive: one table with the gRPC code and the text of each. Clients
 //! compare the texts with etcd's, so they must be equal to the letter.
 
 use crate::{options::METADATA_BYTES, url::NO_UNIX_PEERS};
+use actix_web::http::StatusCode;
 use quorate_core::{
     command::{RequestError, SizeLimit},
     kv::auth::AuthError,
 };
 use std::{borrow::Cow, time::Duration};
-use tonic::{Code, Status};
+use tonic::{
+    Code::{
+        self, Aborted, AlreadyExists, Cancelled, DataLoss, DeadlineExceeded, FailedPrecondition, Internal,
+        InvalidArgument, NotFound, OutOfRange, PermissionDenied, ResourceExhausted, Unauthenticated,
+        Unavailable, Unimplemented, Unknown,
+    },
+    Status,
+};
 
 /// An error of core, or one of the client API itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "`reply` has the text that explains each error")]
 pub enum ApiError {
     Request(RequestError),
     NotSupportedForLearner,
@@ -143,314 +152,233 @@ impl From<ApiError> for Status {
 /// An error as clients receive it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ErrorReply {
+    /// The gRPC code, which also determines the HTTP status at the gateway.
     pub code: Code,
+    /// Equal to etcd's text wherever etcd has the error.
     pub text: Cow<'static, str>,
-    /// `errorCode` of the v2 API.
-    pub v2: u16,
 }
 
-impl ErrorReply {
-    /// HTTP status at the JSON gateway.
-    #[must_use]
-    pub const fn http(&self) -> u16 {
-        http_status(self.code)
-    }
+fn reply(code: Code, text: impl Into<Cow<'static, str>>) -> ErrorReply {
+    ErrorReply { code, text: text.into() }
 }
 
-/// HTTP status for a gRPC code.
-pub(crate) const fn http_status(code: Code) -> u16 {
-    match code {
+/// HTTP status at the JSON gateway for a gRPC code.
+pub(crate) fn http_status(code: Code) -> StatusCode {
+    let status = match code {
         Code::Ok => 200,
-        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => 400,
-        Code::Unauthenticated => 401,
-        Code::PermissionDenied => 403,
-        Code::NotFound => 404,
-        Code::AlreadyExists | Code::Aborted => 409,
-        Code::ResourceExhausted => 429,
-        Code::Cancelled => 499,
-        Code::Unknown | Code::Internal | Code::DataLoss => 500,
-        Code::Unimplemented => 501,
-        Code::Unavailable => 503,
-        Code::DeadlineExceeded => 504,
-    }
+        InvalidArgument | FailedPrecondition | OutOfRange => 400,
+        Unauthenticated => 401,
+        PermissionDenied => 403,
+        NotFound => 404,
+        AlreadyExists | Aborted => 409,
+        ResourceExhausted => 429,
+        Cancelled => 499,
+        Unknown | Internal | DataLoss => 500,
+        Unimplemented => 501,
+        Unavailable => 503,
+        DeadlineExceeded => 504,
+    };
+    StatusCode::from_u16(status).expect("each status has three digits")
 }
-
-/// v2: the request is invalid.
-const FORM: u16 = 210;
-/// v2: the cluster cannot serve the request.
-const RAFT: u16 = 300;
-/// v2: the requested history is no longer available.
-const CLEARED: u16 = 401;
 
 impl ApiError {
     /// The table of errors. As in etcd's servers, `TooManyRequests` and `NotEnoughStarted` have the code
     /// `Unknown`, although etcd's API defines others.
     #[must_use]
     pub fn reply(&self) -> ErrorReply {
-        use Code::{
-            Cancelled, DataLoss, DeadlineExceeded, FailedPrecondition, Internal, InvalidArgument, NotFound,
-            OutOfRange, PermissionDenied, ResourceExhausted, Unauthenticated, Unavailable, Unimplemented,
-            Unknown,
-        };
-        let (code, v2, text) = match self {
-            Self::Request(error) => match error {
-                RequestError::EmptyKey => (InvalidArgument, FORM, "etcdserver: key is not provided"),
-                RequestError::KeyNotFound => (InvalidArgument, FORM, "etcdserver: key not found"),
-                RequestError::ValueProvided => (InvalidArgument, FORM, "etcdserver: value is provided"),
-                RequestError::LeaseProvided => (InvalidArgument, FORM, "etcdserver: lease is provided"),
-                RequestError::TooManyOps => {
-                    (InvalidArgument, FORM, "etcdserver: too many operations in txn request")
-                }
-                RequestError::TooManyKeys => {
-                    (InvalidArgument, FORM, "etcdserver: txn request visits too many keys")
-                }
-                RequestError::DuplicateKey => {
-                    (InvalidArgument, FORM, "etcdserver: duplicate key given in txn request")
-                }
-                RequestError::InvalidSortOption => (InvalidArgument, FORM, "etcdserver: invalid sort option"),
-                RequestError::Compacted => {
-                    (OutOfRange, CLEARED, "etcdserver: mvcc: required revision has been compacted")
-                }
-                RequestError::FutureRevision => {
-                    (OutOfRange, FORM, "etcdserver: mvcc: required revision is a future revision")
-                }
-                RequestError::LeaseNotFound => (NotFound, FORM, "etcdserver: requested lease not found"),
-                RequestError::LeaseExists => (FailedPrecondition, FORM, "etcdserver: lease already exists"),
-                RequestError::LeaseTtlTooLarge => (OutOfRange, FORM, "etcdserver: too large lease TTL"),
-                RequestError::RequestTooLarge => (InvalidArgument, FORM, "etcdserver: request is too large"),
-                RequestError::TooLarge(SizeLimit { what, bytes, advice }) => {
-                    let text = format!("too large: {what} may have at most {bytes} bytes; {advice}");
-                    return ErrorReply { code: InvalidArgument, v2: FORM, text: text.into() };
-                }
-                RequestError::MemberNotFound => (NotFound, RAFT, "etcdserver: member not found"),
-                RequestError::MemberExists => {
-                    (FailedPrecondition, RAFT, "etcdserver: member ID already exist")
-                }
-                RequestError::PeerUrlExists => {
-                    (FailedPrecondition, RAFT, "etcdserver: Peer URLs already exists")
-                }
-                RequestError::NotLearner => {
-                    (FailedPrecondition, RAFT, "etcdserver: can only promote a learner member")
-                }
-                RequestError::LearnerNotReady => (
-                    FailedPrecondition,
-                    RAFT,
-                    "etcdserver: can only promote a learner member which is in sync with leader",
-                ),
-                RequestError::TooManyLearners => {
-                    (FailedPrecondition, RAFT, "etcdserver: too many learner members in cluster")
-                }
-                RequestError::BadLeaderTransferee => {
-                    (FailedPrecondition, RAFT, "etcdserver: bad leader transferee")
-                }
-                RequestError::NoSpace => {
-                    (ResourceExhausted, RAFT, "etcdserver: mvcc: database space exceeded")
-                }
-                RequestError::Corrupt => (DataLoss, RAFT, "etcdserver: corrupt cluster"),
-                RequestError::NoLeader => (Unavailable, RAFT, "etcdserver: no leader"),
-                RequestError::NotLeader => (FailedPrecondition, RAFT, "etcdserver: not leader"),
-                RequestError::LeaderChanged => (Unavailable, RAFT, "etcdserver: leader changed"),
-                RequestError::TooManyRequests(_) => (Unknown, RAFT, "etcdserver: too many requests"),
-                RequestError::NotEnoughStarted => {
-                    (Unknown, RAFT, "etcdserver: re-configuration failed due to not enough started members")
-                }
-                RequestError::Unhealthy => (Unavailable, RAFT, "etcdserver: unhealthy cluster"),
-                // A member with a failed disk stops, so clients should try another one.
-                RequestError::Stopped | RequestError::StorageFailed => {
-                    (Unavailable, RAFT, "etcdserver: server stopped")
-                }
-                RequestError::Diverged => (
-                    Unavailable,
-                    RAFT,
-                    "etcdserver: this member's state differs from the others' and is being replaced",
-                ),
-                RequestError::TimedOut { .. } => (Unavailable, RAFT, "etcdserver: request timed out"),
-                RequestError::OutcomeUnknown { .. } => (
-                    Unavailable,
-                    RAFT,
-                    "etcdserver: request timed out, possibly due to previous leader failure",
-                ),
-                RequestError::Auth(error) => match error {
-                    AuthError::RootUserMissing => {
-                        (FailedPrecondition, FORM, "etcdserver: root user does not exist")
-                    }
-                    AuthError::RootRoleMissing => {
-                        (FailedPrecondition, FORM, "etcdserver: root user does not have root role")
-                    }
-                    AuthError::UserNameEmpty => (InvalidArgument, FORM, "etcdserver: user name is empty"),
-                    AuthError::UserExists => {
-                        (FailedPrecondition, FORM, "etcdserver: user name already exists")
-                    }
-                    AuthError::UserNotFound => (FailedPrecondition, FORM, "etcdserver: user name not found"),
-                    AuthError::RoleNameEmpty => (InvalidArgument, FORM, "etcdserver: role name is empty"),
-                    AuthError::RoleExists => {
-                        (FailedPrecondition, FORM, "etcdserver: role name already exists")
-                    }
-                    AuthError::RoleNotFound => (FailedPrecondition, FORM, "etcdserver: role name not found"),
-                    AuthError::RoleNotGranted => {
-                        (FailedPrecondition, FORM, "etcdserver: role is not granted to the user")
-                    }
-                    AuthError::PermissionNotGiven => {
-                        (InvalidArgument, FORM, "etcdserver: permission not given")
-                    }
-                    AuthError::PermissionNotGranted => {
-                        (FailedPrecondition, FORM, "etcdserver: permission is not granted to the role")
-                    }
-                    AuthError::PermissionDenied => (PermissionDenied, FORM, "etcdserver: permission denied"),
-                    AuthError::InvalidToken => (Unauthenticated, FORM, "etcdserver: invalid auth token"),
-                    AuthError::OldRevision => {
-                        (InvalidArgument, FORM, "etcdserver: revision of auth store is old")
-                    }
-                    AuthError::InvalidManagement => {
-                        (InvalidArgument, FORM, "etcdserver: invalid auth management")
-                    }
-                },
-            },
+        match self {
+            Self::Request(error) => of_request(error),
             Self::NotSupportedForLearner => {
-                (FailedPrecondition, RAFT, "etcdserver: rpc not supported for learner")
+                reply(FailedPrecondition, "etcdserver: rpc not supported for learner")
             }
-            Self::InvalidClientApiVersion => {
-                (InvalidArgument, FORM, "etcdserver: invalid client api version")
-            }
-            Self::UnknownCompare => {
-                (InvalidArgument, FORM, "etcdserver: unknown result or target in compare")
-            }
-            Self::UnknownAlarm => (InvalidArgument, FORM, "etcdserver: unknown alarm type or action"),
-            Self::UnknownMethod => (Unknown, FORM, "etcdserver: unknown method"),
+            Self::InvalidClientApiVersion => reply(InvalidArgument, "etcdserver: invalid client api version"),
+            Self::UnknownCompare => reply(InvalidArgument, "etcdserver: unknown result or target in compare"),
+            Self::UnknownAlarm => reply(InvalidArgument, "etcdserver: unknown alarm type or action"),
+            Self::UnknownMethod => reply(Unknown, "etcdserver: unknown method"),
             Self::WrongDowngradeVersion => {
-                (InvalidArgument, FORM, "etcdserver: wrong downgrade target version format")
+                reply(InvalidArgument, "etcdserver: wrong downgrade target version format")
             }
             Self::InvalidDowngradeTarget => {
-                (InvalidArgument, FORM, "etcdserver: invalid downgrade target version")
+                reply(InvalidArgument, "etcdserver: invalid downgrade target version")
             }
-            Self::BadMemberUrls => (InvalidArgument, FORM, "etcdserver: given member URLs are invalid"),
-            Self::UnixPeerUrl => (InvalidArgument, FORM, NO_UNIX_PEERS),
-            Self::StreamSorted => (Unimplemented, FORM, "RangeStream does not support custom sort orders"),
-            Self::StreamFiltered => (Unimplemented, FORM, "RangeStream does not support revision filters"),
-            Self::WatchCanceled => (Cancelled, RAFT, "etcdserver: watch canceled"),
-            Self::AuthNotEnabled => (FailedPrecondition, FORM, "etcdserver: authentication is not enabled"),
+            Self::BadMemberUrls => reply(InvalidArgument, "etcdserver: given member URLs are invalid"),
+            Self::UnixPeerUrl => reply(InvalidArgument, NO_UNIX_PEERS),
+            Self::StreamSorted => reply(Unimplemented, "RangeStream does not support custom sort orders"),
+            Self::StreamFiltered => reply(Unimplemented, "RangeStream does not support revision filters"),
+            Self::WatchCanceled => reply(Cancelled, "etcdserver: watch canceled"),
+            Self::AuthNotEnabled => reply(FailedPrecondition, "etcdserver: authentication is not enabled"),
             Self::LoginFailed => {
-                (InvalidArgument, FORM, "etcdserver: authentication failed, invalid user ID or password")
+                reply(InvalidArgument, "etcdserver: authentication failed, invalid user ID or password")
             }
             Self::PasswordForNoPasswordUser => {
-                (Unknown, FORM, "auth: authentication failed, password was given for no password user")
+                reply(Unknown, "auth: authentication failed, password was given for no password user")
             }
-            Self::CertificateAtGateway => (
+            Self::CertificateAtGateway => reply(
                 InvalidArgument,
-                FORM,
                 "CommonName of client sending a request against gateway will be \
                  ignored and not used as expected",
             ),
-            Self::VerifyOnly => (Unknown, FORM, "auth: token signing attempted with verify-only key"),
-            Self::PasswordTooLong => (Unknown, FORM, "bcrypt: password length exceeds 72 bytes"),
-            Self::UnknownHealthService => (NotFound, FORM, "unknown service"),
+            Self::VerifyOnly => reply(Unknown, "auth: token signing attempted with verify-only key"),
+            Self::PasswordTooLong => reply(Unknown, "bcrypt: password length exceeds 72 bytes"),
+            Self::UnknownHealthService => reply(NotFound, "unknown service"),
             Self::CrossOrigin => {
-                (PermissionDenied, FORM, "requests from this origin are not allowed: add it to --cors")
+                reply(PermissionDenied, "requests from this origin are not allowed: add it to --cors")
             }
-            Self::NotFound => (NotFound, FORM, "Not Found"),
-            Self::MethodNotAllowed => (Unimplemented, FORM, "Method Not Allowed"),
-            Self::SessionExpired => (Unknown, RAFT, "mutex: session is expired"),
-            Self::NotElected => (Unknown, RAFT, "election: not leader"),
-            Self::NoLeaderElected => (Unknown, RAFT, "election: no leader"),
-            Self::LeaderMissing => (Unknown, FORM, "\"leader\" field must be provided"),
-            Self::ClientDisconnected => (Cancelled, RAFT, "context canceled"),
-            Self::DeadlineExceeded => (DeadlineExceeded, RAFT, "context deadline exceeded"),
+            Self::NotFound => reply(NotFound, "Not Found"),
+            Self::MethodNotAllowed => reply(Unimplemented, "Method Not Allowed"),
+            Self::SessionExpired => reply(Unknown, "mutex: session is expired"),
+            Self::NotElected => reply(Unknown, "election: not leader"),
+            Self::NoLeaderElected => reply(Unknown, "election: no leader"),
+            Self::LeaderMissing => reply(Unknown, "\"leader\" field must be provided"),
+            Self::ClientDisconnected => reply(Cancelled, "context canceled"),
+            Self::DeadlineExceeded => reply(DeadlineExceeded, "context deadline exceeded"),
             Self::UnexpectedCompression => {
-                (Internal, FORM, "grpc: compressed flag set with identity or empty encoding")
+                reply(Internal, "grpc: compressed flag set with identity or empty encoding")
             }
-            Self::MessageCut => (Unknown, FORM, "unexpected EOF"),
-            Self::MessageMissing => (Unknown, FORM, "EOF"),
+            Self::MessageCut => reply(Unknown, "unexpected EOF"),
+            Self::MessageMissing => reply(Unknown, "EOF"),
             Self::NotTransferred(reason) => {
-                let text = format!("the leader has not handed over: {reason}");
-                return ErrorReply { code: FailedPrecondition, v2: FORM, text: text.into() };
+                reply(FailedPrecondition, format!("the leader has not handed over: {reason}"))
             }
-            Self::UnknownEncoding(name) => {
-                let text = format!("grpc: Decompressor is not installed for grpc-encoding {name:?}");
-                return ErrorReply { code: Unimplemented, v2: FORM, text: text.into() };
-            }
+            Self::UnknownEncoding(name) => reply(
+                Unimplemented,
+                format!("grpc: Decompressor is not installed for grpc-encoding {name:?}"),
+            ),
             Self::UnknownMessageFlag(flag) => {
-                let text = format!("grpc: received unexpected payload format {flag}");
-                return ErrorReply { code: Internal, v2: FORM, text: text.into() };
+                reply(Internal, format!("grpc: received unexpected payload format {flag}"))
             }
             Self::BadProtobuf(error) => {
-                let text = format!("grpc: error unmarshalling request: {error}");
-                return ErrorReply { code: Internal, v2: FORM, text: text.into() };
+                reply(Internal, format!("grpc: error unmarshalling request: {error}"))
             }
-            Self::Relayed(error) => {
-                return ErrorReply { code: Unknown, ..Self::Request(error.clone()).reply() };
-            }
-            Self::ResponseTooLarge { bytes, limit } => {
-                let text = format!("grpc: trying to send message larger than max ({bytes} vs. {limit})");
-                return ErrorReply { code: ResourceExhausted, v2: FORM, text: text.into() };
-            }
-            Self::ReceivedTooLarge { bytes, limit } => {
-                let text = format!("grpc: received message larger than max ({bytes} vs. {limit})");
-                return ErrorReply { code: ResourceExhausted, v2: FORM, text: text.into() };
-            }
-            Self::DecompressedTooLarge { limit } => {
-                let text = format!("grpc: received message after decompression larger than max {limit}");
-                return ErrorReply { code: ResourceExhausted, v2: FORM, text: text.into() };
-            }
+            Self::Relayed(error) => reply(Unknown, of_request(error).text),
+            Self::ResponseTooLarge { bytes, limit } => reply(
+                ResourceExhausted,
+                format!("grpc: trying to send message larger than max ({bytes} vs. {limit})"),
+            ),
+            Self::ReceivedTooLarge { bytes, limit } => reply(
+                ResourceExhausted,
+                format!("grpc: received message larger than max ({bytes} vs. {limit})"),
+            ),
+            Self::DecompressedTooLarge { limit } => reply(
+                ResourceExhausted,
+                format!("grpc: received message after decompression larger than max {limit}"),
+            ),
             Self::DecompressionFailed(error) => {
-                let text = format!("grpc: failed to decompress the received message: {error}");
-                return ErrorReply { code: Internal, v2: FORM, text: text.into() };
+                reply(Internal, format!("grpc: failed to decompress the received message: {error}"))
             }
             Self::BodyStalled(timeout) => {
-                let text = format!("no data of the request body was received for {timeout:?}");
-                return ErrorReply { code: DeadlineExceeded, v2: FORM, text: text.into() };
+                reply(DeadlineExceeded, format!("no data of the request body was received for {timeout:?}"))
             }
-            Self::MetadataTooLarge(bytes) => {
-                let text = format!("the request metadata is too large ({bytes} vs. {METADATA_BYTES} bytes)");
-                return ErrorReply { code: ResourceExhausted, v2: FORM, text: text.into() };
-            }
+            Self::MetadataTooLarge(bytes) => reply(
+                ResourceExhausted,
+                format!("the request metadata is too large ({bytes} vs. {METADATA_BYTES} bytes)"),
+            ),
             Self::UnknownMethodOf(path) => {
                 let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or((path, ""));
-                return ErrorReply {
-                    code: Unimplemented,
-                    v2: FORM,
-                    text: format!("unknown method {method} for service {service}").into(),
-                };
+                reply(Unimplemented, format!("unknown method {method} for service {service}"))
             }
-            Self::UnknownService(name) => {
-                return ErrorReply {
-                    code: Unimplemented,
-                    v2: FORM,
-                    text: format!("unknown service {name}").into(),
-                };
-            }
-            Self::NotGrpc(content) => {
-                let text = format!(
+            Self::UnknownService(name) => reply(Unimplemented, format!("unknown service {name}")),
+            Self::NotGrpc(content) => reply(
+                InvalidArgument,
+                format!(
                     "invalid gRPC request content-type {content:?}: JSON and plain HTTP are \
                      served over HTTP/1.1"
-                );
-                return ErrorReply { code: InvalidArgument, v2: FORM, text: text.into() };
-            }
-            Self::MalformedTimeout(why) => {
-                return ErrorReply {
-                    code: Internal,
-                    v2: FORM,
-                    text: format!("malformed grpc-timeout: {why}").into(),
-                };
-            }
-            Self::InvalidTimeout(value) => {
-                return ErrorReply {
-                    code: InvalidArgument,
-                    v2: FORM,
-                    text: format!("invalid grpc-timeout: {value}").into(),
-                };
-            }
-            Self::BadJson(text) => {
-                return ErrorReply { code: InvalidArgument, v2: FORM, text: text.clone().into() };
-            }
-            Self::NotServed(name) => {
-                return ErrorReply {
-                    code: Unimplemented,
-                    v2: FORM,
-                    text: format!("{name} is not supported by this release").into(),
-                };
-            }
-        };
-        ErrorReply { code, text: text.into(), v2 }
+                ),
+            ),
+            Self::MalformedTimeout(why) => reply(Internal, format!("malformed grpc-timeout: {why}")),
+            Self::InvalidTimeout(value) => reply(InvalidArgument, format!("invalid grpc-timeout: {value}")),
+            Self::BadJson(text) => reply(InvalidArgument, text.clone()),
+            Self::NotServed(name) => reply(Unimplemented, format!("{name} is not supported by this release")),
+        }
+    }
+}
+
+fn of_request(error: &RequestError) -> ErrorReply {
+    match error {
+        RequestError::EmptyKey => reply(InvalidArgument, "etcdserver: key is not provided"),
+        RequestError::KeyNotFound => reply(InvalidArgument, "etcdserver: key not found"),
+        RequestError::ValueProvided => reply(InvalidArgument, "etcdserver: value is provided"),
+        RequestError::LeaseProvided => reply(InvalidArgument, "etcdserver: lease is provided"),
+        RequestError::TooManyOps => reply(InvalidArgument, "etcdserver: too many operations in txn request"),
+        RequestError::TooManyKeys => reply(InvalidArgument, "etcdserver: txn request visits too many keys"),
+        RequestError::DuplicateKey => {
+            reply(InvalidArgument, "etcdserver: duplicate key given in txn request")
+        }
+        RequestError::InvalidSortOption => reply(InvalidArgument, "etcdserver: invalid sort option"),
+        RequestError::Compacted => {
+            reply(OutOfRange, "etcdserver: mvcc: required revision has been compacted")
+        }
+        RequestError::FutureRevision => {
+            reply(OutOfRange, "etcdserver: mvcc: required revision is a future revision")
+        }
+        RequestError::LeaseNotFound => reply(NotFound, "etcdserver: requested lease not found"),
+        RequestError::LeaseExists => reply(FailedPrecondition, "etcdserver: lease already exists"),
+        RequestError::LeaseTtlTooLarge => reply(OutOfRange, "etcdserver: too large lease TTL"),
+        RequestError::RequestTooLarge => reply(InvalidArgument, "etcdserver: request is too large"),
+        RequestError::TooLarge(SizeLimit { what, bytes, advice }) => {
+            reply(InvalidArgument, format!("too large: {what} may have at most {bytes} bytes; {advice}"))
+        }
+        RequestError::MemberNotFound => reply(NotFound, "etcdserver: member not found"),
+        RequestError::MemberExists => reply(FailedPrecondition, "etcdserver: member ID already exist"),
+        RequestError::PeerUrlExists => reply(FailedPrecondition, "etcdserver: Peer URLs already exists"),
+        RequestError::NotLearner => {
+            reply(FailedPrecondition, "etcdserver: can only promote a learner member")
+        }
+        RequestError::LearnerNotReady => reply(
+            FailedPrecondition,
+            "etcdserver: can only promote a learner member which is in sync with leader",
+        ),
+        RequestError::TooManyLearners => {
+            reply(FailedPrecondition, "etcdserver: too many learner members in cluster")
+        }
+        RequestError::BadLeaderTransferee => reply(FailedPrecondition, "etcdserver: bad leader transferee"),
+        RequestError::NoSpace => reply(ResourceExhausted, "etcdserver: mvcc: database space exceeded"),
+        RequestError::Corrupt => reply(DataLoss, "etcdserver: corrupt cluster"),
+        RequestError::NoLeader => reply(Unavailable, "etcdserver: no leader"),
+        RequestError::NotLeader => reply(FailedPrecondition, "etcdserver: not leader"),
+        RequestError::LeaderChanged => reply(Unavailable, "etcdserver: leader changed"),
+        RequestError::TooManyRequests(_) => reply(Unknown, "etcdserver: too many requests"),
+        RequestError::NotEnoughStarted => {
+            reply(Unknown, "etcdserver: re-configuration failed due to not enough started members")
+        }
+        RequestError::Unhealthy => reply(Unavailable, "etcdserver: unhealthy cluster"),
+        // A member with a failed disk stops, so clients should try another one.
+        RequestError::Stopped | RequestError::StorageFailed => {
+            reply(Unavailable, "etcdserver: server stopped")
+        }
+        RequestError::Diverged => reply(
+            Unavailable,
+            "etcdserver: this member's state differs from the others' and is being replaced",
+        ),
+        RequestError::TimedOut { .. } => reply(Unavailable, "etcdserver: request timed out"),
+        RequestError::OutcomeUnknown { .. } => {
+            reply(Unavailable, "etcdserver: request timed out, possibly due to previous leader failure")
+        }
+        RequestError::Auth(error) => of_auth(*error),
+    }
+}
+
+fn of_auth(error: AuthError) -> ErrorReply {
+    match error {
+        AuthError::RootUserMissing => reply(FailedPrecondition, "etcdserver: root user does not exist"),
+        AuthError::RootRoleMissing => {
+            reply(FailedPrecondition, "etcdserver: root user does not have root role")
+        }
+        AuthError::UserNameEmpty => reply(InvalidArgument, "etcdserver: user name is empty"),
+        AuthError::UserExists => reply(FailedPrecondition, "etcdserver: user name already exists"),
+        AuthError::UserNotFound => reply(FailedPrecondition, "etcdserver: user name not found"),
+        AuthError::RoleNameEmpty => reply(InvalidArgument, "etcdserver: role name is empty"),
+        AuthError::RoleExists => reply(FailedPrecondition, "etcdserver: role name already exists"),
+        AuthError::RoleNotFound => reply(FailedPrecondition, "etcdserver: role name not found"),
+        AuthError::RoleNotGranted => reply(FailedPrecondition, "etcdserver: role is not granted to the user"),
+        AuthError::PermissionNotGiven => reply(InvalidArgument, "etcdserver: permission not given"),
+        AuthError::PermissionNotGranted => {
+            reply(FailedPrecondition, "etcdserver: permission is not granted to the role")
+        }
+        AuthError::PermissionDenied => reply(PermissionDenied, "etcdserver: permission denied"),
+        AuthError::InvalidToken => reply(Unauthenticated, "etcdserver: invalid auth token"),
+        AuthError::OldRevision => reply(InvalidArgument, "etcdserver: revision of auth store is old"),
+        AuthError::InvalidManagement => reply(InvalidArgument, "etcdserver: invalid auth management"),
     }
 }
 
@@ -528,7 +456,7 @@ mod tests {
         let mut table = String::new();
         for error in all() {
             let reply = ApiError::from(error).reply();
-            writeln!(table, "{:?} {} {} {}", reply.code, reply.http(), reply.v2, reply.text)
+            writeln!(table, "{:?} {} {}", reply.code, http_status(reply.code).as_u16(), reply.text)
                 .expect("written");
         }
         insta::assert_snapshot!(table);

@@ -11,14 +11,10 @@ use crate::{
     limits::connection::{Connection, remote_addr},
 };
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
-use quorate_core::{
-    command::{Reply, RequestError},
-    kv::auth::AuthError,
-    types::Revision,
-};
+use quorate_core::{command::RequestError, kv::auth::AuthError, types::Revision};
 use serde::Serialize;
 use std::{
-    mem,
+    fmt, mem,
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
@@ -129,7 +125,8 @@ impl AuditLog {
         }
         let was_empty = waiting.bytes.is_empty();
         if waiting.lost > 0 {
-            let lost = Lost { ts: line.ts.clone(), lost: mem::take(&mut waiting.lost) };
+            // This line replaces the dropped lines.
+            let lost = serde_json::json!({ "ts": line.ts, "lost": mem::take(&mut waiting.lost) });
             serde_json::to_writer(&mut waiting.bytes, &lost).expect("writing to memory cannot fail");
             waiting.bytes.push(b'\n');
         }
@@ -139,13 +136,6 @@ impl AuditLog {
             self.0.arrived.notify_one();
         }
     }
-}
-
-/// A line that replaces dropped lines.
-#[derive(Serialize)]
-struct Lost {
-    ts: String,
-    lost: u64,
 }
 
 #[derive(Serialize)]
@@ -217,19 +207,11 @@ impl AuditEntry {
 
     /// An entry for another request on the same stream.
     pub fn next_request(&self) -> Self {
-        let another = self.0.as_ref().map(|entry| {
-            let Entry { log, connection, user, .. } = &*entry.lock().unwrap_or_else(PoisonError::into_inner);
-            let (log, connection, user) = (log.clone(), connection.clone(), user.clone());
-            Arc::new(Mutex::new(Entry {
-                log,
-                connection,
-                user,
-                subject: None,
-                revision: None,
-                outcome: None,
-            }))
-        });
-        Self(another)
+        let Some(entry) = &self.0 else { return Self::default() };
+        let entry = entry.lock().unwrap_or_else(PoisonError::into_inner);
+        let next = Self::begin(Some(&entry.log), entry.connection.as_ref());
+        next.set_user(|| entry.user.clone());
+        next
     }
 
     fn note(&self, note: impl FnOnce(&mut Entry)) {
@@ -249,19 +231,14 @@ impl AuditEntry {
 
     /// Sets the error of a request that was rejected before it was parsed.
     pub fn reject_unparsed(&self, path: &str, error: &ApiError) {
-        let reply = error.reply();
-        self.note(|entry| entry.subject = Some(Subject::unparsed(path)));
-        self.failed(&reply.text, true);
+        self.set_method(path, true);
+        self.failed(&error.reply().text, true);
     }
 
-    /// Sets the method and the path of a request that is not part of an API with messages.
-    pub fn set_operation(&self, method: &str, path: &str) {
-        self.note(|entry| entry.subject = Some(Subject::operation(method, path)));
-    }
-
-    /// Sets the method of a v2 request.
-    pub fn set_v2_request(&self, method: &str, changes: bool) {
-        self.note(|entry| entry.subject = Some(Subject::v2(method, changes)));
+    /// Names a request that has no message of the v3 API. `changes`: see [`Subject::changes`].
+    pub fn set_method(&self, method: impl fmt::Display, changes: bool) {
+        let subject = || Subject { method: method.to_string().into(), changes, ..Subject::default() };
+        self.note(|entry| entry.subject = Some(subject()));
     }
 
     /// Adds details to the subject.
@@ -276,15 +253,6 @@ impl AuditEntry {
     /// Sets the revision of the response.
     pub fn set_revision(&self, revision: Revision) {
         self.note(|entry| entry.revision = Some(revision));
-    }
-
-    pub fn set_reply(&self, reply: &Reply) {
-        if let Reply::LeaseGranted { lease, .. } = reply {
-            self.describe(|subject| subject.lease(lease.0));
-        }
-        if let Some(revision) = reply.revision() {
-            self.set_revision(revision);
-        }
     }
 
     pub fn succeeded(&self) {

@@ -34,9 +34,11 @@ pub enum Consistency {
 /// The origin of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Source {
+    /// HTTP/2. Only here can the common name of a certificate authenticate a v3 user.
     Grpc,
+    /// HTTP/1.1: the JSON gateway, the v2 API and the console.
     Gateway,
-    /// The member itself, for health checks.
+    /// The member itself, for example for a health check.
     Internal,
 }
 
@@ -47,10 +49,12 @@ pub struct Context {
     pub deadline: Option<Instant>,
     /// Fail immediately if no leader is known (`hasleader`).
     pub require_leader: bool,
+    /// Decides whether a client certificate can stand for a token.
     pub source: Source,
     /// Size of the request as a protobuf message; 0 for requests of the member itself. See
     /// [`quorate_core::command::raft_request_bytes`].
     pub request_bytes: usize,
+    /// Anonymous without credentials, and while authentication is disabled.
     pub caller: Caller,
 }
 
@@ -71,29 +75,39 @@ impl Context {
 /// Status of this member for operators.
 #[derive(Clone, Debug)]
 pub struct Status {
+    /// Sent in the header of each response.
     pub cluster: ClusterId,
+    /// As the log half has last reported it. [`Backend::current`] may be newer.
     pub raft: RaftStatus,
     /// Size of the data with its history, in bytes.
     pub db_bytes: i64,
     /// As `db_bytes`, without space that can be reused.
     pub db_bytes_in_use: i64,
+    /// `--quota-backend-bytes`, or else the size that fits the disk.
     pub quota_bytes: i64,
 }
 
 /// Round-trip times of pings to another member, in milliseconds.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub struct RoundTrips {
+    /// The time of the last ping. Like the other times, it is 0 before the first.
     pub newest: f64,
+    /// The shortest time.
     pub least: f64,
+    /// The longest time.
     pub most: f64,
+    /// Of all times, for the average.
     pub sum: f64,
+    /// Of all times, for the standard deviation.
     pub sum_of_squares: f64,
+    /// Number of pings in the sums.
     pub answered: u64,
     /// Number of failed connections and connection attempts.
     pub broken: u64,
 }
 
 impl RoundTrips {
+    /// Adds a ping that took `ms` milliseconds.
     pub fn observe(&mut self, ms: f64) {
         self.least = if self.answered == 0 { ms } else { self.least.min(ms) };
         self.newest = ms;
@@ -111,12 +125,15 @@ pub struct Peers {
     pub leader_since: SystemTime,
     /// Number of heartbeats and messages with entries.
     pub appends_sent: u64,
+    /// Counts the same kinds of messages as `appends_sent`.
     pub appends_received: u64,
+    /// For `/v2/stats/leader`, which omits members without an entry.
     pub round_trips: BTreeMap<MemberId, RoundTrips>,
 }
 
 /// A running member, as the client API uses it.
 pub trait Backend: Clone + Send + Sync + 'static {
+    /// The access of a [`View`] to the state store.
     type Reader: StateReader;
 
     /// Replicates a command and returns the reply from this member's own state machine. The caller has
@@ -156,8 +173,10 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// Notifies of each change of the v2 tree with its index. [`Self::current`] contains the change by then.
     fn v2_changes(&self) -> watch::Receiver<u64>;
 
+    /// Never waits, and must be cheap: almost every request calls it.
     fn status(&self) -> Status;
 
+    /// Returns the numbers for `/v2/stats`.
     fn peers(&self) -> Peers;
 
     /// Returns the current time of a member's clock, as far as this member knows. The clocks of the members

@@ -11,6 +11,7 @@ pub(crate) const WRONG_TOKEN: &str = "unknown or expired token";
 
 /// An event that an operator may want to see. Clients can cause any number of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "each variant is explained by its type")]
 pub enum ServerEvent<'a> {
     FailedLogin(FailedLogin<'a>),
     SlowRequest(SlowRequest),
@@ -23,12 +24,14 @@ pub struct FailedLogin<'a> {
     pub address: Option<SocketAddr>,
     /// The user name in the request, if it had one.
     pub user: Option<&'a str>,
+    /// A text for the log. It never contains the password or the token.
     pub why: &'static str,
 }
 
 /// Access of the client API to the log level of its host.
 #[derive(Clone, Copy, Debug)]
 pub struct LogControl {
+    /// Returns the name of the current level, for `GET /config/local/log`.
     pub level: fn() -> &'static str,
     /// Changes the level, or returns the reason why it cannot be changed.
     pub set_level: fn(&str) -> Result<(), String>,

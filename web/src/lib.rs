@@ -4,6 +4,7 @@
 //! The host makes one [`ServerContext`] for the process. Each of its workers then passes its own backend to
 //! [`grpc_routes`] for HTTP/2 and to [`configure_http`] for HTTP/1.1.
 
+#![warn(missing_docs, clippy::missing_errors_doc)]
 // Unit tests play the part of the member, so `clippy.toml` does not apply to them.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
@@ -23,6 +24,7 @@ mod observations;
 mod ops;
 mod options;
 pub mod proto;
+mod record;
 mod server_context;
 mod service;
 mod spans;

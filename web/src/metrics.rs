@@ -5,9 +5,8 @@ pub(crate) mod durations;
 pub(crate) mod request_kind;
 pub(crate) mod rpcs;
 pub(crate) mod slow_request;
-pub(crate) mod timing;
 
-use crate::{events::Events, options::Options};
+use crate::options::Options;
 use counters::Counters;
 use durations::Durations;
 use prometheus_client::registry::Registry;
@@ -25,11 +24,11 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     /// Adds the metrics of the client API to `registry`.
-    pub fn register(mut registry: Registry, options: &Options, events: Arc<Events>) -> Self {
+    pub fn register(mut registry: Registry, options: &Options) -> Self {
         let counters = Counters::register(&mut registry);
         let rpcs = Arc::new(RpcCounts::new(options.extensive_metrics));
         registry.register_collector(Box::new(Arc::clone(&rpcs)));
-        let durations = Arc::new(Durations::new(events, options));
+        let durations = Arc::new(Durations::new(options.slow_apply));
         registry.register_collector(Box::new(Arc::clone(&durations)));
         Self { counters, rpcs, durations, registry }
     }

@@ -37,6 +37,7 @@ const SYNCS_MAX: usize = 128;
 /// never renamed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
+#[expect(missing_docs, reason = "the names are those of the JSON that the console shows")]
 pub enum Event {
     Started,
     Campaigned {
@@ -142,6 +143,7 @@ impl Default for Observations {
 }
 
 impl Observations {
+    /// Adds an event with the current time. If the queue is full, the oldest event is dropped.
     pub fn add(&self, event: Event) {
         let mut recent = self.recent();
         match event {
@@ -183,6 +185,7 @@ impl Observations {
         self.0.agreed.store(index.0, Relaxed);
     }
 
+    /// Notes the duration of a sync of the WAL. Takes no lock.
     pub fn synced(&self, took: Duration) {
         let place = self.0.sync_count.fetch_add(1, Relaxed) % SYNCS_MAX;
         self.0.syncs_us[place].store(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Relaxed);

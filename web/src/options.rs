@@ -26,8 +26,11 @@ pub const METADATA_BYTES: usize = 64 << 10;
 /// them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Versions {
+    /// `etcdserver` in `/version`, and the version in `Maintenance.Status`.
     pub server: String,
+    /// `etcdcluster` in `/version`. The target of a downgrade is checked against it.
     pub cluster: String,
+    /// `storage` in `/version`, and the version of snapshots.
     pub storage: String,
 }
 
@@ -74,6 +77,7 @@ pub struct Options {
     pub gateway: bool,
     /// Whether the web console is served (`--console`). It also needs the gateway.
     pub console: bool,
+    /// The clients that `/v2/` serves (`--enable-v2`).
     pub v2: V2Access,
     /// A request that takes longer is reported as slow (`--warning-unary-request-duration`).
     pub slow_request: Duration,
@@ -85,6 +89,7 @@ pub struct Options {
     pub bcrypt_cost: u32,
     /// A simple token expires when it was not used for this long (`--auth-token-ttl`).
     pub auth_token_ttl: Duration,
+    /// Reported to clients, some of which choose their features by them.
     pub versions: Versions,
 }
 

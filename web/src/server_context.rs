@@ -21,7 +21,10 @@ use crate::{
     spans::SpanSource,
 };
 use prometheus_client::registry::Registry;
-use quorate_core::{command::limit::Limit, types::LeaseId};
+use quorate_core::{
+    command::{RequestError, limit::Limit},
+    types::LeaseId,
+};
 use std::{
     sync::{
         Arc, OnceLock,
@@ -41,7 +44,7 @@ struct Parts {
     options: Arc<Options>,
     limits: Arc<Limits>,
     metrics: Metrics,
-    events: Arc<Events>,
+    events: Events,
     audit: Option<AuditLog>,
     observations: Observations,
     reports: Reports,
@@ -71,14 +74,14 @@ impl ServerContext {
         audit: Option<AuditLog>,
         observations: Observations,
     ) -> Self {
-        let (options, events) = (Arc::new(options), Arc::new(Events::default()));
+        let options = Arc::new(options);
         let limits = Arc::new(Limits::new(Arc::clone(&options)));
         limits.refusals.register(&mut registry);
         Self(Arc::new(Parts {
             passwords: Passwords::new(Arc::clone(&limits)),
             limits,
-            metrics: Metrics::register(registry, &options, Arc::clone(&events)),
-            events,
+            metrics: Metrics::register(registry, &options),
+            events: Events::default(),
             audit,
             observations,
             reports: Reports::default(),
@@ -126,6 +129,7 @@ impl ServerContext {
         let _ = self.0.log_control.set(control);
     }
 
+    /// For the host: the recent past of the member, which the console shows.
     #[must_use]
     pub fn observations(&self) -> &Observations {
         &self.0.observations
@@ -146,6 +150,7 @@ impl ServerContext {
         self.0.stopping.send_replace(true);
     }
 
+    /// The options that this context was made with. They never change.
     #[must_use]
     pub fn options(&self) -> &Options {
         &self.0.options
@@ -194,8 +199,8 @@ impl ServerContext {
         self.0.spans.get()
     }
 
-    pub(crate) fn stopping(&self) -> watch::Receiver<bool> {
-        self.0.stopping.subscribe()
+    pub(crate) fn stopping(&self) -> Stopping {
+        Stopping(self.0.stopping.subscribe())
     }
 
     pub(crate) fn started(&self) -> SystemTime {
@@ -215,5 +220,21 @@ impl ServerContext {
         id = (id ^ id >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         id = (id ^ id >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
         LeaseId(((id ^ id >> 31) >> 1).max(1).cast_signed())
+    }
+}
+
+/// Tells an endless stream that the process is stopping. Its owner must also hold the [`ServerContext`].
+pub(crate) struct Stopping(watch::Receiver<bool>);
+
+impl Stopping {
+    pub fn has_begun(&self) -> bool {
+        *self.0.borrow()
+    }
+
+    /// Waits for [`ServerContext::stop`], and returns the error for the client.
+    pub async fn wait(&mut self) -> ApiError {
+        // The sender lives as long as the server context.
+        let _ = self.0.wait_for(|stopping| *stopping).await;
+        RequestError::Stopped.into()
     }
 }

@@ -6,7 +6,7 @@
 
 use crate::{
     api_error::ApiError,
-    audit::{Audit as _, AuditEntry},
+    audit::{Audit, AuditEntry},
     backend::{Backend, Consistency, Context, Source, Status},
     events::WRONG_TOKEN,
     limits::{
@@ -16,15 +16,16 @@ use crate::{
         permit::{ResponsePermit, WithPermit},
         pool::{Pool, Reservation},
     },
-    metrics::{request_kind::RequestKind, slow_request::KeyPrefix, timing::RequestTiming},
+    metrics::{request_kind::RequestKind, slow_request::KeyPrefix},
     proto::etcdserverpb::{ResponseHeader, TxnRequest},
+    record::Record,
     server_context::ServerContext,
     spans::RequestSpan,
 };
 use bytes::Bytes;
-use futures::{FutureExt as _, future::BoxFuture};
+use futures::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use quorate_core::{
-    command::{Command, Reply, RequestError, growth_bytes},
+    command::{Command, Proposable, Reply, RequestError, growth_bytes, validate},
     kv::{auth::Caller, mvcc::View},
     types::{Revision, timeline::Timeline},
 };
@@ -117,6 +118,17 @@ impl Call {
         let (audit_entry, span) = (AuditEntry::default(), RequestSpan::default());
         let etcd_release = metadata(ETCD_RELEASE).map(Bytes::copy_from_slice);
         Ok(Self { context, connection, token, etcd_release, audit_entry, span, begun, decoded: None })
+    }
+
+    /// A call without metadata and without a deadline.
+    pub(crate) fn anonymous(source: Source, connection: Option<&Connection>) -> Self {
+        Self::new(|_| None, None, source, connection.cloned()).expect("only metadata and timeouts can fail")
+    }
+
+    /// Adds the decoded request to the entry of the audit log, and begins the span of its operation.
+    pub(crate) fn set_request(&mut self, request: &(impl Audit + 'static)) {
+        self.audit_entry.set_request(request);
+        self.span = self.span.operation(request);
     }
 
     /// `None` for a Unix socket.
@@ -253,6 +265,12 @@ impl<B: Backend> Service<B> {
         Ok(status)
     }
 
+    /// [`Self::admit`] for a request that only voters serve, and then [`Self::require_root`].
+    pub(crate) fn admit_root(&self, call: &Call) -> Result<(), ApiError> {
+        self.admit(call, false)?;
+        self.require_root(call)
+    }
+
     #[expect(clippy::unnecessary_wraps, reason = "the field it goes into is optional on the wire")]
     pub(crate) fn header(&self, revision: Revision) -> Option<ResponseHeader> {
         Some(header(&self.backend.status(), revision))
@@ -292,15 +310,31 @@ impl<B: Backend> Service<B> {
         Ok(limits.permit(reserved))
     }
 
-    /// Replicates a command and waits for its reply. `bytes`: size of the request, or 0 if it does not count.
-    pub(crate) async fn propose(
+    /// Replicates a valid change and waits for its reply. `bytes`: size of the request, or 0 if it does not
+    /// count.
+    pub(crate) fn propose<P: Proposable + Into<Command>>(
         &self,
-        command: Command,
+        change: P,
         bytes: usize,
         call: &Call,
-    ) -> Result<Reply, RequestError> {
+    ) -> impl Future<Output = Result<P::Reply, RequestError>> {
+        self.replicate(change.into(), bytes, call).map_ok(P::unpack)
+    }
+
+    pub(crate) async fn validate_and_propose<P: Proposable + Into<Command>>(
+        &self,
+        change: P,
+        bytes: usize,
+        call: &Call,
+    ) -> Result<P::Reply, RequestError> {
+        let command = change.into();
+        validate(&command, self.server.options().max_txn_ops)?;
+        self.replicate(command, bytes, call).await.map(P::unpack)
+    }
+
+    async fn replicate(&self, command: Command, bytes: usize, call: &Call) -> Result<Reply, RequestError> {
         let limits = self.server.limits();
-        let mut timing = self.time(RequestKind::of(&command), KeyPrefix::of_command(&command), call);
+        let mut record = self.record(RequestKind::of(&command), KeyPrefix::of_command(&command), call);
         // The backend rejects a forbidden write at once, so that needs no work and no place.
         let is_allowed = || self.backend.current().check_may(call.context.caller, &command).is_ok();
         let kept_bytes = if command.keeps_values() && is_allowed() {
@@ -323,12 +357,12 @@ impl<B: Backend> Service<B> {
         if !is_large && result.is_ok() {
             limits.observe_small(true, begun.elapsed());
         }
-        timing.timeline = Some(timeline);
-        if let Ok(reply) = &result {
-            timing.revision = reply.revision();
-            call.audit_entry.set_reply(reply);
+        record.timeline = Some(timeline);
+        record.revision = result.as_ref().ok().and_then(Reply::revision);
+        if let Ok(Reply::LeaseGranted { lease, .. }) = &result {
+            record.granted = Some(*lease);
         }
-        timing.end(result)
+        record.end(result)
     }
 
     /// Without a leader, the line hardly moves. Then a write times out as in etcd, and is never proposed.
@@ -357,9 +391,9 @@ impl<B: Backend> Service<B> {
         }
     }
 
-    /// Starts to measure a request.
-    pub(crate) fn time(&self, kind: RequestKind, key: KeyPrefix, call: &Call) -> RequestTiming<'_> {
-        RequestTiming::new(&self.server.metrics().durations, kind, key, call.address(), call.span.clone())
+    /// Begins the record of a request that is timed.
+    pub(crate) fn record<'a>(&'a self, kind: RequestKind, key: KeyPrefix, call: &'a Call) -> Record<'a> {
+        Record::begin(&self.server, call, Some((kind, key)))
     }
 
     /// Returns a state to read from.
@@ -368,34 +402,28 @@ impl<B: Backend> Service<B> {
         consistency: Consistency,
         call: &Call,
     ) -> Result<Arc<View<B::Reader>>, ApiError> {
-        self.timed_view(consistency, call, None).await
+        self.recorded_view(consistency, &mut Record::begin(&self.server, call, None)).await
     }
 
-    /// As [`Self::view`]. `timing` receives the timeline and the revision.
-    pub(crate) async fn timed_view(
+    /// As [`Self::view`]. `record` receives the timeline and the revision.
+    pub(crate) async fn recorded_view(
         &self,
         consistency: Consistency,
-        call: &Call,
-        timing: Option<&mut RequestTiming<'_>>,
+        record: &mut Record<'_>,
     ) -> Result<Arc<View<B::Reader>>, ApiError> {
-        let (begun, mut timeline) = (Instant::now(), Timeline::default());
+        let (call, mut timeline) = (record.call, Timeline::default());
         let view = self.backend.view(consistency, call.context, &mut timeline).await;
-        if let Some(timing) = timing {
-            timing.timeline = (consistency == Consistency::Linearizable).then_some(timeline);
-            timing.revision = view.as_ref().ok().map(|view| view.revision());
-        }
+        record.revision = view.as_ref().ok().map(|view| view.revision());
         if consistency == Consistency::Linearizable {
+            record.timeline = Some(timeline);
             let counters = &self.server.metrics().counters;
             match &view {
-                Ok(_) => drop(counters.reads_slow.inc_by((begun.elapsed() > SLOW_READ).into())),
+                Ok(_) => drop(counters.reads_slow.inc_by((record.begun.elapsed() > SLOW_READ).into())),
                 Err(RequestError::TimedOut { .. } | RequestError::NoLeader | RequestError::LeaderChanged) => {
                     counters.reads_failed.inc();
                 }
                 Err(_) => {}
             }
-        }
-        if let Ok(view) = &view {
-            call.audit_entry.set_revision(view.revision());
         }
         view.map_err(|error| match error {
             RequestError::TimedOut { .. } => call.timeout_error(error),

@@ -39,9 +39,11 @@ const STATE: &str = "tracestate";
 /// collector.
 #[derive(Clone)]
 pub struct SpanSource {
+    /// Its sampler decides which requests get spans.
     pub tracer: SdkTracer,
     /// The clock of a [`Timeline`].
     pub now: fn() -> Monotonic,
+    /// The source of the span `fsync`.
     pub syncs: Arc<dyn FindSync>,
 }
 

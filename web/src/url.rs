@@ -10,8 +10,9 @@ pub const NO_UNIX_PEERS: &str =
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Url(String);
 
-/// The address that a URL refers to.
+/// The address that a URL refers to. A host may be empty, and an IPv6 address has no brackets.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the parts of a URL")]
 pub enum Address {
     Tcp { host: String, port: u16 },
     Unix(PathBuf),
@@ -70,6 +71,7 @@ impl Url {
         }
     }
 
+    /// Splits the URL, and resolves no host name.
     #[must_use]
     pub fn address(&self) -> Address {
         match self.0.split_once("://") {
@@ -94,6 +96,7 @@ impl Url {
         matches!(self.address(), Address::Unix(_))
     }
 
+    /// The parsed text, without surrounding white space and without a slash after the port.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0

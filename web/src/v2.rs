@@ -16,11 +16,9 @@ use crate::{
     http::plain_text::method_not_allowed,
     http::request_body::Body,
     http::response_body::ResponseBody,
-    limits::{
-        connection::Connection,
-        permit::{ResponsePermit, WithPermit},
-    },
-    metrics::{request_kind::RequestKind, slow_request::KeyPrefix, timing::RequestTiming},
+    limits::permit::{ResponsePermit, WithPermit},
+    metrics::{request_kind::RequestKind, slow_request::KeyPrefix},
+    record::Record,
     service::{Call, Service},
 };
 use actix_web::{
@@ -31,10 +29,10 @@ use actix_web::{
 use bytes::Bytes;
 use form::{Form, Operation, Read};
 use quorate_core::{
-    command::{Command, Reply},
+    command::V2Change,
     kv::mvcc::View,
     types::{Revision, timeline::Timeline},
-    v2::{Access, Caller, Error, ErrorCode, Guarded, GuardedChange, NodePath, Request},
+    v2::{Access, Error, ErrorCode, NodePath},
 };
 use response::{EventJson, Headers, from_api_error, wall_ms};
 use std::time::SystemTime;
@@ -65,10 +63,7 @@ async fn handle<B: Backend>(service: &Service<B>, request: &HttpRequest, payload
     // The audit log omits the cause of an error, which may contain values.
     audit::end(
         &audit_entry,
-        served
-            .as_ref()
-            .map(HttpResponse::status)
-            .map_err(|error| (error.code.http_status(), error.code.message())),
+        served.as_ref().map_err(|error| (error.code.http_status(), error.code.message())),
     );
     served.unwrap_or_else(|error| response::error(&service.backend.status(), &error))
 }
@@ -78,9 +73,8 @@ async fn serve<B: Backend>(
     request: &HttpRequest,
     payload: Payload,
 ) -> Result<HttpResponse, Error> {
-    let connection = request.conn_data::<Connection>().cloned();
     let failed = |error: ApiError| from_api_error(service.server.counted(error, request.conn_data()));
-    let call = Call::new(|_| None, None, Source::Gateway, connection).map_err(failed)?;
+    let call = Call::anonymous(Source::Gateway, request.conn_data());
     let call = Call { audit_entry: audit::entry_of(request), ..call };
     service.admit(&call, false).map_err(failed)?;
     let body = body(service, request, payload).await?;
@@ -93,9 +87,9 @@ async fn serve<B: Backend>(
     match operation {
         Operation::Read(read) => {
             let key = KeyPrefix::new(path.as_str().as_bytes());
-            let mut timing = service.time(RequestKind::V2Read, key, &call);
-            let read = get(service, request, &path, &read, access, &call, &mut timing).await;
-            let read = timing.end(read);
+            let mut record = service.record(RequestKind::V2Read, key, &call);
+            let read = get(service, request, &path, &read, access, &mut record).await;
+            let read = record.end(read);
             let counters = &service.server.metrics().counters;
             if read.is_ok() { &counters.v2_reads } else { &counters.v2_reads_refused }.add(access.recursive);
             read
@@ -108,7 +102,7 @@ async fn serve<B: Backend>(
             let view = service.backend.current();
             let caller = auth::permitted(service, &view, request, &path, access).await?;
             let guard = view.v2_auth().is_enabled().then_some((caller, access));
-            change(service, operation, guard, without_node, &call).await
+            change(service, V2Change(operation, guard), without_node, &call).await
         }
     }
 }
@@ -142,14 +136,14 @@ async fn get<B: Backend>(
     path: &NodePath,
     read: &Read,
     access: Access,
-    call: &Call,
-    timing: &mut RequestTiming<'_>,
+    record: &mut Record<'_>,
 ) -> Result<HttpResponse, Error> {
+    let call = record.call;
     let consistency = if read.quorum { Consistency::Linearizable } else { Consistency::Serializable };
     let failed = |error: ApiError| from_api_error(service.server.counted(error, request.conn_data()));
     let mut timeline = Timeline::default();
     let view = service.backend.view(consistency, call.context, &mut timeline).await;
-    timing.timeline = read.quorum.then_some(timeline);
+    record.timeline = read.quorum.then_some(timeline);
     let view = view.map_err(|error| failed(error.into()))?;
     auth::permitted(service, &view, request, path, access).await?;
     let bytes = view.v2_listing_bytes(path, read.recursive);
@@ -164,40 +158,24 @@ async fn get<B: Backend>(
     Ok(head.response(StatusCode::OK).body(ResponseBody::new(response?, permit)))
 }
 
-/// `guard`: caller and access to check when the command is applied, if authentication is enabled.
 async fn change<B: Backend>(
     service: &Service<B>,
-    request: Request,
-    guard: Option<(Caller, Access)>,
+    change: V2Change,
     without_node: bool,
     call: &Call,
 ) -> Result<HttpResponse, Error> {
-    let bytes = form::request_bytes(&request);
-    let command = match guard {
-        Some((caller, access)) => {
-            Command::V2Guarded(Guarded { caller, change: GuardedChange::Key { request, access } })
-        }
-        None => Command::V2(request),
+    let failed = |error| from_api_error(service.server.counted(error, call.connection.as_ref()));
+    let bytes = form::request_bytes(&change.0);
+    let event = service.propose(change, bytes, call).await.map_err(failed)??;
+    let event = event.expect("every change by a client has an event");
+    let head = Headers::new(&service.backend.status(), event.index);
+    call.audit_entry.set_revision(Revision(event.index.cast_signed()));
+    let status = if event.is_created() { StatusCode::CREATED } else { StatusCode::OK };
+    let (permit, shown) = if without_node {
+        (ResponsePermit::default(), EventJson::action(event.action))
+    } else {
+        // The change is applied, so the response is sent even if there is no memory for it.
+        (service.permit(event.bytes(), call).await.unwrap_or_default(), EventJson::event(&event))
     };
-    let reply = service.propose(command, bytes, call).await;
-    match reply.map_err(|error| from_api_error(service.server.counted(error, call.connection.as_ref())))? {
-        Reply::V2(done) => {
-            let event = done?.expect("every change by a client has an event");
-            let head = Headers::new(&service.backend.status(), event.index);
-            call.audit_entry.set_revision(Revision(event.index.cast_signed()));
-            let status = if event.is_created() { StatusCode::CREATED } else { StatusCode::OK };
-            if without_node {
-                return Ok(response::event(
-                    &head,
-                    status,
-                    &EventJson::action(event.action),
-                    ResponsePermit::default(),
-                ));
-            }
-            // The change is applied, so the response is sent even if there is no memory for it.
-            let permit = service.permit(event.bytes(), call).await.unwrap_or_default();
-            Ok(response::event(&head, status, &EventJson::event(&event), permit))
-        }
-        other => unreachable!("unexpected reply to a change of the v2 tree: {other}"),
-    }
+    Ok(head.response(status).body(ResponseBody::new(shown.line(), permit)))
 }

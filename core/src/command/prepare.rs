@@ -36,10 +36,7 @@ pub fn validate(command: &Command, txn_ops_max: usize) -> Result<(), RequestErro
     match command {
         Command::Put(put) => validate_put(put),
         Command::DeleteRange(request) => validate_delete(request),
-        Command::Txn(txn) => {
-            walk(txn, &mut Shape { budgets: alloc::vec![txn_ops_max] })?;
-            walk(txn, &mut Duplicates::default())
-        }
+        Command::Txn(txn) => txn.validate(txn_ops_max),
         Command::LeaseGrant(grant) if grant.ttl_s > LEASE_TTL_MAX_S => Err(RequestError::LeaseTtlTooLarge),
         Command::LeaseGrant(_)
         | Command::LeaseRevoke(_)
@@ -55,6 +52,17 @@ pub fn validate(command: &Command, txn_ops_max: usize) -> Result<(), RequestErro
         | Command::Auth(_)
         | Command::BumpRevision(_)
         | Command::Import(_) => Ok(()),
+    }
+}
+
+impl Txn {
+    /// As [`validate`], for a txn that may never become a command.
+    ///
+    /// # Errors
+    /// The first exceeded limit or invalid op, or else a duplicate key.
+    pub fn validate(&self, ops_max: usize) -> Result<(), RequestError> {
+        walk(self, &mut Shape { budgets: alloc::vec![ops_max] })?;
+        walk(self, &mut Duplicates::default())
     }
 }
 

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{config::identity::added_member_id, storage::state::FjallReader};
 use quorate_core::{
-    command::{Command, Member, Reply, RequestError, check_and_prepare},
+    command::{Command, Member, Proposable as _, Reply, RequestError, check_and_prepare},
     kv::{
         lease::{LeaseCall, LeaseTime},
         mvcc::View,
@@ -231,10 +231,7 @@ impl Backend for MemberHandle {
         change: MembershipChange,
         context: Context,
     ) -> Result<Vec<Member>, RequestError> {
-        match self.request(Body::Reconfigure(change), context).await?.into_reply() {
-            Reply::Members(members) => Ok(members),
-            other => unreachable!("unexpected reply to a membership change: {other:?}"),
-        }
+        Ok(MembershipChange::unpack(self.request(Body::Reconfigure(change), context).await?.into_reply()))
     }
 
     fn new_member_id(&self, peer_urls: &[String]) -> MemberId {

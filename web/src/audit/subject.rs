@@ -73,21 +73,6 @@ impl Subject {
         subject
     }
 
-    /// The subject of a request that was not parsed: its path.
-    pub fn unparsed(path: &str) -> Self {
-        Self { method: path.to_owned().into(), changes: true, ..Self::default() }
-    }
-
-    /// The subject of a request by its HTTP method and path.
-    pub fn operation(method: &str, path: &str) -> Self {
-        Self { method: format!("{method} {path}").into(), changes: method != "GET", ..Self::default() }
-    }
-
-    /// The subject of a v2 request.
-    pub fn v2(method: &str, changes: bool) -> Self {
-        Self { method: format!("v2 {method}").into(), changes, ..Self::default() }
-    }
-
     pub fn node(&mut self, path: &str, recursive: bool) {
         let (key, key_base64, cut) = printable(path.as_bytes());
         self.spans.push(Span { key, key_base64, recursive, cut, ..Span::default() });

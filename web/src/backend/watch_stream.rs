@@ -21,7 +21,9 @@ pub(crate) const STREAM_REQUESTS: usize = 64;
 #[derive(Debug)]
 pub struct WatchSender(pub mpsc::Sender<WatchStreamRequest>);
 
+/// A request of a client on its stream (etcd API, `WatchRequest`).
 #[derive(Clone, PartialEq, Debug)]
+#[expect(missing_docs, reason = "mirrors etcd's message")]
 pub enum WatchStreamRequest {
     Create(WatchRequest),
     Cancel(WatchId),
@@ -45,13 +47,18 @@ pub enum HubRequest {
     /// The hub sends `true` to `full` when the stream has too many undelivered responses, and `false` when it
     /// accepts requests again.
     Open {
+        /// Unique among the streams of the hub.
         stream: StreamId,
+        /// Receives the responses of all watches of the stream.
         responses: ResponseSender,
+        /// Begins as `false`.
         full: watch::Sender<bool>,
     },
+    /// A request of the client. None is forwarded while the stream is full.
     Stream(StreamId, WatchStreamRequest),
     /// The client has received responses of so many bytes.
     Drained(StreamId, usize),
+    /// The last message of a stream. It ends all watches of the stream.
     Close(StreamId),
 }
 
@@ -65,6 +72,7 @@ pub struct WatchMetrics {
 }
 
 impl WatchMetrics {
+    /// Exports the counts under etcd's names, `etcd_debugging_mvcc_*`.
     pub fn register(&self, metrics: &mut Registry) {
         metrics.register("etcd_debugging_mvcc_events", "Events sent to watchers", self.events.clone());
         metrics.register(
@@ -146,6 +154,7 @@ impl Drop for ResponseReceiver {
 /// are too many responses.
 #[derive(Debug)]
 pub struct WatchReceiver {
+    /// Dropping this closes the stream at the hub.
     pub responses: ResponseReceiver,
     /// Counts each response that was sent to the client.
     pub drained: Arc<Drained>,
@@ -160,6 +169,7 @@ pub struct Drained {
 }
 
 impl Drained {
+    /// Reports responses as sent, measured by [`WatchResponse::bytes`].
     pub fn add(&self, bytes: usize) {
         self.bytes.fetch_add(bytes, Ordering::AcqRel);
         self.told.notify_one();

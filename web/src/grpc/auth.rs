@@ -12,7 +12,7 @@ use crate::{
     service::{Call, Service},
 };
 use quorate_core::{
-    command::{Command, KeyRange, Reply, encode_command},
+    command::{KeyRange, encode_command},
     kv::{
         auth::{AuthChange, AuthError, Caller, Permission, PermissionKind, ROOT},
         mvcc::View,
@@ -25,9 +25,8 @@ impl<B: Backend> Service<B> {
     pub(crate) async fn auth_enable(&self, call: &Call) -> Result<pb::AuthEnableResponse, ApiError> {
         let mut token_key = vec![0; TOKEN_KEY_BYTES];
         SystemRandom::new().fill(&mut token_key).expect("the system has random numbers");
-        Ok(pb::AuthEnableResponse {
-            header: self.change_auth(AuthChange::Enable { token_key: token_key.into() }, call).await?,
-        })
+        let change = AuthChange::Enable { token_key: token_key.into() };
+        Ok(pb::AuthEnableResponse { header: self.change_auth(change, call).await? })
     }
 
     pub(crate) async fn auth_disable(&self, call: &Call) -> Result<pb::AuthDisableResponse, ApiError> {
@@ -65,22 +64,16 @@ impl<B: Backend> Service<B> {
             return Err(ApiError::PasswordForNoPasswordUser);
         }
         let hash = user.and_then(|user| user.password_hash.clone());
-        let is_right = self
-            .server
-            .passwords()
-            .verify(request.password.into_bytes(), hash, call.connection.as_ref())
-            .await?;
+        let (passwords, connection) = (self.server.passwords(), call.connection.as_ref());
+        let is_right = passwords.verify(request.password.into_bytes(), hash, connection).await?;
         let Some(user) = user.filter(|_| is_right) else {
             self.server.events().failed_login(call.address(), Some(&request.name), WRONG_LOGIN);
             return Err(ApiError::LoginFailed);
         };
         let member = self.backend.status().raft.member;
         let issuer = (member, self.backend.time_of(member));
-        let token = self
-            .server
-            .tokens()
-            .issue(self.server.passwords(), auth, (&request.name, user), issuer, call.connection.as_ref())
-            .await?;
+        let token =
+            self.server.tokens().issue(passwords, auth, (&request.name, user), issuer, connection).await?;
         Ok(pb::AuthenticateResponse { header: self.header(view.revision()), token })
     }
 
@@ -94,9 +87,8 @@ impl<B: Backend> Service<B> {
             true => Some(self.hash_password(request.password, call).await?),
             false => None,
         };
-        Ok(pb::AuthUserAddResponse {
-            header: self.change_auth(AuthChange::AddUser { name: request.name, password_hash }, call).await?,
-        })
+        let change = AuthChange::AddUser { name: request.name, password_hash };
+        Ok(pb::AuthUserAddResponse { header: self.change_auth(change, call).await? })
     }
 
     pub(crate) async fn user_delete(
@@ -104,9 +96,8 @@ impl<B: Backend> Service<B> {
         request: pb::AuthUserDeleteRequest,
         call: &Call,
     ) -> Result<pb::AuthUserDeleteResponse, ApiError> {
-        Ok(pb::AuthUserDeleteResponse {
-            header: self.change_auth(AuthChange::DeleteUser { name: request.name }, call).await?,
-        })
+        let change = AuthChange::DeleteUser { name: request.name };
+        Ok(pb::AuthUserDeleteResponse { header: self.change_auth(change, call).await? })
     }
 
     pub(crate) async fn user_change_password(
@@ -165,9 +156,8 @@ impl<B: Backend> Service<B> {
         request: pb::AuthRoleAddRequest,
         call: &Call,
     ) -> Result<pb::AuthRoleAddResponse, ApiError> {
-        Ok(pb::AuthRoleAddResponse {
-            header: self.change_auth(AuthChange::AddRole { name: request.name }, call).await?,
-        })
+        let change = AuthChange::AddRole { name: request.name };
+        Ok(pb::AuthRoleAddResponse { header: self.change_auth(change, call).await? })
     }
 
     pub(crate) async fn role_delete(
@@ -175,9 +165,8 @@ impl<B: Backend> Service<B> {
         request: pb::AuthRoleDeleteRequest,
         call: &Call,
     ) -> Result<pb::AuthRoleDeleteResponse, ApiError> {
-        Ok(pb::AuthRoleDeleteResponse {
-            header: self.change_auth(AuthChange::DeleteRole { name: request.role }, call).await?,
-        })
+        let change = AuthChange::DeleteRole { name: request.role };
+        Ok(pb::AuthRoleDeleteResponse { header: self.change_auth(change, call).await? })
     }
 
     pub(crate) async fn role_get(
@@ -231,12 +220,8 @@ impl<B: Backend> Service<B> {
         call: &Call,
     ) -> Result<Option<pb::ResponseHeader>, ApiError> {
         self.admit(call, false)?;
-        let command = Command::Auth(change);
-        let bytes = encode_command(&command).len();
-        match self.propose(command, bytes, call).await? {
-            Reply::AuthChanged { revision } => Ok(self.header(revision)),
-            other => unreachable!("unexpected reply to a change of users: {other:?}"),
-        }
+        let bytes = encode_command(&change.clone().into()).len();
+        Ok(self.header(self.propose(change, bytes, call).await?))
     }
 
     /// Checks permissions first, because hashing is expensive.

@@ -36,8 +36,7 @@ impl<B: Backend> Service<B> {
         request: pb::MemberAddRequest,
         call: &Call,
     ) -> Result<pb::MemberAddResponse, ApiError> {
-        self.admit(call, false)?;
-        self.require_root(call)?;
+        self.admit_root(call)?;
         let peer_urls = peer_urls(&request.peer_ur_ls)?;
         let (id, learner) = (self.backend.new_member_id(&peer_urls), request.is_learner);
         let members = self
@@ -53,8 +52,7 @@ impl<B: Backend> Service<B> {
         request: pb::MemberRemoveRequest,
         call: &Call,
     ) -> Result<pb::MemberRemoveResponse, ApiError> {
-        self.admit(call, false)?;
-        self.require_root(call)?;
+        self.admit_root(call)?;
         let members = self.reconfigure(MembershipChange::Remove(MemberId(request.id)), call).await?;
         Ok(pb::MemberRemoveResponse { header: self.header(Revision(0)), members })
     }
@@ -64,8 +62,7 @@ impl<B: Backend> Service<B> {
         request: pb::MemberUpdateRequest,
         call: &Call,
     ) -> Result<pb::MemberUpdateResponse, ApiError> {
-        self.admit(call, false)?;
-        self.require_root(call)?;
+        self.admit_root(call)?;
         let change = MembershipChange::Update {
             member: MemberId(request.id),
             peer_urls: peer_urls(&request.peer_ur_ls)?,
@@ -79,8 +76,7 @@ impl<B: Backend> Service<B> {
         request: pb::MemberPromoteRequest,
         call: &Call,
     ) -> Result<pb::MemberPromoteResponse, ApiError> {
-        self.admit(call, false)?;
-        self.require_root(call)?;
+        self.admit_root(call)?;
         let members = self.reconfigure(MembershipChange::Promote(MemberId(request.id)), call).await?;
         Ok(pb::MemberPromoteResponse { header: self.header(Revision(0)), members })
     }

@@ -16,9 +16,9 @@ use crate::{
 use bytes::Bytes;
 use quorate_core::{
     command::{
-        Alarm, AlarmKind, Command, Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply,
-        KeyRange, Member, Op, OpReply, Put, PutReply, Range, RangeReply, RequestError, SortOrder, SortTarget,
-        Txn, TxnReply, validate,
+        Alarm, AlarmKind, Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply, KeyRange,
+        Member, Op, OpReply, Put, PutReply, Range, RangeReply, RequestError, SortOrder, SortTarget, Txn,
+        TxnReply,
     },
     kv::{
         auth::Caller,
@@ -33,7 +33,7 @@ fn unwrap_all(kvs: Vec<EncodedKeyValue>) -> Vec<Bytes> {
     kvs.into_iter().map(|kv| kv.0).collect()
 }
 
-pub fn range(request: pb::RangeRequest) -> Result<Range, RequestError> {
+pub(crate) fn range(request: pb::RangeRequest) -> Result<Range, RequestError> {
     if request.key.is_empty() {
         return Err(RequestError::EmptyKey);
     }
@@ -67,6 +67,7 @@ pub fn range(request: pb::RangeRequest) -> Result<Range, RequestError> {
     })
 }
 
+/// Converts a put without validating it.
 #[must_use]
 pub fn put(request: pb::PutRequest) -> Put {
     Put {
@@ -79,23 +80,25 @@ pub fn put(request: pb::PutRequest) -> Put {
     }
 }
 
+/// Converts a delete without validating it.
 #[must_use]
 pub fn delete_range(request: pb::DeleteRangeRequest) -> DeleteRange {
     DeleteRange { range: KeyRange { key: request.key, end: request.range_end }, prev_kv: request.prev_kv }
 }
 
 /// Converts and validates a transaction. Core cannot represent some invalid parts, such as an empty operation
-/// or an unknown sort order. Of several errors, the client receives the one that etcd finds first.
+/// or an unknown sort order.
+///
+/// # Errors
+/// Of several errors, the client receives the one that etcd finds first.
 pub fn txn(request: pb::TxnRequest, ops_max: usize) -> Result<Txn, ApiError> {
     let mut conversion = Conversion { error: None };
-    let command = Command::Txn(conversion.txn(request));
-    let valid = validate(&command, ops_max);
-    match (valid, conversion.error, command) {
+    let txn = conversion.txn(request);
+    match (txn.validate(ops_max), conversion.error) {
         // The check for duplicate keys comes last, so an invalid operation takes precedence over a duplicate.
-        (Ok(()) | Err(RequestError::DuplicateKey), Some(error), _) => Err(error),
-        (Err(error), ..) => Err(error.into()),
-        (Ok(()), None, Command::Txn(txn)) => Ok(txn),
-        (Ok(()), None, other) => unreachable!("the conversion returned {other:?} instead of a transaction"),
+        (Ok(()) | Err(RequestError::DuplicateKey), Some(error)) => Err(error),
+        (Err(error), _) => Err(error.into()),
+        (Ok(()), None) => Ok(txn),
     }
 }
 
@@ -167,27 +170,18 @@ fn harmless_op() -> Op {
 
 /// A value that is absent or belongs to another target counts as 0 or empty.
 fn compare_target(target: pb::compare::CompareTarget, value: Option<TargetUnion>) -> CompareTarget {
-    match target {
-        pb::compare::CompareTarget::Version => CompareTarget::Version(match value {
-            Some(TargetUnion::Version(version)) => version,
-            _ => 0,
-        }),
-        pb::compare::CompareTarget::Create => CompareTarget::Create(match value {
-            Some(TargetUnion::CreateRevision(revision)) => Revision(revision),
-            _ => Revision(0),
-        }),
-        pb::compare::CompareTarget::Mod => CompareTarget::Mod(match value {
-            Some(TargetUnion::ModRevision(revision)) => Revision(revision),
-            _ => Revision(0),
-        }),
-        pb::compare::CompareTarget::Value => CompareTarget::Value(match value {
-            Some(TargetUnion::Value(value)) => value,
-            _ => Bytes::new(),
-        }),
-        pb::compare::CompareTarget::Lease => CompareTarget::Lease(match value {
-            Some(TargetUnion::Lease(lease)) => LeaseId(lease),
-            _ => LeaseId(0),
-        }),
+    use pb::compare::CompareTarget::{Create, Lease, Mod, Value, Version};
+    match (target, value) {
+        (Version, Some(TargetUnion::Version(version))) => CompareTarget::Version(version),
+        (Version, _) => CompareTarget::Version(0),
+        (Create, Some(TargetUnion::CreateRevision(revision))) => CompareTarget::Create(Revision(revision)),
+        (Create, _) => CompareTarget::Create(Revision(0)),
+        (Mod, Some(TargetUnion::ModRevision(revision))) => CompareTarget::Mod(Revision(revision)),
+        (Mod, _) => CompareTarget::Mod(Revision(0)),
+        (Value, Some(TargetUnion::Value(value))) => CompareTarget::Value(value),
+        (Value, _) => CompareTarget::Value(Bytes::new()),
+        (Lease, Some(TargetUnion::Lease(lease))) => CompareTarget::Lease(LeaseId(lease)),
+        (Lease, _) => CompareTarget::Lease(LeaseId(0)),
     }
 }
 
@@ -221,8 +215,7 @@ pub(crate) fn response(header: Option<pb::ResponseHeader>, reply: OpReply) -> en
 }
 
 /// As in etcd, an empty key means the smallest possible one.
-#[must_use]
-pub fn watch_request(request: pb::WatchCreateRequest) -> WatchRequest {
+pub(crate) fn watch_request(request: pb::WatchCreateRequest) -> WatchRequest {
     let filtered = |filter: FilterType| request.filters.contains(&filter.into());
     let (no_put, no_delete) = (filtered(FilterType::Noput), filtered(FilterType::Nodelete));
     let key = if request.key.is_empty() { Bytes::from_static(b"\0") } else { request.key };
@@ -239,8 +232,7 @@ pub fn watch_request(request: pb::WatchCreateRequest) -> WatchRequest {
     }
 }
 
-#[must_use]
-pub fn watch_response(status: &Status, response: &WatchResponse) -> encoded::WatchResponse {
+pub(crate) fn watch_response(status: &Status, response: &WatchResponse) -> encoded::WatchResponse {
     let (compact_revision, reason) = match &response.canceled {
         None | Some(Canceled::Requested) => (0, String::new()),
         Some(Canceled::Compacted(floor)) => (floor.0, String::new()),
@@ -290,8 +282,7 @@ fn event(event: &WatchEvent) -> encoded::Event {
     }
 }
 
-#[must_use]
-pub fn member(member: Member) -> pb::Member {
+pub(crate) fn member(member: Member) -> pb::Member {
     pb::Member {
         id: member.id.0,
         name: member.name,
@@ -301,8 +292,7 @@ pub fn member(member: Member) -> pb::Member {
     }
 }
 
-#[must_use]
-pub fn alarm(alarm: &Alarm) -> AlarmMember {
+pub(crate) fn alarm(alarm: &Alarm) -> AlarmMember {
     let kind = match alarm.kind {
         AlarmKind::NoSpace | AlarmKind::DiskFull => AlarmType::Nospace,
         AlarmKind::Corrupt => AlarmType::Corrupt,
@@ -311,7 +301,7 @@ pub fn alarm(alarm: &Alarm) -> AlarmMember {
 }
 
 /// Returns `None` for `AlarmType::None`, which means every kind.
-pub fn alarm_kind(kind: i32) -> Result<Option<AlarmKind>, ApiError> {
+pub(crate) fn alarm_kind(kind: i32) -> Result<Option<AlarmKind>, ApiError> {
     match AlarmType::try_from(kind) {
         Ok(AlarmType::None) => Ok(None),
         Ok(AlarmType::Nospace) => Ok(Some(AlarmKind::NoSpace)),

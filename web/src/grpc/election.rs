@@ -27,7 +27,6 @@ use quorate_core::{
     kv::lock_queue::{self, Acquisition, Leader, Observation, QueueKey, SESSION_TTL_S, Source},
     types::Revision,
 };
-use tokio::sync::watch;
 use tonic::Status;
 
 /// One response for each new leader and for each value that it proclaims.
@@ -112,37 +111,21 @@ impl<B: Backend> Service<B> {
         self.admit(call, false)?;
         let (name, observation) = (request.name.clone(), Observation::new(&request.name));
         let leaders = Leaders { service: self.clone(), call: call.clone(), name, observation, changes: None };
-        let stream = LeaderStream {
-            leaders,
-            leaderless: Leaderless::of(self, call),
-            stopping: self.server.stopping(),
-        };
-        Ok(stream::unfold(Some(stream), LeaderStream::next).boxed())
+        let state = (leaders, Leaderless::of(self, call), self.server.stopping());
+        let responses = stream::try_unfold(state, |(mut leaders, mut leaderless, mut stopping)| async move {
+            let response = tokio::select! {
+                response = leaders.next() => response,
+                error = leaderless.wait_too_long() => Err(error),
+                error = stopping.wait() => Err(error),
+            };
+            Ok(Some((response?, (leaders, leaderless, stopping))))
+        });
+        Ok(responses.boxed())
     }
 
     fn leader_response(&self, leader: Leader) -> Result<LeaderResponse, ApiError> {
         let kv = KeyValue::decode(leader.kv.0).map_err(|_| RequestError::StorageFailed)?;
         Ok(LeaderResponse { header: self.header(leader.revision), kv: Some(kv) })
-    }
-}
-
-struct LeaderStream<B: Backend> {
-    leaders: Leaders<B>,
-    leaderless: Leaderless<B>,
-    /// Whether the process is stopping.
-    stopping: watch::Receiver<bool>,
-}
-
-impl<B: Backend> LeaderStream<B> {
-    async fn next(this: Option<Self>) -> Option<(Result<LeaderResponse, Status>, Option<Self>)> {
-        let mut this = this?;
-        let reply = tokio::select! {
-            reply = this.leaders.next() => reply,
-            () = this.leaderless.wait_too_long() => Err(RequestError::NoLeader.into()),
-            _ = this.stopping.wait_for(|stopping| *stopping) => Err(RequestError::Stopped.into()),
-        };
-        let next = reply.is_ok().then_some(this);
-        Some((reply.map_err(Status::from), next))
     }
 }
 

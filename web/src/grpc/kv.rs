@@ -7,24 +7,23 @@ use crate::{
     backend::{Backend, Consistency},
     grpc::{convert, responses::Responses},
     limits::{UNCOUNTED_BYTES, pool::Pool},
-    metrics::{
-        durations::RangeTiming, request_kind::RequestKind, slow_request::KeyPrefix, timing::RequestTiming,
-    },
+    metrics::{request_kind::RequestKind, slow_request::KeyPrefix},
     proto::{
         encoded::{self, Response},
         etcdserverpb as pb,
     },
+    record::Record,
     service::{Call, INLINE_BYTES, SLICE_BYTES, Service, UNPACED_SLICES, WHOLE_RESPONSE_BYTES},
 };
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use prost::Message as _;
 use quorate_core::{
-    command::{Command, Compact, Op, OpReply, Range, Reply, RequestError, Txn, validate},
+    command::{Compact, Op, OpReply, Range, RequestError, Txn},
     kv::mvcc::{Meter, View},
     types::Revision,
 };
 use slices::Slices;
-use std::sync::Arc;
+use std::{sync::Arc, time::Instant};
 use tonic::Status;
 
 /// A chunk of a `RangeStream` ends at the latest with the key-value that reaches this size.
@@ -33,12 +32,12 @@ const CHUNK_BYTES: u64 = 128 << 10;
 impl<B: Backend> Service<B> {
     pub(crate) async fn range(&self, request: pb::RangeRequest, call: &Call) -> Result<OpReply, ApiError> {
         let range = self.validate_range(request, call)?;
-        let mut timing = self.time(RequestKind::Range, KeyPrefix::new(&range.range.key), call);
+        let mut record = self.record(RequestKind::Range, KeyPrefix::new(&range.range.key), call);
         let reply = async {
-            let view = self.range_view(&range, call, Some(&mut timing)).await?;
-            let timing = RangeTiming::new(&self.server.metrics().durations);
-            let waited = (!range.serializable).then(|| call.begun.elapsed());
-            let reply = timing.end(self.evaluate(view, Op::Range(range), INLINE_BYTES, call).await)?;
+            let view = self.range_view(&range, &mut record).await?;
+            let range_begun = *record.range_begun.insert(Instant::now());
+            let waited = (!range.serializable).then(|| range_begun - call.begun);
+            let reply = self.evaluate(view, Op::Range(range), INLINE_BYTES, call).await?;
             // Long lists must not cause their own pacing.
             if let Some(waited) = waited.filter(|_| reply.is_complete()) {
                 self.server.limits().observe_small(false, waited);
@@ -46,7 +45,7 @@ impl<B: Backend> Service<B> {
             Ok(reply)
         };
         let reply = reply.await;
-        timing.end(reply)
+        record.end(reply)
     }
 
     /// Evaluates a read, with at most `reply_bytes` in its reply. The worker tries it first. If one slice is
@@ -104,7 +103,7 @@ impl<B: Backend> Service<B> {
         if range.is_filtered() {
             return Err(ApiError::StreamFiltered);
         }
-        let view = self.range_view(&range, call, None).await?;
+        let view = self.range_view(&range, &mut Record::begin(&self.server, call, None)).await?;
         let revision = if range.revision.0 > 0 { range.revision } else { view.revision() };
         let (backend, caller, keys) = (self.backend.clone(), call.context.caller, range.range.clone());
         let reply = self.evaluate(view, Op::Range(range), 0, call).await?;
@@ -126,7 +125,7 @@ impl<B: Backend> Service<B> {
     pub(crate) async fn put(&self, request: pb::PutRequest, call: &Call) -> Result<OpReply, ApiError> {
         self.admit(call, false)?;
         let bytes = request.encoded_len();
-        self.validate_and_propose(Command::Put(convert::put(request)), bytes, call).await.map(of_keys)
+        Ok(OpReply::Put(self.validate_and_propose(convert::put(request), bytes, call).await?))
     }
 
     pub(crate) async fn delete_range(
@@ -136,8 +135,9 @@ impl<B: Backend> Service<B> {
     ) -> Result<OpReply, ApiError> {
         self.admit(call, false)?;
         let bytes = request.encoded_len();
-        let command = Command::DeleteRange(convert::delete_range(request));
-        self.validate_and_propose(command, bytes, call).await.map(of_keys)
+        Ok(OpReply::DeleteRange(
+            self.validate_and_propose(convert::delete_range(request), bytes, call).await?,
+        ))
     }
 
     pub(crate) async fn txn(&self, request: pb::TxnRequest, call: &Call) -> Result<OpReply, ApiError> {
@@ -150,7 +150,7 @@ impl<B: Backend> Service<B> {
     pub(super) async fn run_txn(&self, txn: Txn, bytes: usize, call: &Call) -> Result<OpReply, ApiError> {
         match read_only_consistency(&txn) {
             Some(consistency) => self.read_txn(txn, consistency, call).await,
-            None => Ok(of_keys(self.propose(Command::Txn(txn), bytes, call).await?)),
+            None => Ok(OpReply::Txn(self.propose(txn, bytes, call).await?)),
         }
     }
 
@@ -159,29 +159,14 @@ impl<B: Backend> Service<B> {
         request: pb::CompactionRequest,
         call: &Call,
     ) -> Result<pb::CompactionResponse, ApiError> {
-        self.admit(call, false)?;
-        self.require_root(call)?;
+        self.admit_root(call)?;
         let bytes = request.encoded_len();
         let compact = Compact { revision: Revision(request.revision), physical: request.physical };
-        match self.validate_and_propose(Command::Compact(compact), bytes, call).await? {
-            Reply::Compact { revision } => {
-                if compact.physical {
-                    self.backend.compacted_physically(compact.revision, call.context).await?;
-                }
-                Ok(pb::CompactionResponse { header: self.header(revision) })
-            }
-            other => unreachable!("unexpected reply to a compaction: {other:?}"),
+        let revision = self.validate_and_propose(compact, bytes, call).await?;
+        if compact.physical {
+            self.backend.compacted_physically(compact.revision, call.context).await?;
         }
-    }
-
-    pub(super) async fn validate_and_propose(
-        &self,
-        command: Command,
-        bytes: usize,
-        call: &Call,
-    ) -> Result<Reply, ApiError> {
-        validate(&command, self.server.options().max_txn_ops)?;
-        Ok(self.propose(command, bytes, call).await?)
+        Ok(pb::CompactionResponse { header: self.header(revision) })
     }
 
     fn validate_range(&self, request: pb::RangeRequest, call: &Call) -> Result<Range, ApiError> {
@@ -192,21 +177,20 @@ impl<B: Backend> Service<B> {
     async fn range_view(
         &self,
         range: &Range,
-        call: &Call,
-        timing: Option<&mut RequestTiming<'_>>,
+        record: &mut Record<'_>,
     ) -> Result<Arc<View<B::Reader>>, ApiError> {
         let consistency =
             if range.serializable { Consistency::Serializable } else { Consistency::Linearizable };
-        let view = self.timed_view(consistency, call, timing).await?;
-        view.auth().check_read(call.context.caller, &range.range)?;
+        let view = self.recorded_view(consistency, record).await?;
+        view.auth().check_read(record.call.context.caller, &range.range)?;
         self.server.metrics().counters.ranges.inc();
         Ok(view)
     }
 
     async fn read_txn(&self, txn: Txn, consistency: Consistency, call: &Call) -> Result<OpReply, ApiError> {
-        let mut timing = self.time(RequestKind::ReadonlyTxn, KeyPrefix::of_txn(&txn), call);
+        let mut record = self.record(RequestKind::ReadonlyTxn, KeyPrefix::of_txn(&txn), call);
         let reply = async {
-            let view = self.timed_view(consistency, call, Some(&mut timing)).await?;
+            let view = self.recorded_view(consistency, &mut record).await?;
             view.check_may_read(call.context.caller, &txn)?;
             self.evaluate(view, Op::Txn(txn), UNCOUNTED_BYTES as u64, call).await
         };
@@ -214,12 +198,8 @@ impl<B: Backend> Service<B> {
         if let Ok(OpReply::Txn(reply)) = &reply {
             self.server.metrics().counters.ranges.inc_by(reply.responses.len() as u64);
         }
-        timing.end(reply)
+        record.end(reply)
     }
-}
-
-fn of_keys(reply: Reply) -> OpReply {
-    reply.try_into().expect("a change of keys has the reply of an op")
 }
 
 /// Returns the consistency that a read-only transaction needs, or `None` if it writes and must go through the

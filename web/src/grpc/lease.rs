@@ -14,11 +14,10 @@ use futures::{
 };
 use prost::Message as _;
 use quorate_core::{
-    command::{Command, LeaseGrant, LeaseRevoke, Reply, RequestError},
+    command::{LeaseGrant, LeaseRevoke},
     kv::{lease::LeaseCall, mvcc::View},
     types::LeaseId,
 };
-use std::sync::Arc;
 use tonic::Status;
 
 /// Keepalives of a stream that are processed at once. At this number, no further requests are read.
@@ -40,16 +39,14 @@ impl<B: Backend> Service<B> {
         let bytes = request.encoded_len();
         let lease = if request.id == 0 { self.server.new_lease_id() } else { LeaseId(request.id) };
         let ttl_s = request.ttl.max(self.server.options().lease_ttl_min_s);
-        match self.validate_and_propose(Command::LeaseGrant(LeaseGrant { lease, ttl_s }), bytes, call).await?
-        {
-            Reply::LeaseGranted { revision, lease, ttl_s } => Ok(pb::LeaseGrantResponse {
-                header: self.header(revision),
-                id: lease.0,
-                ttl: ttl_s,
-                error: String::new(),
-            }),
-            other => unreachable!("unexpected reply to a grant: {other:?}"),
-        }
+        let (revision, LeaseGrant { lease, ttl_s }) =
+            self.validate_and_propose(LeaseGrant { lease, ttl_s }, bytes, call).await?;
+        Ok(pb::LeaseGrantResponse {
+            header: self.header(revision),
+            id: lease.0,
+            ttl: ttl_s,
+            error: String::new(),
+        })
     }
 
     pub(crate) async fn lease_revoke(
@@ -59,17 +56,9 @@ impl<B: Backend> Service<B> {
     ) -> Result<pb::LeaseRevokeResponse, ApiError> {
         self.admit(call, false)?;
         let bytes = request.encoded_len();
-        match self
-            .validate_and_propose(
-                Command::LeaseRevoke(LeaseRevoke { lease: LeaseId(request.id) }),
-                bytes,
-                call,
-            )
-            .await?
-        {
-            Reply::LeaseRevoked { revision } => Ok(pb::LeaseRevokeResponse { header: self.header(revision) }),
-            other => unreachable!("unexpected reply to a revocation: {other:?}"),
-        }
+        let revision =
+            self.validate_and_propose(LeaseRevoke { lease: LeaseId(request.id) }, bytes, call).await?;
+        Ok(pb::LeaseRevokeResponse { header: self.header(revision) })
     }
 
     /// Responds in the order of the requests and processes several at once. The first error ends the stream.
@@ -84,17 +73,24 @@ impl<B: Backend> Service<B> {
             .map(move |request| {
                 let (service, call) = (service.clone(), call.clone());
                 async move {
-                    let (request, audit_entry) = (request?, call.audit_entry.next_request());
-                    audit_entry.set_request(&request);
-                    let call = Call { span: call.span.operation(&request), ..call };
+                    let request = request?;
+                    let mut call = Call { audit_entry: call.audit_entry.next_request(), ..call };
+                    call.set_request(&request);
                     let response = service.keep_alive(request, &call).await;
-                    audit_entry.finish(&response);
+                    call.audit_entry.finish(&response);
                     Ok(response?)
                 }
             })
             .buffered(KEEP_ALIVES_AHEAD);
-        let stream = KeepAliveStream { responses: responses.boxed(), stopping: self.server.stopping() };
-        Ok(stream::unfold(Some(stream), KeepAliveStream::next).boxed())
+        let state = (responses.boxed(), self.server.stopping());
+        let until_stop = stream::try_unfold(state, |(mut responses, mut stopping)| async move {
+            let response = tokio::select! {
+                response = responses.next() => response.transpose(),
+                error = stopping.wait() => Err(Status::from(error)),
+            };
+            Ok(response?.map(|response| (response, (responses, stopping))))
+        });
+        Ok(until_stop.boxed())
     }
 
     async fn keep_alive(
@@ -157,6 +153,7 @@ impl<B: Backend> Service<B> {
         self.require_user(call)?;
         let view = self.backend.current();
         view.check_not_diverged()?;
+        let header = self.header(view.revision());
         let (bytes, caller) = (view.lease_count() * LEASE_BYTES, call.context.caller);
         let list = move |view: &View<B::Reader>| {
             let mut leases = Vec::new();
@@ -164,34 +161,8 @@ impl<B: Backend> Service<B> {
                 view.check_may_see_keys(caller, lease)?;
                 leases.push(pb::LeaseStatus { id: lease.0 });
             }
-            Ok(leases)
+            Ok(pb::LeaseLeasesResponse { header, leases })
         };
-        let WithPermit { response: leases, permit } =
-            self.read_whole(Arc::clone(&view), bytes, call, list).await?;
-        Ok(WithPermit {
-            response: pb::LeaseLeasesResponse { header: self.header(view.revision()), leases },
-            permit,
-        })
-    }
-}
-
-/// The responses of one stream, until the process stops.
-struct KeepAliveStream {
-    responses: KeepAliveResponses,
-    stopping: tokio::sync::watch::Receiver<bool>,
-}
-
-impl KeepAliveStream {
-    async fn next(this: Option<Self>) -> Option<(Result<pb::LeaseKeepAliveResponse, Status>, Option<Self>)> {
-        let mut this = this?;
-        let response = tokio::select! {
-            response = this.responses.next() => response?,
-            // The sender lives as long as the server context, which the service holds.
-            _ = this.stopping.wait_for(|stopping| *stopping) => {
-                Err(ApiError::from(RequestError::Stopped).into())
-            }
-        };
-        let next = response.is_ok().then_some(this);
-        Some((response, next))
+        self.read_whole(view, bytes, call, list).await
     }
 }

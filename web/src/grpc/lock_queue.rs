@@ -2,18 +2,16 @@
 
 use crate::{
     api_error::ApiError,
-    audit::AuditEntry,
     backend::{
-        Backend, Context,
+        Backend, Source,
         watch_stream::{WatchReceiver, WatchSender, WatchStreamRequest},
     },
     proto::etcdserverpb as pb,
     service::{Call, Service},
-    spans::RequestSpan,
 };
 use bytes::Bytes;
 use quorate_core::{
-    command::{Command, KeyRange, OpReply, RequestError, Txn, TxnReply, encode_command, validate},
+    command::{KeyRange, Proposable as _, RequestError, Txn, TxnReply, encode_command},
     kv::{
         auth::Caller,
         lock_queue::{Acquisition, Ownership, Waiter, WaiterEffect, WaiterInput},
@@ -88,14 +86,8 @@ impl<B: Backend> Service<B> {
                 let mut changes = Changes::open(self, call);
                 for key in keys {
                     let range = KeyRange { key, end: Bytes::new() };
-                    changes
-                        .add(WatchRequest {
-                            range,
-                            start_revision: from,
-                            no_put: true,
-                            ..WatchRequest::default()
-                        })
-                        .await?;
+                    let deletions = WatchRequest { range, no_put: true, ..WatchRequest::default() };
+                    changes.add(WatchRequest { start_revision: from, ..deletions }).await?;
                 }
                 changes.next().await.map(|_| WaiterInput::Changed)
             }
@@ -110,23 +102,13 @@ impl<B: Backend> Service<B> {
             () = caller.closed() => ApiError::ClientDisconnected,
             () = call.disconnected() => ApiError::ClientDisconnected,
             () = until(call.context.deadline) => ApiError::DeadlineExceeded,
-            _ = stopping.wait_for(|stopping| *stopping) => RequestError::Stopped.into(),
+            error = stopping.wait() => error,
         }
     }
 
     async fn leave(&self, waiter: &Waiter, of: &Call) {
-        let context = Context { caller: of.context.caller, ..Context::internal(None) };
-        let (audit_entry, span) = (AuditEntry::default(), RequestSpan::default());
-        let call = Call {
-            begun: std::time::Instant::now(),
-            decoded: None,
-            context,
-            connection: None,
-            token: None,
-            etcd_release: None,
-            audit_entry,
-            span,
-        };
+        let mut call = Call::anonymous(Source::Internal, None);
+        call.context.caller = of.context.caller;
         let Some(leave) = waiter.leave() else { return };
         for _ in 0..LEAVE_ATTEMPTS {
             if self.run_internal_txn(leave.clone(), &call).await.is_ok() {
@@ -137,16 +119,11 @@ impl<B: Backend> Service<B> {
 
     pub(super) async fn run_internal_txn(&self, txn: Txn, call: &Call) -> Result<TxnReply, ApiError> {
         self.admit(call, false)?;
-        let command = Command::Txn(txn);
-        validate(&command, self.server.options().max_txn_ops)?;
-        let bytes = encode_command(&command).len();
-        let Command::Txn(txn) = command else { unreachable!("the command is a transaction") };
+        txn.validate(self.server.options().max_txn_ops)?;
+        let bytes = encode_command(&txn.clone().into()).len();
         let reply = self.run_txn(txn, bytes, call).await?;
         // Each of its few ranges returns at most one key.
-        match self.backend.current().complete(reply)? {
-            OpReply::Txn(reply) => Ok(reply),
-            other => unreachable!("unexpected reply to a txn: {other:?}"),
-        }
+        Ok(Txn::unpack(self.backend.current().complete(reply)?.into_reply()))
     }
 
     pub(super) async fn grant(&self, ttl_s: i64, call: &Call) -> Result<LeaseId, ApiError> {

@@ -11,7 +11,7 @@ use crate::{
     service::{Call, SLICE_BYTES, Service, UNPACED_SLICES, header},
 };
 use quorate_core::{
-    command::{Alarm, AlarmChange, Command, Reply, RequestError},
+    command::{Alarm, AlarmChange, RequestError},
     kv::mvcc::Meter,
     types::{MemberId, Revision},
 };
@@ -22,7 +22,7 @@ const EMPTY_STORE_BYTES: i64 = 20 << 10;
 
 impl<B: Backend> Service<B> {
     /// The status of this member alone. Learners serve it, too.
-    pub(crate) fn status(&self, call: &Call) -> Result<pb::StatusResponse, ApiError> {
+    pub(crate) async fn status(&self, call: &Call) -> Result<pb::StatusResponse, ApiError> {
         let status = self.admit(call, true)?;
         self.require_user(call)?;
         let view = self.backend.current();
@@ -62,51 +62,37 @@ impl<B: Backend> Service<B> {
     ) -> Result<pb::AlarmResponse, ApiError> {
         self.admit(call, false)?;
         let kind = convert::alarm_kind(request.alarm)?;
+        let response = |revision, alarms| pb::AlarmResponse { header: self.header(revision), alarms };
         let active = match AlarmAction::try_from(request.action).map_err(|_| ApiError::UnknownAlarm)? {
             AlarmAction::Get => {
                 self.require_user(call)?;
                 let view = self.view(Consistency::Linearizable, call).await?;
                 let alarms =
                     view.alarms().iter().filter(|alarm| kind.is_none_or(|kind| alarm.kind.public() == kind));
-                return Ok(pb::AlarmResponse {
-                    header: self.header(view.revision()),
-                    alarms: alarms.map(convert::alarm).collect(),
-                });
+                return Ok(response(view.revision(), alarms.map(convert::alarm).collect()));
             }
             AlarmAction::Activate => true,
             AlarmAction::Deactivate => false,
         };
         self.require_root(call)?;
-        let Some(kind) = kind else {
-            return Ok(pb::AlarmResponse {
-                header: self.header(self.backend.current().revision()),
-                alarms: Vec::new(),
-            });
-        };
+        let Some(kind) = kind else { return Ok(response(self.backend.current().revision(), Vec::new())) };
         let change = AlarmChange { alarm: Alarm { member: MemberId(request.member_id), kind }, active };
-        match self.propose(Command::Alarm(change), 0, call).await? {
-            Reply::Alarm { revision, alarms } => Ok(pb::AlarmResponse {
-                header: self.header(revision),
-                alarms: alarms.iter().map(convert::alarm).collect(),
-            }),
-            other => unreachable!("unexpected reply to an alarm: {other:?}"),
-        }
+        let (revision, alarms) = self.propose(change, 0, call).await?;
+        Ok(response(revision, alarms.iter().map(convert::alarm).collect()))
     }
 
     /// Does nothing, because the store reclaims space by itself.
-    pub(crate) fn defragment(&self, call: &Call) -> Result<pb::DefragmentResponse, ApiError> {
+    pub(crate) async fn defragment(&self, call: &Call) -> Result<pb::DefragmentResponse, ApiError> {
         let begun = Instant::now();
-        self.admit(call, false)?;
-        self.require_root(call)?;
+        self.admit_root(call)?;
         self.server.metrics().durations.defragmentations.observe(begun.elapsed().as_secs_f64());
         Ok(pb::DefragmentResponse { header: None })
     }
 
     /// A hash of everything that this member has applied. It is equal on all members with the same applied
     /// index.
-    pub(crate) fn hash(&self, call: &Call) -> Result<pb::HashResponse, ApiError> {
-        self.admit(call, false)?;
-        self.require_root(call)?;
+    pub(crate) async fn hash(&self, call: &Call) -> Result<pb::HashResponse, ApiError> {
+        self.admit_root(call)?;
         let (view, begun) = (self.backend.current(), Instant::now());
         let hash = u32::try_from(view.digest() & u128::from(u32::MAX)).expect("the lowest 32 bits");
         self.server.metrics().durations.hashes.observe(begun.elapsed().as_secs_f64());
@@ -118,8 +104,7 @@ impl<B: Backend> Service<B> {
         request: pb::HashKvRequest,
         call: &Call,
     ) -> Result<pb::HashKvResponse, ApiError> {
-        self.admit(call, false)?;
-        self.require_root(call)?;
+        self.admit_root(call)?;
         let view = self.backend.current();
         let current = view.revision();
         let (begun, meter) = (Instant::now(), Meter::new(SLICE_BYTES, 0));
@@ -139,8 +124,7 @@ impl<B: Backend> Service<B> {
         request: pb::MoveLeaderRequest,
         call: &Call,
     ) -> Result<pb::MoveLeaderResponse, ApiError> {
-        self.admit(call, false)?;
-        self.require_root(call)?;
+        self.admit_root(call)?;
         self.backend.transfer(MemberId(request.target_id), call.context).await?;
         Ok(pb::MoveLeaderResponse { header: None })
     }
@@ -152,8 +136,7 @@ impl<B: Backend> Service<B> {
         request: pb::DowngradeRequest,
         call: &Call,
     ) -> Result<pb::DowngradeResponse, ApiError> {
-        self.admit(call, false)?;
-        self.require_root(call)?;
+        self.admit_root(call)?;
         let cluster = minor_version(&self.server.options().versions.cluster)
             .expect("the version of this process is valid");
         let action = DowngradeAction::try_from(request.action).map_err(|_| ApiError::UnknownMethod)?;

@@ -87,15 +87,9 @@ fn method<B: Backend>(service: &Arc<Service<B>>, rpc: RpcId) -> Method {
         "etcdserverpb.Cluster/MemberPromote" => unary!(member_promote),
 
         "etcdserverpb.Maintenance/Alarm" => unary!(alarm),
-        "etcdserverpb.Maintenance/Status" => {
-            rpc!(|service, _: pb::StatusRequest, call| one(&service.status(&call)?)?)
-        }
-        "etcdserverpb.Maintenance/Defragment" => {
-            rpc!(|service, _: pb::DefragmentRequest, call| one(&service.defragment(&call)?)?)
-        }
-        "etcdserverpb.Maintenance/Hash" => {
-            rpc!(|service, _: pb::HashRequest, call| one(&service.hash(&call)?)?)
-        }
+        "etcdserverpb.Maintenance/Status" => unary!(status, pb::StatusRequest),
+        "etcdserverpb.Maintenance/Defragment" => unary!(defragment, pb::DefragmentRequest),
+        "etcdserverpb.Maintenance/Hash" => unary!(hash, pb::HashRequest),
         "etcdserverpb.Maintenance/HashKV" => unary!(hash_kv),
         "etcdserverpb.Maintenance/Snapshot" => {
             rpc!(|service, _: pb::SnapshotRequest, call| Responses::many(service.snapshot(&call).await?))
@@ -171,8 +165,7 @@ where
         let call = service.authenticated(call);
         let begin = move |service, message, mut call: Call| {
             let request: Q = decode(message)?;
-            call.audit_entry.set_request(&request);
-            call.span = call.span.operation(&request);
+            call.set_request(&request);
             Ok(serve(service, request, call).boxed())
         };
         let (service, may_be_long) =

@@ -29,6 +29,7 @@ const FRAME_BYTES: usize = 64 << 10;
 const BATCH_BYTES: usize = 32 << 10;
 
 /// The messages that an RPC sends.
+#[derive(Default)]
 pub(super) struct Responses {
     /// The first bytes to send.
     first: Bytes,
@@ -69,7 +70,7 @@ impl Responses {
     ) -> Result<Self, ApiError> {
         let mut bytes = Vec::new();
         append(message, &mut bytes)?;
-        Ok(Self { permit: permit(bytes.len()), first: bytes.into(), backlog: None, rest: Source::Nothing })
+        Ok(Self { permit: permit(bytes.len()), first: bytes.into(), ..Self::default() })
     }
 
     /// One message of `message_bytes`, in pieces that hold their own permits.
@@ -78,7 +79,7 @@ impl Responses {
         pieces: BoxStream<'static, Result<Bytes, Status>>,
     ) -> Result<Self, ApiError> {
         let first = Bytes::copy_from_slice(&prefix(message_bytes)?);
-        Ok(Self { first, backlog: None, rest: Source::Pieces(pieces), permit: ResponsePermit::default() })
+        Ok(Self { first, rest: Source::Pieces(pieces), ..Self::default() })
     }
 
     /// A stream, which ends at its first error.
@@ -97,12 +98,7 @@ impl Responses {
                 Ok(permit)
             }))
         };
-        Self {
-            first: Bytes::new(),
-            backlog: None,
-            rest: Source::Messages(Box::new(next)),
-            permit: ResponsePermit::default(),
-        }
+        Self { rest: Source::Messages(Box::new(next)), ..Self::default() }
     }
 
     /// For a stream that reads its requests only while its responses are read.

@@ -9,11 +9,12 @@ use crate::{
     },
     grpc::convert,
     limits::{client::ClientId, connection::Connection},
+    metrics::counters::GaugeShare,
     proto::{
         encoded,
         etcdserverpb::{self as pb, watch_request::RequestUnion},
     },
-    server_context::ServerContext,
+    server_context::Stopping,
     service::{Call, Service},
     spans::RequestSpan,
 };
@@ -72,9 +73,10 @@ pub(crate) fn watch_responses<B: Backend>(
         leaderless: Leaderless::of(service, call),
         taken_bytes: 0,
         stopping: service.server.stopping(),
-        open: OpenWatches::begin(service.server.clone()),
+        _open_stream: GaugeShare::new(&service.server.metrics().counters.watch_streams, 1),
+        open_watches: GaugeShare::new(&service.server.metrics().counters.watchers, 0),
     };
-    Ok(stream::unfold(Some(Box::new(stream)), WatchStream::next).boxed())
+    Ok(stream::try_unfold(Box::new(stream), WatchStream::next).boxed())
 }
 
 /// Responses of a stream on their way to the transport.
@@ -95,34 +97,9 @@ struct WatchStream<B: Backend> {
     leaderless: Leaderless<B>,
     /// Size of the latest response. The transport has sent it when it asks for the next one.
     taken_bytes: usize,
-    /// Whether the process is stopping.
-    stopping: tokio::sync::watch::Receiver<bool>,
-    open: OpenWatches,
-}
-
-/// Counts an open stream and its watches for `/metrics`.
-struct OpenWatches {
-    server: ServerContext,
-    watches: i64,
-}
-
-impl OpenWatches {
-    fn begin(server: ServerContext) -> Self {
-        server.metrics().counters.watch_streams.inc();
-        Self { server, watches: 0 }
-    }
-
-    fn add(&mut self, watches: i64) {
-        self.watches += watches;
-        self.server.metrics().counters.watchers.inc_by(watches);
-    }
-}
-
-impl Drop for OpenWatches {
-    fn drop(&mut self) {
-        self.server.metrics().counters.watch_streams.dec();
-        self.add(-self.watches);
-    }
+    stopping: Stopping,
+    _open_stream: GaugeShare,
+    open_watches: GaugeShare,
 }
 
 /// An invalid request, which ends the stream.
@@ -142,43 +119,36 @@ pub(super) struct Leaderless<B> {
 
 impl<B: Backend> WatchStream<B> {
     /// The stream is boxed, because it moves in and out for each response.
-    async fn next(
-        this: Option<Box<Self>>,
-    ) -> Option<(Result<encoded::WatchResponse, Status>, Option<Box<Self>>)> {
-        let mut this = this?;
-        if this.taken_bytes > 0 {
-            this.receiver.drained.add(std::mem::take(&mut this.taken_bytes));
+    async fn next(mut self: Box<Self>) -> Result<Option<(encoded::WatchResponse, Box<Self>)>, Status> {
+        if self.taken_bytes > 0 {
+            self.receiver.drained.add(std::mem::take(&mut self.taken_bytes));
         }
         loop {
             if let Some(invalid_request) =
-                this.failed.take_if(|invalid_request| invalid_request.creates_before <= this.created)
+                self.failed.take_if(|invalid_request| invalid_request.creates_before <= self.created)
             {
-                return Some((Err(invalid_request.status), None));
+                return Err(invalid_request.status);
             }
-            let is_stopping = *this.stopping.borrow();
+            let is_stopping = self.stopping.has_begun();
             tokio::select! {
-                // While responses wait, `stopped` is not polled, because that takes a lock.
+                // While responses wait, `stopping` is not polled, because that takes a lock.
                 biased;
-                failed = invalid_request(&mut this.invalid_request) => {
-                    (this.invalid_request, this.failed) = (None, failed);
+                failed = invalid_request(&mut self.invalid_request) => {
+                    (self.invalid_request, self.failed) = (None, failed);
                 }
-                () = this.leaderless.wait_too_long() => {
-                    return Some((Err(ApiError::from(RequestError::NoLeader).into()), None));
-                }
-                response = this.receiver.responses.recv(), if !is_stopping => {
-                    let Some(response) = response else {
-                        return Some((Err(ApiError::from(RequestError::Stopped).into()), None));
-                    };
-                    this.taken_bytes = response.bytes();
-                    this.created += u64::from(response.created);
+                error = self.leaderless.wait_too_long() => return Err(error.into()),
+                response = self.receiver.responses.recv(), if !is_stopping => {
+                    let response = response.ok_or(ApiError::from(RequestError::Stopped))?;
+                    self.taken_bytes = response.bytes();
+                    self.created += u64::from(response.created);
                     if response.created != response.canceled.is_some() {
-                        this.open.add(if response.created { 1 } else { -1 });
+                        self.open_watches.add(if response.created { 1 } else { -1 });
                     }
                     if let Some(Canceled::TooManyWatches(limit)) = response.canceled {
-                        this.service.server.limits().refusals.add(limit.limit(), this.client);
+                        self.service.server.limits().refusals.add(limit.limit(), self.client);
                     }
-                    let message = convert::watch_response(&this.service.backend.status(), &response);
-                    if response.created && let Ok((audit_entry, _span)) = this.audit_entries.try_recv() {
+                    let message = convert::watch_response(&self.service.backend.status(), &response);
+                    if response.created && let Ok((audit_entry, _span)) = self.audit_entries.try_recv() {
                         audit_entry.set_revision(response.revision);
                         match &response.canceled {
                             Some(Canceled::Forbidden(error)) => {
@@ -188,11 +158,9 @@ impl<B: Backend> WatchStream<B> {
                             None => audit_entry.succeeded(),
                         }
                     }
-                    return Some((Ok(message), Some(this)));
+                    return Ok(Some((message, self)));
                 }
-                () = stopped(&mut this.stopping) => {
-                    return Some((Err(ApiError::from(RequestError::Stopped).into()), None));
-                }
+                error = self.stopping.wait() => return Err(error.into()),
             }
         }
     }
@@ -209,18 +177,14 @@ impl<B: Backend> Leaderless<B> {
     }
 
     /// Cancelling the wait keeps the count.
-    pub async fn wait_too_long(&mut self) {
+    pub async fn wait_too_long(&mut self) -> ApiError {
         let Some(ticks) = &mut self.ticks else { return std::future::pending().await };
         while self.count < LEADERLESS_TIMEOUTS {
             ticks.tick().await;
             self.count = if self.backend.status().raft.leader.is_some() { 0 } else { self.count + 1 };
         }
+        RequestError::NoLeader.into()
     }
-}
-
-/// The sender lives as long as the server context, which the stream holds.
-async fn stopped(stopping: &mut tokio::sync::watch::Receiver<bool>) {
-    let _ = stopping.wait_for(|stopping| *stopping).await;
 }
 
 /// Returns the invalid request, or `None` if the client has closed its sending side.

@@ -12,11 +12,11 @@ use crate::{
     service::Service,
 };
 use actix_web::{
-    Scope,
+    Resource,
     web::{self, ServiceConfig},
 };
 use futures::StreamExt as _;
-use handler::{KeysJson, rpc, unary};
+use handler::{KeysJson, rpc};
 pub(crate) use handler::{call, error_response, json_response};
 use stream::{lines, stream_rpc};
 
@@ -28,176 +28,101 @@ pub(crate) fn configure<B: Backend>(config: &mut ServiceConfig, service: &Servic
         return;
     }
     for prefix in PREFIXES {
-        config.service(scope(prefix, service));
+        let not_found = web::to(|| async { error_response(&ApiError::NotFound) });
+        config.service(web::scope(prefix).service(resources(service)).default_service(not_found));
     }
 }
 
-fn scope<B: Backend>(prefix: &str, service: &Service<B>) -> Scope {
-    let scope = web::scope(prefix).default_service(web::to(|| async { error_response(&ApiError::NotFound) }));
-    let scope = kv(scope, service);
-    let scope = cluster(scope, service);
-    let scope = maintenance(scope, service);
-    let scope = lease(scope, service);
-    let scope = locks(scope, service);
-    auth(scope, service).service(watch(service)).service(keep_alive(service))
-}
-
-/// Registers paths with the methods of the service that handle them.
-macro_rules! register {
-    ($scope:expr, $service:expr, $($path:literal => $serve:ident),+ $(,)?) => {{
-        let mut scope = $scope;
-        $(scope = unary(scope, $path, $service, |service, request, call| async move {
-            service.$serve(request, &call).await.map(WithPermit::free)
-        });)+
-        scope
-    }};
-}
-
-fn auth<B: Backend>(scope: Scope, service: &Service<B>) -> Scope {
-    let scope = unary(scope, "/auth/enable", service, |service, _: pb::AuthEnableRequest, call| async move {
-        service.auth_enable(&call).await.map(WithPermit::free)
-    });
-    let scope =
-        unary(scope, "/auth/disable", service, |service, _: pb::AuthDisableRequest, call| async move {
-            service.auth_disable(&call).await.map(WithPermit::free)
-        });
-    let scope = unary(scope, "/auth/status", service, |service, _: pb::AuthStatusRequest, call| async move {
-        service.auth_status(&call).await.map(WithPermit::free)
-    });
-    let scope =
-        unary(scope, "/auth/user/list", service, |service, _: pb::AuthUserListRequest, call| async move {
-            service.user_list(&call).await.map(WithPermit::free)
-        });
-    let scope =
-        unary(scope, "/auth/role/list", service, |service, _: pb::AuthRoleListRequest, call| async move {
-            service.role_list(&call).await.map(WithPermit::free)
-        });
-    register!(
-        scope,
-        service,
-        "/auth/authenticate" => authenticate,
-        "/auth/user/add" => user_add,
-        "/auth/user/get" => user_get,
-        "/auth/user/delete" => user_delete,
-        "/auth/user/changepw" => user_change_password,
-        "/auth/user/grant" => user_grant_role,
-        "/auth/user/revoke" => user_revoke_role,
-        "/auth/role/add" => role_add,
-        "/auth/role/get" => role_get,
-        "/auth/role/delete" => role_delete,
-        "/auth/role/grant" => role_grant_permission,
-        "/auth/role/revoke" => role_revoke_permission,
-    )
-}
-
-fn kv<B: Backend>(scope: Scope, service: &Service<B>) -> Scope {
+/// The table of paths. The router tries them in this order.
+fn resources<B: Backend>(service: &Service<B>) -> Vec<Resource> {
+    /// An RPC with a small response. A type after the method stands for a request without fields.
+    macro_rules! unary {
+        ($path:literal => $method:ident) => {{
+            let serve =
+                |service: Service<B>, request, call| async move { service.$method(request, &call).await };
+            rpc($path, service, serve, |response| json_response(WithPermit::free(response)))
+        }};
+        ($path:literal => $method:ident, $type:ty) => {{
+            let serve = |service: Service<B>, _: $type, call| async move { service.$method(&call).await };
+            rpc($path, service, serve, |response| json_response(WithPermit::free(response)))
+        }};
+    }
+    /// An RPC whose response may have any number of key-values.
     macro_rules! keys {
-        ($path:literal => $serve:ident) => {{
+        ($path:literal => $method:ident) => {{
             let serve = |service: Service<B>, request, call| async move {
-                Ok(KeysJson::of(&service, service.$serve(request, &call).await?, &call))
+                Ok(KeysJson::of(&service, service.$method(request, &call).await?, &call))
             };
             rpc($path, service, serve, KeysJson::into_response)
         }};
     }
-    let scope = scope
-        .service(keys!("/kv/range" => range))
-        .service(keys!("/kv/put" => put))
-        .service(keys!("/kv/deleterange" => delete_range))
-        .service(keys!("/kv/txn" => txn));
-    register!(scope, service, "/kv/compaction" => compact)
+    let snapshot =
+        |service: Service<B>, _: pb::SnapshotRequest, call| async move { service.snapshot(&call).await };
+    let time_to_live =
+        |service: Service<B>, request, call| async move { service.lease_time_to_live(request, &call).await };
+    let leases = |service: Service<B>, _: pb::LeaseLeasesRequest, call| async move {
+        service.lease_leases(&call).await
+    };
+    let observe = |service: Service<B>, request, call| async move { service.observe(&request, &call) };
+    vec![
+        keys!("/kv/range" => range),
+        keys!("/kv/put" => put),
+        keys!("/kv/deleterange" => delete_range),
+        keys!("/kv/txn" => txn),
+        unary!("/kv/compaction" => compact),
+        unary!("/cluster/member/add" => member_add),
+        unary!("/cluster/member/remove" => member_remove),
+        unary!("/cluster/member/update" => member_update),
+        unary!("/cluster/member/promote" => member_promote),
+        unary!("/cluster/member/list" => member_list),
+        unary!("/maintenance/status" => status, pb::StatusRequest),
+        unary!("/maintenance/defragment" => defragment, pb::DefragmentRequest),
+        unary!("/maintenance/hash" => hash, pb::HashRequest),
+        unary!("/maintenance/alarm" => alarm),
+        unary!("/maintenance/downgrade" => downgrade),
+        unary!("/maintenance/hashkv" => hash_kv),
+        unary!("/maintenance/transfer-leadership" => move_leader),
+        rpc("/maintenance/snapshot", service, snapshot, lines),
+        // Except for grants, each path of leases also exists under its older name.
+        unary!("/lease/grant" => lease_grant),
+        unary!("/lease/revoke" => lease_revoke),
+        unary!("/kv/lease/revoke" => lease_revoke),
+        rpc("/lease/timetolive", service, time_to_live, json_response),
+        rpc("/kv/lease/timetolive", service, time_to_live, json_response),
+        rpc("/lease/leases", service, leases, json_response),
+        rpc("/kv/lease/leases", service, leases, json_response),
+        unary!("/lock/lock" => lock),
+        unary!("/lock/unlock" => unlock),
+        unary!("/election/campaign" => campaign),
+        unary!("/election/proclaim" => proclaim),
+        unary!("/election/leader" => leader),
+        unary!("/election/resign" => resign),
+        rpc("/election/observe", service, observe, lines),
+        unary!("/auth/enable" => auth_enable, pb::AuthEnableRequest),
+        unary!("/auth/disable" => auth_disable, pb::AuthDisableRequest),
+        unary!("/auth/status" => auth_status, pb::AuthStatusRequest),
+        unary!("/auth/user/list" => user_list, pb::AuthUserListRequest),
+        unary!("/auth/role/list" => role_list, pb::AuthRoleListRequest),
+        unary!("/auth/authenticate" => authenticate),
+        unary!("/auth/user/add" => user_add),
+        unary!("/auth/user/get" => user_get),
+        unary!("/auth/user/delete" => user_delete),
+        unary!("/auth/user/changepw" => user_change_password),
+        unary!("/auth/user/grant" => user_grant_role),
+        unary!("/auth/user/revoke" => user_revoke_role),
+        unary!("/auth/role/add" => role_add),
+        unary!("/auth/role/get" => role_get),
+        unary!("/auth/role/delete" => role_delete),
+        unary!("/auth/role/grant" => role_grant_permission),
+        unary!("/auth/role/revoke" => role_revoke_permission),
+        watch(service),
+        stream_rpc("/lease/keepalive", service, Service::lease_keep_alive),
+    ]
 }
 
-fn lease<B: Backend>(scope: Scope, service: &Service<B>) -> Scope {
-    // Except for grants, each path also exists under its older name.
-    let scope = register!(
-        scope,
-        service,
-        "/lease/grant" => lease_grant,
-        "/lease/revoke" => lease_revoke,
-        "/kv/lease/revoke" => lease_revoke,
-    );
-    let scope = ["/lease/timetolive", "/kv/lease/timetolive"].into_iter().fold(scope, |scope, path| {
-        unary(scope, path, service, |service, request, call| async move {
-            service.lease_time_to_live(request, &call).await
-        })
-    });
-    ["/lease/leases", "/kv/lease/leases"].into_iter().fold(scope, |scope, path| {
-        unary(scope, path, service, |service, _: pb::LeaseLeasesRequest, call| async move {
-            service.lease_leases(&call).await
-        })
-    })
-}
-
-fn cluster<B: Backend>(scope: Scope, service: &Service<B>) -> Scope {
-    register!(
-        scope,
-        service,
-        "/cluster/member/add" => member_add,
-        "/cluster/member/remove" => member_remove,
-        "/cluster/member/update" => member_update,
-        "/cluster/member/promote" => member_promote,
-        "/cluster/member/list" => member_list,
-    )
-}
-
-fn maintenance<B: Backend>(scope: Scope, service: &Service<B>) -> Scope {
-    let scope =
-        unary(scope, "/maintenance/status", service, |service, _: pb::StatusRequest, call| async move {
-            service.status(&call).map(WithPermit::free)
-        });
-    let scope = unary(
-        scope,
-        "/maintenance/defragment",
-        service,
-        |service, _: pb::DefragmentRequest, call| async move { service.defragment(&call).map(WithPermit::free) },
-    );
-    let scope = unary(scope, "/maintenance/hash", service, |service, _: pb::HashRequest, call| async move {
-        service.hash(&call).map(WithPermit::free)
-    });
-    let scope = register!(
-        scope,
-        service,
-        "/maintenance/alarm" => alarm,
-        "/maintenance/downgrade" => downgrade,
-        "/maintenance/hashkv" => hash_kv,
-        "/maintenance/transfer-leadership" => move_leader,
-    );
-    scope.service(rpc(
-        "/maintenance/snapshot",
-        service,
-        |service, _: pb::SnapshotRequest, call| async move { service.snapshot(&call).await },
-        lines,
-    ))
-}
-
-fn locks<B: Backend>(scope: Scope, service: &Service<B>) -> Scope {
-    let scope = register!(
-        scope,
-        service,
-        "/lock/lock" => lock,
-        "/lock/unlock" => unlock,
-        "/election/campaign" => campaign,
-        "/election/proclaim" => proclaim,
-        "/election/leader" => leader,
-        "/election/resign" => resign,
-    );
-    scope.service(rpc(
-        "/election/observe",
-        service,
-        |service, request, call| async move { service.observe(&request, &call) },
-        lines,
-    ))
-}
-
-fn watch<B: Backend>(service: &Service<B>) -> actix_web::Resource {
+fn watch<B: Backend>(service: &Service<B>) -> Resource {
     stream_rpc("/watch", service, |service, requests, call| {
         let responses = watch_responses(service, requests, call)?;
         Ok(responses.map(|response| response.map(|response| decoded::<pb::WatchResponse>(&response))).boxed())
-    })
-}
-
-fn keep_alive<B: Backend>(service: &Service<B>) -> actix_web::Resource {
-    stream_rpc("/lease/keepalive", service, |service, requests, call| {
-        service.lease_keep_alive(requests, call)
     })
 }

@@ -3,7 +3,7 @@
 
 use crate::{
     api_error::ApiError,
-    http::{cross_origin, gateway::error_response},
+    http::{cross_origin, gateway::error_response, plain_text::text},
     limits::connection::Connection,
     options::{
         Options,
@@ -17,7 +17,7 @@ use actix_web::{
     dev::{Service, ServiceRequest, ServiceResponse},
     http::{
         ConnectionType, Method, StatusCode, Version,
-        header::{ContentType, HOST, ORIGIN},
+        header::{HOST, ORIGIN},
     },
 };
 use bytes::Bytes;
@@ -51,6 +51,9 @@ impl MessageBody for OpenBody {
 
 /// Passes requests to `service`, except for `OPTIONS`, for requests with a host name that is not allowed,
 /// and for forged requests.
+///
+/// # Errors
+/// Only those of `service`. A rejection is a response.
 pub fn handle_http<B, S>(
     options: &Options,
     request: ServiceRequest,
@@ -138,14 +141,11 @@ fn is_forged(options: &Options, request: &ServiceRequest) -> bool {
 }
 
 fn misdirected(host: &str) -> HttpResponse {
-    let text = format!(
+    let message = format!(
         "host name {host:?} is not allowed: use a host name in --host-whitelist, or add \
          this one to the flag\n"
     );
-    HttpResponse::build(StatusCode::MISDIRECTED_REQUEST)
-        .content_type(ContentType::plaintext())
-        .insert_header(("X-Content-Type-Options", "nosniff"))
-        .body(text)
+    text(StatusCode::MISDIRECTED_REQUEST, message)
 }
 
 /// The host name in the request, without the port.

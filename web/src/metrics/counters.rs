@@ -12,6 +12,27 @@ pub(crate) struct Traffic {
     pub received_bytes: Counter,
 }
 
+/// An amount that a gauge includes until this is dropped.
+pub(crate) struct GaugeShare(Gauge, i64);
+
+impl GaugeShare {
+    pub fn new(gauge: &Gauge, amount: i64) -> Self {
+        gauge.inc_by(amount);
+        Self(gauge.clone(), amount)
+    }
+
+    pub fn add(&mut self, amount: i64) {
+        self.0.inc_by(amount);
+        self.1 += amount;
+    }
+}
+
+impl Drop for GaugeShare {
+    fn drop(&mut self) {
+        self.0.dec_by(self.1);
+    }
+}
+
 /// Reads of the v2 tree, by etcd's name for the kind.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct V2Reads(Family<[(&'static str, &'static str); 1], Counter>);

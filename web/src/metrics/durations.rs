@@ -1,6 +1,6 @@
 //! Durations of requests, of applied commands and of reads, under etcd's names.
 
-use crate::{events::Events, metrics::request_kind::RequestKind, options::Options};
+use crate::metrics::request_kind::RequestKind;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric as _},
@@ -47,9 +47,8 @@ pub(crate) struct Durations {
     ranges: Outcomes,
     /// Commands and ranges that took longer than `slow_apply`.
     slow: Counter,
-    /// See [`Options::slow_apply`] and [`Options::slow_request`].
-    pub(super) slow_apply: Duration,
-    pub(super) slow_request: Duration,
+    /// See [`crate::Options::slow_apply`].
+    slow_apply: Duration,
     pub hashes: Histogram,
     pub hashes_by_revision: Histogram,
     /// Snapshots for clients, from the request to the last byte.
@@ -57,30 +56,31 @@ pub(crate) struct Durations {
     pub defragmentations: Histogram,
     /// Seconds that leases were granted for.
     ttls: Histogram,
-    pub(super) events: Arc<Events>,
 }
 
 impl Durations {
-    /// Slow requests are sent to `events`.
-    pub fn new(events: Arc<Events>, options: &Options) -> Self {
+    pub fn new(slow_apply: Duration) -> Self {
         let hash_seconds = || Histogram::new(exponential_buckets(0.01, 2.0, 15));
         Self {
             requests: Default::default(),
             applies: Default::default(),
             ranges: Outcomes::default(),
             slow: Counter::default(),
-            slow_apply: options.slow_apply,
-            slow_request: options.slow_request,
+            slow_apply,
             hashes: hash_seconds(),
             hashes_by_revision: hash_seconds(),
             snapshots: Histogram::new(exponential_buckets(0.01, 2.0, 17)),
             defragmentations: Histogram::new(exponential_buckets(0.1, 2.0, 13)),
             ttls: Histogram::new(exponential_buckets(1.0, 2.0, 24)),
-            events,
         }
     }
 
-    pub(super) fn observe_request(&self, kind: RequestKind, has_succeeded: bool, took: Duration) {
+    pub fn observe_range(&self, has_succeeded: bool, took: Duration) {
+        self.ranges.observe(has_succeeded, took, work_seconds);
+        self.slow.inc_by((took > self.slow_apply).into());
+    }
+
+    pub fn observe_request(&self, kind: RequestKind, has_succeeded: bool, took: Duration) {
         if let Some(outcomes) = self.requests.get(kind as usize) {
             outcomes.observe(has_succeeded, took, request_seconds);
         }
@@ -99,43 +99,27 @@ fn work_seconds() -> Histogram {
 
 impl Collector for Durations {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        let slow = encoder.encode_descriptor(
-            "etcd_server_slow_apply",
-            "Slow commands and reads",
-            None,
-            MetricType::Counter,
-        )?;
+        let (name, help) = ("etcd_server_slow_apply", "Slow commands and reads");
+        let slow = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
         self.slow.encode(slow)?;
-        let mut metric = encoder.encode_descriptor(
-            "etcd_server_request_duration_seconds",
-            "Duration of requests",
-            None,
-            MetricType::Histogram,
-        )?;
+        let (name, help) = ("etcd_server_request_duration_seconds", "Duration of requests");
+        let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
         for (kind, outcomes) in RequestKind::ALL.iter().zip(&self.requests) {
             for (success, seconds) in outcomes.seen() {
                 seconds
                     .encode(metric.encode_family(&[("success", success), ("type", &format!("{kind:?}"))])?)?;
             }
         }
-        let mut metric = encoder.encode_descriptor(
-            "etcd_server_apply_duration_seconds",
-            "Duration of applying a command",
-            None,
-            MetricType::Histogram,
-        )?;
+        let (name, help) = ("etcd_server_apply_duration_seconds", "Duration of applying a command");
+        let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
         for (kind, outcomes) in RequestKind::ALL.iter().zip(&self.applies) {
             for (success, seconds) in outcomes.seen() {
                 let labels = [("op", &format!("{kind:?}")[..]), ("success", success), ("version", "v3")];
                 seconds.encode(metric.encode_family(&labels)?)?;
             }
         }
-        let mut metric = encoder.encode_descriptor(
-            "etcd_server_range_duration_seconds",
-            "Duration of reading a range",
-            None,
-            MetricType::Histogram,
-        )?;
+        let (name, help) = ("etcd_server_range_duration_seconds", "Duration of reading a range");
+        let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
         for (success, seconds) in self.ranges.seen() {
             seconds.encode(metric.encode_family(&[("success", success)])?)?;
         }
@@ -161,34 +145,6 @@ impl Collector for Durations {
             seconds.encode(encoder.encode_descriptor(name, help, None, MetricType::Histogram)?)?;
         }
         Ok(())
-    }
-}
-
-/// Measures the reading of a range until it is dropped. It counts as failed unless [`Self::end`] received a
-/// success.
-#[derive(Debug)]
-pub(crate) struct RangeTiming<'a> {
-    durations: &'a Durations,
-    begun: Instant,
-    has_succeeded: bool,
-}
-
-impl<'a> RangeTiming<'a> {
-    pub(crate) fn new(durations: &'a Durations) -> Self {
-        Self { durations, begun: Instant::now(), has_succeeded: false }
-    }
-
-    pub(crate) fn end<T, E>(mut self, result: Result<T, E>) -> Result<T, E> {
-        self.has_succeeded = result.is_ok();
-        result
-    }
-}
-
-impl Drop for RangeTiming<'_> {
-    fn drop(&mut self) {
-        let (durations, took) = (self.durations, self.begun.elapsed());
-        durations.ranges.observe(self.has_succeeded, took, work_seconds);
-        durations.slow.inc_by((took > durations.slow_apply).into());
     }
 }
 

@@ -4,6 +4,7 @@ use quorate_core::command::Command;
 
 /// The `Debug` text of each kind is etcd's name for it, if etcd has the kind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the variants are the labels of etcd's metrics")]
 pub enum RequestKind {
     Range,
     ReadonlyTxn,
@@ -39,6 +40,7 @@ impl RequestKind {
         Self::LeaseCheckpoint,
     ];
 
+    /// Whether the request is served from a view, without an entry in the Raft log.
     #[must_use]
     pub const fn is_read(self) -> bool {
         matches!(self, Self::Range | Self::ReadonlyTxn | Self::V2Read)

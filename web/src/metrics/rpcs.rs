@@ -151,12 +151,8 @@ impl Collector for RpcCounts {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let labels =
             |rpc: &Rpc| [("grpc_method", rpc.method), ("grpc_service", rpc.service), ("grpc_type", rpc.kind)];
-        let mut metric = encoder.encode_descriptor(
-            "grpc_server_handled",
-            "Completed RPCs by status code",
-            None,
-            MetricType::Counter,
-        )?;
+        let (name, help) = ("grpc_server_handled", "Completed RPCs by status code");
+        let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
         for (rpc, counts) in RPCS.iter().zip(&self.counts) {
             for (code, count) in CODES.iter().zip(&counts.handled) {
                 let [method, service, kind] = labels(rpc);
@@ -176,12 +172,8 @@ impl Collector for RpcCounts {
                     .encode(metric.encode_family(&labels(rpc))?)?;
             }
         }
-        let mut metric = encoder.encode_descriptor(
-            "etcd_server_client_requests",
-            "RPCs by type and version of the client",
-            None,
-            MetricType::Counter,
-        )?;
+        let (name, help) = ("etcd_server_client_requests", "RPCs by type and version of the client");
+        let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
         for (minor, counts) in self.by_version.iter().enumerate() {
             let counts = counts.iter().map(|count| count.load(Ordering::Relaxed));
             for (kind, count) in ["stream", "unary"].into_iter().zip(counts).filter(|(_, count)| *count > 0) {
@@ -191,12 +183,8 @@ impl Collector for RpcCounts {
             }
         }
         if let Some(seconds) = &self.seconds {
-            let mut metric = encoder.encode_descriptor(
-                "grpc_server_handling_seconds",
-                "Duration of RPCs",
-                None,
-                MetricType::Histogram,
-            )?;
+            let (name, help) = ("grpc_server_handling_seconds", "Duration of RPCs");
+            let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
             for (rpc, seconds) in RPCS.iter().zip(seconds) {
                 seconds.encode(metric.encode_family(&labels(rpc))?)?;
             }

@@ -15,21 +15,28 @@ const PREFIX_BYTES_MAX: usize = 64;
 /// [`crate::Options::slow_apply`]. The host computes the last phase from `timeline`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SlowRequest {
+    /// A call for a lock or an election is reported as its single reads and writes.
     pub kind: RequestKind,
+    /// Empty if the request has no key.
     pub key: KeyPrefix,
     /// `None` for a Unix socket.
     pub address: Option<SocketAddr>,
+    /// Without the time to receive the request and to send the response.
     pub took: Duration,
     /// `None`: the request did not wait for the log, or its client has left before there was a response.
     pub timeline: Option<Timeline>,
     /// The revision of the state that was read, or the revision after the write.
     pub revision: Option<Revision>,
+    /// Failed and abandoned requests are reported, too.
     pub outcome: RequestOutcome,
 }
 
+/// How a request has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RequestOutcome {
+    /// This includes a txn with a comparison that does not hold.
     Succeeded,
+    /// The client receives an error.
     Failed,
     /// The client has cancelled the request, or has disconnected.
     Abandoned,

@@ -1,7 +1,7 @@
 //! `/config/local/log` reads and changes the log level of the running process, as in etcd up to 3.4.
 
 use crate::{
-    api_error::ApiError,
+    api_error::{ApiError, http_status},
     audit::AuditEntry,
     backend::{Backend, Source},
     events::LogControl,
@@ -57,11 +57,12 @@ fn respond<B: Backend>(
 ) -> HttpResponse {
     let connection = request.conn_data::<Connection>().cloned();
     let audit_entry = AuditEntry::begin(service.server.audit(), connection.as_ref());
-    audit_entry.set_operation(request.method().as_str(), request.path());
+    audit_entry
+        .set_method(format_args!("{} {}", request.method(), request.path()), request.method() != "GET");
     let outcome = root(service, request, connection, &audit_entry)
         .map_err(|error| {
             let reply = error.reply();
-            (StatusCode::from_u16(reply.http()).unwrap_or(StatusCode::FORBIDDEN), reply.text.into_owned())
+            (http_status(reply.code), reply.text.into_owned())
         })
         .and_then(|()| {
             let control = service.server.log_control();

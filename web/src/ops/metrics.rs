@@ -10,7 +10,11 @@ use actix_web::{
 use flate2::{Compression, write::GzEncoder};
 use prometheus_client::{
     encoding::text::encode_registry,
-    metrics::{counter::Counter, family::Family, gauge::Gauge},
+    metrics::{
+        counter::{ConstCounter, Counter},
+        family::Family,
+        gauge::{ConstGauge, Gauge},
+    },
     registry::Registry,
 };
 use quorate_core::{
@@ -59,11 +63,8 @@ fn current_values<B: Backend>(service: &Service<B>) -> Registry {
     let (raft, versions) = (&status.raft, &service.server.options().versions);
     let member = raft.member.to_string();
 
-    let mut gauge = |name: &str, help: &str, value: i64| {
-        let gauge = Gauge::<i64>::default();
-        gauge.set(value);
-        registry.register(name, help, gauge);
-    };
+    let mut gauge =
+        |name: &str, help: &str, value: i64| registry.register(name, help, ConstGauge::new(value));
     gauge(
         "etcd_server_has_leader",
         "Whether this member knows a leader: 1 is yes",
@@ -122,11 +123,8 @@ fn current_values<B: Backend>(service: &Service<B>) -> Registry {
     );
     gauge("etcd_debugging_auth_revision", "Revision of users and roles", to_i64(view.auth().revision().0));
 
-    let mut counter = |name: &str, help: &str, value: u64| {
-        let counter = Counter::<u64>::default();
-        counter.inc_by(value);
-        registry.register(name, help, counter);
-    };
+    let mut counter =
+        |name: &str, help: &str, value: u64| registry.register(name, help, ConstCounter::new(value));
     counter("etcd_server_leader_changes_seen", "Leader changes seen", raft.leader_changes);
     counter(
         "etcd_server_heartbeat_send_failures",

@@ -13,7 +13,9 @@ pub enum Cors {
     /// Only the pages of the member itself.
     #[default]
     SameOrigin,
+    /// `*`: pages of all sites, but never with the browser's certificate or cookies.
     Any,
+    /// The member's own pages, and these exact values of the header `Origin`.
     Only(BTreeSet<String>),
 }
 

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 pub enum Hosts {
     /// The names in the member's own URLs. They restrict only web pages.
     Own(BTreeSet<String>),
+    /// The names in the flag, without ports. They restrict programs, too.
     Only(BTreeSet<String>),
 }
 

@@ -9,6 +9,7 @@ use prost::{Message, Oneof};
 
 /// Encodes as `etcdserverpb.RangeResponse`.
 #[derive(Clone, PartialEq, Message)]
+#[expect(missing_docs, reason = "mirrors etcd's message")]
 pub struct RangeResponse {
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
@@ -22,6 +23,7 @@ pub struct RangeResponse {
 
 /// Encodes as `etcdserverpb.RangeStreamResponse`.
 #[derive(Clone, PartialEq, Message)]
+#[expect(missing_docs, reason = "mirrors etcd's message")]
 pub struct RangeStreamResponse {
     #[prost(bytes = "bytes", tag = "1")]
     pub range_response: Bytes,
@@ -29,6 +31,7 @@ pub struct RangeStreamResponse {
 
 /// Encodes as `etcdserverpb.PutResponse`.
 #[derive(Clone, PartialEq, Message)]
+#[expect(missing_docs, reason = "mirrors etcd's message")]
 pub struct PutResponse {
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
@@ -38,6 +41,7 @@ pub struct PutResponse {
 
 /// Encodes as `etcdserverpb.DeleteRangeResponse`.
 #[derive(Clone, PartialEq, Message)]
+#[expect(missing_docs, reason = "mirrors etcd's message")]
 pub struct DeleteRangeResponse {
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
@@ -49,6 +53,7 @@ pub struct DeleteRangeResponse {
 
 /// Encodes as `etcdserverpb.TxnResponse`.
 #[derive(Clone, PartialEq, Message)]
+#[expect(missing_docs, reason = "mirrors etcd's message")]
 pub struct TxnResponse {
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
@@ -60,12 +65,15 @@ pub struct TxnResponse {
 
 /// Encodes as `etcdserverpb.ResponseOp`.
 #[derive(Clone, PartialEq, Message)]
+#[expect(missing_docs, reason = "mirrors etcd's message")]
 pub struct ResponseOp {
     #[prost(oneof = "Response", tags = "1, 2, 3, 4")]
     pub response: Option<Response>,
 }
 
+/// Encodes as the field `response` of `etcdserverpb.ResponseOp`.
 #[derive(Clone, PartialEq, Oneof)]
+#[expect(missing_docs, reason = "mirrors etcd's message")]
 pub enum Response {
     #[prost(message, tag = "1")]
     Range(RangeResponse),
@@ -105,6 +113,7 @@ pub(crate) fn decoded<M: Message + Default>(response: &impl Message) -> M {
 
 /// Encodes as `etcdserverpb.WatchResponse`.
 #[derive(Clone, PartialEq, Message)]
+#[expect(missing_docs, reason = "mirrors etcd's message")]
 pub struct WatchResponse {
     #[prost(message, optional, tag = "1")]
     pub header: Option<ResponseHeader>,
@@ -126,6 +135,7 @@ pub struct WatchResponse {
 
 /// Encodes as `mvccpb.Event`.
 #[derive(Clone, PartialEq, Message)]
+#[expect(missing_docs, reason = "mirrors etcd's message")]
 pub struct Event {
     #[prost(enumeration = "crate::proto::mvccpb::event::EventType", tag = "1")]
     pub r#type: i32,

@@ -27,15 +27,15 @@ use actix_web::{
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use quorate_core::{
-    command::{Command, Reply, RequestError, SizeLimit},
+    command::{RequestError, SizeLimit, V2AuthChange},
     kv::{auth as v3, auth::ROOT, mvcc::View},
     v2::{
-        Access, Auth, AuthChange, AuthError, Caller, Changed, Error, ErrorCode, Guarded, GuardedChange,
-        Names, NodePath, Permissions, RoleChange, UserChange,
+        Access, Auth, AuthChange, AuthError, Caller, Changed, Error, ErrorCode, Names, NodePath, Permissions,
+        RoleChange, UserChange,
     },
 };
 use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 const AUTH: &str = "/v2/auth";
 
@@ -122,11 +122,8 @@ pub(super) async fn caller<B: Backend>(
     let is_right = service.server.passwords().verify(password, hash, request.conn_data()).await?;
     let Some(user) = user.filter(|_| is_right) else {
         audit_entry.describe(|subject| subject.about("user", &name));
-        service.server.events().failed_login(
-            request.conn_data().and_then(Connection::address),
-            Some(&name),
-            WRONG_LOGIN,
-        );
+        let address = request.conn_data().and_then(Connection::address);
+        service.server.events().failed_login(address, Some(&name), WRONG_LOGIN);
         return Ok(None);
     };
     audit_entry.set_user(|| Some(name.clone()));
@@ -161,16 +158,12 @@ pub(super) async fn root<B: Backend>(
     view: &View<B::Reader>,
     request: &HttpRequest,
 ) -> Result<Caller, ErrorMessage> {
-    if !is_admitted(service, view, request)
-        .await
-        .map_err(|error| service.server.counted(error, request.conn_data()))?
-    {
+    let counted = |error| service.server.counted(error, request.conn_data());
+    if !is_admitted(service, view, request).await.map_err(counted)? {
         return Err(ErrorMessage(StatusCode::UNAUTHORIZED, GUARDED.into()));
     }
     let auth = view.v2_auth();
-    let caller = caller(service, auth, request)
-        .await
-        .map_err(|error| service.server.counted(error, request.conn_data()))?;
+    let caller = caller(service, auth, request).await.map_err(counted)?;
     caller.filter(|caller| auth.is_root(caller)).ok_or_else(|| AuthError::Unauthorized.into())
 }
 
@@ -197,7 +190,7 @@ async fn handle<B: Backend>(service: &Service<B>, request: &HttpRequest, payload
         .and_then(|decoded| Ok((NodePath::parse(&decoded)?, decoded.ends_with('/'))));
     let (path, slash) = match parsed {
         Ok(parsed) => parsed,
-        Err(error) => return respond(service, Err(ErrorMessage(StatusCode::BAD_REQUEST, error.cause))),
+        Err(error) => return respond(service, Err(ErrorMessage::bad_request(error.cause))),
     };
     let above = NodePath::parse(AUTH).expect("a clean path");
     let names: Vec<&str> = path.below(&above).unwrap_or_default().split('/').skip(1).collect();
@@ -208,7 +201,7 @@ async fn handle<B: Backend>(service: &Service<B>, request: &HttpRequest, payload
         ["roles"] => (Target::Roles, "GET"),
         ["roles", name] => (Target::Role(name), "GET,PUT,DELETE"),
         ["users" | "roles", ..] => {
-            return respond(service, Err(ErrorMessage(StatusCode::BAD_REQUEST, "Invalid path".into())));
+            return respond(service, Err(ErrorMessage::bad_request("Invalid path")));
         }
         _ => return text(StatusCode::NOT_FOUND, "404 page not found\n"),
     };
@@ -227,11 +220,11 @@ async fn serve<B: Backend>(
     payload: Payload,
     target: Target<'_>,
 ) -> Result<HttpResponse, ErrorMessage> {
-    let call = Call::new(|_| None, None, Source::Gateway, request.conn_data::<Connection>().cloned())?;
+    let call = Call::anonymous(Source::Gateway, request.conn_data());
     let view = service.backend.current();
     let auth = view.v2_auth();
     if let (&Method::GET, Target::Enable) = (request.method(), target) {
-        return Ok(json(StatusCode::OK, &Enabled { enabled: auth.is_enabled() }));
+        return read_auth(auth, target);
     }
     let caller = root(service, &view, request).await?;
     if request.method() == Method::GET {
@@ -253,19 +246,12 @@ async fn serve<B: Backend>(
     if is_put && let Target::User(name) | Target::Role(name) = target {
         SizeLimit::V2_USERS.check(auth.user_bytes(name) + auth.role_bytes(name)).map_err(ApiError::from)?;
     }
-    let command = Command::V2Guarded(Guarded { caller, change: GuardedChange::Auth(change) });
-    let changed = match service
-        .propose(command, bytes, &call)
-        .await
-        .map_err(|error| service.server.counted(error, request.conn_data()))?
-    {
-        Reply::V2Auth(changed) => changed?,
-        other => unreachable!("unexpected reply to a change of v2 users or roles: {other}"),
-    };
+    let changed = service.propose(V2AuthChange(change, caller), bytes, &call).await;
+    let changed = changed.map_err(|error| service.server.counted(error, request.conn_data()))??;
     let status = |is_new| if is_new { StatusCode::CREATED } else { StatusCode::OK };
     Ok(match (changed, target) {
         (Changed::User { is_new, roles }, Target::User(user)) => {
-            json(status(is_new), &ChangedUser { user, roles })
+            json(status(is_new), &json!({ "user": user, "roles": roles }))
         }
         (Changed::Role { is_new, permissions }, Target::Role(role)) => {
             json(status(is_new), &Role::new(role, permissions))
@@ -290,7 +276,7 @@ fn read_auth(auth: Auth<'_>, target: Target<'_>) -> Result<HttpResponse, ErrorMe
         Ok::<_, ErrorMessage>(roles)
     };
     Ok(match target {
-        Target::Enable => json(StatusCode::OK, &Enabled { enabled: auth.is_enabled() }),
+        Target::Enable => json(StatusCode::OK, &json!({ "enabled": auth.is_enabled() })),
         Target::Roles => json(
             StatusCode::OK,
             &Roles { roles: auth.roles().iter().map(|name| role(name)).collect::<Result<_, _>>()? },
@@ -323,7 +309,7 @@ async fn read<B: Backend, T: DeserializeOwned>(
     let parsed = first
         .and_then(Result::ok)
         .and_then(|fields| T::deserialize(Value::Object(fields.unwrap_or_default())).ok());
-    parsed.ok_or_else(|| ErrorMessage(StatusCode::BAD_REQUEST, "Invalid JSON in request body.".into()))
+    parsed.ok_or_else(|| ErrorMessage::bad_request("Invalid JSON in request body."))
 }
 
 async fn user_change<B: Backend>(
@@ -334,24 +320,15 @@ async fn user_change<B: Backend>(
 ) -> Result<AuthChange, ErrorMessage> {
     let UserRequest { user, password, roles, grant, revoke } = parsed;
     if user != name {
-        return Err(ErrorMessage(
-            StatusCode::BAD_REQUEST,
-            "User JSON name does not match the name in the URL".into(),
-        ));
+        return Err(ErrorMessage::bad_request("User JSON name does not match the name in the URL"));
     }
     let password = if password.is_empty() {
         None
     } else {
         // As in etcd, the bytes after the maximum length are ignored.
         let counted = &password.as_bytes()[..password.len().min(PASSWORD_BYTES_MAX)];
-        Some(
-            service
-                .server
-                .passwords()
-                .hash(counted.to_vec(), connection)
-                .await
-                .map_err(|error| service.server.counted(error, connection))?,
-        )
+        let hash = service.server.passwords().hash(counted.to_vec(), connection).await;
+        Some(hash.map_err(|error| service.server.counted(error, connection))?)
     };
     Ok(AuthChange::User(UserChange { name: user, password, roles, grant, revoke }))
 }
@@ -359,10 +336,7 @@ async fn user_change<B: Backend>(
 fn role_change(name: &str, parsed: RoleRequest) -> Result<AuthChange, ErrorMessage> {
     let RoleRequest { role, permissions, grant, revoke } = parsed;
     if role != name {
-        return Err(ErrorMessage(
-            StatusCode::BAD_REQUEST,
-            "Role JSON name does not match the name in the URL".into(),
-        ));
+        return Err(ErrorMessage::bad_request("Role JSON name does not match the name in the URL"));
     }
     let (grant, revoke) = (grant.map(Permissions::from), revoke.map(Permissions::from));
     Ok(AuthChange::Role(RoleChange { name: role, permissions: permissions.into(), grant, revoke }))
@@ -420,11 +394,6 @@ impl From<PermissionsJson> for Permissions {
 }
 
 #[derive(Serialize)]
-struct Enabled {
-    enabled: bool,
-}
-
-#[derive(Serialize)]
 struct Users {
     users: Option<Vec<User>>,
 }
@@ -434,12 +403,6 @@ struct User {
     user: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     roles: Vec<Role>,
-}
-
-#[derive(Serialize)]
-struct ChangedUser<'a> {
-    user: &'a str,
-    roles: Names,
 }
 
 #[derive(Serialize)]

@@ -10,15 +10,19 @@ use quorate_core::{command::RequestError, v2::AuthError};
 /// An error as its HTTP status and the text for the client.
 pub(super) struct ErrorMessage(pub StatusCode, pub String);
 
+impl ErrorMessage {
+    pub fn bad_request(text: impl Into<String>) -> Self {
+        Self(StatusCode::BAD_REQUEST, text.into())
+    }
+}
+
 impl From<ApiError> for ErrorMessage {
     fn from(error: ApiError) -> Self {
         match error {
             ApiError::Request(RequestError::PeerUrlExists) => {
                 Self(StatusCode::CONFLICT, "membership: peerURL exists".into())
             }
-            ApiError::BadMemberUrls | ApiError::UnixPeerUrl => {
-                Self(StatusCode::BAD_REQUEST, error.reply().text.into())
-            }
+            ApiError::BadMemberUrls | ApiError::UnixPeerUrl => Self::bad_request(error.reply().text),
             _ => Self(StatusCode::INTERNAL_SERVER_ERROR, error.reply().text.into()),
         }
     }
@@ -41,10 +45,7 @@ pub(super) fn respond_audited<B: Backend>(
 ) -> HttpResponse {
     audit::end(
         audit_entry,
-        served
-            .as_ref()
-            .map(HttpResponse::status)
-            .map_err(|ErrorMessage(status, text)| (status.as_u16(), text.as_str())),
+        served.as_ref().map_err(|ErrorMessage(status, text)| (status.as_u16(), &text[..])),
     );
     respond(service, served)
 }

@@ -50,9 +50,7 @@ pub(super) enum Operation {
 pub(super) fn percent_decoded(text: &str) -> Result<String, Error> {
     check_escapes(text)?;
     let decoded = percent_decode_str(text).decode_utf8();
-    decoded
-        .map(Cow::into_owned)
-        .map_err(|_| Error::of_request(ErrorCode::InvalidForm, "keys must be valid UTF-8".into()))
+    decoded.map(Cow::into_owned).map_err(|_| error(ErrorCode::InvalidForm, "keys must be valid UTF-8"))
 }
 
 /// Whether a body of this type is a form.
@@ -103,10 +101,7 @@ impl Form {
     pub(super) fn read(query: &str, body: &[u8]) -> Result<Self, Error> {
         for encoded in [String::from_utf8_lossy(body), query.into()] {
             if encoded.contains(';') {
-                return Err(Error::of_request(
-                    ErrorCode::InvalidForm,
-                    "invalid semicolon separator in query".into(),
-                ));
+                return Err(error(ErrorCode::InvalidForm, "invalid semicolon separator in query"));
             }
             check_escapes(&encoded)?;
         }
@@ -167,10 +162,7 @@ impl Form {
             return Err(invalid(r#""wait" can only be used with GET requests"#.into()));
         }
         if self.get("prevValue") == Some("") {
-            return Err(Error::of_request(
-                ErrorCode::PrevValueRequired,
-                r#""prevValue" cannot be empty"#.into(),
-            ));
+            return Err(error(ErrorCode::PrevValueRequired, r#""prevValue" cannot be empty"#));
         }
         let without_node = self.quoted_flag("noValueOnSuccess")?;
         let ttl_s =
@@ -179,13 +171,10 @@ impl Form {
         let refresh =
             self.flag("refresh", || invalid("invalid value for refresh".into()))?.unwrap_or_default();
         if refresh && self.get("value").is_some_and(|value| !value.is_empty()) {
-            return Err(Error::of_request(
-                ErrorCode::RefreshValue,
-                "A value was provided on a refresh".into(),
-            ));
+            return Err(error(ErrorCode::RefreshValue, "A value was provided on a refresh"));
         }
         if refresh && ttl_s.is_none() {
-            return Err(Error::of_request(ErrorCode::RefreshTtlRequired, "No TTL value set".into()));
+            return Err(error(ErrorCode::RefreshTtlRequired, "No TTL value set"));
         }
         let compare = || {
             let (value, modified) = (self.0.get("prevValue").cloned(), prev_index.filter(|index| *index > 0));
@@ -221,4 +210,8 @@ impl Form {
 
 fn invalid(cause: String) -> Error {
     Error::of_request(ErrorCode::InvalidField, cause)
+}
+
+fn error(code: ErrorCode, cause: &str) -> Error {
+    Error::of_request(code, cause.into())
 }

@@ -5,7 +5,6 @@ use crate::{
     backend::{Backend, Source},
     http::plain_text::{method_not_allowed, text},
     http::request_body::Body,
-    limits::connection::Connection,
     proto::etcdserverpb as pb,
     service::{Call, Service},
     v2::{
@@ -62,13 +61,8 @@ struct MemberJson {
 }
 
 impl From<Member> for MemberJson {
-    fn from(member: Member) -> Self {
-        Self {
-            id: member.id.to_string(),
-            name: member.name,
-            peer_urls: member.peer_urls,
-            client_urls: member.client_urls,
-        }
+    fn from(Member { id, name, peer_urls, client_urls, .. }: Member) -> Self {
+        Self { id: id.to_string(), name, peer_urls, client_urls }
     }
 }
 
@@ -89,7 +83,8 @@ async fn serve<B: Backend>(
     request: &HttpRequest,
     payload: Payload,
 ) -> Result<HttpResponse, ErrorMessage> {
-    let mut call = Call::new(|_| None, None, Source::Gateway, request.conn_data::<Connection>().cloned())?;
+    let mut call = Call::anonymous(Source::Gateway, request.conn_data());
+    let counted = |error: ApiError| service.server.counted(error, request.conn_data());
     let name = request.match_info().get("id").unwrap_or_default();
     if [Method::POST, Method::PUT, Method::DELETE].contains(request.method()) {
         let view = service.backend.current();
@@ -99,21 +94,12 @@ async fn serve<B: Backend>(
     match *request.method() {
         Method::GET => list(service, name),
         Method::POST => {
-            let request_body = read(service, request, payload).await?;
-            let added = service
-                .member_add(
-                    pb::MemberAddRequest { peer_ur_ls: request_body.peer_urls, is_learner: false },
-                    &call,
-                )
-                .await
-                .map_err(|error| service.server.counted(error, request.conn_data()))?;
-            let pb::Member { id, name, peer_ur_ls, client_ur_ls, .. } = added.member.unwrap_or_default();
-            let shown = MemberJson {
-                id: MemberId(id).to_string(),
-                name,
-                peer_urls: peer_ur_ls,
-                client_urls: client_ur_ls,
-            };
+            let peer_ur_ls = read(service, request, payload).await?.peer_urls;
+            let added =
+                service.member_add(pb::MemberAddRequest { peer_ur_ls, is_learner: false }, &call).await;
+            let pb::Member { id, name, peer_ur_ls: peer_urls, client_ur_ls: client_urls, .. } =
+                added.map_err(counted)?.member.unwrap_or_default();
+            let shown = MemberJson { id: MemberId(id).to_string(), name, peer_urls, client_urls };
             Ok(json(StatusCode::CREATED, &shown))
         }
         // The id of the member is missing in the path.
@@ -122,24 +108,15 @@ async fn serve<B: Backend>(
         }
         Method::PUT => {
             let id = id(name)?;
-            let request_body = read(service, request, payload).await?;
-            let result = service
-                .member_update(
-                    pb::MemberUpdateRequest { id: id.0, peer_ur_ls: request_body.peer_urls },
-                    &call,
-                )
-                .await;
-            result.map_err(|error| {
-                member_error(service, id, name, service.server.counted(error, request.conn_data()))
-            })?;
+            let peer_ur_ls = read(service, request, payload).await?.peer_urls;
+            let result = service.member_update(pb::MemberUpdateRequest { id: id.0, peer_ur_ls }, &call).await;
+            result.map_err(|error| member_error(service, id, name, counted(error)))?;
             Ok(HttpResponse::NoContent().finish())
         }
         Method::DELETE => {
             let id = id(name)?;
             let result = service.member_remove(pb::MemberRemoveRequest { id: id.0 }, &call).await;
-            result.map_err(|error| {
-                member_error(service, id, name, service.server.counted(error, request.conn_data()))
-            })?;
+            result.map_err(|error| member_error(service, id, name, counted(error)))?;
             Ok(HttpResponse::NoContent().finish())
         }
         _ => Ok(method_not_allowed("GET,POST,DELETE,PUT")),
@@ -201,5 +178,5 @@ async fn read<B: Backend>(
         return Err(ErrorMessage(StatusCode::UNSUPPORTED_MEDIA_TYPE, text));
     }
     let body = Body::read_all(request, payload, service.server.limits()).await?;
-    serde_json::from_slice(&body).map_err(|error| ErrorMessage(StatusCode::BAD_REQUEST, error.to_string()))
+    serde_json::from_slice(&body).map_err(|error| ErrorMessage::bad_request(error.to_string()))
 }

@@ -1,8 +1,6 @@
 //! Responses in etcd's JSON: one line, with etcd's order of fields.
 
-use crate::{
-    api_error::ApiError, backend::Status, http::response_body::ResponseBody, limits::permit::ResponsePermit,
-};
+use crate::{api_error::ApiError, backend::Status, observations::json::unix_ms};
 use actix_web::{
     HttpResponse, HttpResponseBuilder,
     http::{
@@ -184,8 +182,7 @@ pub(super) fn rfc3339(at: WallMs) -> Option<String> {
 
 /// Milliseconds since 1970.
 pub(super) fn wall_ms(at: SystemTime) -> WallMs {
-    let passed = at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    WallMs(u64::try_from(passed.as_millis()).unwrap_or(u64::MAX))
+    WallMs(unix_ms(at))
 }
 
 /// Converts an error that is not about the tree.
@@ -212,15 +209,6 @@ pub(super) fn error(status: &Status, error: &Error) -> HttpResponse {
 
 pub(super) fn listing(listing: &Listing, at: WallMs) -> Bytes {
     EventJson { action: Action::Get.name(), node: Some(Node::listed(listing, at)), prev_node: None }.line()
-}
-
-pub(super) fn event(
-    head: &Headers,
-    status: StatusCode,
-    shown: &EventJson<'_>,
-    permit: ResponsePermit,
-) -> HttpResponse {
-    head.response(status).body(ResponseBody::new(shown.line(), permit))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use crate::{
 };
 use actix_web::{HttpResponse, http::header::ContentType, web::ServiceConfig};
 use quorate_core::{types::MemberId, v2::Action};
-use serde::Serialize;
+use serde_json::{Value, json};
 use std::{collections::BTreeMap, time::Duration};
 
 const STATS: &str = "/v2/stats";
@@ -25,102 +25,52 @@ pub(super) fn configure<B: Backend>(config: &mut ServiceConfig, service: &Servic
     }
 }
 
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct SelfStats {
-    name: String,
-    id: String,
-    state: &'static str,
-    start_time: Option<String>,
-    leader_info: Leader,
-    recv_append_request_cnt: u64,
-    send_append_request_cnt: u64,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Leader {
-    /// Empty if there is no leader.
-    leader: String,
-    uptime: String,
-    start_time: Option<String>,
-}
-
 fn self_stats<B: Backend>(service: &Service<B>) -> HttpResponse {
     let (raft, peers) = (service.backend.status().raft, service.backend.peers());
-    let name = service
-        .backend
-        .current()
-        .members()
-        .into_iter()
-        .find(|member| member.id == raft.member)
-        .map(|member| member.name);
-    let leader = Leader {
-        leader: raft.leader.map(|leader| leader.to_string()).unwrap_or_default(),
-        uptime: go_duration(peers.leader_since.elapsed().unwrap_or_default()),
-        start_time: rfc3339(wall_ms(peers.leader_since)),
-    };
-    HttpResponse::Ok().json(SelfStats {
-        name: name.unwrap_or_default(),
-        id: raft.member.to_string(),
-        state: if raft.leader == Some(raft.member) { "StateLeader" } else { "StateFollower" },
-        start_time: rfc3339(wall_ms(service.server.started())),
-        leader_info: leader,
-        recv_append_request_cnt: peers.appends_received,
-        send_append_request_cnt: peers.appends_sent,
+    let own = service.backend.current().members().into_iter().find(|member| member.id == raft.member);
+    HttpResponse::Ok().json(json!({
+        "name": own.map(|member| member.name).unwrap_or_default(),
+        "id": raft.member.to_string(),
+        "state": if raft.leader == Some(raft.member) { "StateLeader" } else { "StateFollower" },
+        "startTime": rfc3339(wall_ms(service.server.started())),
+        "leaderInfo": {
+            "leader": raft.leader.map(|leader| leader.to_string()).unwrap_or_default(),
+            "uptime": go_duration(peers.leader_since.elapsed().unwrap_or_default()),
+            "startTime": rfc3339(wall_ms(peers.leader_since)),
+        },
+        "recvAppendRequestCnt": peers.appends_received,
+        "sendAppendRequestCnt": peers.appends_sent,
+    }))
+}
+
+/// Latencies are in milliseconds.
+fn follower_stats(times: &RoundTrips) -> Value {
+    // The count is far below 2⁵³, so the conversion is exact.
+    #[expect(clippy::cast_precision_loss)]
+    let count = times.answered.max(1) as f64;
+    let average = times.sum / count;
+    json!({
+        "latency": {
+            "current": times.newest,
+            "average": average,
+            "standardDeviation": (times.sum_of_squares / count - average * average).max(0.0).sqrt(),
+            "minimum": times.least,
+            "maximum": times.most,
+        },
+        "counts": { "fail": times.broken, "success": times.answered },
     })
-}
-
-#[derive(Serialize)]
-struct Follower {
-    latency: Latency,
-    counts: Exchanges,
-}
-
-/// All values are in milliseconds.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Latency {
-    current: f64,
-    average: f64,
-    standard_deviation: f64,
-    minimum: f64,
-    maximum: f64,
-}
-
-#[derive(Serialize)]
-struct Exchanges {
-    fail: u64,
-    success: u64,
-}
-
-impl From<&RoundTrips> for Follower {
-    fn from(times: &RoundTrips) -> Self {
-        // The count is far below 2⁵³, so the conversion is exact.
-        #[expect(clippy::cast_precision_loss)]
-        let count = times.answered.max(1) as f64;
-        let average = times.sum / count;
-        let latency = Latency {
-            current: times.newest,
-            average,
-            standard_deviation: (times.sum_of_squares / count - average * average).max(0.0).sqrt(),
-            minimum: times.least,
-            maximum: times.most,
-        };
-        Self { latency, counts: Exchanges { fail: times.broken, success: times.answered } }
-    }
 }
 
 fn leader_stats<B: Backend>(service: &Service<B>) -> HttpResponse {
     let raft = service.backend.status().raft;
     if raft.leader != Some(raft.member) {
-        return HttpResponse::Forbidden().json(serde_json::json!({ "message": "not current leader" }));
+        return HttpResponse::Forbidden().json(json!({ "message": "not current leader" }));
     }
     let members = service.backend.current().members();
     let times = service.backend.peers().round_trips;
-    let follower = |id: MemberId| Some((id.to_string(), Follower::from(times.get(&id)?)));
+    let follower = |id: MemberId| Some((id.to_string(), follower_stats(times.get(&id)?)));
     let followers: BTreeMap<_, _> = members.into_iter().filter_map(|member| follower(member.id)).collect();
-    HttpResponse::Ok().json(serde_json::json!({ "leader": raft.member.to_string(), "followers": followers }))
+    HttpResponse::Ok().json(json!({ "leader": raft.member.to_string(), "followers": followers }))
 }
 
 /// Changes are counted on each member that applies them; reads and watchers only on the member that serves
@@ -176,8 +126,10 @@ mod tests {
     fn latency_statistics_follow_from_round_trips() {
         let mut times = RoundTrips::default();
         [1.0, 3.0, 5.0, 3.0].into_iter().for_each(|ms| times.observe(ms));
-        let Latency { current, average, standard_deviation, minimum, maximum } =
-            Follower::from(&times).latency;
+        let latency = &follower_stats(&times)["latency"];
+        let [current, average, standard_deviation, minimum, maximum] =
+            ["current", "average", "standardDeviation", "minimum", "maximum"]
+                .map(|name| latency[name].as_f64().expect("a number"));
         assert_eq!(
             [current, average, standard_deviation, minimum, maximum],
             [3.0, 3.0, 2.0_f64.sqrt(), 1.0, 5.0]

@@ -4,6 +4,8 @@
 use crate::{
     backend::Backend,
     http::response_body::ResponseBody,
+    metrics::counters::GaugeShare,
+    server_context::Stopping,
     service::{Call, Service},
     v2::{
         auth,
@@ -13,7 +15,6 @@ use crate::{
 use actix_web::{HttpResponse, http::StatusCode};
 use bytes::Bytes;
 use futures::stream;
-use prometheus_client::metrics::gauge::Gauge;
 use quorate_core::v2::{Access, Caller, Error, WatchPoint};
 use tokio::sync::watch;
 
@@ -31,27 +32,11 @@ struct Watcher<B> {
     from: u64,
     stream: bool,
     changes: watch::Receiver<u64>,
-    stopping: watch::Receiver<bool>,
+    stopping: Stopping,
     /// The line that is being sent.
     line: Option<ResponseBody>,
     is_over: bool,
-    _open: OpenWatcher,
-}
-
-/// Counts an open watcher for `/metrics`.
-struct OpenWatcher(Gauge);
-
-impl OpenWatcher {
-    fn new(gauge: &Gauge) -> Self {
-        gauge.inc();
-        Self(gauge.clone())
-    }
-}
-
-impl Drop for OpenWatcher {
-    fn drop(&mut self) {
-        self.0.dec();
-    }
+    _open: GaugeShare,
 }
 
 pub(super) fn respond<B: Backend>(
@@ -81,7 +66,7 @@ pub(super) fn respond<B: Backend>(
         stopping,
         line: None,
         is_over: false,
-        _open: OpenWatcher::new(&service.server.metrics().counters.v2_watchers),
+        _open: GaugeShare::new(&service.server.metrics().counters.v2_watchers, 1),
     };
     Ok(head.response(StatusCode::OK).streaming(stream::unfold(watcher, |mut watcher| async move {
         let piece = watcher.next().await?;
@@ -116,13 +101,10 @@ impl<B: Backend> Watcher<B> {
                 Ok(None) => {}
                 Err(_) => return None,
             }
-            let is_over = tokio::select! {
-                changed = self.changes.changed() => changed.is_err(),
-                stopping = self.stopping.wait_for(|stopping| *stopping) => stopping.is_ok(),
-                () = self.call.disconnected() => true,
-            };
-            if is_over {
-                return None;
+            tokio::select! {
+                changed = self.changes.changed() => changed.ok()?,
+                _ = self.stopping.wait() => return None,
+                () = self.call.disconnected() => return None,
             }
         }
     }

@@ -5,11 +5,12 @@ use crate::{
     backend::Backend,
     limits::permit::ResponsePermit,
     proto::etcdserverpb::SnapshotResponse,
+    server_context::Stopping,
     service::{Call, Service},
 };
 use bytes::Bytes;
 use futures::{
-    StreamExt as _,
+    StreamExt as _, TryStreamExt as _,
     stream::{self, BoxStream},
 };
 use quorate_core::{
@@ -19,7 +20,7 @@ use quorate_core::{
 };
 use ring::digest::{self, SHA256};
 use std::{sync::Arc, time::Instant};
-use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
 /// Bytes of the file that are read from the state store at once.
@@ -61,7 +62,7 @@ impl<B: Backend> Service<B> {
             begun: Instant::now(),
             _snapshot_permit: permit,
         };
-        Ok(stream::unfold(Some(sender), SnapshotSender::next).boxed())
+        Ok(stream::try_unfold(sender, SnapshotSender::next).err_into().boxed())
     }
 }
 
@@ -78,23 +79,14 @@ struct SnapshotSender<B: Backend> {
     permit: ResponsePermit,
     /// Bytes of the file that are not yet sent.
     remaining: u64,
-    /// Whether the process is stopping.
-    stopping: watch::Receiver<bool>,
+    stopping: Stopping,
     begun: Instant,
     _snapshot_permit: OwnedSemaphorePermit,
 }
 
 impl<B: Backend> SnapshotSender<B> {
-    async fn next(this: Option<Self>) -> Option<(Result<SnapshotResponse, Status>, Option<Self>)> {
-        let mut this = this?;
-        match this.message().await {
-            Ok(message) => message.map(|message| (Ok(message), Some(this))),
-            Err(error) => Some((Err(error.into()), None)),
-        }
-    }
-
-    async fn message(&mut self) -> Result<Option<SnapshotResponse>, ApiError> {
-        if *self.stopping.borrow() {
+    async fn next(mut self) -> Result<Option<(SnapshotResponse, Self)>, ApiError> {
+        if self.stopping.has_begun() {
             return Err(RequestError::Stopped.into());
         }
         let blob = if self.remaining > 0 {
@@ -111,7 +103,7 @@ impl<B: Backend> SnapshotSender<B> {
             Bytes::copy_from_slice(digest.finish().as_ref())
         };
         let version = self.service.server.options().versions.storage.clone();
-        Ok(Some(SnapshotResponse { header: None, remaining_bytes: self.remaining, blob, version }))
+        Ok(Some((SnapshotResponse { header: None, remaining_bytes: self.remaining, blob, version }, self)))
     }
 
     /// There are so few snapshots at once that they need not wait for memory.

@@ -21,8 +21,7 @@ impl<B: Backend> Service<B> {
         request: V2RowsRequest,
         call: &Call,
     ) -> Result<BoxStream<'static, Result<V2RowsResponse, Status>>, ApiError> {
-        self.admit(call, false)?;
-        self.require_root(call)?;
+        self.admit_root(call)?;
         let view = self.backend.current();
         view.check_not_diverged()?;
         let index = view.v2_index();

@@ -1,7 +1,7 @@
 //! Handlers for RPCs with one request: from a JSON body to a JSON response.
 
 use crate::{
-    api_error::ApiError,
+    api_error::{ApiError, http_status},
     audit::{Audit, AuditEntry},
     backend::{Backend, Source},
     grpc::{convert, kv::slices::Slices},
@@ -13,9 +13,9 @@ use crate::{
     spans::RequestSpan,
 };
 use actix_web::{
-    HttpRequest, HttpResponse, Scope, guard,
+    HttpRequest, HttpResponse, guard,
     http::{
-        Method, StatusCode,
+        Method,
         header::{AUTHORIZATION, ContentType, HeaderValue},
     },
     web::{self, Payload},
@@ -28,22 +28,6 @@ use serde::{Deserialize as _, Serialize};
 use serde_json::{Deserializer, json};
 use std::{future::Future, rc::Rc, time::Instant};
 use tonic::Code;
-
-/// Registers an RPC with one request and one response.
-pub(super) fn unary<B, Q, A, Serving>(
-    scope: Scope,
-    path: &str,
-    service: &Service<B>,
-    serve: impl Fn(Service<B>, Q, Call) -> Serving + Clone + Send + 'static,
-) -> Scope
-where
-    B: Backend,
-    Q: Name + Audit + Default + 'static,
-    A: Serialize + Send + 'static,
-    Serving: Future<Output = Result<WithPermit<A>, ApiError>> + Send + 'static,
-{
-    scope.service(rpc(path, service, serve, json_response))
-}
 
 /// A resource for an RPC with one request. `show` converts its result into a response.
 pub(super) fn rpc<B, Q, A, Serving>(
@@ -72,11 +56,10 @@ where
                 let header = |name: &'static str| request.headers().get(name).map(HeaderValue::as_bytes);
                 let span = RequestSpan::of_rpc(server.spans(), Q::METHOD, header, call.address());
                 let (text, call) = (body.clone(), Call { span: span.clone(), ..call });
-                let serve = |call: Call| {
+                let serve = |mut call: Call| {
                     async move {
                         let message: Q = parse(&text, service.server.options().receive_bytes())?;
-                        call.audit_entry.set_request(&message);
-                        let call = Call { span: call.span.operation(&message), ..call };
+                        call.set_request(&message);
                         serve(service, message, call).await
                     }
                     .boxed()
@@ -188,7 +171,7 @@ async fn method_not_allowed() -> HttpResponse {
 
 pub(crate) fn error_response(error: &ApiError) -> HttpResponse {
     let reply = error.reply();
-    let status = StatusCode::from_u16(reply.http()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let status = http_status(reply.code);
     if *error == ApiError::CertificateAtGateway {
         return text(status, format!("{}\n", reply.text));
     }

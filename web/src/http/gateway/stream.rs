@@ -12,11 +12,7 @@ use crate::{
     proto::json::Json,
     service::{Call, Service},
 };
-use actix_web::{
-    HttpRequest, HttpResponse,
-    http::{StatusCode, header::ContentType},
-    web::Payload,
-};
+use actix_web::{HttpRequest, HttpResponse, http::header::ContentType, web::Payload};
 use bytes::{Buf as _, Bytes, BytesMut};
 use futures::{StreamExt as _, stream::BoxStream};
 use prost::Name;
@@ -47,7 +43,7 @@ async fn lines_with_status<A: Serialize + Send + 'static>(responses: Responses<A
     let error = first.and_then(|first| first.as_ref().err()).map(|status| http_status(status.code()));
     let mut response = lines(responses.boxed());
     if let Some(error) = error {
-        *response.status_mut() = StatusCode::from_u16(error).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        *response.status_mut() = error;
     }
     response
 }
@@ -104,13 +100,10 @@ fn line<A: Serialize>(response: Result<A, Status>) -> Bytes {
         }
         Err(status) => {
             let http = http_status(status.code());
-            let name = StatusCode::from_u16(http)
-                .ok()
-                .and_then(|status| status.canonical_reason())
-                .unwrap_or_default();
+            let name = http.canonical_reason().unwrap_or_default();
             let code = i32::from(status.code());
             let error = json!({
-                "code": code, "grpc_code": code, "http_code": http, "http_status": name,
+                "code": code, "grpc_code": code, "http_code": http.as_u16(), "http_status": name,
                 "message": status.message()
             });
             json!({ "error": error })
