@@ -1,7 +1,7 @@
 //! One member of a cluster on a real machine: its configuration, files, sockets and threads. `quorate-core`
 //! makes the decisions.
 
-// `println!` and `eprintln!` panic if the reader has closed the pipe: use `client::output`.
+// `println!` and `eprintln!` panic if the reader has closed the pipe.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 // Unit tests play the part of the member, so `clippy.toml` does not apply to them.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types))]
@@ -10,6 +10,7 @@ pub mod actors;
 pub mod client;
 pub mod clock;
 pub mod config;
+pub mod import;
 pub mod limits;
 pub mod net;
 pub mod startup;

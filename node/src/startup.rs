@@ -2,9 +2,6 @@
 //! exit.
 
 mod discovery;
-pub mod etcd_data;
-pub mod export;
-pub mod inspect;
 pub mod join;
 mod peers;
 pub mod recover;
@@ -15,24 +12,23 @@ mod signals;
 
 use crate::{
     config::{ClusterState, Config, identity::Founding},
-    limits::{descriptors, memory::MemoryBudget},
+    import::{self, etcd_data},
+    limits::descriptors,
     net::{
         listen::{self, Endpoint},
         tls::{Acceptor, TlsSettings, self_signed},
         transport::PeerTls,
     },
-    storage::{data_dir::DataDir, import, keep_files_private},
+    storage::{data_dir::DataDir, keep_files_private},
     telemetry::threads,
     url::Url,
 };
 use anyhow::{Context as _, Result, anyhow};
 use discovery::FirstMembers;
-use inspect::Source;
 use nix::sys::mman::{MlockAllFlags, mlockall};
 use quorate_core::{
     cluster::{admission::REMOVED, survivors},
     types::MemberId,
-    wal::Identity,
 };
 use recover::{Flags, RecoveredMember};
 
@@ -205,7 +201,10 @@ fn warn_of_ignored_flags(config: &Config, flags: &Flags<'_>, recovered: &Recover
 
 /// As [`survivors::continue_alone`]. If the operator leaves `--force-new-cluster` set, the next start changes
 /// nothing while the member is still alone, except that it bumps the revision again.
-fn leave_others(
+///
+/// # Errors
+/// The member cannot continue alone: see [`survivors::AloneError`].
+pub fn leave_others(
     recovered: &mut RecoveredMember,
     peer_urls: Option<Vec<String>>,
     bump_revision: i64,
@@ -214,29 +213,6 @@ fn leave_others(
     let has_changed = survivors::continue_alone(log, machine, peer_urls, bump_revision);
     identity.clone_from(&log.identity);
     Ok(has_changed?)
-}
-
-/// Does to the data directory of a stopped member what `--force-new-cluster` does at a start. Returns the
-/// ids of the new cluster and of its member; `None` if the member is alone already, and `bump_revision` is 0.
-///
-/// # Errors
-/// The member does not start with this data, or the disk fails. The text contains the next step.
-pub fn continue_alone(
-    source: &Source<'_>,
-    peer_urls: Option<Vec<String>>,
-    bump_revision: i64,
-) -> Result<Option<Identity>> {
-    keep_files_private();
-    let mut directory = DataDir::open(source.root, source.wal)?;
-    directory.unlock(source.encryption_key_file)?;
-    let flags =
-        Flags { founding: Err(anyhow!("the data directory has no data")), discover: None, join: None };
-    let mut recovered = recover::recover(&directory, &flags, MemoryBudget::of_process(None))?;
-    if !leave_others(&mut recovered, peer_urls, bump_revision)? {
-        return Ok(None);
-    }
-    import::write_and_stop(&directory, &mut recovered.log.planner)?;
-    Ok(Some(recovered.identity.clone()))
 }
 
 /// The data directory of a removed member is kept, so that the operator can inspect it.

@@ -4,7 +4,6 @@ pub mod data_dir;
 pub mod durable;
 pub mod encryption;
 pub mod error;
-pub mod import;
 pub mod owner;
 pub mod space;
 pub mod state;
@@ -23,7 +22,7 @@ pub fn keep_files_private() {
 }
 
 /// The space that a file or directory takes on the disk. Unreadable parts do not count.
-pub(crate) fn disk_bytes(path: &Path) -> u64 {
+pub fn disk_bytes(path: &Path) -> u64 {
     let Ok(found) = fs::symlink_metadata(path) else { return 0 };
     let inside = fs::read_dir(path).into_iter().flatten().flatten().map(|entry| disk_bytes(&entry.path()));
     found.blocks() * BLOCK_BYTES + inside.sum::<u64>()

@@ -12,7 +12,6 @@ mod audit;
 mod auth;
 pub mod backend;
 mod console;
-pub mod etcd_entry;
 mod events;
 pub mod grpc;
 mod http;

@@ -1,10 +1,11 @@
 //! `quorate`: a member of a cluster, and the client commands.
 
-// `println!` and `eprintln!` panic if the reader has closed the pipe: use `client::output`.
+// `println!` and `eprintln!` panic if the reader has closed the pipe: use `output`.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 use nix::sys::signal::{SigSet, Signal};
-use quorate_node::{client::output, config::Config, startup, telemetry::logging};
+use quorate_node::{config::Config, startup, telemetry::logging};
+use quorate_tools::output;
 use std::process::ExitCode;
 use tikv_jemallocator::Jemalloc;
 

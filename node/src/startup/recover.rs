@@ -159,8 +159,11 @@ pub fn recover(directory: &DataDir, flags: &Flags<'_>, memory: MemoryBudget) -> 
 }
 
 /// The content of a data directory, as far as it can be read.
-pub(super) struct Found {
+#[derive(Debug)]
+pub struct Found {
+    /// The write-ahead log, or the reason why it cannot be continued.
     pub log: Result<Recovered, LogError>,
+    /// The state store, or the reason why it cannot be read.
     pub state: Result<Stored, ReadFailed>,
     /// Opened by [`Self::load_index`] if log and state fit each other.
     machine: Option<Machine<FjallReader>>,
@@ -172,6 +175,9 @@ impl Found {
     /// Reads the log, and opens the state store. If the store is empty or lost, the entries of the log
     /// through `applied` are not kept in memory. `read` is called with the size of each segment that is not
     /// spare.
+    ///
+    /// # Errors
+    /// The data directory cannot be listed, or a thread cannot start. Damage is no error.
     pub fn read(
         directory: &DataDir,
         segments: &[(SegmentId, PathBuf)],
@@ -222,6 +228,7 @@ impl Found {
         }
     }
 
+    /// Whether the state store fits the log.
     pub fn state_found(&self) -> StateFound {
         StateFound::of(self.state.as_ref().map(|state| state.applied), self.log.as_ref().ok())
     }
@@ -401,7 +408,9 @@ fn begin(
 }
 
 /// An open state store, and the last applied entry if the store contains data.
-pub(super) struct Stored {
+#[derive(Debug)]
+#[expect(missing_docs, reason = "the docstring explains both fields")]
+pub struct Stored {
     pub store: StateStore,
     pub applied: Option<LogId>,
 }
@@ -413,7 +422,8 @@ fn open_state(directory: &DataDir, path: &Path, memory: MemoryBudget) -> Result<
     Ok(Stored { store, applied })
 }
 
-pub(super) fn machine_limits(memory: MemoryBudget) -> MachineLimits {
+/// The limits of the state machine that follow from the memory budget.
+pub fn machine_limits(memory: MemoryBudget) -> MachineLimits {
     // Only whole files are deleted, so these limits follow their sizes.
     let file_bytes = memtable_bytes(memory, VALUE_MEMTABLE);
     MachineLimits {
@@ -457,7 +467,8 @@ fn cipher(directory: &DataDir) -> Option<Arc<dyn Cipher>> {
 }
 
 /// Durations of the parts of a start, in milliseconds.
-pub(super) struct Phases {
+#[derive(Debug)]
+pub struct Phases {
     started: Instant,
     state_ms: u64,
     log_ms: u64,
@@ -528,19 +539,23 @@ fn read_ahead(segments: &[(SegmentId, PathBuf)]) -> Result<mpsc::Receiver<io::Re
 
 /// The reason why the log cannot be continued.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum LogError {
+pub enum LogError {
+    /// The directory has no segment.
     #[error("no log segment")]
     Missing,
     /// Segments without a complete first write.
     #[error("{0}")]
     Unfinished(String),
+    /// The system cannot read a segment, which may be intact.
     #[error("{0}")]
     Unreadable(String),
+    /// The content of the segments is invalid.
     #[error("{0}")]
     Damaged(WalDamage),
 }
 
 impl LogError {
+    /// The case without its details, for [`start::decide`].
     pub const fn found(&self) -> LogFound {
         match self {
             Self::Missing => LogFound::Missing,

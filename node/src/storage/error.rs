@@ -122,4 +122,4 @@ pub enum MasterFileError {
 /// The stored and the computed SHA-256 of a snapshot, in the notation of etcd.
 #[derive(Debug, thiserror::Error)]
 #[error("expected sha256 {0}, got {1}")]
-pub struct DigestMismatch(pub(super) String, pub(super) String);
+pub struct DigestMismatch(pub(crate) String, pub(crate) String);

@@ -20,7 +20,15 @@ mod recorder;
 mod snapshots;
 mod verification;
 
-use crate::backup::directory::{BackupDir, History, Unversioned};
+use crate::{
+    backup::directory::{BackupDir, History, Unversioned},
+    client::{
+        Channel, Client,
+        requests::{every_key, only},
+        watch::watch_member,
+    },
+    output::{Outcome, print_line, report},
+};
 use anyhow::{Context as _, Result};
 use clap::Args;
 use metrics::{Progress, Task};
@@ -28,17 +36,7 @@ use quorate_core::{
     backup::Confirmation,
     types::{ClusterId, Revision, WallMs},
 };
-use quorate_node::{
-    client::{
-        Channel, Client,
-        output::{Outcome, print_line, report},
-        requests::{every_key, only},
-        watch::watch_member,
-    },
-    clock::Clock,
-    config::flags::parse_duration,
-    storage::keep_files_private,
-};
+use quorate_node::{clock::Clock, config::flags::parse_duration, storage::keep_files_private};
 use quorate_web::proto::{etcdserverpb::RangeRequest, mvccpb::Event};
 use recorder::{Recorder, Stop};
 use std::{
@@ -329,12 +327,9 @@ impl Backup<'_> {
         {
             return Ok(());
         }
+        let moment = Confirmation { time: asked, revision: seen.revision };
         for _ in 0..CHECK_ATTEMPTS {
-            if self
-                .recorder
-                .borrow_mut()
-                .confirm(Confirmation { time: asked, revision: seen.revision }, seen.status)
-            {
+            if self.recorder.borrow_mut().confirm(moment, seen.status) {
                 self.progress.borrow_mut().current = Some(asked);
                 if self.progress.borrow_mut().succeed(Task::Changes) {
                     say("all changes are saved again");

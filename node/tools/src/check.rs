@@ -1,12 +1,16 @@
 //! `quorate check`: verifies the data directory of a stopped member without changing it.
 
+use crate::{
+    offline::{
+        Source,
+        inspect::inspect,
+        report::{LogReport, Report, StateReport},
+    },
+    output::{Outcome, json, print, report},
+};
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
-use quorate_node::{
-    client::output::{Outcome, json, print, report},
-    startup::inspect::{Report, Source, inspect},
-};
 use std::{cell::Cell, fmt::Write as _, path::PathBuf, process::ExitCode};
 
 /// The directory cannot be checked.
@@ -89,25 +93,14 @@ fn show(found: &Report) -> String {
     }
     if log.last_index > 0 {
         let written = log.last_write.as_ref().map(|at| format!(", last written at {at}")).unwrap_or_default();
-        let _ = writeln!(
-            text,
-            "log: {} files, {}; the last entry is {} of term {}{written}",
-            log.segments,
-            HumanBytes(log.disk_bytes),
-            log.last_index,
-            log.last_term
-        );
+        let LogReport { segments, last_index, last_term, .. } = log;
+        let _ = write!(text, "log: {segments} files, {}; ", HumanBytes(log.disk_bytes));
+        let _ = writeln!(text, "the last entry is {last_index} of term {last_term}{written}");
     }
     if state.revision > 0 {
-        let _ = writeln!(
-            text,
-            "state: {}; entry {} applied, revision {}, {} rows, {} leases",
-            HumanBytes(state.disk_bytes),
-            state.applied_index,
-            state.revision,
-            state.rows,
-            state.leases
-        );
+        let StateReport { applied_index, revision, rows, leases, .. } = state;
+        let _ = write!(text, "state: {}; entry {applied_index} applied, ", HumanBytes(state.disk_bytes));
+        let _ = writeln!(text, "revision {revision}, {rows} rows, {leases} leases");
     }
     for finding in &found.findings {
         let _ = writeln!(text, "{}: {}", finding.severity, finding.text);

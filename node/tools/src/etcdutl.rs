@@ -1,11 +1,14 @@
 //! `quorate`, started by the name `etcdutl` or `etcdctl`: the commands with which deployment tools check and
 //! restore snapshots. Flags, output and exit codes are those of etcd's tools.
 
-use crate::snapshot::{
-    format::Format,
-    hashkv,
-    restore::{self, BadFlags},
-    status,
+use crate::{
+    output::{print_completions, print_line, report},
+    snapshot::{
+        format::Format,
+        hashkv,
+        restore::{self, BadFlags},
+        status,
+    },
 };
 use anyhow::{Result, bail, ensure};
 use clap::{
@@ -13,7 +16,6 @@ use clap::{
     error::{ContextKind, ContextValue, ErrorKind},
 };
 use quorate_node::{
-    client::output::{print, print_line, report},
     config::flags::ETCD_VERSION,
     storage::{data_dir, keep_files_private},
 };
@@ -192,11 +194,7 @@ fn perform(Arguments { write_out, command, .. }: Arguments) -> Result<()> {
                 env!("CARGO_PKG_VERSION")
             ))?)
         }
-        Command::Completion { shell } => {
-            let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Arguments::command(), "etcdutl", &mut script);
-            Ok(print(&String::from_utf8(script)?)?)
-        }
+        Command::Completion { shell } => print_completions(shell, Arguments::command()),
     }
 }
 

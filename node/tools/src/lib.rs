@@ -5,24 +5,26 @@
 //! A client command continues when a member or the leader fails, and reports that on standard error. Standard
 //! output is for programs.
 
-// `println!` and `eprintln!` panic if the reader has closed the pipe: use `client::output`.
+// `println!` and `eprintln!` panic if the reader has closed the pipe: use `output`.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
+#![warn(missing_docs, clippy::missing_errors_doc)]
 
 mod backup;
 mod check;
+mod client;
 pub mod etcdutl;
 mod migrate;
 mod monitor;
 mod new_member;
+mod offline;
+pub mod output;
 mod recipes;
 mod recover;
 mod snapshot;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
-use quorate_node::client::{
-    Client, Connection,
-    output::{self, Outcome},
-};
+use client::{Client, Connection};
+use output::Outcome;
 use recipes::{barrier, elect, lock, message, queue, service};
 use std::{ffi::OsString, io, process::ExitCode};
 use tokio::task::LocalSet;
@@ -138,9 +140,7 @@ async fn perform(Arguments { mut connection, command }: Arguments) -> Outcome {
         ClientCommand::Monitor(options) => monitor::run(&client, options).await,
         ClientCommand::Check(_) | ClientCommand::Recover(_) => unreachable!("they need no client"),
         ClientCommand::Completions { shell } => {
-            let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Arguments::command(), "quorate", &mut script);
-            output::print(&String::from_utf8(script)?)?;
+            output::print_completions(shell, Arguments::command())?;
             Ok(ExitCode::SUCCESS)
         }
     }

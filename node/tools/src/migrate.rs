@@ -28,18 +28,16 @@ mod live_copy;
 mod rehearsal;
 mod source;
 
-use crate::new_member::{self, NewMember};
+use crate::{
+    client::{Client, Connection},
+    new_member::{self, NewMember},
+    output::{Outcome, print, report},
+};
 use anyhow::{Result, anyhow};
 use clap::Args;
 use confirmation::Confirmation;
 use indicatif::{ProgressBar, ProgressStyle};
-use quorate_node::{
-    client::{
-        Client, Connection,
-        output::{Outcome, print, report},
-    },
-    storage::keep_files_private,
-};
+use quorate_node::storage::keep_files_private;
 use quorate_web::proto::etcdserverpb::alarm_request::AlarmAction;
 use source::Writes;
 use std::{cell::Cell, fmt, process::ExitCode, sync::Arc, time::Duration};

@@ -1,13 +1,12 @@
 //! `quorate monitor`: the state of the members, and the registered services.
 
-use crate::recipes::service;
-use clap::Args;
-use quorate_node::client::{
-    Channel, Client,
-    output::{Outcome, print, table},
-    requests::below,
+use crate::{
+    client::{Channel, Client, member_status, requests::below},
+    output::{Outcome, print, titled_table},
+    recipes::service,
 };
-use quorate_web::proto::etcdserverpb::{RangeRequest, StatusRequest, maintenance_client::MaintenanceClient};
+use clap::Args;
+use quorate_web::proto::etcdserverpb::RangeRequest;
 use std::{io::IsTerminal as _, process::ExitCode, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -29,18 +28,14 @@ pub struct Options {
 
 pub async fn run(client: &Client, options: Options) -> Outcome {
     loop {
-        let members = futures::future::join_all(
-            client.members().iter().map(|(address, channel)| look(client, address, channel)),
-        )
-        .await;
-        let head = ["MEMBER", "ID", "ROLE", "VERSION", "TERM", "APPLIED", "DB SIZE", "LATENCY", "ERRORS"]
-            .map(str::to_owned)
-            .to_vec();
+        let looks = client.members().iter().map(|(address, channel)| look(client, address, channel));
+        let members = futures::future::join_all(looks).await;
+        let head = ["MEMBER", "ID", "ROLE", "VERSION", "TERM", "APPLIED", "DB SIZE", "LATENCY", "ERRORS"];
         let answers = members.iter().any(|row| row.len() == head.len());
-        let mut page = table(&std::iter::once(head).chain(members).collect::<Vec<_>>());
+        let mut page = titled_table(&head, members);
         if answers {
             page += &match timeout(ANSWER_LIMIT, registered(client)).await {
-                Ok(Ok(rows)) => format!("\n{}", table(&rows)),
+                Ok(Ok(table)) => format!("\n{table}"),
                 Ok(Err(status)) => format!("\ncannot read the registered services: {}\n", status.message()),
                 Err(_) => "\ncannot read the registered services: no answer within 2 s\n".into(),
             };
@@ -56,10 +51,8 @@ pub async fn run(client: &Client, options: Options) -> Outcome {
 
 async fn look(client: &Client, address: &str, channel: &Channel) -> Vec<String> {
     let asked = Instant::now();
-    let status = client
-        .ask_member(channel, async |channel| MaintenanceClient::new(channel).status(StatusRequest {}).await);
-    let answer = match timeout(ANSWER_LIMIT, status).await {
-        Ok(Ok(answer)) => answer.into_inner(),
+    let answer = match timeout(ANSWER_LIMIT, client.ask_member(channel, member_status)).await {
+        Ok(Ok(answer)) => answer,
         Ok(Err(status)) => {
             return vec![address.into(), "-".into(), format!("unreachable: {}", status.message())];
         }
@@ -85,12 +78,12 @@ async fn look(client: &Client, address: &str, channel: &Channel) -> Vec<String> 
     ]
 }
 
-async fn registered(client: &Client) -> Result<Vec<Vec<String>>, tonic::Status> {
+async fn registered(client: &Client) -> Result<String, tonic::Status> {
     let found = client.range(&RangeRequest { keys_only: true, ..below(service::FOLDER) }).await?;
     let rows = found.kvs.iter().filter_map(|kv| {
         let (name, address) =
             std::str::from_utf8(&kv.key).ok()?.strip_prefix(service::FOLDER)?.split_once('/')?;
         Some(vec![name.to_owned(), address.to_owned()])
     });
-    Ok(std::iter::once(vec!["SERVICE".to_owned(), "ADDRESS".to_owned()]).chain(rows).collect())
+    Ok(titled_table(&["SERVICE", "ADDRESS"], rows))
 }

@@ -11,9 +11,9 @@ use quorate_core::{
 };
 use quorate_node::{
     config::{self, identity::Founding},
+    import::{LogToContinue, RESTORING, Unfinished},
     storage::{
         data_dir::{self, DataDir},
-        import::{LogToContinue, RESTORING, Unfinished},
         wal::LOST_AND_FOUND,
     },
 };
@@ -67,9 +67,7 @@ impl NewMember {
     /// # Errors
     /// The text names the flag.
     pub fn new(options: &Flags) -> Result<Self> {
-        let advertised: Vec<&str> = options.initial_advertise_peer_urls.split(',').collect();
-        let advertised =
-            Url::list(&advertised).map_err(|error| anyhow!("--initial-advertise-peer-urls: {error}"))?;
+        let advertised = peer_urls(&options.initial_advertise_peer_urls)?;
         let members = config::initial_cluster(&options.initial_cluster, &options.name, &advertised)?;
         let founding = Founding::new(&members, &options.name, &options.initial_cluster_token)?;
         let data_dir = options.data_dir.clone().unwrap_or_else(|| format!("{}.etcd", options.name).into());
@@ -136,6 +134,11 @@ fn require_absent(path: &Path, flag: &str) -> Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => bail!("cannot read {flag} {path:?}: {error}"),
     }
+}
+
+/// Parses the value of `--initial-advertise-peer-urls`.
+pub fn peer_urls(text: &str) -> Result<Vec<Url>> {
+    Url::list(text.split(',')).map_err(|error| anyhow!("--initial-advertise-peer-urls: {error}"))
 }
 
 #[cfg(test)]

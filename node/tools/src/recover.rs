@@ -4,19 +4,20 @@
 mod survey;
 mod text;
 
-use crate::check;
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use crate::{
+    check,
+    client::Connection,
+    new_member::peer_urls,
+    offline::{self, Source},
+    output::{Outcome, print, report},
+};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, ValueEnum};
 use nix::unistd::{Uid, geteuid};
-use quorate_core::cluster::survivors::{Choice, Objection, choose};
-use quorate_node::{
-    client::{
-        Connection,
-        output::{Outcome, print, report},
-    },
-    startup::{self, inspect::Source},
+use quorate_core::{
+    cluster::survivors::{Choice, Objection, choose},
+    wal::Identity,
 };
-use quorate_web::url::Url;
 use std::{
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
@@ -163,27 +164,21 @@ fn require_owner(root: &Path, user: Uid) -> Result<()> {
 
 /// Changes the data directory, on a thread that may wait for the disk.
 async fn continue_alone(root: PathBuf, options: Options) -> Result<()> {
-    let urls = options.initial_advertise_peer_urls.as_ref().map(|urls| {
-        let urls: Vec<&str> = urls.split(',').collect();
-        Url::list(&urls).map_err(|error| anyhow!("--initial-advertise-peer-urls: {error}"))
-    });
-    let urls = urls.transpose()?.map(|urls| urls.iter().map(ToString::to_string).collect());
+    let urls = options.initial_advertise_peer_urls.as_deref().map(peer_urls).transpose()?;
+    let urls = urls.map(|urls| urls.iter().map(ToString::to_string).collect());
     let change = move || {
         let source = Source {
             root: &root,
             wal: options.wal_dir.as_deref(),
             encryption_key_file: options.encryption_key_file.as_deref(),
         };
-        startup::continue_alone(&source, urls, options.bump_revision)
+        offline::continue_alone(&source, urls, options.bump_revision)
             .with_context(|| format!("cannot change {}", root.display()))
     };
     let changed = tokio::task::spawn_blocking(change).await??;
     report(match changed {
-        Some(identity) => {
-            format!(
-                "member {} is now the only member of the new cluster {}",
-                identity.member, identity.cluster
-            )
+        Some(Identity { member, cluster }) => {
+            format!("member {member} is now the only member of the new cluster {cluster}")
         }
         None => "this member is the only one of its cluster already: start it as usual".into(),
     });

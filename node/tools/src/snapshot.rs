@@ -10,12 +10,10 @@ pub mod save;
 mod spans;
 pub(super) mod status;
 
+use crate::{client::Client, output::Outcome};
 use clap::Subcommand;
 use format::Format;
-use quorate_node::{
-    client::{Client, output::Outcome},
-    storage::keep_files_private,
-};
+use quorate_node::storage::keep_files_private;
 use std::process::ExitCode;
 
 #[derive(Subcommand, Debug)]

@@ -269,7 +269,8 @@ fn shown(permission: &Permission) -> authpb::Permission {
     authpb::Permission { perm_type: kind.into(), key, range_end: end }
 }
 
-pub(crate) fn permission(permission: authpb::Permission) -> Option<Permission> {
+/// `None` for an unknown type of permission.
+pub fn permission(permission: authpb::Permission) -> Option<Permission> {
     let kind = match Type::try_from(permission.perm_type).ok()? {
         Type::Read => PermissionKind::Read,
         Type::Write => PermissionKind::Write,

@@ -8,16 +8,16 @@
 
 use crate::{
     client::{
-        Client, Connection, is_temporary,
+        Client, Settings, is_temporary,
         requests::{below, only, put, when},
-        watch::follow,
+        watch::changed,
     },
     config::discovery::Registry,
 };
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use quorate_core::types::MemberId;
 use quorate_web::proto::mvccpb::KeyValue;
-use std::{collections::BTreeSet, ops::ControlFlow, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 use tokio::time::sleep;
 use tonic::{Code, Status};
 
@@ -30,7 +30,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// # Errors
 /// The registry rejects a request, or has no place for this member.
 pub async fn join(registry: &Registry, member: MemberId, own: &str) -> Result<String> {
-    let client = Client::new(&Connection::to_registry(registry))?;
+    let client = Client::new(Settings::of_registry(registry.clone()))?;
     let folder = format!("{PREFIX}/{}", registry.token.trim_matches('/'));
     let (members, key) = (format!("{folder}/members/"), format!("{folder}/members/{member}"));
     let size = size(&client, &format!("{folder}/_config/size")).await?;
@@ -53,7 +53,7 @@ pub async fn join(registry: &Registry, member: MemberId, own: &str) -> Result<St
                 "waiting for the other members to register"
             );
         }
-        match follow(&client, &below(&members), revision + 1, |_| ControlFlow::Break(())).await {
+        match changed(&client, &below(&members), revision + 1).await {
             // The list is read again, because changes may have been missed.
             Err(status) if status.code() == Code::Aborted || is_temporary(&status) => sleep(PAUSE).await,
             changed => changed.map_err(rejected)?,

@@ -1,9 +1,5 @@
 use super::*;
 use crate::{
-    startup::{
-        continue_alone,
-        inspect::{Source, inspect},
-    },
     storage::{
         state::{Persister, StateEvent},
         wal::{Wal, WalError, WalListener},
@@ -641,47 +637,6 @@ fn an_interrupted_first_start_is_repeated_and_keeps_its_files() {
     assert!(recover(&directory, &flags("one"), MemoryBudget::default()).unwrap().founded);
     assert!(directory.wal().join("aside-1/0000000000000001.wal").exists() && !segment.exists());
     assert!(recover(&directory, &flags("one"), MemoryBudget::default()).unwrap().founded);
-}
-
-fn source(root: &Path) -> Source<'_> {
-    Source { root, wal: None, encryption_key_file: None }
-}
-
-#[test]
-fn a_check_finds_damage_and_changes_nothing() {
-    // The key of encrypted tests is in another file than the default one.
-    if std::env::var_os("TEST_ENCRYPTED").is_some() {
-        return;
-    }
-    let home = tempfile::tempdir().unwrap();
-    let hash = write_and_compact(home.path());
-    // A start marks everything as synced, so that later damage is no interrupted write.
-    assert_eq!(recover_or_reject(&open(home.path()), hash), None);
-    let (path, end) = journal(&open(home.path()));
-    let check = || {
-        let before = content(home.path());
-        let report = inspect(&source(home.path()), &|_, _| {}).unwrap();
-        assert!(content(home.path()) == before, "the check has changed a file");
-        (report.is_damaged(), report.is_usable)
-    };
-    assert_eq!(check(), (false, true));
-    flip(&path, end / 2);
-    assert_eq!(check(), (true, false));
-}
-
-#[test]
-fn a_member_continues_alone_only_once() {
-    if std::env::var_os("TEST_ENCRYPTED").is_some() {
-        return;
-    }
-    let home = tempfile::tempdir().unwrap();
-    found(home.path(), &[]);
-    let alone = continue_alone(&source(home.path()), None, 5).unwrap().expect("there was another member");
-    assert_eq!(alone.member, founding("one").member);
-    assert_ne!(alone.cluster, founding("one").cluster);
-    assert_eq!(continue_alone(&source(home.path()), None, 0).unwrap(), None);
-    let recovery = recover(&open(home.path()), &flags("one"), MemoryBudget::default()).unwrap();
-    assert_eq!(recovery.identity, alone);
 }
 
 #[test]

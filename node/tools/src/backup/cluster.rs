@@ -2,15 +2,15 @@
 //! data may have founded another one.
 
 use super::Backup;
-use crate::backup::directory::Unversioned;
+use crate::{
+    backup::directory::Unversioned,
+    client::{ANSWER_LIMIT, Channel, leases, member_status, reader, requests::only},
+    output::report,
+};
 use anyhow::{Result, bail};
 use futures::future::join_all;
 use quorate_core::types::{ClusterId, Revision};
-use quorate_node::client::{ANSWER_LIMIT, Channel, leases, output::report, reader, requests::only};
-use quorate_web::proto::{
-    etcdserverpb::{StatusRequest, maintenance_client::MaintenanceClient},
-    quoratepb::{V2RowsRequest, backup_client::BackupClient},
-};
+use quorate_web::proto::quoratepb::{V2RowsRequest, backup_client::BackupClient};
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::{Code, Status};
 use xxhash_rust::xxh3::xxh3_64;
@@ -71,12 +71,9 @@ impl Backup<'_> {
     /// As [`Self::newest_revision`], with the users, roles and alarms at this revision or later.
     pub(super) async fn look(&self, member: Channel) -> Result<Seen, Status> {
         let (cluster, revision) = self.newest_revision(member.clone()).await?;
-        let auth = self
-            .client
-            .auth_status(member.clone())
-            .await
-            .map(|(is_enabled, revision)| (is_enabled, revision.ok()))?;
-        let errors = MaintenanceClient::new(member).status(StatusRequest {}).await?.into_inner().errors;
+        let (is_enabled, auth_revision) = self.client.auth_status(member.clone()).await?;
+        let auth = (is_enabled, auth_revision.ok());
+        let errors = member_status(member).await?.errors;
         // Builds of etcd differ in their spaces.
         let alarms: BTreeSet<_> = errors
             .iter()

@@ -29,14 +29,14 @@ use quorate_core::{
     backup::{Base, Confirmation, HistoryRecord, first_kept},
     types::{Revision, WallMs},
 };
-use quorate_node::storage::error::{StorageError, failed};
 use quorate_node::{
     clock::Clock,
     config::flags::parse_duration,
+    import,
     storage::{
         durable,
         encryption::{self, FileKey, Keeper},
-        import,
+        error::{StorageError, failed},
     },
 };
 use std::{

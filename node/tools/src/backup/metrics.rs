@@ -1,6 +1,6 @@
 //! The state of a backup, for monitoring.
 
-use crate::backup::directory::History;
+use crate::{backup::directory::History, output::replace};
 use anyhow::Result;
 use prometheus_client::{
     encoding::text::encode,
@@ -8,7 +8,6 @@ use prometheus_client::{
     registry::Registry,
 };
 use quorate_core::types::WallMs;
-use quorate_node::client::output::replace;
 use std::{collections::BTreeMap, path::Path};
 
 /// A part of the backup that can fail on its own.

@@ -1,13 +1,15 @@
 //! Turns events of the watch into records, and checks that no revision is missing.
 
-use crate::backup::directory::{ChangeWriter, History, SampleWriter, Unversioned};
+use crate::{
+    backup::directory::{ChangeWriter, History, SampleWriter, Unversioned},
+    client::watch::rows_by_revision,
+};
 use anyhow::Result;
 use bytes::Bytes;
 use quorate_core::{
     backup::{Base, Confirmation, HistoryRecord},
     types::{Revision, WallMs},
 };
-use quorate_node::client::watch::rows_by_revision;
 use quorate_web::proto::mvccpb::Event;
 use std::ops::ControlFlow;
 

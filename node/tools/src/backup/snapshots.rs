@@ -3,6 +3,7 @@
 use super::{Backup, PAUSE, PAUSE_MAX, cluster::Seen, metrics::Task, next_step, say};
 use crate::{
     backup::directory::{History, SampleWriter},
+    client::{ANSWER_LIMIT, Channel},
     snapshot::save,
 };
 use anyhow::{Result, anyhow, bail, ensure};
@@ -10,11 +11,7 @@ use quorate_core::{
     backup::{Base, EtcdState},
     types::Revision,
 };
-use quorate_node::{
-    client::{ANSWER_LIMIT, Channel},
-    clock::Clock,
-    storage::{encryption::FileKey, import::DatabaseFile},
-};
+use quorate_node::{clock::Clock, import::DatabaseFile, storage::encryption::FileKey};
 use std::{fs, path::Path};
 use tokio::{
     task::spawn_blocking,
@@ -117,10 +114,8 @@ impl Backup<'_> {
         self.warn_of_missing_content(member).await;
         let path = path.to_owned();
         let (base, state) = spawn_blocking(move || describe(&path, key)).await??;
-        Ok((
-            Base { cluster, time, status, previous_until: self.recorder.borrow().confirmed(), ..base },
-            state,
-        ))
+        let previous_until = self.recorder.borrow().confirmed();
+        Ok((Base { cluster, time, status, previous_until, ..base }, state))
     }
 }
 

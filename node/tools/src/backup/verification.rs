@@ -1,7 +1,10 @@
 //! Restores the backup on trial, and compares the result with the cluster.
 
 use super::{Backup, PAUSE, metrics::Task, say};
-use crate::backup::directory::{History, Moment, Point, Source};
+use crate::{
+    backup::directory::{History, Moment, Point, Source},
+    client::Channel,
+};
 use anyhow::{Result, anyhow, bail, ensure};
 use quorate_core::{
     backup::{Base, Destination},
@@ -10,16 +13,15 @@ use quorate_core::{
     wal::Identity,
 };
 use quorate_node::{
-    client::Channel,
     clock::Clock,
-    storage::import::{self, LogToContinue, Unfinished},
+    import::{self, LogToContinue, Unfinished},
 };
 use quorate_web::proto::etcdserverpb::{
     HashKvRequest, HashKvResponse, maintenance_client::MaintenanceClient,
 };
 use std::{path::Path, time::Duration};
 use tokio::{task::spawn_blocking, time::sleep};
-use tonic::Status;
+use tonic::Response;
 
 /// The cluster reads all its data for the hash.
 const HASH_LIMIT: Duration = Duration::from_secs(600);
@@ -37,12 +39,8 @@ impl Backup<'_> {
             let verified = self.progress.borrow().verified;
             let age = verified.map(|time| Clock.now().wall.0.saturating_sub(time.0));
             let is_due = age.is_none_or(|age| u128::from(age) >= interval.as_millis());
-            let history = self.recorder.borrow().history();
-            let Some((history, base)) =
-                history.and_then(|history| history.bases.last().copied().map(|base| (history, base)))
-            else {
-                continue;
-            };
+            let Some(history) = self.recorder.borrow().history() else { continue };
+            let Some(&base) = history.bases.last() else { continue };
             if interval.is_zero() || !is_due {
                 pause = PAUSE;
                 continue;
@@ -72,15 +70,10 @@ impl Backup<'_> {
     async fn hash(&self, revision: Revision) -> Result<HashKvResponse> {
         let ask = async |channel: Channel| {
             self.newest_revision(channel.clone()).await?;
-            Ok::<_, Status>(
-                MaintenanceClient::new(channel)
-                    .hash_kv(HashKvRequest { revision: revision.0 })
-                    .await?
-                    .into_inner(),
-            )
+            MaintenanceClient::new(channel).hash_kv(HashKvRequest { revision: revision.0 }).await
         };
         let response = self.client.ask_within(HASH_LIMIT, ask).await;
-        response.map_err(|status| anyhow!("HashKV: {}", status.message()))
+        response.map(Response::into_inner).map_err(|status| anyhow!("HashKV: {}", status.message()))
     }
 
     pub(super) async fn verify(&self, history: &History, mut base: Base, revision: Revision) -> Result<()> {
@@ -97,13 +90,8 @@ impl Backup<'_> {
         let (root, unfinished) = (self.directory.root().to_owned(), history.trial());
         let key_file = self.options.encryption_key_file.clone();
         let tried = spawn_blocking(move || {
-            let tried = try_restore(
-                &root,
-                key_file.as_deref(),
-                &unfinished,
-                Point { revision, snapshot: base.time },
-                &expected,
-            );
+            let point = Point { revision, snapshot: base.time };
+            let tried = try_restore(&root, key_file.as_deref(), &unfinished, point, &expected);
             unfinished.remove()?;
             tried
         });

@@ -8,6 +8,11 @@ use super::{
 };
 use crate::{
     backup::directory::{ChangeReader, ChangeWriter},
+    client::{
+        newest_revision,
+        requests::every_key,
+        watch::{follow_revisions, rows_by_revision},
+    },
     snapshot::save,
 };
 use anyhow::{Result, bail};
@@ -16,12 +21,8 @@ use quorate_core::{
     types::WallMs,
 };
 use quorate_node::{
-    client::{
-        newest_revision,
-        requests::every_key,
-        watch::{follow_revisions, rows_by_revision},
-    },
-    storage::{data_dir::DataDir, encryption::FileKey, import::DatabaseFile},
+    import::DatabaseFile,
+    storage::{data_dir::DataDir, encryption::FileKey},
 };
 use quorate_web::proto::mvccpb::Event;
 use std::{ops::ControlFlow, path::Path, sync::Arc};
@@ -79,14 +80,8 @@ impl Migration {
         let base = self.snapshot(&base_path, &key).await?;
         let state = EtcdState::read(&base)?;
         let total = base.used_bytes();
-        let parts = Parts {
-            member: Arc::clone(&self.member),
-            directory,
-            base,
-            base_path,
-            state: state.clone(),
-            changes,
-        };
+        let member = Arc::clone(&self.member);
+        let parts = Parts { member, directory, base, base_path, state: state.clone(), changes };
         let (copier, progress) = Copier::start(parts)?;
         let mut copy = LiveCopy { migration: self, copier, progress, seen, state, key };
         copy.catch_up(total).await?;

@@ -20,15 +20,13 @@ pub struct Confirmation {
     /// SIGUSR1
     signal: Signal,
     lines: mpsc::Receiver<String>,
-    /// Whether more lines may follow.
-    has_input: bool,
 }
 
 impl Confirmation {
     /// # Errors
     /// The system cannot report signals.
     pub fn new() -> io::Result<Self> {
-        Ok(Self { signal: signal(SignalKind::user_defined1())?, lines: input::lines(), has_input: true })
+        Ok(Self { signal: signal(SignalKind::user_defined1())?, lines: input::lines() })
     }
 
     /// Ignores keys that the operator has pressed before the question. Input of a script counts.
@@ -40,14 +38,10 @@ impl Confirmation {
 
     /// Waits until the operator presses Enter or sends the signal.
     pub async fn wait(&mut self) {
-        loop {
-            tokio::select! {
-                _ = self.signal.recv() => return,
-                line = self.lines.recv(), if self.has_input => match line {
-                    Some(_) => return,
-                    None => self.has_input = false,
-                }
-            }
+        // After the end of the input, only the signal is left.
+        tokio::select! {
+            _ = self.signal.recv() => {}
+            Some(_) = self.lines.recv() => {}
         }
     }
 }

@@ -6,9 +6,9 @@ use quorate_core::{
     backup::{Database, EtcdState, HistoryRecord, ImportedKeys, KeyHash},
     types::Revision,
 };
-use quorate_node::storage::{
-    data_dir::DataDir,
+use quorate_node::{
     import::{DatabaseFile, Import},
+    storage::data_dir::DataDir,
 };
 use std::{
     path::PathBuf,

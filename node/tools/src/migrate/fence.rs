@@ -12,16 +12,16 @@
 //! ```
 
 use super::{input, source};
-use anyhow::{Context as _, Result, bail};
-use quorate_node::client::{
-    Client,
+use crate::{
+    client::Client,
     output::{Outcome, print_line, report},
 };
+use anyhow::{Context as _, Result, bail};
 use quorate_web::proto::etcdserverpb::alarm_request::AlarmAction;
 use std::{
     io::{BufRead, BufReader, Write},
     os::unix::process::CommandExt,
-    process::{Child, ChildStdin, ChildStdout, Command, ExitCode, Stdio},
+    process::{Child, ChildStdout, Command, ExitCode, Stdio},
     time::Duration,
 };
 use tokio::{
@@ -44,7 +44,6 @@ const PAUSE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct Fence {
     guard: Child,
-    requests: Option<ChildStdin>,
     responses: BufReader<ChildStdout>,
 }
 
@@ -64,9 +63,8 @@ impl Fence {
             .process_group(0)
             .spawn()
             .context("cannot start the process that holds the fence")?;
-        let requests = guard.stdin.take();
         let responses = guard.stdout.take().context("the process that holds the fence has no output")?;
-        let mut fence = Self { guard, requests, responses: BufReader::new(responses) };
+        let mut fence = Self { guard, responses: BufReader::new(responses) };
         fence.request(RAISE)?;
         Ok(fence)
     }
@@ -81,7 +79,7 @@ impl Fence {
 
     fn request(&mut self, request: &str) -> Result<()> {
         let mut response = String::new();
-        let requests = self.requests.as_mut().context("the fence is lowered")?;
+        let requests = self.guard.stdin.as_mut().context("the fence is lowered")?;
         writeln!(requests, "{request}")
             .and_then(|()| self.responses.read_line(&mut response))
             .context("the process that holds the fence has ended")?;
@@ -95,7 +93,7 @@ impl Fence {
 
 impl Drop for Fence {
     fn drop(&mut self) {
-        drop(self.requests.take());
+        drop(self.guard.stdin.take());
         if !self.guard.wait().is_ok_and(|status| status.success()) {
             report(format_args!(
                 "the source may still reject writes: run `{}`, with the endpoints of the source",

@@ -1,16 +1,14 @@
 //! `quorate migrate --check` without `--from`: finds the etcd of this machine, and prints what would go wrong if
 //! Quorate started in its place. [`rehearsal`] has the checks.
 
-use crate::migrate::rehearsal::{self, Findings};
+use crate::{
+    client::Connection,
+    migrate::rehearsal::{self, Findings},
+    output::{Outcome, print_line},
+};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
-use quorate_node::{
-    client::{
-        Connection,
-        output::{Outcome, print_line},
-    },
-    config::Config,
-};
+use quorate_node::config::Config;
 use std::{
     env,
     ffi::{OsStr, OsString},

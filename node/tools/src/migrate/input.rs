@@ -10,11 +10,7 @@ const LINES_MAX: usize = 1;
 pub fn lines() -> mpsc::Receiver<String> {
     let (lines, received) = mpsc::channel(LINES_MAX);
     thread::spawn(move || {
-        for line in io::stdin().lines().map_while(Result::ok) {
-            if lines.blocking_send(line).is_err() {
-                return;
-            }
-        }
+        io::stdin().lines().map_while(Result::ok).try_for_each(|line| lines.blocking_send(line))
     });
     received
 }

@@ -1,8 +1,11 @@
 //! Inspects the source before the migration: problems, size, and the expected length of the switch-over.
 
 use super::source::{self, DISARM, Writes};
+use crate::{
+    client::{ANSWER_LIMIT, Client, requests::every_key},
+    output::table,
+};
 use anyhow::{Result, bail, ensure};
-use quorate_node::client::{ANSWER_LIMIT, Client, output::table, requests::every_key};
 use quorate_web::proto::etcdserverpb::RangeRequest;
 use std::{fmt, time::Duration};
 use tokio::time::Instant;
@@ -23,8 +26,8 @@ pub struct Inspection {
     shortest_lease_s: Option<i64>,
     is_auth_enabled: bool,
     pub writes: Writes,
-    /// Time to read the leases and to hash all keys.
-    measured: Duration,
+    /// The expected time without writes.
+    pause: Duration,
 }
 
 /// # Errors
@@ -66,7 +69,7 @@ pub async fn inspect(client: &Client, without_v2: bool) -> Result<Inspection> {
         shortest_lease_s: leases.values().min().copied(),
         is_auth_enabled,
         writes,
-        measured: began.elapsed(),
+        pause: began.elapsed() + SWITCH_OVER,
     })
 }
 
@@ -75,13 +78,6 @@ fn require_version(address: &str, version: &str) -> Result<()> {
     match numbers.next().zip(numbers.next()) {
         Some(found) if found >= VERSION_MIN => Ok(()),
         _ => bail!("{address} runs etcd {version}: upgrade all members to etcd 3.4 or newer first"),
-    }
-}
-
-impl Inspection {
-    /// The expected time without writes.
-    fn pause(&self) -> Duration {
-        self.measured + SWITCH_OVER
     }
 }
 
@@ -100,7 +96,7 @@ impl fmt::Display for Inspection {
             ("AUTHENTICATION", auth.into()),
             (
                 "WRITES REFUSED",
-                format!("for about {:.1} s, until the new members have started", self.pause().as_secs_f64()),
+                format!("for about {:.1} s, until the new members have started", self.pause.as_secs_f64()),
             ),
             ("DOES NOT MOVE", "cluster ID, member IDs, login tokens, keys of the v2 API".into()),
         ];

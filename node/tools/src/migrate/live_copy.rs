@@ -9,7 +9,7 @@ use super::{
 };
 use anyhow::{Context as _, Result, anyhow, ensure};
 use quorate_core::{backup::EtcdState, types::Revision};
-use quorate_node::storage::{encryption::FileKey, import::RESTORING};
+use quorate_node::{import::RESTORING, storage::encryption::FileKey};
 use std::time::Duration;
 use tokio::{
     sync::watch,

@@ -1,13 +1,13 @@
 //! Tries the steps of a start in the place of a running etcd, with the code of the real start. Changes nothing.
 
+use crate::{client::root_cause, offline::etcd_data};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures::future::try_join_all;
 use indicatif::HumanBytes;
 use quorate_node::{
-    client::root_cause,
     config::Config,
+    import::etcd_data::MemberReport,
     net::{tls::files, transport::PeerTls},
-    startup::{etcd_data, inspect::MemberReport},
     storage::{encryption::master_keys, space::file_system},
     url::Url,
 };

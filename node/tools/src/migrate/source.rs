@@ -1,9 +1,9 @@
 //! Requests to the source cluster.
 
+use crate::client::{self, Channel, Client, member_status, newest_revision};
 use quorate_core::{kv::auth::AuthRevision, types::LeaseId};
-use quorate_node::client::{self, Channel, Client, newest_revision};
 use quorate_web::proto::etcdserverpb::{
-    AlarmMember, AlarmRequest, AlarmType, HashKvRequest, StatusRequest, alarm_request::AlarmAction,
+    AlarmMember, AlarmRequest, AlarmType, HashKvRequest, alarm_request::AlarmAction,
     maintenance_client::MaintenanceClient,
 };
 use std::collections::BTreeMap;
@@ -44,10 +44,7 @@ impl Writes {
 /// # Errors
 /// As [`writes_of_all`].
 pub async fn writes(client: &Client) -> Result<Writes, Status> {
-    let status = async |channel: Channel| {
-        Ok(MaintenanceClient::new(channel).status(StatusRequest {}).await?.into_inner())
-    };
-    if client.ask(status).await?.errors.is_empty() {
+    if client.ask(member_status).await?.errors.is_empty() {
         Ok(Writes::Accepted)
     } else {
         writes_of_all(client).await

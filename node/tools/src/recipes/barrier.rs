@@ -1,12 +1,14 @@
 //! `quorate barrier`: processes wait until the barrier is released.
 
-use clap::Subcommand;
-use quorate_node::client::{
-    Client,
+use crate::{
+    client::{
+        Client,
+        requests::{delete, only, put, when},
+        watch::gone,
+    },
     output::Outcome,
-    requests::{delete, only, put, when},
-    watch::gone,
 };
+use clap::Subcommand;
 use std::process::ExitCode;
 
 #[derive(Subcommand, Debug)]

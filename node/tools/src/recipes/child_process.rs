@@ -1,12 +1,12 @@
 //! Runs a child process while a session lasts.
 
+use crate::output::{Outcome, report};
 use anyhow::Context as _;
 use futures::future::{pending, select_all};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
-use quorate_node::client::output::{Outcome, report};
 use std::{
     ffi::OsString,
     fs::{self, File},

@@ -1,18 +1,16 @@
 //! `quorate elect`: runs a command on one of several candidates.
 
 use super::lock_queue::{LockRequest, hold};
-use clap::Args;
-use quorate_node::client::{
-    Client,
+use crate::{
+    client::{Client, requests::below, watch::changed},
     output::{Outcome, print_line},
-    requests::below,
-    watch::follow,
 };
+use clap::Args;
 use quorate_web::proto::etcdserverpb::{
     RangeRequest,
     range_request::{SortOrder, SortTarget},
 };
-use std::{ffi::OsString, ops::ControlFlow};
+use std::ffi::OsString;
 use tonic::Code;
 
 #[derive(Args, Debug)]
@@ -60,9 +58,7 @@ async fn observe(client: &Client, name: &str) -> Outcome {
         {
             print_line(String::from_utf8_lossy(&leader.value))?;
         }
-        match follow(client, &all, found.header.unwrap_or_default().revision + 1, |_| ControlFlow::Break(()))
-            .await
-        {
+        match changed(client, &all, found.header.unwrap_or_default().revision + 1).await {
             Err(status) if status.code() != Code::Aborted => return Err(status.into()),
             _ => {}
         }

@@ -1,8 +1,8 @@
 //! `quorate lock`: runs a command while holding a lock.
 
 use super::lock_queue::{LockRequest, hold};
+use crate::{client::Client, output::Outcome};
 use clap::Args;
-use quorate_node::client::{Client, output::Outcome};
 use std::ffi::OsString;
 
 const HELP: &str = "Locks are shared with `etcdctl lock`: both commands wait in the same queue. If this \

@@ -5,13 +5,15 @@ use super::{
     child_process,
     session::{Session, in_session},
 };
-use anyhow::{Result, ensure};
-use quorate_node::client::{
-    Client,
+use crate::{
+    client::{
+        Client,
+        requests::{below, existing_key, is_missing, only, put, when},
+        watch::{deleted, gone},
+    },
     output::{Outcome, print_line, report},
-    requests::{below, existing_key, is_missing, only, put, when},
-    watch::{deleted, gone},
 };
+use anyhow::{Result, ensure};
 use quorate_web::proto::etcdserverpb::{
     RangeRequest,
     range_request::{SortOrder, SortTarget},

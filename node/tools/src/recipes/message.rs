@@ -2,14 +2,16 @@
 //! not compacted.
 
 use super::session::write_once;
+use crate::{
+    client::{
+        Client,
+        requests::{only, put},
+        watch::follow,
+    },
+    output::{Outcome, print_line, replace, report},
+};
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
-use quorate_node::client::{
-    Client,
-    output::{Outcome, print_line, replace, report},
-    requests::{only, put},
-    watch::follow,
-};
 use quorate_web::proto::mvccpb::event::EventType;
 use std::{fs, io, ops::ControlFlow, path::PathBuf, process::ExitCode};
 use tonic::Code;

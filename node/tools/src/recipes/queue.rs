@@ -11,17 +11,22 @@ use super::{
     child_process::{self, LOST},
     session::{Session, in_session, write_once},
 };
-use anyhow::{Result, anyhow, ensure};
-use clap::{Args, Subcommand};
-use quorate_node::client::{
-    Client,
-    output::{Format, Outcome, json, print, print_line, report, table, yaml},
-    requests::{below, delete, existing_key, exists, has_lease, is_missing, is_of_revision, only, put, when},
-    watch::follow,
+use crate::{
+    client::{
+        Client,
+        requests::{
+            below, delete, existing_key, exists, has_lease, is_missing, is_of_revision, only, put, when,
+        },
+        watch::changed,
+    },
+    output::{Format, Outcome, json, print, print_line, report, titled_table, yaml},
 };
+use anyhow::{Result, anyhow, ensure};
+use bytes::Bytes;
+use clap::{Args, Subcommand};
 use quorate_web::proto::{etcdserverpb::RangeRequest, mvccpb::KeyValue};
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeSet, ffi::OsString, ops::ControlFlow, process::ExitCode, time::Duration};
+use std::{collections::BTreeSet, ffi::OsString, process::ExitCode, time::Duration};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
@@ -103,7 +108,10 @@ pub struct Condition {
 pub async fn run(client: &Client, request: Request) -> Outcome {
     match request {
         Request::Push { name, job, priority } => push(client, &name, job, priority).await,
-        Request::Pop(pop) => take(client, pop).await,
+        // When the session ends, an unfinished job returns to its place.
+        Request::Pop(pop) => {
+            in_session(client, pop.ttl, async |session| take(client, &pop, session).await).await
+        }
         Request::List { name, output } => list(client, &name, output).await,
         Request::Condition(condition) => hold(client, condition).await,
     }
@@ -126,13 +134,8 @@ async fn push(client: &Client, name: &str, job: String, priority: u16) -> Outcom
     Ok(ExitCode::SUCCESS)
 }
 
-async fn take(client: &Client, pop: Pop) -> Outcome {
-    // When the session ends, an unfinished job returns to its place.
-    in_session(client, pop.ttl, async |session| take_in(client, &pop, session).await).await
-}
-
 /// `None`: the session was lost before a job was available.
-async fn take_in(client: &Client, pop: &Pop, session: &Session) -> Result<Option<ExitCode>> {
+async fn take(client: &Client, pop: &Pop, session: &Session) -> Result<Option<ExitCode>> {
     let taken = tokio::select! {
         taken = claim(client, pop, session.lease) => taken?,
         _ = session.lost() => return Ok(None),
@@ -180,7 +183,7 @@ async fn claim(client: &Client, pop: &Pop, lease: i64) -> Result<Option<(String,
             return Ok(None);
         }
         let queue = below(&format!("queues/{}/", pop.name));
-        let changed = follow(client, &queue, next, |_| ControlFlow::Break(()));
+        let changed = changed(client, &queue, next);
         match timeout(if is_met { LOOK_AGAIN_UNCONDITIONED } else { LOOK_AGAIN }, changed).await {
             Ok(Err(status)) if status.code() != Code::Aborted => return Err(status.into()),
             // After a timeout or a compaction, the jobs are read again.
@@ -191,11 +194,7 @@ async fn claim(client: &Client, pop: &Pop, lease: i64) -> Result<Option<(String,
 
 /// The first free job, and the revision from which a new job may appear.
 async fn first_free(client: &Client, name: &str) -> Result<(Option<(String, KeyValue)>, i64), Status> {
-    let taken = all(client, &claims(name), true).await?;
-    let taken: BTreeSet<_> = taken
-        .iter()
-        .filter_map(|claim| std::str::from_utf8(&claim.key).ok()?.strip_prefix(&claims(name)))
-        .collect();
+    let taken = claimed(client, name).await?;
     let folder = jobs(name);
     let mut rest = RangeRequest { limit: PAGE, ..below(&folder) };
     loop {
@@ -205,7 +204,7 @@ async fn first_free(client: &Client, name: &str) -> Result<(Option<(String, KeyV
         rest.key = [&last.key[..], &[0]].concat().into();
         let free = page.kvs.into_iter().find_map(|job| {
             let key = std::str::from_utf8(&job.key).ok()?.strip_prefix(&folder)?.to_owned();
-            (!taken.contains(&key[..])).then_some((key, job))
+            (!taken.contains(key.as_bytes())).then_some((key, job))
         });
         if free.is_some() || !page.more {
             return Ok((free, next));
@@ -254,13 +253,8 @@ struct ListedJob {
 }
 
 async fn list(client: &Client, name: &str, output: Format) -> Outcome {
-    let (folder, claimed) = (jobs(name), claims(name));
-    let taken: BTreeSet<_> = all(client, &claimed, true)
-        .await?
-        .into_iter()
-        .map(|claim| claim.key.slice(claimed.len()..))
-        .collect();
-    let waiting = all(client, &folder, false).await?;
+    let (folder, taken) = (jobs(name), claimed(client, name).await?);
+    let waiting = client.range(&below(&folder)).await?.kvs;
     let shown = |job: &KeyValue| ListedJob {
         taken: taken.contains(&job.key[folder.len()..]),
         job: String::from_utf8_lossy(&job.value).into_owned(),
@@ -273,15 +267,17 @@ async fn list(client: &Client, name: &str, output: Format) -> Outcome {
             let rows = shown.into_iter().map(|ListedJob { job, taken }| {
                 vec![if taken { "taken" } else { "waiting" }.to_owned(), job]
             });
-            let head = vec!["STATE".to_owned(), "JOB".to_owned()];
-            print(&table(&std::iter::once(head).chain(rows).collect::<Vec<_>>()))?;
+            print(&titled_table(&["STATE", "JOB"], rows))?;
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-async fn all(client: &Client, prefix: &str, keys_only: bool) -> Result<Vec<KeyValue>, Status> {
-    Ok(client.range(&RangeRequest { keys_only, ..below(prefix) }).await?.kvs)
+/// The keys of the claimed jobs, below the folder of jobs.
+async fn claimed(client: &Client, name: &str) -> Result<BTreeSet<Bytes>, Status> {
+    let folder = claims(name);
+    let found = client.range(&RangeRequest { keys_only: true, ..below(&folder) }).await?;
+    Ok(found.kvs.iter().map(|claim| claim.key.slice(folder.len()..)).collect())
 }
 
 fn place(name: &str) -> String {

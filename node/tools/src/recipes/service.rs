@@ -1,21 +1,22 @@
 //! `quorate service`: the addresses of services, for clients and load balancers.
 
 use super::{child_process, session::Session};
+use crate::{
+    client::{
+        Client, is_temporary,
+        requests::{below, put, when},
+        watch::{changed, gone},
+    },
+    output::{Outcome, json, print, replace, report, titled_table, yaml},
+};
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand, ValueEnum};
-use quorate_node::client::{
-    Client, is_temporary,
-    output::{Outcome, json, print, replace, report, table, yaml},
-    requests::{below, put, when},
-    watch::{follow, gone},
-};
 use quorate_web::proto::mvccpb::KeyValue;
 use serde::{Deserialize, Serialize};
 use std::{
     ffi::OsString,
     fmt::{Display, Write as _},
     future::{Future, pending},
-    ops::ControlFlow,
     path::PathBuf,
     pin::{Pin, pin},
     process::ExitCode,
@@ -216,11 +217,7 @@ async fn watch_service(client: &Client, watch: Watch) -> Outcome {
             load(&watch, &text).await?;
             last = Some(text);
         }
-        match follow(client, &below(&format!("{FOLDER}{}/", watch.name)), revision + 1, |_| {
-            ControlFlow::Break(())
-        })
-        .await
-        {
+        match changed(client, &below(&format!("{FOLDER}{}/", watch.name)), revision + 1).await {
             // The list is read again, because changes may have been missed.
             Err(status) if status.code() == Code::Aborted || is_temporary(&status) => {}
             changed => changed?,
@@ -254,8 +251,7 @@ fn render(name: &str, instances: &[Instance], format: Format) -> Result<String> 
         Format::Table => {
             let rows =
                 instances.iter().map(|instance| vec![instance.address.clone(), instance.weight.to_string()]);
-            let head = vec!["ADDRESS".to_owned(), "WEIGHT".to_owned()];
-            text = table(&std::iter::once(head).chain(rows).collect::<Vec<_>>());
+            text = titled_table(&["ADDRESS", "WEIGHT"], rows);
         }
         Format::Nginx => {
             writeln!(text, "upstream {name} {{")?;
@@ -271,14 +267,8 @@ fn render(name: &str, instances: &[Instance], format: Format) -> Result<String> 
             writeln!(text, "}}")?;
         }
         Format::Haproxy => {
-            for (number, instance) in instances.iter().enumerate() {
-                writeln!(
-                    text,
-                    "    server {name}-{} {} weight {} check",
-                    number + 1,
-                    instance.address,
-                    instance.weight
-                )?;
+            for (number, Instance { address, weight }) in (1..).zip(instances) {
+                writeln!(text, "    server {name}-{number} {address} weight {weight} check")?;
             }
         }
     }

@@ -1,11 +1,13 @@
 //! A session keeps a lease alive. If renewals fail, it warns its user before the lease can expire.
 
-use anyhow::Result;
-use quorate_node::client::{
-    Channel, Client,
+use crate::{
+    client::{
+        Channel, Client,
+        requests::{is_missing, put, when},
+    },
     output::Outcome,
-    requests::{is_missing, put, when},
 };
+use anyhow::Result;
 use quorate_web::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest, lease_client::LeaseClient,
     request_op::Request as Op,

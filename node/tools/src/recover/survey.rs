@@ -2,17 +2,17 @@
 //! members that answer.
 
 use super::check;
+use crate::{
+    client::{Client, Connection},
+    offline::{Source, report::Report},
+};
 use anyhow::{Context as _, Result, bail};
 use futures::future::join_all;
 use quorate_core::{
     cluster::survivors::Survivor,
     types::{ClusterId, MemberId},
 };
-use quorate_node::{
-    client::{Client, Connection},
-    startup::inspect::{MemberReport, Report, Source},
-    storage::data_dir::KEY,
-};
+use quorate_node::{import::etcd_data::MemberReport, storage::data_dir::KEY};
 use quorate_web::proto::etcdserverpb::StatusResponse;
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -5,11 +5,12 @@ use super::{
     Options, SUGGESTED_BUMP,
     survey::{Origin, Stopped, Survey},
 };
+use crate::output::titled_table;
 use quorate_core::{
     cluster::survivors::{Choice, Objection, Survivor},
-    types::MemberId,
+    types::{LogId, MemberId},
 };
-use quorate_node::{client::output::table, startup::inspect::MemberReport};
+use quorate_node::import::etcd_data::MemberReport;
 use std::{collections::BTreeSet, fmt::Write as _, path::Path};
 
 const HEAD: [&str; 9] =
@@ -53,14 +54,13 @@ impl Survey {
         let running = running.map(|(member, (url, _))| {
             self.row(&MemberReport { id: member.to_string(), name: url.clone(), ..MemberReport::default() })
         });
-        let head = HEAD.map(str::to_owned).to_vec();
-        table(&std::iter::once(head).chain(known).chain(others).chain(running).collect::<Vec<_>>())
+        titled_table(&HEAD, known.chain(others).chain(running))
     }
 
     fn row(&self, member: &MemberReport) -> Vec<String> {
         let role = if member.is_learner { "learner" } else { "voter" };
         let mut row = vec![name(member).to_owned(), member.id.clone(), role.into()];
-        let id = u64::from_str_radix(&member.id, 16).map(MemberId);
+        let id = u64::from_str_radix(&member.id, 16).ok().map(MemberId);
         if let Some(Stopped { report, .. }) =
             self.stopped.iter().find(|one| one.report.member_id == member.id)
         {
@@ -77,11 +77,11 @@ impl Survey {
             row.extend([damage.into(), log.last_term.to_string(), log.last_index.to_string()]);
             row.extend([log.committed_index.to_string(), report.state.revision.to_string()]);
             row.extend(log.last_write.clone());
-        } else if let Some((_, status)) = id.ok().and_then(|id| self.answers.get(&id)) {
+        } else if let Some((_, status)) = id.and_then(|id| self.answers.get(&id)) {
             let revision = status.header.as_ref().map_or(0, |header| header.revision);
             row.extend(["member runs".into(), "-".into(), "-".into()]);
             row.extend([status.raft_index.to_string(), revision.to_string()]);
-        } else if u64::from_str_radix(&member.id, 16).is_ok_and(|id| self.listening.contains(&MemberId(id))) {
+        } else if id.is_some_and(|id| self.listening.contains(&id)) {
             row.push("port is open".into());
         } else {
             row.push("not inspected".into());
@@ -99,21 +99,13 @@ impl Survey {
         let chosen = &survivors[choice.position];
         let (own_name, log) = (self.name_of(chosen.member), &self.stopped(chosen.member).report.log);
         let is_best = !choice.objections.iter().any(|reason| matches!(reason, Objection::Older { .. }));
-        let mut text = format!(
-            "\n{}: {own_name}. Its log ends at entry {} of term {}.",
-            if is_best { "Best survivor" } else { "Chosen survivor" },
-            chosen.log_end.index,
-            chosen.log_end.term
-        );
+        let title = if is_best { "Best survivor" } else { "Chosen survivor" };
+        let LogId { index, term } = chosen.log_end;
+        let mut text = format!("\n{title}: {own_name}. Its log ends at entry {index} of term {term}.");
         let others = survivors.iter().filter(|survivor| survivor.member != chosen.member);
         for other in others {
-            let _ = write!(
-                text,
-                " The log of {} ends at entry {} of term {}.",
-                self.name_of(other.member),
-                other.log_end.index,
-                other.log_end.term
-            );
+            let (name, LogId { index, term }) = (self.name_of(other.member), other.log_end);
+            let _ = write!(text, " The log of {name} ends at entry {index} of term {term}.");
         }
         if survivors.len() > 1 {
             text += " The newest last term counts first, then the last entry.";
@@ -176,19 +168,18 @@ impl Survey {
              data. The higher revision ends the watches of clients that may have seen lost writes:\n    \
              {command} --yes\n{}",
             self.last_steps(member, 3),
-            others =
-                list(&self.others(member).iter().map(|other| name(other).to_owned()).collect::<Vec<_>>())
+            others = self.names_of_others(member)
         )
     }
 
     /// The steps after the data was changed.
     pub fn remaining_steps(&self, member: MemberId) -> String {
-        let others: Vec<String> = self.others(member).iter().map(|other| name(other).to_owned()).collect();
-        format!(
-            "\nNext steps:\n1. Never start {} again with their old data.\n{}",
-            list(&others),
-            self.last_steps(member, 2)
-        )
+        let (others, last_steps) = (self.names_of_others(member), self.last_steps(member, 2));
+        format!("\nNext steps:\n1. Never start {others} again with their old data.\n{last_steps}")
+    }
+
+    fn names_of_others(&self, member: MemberId) -> String {
+        list(&self.others(member).iter().map(|other| name(other).to_owned()).collect::<Vec<_>>())
     }
 
     fn others(&self, member: MemberId) -> Vec<MemberReport> {

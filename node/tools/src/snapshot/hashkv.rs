@@ -1,10 +1,11 @@
 //! Computes the hash that etcd returns for the keys in a snapshot. The file is only read.
 
 use super::format::{Cell, Format, show};
+use crate::output::print;
 use anyhow::{Result, anyhow};
 use clap::Args;
 use quorate_core::{backup::KvSummary, types::Revision};
-use quorate_node::{client::output::print, storage::import::DatabaseFile};
+use quorate_node::import::DatabaseFile;
 use std::path::PathBuf;
 
 #[derive(Args, Debug)]

@@ -3,12 +3,13 @@
 use crate::{
     backup::directory::{ENDED_LEASE_TTL_S, Moment, RestoredFrom, Source, show_time},
     new_member::{self, NewMember},
+    output::report,
 };
 use anyhow::{Context as _, Result, bail};
 use clap::{ArgAction, Args};
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate_core::{backup::Destination, types::Revision};
-use quorate_node::{client::output::report, config::identity::restored_cluster_id};
+use quorate_node::config::identity::restored_cluster_id;
 use std::path::PathBuf;
 
 #[derive(Args, Debug)]
@@ -59,11 +60,8 @@ pub fn run(options: &Options) -> Result<()> {
     let mut member = NewMember::new(&options.member)?;
     let path = options.file.display();
     let source = if options.file.is_dir() {
-        Source::backup(
-            &options.file,
-            options.member.encryption_key_file.as_deref(),
-            options.at.unwrap_or(Moment::Newest),
-        )?
+        let key_file = options.member.encryption_key_file.as_deref();
+        Source::backup(&options.file, key_file, options.at.unwrap_or(Moment::Newest))?
     } else if options.at.is_some() {
         bail!("--at needs a directory of `quorate backup`, but {path} is a file");
     } else {

@@ -1,20 +1,18 @@
 //! Saves the snapshot that a member sends. The file gets its final name after a check.
 
+use crate::{
+    client::{Channel, Client},
+    offline::{Source, export::export},
+    output::{print_line, report},
+};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
 use quorate_core::backup::{DIGEST_BYTES, EtcdState, Versions};
 use quorate_node::{
-    client::{
-        Channel, Client,
-        output::{print_line, report},
-    },
-    startup::{export::export, inspect::Source},
-    storage::{
-        encryption::{
-            FileKey,
-            sealed_file::{self, BLOCK_BYTES},
-        },
-        import::{self, DatabaseFile},
+    import::{self, DatabaseFile},
+    storage::encryption::{
+        FileKey,
+        sealed_file::{self, BLOCK_BYTES},
     },
 };
 use quorate_web::{

@@ -1,12 +1,14 @@
 //! Lists the revisions and times that can be restored from a backup directory. Reads and checks all files.
 
-use crate::backup::directory::{History, Source, show_time};
+use crate::{
+    backup::directory::{History, Source, show_time},
+    output::titled_table,
+};
 use anyhow::Result;
 use quorate_core::{
     backup::{Base, HistoryRecord},
     types::{Revision, WallMs},
 };
-use quorate_node::client::output::table;
 use std::path::Path;
 
 /// Revisions without a gap.
@@ -99,7 +101,7 @@ impl Contents {
     }
 
     pub fn table(&self) -> String {
-        let head = ["REVISIONS", "FROM", "TO", "SNAPSHOTS", "VERIFIED"].map(str::to_owned).to_vec();
+        let head = ["REVISIONS", "FROM", "TO", "SNAPSHOTS", "VERIFIED"];
         let rows = self.spans.iter().map(|span| {
             vec![
                 format!("{} to {}", span.first, span.last),
@@ -109,7 +111,7 @@ impl Contents {
                 span.verified.map_or_else(|| "never".into(), show_time),
             ]
         });
-        table(&std::iter::once(head).chain(rows).collect::<Vec<_>>())
+        titled_table(&head, rows)
     }
 
     pub fn json(&self) -> serde_json::Value {

@@ -4,10 +4,11 @@ use super::{
     format::{Cell, Format, show},
     spans::Contents,
 };
+use crate::output::print;
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use quorate_core::backup::{Database, Summary};
-use quorate_node::{client::output::print, storage::import::DatabaseFile};
+use quorate_node::import::DatabaseFile;
 use std::path::PathBuf;
 
 #[derive(Args, Debug)]

@@ -9,10 +9,9 @@ use quorate_core::{
     },
     types::{LeaseId, Revision, WallMs},
 };
-use quorate_node::storage::{
-    data_dir::DataDir,
-    encryption::FileKey,
+use quorate_node::{
     import::{DatabaseFile, Import, LogToContinue},
+    storage::{data_dir::DataDir, encryption::FileKey},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -394,20 +393,12 @@ fn missing(root: &Path, moment: Moment, histories: &[History]) -> String {
     };
     let spans = histories.iter().filter_map(|history| {
         let (base, end) = (history.bases.first()?, history.end().ok()??);
-        Some(format!(
-            "revisions {} to {} ({} to {})",
-            base.first(),
-            end.revision,
-            show_time(base.time),
-            show_time(end.time)
-        ))
+        let (from, to) = (show_time(base.time), show_time(end.time));
+        Some(format!("revisions {} to {} ({from} to {to})", base.first(), end.revision))
     });
     let spans: Vec<String> = spans.collect();
-    format!(
-        "{} does not contain {moment}; it has {}",
-        root.display(),
-        if spans.is_empty() { "no complete snapshot".into() } else { spans.join(", ") }
-    )
+    let spans = if spans.is_empty() { "no complete snapshot".into() } else { spans.join(", ") };
+    format!("{} does not contain {moment}; it has {spans}", root.display())
 }
 
 impl History {

@@ -8,13 +8,12 @@
 //!  3. Quorate's files       -> DATA/member, WAL
 //! ```
 
-use crate::storage::{
-    data_dir, durable,
-    error::StorageError,
+use crate::{
     import::{Unfinished, exists, rename},
-    wal,
+    storage::{data_dir, durable, error::StorageError, wal},
 };
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, anyhow};
+use nix::fcntl::{Flock, FlockArg};
 use std::{
     fs, io,
     os::unix::fs::{MetadataExt as _, chown},
@@ -25,19 +24,23 @@ const IMPORTING: &str = "quorate-importing";
 /// The directory that takes the place of `member` for etcd's files.
 const ASIDE: &str = "member.etcd";
 
+/// The directories in which an etcd member keeps its files.
 #[derive(Debug)]
 pub struct Places {
     root: PathBuf,
     member: PathBuf,
     /// The directory of the database and of the files `*.snap`.
-    pub snap: PathBuf,
+    pub(super) snap: PathBuf,
+    /// The directory of the write-ahead log.
     pub log: PathBuf,
 }
 
 /// The data of etcd in a data directory.
 #[derive(Debug)]
 pub enum Found {
+    /// The directory is new, or belongs to a member of Quorate.
     Nothing,
+    /// A database and a log, ready for the import.
     Whole,
     /// An earlier start was interrupted between two moves.
     Interrupted,
@@ -46,20 +49,39 @@ pub enum Found {
 }
 
 impl Places {
+    /// The arguments are the values of `--data-dir` and `--wal-dir`.
     pub fn of(root: &Path, wal_dir: Option<&Path>) -> Self {
         let member = root.join("member");
         let log = wal_dir.map_or_else(|| member.join("wal"), Path::to_path_buf);
         Self { root: root.to_owned(), snap: member.join("snap"), member, log }
     }
 
+    /// The bbolt file, `member/snap/db`.
     pub fn database(&self) -> PathBuf {
         self.snap.join("db")
     }
 
-    pub fn unfinished(&self) -> Unfinished {
+    /// Locks the database, as a running etcd does.
+    ///
+    /// # Errors
+    /// The file cannot be opened, or another process has locked it.
+    pub fn lock(&self, how: FlockArg) -> Result<Flock<fs::File>> {
+        let path = self.database();
+        // Network file systems give an exclusive lock only for files that are open for writing.
+        let opened =
+            fs::OpenOptions::new().read(true).write(how == FlockArg::LockExclusiveNonblock).open(&path);
+        let file = opened.with_context(|| format!("cannot open {}", path.display()))?;
+        Flock::lock(file, how).map_err(|_| {
+            anyhow!("{} is in use by a running etcd; stop etcd with SIGTERM, then try again", path.display())
+        })
+    }
+
+    pub(super) fn unfinished(&self) -> Unfinished {
         Unfinished::within(&self.member, Some(&self.log), IMPORTING)
     }
 
+    /// Looks for the files of etcd and of earlier imports, and changes nothing.
+    ///
     /// # Errors
     /// The disk fails.
     pub fn find(&self) -> Result<Found> {
@@ -113,7 +135,7 @@ impl Places {
     ///
     /// # Errors
     /// The disk fails.
-    pub fn switch(&self) -> Result<()> {
+    pub(super) fn switch(&self) -> Result<()> {
         let is_snapshot = |name: &str| name.ends_with(".snap") || name.ends_with(".snap.db");
         let states = [vec![self.database()], list(&self.snap, is_snapshot)?].concat();
         let states_aside = self.move_aside(&self.snap, "snap", &states)?;

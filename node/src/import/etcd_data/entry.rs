@@ -1,9 +1,6 @@
 //! Entries of etcd's log as commands of Quorate, for members that start with the data of an etcd member.
 
-use crate::{
-    grpc::{auth::permission, convert},
-    proto::etcdserverpb::{self as pb, alarm_request::AlarmAction},
-};
+use anyhow::{Context as _, Result, anyhow, bail};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use prost::Message;
@@ -14,6 +11,10 @@ use quorate_core::{
     kv::auth::{AuthChange, AuthRevision},
     types::{LeaseId, MemberId, Revision},
     v2::{Change, Compare, Condition, Delete, Write},
+};
+use quorate_web::{
+    grpc::{auth::permission, convert},
+    proto::{etcdserverpb as pb, etcdserverpb::alarm_request::AlarmAction},
 };
 
 /// The cost of hashes of passwords that etcd 3.4 logs in the clear: its default.
@@ -200,7 +201,7 @@ struct Attributes {
 ///
 /// # Errors
 /// A request that is malformed or unknown.
-pub fn logged_request(data: &[u8]) -> Result<Logged, String> {
+pub fn logged_request(data: &[u8]) -> Result<Logged> {
     if data.is_empty() {
         return Ok(Logged::Nothing);
     }
@@ -209,7 +210,7 @@ pub fn logged_request(data: &[u8]) -> Result<Logged, String> {
     {
         return Ok(Logged::V2(request));
     }
-    let request = InternalRequest::decode(data).map_err(|error| format!("malformed request: {error}"))?;
+    let request = InternalRequest::decode(data).map_err(|error| anyhow!("malformed request: {error}"))?;
     let changes_nothing = [
         &request.range,
         // Skipping a checkpoint is safe: the lease only lasts longer.
@@ -231,43 +232,33 @@ pub fn logged_request(data: &[u8]) -> Result<Logged, String> {
     if let Some(change) = auth_change(&request) {
         return Ok(logged(Command::Auth(change?)));
     }
-    let put = request.put.map(|put| Ok(Some(Command::Put(convert::put(put)))));
-    let delete =
-        || request.delete_range.map(|delete| Ok(Some(Command::DeleteRange(convert::delete_range(delete)))));
-    let txn = || {
-        request.txn.map(|txn| {
-            convert::txn(txn, usize::MAX)
-                .map(|txn| Some(Command::Txn(txn)))
-                .map_err(|error| error.reply().text.to_string())
-        })
+    let command = match request {
+        InternalRequest { put: Some(put), .. } => Some(Command::Put(convert::put(put))),
+        InternalRequest { delete_range: Some(delete), .. } => {
+            Some(Command::DeleteRange(convert::delete_range(delete)))
+        }
+        InternalRequest { txn: Some(txn), .. } => {
+            let txn = convert::txn(txn, usize::MAX).map_err(|error| anyhow!("{}", error.reply().text))?;
+            Some(Command::Txn(txn))
+        }
+        InternalRequest { compaction: Some(compact), .. } => {
+            Some(Command::Compact(Compact { revision: Revision(compact.revision), physical: false }))
+        }
+        InternalRequest { lease_grant: Some(grant), .. } => {
+            Some(Command::LeaseGrant(LeaseGrant { lease: LeaseId(grant.id), ttl_s: grant.ttl }))
+        }
+        InternalRequest { lease_revoke: Some(revoke), .. } => {
+            Some(Command::LeaseRevoke(LeaseRevoke { lease: LeaseId(revoke.id) }))
+        }
+        InternalRequest { alarm: Some(alarm), .. } => alarm_change(&alarm).map(Command::Alarm),
+        InternalRequest { attributes: Some(attributes), .. } => publish(attributes),
+        _ => bail!("a request of this kind cannot be imported"),
     };
-    let compact = || {
-        request.compaction.map(|compact| {
-            Ok(Some(Command::Compact(Compact { revision: Revision(compact.revision), physical: false })))
-        })
-    };
-    let grant = || {
-        request.lease_grant.map(|grant| {
-            Ok(Some(Command::LeaseGrant(LeaseGrant { lease: LeaseId(grant.id), ttl_s: grant.ttl })))
-        })
-    };
-    let revoke = || {
-        request
-            .lease_revoke
-            .map(|revoke| Ok(Some(Command::LeaseRevoke(LeaseRevoke { lease: LeaseId(revoke.id) }))))
-    };
-    let alarm = || request.alarm.map(|alarm| Ok(alarm_change(&alarm).map(Command::Alarm)));
-    let attributes = || request.attributes.map(|of| Ok(publish(of)));
-    let command =
-        put.or_else(delete).or_else(txn).or_else(compact).or_else(grant).or_else(revoke).or_else(alarm);
-    let command = command
-        .or_else(attributes)
-        .unwrap_or_else(|| Err("a request of this kind cannot be imported".into()))?;
     Ok(command.map_or(Logged::Nothing, logged))
 }
 
 /// Converts a change of users or roles. If etcd 3.5 was killed, such changes may be only in its log.
-fn auth_change(request: &InternalRequest) -> Option<Result<AuthChange, String>> {
+fn auth_change(request: &InternalRequest) -> Option<Result<AuthChange>> {
     let request = request.clone();
     let add_user = request.user_add.map(|add| {
         let has_password = !add.options.is_some_and(|options| options.no_password);
@@ -280,7 +271,7 @@ fn auth_change(request: &InternalRequest) -> Option<Result<AuthChange, String>> 
         Ok(AuthChange::ChangePassword { name: change.name, password_hash })
     });
     let grant_permission = request.role_grant_permission.map(|grant| {
-        let permission = grant.perm.and_then(permission).ok_or("a permission without a type")?;
+        let permission = grant.perm.and_then(permission).context("a permission without a type")?;
         Ok(AuthChange::GrantPermission { role: grant.name, permission })
     });
     let others = [
@@ -304,13 +295,13 @@ fn auth_change(request: &InternalRequest) -> Option<Result<AuthChange, String>> 
 }
 
 /// The bcrypt hash, which etcd logs in base64. etcd 3.4 logs the password instead.
-fn password_hash(logged: &str, password: &str) -> Result<String, String> {
+fn password_hash(logged: &str, password: &str) -> Result<String> {
     if logged.is_empty() {
         return bcrypt::hash(password, BCRYPT_COST)
-            .map_err(|error| format!("cannot hash a password: {error}"));
+            .map_err(|error| anyhow!("cannot hash a password: {error}"));
     }
     let hash = STANDARD.decode(logged).ok().and_then(|hash| String::from_utf8(hash).ok());
-    hash.ok_or_else(|| "malformed hash of a password".into())
+    hash.context("malformed hash of a password")
 }
 
 fn alarm_change(request: &pb::AlarmRequest) -> Option<AlarmChange> {

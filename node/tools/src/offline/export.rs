@@ -1,19 +1,17 @@
 //! Writes a snapshot from the data directory of a stopped member, and changes nothing in it. This works even if
 //! the member does not start, as long as its state store is intact.
 
-use super::{
-    inspect::Source,
-    recover::{Found, Phases, machine_limits},
-};
-use crate::{
-    limits::memory::MemoryBudget,
-    storage::{data_dir::DataDir, wal},
-};
+use super::Source;
 use anyhow::{Result, anyhow};
 use quorate_core::{
     backup::{BackupWalk, Versions},
     machine::{Machine, MachineInput, MachineSettings},
     types::{Incarnation, LogIndex, MemberId, Revision},
+};
+use quorate_node::{
+    limits::memory::MemoryBudget,
+    startup::recover::{Found, Phases, machine_limits},
+    storage::{data_dir::DataDir, wal},
 };
 use ring::digest::{self, SHA256};
 use std::{fs::File, io::Write as _, path::Path};
@@ -58,7 +56,7 @@ pub fn export(source: &Source<'_>, versions: Versions, path: &Path) -> Result<Ex
     }
     let has_log = log.is_some_and(|log| log.planner.end().index == view.applied().index);
 
-    let failed = crate::storage::error::failed("write", path);
+    let failed = quorate_node::storage::error::failed("write", path);
     let (mut file, mut digest) = (File::create(path).map_err(failed)?, digest::Context::new(&SHA256));
     let mut walk = BackupWalk::begin(&view, versions);
     loop {

@@ -13,17 +13,16 @@
 //! comparison of the members means something.
 
 use super::{
-    members::{Member, Members},
+    entry::{Logged, V2Request, logged_request},
+    members::{Member, MemberReport, Members},
     permissions::Doubts,
     places::{Places, list},
     v2_store::{V2Store, member_id},
 };
 use crate::{
-    startup::inspect::MemberReport,
-    storage::{
-        data_dir,
-        import::{DatabaseFile, LogToContinue},
-    },
+    config::Config,
+    import::{DatabaseFile, LogToContinue},
+    storage::data_dir,
 };
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 #[expect(clippy::disallowed_types, reason = "entries of etcd have no request id")]
@@ -36,7 +35,6 @@ use quorate_core::{
     types::{LogId, LogIndex},
     wal::{BOOTSTRAP_TERM, Identity},
 };
-use quorate_web::etcd_entry::{Logged, V2Request, logged_request};
 use std::{fs, path::Path};
 
 /// The remedy if etcd's files cannot be imported as they are.
@@ -46,20 +44,30 @@ const STOP_CLEANLY: &str = "nothing was changed. Start etcd once more on this di
 /// The flags of etcd on which the effect of an entry depends.
 #[derive(Clone, Copy, Debug)]
 pub struct Flags {
-    pub lease_ttl_min_s: i64,
-    pub learners_max: usize,
+    lease_ttl_min_s: i64,
+    learners_max: usize,
 }
 
 impl Flags {
+    /// The defaults of etcd, for a check that does not know the flags.
     pub const DEFAULT: Self = Self { lease_ttl_min_s: 2, learners_max: 1 };
+
+    /// Assumes that etcd ran with the same flags as this member.
+    pub fn of(config: &Config) -> Self {
+        Self { lease_ttl_min_s: config.lease_ttl_min_s(), learners_max: config.learners_max }
+    }
 }
 
 /// Everything that an import writes. The keys are still in `database`.
 #[derive(Debug)]
 pub struct Converted {
+    /// etcd's bbolt file, which is read on demand.
     pub database: Database<DatabaseFile>,
+    /// Everything except keys, at the last entry in the database.
     pub state: EtcdState,
+    /// The last entry in the database, and the members at this entry.
     pub destination: Destination,
+    /// The converted entries, with etcd's term and vote.
     pub log: LogToContinue,
     /// The members at the end of the log.
     pub members: Vec<MemberReport>,
@@ -307,7 +315,7 @@ impl Replay {
 
     /// `None` if the entry changes nothing.
     fn command(&mut self, data: &[u8]) -> Result<Option<(Caller, Command)>> {
-        let (caller, mut command) = match logged_request(data).map_err(anyhow::Error::msg)? {
+        let (caller, mut command) = match logged_request(data)? {
             Logged::Nothing => return Ok(None),
             Logged::V2(request) => match self.v2_command(&request)? {
                 Some(command) => (Caller::Anonymous, command),

@@ -1,15 +1,22 @@
 //! Writes the files of a member that starts from a snapshot or from etcd's data: a state store, and a log
 //! that continues it.
+//!
+//! A starting member imports the data directory of etcd with [`etcd_data`]. The commands that restore and migrate
+//! fill an [`Import`] themselves.
 
-use super::{
-    data_dir::DataDir,
-    durable::{self, parent},
-    encryption::{FileKey, sealed_file},
-    state::{FjallReader, Receiver, StateStore},
-    wal::{self, Wal, WalError, WalListener},
+pub mod etcd_data;
+
+use crate::{
+    limits::memory::MemoryBudget,
+    storage::{
+        data_dir::DataDir,
+        durable::{self, parent},
+        encryption::{FileKey, sealed_file},
+        error::{DigestMismatch, Result, StorageError, failed},
+        state::{FjallReader, Receiver, StateStore},
+        wal::{self, Wal, WalError, WalListener},
+    },
 };
-use crate::limits::memory::MemoryBudget;
-use crate::storage::error::{DigestMismatch, Result, StorageError, failed};
 use quorate_core::{
     backup::{
         BLOCK_BYTES, DIGEST_BYTES, Database, Destination, EtcdState, FileBytes, ImportedKeys, Importer,
@@ -47,6 +54,8 @@ pub struct DatabaseFile {
 }
 
 impl DatabaseFile {
+    /// Opens a file that is not encrypted.
+    ///
     /// # Errors
     /// The file cannot be opened.
     pub fn open(path: &Path) -> Result<Self> {
@@ -88,6 +97,8 @@ impl DatabaseFile {
     }
 }
 
+/// Compares the SHA-256 at the end of a snapshot with that of its content.
+///
 /// # Errors
 /// The digests differ. The text begins as that of `etcdutl`.
 pub fn compare_digests(stored: &[u8], computed: &[u8]) -> Result<(), DigestMismatch> {
@@ -117,13 +128,16 @@ impl FileBytes for DatabaseFile {
 /// The log of the new member.
 #[derive(Debug)]
 pub struct LogToContinue {
+    /// The IDs of etcd, or new ones after a restore.
     pub identity: Identity,
     /// The newest term that the member has seen, and its vote in this term. Without them, the members could
     /// elect a second leader in a term of etcd.
     pub term: Term,
+    /// `None` if the member has not voted in `term`.
     pub vote: Option<MemberId>,
     /// The entry before `entries`, if they begin with some that the state holds already.
     pub after: Option<LogId>,
+    /// Consecutive entries. The last ones may be uncommitted.
     pub entries: Vec<Entry>,
 }
 
@@ -155,7 +169,7 @@ impl Unfinished {
     ///
     /// # Errors
     /// The disk fails.
-    pub fn has_state(&self) -> Result<bool> {
+    fn has_state(&self) -> Result<bool> {
         exists(&self.root.join("member"))
     }
 
@@ -185,7 +199,7 @@ impl Unfinished {
     ///
     /// # Errors
     /// The disk fails.
-    pub fn move_log(&self) -> Result<()> {
+    fn move_log(&self) -> Result<()> {
         if let Some(wal) = &self.wal
             && exists(wal)?
         {
@@ -367,26 +381,6 @@ pub fn open_state(directory: &DataDir) -> Result<(Receiver, FjallReader)> {
     let mut receiver = Receiver::new(directory.states(), MemoryBudget::of_process(None));
     let reader = receiver.begin(IMPORTED_STATE, false)?;
     Ok((receiver, reader))
-}
-
-/// Imports a database into a data directory that has neither state nor log.
-///
-/// `progress` is called with the bytes of rows written so far.
-///
-/// # Errors
-/// The file is damaged, or the disk fails.
-pub fn write(
-    directory: &DataDir,
-    log: LogToContinue,
-    database: &Database<DatabaseFile>,
-    state: &EtcdState,
-    to: &Destination,
-    progress: &dyn Fn(u64),
-) -> Result<ImportedKeys> {
-    let newest = database.newest_revision()?;
-    let mut import = Import::begin(directory, state, to, newest)?;
-    import.take_all(database, progress)?;
-    import.finish(log, state, to)
 }
 
 /// Writes a log that begins behind the imported state.

@@ -2,7 +2,7 @@
 //! permissions for nested transactions, nor for `prev_kv` and the lease of a put in a transaction. Later ones do,
 //! and the files do not tell the patch release.
 
-use crate::storage::import::DatabaseFile;
+use crate::import::DatabaseFile;
 use bytes::Bytes;
 use quorate_core::{
     backup::{Database, FileDamage},

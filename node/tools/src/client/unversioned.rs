@@ -1,16 +1,23 @@
 //! Requests for the content of a cluster that changes without a revision, so that no watch reports it.
 
-use crate::client::{ANSWER_LIMIT, AUTH_NOT_ENABLED, Channel, Client, newest_revision, root_cause};
-use anyhow::{Context as _, Result, bail};
+use crate::client::{ANSWER_LIMIT, Channel, Client, newest_revision, root_cause};
+use anyhow::{Context as _, Result, anyhow, bail};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use hyper::StatusCode;
+use http::{StatusCode, Uri};
 use quorate_core::{kv::auth::AuthRevision, types::LeaseId};
+use quorate_node::{
+    client::{AUTH_NOT_ENABLED, Settings},
+    net::{
+        page,
+        tls::{Connector, KeyPair, TlsSettings},
+    },
+};
 use quorate_web::proto::etcdserverpb::{
     AuthStatusRequest, AuthenticateRequest, LeaseLeasesRequest, LeaseTimeToLiveRequest,
     auth_client::AuthClient, lease_client::LeaseClient,
 };
 use std::collections::BTreeMap;
-use tokio::time::timeout;
+use tokio::{net::TcpStream, time::timeout};
 use tonic::{Code, Status};
 
 /// Number of leases that are read at the same time.
@@ -52,11 +59,11 @@ impl Client {
         });
         let revision = revision.context("cannot detect changes of users and roles");
         // etcd logs each failed login. One is enough, because `auth disable` raises the revision.
-        if self.0.enabled_at.get().is_none_or(|known| revision.as_ref().ok() != Some(&known)) {
+        if self.enabled_at.get().is_none_or(|known| revision.as_ref().ok() != Some(&known)) {
             match auth.authenticate(AuthenticateRequest::default()).await {
                 Err(status) if status.message() == AUTH_NOT_ENABLED => return Ok((false, revision)),
                 Err(status) if status.code() != Code::InvalidArgument => return Err(status),
-                _ => self.0.enabled_at.set(revision.as_ref().ok().copied()),
+                _ => self.enabled_at.set(revision.as_ref().ok().copied()),
             }
         }
         Ok((true, revision))
@@ -75,13 +82,11 @@ impl Client {
 
     /// A page of a member that has applied all acknowledged writes.
     async fn page(&self, path: &str) -> Result<(StatusCode, String)> {
-        let (members, mut failure) = (self.members(), String::new());
-        for (address, member) in
-            members.iter().cycle().skip(self.0.next.get() % members.len()).take(members.len())
-        {
+        let mut failure = String::new();
+        for (address, member) in self.members_in_turn() {
             let ask = async {
                 self.ask_member(member, newest_revision).await?;
-                self.0.connection.page(address, path).await
+                get_page(self.settings(), address, path).await
             };
             match timeout(ANSWER_LIMIT, Box::pin(ask)).await.unwrap_or_else(|late| Err(late.into())) {
                 Ok(page) => return Ok(page),
@@ -90,4 +95,29 @@ impl Client {
         }
         bail!(failure)
     }
+}
+
+/// As [`page::get`], on a new connection to a member.
+async fn get_page(settings: &Settings, address: &str, path: &str) -> Result<(StatusCode, String)> {
+    let url: Uri = settings.url(address).parse()?;
+    let (host, is_secure) = (url.host().unwrap_or_default(), url.scheme_str() == Some("https"));
+    let name = host.trim_matches(['[', ']']);
+    let stream =
+        TcpStream::connect((name, url.port_u16().unwrap_or(if is_secure { 443 } else { 80 }))).await?;
+    if !is_secure {
+        return Ok(page::get(stream, host, path, String::new()).await?);
+    }
+    let file = |path: &String| (!path.is_empty()).then(|| path.into());
+    let tls = TlsSettings {
+        own: file(&settings.cert)
+            .zip(file(&settings.key))
+            .map(|(cert_file, key_file)| KeyPair { cert_file, key_file }),
+        trusted_ca_file: file(&settings.cacert),
+        accepts_any_server: settings.skips_verification,
+        server_name: settings.server_name.clone(),
+        ..TlsSettings::default()
+    };
+    // Callers show only the root cause, which must name the file.
+    let connector = Connector::new(&tls).map_err(|error| anyhow!(quorate_node::full_text(&error)))?;
+    Ok(page::get(connector.connect(name, stream).await?, host, path, String::new()).await?)
 }

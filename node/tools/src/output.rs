@@ -13,10 +13,10 @@ use std::{
 };
 
 /// The exit code of a command, or the error to print.
-pub type Outcome = Result<ExitCode>;
+pub(crate) type Outcome = Result<ExitCode>;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-pub enum Format {
+pub(crate) enum Format {
     /// Aligned columns
     Table,
     /// JSON
@@ -42,22 +42,22 @@ pub fn report(line: impl Display) {
 ///
 /// # Errors
 /// Standard output that is closed or full.
-pub fn print(text: &str) -> io::Result<()> {
+pub(crate) fn print(text: &str) -> io::Result<()> {
     let mut output = io::stdout().lock();
     output.write_all(text.as_bytes())?;
     output.flush()
 }
 
-pub fn json(value: &impl Serialize) -> Result<String, serde_json::Error> {
+pub(crate) fn json(value: &impl Serialize) -> Result<String, serde_json::Error> {
     serde_json::to_string_pretty(value).map(|text| text + "\n")
 }
 
-pub fn yaml(value: &impl Serialize) -> Result<String, serde_saphyr::ser::Error> {
+pub(crate) fn yaml(value: &impl Serialize) -> Result<String, serde_saphyr::ser::Error> {
     serde_saphyr::to_string(value)
 }
 
 /// Replaces a file atomically, so that readers see the old or the new text. `mode` overrides the umask.
-pub fn replace(file: &Path, text: &str, mode: Option<u32>) -> Result<()> {
+pub(crate) fn replace(file: &Path, text: &str, mode: Option<u32>) -> Result<()> {
     let mut new = file.to_path_buf().into_os_string();
     new.push(".new");
     std::fs::write(&new, text)
@@ -69,14 +69,10 @@ pub fn replace(file: &Path, text: &str, mode: Option<u32>) -> Result<()> {
 }
 
 /// Formats rows as text. Each column is as wide as its longest cell.
-pub fn table(rows: &[Vec<String>]) -> String {
+pub(crate) fn table(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or_default();
     let width = |column: usize| {
-        rows.iter()
-            .filter_map(|row| row.get(column))
-            .map(|text| text.chars().count())
-            .max()
-            .unwrap_or_default()
+        rows.iter().filter_map(|row| Some(row.get(column)?.chars().count())).max().unwrap_or_default()
     };
     let widths: Vec<_> = (0..columns).map(width).collect();
     let line = |row: &Vec<String>| {
@@ -84,6 +80,18 @@ pub fn table(rows: &[Vec<String>]) -> String {
         format!("{}\n", cells.collect::<String>().trim_end())
     };
     rows.iter().map(line).collect()
+}
+
+/// As [`table`], below a row of titles.
+pub(crate) fn titled_table(titles: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    let titles = titles.iter().map(ToString::to_string).collect();
+    table(&std::iter::once(titles).chain(rows).collect::<Vec<_>>())
+}
+
+pub(crate) fn print_completions(shell: clap_complete::Shell, mut command: clap::Command) -> Result<()> {
+    let (name, mut script) = (command.get_name().to_owned(), Vec::new());
+    clap_complete::generate(shell, &mut command, name, &mut script);
+    Ok(print(&String::from_utf8(script)?)?)
 }
 
 #[cfg(test)]

@@ -1,7 +1,10 @@
 //! The v2 store of etcd 3.4 and 3.5: reads its JSON, and converts its nodes to those of Quorate's v2 tree.
 //! Times in the store are nanoseconds, so that each node expires at the same entry as in etcd.
 
-use super::members::{Member, Members};
+use super::{
+    entry::V2Request,
+    members::{Member, Members},
+};
 use anyhow::{Context as _, Result, anyhow};
 use quorate_core::{
     types::{MemberId, WallMs},
@@ -10,7 +13,6 @@ use quorate_core::{
         encoded_auth,
     },
 };
-use quorate_web::etcd_entry::V2Request;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 

@@ -2,32 +2,32 @@
 //! Memory use does not grow with the data.
 
 use super::{
-    etcd_data,
-    recover::{Found, LogError, Phases},
-};
-use crate::{
-    limits::memory::MemoryBudget,
-    storage::{
-        data_dir::{DataDir, KEY},
-        disk_bytes, encryption, import, owner,
-        state::{check_files, has_damaged_mark},
-        wal,
-    },
+    Progress, Source, etcd_data,
+    report::{LogReport, Report, StateReport},
 };
 use anyhow::{Context as _, Result};
 use chrono::{DateTime, SecondsFormat, Utc};
 use quorate_core::{
     cluster::{
         start::{self, LogFound, Place, Severity, StateFound, outlook},
-        survivors::{self, Survivor},
+        survivors,
     },
-    consensus::Configuration,
     machine::{StoreSummary, verify},
     storage::ReadFailed,
-    types::{ClusterId, LogId, LogIndex, MemberId, SegmentId, Term},
+    types::{LogIndex, MemberId, SegmentId},
     wal::{Recovered, segment_file_name},
 };
-use serde::{Deserialize, Serialize};
+use quorate_node::{
+    import::{self, etcd_data::MemberReport},
+    limits::memory::MemoryBudget,
+    startup::recover::{Found, LogError, Phases},
+    storage::{
+        data_dir::{DataDir, KEY},
+        disk_bytes, encryption, owner,
+        state::{check_files, has_damaged_mark},
+        wal,
+    },
+};
 use std::{
     fs, io,
     path::{Path, PathBuf},
@@ -36,120 +36,6 @@ use std::{
 /// If the state store is lost, the log may still list all members of the cluster. A log up to this size is
 /// kept in memory to find them.
 const SMALL_LOG_BYTES: u64 = 256 << 20;
-
-/// The directories of a member, as its flags name them.
-#[derive(Clone, Copy, Debug)]
-pub struct Source<'a> {
-    pub root: &'a Path,
-    /// `--wal-dir`
-    pub wal: Option<&'a Path>,
-    pub encryption_key_file: Option<&'a Path>,
-}
-
-/// Receives the name of the part that is being read, and the bytes of each read.
-pub type Progress<'a> = &'a dyn Fn(&'static str, usize);
-
-/// The content of a data directory. Ids are hexadecimal, as `etcdctl` prints them.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Report {
-    pub directory: PathBuf,
-    /// "quorate" or "etcd".
-    pub format: String,
-    pub cluster_id: String,
-    pub member_id: String,
-    pub name: String,
-    pub is_encrypted: bool,
-    pub log: LogReport,
-    pub state: StateReport,
-    pub members: Vec<MemberReport>,
-    /// The member can start and serve with this data alone.
-    pub is_usable: bool,
-    /// The log is intact, and the member serves once another member has sent it a state.
-    pub needs_state: bool,
-    pub findings: Vec<FindingReport>,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct LogReport {
-    pub segments: usize,
-    pub disk_bytes: u64,
-    /// The first entry; entries before it were deleted.
-    pub first_index: u64,
-    pub last_index: u64,
-    pub last_term: u64,
-    pub committed_index: u64,
-    /// Writes that were acknowledged later may be missing.
-    pub last_write: Option<String>,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct StateReport {
-    pub disk_bytes: u64,
-    pub applied_index: u64,
-    pub revision: i64,
-    pub compact_revision: i64,
-    /// Changes since the last compaction, and older versions that still exist.
-    pub rows: u64,
-    pub leases: u64,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct MemberReport {
-    pub id: String,
-    pub name: String,
-    pub peer_urls: Vec<String>,
-    pub client_urls: Vec<String>,
-    pub is_learner: bool,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct FindingReport {
-    /// "note", "repairable" or "fatal".
-    pub severity: String,
-    pub text: String,
-}
-
-impl Report {
-    pub(super) fn find(&mut self, severity: Severity, text: impl Into<String>) {
-        let severity = match severity {
-            Severity::Note => "note",
-            Severity::Repairable => "repairable",
-            Severity::Fatal => "fatal",
-        };
-        self.findings.push(FindingReport { severity: severity.into(), text: text.into() });
-    }
-
-    /// Whether there is any damage. Notes are not.
-    #[must_use]
-    pub fn is_damaged(&self) -> bool {
-        self.findings.iter().any(|finding| finding.severity != "note")
-    }
-
-    /// The facts for the choice of the member that continues. `None` if the log cannot be read.
-    #[must_use]
-    pub fn survivor(&self) -> Option<Survivor> {
-        let id = |text: &str| u64::from_str_radix(text, 16).ok();
-        let members: Vec<(MemberId, &MemberReport)> =
-            self.members.iter().filter_map(|known| Some((MemberId(id(&known.id)?), known))).collect();
-        let ids = |learners: bool| {
-            members.iter().filter(|(_, known)| known.is_learner == learners).map(|(id, _)| *id).collect()
-        };
-        Some(Survivor {
-            cluster: ClusterId(id(&self.cluster_id)?),
-            member: MemberId(id(&self.member_id)?),
-            log_end: LogId { term: Term(self.log.last_term), index: LogIndex(self.log.last_index) },
-            committed: LogIndex(self.log.committed_index),
-            members: Configuration {
-                voters: ids(false),
-                learners: ids(true),
-                peer_urls: members.iter().map(|(id, known)| (*id, known.peer_urls.clone())).collect(),
-                ..Configuration::default()
-            },
-            is_damaged: !self.is_usable,
-            needs_state: self.needs_state.then(|| LogIndex(self.log.first_index.saturating_sub(1))),
-        })
-    }
-}
 
 /// Reads and checks everything in a data directory.
 ///
@@ -211,12 +97,8 @@ fn read(source: &Source<'_>, directory: &DataDir, progress: Progress<'_>, report
     }
     let own = log.map(|log| log.identity.member);
     let others = report.members.iter().any(|member| own.is_some_and(|own| member.id != own.to_string()));
-    judge(
-        &found,
-        others || log.and_then(start::has_others) == Some(true),
-        (source, original.as_path()),
-        report,
-    );
+    let has_others = others || log.and_then(start::has_others) == Some(true);
+    judge(&found, has_others, source, &original, report);
     if let Some(finding) = report.findings.first_mut().filter(|_| is_hidden) {
         finding.text += &format!(
             ". A start may not notice this damage: move {} out of the data directory first",
@@ -251,7 +133,7 @@ fn check_rows(found: &mut Found, progress: Progress<'_>) -> Option<StoreSummary>
 }
 
 /// Adds what a start will do with log and state.
-fn judge(found: &Found, has_others: bool, (source, state): (&Source<'_>, &Path), report: &mut Report) {
+fn judge(found: &Found, has_others: bool, source: &Source<'_>, state: &Path, report: &mut Report) {
     let wal = source.wal.map_or_else(|| source.root.join("member/wal"), Path::to_path_buf);
     let (wal, state) = (wal.display().to_string(), state.display().to_string());
     let (in_log, in_state) = (found.describe_log(), found.describe_state());
@@ -365,9 +247,7 @@ fn describe_log(log: &Recovered, stored: Option<&StoreSummary>, report: &mut Rep
             is_learner: !members.is_voter(id),
         }
     };
-    report.members = members.members().into_iter().map(describe).collect();
-    let own = report.members.iter().find(|member| member.id == report.member_id);
-    report.name = own.map(|own| own.name.clone()).unwrap_or_default();
+    report.set_members(members.members().into_iter().map(describe).collect());
 }
 
 fn describe_state(stored: &StoreSummary, report: &mut Report) {

@@ -1,6 +1,5 @@
 //! The members of an etcd cluster, as its log changes them.
 
-use crate::startup::inspect::MemberReport;
 use anyhow::{Context as _, Result, anyhow};
 use quorate_core::{
     backup::{EtcdSnapshot, EtcdState, MemberChange, MemberChangeKind},
@@ -8,7 +7,7 @@ use quorate_core::{
     consensus::Configuration,
     types::MemberId,
 };
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A member, or a part of it, as etcd's database, v2 store and log describe it.
@@ -32,6 +31,17 @@ impl Member {
     pub fn attributes(&self, member: MemberId) -> MemberAttributes {
         MemberAttributes { member, name: self.name.clone(), client_urls: self.client_urls.clone() }
     }
+}
+
+/// A member in the log of an import and in the JSON of `quorate check`. The ID is hexadecimal.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the fields mirror etcd's message Member")]
+pub struct MemberReport {
+    pub id: String,
+    pub name: String,
+    pub peer_urls: Vec<String>,
+    pub client_urls: Vec<String>,
+    pub is_learner: bool,
 }
 
 #[derive(Clone, Debug, Default)]

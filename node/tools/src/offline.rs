@@ -1,0 +1,57 @@
+//! Work on the data directory of a stopped member, with the same code as a starting member.
+
+pub mod etcd_data;
+pub mod export;
+pub mod inspect;
+pub mod report;
+
+use anyhow::{Result, anyhow};
+use quorate_core::wal::Identity;
+use quorate_node::{
+    import,
+    limits::memory::MemoryBudget,
+    startup::{
+        leave_others,
+        recover::{self, Flags},
+    },
+    storage::{data_dir::DataDir, keep_files_private},
+};
+use std::path::Path;
+
+/// The directories of a member, as its flags name them.
+#[derive(Clone, Copy, Debug)]
+pub struct Source<'a> {
+    pub root: &'a Path,
+    /// `--wal-dir`
+    pub wal: Option<&'a Path>,
+    pub encryption_key_file: Option<&'a Path>,
+}
+
+/// Receives the name of the part that is being read, and the bytes of each read.
+pub type Progress<'a> = &'a dyn Fn(&'static str, usize);
+
+/// Does to the data directory of a stopped member what `--force-new-cluster` does at a start. Returns the
+/// ids of the new cluster and of its member; `None` if the member is alone already, and `bump_revision` is 0.
+///
+/// # Errors
+/// The member does not start with this data, or the disk fails. The text contains the next step.
+pub fn continue_alone(
+    source: &Source<'_>,
+    peer_urls: Option<Vec<String>>,
+    bump_revision: i64,
+) -> Result<Option<Identity>> {
+    keep_files_private();
+    let mut directory = DataDir::open(source.root, source.wal)?;
+    directory.unlock(source.encryption_key_file)?;
+    let flags =
+        Flags { founding: Err(anyhow!("the data directory has no data")), discover: None, join: None };
+    let mut recovered = recover::recover(&directory, &flags, MemoryBudget::of_process(None))?;
+    if !leave_others(&mut recovered, peer_urls, bump_revision)? {
+        return Ok(None);
+    }
+    import::write_and_stop(&directory, &mut recovered.log.planner)?;
+    Ok(Some(recovered.identity.clone()))
+}
+
+#[cfg(test)]
+mod tests;
