@@ -440,14 +440,6 @@ impl StateStore {
         Ok(store)
     }
 
-    /// Deletes the directory of an unused state.
-    ///
-    /// # Errors
-    /// The disk fails.
-    pub fn delete(path: &Path) -> Result<(), StateError> {
-        receiving::delete_state(path)
-    }
-
     /// Syncs all written data, and moves the sync mark, so that later damage to this data is detected.
     fn sync(&mut self) -> Result<(), StateError> {
         self.database.persist(PersistMode::SyncAll)?;

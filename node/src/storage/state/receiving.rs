@@ -49,11 +49,11 @@ impl Receiver {
             self.receiving = None;
             let path = self.directories.path(state);
             if anew {
-                delete_state(&path)?;
+                StateStore::delete(&path)?;
             }
             let store = match StateStore::open(&path, self.memory, self.directories.data_key()) {
                 Err(StateError::Lost(_)) => {
-                    delete_state(&path)?;
+                    StateStore::delete(&path)?;
                     StateStore::open(&path, self.memory, self.directories.data_key())?
                 }
                 opened => opened?,
@@ -103,7 +103,7 @@ impl Receiver {
 
     pub(super) fn drop_state(&mut self, state: StateNumber) {
         self.receiving = None;
-        log_failure(delete_state(&self.directories.path(state)));
+        log_failure(StateStore::delete(&self.directories.path(state)));
     }
 
     /// Deletes previous states that have no reader.
@@ -111,7 +111,7 @@ impl Receiver {
         self.obsolete.retain(|(path, readers)| {
             let read = Arc::strong_count(readers) > 1;
             if !read {
-                log_failure(delete_state(path));
+                log_failure(StateStore::delete(path));
             }
             read
         });
@@ -125,18 +125,23 @@ fn log_failure(deleted: Result<(), StateError>) {
     }
 }
 
-/// Deletes a directory. It is renamed first, so that a partly deleted directory is never opened.
-pub(super) fn delete_state(path: &Path) -> Result<(), StateError> {
-    if is_being_deleted(path) {
-        return delete(path);
+impl StateStore {
+    /// Deletes a state directory. It is renamed first, so that a partly deleted directory is never opened.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn delete(path: &Path) -> Result<(), StateError> {
+        if is_being_deleted(path) {
+            return delete(path);
+        }
+        let gone = PathBuf::from(format!("{}.{DELETED_EXTENSION}", path.display()));
+        delete(&gone)?;
+        match durable::rename(path, &gone) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            renamed => renamed.map_err(failed("rename", path))?,
+        }
+        delete(&gone)
     }
-    let gone = PathBuf::from(format!("{}.{DELETED_EXTENSION}", path.display()));
-    delete(&gone)?;
-    match durable::rename(path, &gone) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        renamed => renamed.map_err(failed("rename", path))?,
-    }
-    delete(&gone)
 }
 
 /// Deletes a directory or a file, if it exists.
