@@ -190,7 +190,12 @@ impl Backup<'_> {
                     continue;
                 }
                 Ok(Stop::Gap(reason)) => {
-                    self.recorder.borrow_mut().end_history();
+                    if let Err(error) = self.recorder.borrow_mut().end_history() {
+                        self.failed(
+                            Task::Changes,
+                            &format!("{error:#}; the history may lack its last changes"),
+                        );
+                    }
                     format!("changes may be missing: {reason}; beginning a new history with a snapshot")
                 }
                 Err(status) => format!("cannot follow the changes of the cluster: {}", next_step(&status)),
@@ -225,12 +230,9 @@ impl Backup<'_> {
                 ControlFlow::Continue(())
             };
             // Older releases of etcd do not repeat a deletion at the revision of a compaction.
-            let unproven = async {
-                sleep(REPEAT_LIMIT).await;
-                let before = RangeRequest { revision: from.0 - 1, ..only("\0") };
-                self.following.get().is_none()
-                    && self.client.range(&before).await.is_err_and(|status| status.code() == Code::OutOfRange)
-            };
+            let before = RangeRequest { revision: from.0 - 1, ..only("\0") };
+            let read = async || self.client.range(&before).await.map(drop);
+            let unproven = is_unprovable(REPEAT_LIMIT, || self.following.get().is_some(), read);
             let keys = every_key();
             let stopped = tokio::select! {
                 stopped = watch_member(self.client, channel, &keys, from.0, record) => stopped,
@@ -386,6 +388,20 @@ impl Backup<'_> {
     }
 }
 
+/// Reads the revision before a watch at an interval, until the watch is proven to continue the saved changes, or
+/// until that revision is compacted. Any other result of a read decides nothing.
+async fn is_unprovable(
+    interval: Duration,
+    is_proven: impl Fn() -> bool,
+    mut read: impl AsyncFnMut() -> Result<(), Status>,
+) -> bool {
+    sleep(interval).await;
+    while !is_proven() && !read().await.is_err_and(|status| status.code() == Code::OutOfRange) {
+        sleep(interval).await;
+    }
+    !is_proven()
+}
+
 /// Prints a line. If standard output is closed, the backup continues.
 fn say(message: &str) {
     let _ = print_line(message);
@@ -399,5 +415,27 @@ fn next_step(status: &Status) -> String {
             format!("{message}: use --user root:PASSWORD, because a backup needs all permissions")
         }
         _ => message.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_compaction_is_noticed_after_a_failed_read() {
+        let mut results = [Err(Status::unavailable("")), Ok(()), Err(Status::out_of_range(""))].into_iter();
+        assert!(is_unprovable(Duration::ZERO, || false, async || results.next().unwrap()).await);
+        assert_eq!(results.len(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_watch_that_is_proven_during_the_read_continues() {
+        let is_proven = Cell::new(false);
+        let read = async || {
+            is_proven.set(true);
+            Err(Status::out_of_range(""))
+        };
+        assert!(!is_unprovable(Duration::ZERO, || is_proven.get(), read).await);
     }
 }

@@ -3,6 +3,7 @@
 use crate::{
     backup::directory::{ChangeWriter, History, SampleWriter, Unversioned},
     client::watch::rows_by_revision,
+    output::report,
 };
 use anyhow::Result;
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use quorate_core::{
     backup::{Base, Confirmation, HistoryRecord},
     types::{Revision, WallMs},
 };
+use quorate_node::storage::error::failed;
 use quorate_web::proto::mvccpb::Event;
 use std::ops::ControlFlow;
 
@@ -76,15 +78,7 @@ impl Recorder {
         else {
             return Ok(Self::default());
         };
-        // A file without changes may exist already, and has the last confirmations.
-        let path = history.changes_from(end.changed.next());
-        let writer = if path.exists() {
-            let mut reader = history.reader(&path)?;
-            while let Ok(Some(HistoryRecord::Current(_))) = reader.read() {}
-            reader.into_writer()?
-        } else {
-            history.writer(end.changed.next())?
-        };
+        let Some(writer) = resume_file(history, end.changed.next())? else { return Ok(Self::default()) };
         let open = Open {
             first: history.changes.first().map_or(end.changed.next(), |(first, _)| *first),
             bytes: history.change_bytes(base)?,
@@ -126,11 +120,9 @@ impl Recorder {
         Ok(())
     }
 
-    /// The next changes begin another history.
-    pub fn end_history(&mut self) {
-        // If the disk fails, the history ends a little earlier.
-        let _ = self.sync();
-        *self = Self::default();
+    /// The next changes begin another history, even if the last sync of this one fails.
+    pub fn end_history(&mut self) -> Result<()> {
+        std::mem::take(self).sync()
     }
 
     pub fn newest(&self) -> Revision {
@@ -292,11 +284,32 @@ impl Open {
     }
 }
 
+/// Opens the file for the changes from a revision on. It may exist already, without changes but with the last
+/// confirmations. `None` if it cannot be read to its end, because a writer would delete the unread records.
+fn resume_file(history: &History, first: Revision) -> Result<Option<ChangeWriter>> {
+    let path = history.changes_from(first);
+    if !path.try_exists().map_err(failed("read", &path))? {
+        return history.writer(first).map(Some);
+    }
+    let mut reader = history.reader(&path)?;
+    loop {
+        match reader.read() {
+            Ok(Some(HistoryRecord::Current(_))) => {}
+            Ok(_) => return reader.into_writer().map(Some),
+            Err(error) => {
+                report(format_args!("{error:#}; beginning a new history with a snapshot"));
+                return Ok(None);
+            }
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::backup::directory::BackupDir;
     use quorate_web::proto::mvccpb;
+    use std::{fs, os::unix::fs::symlink};
 
     fn put(revision: i64, value: &'static str) -> Event {
         let kv = mvccpb::KeyValue {
@@ -306,6 +319,32 @@ mod tests {
             ..Default::default()
         };
         Event { kv: Some(kv), ..Event::default() }
+    }
+
+    #[test]
+    fn a_file_with_an_unreadable_record_is_not_truncated() {
+        let root = tempfile::tempdir().unwrap();
+        let history = BackupDir::open(root.path(), None).unwrap().begin_history().unwrap();
+        let (path, mut record) = (history.changes_from(Revision(5)), Vec::new());
+        HistoryRecord::Current(Confirmation::default()).encode(&mut record);
+        let damaged = [&record[..], &[0; 64], &record].concat();
+        for (content, is_resumed) in [(record, true), (damaged, false)] {
+            fs::write(&path, &content).unwrap();
+            assert_eq!(resume_file(&history, Revision(5)).unwrap().is_some(), is_resumed);
+            assert_eq!(fs::read(&path).unwrap(), content);
+        }
+    }
+
+    #[test]
+    fn a_history_ends_with_an_error_on_a_full_disk() {
+        let root = tempfile::tempdir().unwrap();
+        let history = BackupDir::open(root.path(), None).unwrap().begin_history().unwrap();
+        symlink("/dev/full", history.changes_from(Revision(5))).unwrap();
+        let mut recorder = Recorder::default();
+        recorder.begin(history, Revision(5)).unwrap();
+        assert!(recorder.record(&[put(5, "a")], WallMs(1)).is_continue());
+        assert!(recorder.end_history().is_err());
+        assert!(!recorder.has_history());
     }
 
     #[test]
