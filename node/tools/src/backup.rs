@@ -20,7 +20,15 @@ mod recorder;
 mod snapshots;
 mod verification;
 
-use crate::backup::directory::{BackupDir, History, Unversioned};
+use crate::{
+    backup::directory::{BackupDir, History, Unversioned},
+    client::{
+        Channel, Client,
+        requests::{every_key, only},
+        watch::watch_member,
+    },
+    output::{Outcome, print_line, report},
+};
 use anyhow::{Context as _, Result};
 use clap::Args;
 use metrics::{Progress, Task};
@@ -28,17 +36,7 @@ use quorate_core::{
     backup::Confirmation,
     types::{ClusterId, Revision, WallMs},
 };
-use quorate_node::{
-    client::{
-        Channel, Client,
-        output::{Outcome, print_line, report},
-        requests::{every_key, only},
-        watch::watch_member,
-    },
-    clock::Clock,
-    config::flags::parse_duration,
-    storage::keep_files_private,
-};
+use quorate_node::{clock::Clock, config::flags::parse_duration, storage::keep_files_private};
 use quorate_web::proto::{etcdserverpb::RangeRequest, mvccpb::Event};
 use recorder::{Recorder, Stop};
 use std::{
@@ -192,7 +190,12 @@ impl Backup<'_> {
                     continue;
                 }
                 Ok(Stop::Gap(reason)) => {
-                    self.recorder.borrow_mut().end_history();
+                    if let Err(error) = self.recorder.borrow_mut().end_history() {
+                        self.failed(
+                            Task::Changes,
+                            &format!("{error:#}; the history may lack its last changes"),
+                        );
+                    }
                     format!("changes may be missing: {reason}; beginning a new history with a snapshot")
                 }
                 Err(status) => format!("cannot follow the changes of the cluster: {}", next_step(&status)),
@@ -227,12 +230,9 @@ impl Backup<'_> {
                 ControlFlow::Continue(())
             };
             // Older releases of etcd do not repeat a deletion at the revision of a compaction.
-            let unproven = async {
-                sleep(REPEAT_LIMIT).await;
-                let before = RangeRequest { revision: from.0 - 1, ..only("\0") };
-                self.following.get().is_none()
-                    && self.client.range(&before).await.is_err_and(|status| status.code() == Code::OutOfRange)
-            };
+            let before = RangeRequest { revision: from.0 - 1, ..only("\0") };
+            let read = async || self.client.range(&before).await.map(drop);
+            let unproven = is_unprovable(REPEAT_LIMIT, || self.following.get().is_some(), read);
             let keys = every_key();
             let stopped = tokio::select! {
                 stopped = watch_member(self.client, channel, &keys, from.0, record) => stopped,
@@ -329,12 +329,9 @@ impl Backup<'_> {
         {
             return Ok(());
         }
+        let moment = Confirmation { time: asked, revision: seen.revision };
         for _ in 0..CHECK_ATTEMPTS {
-            if self
-                .recorder
-                .borrow_mut()
-                .confirm(Confirmation { time: asked, revision: seen.revision }, seen.status)
-            {
+            if self.recorder.borrow_mut().confirm(moment, seen.status) {
                 self.progress.borrow_mut().current = Some(asked);
                 if self.progress.borrow_mut().succeed(Task::Changes) {
                     say("all changes are saved again");
@@ -391,6 +388,20 @@ impl Backup<'_> {
     }
 }
 
+/// Reads the revision before a watch at an interval, until the watch is proven to continue the saved changes, or
+/// until that revision is compacted. Any other result of a read decides nothing.
+async fn is_unprovable(
+    interval: Duration,
+    is_proven: impl Fn() -> bool,
+    mut read: impl AsyncFnMut() -> Result<(), Status>,
+) -> bool {
+    sleep(interval).await;
+    while !is_proven() && !read().await.is_err_and(|status| status.code() == Code::OutOfRange) {
+        sleep(interval).await;
+    }
+    !is_proven()
+}
+
 /// Prints a line. If standard output is closed, the backup continues.
 fn say(message: &str) {
     let _ = print_line(message);
@@ -404,5 +415,27 @@ fn next_step(status: &Status) -> String {
             format!("{message}: use --user root:PASSWORD, because a backup needs all permissions")
         }
         _ => message.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_compaction_is_noticed_after_a_failed_read() {
+        let mut results = [Err(Status::unavailable("")), Ok(()), Err(Status::out_of_range(""))].into_iter();
+        assert!(is_unprovable(Duration::ZERO, || false, async || results.next().unwrap()).await);
+        assert_eq!(results.len(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_watch_that_is_proven_during_the_read_continues() {
+        let is_proven = Cell::new(false);
+        let read = async || {
+            is_proven.set(true);
+            Err(Status::out_of_range(""))
+        };
+        assert!(!is_unprovable(Duration::ZERO, || is_proven.get(), read).await);
     }
 }
