@@ -3,6 +3,7 @@
 use nix::time::{ClockId, clock_gettime};
 use quorate_core::types::{Monotonic, Now, WallMs};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use time::OffsetDateTime;
 
 /// Reads the boot-time clock, which also counts the time during which the machine was suspended.
 #[derive(Clone, Copy, Debug, Default)]
@@ -20,4 +21,9 @@ impl Clock {
             wall: WallMs(u64::try_from(wall.as_millis()).unwrap_or(u64::MAX)),
         }
     }
+}
+
+/// The current time in the time zone of the process, or in UTC if the zone is unknown.
+pub(crate) fn local_time() -> OffsetDateTime {
+    OffsetDateTime::now_local().unwrap_or_else(|_| OffsetDateTime::now_utc())
 }

@@ -14,7 +14,7 @@ use futures::future::{join_all, try_join_all};
 use quorate_web::proto::etcdserverpb::{
     MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest, MoveLeaderRequest,
 };
-use sha1::{Digest, Sha1};
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use std::{
     ops::Deref,
     path::{Path, PathBuf},
@@ -113,7 +113,8 @@ impl Cluster {
         let folder = Arc::new(TempDir::with_prefix("quorate-tests-")?);
         // etcd sorts lists by member ID, which it derives from the peer URL and the cluster token. Naming
         // members in that order makes outputs reproducible.
-        sites.sort_by_key(|site| Sha1::digest(format!("http://{}etcd-cluster", site.peer)));
+        let sha1 = |text: String| digest(&SHA1_FOR_LEGACY_USE_ONLY, text.as_bytes()).as_ref().to_vec();
+        sites.sort_by_key(|site| sha1(format!("http://{}etcd-cluster", site.peer)));
         let initial: Vec<_> =
             (1..).zip(&sites).map(|(at, site)| format!("m{at}=http://{}", site.peer)).collect();
         let mut cluster = Self { server, members: Vec::new(), folder };

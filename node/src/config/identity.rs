@@ -4,7 +4,7 @@ use super::cluster::InitialClusterError;
 use crate::url::Url;
 pub use quorate_core::cluster::joining::Place;
 use quorate_core::types::{ClusterId, MemberId, Revision};
-use sha1::{Digest, Sha1};
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use std::{collections::BTreeMap, time::Duration};
 
 /// The id of a first member: a hash of its sorted peer URLs and the cluster token.
@@ -22,12 +22,7 @@ pub fn added_member_id(peer_urls: &[String], now: Duration) -> MemberId {
 
 fn hash_id(mut urls: Vec<&str>, salt: &str) -> MemberId {
     urls.sort_unstable();
-    let mut hash = Sha1::new();
-    for url in urls {
-        hash.update(url);
-    }
-    hash.update(salt);
-    MemberId(first_eight(hash))
+    MemberId(hash((urls.concat() + salt).as_bytes()))
 }
 
 /// The id of a cluster: a hash of the sorted ids of its first members.
@@ -35,24 +30,20 @@ fn hash_id(mut urls: Vec<&str>, salt: &str) -> MemberId {
 pub fn cluster_id(members: &[MemberId]) -> ClusterId {
     let mut members = members.to_vec();
     members.sort_unstable();
-    let mut hash = Sha1::new();
-    for member in members {
-        hash.update(member.0.to_be_bytes());
-    }
-    ClusterId(first_eight(hash))
+    ClusterId(hash(&members.iter().flat_map(|member| member.0.to_be_bytes()).collect::<Vec<_>>()))
 }
 
 /// The id of a cluster that is restored at `revision`. It differs from `founded`, the id from the flags, so
 /// that the members reject those of the old cluster and those with another revision.
 #[must_use]
 pub fn restored_cluster_id(founded: ClusterId, revision: Revision) -> ClusterId {
-    let hash = Sha1::new().chain_update(founded.0.to_be_bytes()).chain_update(revision.0.to_be_bytes());
-    ClusterId(first_eight(hash))
+    ClusterId(hash(&[founded.0.to_be_bytes(), revision.0.to_be_bytes()].concat()))
 }
 
-fn first_eight(hash: Sha1) -> u64 {
-    let digest = hash.finalize();
-    u64::from_be_bytes(digest[..8].try_into().expect("a digest has 20 bytes"))
+/// The first eight bytes of the SHA-1.
+fn hash(bytes: &[u8]) -> u64 {
+    let digest = digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes);
+    u64::from_be_bytes(digest.as_ref()[..8].try_into().expect("a digest has 20 bytes"))
 }
 
 /// The cluster that `--initial-cluster` describes. Each of its members computes the same one.
@@ -73,24 +64,20 @@ impl Founding {
         token: &str,
     ) -> Result<Self, InitialClusterError> {
         let mut members: BTreeMap<MemberId, (&str, Vec<String>)> = BTreeMap::new();
-        let mut own = None;
         for (member_name, urls) in initial_cluster {
             let id = member_id(urls, token);
-            if member_name == name {
-                own = Some(id);
-            }
             let texts = urls.iter().map(ToString::to_string).collect();
             if let Some((other, _)) = members.insert(id, (member_name, texts)) {
                 return Err(InitialClusterError::DuplicateId(other.to_owned(), member_name.clone(), id));
             }
         }
-        let member = own.ok_or_else(|| InitialClusterError::NotListed {
+        let own = initial_cluster.get(name).ok_or_else(|| InitialClusterError::NotListed {
             name: name.to_owned(),
             names: initial_cluster.keys().cloned().collect(),
         })?;
         let ids: Vec<MemberId> = members.keys().copied().collect();
         let members = members.into_iter().map(|(id, (_, urls))| (id, urls)).collect();
-        Ok(Self { cluster: cluster_id(&ids), member, members })
+        Ok(Self { cluster: cluster_id(&ids), member: member_id(own, token), members })
     }
 
     #[must_use]

@@ -30,13 +30,12 @@ use actix_server::{Server, ServerBuilder};
 use actix_service::{IntoServiceFactory, Service, ServiceFactory, fn_factory, fn_service, map_config};
 use actix_web::{App, dev::AppConfig, web::ServiceConfig};
 use bytes::{Bytes, BytesMut};
-use nix::sys::socket::{setsockopt, sockopt};
 use quorate_core::{command::limit::Limit, watch::HubLimits};
 use quorate_web::{
     Connection, Origin, ServerContext, configure_http, configure_probes, grpc_routes, handle_http,
     remote_addr,
 };
-use socket2::{Domain, Socket, Type};
+use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 use std::{
     cell::OnceCell,
     io,
@@ -63,8 +62,8 @@ pub const WORKER_CONNECTIONS: usize = 25_000;
 /// 1/N of the connection limit, where N is this number, is reserved for new connections while idle ones are
 /// being closed. Once this reserve is used up, new connections wait in the backlog of the kernel.
 const CLOSING_PART: usize = 8;
-/// Seconds between TCP keepalive probes on an idle connection.
-const KEEPALIVE_S: u32 = 15;
+/// Interval between TCP keepalive probes on an idle connection.
+const KEEPALIVE: Duration = Duration::from_secs(15);
 /// Unsent bytes that the kernel accepts for one socket. With megabytes, a slow reader would seem to be stalled.
 const UNSENT_BYTES: u32 = 512 << 10;
 /// Seconds that open requests may take during a shutdown.
@@ -74,11 +73,11 @@ const BACKLOG: i32 = 4_096;
 
 /// Sends responses without delay, and detects clients that disappeared without closing the connection.
 /// Accepted sockets inherit the options of the listener.
-fn set_options(listener: &std::net::TcpListener) -> nix::Result<()> {
-    setsockopt(listener, sockopt::TcpNoDelay, &true)?;
-    setsockopt(listener, sockopt::KeepAlive, &true)?;
-    setsockopt(listener, sockopt::TcpKeepIdle, &KEEPALIVE_S)?;
-    setsockopt(listener, sockopt::TcpKeepInterval, &KEEPALIVE_S)
+fn set_options(listener: &std::net::TcpListener) -> io::Result<()> {
+    let socket = SockRef::from(listener);
+    socket.set_tcp_nodelay(true)?;
+    socket.set_tcp_notsent_lowat(UNSENT_BYTES)?;
+    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE))
 }
 
 /// A socket that is bound and not served yet.
@@ -360,7 +359,6 @@ pub fn serve(
             (context.clone(), ListenerOptions { limiter: Arc::clone(&limiter), ..options });
         if let Bound::Tcp(listener) = &socket {
             set_options(listener)?;
-            socket2::SockRef::from(listener).set_tcp_notsent_lowat(UNSENT_BYTES)?;
         }
         builder = match socket {
             Bound::Tcp(listener) => builder.listen("clients", listener, move || {

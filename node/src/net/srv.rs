@@ -1,9 +1,10 @@
 //! DNS SRV records (RFC 2782), by which a domain names the members of its cluster.
 
-use hickory_resolver::{
-    TokioResolver,
-    proto::rr::{RData, rdata::SRV},
-};
+mod resolver;
+
+use resolver::Resolver;
+use simple_dns::rdata::SRV;
+use std::{fs, io};
 
 /// Services with the records of members, each with the scheme of its URLs. `-NAME` is appended if one domain
 /// has several clusters.
@@ -14,7 +15,7 @@ pub const CLIENTS: [(&str, &str); 2] = [("etcd-client-ssl", "https"), ("etcd-cli
 /// The DNS configuration of the system is unusable.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot use /etc/resolv.conf: {0}")]
-pub struct ResolverError(hickory_resolver::net::NetError);
+pub struct ResolverError(io::Error);
 
 /// The URLs of two services of a domain, and the reasons why a service has none.
 #[derive(PartialEq, Eq, Debug, Default)]
@@ -29,23 +30,17 @@ pub struct Found {
 /// # Errors
 /// `/etc/resolv.conf` cannot be used.
 pub async fn look_up(services: &[(&str, &str)], domain: &str, cluster: &str) -> Result<Found, ResolverError> {
-    let resolver =
-        TokioResolver::builder_tokio().and_then(|builder| builder.build()).map_err(ResolverError)?;
+    let resolver = Resolver::new(&fs::read("/etc/resolv.conf").map_err(ResolverError)?);
     let mut found = Found::default();
     for (service, scheme) in services {
         let suffix = if cluster.is_empty() { String::new() } else { format!("-{cluster}") };
         let name = format!("_{service}{suffix}._tcp.{domain}");
-        match resolver.srv_lookup(name.as_str()).await {
-            Ok(answer) => {
-                let mut records: Vec<&SRV> = answer
-                    .answers()
-                    .iter()
-                    .filter_map(|record| if let RData::SRV(srv) = &record.data { Some(srv) } else { None })
-                    .collect();
+        match resolver.records(&name).await {
+            Ok(records) if records.is_empty() => found.missing.push(format!("{name} has no records")),
+            Ok(mut records) => {
                 records.sort_by_key(|record| record.priority);
                 found.urls.extend(records.iter().filter_map(|record| url(scheme, record)));
             }
-            Err(error) if error.is_no_records_found() => found.missing.push(format!("{name} has no records")),
             Err(error) => found.missing.push(format!("cannot look up {name}: {error}")),
         }
     }
@@ -53,8 +48,7 @@ pub async fn look_up(services: &[(&str, &str)], domain: &str, cluster: &str) -> 
 }
 
 /// `None`: the domain says that it does not have this service, by the target `.`.
-fn url(scheme: &str, record: &SRV) -> Option<String> {
-    let target = record.target.to_ascii();
-    let host = target.trim_end_matches('.');
+fn url(scheme: &str, record: &SRV<'_>) -> Option<String> {
+    let host = record.target.to_string();
     (!host.is_empty()).then(|| format!("{scheme}://{host}:{}", record.port))
 }

@@ -15,7 +15,6 @@ use crate::{
     },
 };
 use anyhow::{Context as _, Result};
-use chrono::{DateTime, SecondsFormat, Utc};
 use quorate_core::{
     cluster::{
         start::{self, LogFound, Place, Severity, StateFound, outlook},
@@ -32,6 +31,7 @@ use std::{
     fs, io,
     path::{Path, PathBuf},
 };
+use time::{UtcDateTime, format_description::well_known::Rfc3339};
 
 /// If the state store is lost, the log may still list all members of the cluster. A log up to this size is
 /// kept in memory to find them.
@@ -334,7 +334,8 @@ fn describe_segments(segments: &[(SegmentId, PathBuf)]) -> LogReport {
     LogReport {
         segments: segments.len(),
         disk_bytes: segments.iter().map(|(_, path)| disk_bytes(path)).sum(),
-        last_write: last_write.map(|at| DateTime::<Utc>::from(at).to_rfc3339_opts(SecondsFormat::Secs, true)),
+        last_write: last_write
+            .and_then(|at| UtcDateTime::from(at).truncate_to_second().format(&Rfc3339).ok()),
         ..LogReport::default()
     }
 }

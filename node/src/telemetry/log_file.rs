@@ -1,8 +1,7 @@
 //! A log file with rotation (`--enable-log-rotation`). Old files are in the same folder and have the names of
 //! etcd: `name-TIME.log`, with `.gz` if they are compressed.
 
-use crate::{config::LogRotation, storage::durable};
-use chrono::{Days, Local, NaiveDateTime, TimeDelta, Utc};
+use crate::{clock::local_time, config::LogRotation, storage::durable};
 use flate2::{Compression, write::GzEncoder};
 use std::{
     cmp::Reverse,
@@ -14,11 +13,16 @@ use std::{
     path::{Path, PathBuf},
     sync::mpsc::{SyncSender, sync_channel},
     thread,
+    time::Duration,
+};
+use time::{
+    OffsetDateTime, PlainDateTime, format_description::StaticFormatDescription, macros::format_description,
 };
 
 /// Format of the time in the names of old files.
-const ENDED: &str = "%Y-%m-%dT%H-%M-%S%.3f";
-const COMPRESSED: &str = ".gz";
+const ENDED: StaticFormatDescription =
+    format_description!("[year]-[month]-[day]T[hour]-[minute]-[second].[subsecond digits:3]");
+const COMPRESSED: &str = "gz";
 /// Mode of new files, as in etcd: logs contain data about clients.
 const MODE: u32 = 0o600;
 
@@ -29,7 +33,7 @@ pub struct LogFile {
     file: File,
     bytes: u64,
     /// The time in the name of the last old file. The next one must be later, so that the names differ.
-    ended: NaiveDateTime,
+    ended: PlainDateTime,
     /// Starts the cleanup of old files, which may take long. One pending signal covers all later ones.
     tidy: SyncSender<()>,
 }
@@ -50,7 +54,7 @@ impl LogFile {
             }
         })?;
         let _ = tidy.try_send(());
-        Ok(Self { bytes: file.metadata()?.len(), ended: NaiveDateTime::MIN, old, file, tidy })
+        Ok(Self { bytes: file.metadata()?.len(), ended: PlainDateTime::MIN, old, file, tidy })
     }
 
     /// Writes a line. Starts a new file before, if the line does not fit into the current one.
@@ -68,10 +72,10 @@ impl LogFile {
     }
 
     fn rotate(&mut self) -> io::Result<()> {
-        let mut ended = self.old.now().max(self.ended + TimeDelta::milliseconds(1));
+        let mut ended = self.old.now().max(self.ended + Duration::from_millis(1));
         // The names of a previous process may be ahead of the clock.
         while self.old.is_taken(ended) {
-            ended += TimeDelta::milliseconds(1);
+            ended += Duration::from_millis(1);
         }
         match fs::rename(&self.old.path, self.old.path_of(ended)) {
             // The file was moved or deleted by another process.
@@ -97,8 +101,9 @@ struct OldFiles {
 }
 
 impl OldFiles {
-    fn now(&self) -> NaiveDateTime {
-        if self.rotation.local_time { Local::now().naive_local() } else { Utc::now().naive_utc() }
+    fn now(&self) -> PlainDateTime {
+        let now = if self.rotation.local_time { local_time() } else { OffsetDateTime::now_utc() };
+        now.date().with_time(now.time())
     }
 
     fn folder(&self) -> &Path {
@@ -112,14 +117,14 @@ impl OldFiles {
         (format!("{name}-"), extension)
     }
 
-    fn path_of(&self, ended: NaiveDateTime) -> PathBuf {
+    fn path_of(&self, ended: PlainDateTime) -> PathBuf {
         let (before, after) = self.around();
-        self.folder().join(format!("{before}{}{after}", ended.format(ENDED)))
+        self.folder().join(format!("{before}{}{after}", ended.format(ENDED).expect("a date with a time")))
     }
 
-    fn is_taken(&self, ended: NaiveDateTime) -> bool {
+    fn is_taken(&self, ended: PlainDateTime) -> bool {
         let path = self.path_of(ended);
-        path.exists() || PathBuf::from(format!("{}{COMPRESSED}", path.display())).exists()
+        path.exists() || path.with_added_extension(COMPRESSED).exists()
     }
 
     /// Deletes old files above the limits of number and age, and compresses the others if configured.
@@ -127,17 +132,18 @@ impl OldFiles {
         let LogRotation { files, days, compress, .. } = self.rotation;
         let (before, after) = self.around();
         let ended = |name: &str| {
-            let name = name.strip_suffix(COMPRESSED).unwrap_or(name);
-            NaiveDateTime::parse_from_str(name.strip_prefix(&before)?.strip_suffix(after)?, ENDED).ok()
+            let name = name.strip_suffix(&format!(".{COMPRESSED}")).unwrap_or(name);
+            PlainDateTime::parse(name.strip_prefix(&before)?.strip_suffix(after)?, ENDED).ok()
         };
         let entries = fs::read_dir(self.folder())?.filter_map(Result::ok);
         // After an interrupted compression, a file exists in both forms.
         let all: BTreeSet<_> =
             entries.filter_map(|entry| ended(entry.file_name().to_str()?)).map(Reverse).collect();
-        let oldest = days.and_then(|days| self.now().checked_sub_days(Days::new(days)));
+        let age = days.map(|days| Duration::from_secs(days.saturating_mul(24 * 60 * 60)));
+        let oldest = age.and_then(|age| self.now().checked_sub(age.try_into().ok()?));
         for (newer, Reverse(ended)) in all.into_iter().enumerate() {
             let path = self.path_of(ended);
-            let compressed = PathBuf::from(format!("{}{COMPRESSED}", path.display()));
+            let compressed = path.with_added_extension(COMPRESSED);
             if files.is_some_and(|files| newer >= files) || oldest.is_some_and(|oldest| ended < oldest) {
                 let _ = fs::remove_file(path);
                 let _ = fs::remove_file(compressed);

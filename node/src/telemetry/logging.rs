@@ -1,10 +1,10 @@
 //! The process log: one JSON object per line with the keys of etcd, or lines for people with
 //! `--log-format=console`.
 
-use crate::telemetry::TelemetryError;
 use crate::{
+    clock::local_time,
     config::{LogFormat, LogOutput, LogSettings},
-    telemetry::log_file::LogFile,
+    telemetry::{TelemetryError, log_file::LogFile},
 };
 use serde_json::{Map, Value};
 use std::{
@@ -12,13 +12,14 @@ use std::{
     io::{IsTerminal, Write},
     sync::{Arc, Mutex, OnceLock, PoisonError},
 };
+use time::{OffsetDateTime, macros::format_description};
 use tracing::{
     Event, Level, Subscriber,
     field::{Field, Visit},
 };
 use tracing_subscriber::{
     filter::{LevelFilter, Targets},
-    fmt::{FmtContext, FormatEvent, FormatFields, MakeWriter, format::Writer, time::FormatTime},
+    fmt::{FmtContext, FormatEvent, FormatFields, MakeWriter, format::Writer},
     layer::SubscriberExt,
     registry::LookupSpan,
     reload,
@@ -185,12 +186,12 @@ fn without_controls(text: &str) -> String {
 }
 
 /// Has microseconds, and the time zone in the format of etcd.
-fn timestamp() -> String {
-    let mut text = String::new();
-    let clock = tracing_subscriber::fmt::time::ChronoLocal::new("%Y-%m-%dT%H:%M:%S%.6f%z".into());
-    if clock.format_time(&mut Writer::new(&mut text)).is_err() {
-        text.clear();
-    }
+fn timestamp(time: OffsetDateTime) -> String {
+    let format = format_description!(
+        "[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:6]\
+         [offset_hour sign:mandatory][offset_minute]"
+    );
+    let text = time.format(format).unwrap_or_default();
     match text.strip_suffix("+0000") {
         Some(utc) => format!("{utc}Z"),
         None => text,
@@ -283,7 +284,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>, N: for<'a> FormatFields<'a> + 'stat
             out,
             "{{\"level\":\"{}\",\"ts\":\"{}\",\"caller\":{},\"msg\":{}",
             level_name(*event.metadata().level()),
-            timestamp(),
+            timestamp(local_time()),
             string(&caller(event, &fields)),
             string(&fields.message)
         )?;
@@ -308,7 +309,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>, N: for<'a> FormatFields<'a> + 'stat
             (true, _) => ("\x1b[2m", "\x1b[0m"),
             (false, _) => ("", ""),
         };
-        write!(out, "{}  {on}{level}{off}  {}", timestamp(), without_controls(&fields.message))?;
+        write!(out, "{}  {on}{level}{off}  {}", timestamp(local_time()), without_controls(&fields.message))?;
         for (name, value) in &fields.others {
             write!(
                 out,
@@ -324,6 +325,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>, N: for<'a> FormatFields<'a> + 'stat
 mod tests {
     use super::*;
     use std::path::Path;
+    use time::macros::datetime;
 
     fn to_file(path: &Path) -> LogSettings {
         LogSettings {
@@ -365,6 +367,12 @@ mod tests {
         assert_eq!(&ts[10..11], "T");
         assert_eq!(ts.find('.'), Some(19), "{ts}");
         assert!(line.starts_with("{\"level\":"), "{line}");
+    }
+
+    #[test]
+    fn timestamps_have_the_time_zone_as_in_etcd() {
+        assert_eq!(timestamp(datetime!(2026-01-02 03:04:05.06 UTC)), "2026-01-02T03:04:05.060000Z");
+        assert_eq!(timestamp(datetime!(2026-01-02 15:04:05 -03:30)), "2026-01-02T15:04:05.000000-0330");
     }
 
     #[test]

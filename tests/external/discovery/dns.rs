@@ -2,12 +2,9 @@
 //! of the test, and only for members that run with [`DnsServer::wrapper`].
 
 use anyhow::{Context as _, Result};
-use hickory_resolver::proto::{
-    op::{Message, OpCode, ResponseCode},
-    rr::{
-        Name, RData, Record,
-        rdata::{A, SRV},
-    },
+use simple_dns::{
+    CLASS, Name, Packet, PacketFlag, RCODE, ResourceRecord,
+    rdata::{RData, SRV},
 };
 use std::{
     fs,
@@ -25,7 +22,7 @@ mount --make-rprivate / && mount --bind "$0/resolv.conf" /etc/resolv.conf && exe
 "#;
 
 /// A name and one of its records.
-type Known = (Name, RData);
+type Known = (Name<'static>, RData<'static>);
 
 #[derive(Debug, Default)]
 pub struct DnsServer(Arc<Mutex<Vec<Known>>>);
@@ -52,10 +49,10 @@ impl DnsServer {
 
     /// Adds a record of `service`, such as `_etcd-server._tcp.a.test`, and the address of its host: loopback.
     pub fn add(&self, service: &str, host: &str, port: u16) -> Result<()> {
-        let (service, host) = (Name::from_ascii(service)?, Name::from_ascii(host)?);
+        let (service, host) = (Name::new(service)?.into_owned(), Name::new(host)?.into_owned());
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        known.push((service, RData::SRV(SRV::new(0, 0, port, host.clone()))));
-        known.push((host, RData::A(A(Ipv4Addr::LOCALHOST))));
+        known.push((service, RData::SRV(SRV { priority: 0, weight: 0, port, target: host.clone() })));
+        known.push((host, RData::A(Ipv4Addr::LOCALHOST.into())));
         Ok(())
     }
 
@@ -79,19 +76,15 @@ impl DnsServer {
 }
 
 fn respond(known: &[Known], request: &[u8]) -> Option<Vec<u8>> {
-    let request = Message::from_vec(request).ok()?;
-    let query = request.queries.first()?.clone();
-    let mut response = Message::response(request.metadata.id, OpCode::Query);
-    response.metadata.recursion_desired = request.metadata.recursion_desired;
-    response.metadata.recursion_available = true;
-    let found: Vec<&Known> =
-        known.iter().filter(|(name, _)| name.eq_ignore_root_case(query.name())).collect();
+    let mut response = Packet::parse(request).ok()?.into_reply();
+    let question = response.questions.first()?.clone();
+    response.set_flags(PacketFlag::RECURSION_DESIRED | PacketFlag::RECURSION_AVAILABLE);
+    let found: Vec<&Known> = known.iter().filter(|(name, _)| *name == question.qname).collect();
     if found.is_empty() {
-        response.metadata.response_code = ResponseCode::NXDomain;
+        *response.rcode_mut() = RCODE::NameError;
     }
-    for (name, data) in found.into_iter().filter(|(_, data)| data.record_type() == query.query_type()) {
-        response.add_answer(Record::from_rdata(name.clone(), 1, data.clone()));
+    for (name, data) in found.into_iter().filter(|(_, data)| question.qtype == data.type_code().into()) {
+        response.answers.push(ResourceRecord::new(name.clone(), CLASS::IN, 1, data.clone()));
     }
-    response.add_query(query);
-    response.to_vec().ok()
+    response.build_bytes_vec_compressed().ok()
 }

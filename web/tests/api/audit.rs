@@ -77,7 +77,7 @@ fn put(key: &'static [u8]) -> pb::PutRequest {
     pb::PutRequest { key: key.into(), value: SECRET.into(), ..Default::default() }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn changes_over_every_api_are_logged_and_reads_are_not() {
     let server = AuditedServer::new(false);
     let mut kv = KvClient::new(server.grpc());
@@ -148,7 +148,7 @@ async fn changes_over_every_api_are_logged_and_reads_are_not() {
     );
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn reads_watches_and_keepalives_are_logged_on_demand() {
     let server = AuditedServer::new(true);
     KvClient::new(server.grpc())
@@ -193,7 +193,7 @@ async fn reads_watches_and_keepalives_are_logged_on_demand() {
     );
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn logins_and_denied_requests_are_logged_without_passwords() {
     let server = AuditedServer::new(false);
     let mut auth = AuthClient::new(server.grpc());

@@ -327,7 +327,7 @@ async fn users_without_a_password_can_never_receive_one() {
     assert!(error_text.message().contains("no password user"), "{error_text:?}");
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn only_root_may_change_the_log_level() {
     let secured = Secured::new(LONG).await;
     secured.server_context.control_log(LogControl { level: || "info", set_level: |_| Ok(()) });

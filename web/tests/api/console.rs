@@ -58,7 +58,7 @@ async fn call(secured: &Secured, token: &str, endpoint: &str, body: &str) -> (u1
     (status, serde_json::from_str(&body).expect("JSON"))
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn only_browsers_get_the_page() {
     let (local, server) = (Local::new(), server(Options::default()));
     assert_eq!(send(&local, &server, page()).await.0, 200);
@@ -70,7 +70,7 @@ async fn only_browsers_get_the_page() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn the_console_is_off_by_its_flag_and_without_the_gateway() {
     for options in
         [Options { console: false, ..Options::default() }, Options { gateway: false, ..Options::default() }]
@@ -82,7 +82,7 @@ async fn the_console_is_off_by_its_flag_and_without_the_gateway() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn every_file_of_the_page_is_served_and_can_be_cached() {
     let (local, server) = (Local::new(), server(Options::default()));
     let root = Path::new(&std::env::var("CARGO_MANIFEST_DIR").expect("run by cargo")).join("console");
@@ -101,7 +101,7 @@ async fn every_file_of_the_page_is_served_and_can_be_cached() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn every_endpoint_is_documented_and_checks_its_caller() {
     let secured = Secured::new(Duration::from_secs(300)).await;
     let documented = include_str!("../../../docs/reference/console-api.md");
@@ -115,7 +115,7 @@ async fn every_endpoint_is_documented_and_checks_its_caller() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn a_user_learns_only_its_own_rules() {
     let secured = Secured::new(Duration::from_secs(300)).await;
     let permission = json!({ "reads": true, "writes": true, "key": "YQ==", "range_end": "Yg==" });
@@ -137,7 +137,7 @@ async fn a_user_learns_only_its_own_rules() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn invalid_requests_name_their_mistake() {
     let secured = Secured::new(Duration::from_secs(300)).await;
     for (endpoint, body, expected) in [
@@ -156,7 +156,7 @@ async fn invalid_requests_name_their_mistake() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn pages_of_other_sites_need_a_listed_origin() {
     let listed = || Cors::Only(["https://friend".into()].into());
     for (cors, origin, site, gateway, console) in [
@@ -186,7 +186,7 @@ async fn pages_of_other_sites_need_a_listed_origin() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn a_page_cannot_reach_a_member_under_the_name_of_its_site() {
     let (local, server) = (Local::new(), server(Options::default()));
     for (host, expected) in [("evil:2379", 421), ("localhost:2379", 200), ("10.0.0.1", 200), ("[::1]", 200)] {
@@ -204,7 +204,7 @@ async fn a_page_cannot_reach_a_member_under_the_name_of_its_site() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn a_member_answers_no_question_that_is_meant_for_another() {
     let question = br#"{"cluster":1,"to":"8e9e05c52164694d","topic":{"report":{"with_events":false}}}"#;
     let answer = answer_member(Local::new(), server(Options::default()), question.into()).await;

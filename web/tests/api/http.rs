@@ -44,7 +44,7 @@ fn unhealthy(reason: &str) -> (u16, String) {
     (503, format!("{{\"health\":\"false\",\"reason\":\"{reason}\"}}\n"))
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn json_keeps_field_names_and_omits_default_values() {
     let local = Local::new();
     let header = |revision: &str| {
@@ -65,7 +65,7 @@ async fn json_keeps_field_names_and_omits_default_values() {
     assert_eq!(answer, (200, json!({ "header": header("3") })));
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn requests_may_use_all_forms_of_proto3_json() {
     let local = Local::new();
     for body in [
@@ -78,7 +78,7 @@ async fn requests_may_use_all_forms_of_proto3_json() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn json_txns_accept_both_spellings_of_field_names() {
     let local = Local::new();
     let body = r#"{"compare": [{"target": "CREATE", "key": "Zm9v", "createRevision": "0"}],
@@ -92,7 +92,7 @@ async fn json_txns_accept_both_spellings_of_field_names() {
     assert_eq!((status, answer), (400, json!({"code": 3, "message": "etcdserver: key not found"})));
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn json_errors_have_code_message_and_http_status() {
     let local = Local::new();
     assert_eq!(
@@ -117,7 +117,7 @@ async fn json_errors_have_code_message_and_http_status() {
     assert_eq!(answer, (500, json!({"code": 2, "message": "etcdserver: too many requests"})));
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn json_lease_paths_have_their_older_names_too() {
     let local = Local::new();
     let (status, answer) = post(&local, "/v3/lease/grant", r#"{"TTL": "60", "ID": "5"}"#).await;
@@ -153,7 +153,7 @@ async fn json_lease_paths_have_their_older_names_too() {
     assert_eq!(post(&local, "/v3/lease/timetolive", r#"{"ID": "5"}"#).await.1["TTL"], json!("-1"));
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn locks_elections_and_snapshots_work_in_json() {
     let local = Local::new();
     assert_eq!(post(&local, "/v3/lease/grant", r#"{"TTL": "60", "ID": "5"}"#).await.0, 200);
@@ -177,7 +177,7 @@ async fn locks_elections_and_snapshots_work_in_json() {
     assert_eq!((status.as_u16(), lines.len(), &lines[0]["result"]["version"]), (200, 3, &json!("3.7.0")));
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn bodies_above_the_receive_limit_are_rejected() {
     let body = format!(r#"{{"key": "Zm9v", "value": "{}"}}"#, "A".repeat(3 << 20));
     let (status, answer) = post(&Local::new(), "/v3/kv/put", &body).await;
@@ -194,7 +194,7 @@ fn unfinished() -> Payload {
     Payload::Stream { payload: stream::iter(came).chain(stream::pending()).boxed_local() }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn stalled_bodies_are_rejected_after_a_timeout() {
     let options = Options { receive_timeout: Duration::from_millis(10), ..Options::default() };
     let server_context = ServerContext::new(options, Registry::default());
@@ -214,7 +214,7 @@ async fn stalled_bodies_are_rejected_after_a_timeout() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn a_large_body_waits_for_memory_and_small_ones_pass() {
     let server_context =
         ServerContext::new(Options { received_bytes: 1, ..Options::default() }, Registry::default());
@@ -230,7 +230,7 @@ async fn a_large_body_waits_for_memory_and_small_ones_pass() {
     assert_eq!(waiting.await.status(), 200);
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn maintenance_and_members_work_in_json() {
     let local = Local::new();
     assert_eq!(post(&local, "/v3/maintenance/defragment", "{}").await, (200, json!({})));
@@ -259,7 +259,7 @@ async fn maintenance_and_members_work_in_json() {
     assert_eq!((status, answer), (400, json!({"code": 9, "message": "etcdserver: bad leader transferee"})));
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn downgrades_are_validated_and_never_started() {
     let local = Local::new();
     let ask = async |body: &str| {
@@ -294,7 +294,7 @@ async fn downgrades_are_validated_and_never_started() {
     assert_eq!(ask(r#"{"action": 7}"#).await, returned(500, "etcdserver: unknown method"));
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn members_can_be_changed_in_json() {
     let local = Local::started().await;
     let (status, answer) =
@@ -315,7 +315,7 @@ async fn members_can_be_changed_in_json() {
     assert_eq!((status, answer), (404, json!({"code": 5, "message": "etcdserver: member not found"})));
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn a_json_watch_accepts_several_requests_in_one_body() {
     let local = Local::new();
     post(&local, "/v3/kv/put", r#"{"key": "Zm9v", "value": "YmFy"}"#).await;
@@ -348,7 +348,7 @@ async fn a_json_watch_accepts_several_requests_in_one_body() {
 }
 
 /// Sends streams of requests that end with an invalid one, and compares the result of each line.
-#[actix_web::test]
+#[actix_rt::test]
 async fn requests_before_an_invalid_one_are_answered_first() {
     let local = Local::new();
     let create = r#"{"create_request": {"key": "Zg==", "range_end": null}}"#;
@@ -367,7 +367,7 @@ async fn requests_before_an_invalid_one_are_answered_first() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn invalid_json_ends_a_watch_with_an_error() {
     let (status, body) = send(&Local::new(), TestRequest::post().uri("/v3/watch").set_payload("{]")).await;
     let error = &serde_json::from_str::<Value>(&body).expect("JSON")["error"];
@@ -378,7 +378,7 @@ async fn invalid_json_ends_a_watch_with_an_error() {
     );
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn health_depends_on_alarms_leader_and_a_read() {
     let local = Local::new();
     assert_eq!(get(&local, "/health").await, (200, r#"{"health":"true","reason":""}"#.into()));
@@ -392,7 +392,7 @@ async fn health_depends_on_alarms_leader_and_a_read() {
     assert_eq!(get(&local, "/health?serializable=true").await.0, 200);
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn alarms_fail_health_and_only_corruption_fails_readiness() {
     let local = Local::new();
     post(&local, "/v3/maintenance/alarm", r#"{"action": "ACTIVATE", "alarm": "NOSPACE"}"#).await;
@@ -410,7 +410,7 @@ async fn alarms_fail_health_and_only_corruption_fails_readiness() {
     assert_eq!(get(&local, "/livez").await.0, 200);
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn readyz_lists_its_checks_on_demand_and_on_failure() {
     let local = Local::new();
     let lines =
@@ -430,7 +430,7 @@ async fn readyz_lists_its_checks_on_demand_and_on_failure() {
     assert_eq!(get(&local, "/livez/non_learner").await.0, 404);
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn unsupported_methods_return_the_allowed_ones() {
     let server_context = ServerContext::new(Options::default(), Registry::default());
     let app = test::init_service(App::new().configure(configure_http(Local::new(), &server_context))).await;
@@ -442,7 +442,7 @@ async fn unsupported_methods_return_the_allowed_ones() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn versions_metrics_and_variables_are_consistent() {
     let local = Local::new();
     let versions = r#"{"etcdserver":"3.7.5","etcdcluster":"3.7.0","storage":"3.7.0"}"#;
@@ -477,7 +477,7 @@ async fn versions_metrics_and_variables_are_consistent() {
     assert_eq!(get(&local, "/nothing/here").await, (404, "404 page not found\n".into()));
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn a_response_in_slices_is_the_same_in_json_and_grpc() {
     let value = "eHh4".repeat(40_000);
     let put = |key| json!({ "request_put": { "key": key, "value": value, "prev_kv": true } });
@@ -501,7 +501,7 @@ async fn a_response_in_slices_is_the_same_in_json_and_grpc() {
     assert_eq!(response["responses"][1]["response_range"]["kvs"][0]["key"], "Yg==");
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn stopping_a_member_ends_json_watches_with_an_error() {
     let local = Local::new();
     let server_context = ServerContext::new(Options::default(), Registry::default());
@@ -522,7 +522,7 @@ async fn stopping_a_member_ends_json_watches_with_an_error() {
     );
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn responses_have_cors_headers_for_allowed_origins() {
     let local = Local::new();
     let named = Cors::Only(["http://a.b".to_owned()].into());
@@ -558,7 +558,7 @@ async fn responses_have_cors_headers_for_allowed_origins() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn logins_fail_while_authentication_is_disabled() {
     let (status, answer) =
         post(&Local::new(), "/v3/auth/authenticate", r#"{"name": "root", "password": "p"}"#).await;
@@ -568,7 +568,7 @@ async fn logins_fail_while_authentication_is_disabled() {
     );
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn host_names_that_are_not_allowed_are_misdirected() {
     let hosts = Hosts::Only(["a.b".to_owned(), "127.0.0.1".to_owned()].into());
     let server_context = ServerContext::new(Options { hosts, ..Options::default() }, Registry::default());
@@ -596,7 +596,7 @@ async fn host_names_that_are_not_allowed_are_misdirected() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn metrics_support_head_and_compression() {
     let server_context = ServerContext::new(Options::default(), Registry::default());
     let app = test::init_service(App::new().configure(configure_http(Local::new(), &server_context))).await;
@@ -616,7 +616,7 @@ async fn metrics_support_head_and_compression() {
     assert!(text.contains("\netcd_server_has_leader 1\n"), "{text}");
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn the_metrics_port_serves_only_metrics_and_health() {
     let server_context = ServerContext::new(Options::default(), Registry::default());
     let app = test::init_service(App::new().configure(configure_probes(Local::new(), &server_context))).await;
@@ -637,7 +637,7 @@ async fn the_metrics_port_serves_only_metrics_and_health() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn rpcs_are_counted_by_status_code() {
     let local = Local::new();
     let server_context = ServerContext::new(Options::default(), Registry::default());
@@ -682,7 +682,7 @@ async fn rpcs_are_counted_by_status_code() {
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn the_callers_deadline_has_its_own_error() {
     let request = TestRequest::post()
         .uri("/v3/kv/range")
@@ -702,7 +702,7 @@ async fn the_callers_deadline_has_its_own_error() {
 }
 
 /// The v2 API and the console have references of their own.
-#[actix_web::test]
+#[actix_rt::test]
 async fn every_route_is_listed_in_the_contract() {
     let server_context = ServerContext::new(Options::default(), Registry::default());
     let app = test::init_service(App::new().configure(configure_http(Local::new(), &server_context))).await;

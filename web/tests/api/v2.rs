@@ -93,7 +93,7 @@ async fn line(stream: &mut BoxBody) -> String {
     String::from_utf8(line.to_vec()).unwrap()
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn keys_are_set_read_replaced_and_deleted() {
     let client = client().await;
     assert_eq!(
@@ -118,7 +118,7 @@ async fn keys_are_set_read_replaced_and_deleted() {
     );
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn values_may_be_any_bytes_and_keys_must_be_text() {
     let client = client().await;
     let returned =
@@ -129,7 +129,7 @@ async fn values_may_be_any_bytes_and_keys_must_be_text() {
     assert_eq!(returned(Method::PUT, "/caf%e9", "value=1").await, 400, "it would be one key with caf%e8");
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn directory_lists_are_sorted_and_omit_hidden_nodes() {
     let client = client().await;
     assert_eq!(client.get("/").await, r#"200 @3 {"action":"get","node":{"dir":true}}"#);
@@ -165,7 +165,7 @@ async fn directory_lists_are_sorted_and_omit_hidden_nodes() {
     );
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn writes_can_depend_on_the_current_node() {
     let client = client().await;
     let exists = r#"412 @4 {"errorCode":105,"message":"Key already exists","cause":"/k","index":4}"#;
@@ -198,7 +198,7 @@ async fn writes_can_depend_on_the_current_node() {
     assert!(client.send(Method::POST, "/q", "value=1").await.contains(r#""key":"/q/00000000000000000009""#));
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn nodes_expire_after_their_ttl() {
     let client = client().await;
     let made = client.put("/k", "value=1&ttl=5").await;
@@ -218,7 +218,7 @@ async fn nodes_expire_after_their_ttl() {
     assert!(client.get("/k?wait=true&waitIndex=6").await.starts_with(r#"200 @6 {"action":"expire","node":{"key":"/k","modifiedIndex":6,"createdIndex":4},"prevNode":{"key":"/k","value":"1","expiration":"#));
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn watchers_receive_one_event_or_a_stream() {
     let client = client().await;
     client.put("/d/a", "value=1").await;
@@ -240,7 +240,7 @@ async fn watchers_receive_one_event_or_a_stream() {
 
 const UNAUTHORIZED: &str = r#"401 @0 {"errorCode":110,"message":"The request requires user authentication","cause":"Insufficient credentials","index":0}"#;
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn users_have_the_permissions_of_their_roles() {
     let client = client().await;
     let ann = r#"{"user":"ann","password":"ann","roles":["web"]}"#;
@@ -275,7 +275,7 @@ async fn users_have_the_permissions_of_their_roles() {
     );
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn revoking_a_permission_ends_a_v2_watch() {
     let client = client().await;
     client.ask_as("", Method::PUT, "/auth/users/root", r#"{"user":"root","password":"root"}"#).await;
@@ -304,7 +304,7 @@ impl<S: Service<actix_http::Request, Response = ServiceResponse, Error = Error>>
     }
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn only_v3_root_uses_v2_while_only_v3_has_authentication() {
     let client = client().await;
     client.put("/a", "value=1").await;
@@ -333,7 +333,7 @@ async fn only_v3_root_uses_v2_while_only_v3_has_authentication() {
     assert!(client.get("/a").await.starts_with("200 "), "the users of v2 decide from now on");
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn v2_stays_open_if_the_operator_has_enabled_it() {
     let options = Options { bcrypt_cost: 4, v2: V2Access::Open, ..Options::default() };
     let client = client_with(Local::new(), options).await;
@@ -341,7 +341,7 @@ async fn v2_stays_open_if_the_operator_has_enabled_it() {
     assert!(client.put("/a", "value=1").await.starts_with("201 "));
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn errors_name_the_invalid_field() {
     let client = client().await;
     let error = |code: u16, message: &str, cause: &str| {
@@ -396,7 +396,7 @@ async fn errors_name_the_invalid_field() {
     assert_eq!(client.send(Method::PATCH, "/k", "").await, "405 @- Method Not Allowed");
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn members_are_listed_and_changed_over_v2() {
     let client = client_of(Local::started().await).await;
     let ask = async |method: Method, path: &str, body: &str| {
@@ -435,7 +435,7 @@ async fn members_are_listed_and_changed_over_v2() {
     assert_eq!(ask(Method::PATCH, "/v2/members", "").await.0, 405);
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn statistics_count_changes_of_the_tree() {
     let client = client_of(Local::started().await).await;
     client.put("/a", "value=1").await;

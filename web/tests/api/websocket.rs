@@ -99,7 +99,7 @@ fn closed(client: &mut WebSocket<TcpStream>) -> CloseCode {
     code
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn unary_rpcs_take_one_websocket_message() {
     let server = Server::start(Options::default());
     let client = |address| {
@@ -124,7 +124,7 @@ async fn unary_rpcs_take_one_websocket_message() {
     server.run_client(client).await;
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn only_pages_of_allowed_origins_can_connect() {
     let origins = BTreeSet::from(["https://a.example".to_owned()]);
     let server = Server::start(Options { cors: Cors::Only(origins), ..Options::default() });
@@ -138,7 +138,7 @@ async fn only_pages_of_allowed_origins_can_connect() {
     server.run_client(client).await;
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn websocket_messages_have_the_limit_of_request_bodies() {
     const REQUEST_BYTES: usize = 64 << 10;
     let watch = |address| connect(address, "/v3/watch", None).expect("served");
@@ -165,7 +165,7 @@ async fn websocket_messages_have_the_limit_of_request_bodies() {
         .await;
 }
 
-#[actix_web::test]
+#[actix_rt::test]
 async fn clients_that_answer_no_ping_are_disconnected() {
     // A busy machine may keep the attentive client from answering in time, so the test tries longer limits.
     for silence in [200, 1_000, 5_000].map(Duration::from_millis) {

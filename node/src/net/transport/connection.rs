@@ -18,7 +18,6 @@ use crate::{
     net::{slots::Slots, tls::REVOKED},
     url::Url,
 };
-use nix::sys::socket::{setsockopt, sockopt::TcpUserTimeout};
 use prometheus_client::metrics::counter::Counter;
 use quorate_core::{
     cluster::admission::REMOVED,
@@ -27,6 +26,7 @@ use quorate_core::{
 };
 use quorate_web::{Event, HexId, Observations};
 use serde::de::DeserializeOwned;
+use socket2::SockRef;
 use std::{
     collections::VecDeque,
     fmt, io,
@@ -116,8 +116,7 @@ impl From<ReadError> for End {
 /// minutes.
 pub(super) fn prepare(stream: &TcpStream, stall: Duration) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let stall_ms = u32::try_from(stall.as_millis()).unwrap_or(u32::MAX).max(1);
-    Ok(setsockopt(stream, TcpUserTimeout, &stall_ms)?)
+    SockRef::from(stream).set_tcp_user_timeout(Some(stall.max(Duration::from_millis(1))))
 }
 
 /// Writes and flushes all bytes. Fails if no byte can be written for the duration `stall`.

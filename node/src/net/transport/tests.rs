@@ -451,8 +451,8 @@ async fn unacknowledged_data_has_a_timeout() {
     for stream in [client, server] {
         connection::prepare(&stream, Duration::from_millis(1_500)).unwrap();
         assert_eq!(
-            nix::sys::socket::getsockopt(&stream, nix::sys::socket::sockopt::TcpUserTimeout).unwrap(),
-            1_500
+            socket2::SockRef::from(&stream).tcp_user_timeout().unwrap(),
+            Some(Duration::from_millis(1_500))
         );
     }
 }

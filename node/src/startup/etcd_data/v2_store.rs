@@ -13,6 +13,7 @@ use quorate_core::{
 use quorate_web::etcd_entry::V2Request;
 use serde::Deserialize;
 use std::collections::BTreeMap;
+use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 const NANOSECONDS_PER_MS: u64 = 1_000_000;
 
@@ -69,9 +70,10 @@ impl V2Store {
         let mut nodes = Vec::new();
         while let Some(found) = open.pop() {
             // The year 1 means never.
-            let expires = chrono::DateTime::parse_from_rfc3339(&found.expire_time).ok();
-            let expires =
-                expires.and_then(|time| u64::try_from(time.timestamp_nanos_opt()?).ok()).map(WallMs);
+            let expires = OffsetDateTime::parse(&found.expire_time, &Rfc3339).ok();
+            let expires = expires
+                .and_then(|time| u64::try_from(i64::try_from(time.unix_timestamp_nanos()).ok()?).ok())
+                .map(WallMs);
             let value = found.children.is_none().then(|| found.value.into());
             let node = Node { value, created: found.created_index, modified: found.modified_index, expires };
             nodes.push((path(&found.path)?, Some(node)));

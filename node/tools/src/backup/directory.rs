@@ -47,6 +47,7 @@ use std::{
     path::{Path, PathBuf},
     sync::Arc,
 };
+use time::{OffsetDateTime, format_description::well_known::Rfc3339, macros::format_description};
 
 const HISTORY: &str = "history-";
 const MARKER: &str = "made-by-quorate";
@@ -124,9 +125,9 @@ impl Moment {
         let ago = text.strip_suffix("ago").and_then(|text| parse_duration(text.trim()));
         let time = match ago {
             Some(ago) => Clock.now().wall.0.checked_sub(u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)),
-            None => chrono::DateTime::parse_from_rfc3339(text)
+            None => OffsetDateTime::parse(text, &Rfc3339)
                 .ok()
-                .and_then(|time| u64::try_from(time.timestamp_millis()).ok()),
+                .and_then(|time| u64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok()),
         };
         time.map(|time| Self::Time(WallMs(time)))
             .context(r#"expected a revision, a restore point, a time like 2026-12-24T14:30:00Z, or "5m ago""#)
@@ -136,8 +137,9 @@ impl Moment {
 /// Formats a time for people, in UTC.
 #[must_use]
 pub fn show_time(time: WallMs) -> String {
-    let time = i64::try_from(time.0).ok().and_then(chrono::DateTime::from_timestamp_millis);
-    time.map_or_else(String::new, |time| time.to_rfc3339_opts(chrono::SecondsFormat::Millis, true))
+    let format = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
+    let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.0) * 1_000_000).ok();
+    time.and_then(|time| time.format(format).ok()).unwrap_or_default()
 }
 
 impl BackupDir {
