@@ -18,7 +18,7 @@ mod notation;
 mod security;
 mod sources;
 mod storage;
-pub mod token_keys;
+pub(crate) mod token_keys;
 
 pub use api::{Keepalive, MAX_REQUEST_BYTES_CEILING};
 pub use cluster::{ClusterState, InitialClusterError, initial_cluster};
@@ -48,6 +48,7 @@ const FSYNC_WARNING: &str =
 
 /// The whole configuration of a member.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the other fields are flags, which docs/reference/flags.md describes")]
 pub struct Config {
     pub name: String,
     pub data_dir: PathBuf,
@@ -91,10 +92,13 @@ pub struct Config {
     pub snapshot_count: u64,
     pub snapshot_catchup_entries: u64,
     pub unsafe_no_fsync: bool,
+    /// `--socket-reuse-port`.
     pub reuse_port: bool,
+    /// `--memory-mlock`.
     pub lock_memory: bool,
     /// Interval of the corruption checks, which compare all keys with the other members and read the log.
     pub corrupt_check_time: Duration,
+    /// The history that auto-compaction keeps.
     pub retention: Retention,
     /// `None`: only the disk limits the size of the data.
     pub quota_bytes: Option<u64>,
@@ -103,12 +107,14 @@ pub struct Config {
     pub max_txn_ops: usize,
     pub max_concurrent_streams: u32,
     pub keepalive: Keepalive,
+    /// `--watch-progress-notify-interval`.
     pub progress_interval: Duration,
     pub pre_vote: bool,
     pub initial_election_tick_advance: bool,
     /// Reject membership changes that could cost the cluster its quorum.
     pub strict_reconfig_check: bool,
     pub learners_max: usize,
+    /// `--enable-grpc-gateway`.
     pub gateway: bool,
     pub console: bool,
     pub v2: V2Access,
@@ -122,11 +128,14 @@ pub struct Config {
     /// The keys of JSON web tokens; `None`: tokens of type "simple".
     pub token_settings: Option<TokenSettings>,
     pub cors: Cors,
+    /// Accepted values of the Host header (`--host-whitelist`).
     pub hosts: Hosts,
     /// Additional URLs for `/metrics` and health checks.
     pub listen_metrics_urls: Vec<Url>,
     pub log: LogSettings,
+    /// `None` without `--audit-log`.
     pub audit: Option<AuditSettings>,
+    /// `None` without `--enable-distributed-tracing`.
     pub spans: Option<SpanSettings>,
     /// Logged after logging has started.
     pub warnings: Vec<String>,

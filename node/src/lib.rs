@@ -1,6 +1,7 @@
 //! One member of a cluster on a real machine: its configuration, files, sockets and threads. `quorate-core`
 //! makes the decisions.
 
+#![warn(missing_docs, clippy::missing_errors_doc)]
 // `println!` and `eprintln!` panic if the reader has closed the pipe: use `client::output`.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 // Unit tests play the part of the member, so `clippy.toml` does not apply to them.

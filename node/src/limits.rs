@@ -1,5 +1,5 @@
 //! Limits of this process that its parts share: memory and file descriptors.
 
-pub mod byte_budget;
-pub mod descriptors;
+pub(crate) mod byte_budget;
+pub(crate) mod descriptors;
 pub mod memory;

@@ -2,8 +2,8 @@
 
 pub mod listen;
 pub mod page;
-pub mod resolve;
-pub mod slots;
+pub(crate) mod resolve;
+pub(crate) mod slots;
 pub mod srv;
 pub mod tls;
 pub mod transport;

@@ -5,7 +5,7 @@ mod discovery;
 pub mod etcd_data;
 pub mod export;
 pub mod inspect;
-pub mod join;
+pub(crate) mod join;
 mod peers;
 pub mod recover;
 mod serve;
@@ -140,11 +140,13 @@ fn open_directory(config: &Config) -> Result<DataDir> {
     etcd_data::take_over(config)?;
     let mut directory = DataDir::open(&config.data_dir, config.wal_dir.as_deref())?;
     if let Some(keeper) = directory.unlock(config.encryption_key_file.as_deref())? {
-        keeper.start().map_err(|error| {
-            anyhow!("cannot start a thread: {error}; check the limit of processes (ulimit -u)")
-        })?;
+        keeper.start().map_err(no_thread)?;
     }
     Ok(directory)
+}
+
+fn no_thread(error: std::io::Error) -> anyhow::Error {
+    anyhow!("cannot start a thread: {error}; check the limit of processes (ulimit -u)")
 }
 
 struct Tls {

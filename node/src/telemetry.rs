@@ -1,20 +1,21 @@
 //! Output for operators: the process log, the audit log, and metrics of the process.
 
-pub mod audit_file;
-pub mod client_events;
-pub mod durations;
-pub mod log_file;
+pub(crate) mod audit_file;
+pub(crate) mod client_events;
+pub(crate) mod durations;
+pub(crate) mod log_file;
 pub mod logging;
-pub mod process_metrics;
-pub mod slow_syncs;
-pub mod spans;
-pub mod threads;
-pub mod throttle;
+pub(crate) mod process_metrics;
+pub(crate) mod slow_syncs;
+pub(crate) mod spans;
+pub(crate) mod threads;
+pub(crate) mod throttle;
 
 use std::{io, path::PathBuf};
 
 /// An output for operators cannot be opened.
 #[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the error texts describe the variants")]
 pub enum TelemetryError {
     #[error("cannot open the audit log {0}: {1} (--audit-log)")]
     AuditLog(PathBuf, io::Error),

@@ -73,6 +73,7 @@ pub(super) struct LimitFlags {
 pub struct Keepalive {
     /// Interval between pings to idle clients; `None` disables them.
     pub interval: Option<Duration>,
+    /// The connection is closed if the client does not acknowledge a ping within this time.
     pub timeout: Duration,
     /// Minimum interval between pings of a client.
     pub ping_interval: Duration,

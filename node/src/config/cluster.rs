@@ -124,7 +124,9 @@ impl ClusterFlags {
 /// `--initial-cluster-state`: whether to start a new cluster or to join a running one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClusterState {
+    /// Without data, the member derives its id and that of the cluster from the flags.
     New,
+    /// Without data, the member asks the running cluster for both ids.
     Existing,
 }
 
@@ -146,6 +148,7 @@ fn bump_amount(text: &str) -> Result<i64, ValueError> {
 
 /// The reason why `--initial-cluster` describes no cluster with this member.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the error texts describe the variants")]
 pub enum InitialClusterError {
     #[error("invalid value {text:?} for flag -initial-cluster: {reason}")]
     Syntax { text: String, reason: String },

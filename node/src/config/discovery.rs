@@ -9,10 +9,12 @@ use anyhow::{Result, bail, ensure};
 use clap::Args;
 use std::time::Duration;
 
+/// The source of the first members. It is not consulted once the member has data.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Discovery {
     /// SRV records of a domain.
     Domain {
+        /// Without a final dot, the search domains of `/etc/resolv.conf` apply, too.
         domain: String,
         /// The name of the cluster, if the domain has several; otherwise empty.
         cluster: String,

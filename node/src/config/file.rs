@@ -18,6 +18,7 @@ const BLOCKS: [(&str, &str, &str); 4] = [
 
 /// The settings of a file by flag, and the names of unknown settings.
 #[derive(PartialEq, Eq, Debug, Default)]
+#[expect(missing_docs, reason = "the docstring explains both fields")]
 pub struct FileSettings {
     pub values: BTreeMap<&'static str, String>,
     pub unknown: Vec<String>,

@@ -10,7 +10,9 @@ use std::{
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct UsageError {
+    /// Has no final line break.
     pub message: String,
+    /// As in etcd: 2 if the command line cannot be parsed, 1 for other errors, 0 for requested output.
     pub exit: u8,
     /// The message is the output of `--help` or `--version`, and belongs to standard output.
     pub is_requested: bool,

@@ -49,7 +49,9 @@ fn hash(bytes: &[u8]) -> u64 {
 /// The cluster that `--initial-cluster` describes. Each of its members computes the same one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Founding {
+    /// Derived from the ids of `members`, see [`cluster_id`].
     pub cluster: ClusterId,
+    /// This member, which is one of `members`.
     pub member: MemberId,
     /// The first members with their peer URLs.
     pub members: Vec<(MemberId, Vec<String>)>,
@@ -80,6 +82,7 @@ impl Founding {
         Ok(Self { cluster: cluster_id(&ids), member: member_id(own, token), members })
     }
 
+    /// The two ids, as the write-ahead log stores them.
     #[must_use]
     pub const fn identity(&self) -> quorate_core::wal::Identity {
         quorate_core::wal::Identity { cluster: self.cluster, member: self.member }

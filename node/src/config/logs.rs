@@ -90,24 +90,34 @@ pub struct SpanSettings {
     pub sampling_rate: u32,
 }
 
+/// `--log-format`. Both formats have one line for each event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LogFormat {
     /// The default, even on a terminal, because programs may read the log through a terminal.
     Json,
+    /// For people, with colours on a terminal.
     Console,
 }
 
+/// One item of `--log-outputs`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LogOutput {
+    /// Also selected by `default` and `systemd/journal`.
     Stderr,
+    /// Never has colours.
     Stdout,
+    /// Created if it is missing. Lines are appended.
     File(PathBuf),
 }
 
+/// The process log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogSettings {
+    /// The level at the start. Libraries log at most warnings and errors.
     pub level: Level,
+    /// Equal for all outputs.
     pub format: LogFormat,
+    /// At least one. Each receives all lines.
     pub outputs: Vec<LogOutput>,
     /// The rotation of the one file among the outputs.
     pub rotation: Option<LogRotation>,
@@ -116,6 +126,7 @@ pub struct LogSettings {
 /// Rotation of a log file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogRotation {
+    /// Maximum size of a file. A longer line gets a file of its own.
     pub file_bytes: u64,
     /// Days after which old files are deleted; `None` keeps them forever.
     pub days: Option<u64>,
@@ -130,8 +141,11 @@ pub struct LogRotation {
 /// The audit log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AuditSettings {
+    /// The current file. Rotated files are in the same folder.
     pub path: PathBuf,
+    /// Reads are recorded, too.
     pub reads: bool,
+    /// Unlike the process log, the audit log is always rotated.
     pub rotation: LogRotation,
 }
 

@@ -18,6 +18,7 @@ const WHOLE: u64 = 256;
 
 /// A part of the budget: its size in 256ths, and its use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the docstring explains both fields")]
 pub struct Share {
     pub parts: u64,
     pub what: &'static str,
@@ -27,21 +28,25 @@ const fn share(parts: u64, what: &'static str) -> Share {
     Share { parts, what }
 }
 
-pub const ANSWERS: Share = share(32, "responses being sent to clients");
-pub const RECEIVED: Share = share(24, "large requests");
-pub const RESULTS: Share = share(12, "sorting, responses that have no slices, and txns with very many ops");
-pub const PROPOSALS: Share = share(16, "pending proposals");
-pub const WATCH_RESPONSES: Share = share(32, "watch responses not yet read by clients, over all workers");
-pub const STREAMS: Share = share(72, "open RPCs of clients, and the first bytes of requests that wait");
-pub const UNAPPLIED_LOG: Share = share(32, "log entries not yet applied");
-pub const PEER_INBOX: Share = share(16, "received messages of other members, not yet processed");
-pub const UNPERSISTED: Share = share(8, "rows not yet written to the state store");
-pub const BLOCK_CACHE: Share = share(4, "cached blocks of the state store's tables");
-pub const VALUE_MEMTABLE: Share =
+pub(crate) const ANSWERS: Share = share(32, "responses being sent to clients");
+pub(crate) const RECEIVED: Share = share(24, "large requests");
+pub(crate) const RESULTS: Share =
+    share(12, "sorting, responses that have no slices, and txns with very many ops");
+pub(crate) const PROPOSALS: Share = share(16, "pending proposals");
+pub(crate) const WATCH_RESPONSES: Share =
+    share(32, "watch responses not yet read by clients, over all workers");
+pub(crate) const STREAMS: Share =
+    share(72, "open RPCs of clients, and the first bytes of requests that wait");
+pub(crate) const UNAPPLIED_LOG: Share = share(32, "log entries not yet applied");
+pub(crate) const PEER_INBOX: Share = share(16, "received messages of other members, not yet processed");
+pub(crate) const UNPERSISTED: Share = share(8, "rows not yet written to the state store");
+pub(crate) const BLOCK_CACHE: Share = share(4, "cached blocks of the state store's tables");
+pub(crate) const VALUE_MEMTABLE: Share =
     share(4, "newest values of the state store, not yet in a file; at most 8 MiB");
-pub const MEMTABLE: Share = share(1, "newest rows of another keyspace of the state store; at most 8 MiB");
-pub const RECENT_ROWS: Share = share(1, "newest rows, for readers and watchers");
-pub const LOG_TAIL: Share = share(1, "newest log entries, for followers that are slightly behind");
+pub(crate) const MEMTABLE: Share =
+    share(1, "newest rows of another keyspace of the state store; at most 8 MiB");
+pub(crate) const RECENT_ROWS: Share = share(1, "newest rows, for readers and watchers");
+pub(crate) const LOG_TAIL: Share = share(1, "newest log entries, for followers that are slightly behind");
 
 /// All shares, with their paths. Their sum is below the whole budget.
 pub const SHARES: &[(&str, &Share)] = quorate_core::named_constants! {
@@ -56,6 +61,7 @@ pub enum Limit {
     Flag,
     /// The memory limit of a control group, as containers and systemd units have it.
     Cgroup(u64),
+    /// The physical memory in bytes, if no control group has a lower limit.
     Machine(u64),
     /// No limit could be read.
     Unknown,
@@ -75,7 +81,9 @@ impl fmt::Display for Limit {
 /// The total budget in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MemoryBudget {
+    /// At least [`BUDGET_LEAST_BYTES`].
     pub bytes: u64,
+    /// Logged at the start, for the operator.
     pub because: Limit,
 }
 

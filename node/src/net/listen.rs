@@ -30,6 +30,7 @@ use actix_server::{Server, ServerBuilder};
 use actix_service::{IntoServiceFactory, Service, ServiceFactory, fn_factory, fn_service, map_config};
 use actix_web::{App, dev::AppConfig, web::ServiceConfig};
 use bytes::{Bytes, BytesMut};
+use futures::TryFutureExt as _;
 use quorate_core::{command::limit::Limit, watch::HubLimits};
 use quorate_web::{
     Connection, Origin, ServerContext, configure_http, configure_probes, grpc_routes, handle_http,
@@ -38,7 +39,7 @@ use quorate_web::{
 use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 use std::{
     cell::OnceCell,
-    io,
+    fs, io,
     net::{SocketAddr, ToSocketAddrs as _},
     pin::pin,
     rc::Rc,
@@ -58,7 +59,7 @@ pub(crate) const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(30);
 /// Every HTTP/2 connection begins with this (RFC 9113, section 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Maximum number of connections of one worker, even if there are file descriptors for more.
-pub const WORKER_CONNECTIONS: usize = 25_000;
+pub(crate) const WORKER_CONNECTIONS: usize = 25_000;
 /// 1/N of the connection limit, where N is this number, is reserved for new connections while idle ones are
 /// being closed. Once this reserve is used up, new connections wait in the backlog of the kernel.
 const CLOSING_PART: usize = 8;
@@ -82,7 +83,7 @@ fn set_options(listener: &std::net::TcpListener) -> io::Result<()> {
 
 /// A socket that is bound and not served yet.
 #[derive(Debug)]
-pub enum Bound {
+pub(crate) enum Bound {
     Tcp(std::net::TcpListener),
     Unix(std::os::unix::net::UnixListener),
 }
@@ -107,7 +108,7 @@ impl Bound {
 
 /// A bound socket, and the URL schemes that it serves.
 #[derive(Debug)]
-pub struct Endpoint {
+pub(crate) struct Endpoint {
     pub bound: Bound,
     pub is_plain: bool,
     pub is_secure: bool,
@@ -117,12 +118,8 @@ impl Endpoint {
     /// The URLs for clients.
     #[must_use]
     pub fn urls(&self) -> Vec<String> {
-        let schemes = [(false, self.is_plain), (true, self.is_secure)];
-        schemes
-            .iter()
-            .filter(|(_, is_served)| *is_served)
-            .map(|(is_secure, _)| self.bound.describe(*is_secure))
-            .collect()
+        let schemes = [self.is_plain.then_some(false), self.is_secure.then_some(true)];
+        schemes.into_iter().flatten().map(|is_secure| self.bound.describe(is_secure)).collect()
     }
 
     /// Applies options, with TLS only if a URL of this endpoint has a secure scheme.
@@ -136,7 +133,7 @@ impl Endpoint {
 /// The URL of a flag cannot be bound.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot listen on {url} (--{flag})")]
-pub struct ListenError {
+pub(crate) struct ListenError {
     url: Url,
     flag: String,
     source: io::Error,
@@ -146,17 +143,15 @@ pub struct ListenError {
 ///
 /// # Errors
 /// As [`bind`].
-pub fn bind_all(urls: &[Url], flag: &str, reuse_port: bool) -> Result<Vec<Endpoint>, ListenError> {
+pub(crate) fn bind_all(urls: &[Url], flag: &str, reuse_port: bool) -> Result<Vec<Endpoint>, ListenError> {
     let mut endpoints: Vec<(Address, Endpoint)> = Vec::new();
     for url in urls {
         let (address, is_secure) = (url.address(), url.is_secure());
         if let Some((_, endpoint)) = endpoints.iter_mut().find(|(bound, _)| *bound == address) {
             (endpoint.is_plain, endpoint.is_secure) = (true, true);
         } else {
-            endpoints.push((
-                address,
-                Endpoint { bound: bind(url, flag, reuse_port)?, is_plain: !is_secure, is_secure },
-            ));
+            let bound = bind(url, flag, reuse_port)?;
+            endpoints.push((address, Endpoint { bound, is_plain: !is_secure, is_secure }));
         }
     }
     Ok(endpoints.into_iter().map(|(_, endpoint)| endpoint).collect())
@@ -166,14 +161,14 @@ pub fn bind_all(urls: &[Url], flag: &str, reuse_port: bool) -> Result<Vec<Endpoi
 ///
 /// # Errors
 /// Text with the flag and, if it can be found, the process that uses the port.
-pub fn bind(url: &Url, flag: &str, reuse_port: bool) -> Result<Bound, ListenError> {
+pub(crate) fn bind(url: &Url, flag: &str, reuse_port: bool) -> Result<Bound, ListenError> {
     let bound = match url.address() {
         Address::Unix(path) => {
             // Remove the socket file of a process that is gone.
             if std::os::unix::net::UnixStream::connect(&path)
                 .is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
             {
-                let _ = std::fs::remove_file(&path);
+                let _ = fs::remove_file(&path);
             }
             std::os::unix::net::UnixListener::bind(path).map(Bound::Unix)
         }
@@ -190,11 +185,13 @@ pub fn bind(url: &Url, flag: &str, reuse_port: bool) -> Result<Bound, ListenErro
     };
     let explain = |error: io::Error| match (error.kind(), url.address()) {
         (io::ErrorKind::AddrInUse, Address::Tcp { port, .. }) => {
-            let (by, remedy) = match holder::of_port(port) {
-                Some(Holder::Own) => {
+            let (by, remedy) = match holder_of(port) {
+                Some(pid) if pid == std::process::id() => {
                     (" by this member".to_owned(), "use a different port for every URL".to_owned())
                 }
-                Some(Holder::Other { name, pid }) => {
+                Some(pid) => {
+                    let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
+                    let name = name.trim();
                     (format!(" by {name} (pid {pid})"), format!("stop that process, or use another --{flag}"))
                 }
                 None => (String::new(), format!("stop the process that uses it, or use another --{flag}")),
@@ -208,10 +205,8 @@ pub fn bind(url: &Url, flag: &str, reuse_port: bool) -> Result<Bound, ListenErro
 
 /// Binds like the standard library, and sets SO_REUSEPORT before.
 fn bind_shared(host: &str, port: u16) -> io::Result<std::net::TcpListener> {
-    let address = (host, port)
-        .to_socket_addrs()?
-        .next()
-        .ok_or_else(|| io::Error::other("the host name has no address"))?;
+    let address = (host, port).to_socket_addrs()?.next();
+    let address = address.ok_or_else(|| io::Error::other("the host name has no address"))?;
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
     socket.set_reuse_port(true)?;
@@ -220,58 +215,33 @@ fn bind_shared(host: &str, port: u16) -> io::Result<std::net::TcpListener> {
     Ok(socket.into())
 }
 
-/// The process that listens on a port.
-#[derive(Debug)]
-enum Holder {
-    /// This process, for another URL.
-    Own,
-    Other {
-        name: String,
-        pid: u32,
-    },
+/// The id of the process that listens on a TCP port, if this user has the permission to see it.
+fn holder_of(port: u16) -> Option<u32> {
+    let inode = ["/proc/net/tcp", "/proc/net/tcp6"]
+        .iter()
+        .find_map(|table| listener_inode(&fs::read_to_string(table).ok()?, port))?;
+    let socket = format!("socket:[{inode}]");
+    fs::read_dir("/proc").ok()?.flatten().find_map(|process| {
+        let pid = process.file_name().to_str()?.parse().ok()?;
+        let descriptors = fs::read_dir(process.path().join("fd")).ok()?.flatten();
+        let mut targets = descriptors.flat_map(|descriptor| fs::read_link(descriptor.path()));
+        targets.any(|target| target.as_os_str() == socket.as_str()).then_some(pid)
+    })
 }
 
-mod holder {
-    use super::Holder;
-    use std::fs;
-
-    /// The process that listens on a TCP port, if this user has the permission to see it.
-    pub(super) fn of_port(port: u16) -> Option<Holder> {
-        let inode = ["/proc/net/tcp", "/proc/net/tcp6"]
-            .iter()
-            .find_map(|table| listener_inode(&fs::read_to_string(table).ok()?, port))?;
-        let socket = format!("socket:[{inode}]");
-        fs::read_dir("/proc").ok()?.flatten().find_map(|process| {
-            let pid: u32 = process.file_name().to_str()?.parse().ok()?;
-            let mut descriptors = fs::read_dir(process.path().join("fd")).ok()?.flatten();
-            descriptors
-                .any(|descriptor| {
-                    fs::read_link(descriptor.path()).is_ok_and(|target| target.as_os_str() == socket.as_str())
-                })
-                .then(|| {
-                    if pid == std::process::id() {
-                        return Holder::Own;
-                    }
-                    let name = fs::read_to_string(process.path().join("comm")).unwrap_or_default();
-                    Holder::Other { name: name.trim().to_owned(), pid }
-                })
-        })
-    }
-
-    /// Lines have the fields `sl local remote state .. inode`; the state 0A is LISTEN.
-    fn listener_inode(table: &str, port: u16) -> Option<u64> {
-        table.lines().skip(1).find_map(|line| {
-            let fields: Vec<&str> = line.split_whitespace().collect();
-            let (_, local_port) = fields.get(1)?.rsplit_once(':')?;
-            let listens = *fields.get(3)? == "0A" && u16::from_str_radix(local_port, 16) == Ok(port);
-            listens.then(|| fields.get(9)?.parse().ok())?
-        })
-    }
+/// Lines have the fields `sl local remote state .. inode`; the state 0A is LISTEN.
+fn listener_inode(table: &str, port: u16) -> Option<u64> {
+    table.lines().skip(1).find_map(|line| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let (_, local_port) = fields.get(1)?.rsplit_once(':')?;
+        let listens = *fields.get(3)? == "0A" && u16::from_str_radix(local_port, 16) == Ok(port);
+        listens.then(|| fields.get(9)?.parse().ok())?
+    })
 }
 
 /// The parts of a member that each worker needs to serve clients.
 #[derive(Clone, Debug)]
-pub struct WorkerContext {
+pub(crate) struct WorkerContext {
     pub shared: Arc<Shared>,
     pub inbox: mpsc::Sender<Inbound>,
     pub server_context: ServerContext,
@@ -299,7 +269,7 @@ impl WorkerContext {
 
 /// Options of a listening socket.
 #[derive(Clone, Debug)]
-pub struct ListenerOptions {
+pub(crate) struct ListenerOptions {
     /// Accept connections without TLS.
     pub is_plain: bool,
     pub tls: Option<Acceptor>,
@@ -327,7 +297,7 @@ impl Default for ListenerOptions {
 ///
 /// # Errors
 /// Threads that cannot be started.
-pub async fn run(mut server: Server) -> io::Result<()> {
+pub(crate) async fn run(mut server: Server) -> io::Result<()> {
     // The first poll starts the threads.
     let begun = futures::poll!(&mut server);
     actix_rt::spawn(acceptor::lower_priority());
@@ -342,7 +312,7 @@ pub async fn run(mut server: Server) -> io::Result<()> {
 ///
 /// # Errors
 /// A socket that cannot be registered.
-pub fn serve(
+pub(crate) fn serve(
     sockets: Vec<(Bound, ListenerOptions)>,
     workers: usize,
     connections: usize,
@@ -362,37 +332,10 @@ pub fn serve(
         }
         builder = match socket {
             Bound::Tcp(listener) => builder.listen("clients", listener, move || {
-                let (context, options) = (context.clone(), options.clone());
-                fn_factory(move || {
-                    let worker = Worker::<TcpStream>::start(context.clone(), options.clone());
-                    async move {
-                        let worker = Rc::new(worker.await?);
-                        Ok::<_, ()>(fn_service(move |stream: TcpStream| {
-                            let worker = Rc::clone(&worker);
-                            async move {
-                                let address = stream.peer_addr().ok();
-                                worker.connection(stream, address).await;
-                                Ok::<_, ()>(())
-                            }
-                        }))
-                    }
-                })
+                Worker::<TcpStream>::factory(context.clone(), options.clone(), |tcp| tcp.peer_addr().ok())
             })?,
             Bound::Unix(listener) => builder.listen_uds("clients", listener, move || {
-                let (context, options) = (context.clone(), options.clone());
-                fn_factory(move || {
-                    let worker = Worker::<UnixStream>::start(context.clone(), options.clone());
-                    async move {
-                        let worker = Rc::new(worker.await?);
-                        Ok::<_, ()>(fn_service(move |stream: UnixStream| {
-                            let worker = Rc::clone(&worker);
-                            async move {
-                                worker.connection(stream, None).await;
-                                Ok::<_, ()>(())
-                            }
-                        }))
-                    }
-                })
+                Worker::<UnixStream>::factory(context.clone(), options.clone(), |_| None)
             })?,
         };
     }
@@ -400,7 +343,7 @@ pub fn serve(
 }
 
 /// Serves an HTTP/1.1 connection.
-type Http1<T> = Rc<dyn Fn(ClientIo<T>, Option<SocketAddr>) -> futures::future::LocalBoxFuture<'static, ()>>;
+type Http1<T> = Rc<dyn Fn(ClientIo<T>) -> futures::future::LocalBoxFuture<'static, ()>>;
 
 /// The HTTP/1.1 and gRPC servers of a worker, for one kind of socket.
 struct Worker<T> {
@@ -413,15 +356,32 @@ struct Worker<T> {
 }
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Worker<T> {
+    /// Lets actix-server start a worker, and pass connections to it.
+    fn factory(
+        context: WorkerContext,
+        options: ListenerOptions,
+        address_of: fn(&T) -> Option<SocketAddr>,
+    ) -> impl ServiceFactory<T, Config = (), Response = (), Error = (), InitError = ()> {
+        fn_factory(move || {
+            Self::start(context.clone(), options.clone()).map_ok(Rc::new).map_ok(move |worker| {
+                fn_service(move |stream: T| {
+                    let (worker, address) = (Rc::clone(&worker), address_of(&stream));
+                    async move {
+                        worker.connection(stream, address).await;
+                        Ok(())
+                    }
+                })
+            })
+        })
+    }
+
     /// Runs on the worker's thread.
     async fn start(context: WorkerContext, options: ListenerOptions) -> Result<Self, ()> {
         threads::name_current(if options.probes.is_some() { "metrics-worker" } else { "client-worker" });
         let backend = options.probes.clone().unwrap_or_else(|| context.backend());
         let server_context = context.server_context.clone();
-        let (all, probes) = (
-            configure_http(backend.clone(), &server_context),
-            configure_probes(backend.clone(), &server_context),
-        );
+        let all = configure_http(backend.clone(), &server_context);
+        let probes = configure_probes(backend.clone(), &server_context);
         let only_probes = options.probes.is_some();
         let app = App::new()
             .configure(
@@ -435,15 +395,10 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Worker<T> {
             .keep_alive(KeepAlive::Os)
             .on_connect_ext(|io: &ClientIo<T>, extensions| drop(extensions.insert(io.connection().clone())))
             .finish(app);
-        let service = factory.new_service(()).await.map_err(|()| {
-            tracing::error!(
-                target: "quorate",
-                "cannot start the HTTP service"
-            )
-        })?;
-        let service = Rc::new(service);
-        let http1: Http1<T> = Rc::new(move |io, address| {
-            let service = Rc::clone(&service);
+        let failed = |()| tracing::error!(target: "quorate", "cannot start the HTTP service");
+        let service = Rc::new(factory.new_service(()).await.map_err(failed)?);
+        let http1: Http1<T> = Rc::new(move |io| {
+            let (service, address) = (Rc::clone(&service), io.connection().address());
             Box::pin(async move {
                 // An error ends only this connection.
                 let _ = service.call((io, Protocol::Http1, address)).await;
@@ -452,15 +407,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Worker<T> {
         let routes = grpc_routes(backend, &context.server_context);
         let (api, streams) = (context.server_context.options(), context.max_concurrent_streams);
         let grpc = GrpcServer::new(routes, api, streams, &context.keepalive, context.stop);
-        let ping_interval = context.keepalive.ping_interval;
-        Ok(Self {
-            http1,
-            grpc,
-            server_context: context.server_context,
-            ping_interval,
-            refusals: Throttle::of_refusals(),
-            options,
-        })
+        let (server_context, ping_interval) = (context.server_context, context.keepalive.ping_interval);
+        Ok(Self { http1, grpc, server_context, ping_interval, refusals: Throttle::of_refusals(), options })
     }
 
     async fn connection(&self, stream: T, address: Option<SocketAddr>) {
@@ -496,7 +444,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Worker<T> {
                 });
                 let activity = Arc::clone(&counted.activity);
                 let _ = activity.connection.set(connection.clone());
-                let mut serving = pin!(self.serve(speaks, seen, io, connection.clone(), activity, address));
+                let mut serving = pin!(self.serve(speaks, seen, io, connection.clone(), activity));
                 tokio::select! {
                     () = &mut serving => return,
                     () = revoked => connection.close(REVOKED),
@@ -521,10 +469,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Worker<T> {
         io: Stream<T>,
         connection: Connection,
         activity: Arc<Activity>,
-        address: Option<SocketAddr>,
     ) {
         if speaks == HttpVersion::Http1 {
-            return (self.http1)(ClientIo::http1(io, seen, connection, activity), address).await;
+            return (self.http1)(ClientIo::http1(io, seen, connection, activity)).await;
         }
         // As in etcd, pings are not limited on a TLS port that serves both HTTP/1.1 and gRPC.
         let are_pings_counted =
@@ -558,7 +505,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Worker<T> {
 
 /// The protocol of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum HttpVersion {
+pub(crate) enum HttpVersion {
     Http1,
     Http2,
 }

@@ -20,7 +20,9 @@ pub struct ResolverError(io::Error);
 /// The URLs of two services of a domain, and the reasons why a service has none.
 #[derive(PartialEq, Eq, Debug, Default)]
 pub struct Found {
+    /// In the order of the services, then by the priority of the records.
     pub urls: Vec<String>,
+    /// One text for each service that has no records or could not be looked up.
     pub missing: Vec<String>,
 }
 

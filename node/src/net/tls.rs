@@ -10,19 +10,19 @@ mod error;
 pub mod files;
 mod reload;
 mod revocations;
-pub mod self_signed;
+pub(crate) mod self_signed;
 mod settings;
 #[cfg(test)]
 mod tests;
 pub(crate) mod trust;
 
 use crate::net::slots::Slots;
-pub use address::KnownAddresses;
+pub(crate) use address::KnownAddresses;
 pub use error::{CertificateRejection, TlsError};
 pub use files::KeyPair;
 pub(crate) use files::read as read_file;
 use reload::Reloaded;
-pub use revocations::{REVOKED, Revocations};
+pub(crate) use revocations::{REVOKED, Revocations};
 pub use settings::{Protocol, TlsSettings, TlsVersion, cipher_suite, server_verifier};
 use std::{cell::RefCell, io, sync::Arc, time::Duration};
 use tokio::{
@@ -147,20 +147,17 @@ impl Connector {
 }
 
 async fn within_timeout<T>(handshake: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let late = || {
-        io::Error::new(
-            io::ErrorKind::TimedOut,
-            format!("the TLS handshake took longer than {} s", HANDSHAKE_TIMEOUT.as_secs()),
-        )
-    };
-    timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or_else(|_| Err(late()))
+    let late = || format!("the TLS handshake took longer than {} s", HANDSHAKE_TIMEOUT.as_secs());
+    timeout(HANDSHAKE_TIMEOUT, handshake)
+        .await
+        .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, late()))?
 }
 
 /// Explains errors for which the text of rustls is too short, and adds the certificate that was rejected.
 fn explain(error: io::Error, rejected: Option<String>) -> io::Error {
     let why = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
-            "received a request without TLS, but this endpoint requires TLS: use https://".to_owned()
+            "received a request without TLS, but this endpoint requires TLS: use https://"
         }
         Some(Error::PeerIncompatible(
             PeerIncompatible::Tls12NotOffered
@@ -170,33 +167,30 @@ fn explain(error: io::Error, rejected: Option<String>) -> io::Error {
             | PeerIncompatible::SignatureAlgorithmsExtensionRequired,
         )) => {
             "the TLS versions that were offered are not enabled (--tls-min-version, --tls-max-version)"
-                .to_owned()
         }
         // BadSignature: the issuer has the name of a trusted authority, but another key.
         Some(Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)) => {
-            "certificate signed by unknown authority".to_owned()
+            "certificate signed by unknown authority"
         }
         Some(Error::InvalidCertificate(CertificateError::Revoked)) => {
-            "certificate has been revoked".to_owned()
+            "certificate has been revoked"
         }
         Some(Error::InvalidCertificate(CertificateError::Expired)) => {
-            "certificate has expired or is not yet valid".to_owned()
+            "certificate has expired or is not yet valid"
         }
         Some(Error::InvalidCertificate(CertificateError::InvalidPurpose)) => {
-            "certificate is not valid for clients: its extended key usage lacks clientAuth".to_owned()
+            "certificate is not valid for clients: its extended key usage lacks clientAuth"
         }
         Some(Error::NoCertificatesPresented) => {
-            "no client certificate was presented, or its key type is not supported".to_owned()
+            "no client certificate was presented, or its key type is not supported"
         }
         Some(Error::InvalidCertificate(
             CertificateError::UnsupportedSignatureAlgorithmContext { .. }
             | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
-        )) => "certificate is signed with SHA-1 or with an unsupported key".to_owned(),
-        Some(Error::General(why)) => why.clone(),
-        _ => error.to_string(),
+        )) => "certificate is signed with SHA-1 or with an unsupported key",
+        Some(Error::General(why)) => why,
+        _ => &error.to_string(),
     };
-    io::Error::new(
-        error.kind(),
-        rejected.map_or_else(|| why.clone(), |certificate| format!("{why}: {certificate}")),
-    )
+    let text = rejected.map_or_else(|| why.to_owned(), |certificate| format!("{why}: {certificate}"));
+    io::Error::new(error.kind(), text)
 }

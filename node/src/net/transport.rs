@@ -10,8 +10,8 @@
 
 mod clocks;
 pub(crate) mod connection;
-pub mod frame;
-pub mod hello;
+pub(crate) mod frame;
+pub(crate) mod hello;
 mod peer_tls;
 mod peers;
 pub(crate) mod queue;
@@ -21,8 +21,8 @@ mod tests;
 mod traffic;
 
 use crate::{clock::Clock, limits::byte_budget::ByteBudget, telemetry::throttle::Throttle};
-pub use clocks::MemberClocks;
-pub use connection::{ANSWER_TIMEOUT, ask, request_members};
+pub(crate) use clocks::MemberClocks;
+pub(crate) use connection::{ANSWER_TIMEOUT, ask, request_members};
 use connection::{HELLO_BYTES, HELLO_TIMEOUT};
 use frame::{FrameReader, RECEIVE_BYTES};
 use hello::{PeerIdentity, PeerRejection};
@@ -48,6 +48,7 @@ pub use traffic::Traffic;
 /// An event from a connection of a peer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PeerEvent {
+    /// Its sender is the member that opened the connection.
     Received(Envelope),
     /// The last control connection from this member closed.
     Closed(MemberId),
@@ -70,7 +71,7 @@ pub type Answer = Arc<dyn Fn(Vec<u8>) -> futures::future::BoxFuture<'static, Vec
 
 /// Settings and callbacks of the transport.
 #[derive(Clone)]
-pub struct PeerSettings {
+pub(crate) struct PeerSettings {
     pub cluster: ClusterId,
     pub member: MemberId,
     pub incarnation: Incarnation,
@@ -126,7 +127,7 @@ struct Inner {
 
 impl Transport {
     #[must_use]
-    pub fn new(settings: PeerSettings) -> Self {
+    pub(crate) fn new(settings: PeerSettings) -> Self {
         let admission = Mutex::new(Admission::new(settings.cluster, settings.member, settings.silence));
         let peers = Mutex::new(Peers::new(Addresses::new(settings.member, settings.peer_urls.clone())));
         Self(Arc::new(Inner {
@@ -168,14 +169,9 @@ impl Transport {
         let Some(peer) = peers.get(envelope.to) else { return };
         match envelope.message {
             Message::Forward(ForwardMessage::Request(proposals)) => {
-                let Envelope { from, to, term, .. } = envelope;
                 for part in split(proposals) {
-                    peer.bulk.push(Envelope {
-                        from,
-                        to,
-                        term,
-                        message: Message::Forward(ForwardMessage::Request(part)),
-                    });
+                    let message = Message::Forward(ForwardMessage::Request(part));
+                    peer.bulk.push(Envelope { message, ..envelope });
                 }
             }
             _ if envelope.message.is_bulk() => peer.bulk.push(envelope),

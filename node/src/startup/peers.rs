@@ -106,11 +106,8 @@ pub(super) async fn confirm_log(backend: MemberHandle, own_log: Arc<Mutex<OwnLog
     loop {
         sleep(CONFIRM_PAUSE).await;
         let (view, durable) = (backend.current(), backend.status().raft.durable);
-        let due = own_log.lock().unwrap_or_else(PoisonError::into_inner).confirm(
-            &view,
-            durable,
-            Clock.now().monotonic,
-        );
+        let now = Clock.now().monotonic;
+        let due = own_log.lock().unwrap_or_else(PoisonError::into_inner).confirm(&view, durable, now);
         if let Some(command) = due {
             let context = Context::internal(Some(Instant::now() + ANSWER_TIMEOUT));
             match backend.propose(command, context, &mut Timeline::default()).await {

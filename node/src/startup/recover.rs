@@ -30,7 +30,7 @@ use quorate_core::{
     },
 };
 use rand_chacha::ChaCha20Rng;
-use rand_core::{RngCore, SeedableRng};
+use rand_core::SeedableRng;
 use std::{
     fmt, fs,
     io::{self, Read as _},
@@ -78,14 +78,21 @@ impl Flags<'_> {
 /// The state from which a member starts.
 #[derive(Debug)]
 pub struct RecoveredMember {
+    /// The ids in the log, which may differ from those that the flags describe.
     pub identity: Identity,
+    /// The number of this start. It is not durable yet.
     pub incarnation: Incarnation,
     /// This start has created the log.
     pub founded: bool,
+    /// The announcements of members among the entries of `log`.
     pub announced: Announced,
+    /// Includes the entries that `machine` has not applied yet.
     pub log: Recovered,
+    /// Empty if the state was lost.
     pub store: StateStore,
+    /// Reads from `store`. Marked as diverged if the member must wait for a snapshot.
     pub machine: Machine<FjallReader>,
+    /// The members to connect to until the state contains them. May be empty.
     pub bootstrap: Configuration,
 }
 
@@ -136,7 +143,7 @@ pub fn recover(directory: &DataDir, flags: &Flags<'_>, memory: MemoryBudget) -> 
         );
         machine.mark_diverged();
     }
-    let identity = log.identity.clone();
+    let (identity, incarnation) = (log.identity.clone(), log.incarnation);
     let Phases { state_ms, log_ms, index_ms, .. } = phases;
     tracing::info!(
         target: "quorate",
@@ -146,16 +153,7 @@ pub fn recover(directory: &DataDir, flags: &Flags<'_>, memory: MemoryBudget) -> 
     );
     delete_unused_states(directory, state_number, &log)?;
     let announced = Announced::in_log(&log.entries);
-    Ok(RecoveredMember {
-        identity,
-        incarnation: log.incarnation,
-        founded,
-        announced,
-        log,
-        store,
-        machine,
-        bootstrap,
-    })
+    Ok(RecoveredMember { identity, incarnation, founded, announced, log, store, machine, bootstrap })
 }
 
 /// The content of a data directory, as far as it can be read.
@@ -252,10 +250,8 @@ impl Found {
             start::decide(log.map_or_else(LogError::found, LogFound::of), self.state_found(), has_others);
         let Start::Refuse(refused) = decision else { return Ok(decision) };
         let in_log = self.describe_log();
-        let (wal, state) = (
-            directory.wal().display().to_string(),
-            directory.states().path(self.state_number).display().to_string(),
-        );
+        let wal = directory.wal().display().to_string();
+        let state = directory.states().path(self.state_number).display().to_string();
         let in_state = self.describe_state();
         bail!(refused.explain(
             Place { directory: &wal, found: &in_log },
@@ -436,10 +432,8 @@ fn open_machine(
         tracing::info!(target: "quorate", "checking every row, because the state has stopped this member before");
         limits.checked_bytes = u64::MAX;
     }
-    Machine::open(
-        MachineSettings { member: log.identity.member, incarnation: log.incarnation, limits },
-        store.reader(),
-    )
+    let settings = MachineSettings { member: log.identity.member, incarnation: log.incarnation, limits };
+    Machine::open(settings, store.reader())
 }
 
 /// The newest feature level that this release supports.
@@ -480,9 +474,7 @@ impl Phases {
 }
 
 fn seed() -> [u8; 32] {
-    let mut seed = [0; 32];
-    ChaCha20Rng::from_os_rng().fill_bytes(&mut seed);
-    seed
+    ChaCha20Rng::from_os_rng().get_seed()
 }
 
 /// A file of the log, as far as it was read.
@@ -520,9 +512,7 @@ fn read_ahead(segments: &[(SegmentId, PathBuf)]) -> Result<mpsc::Receiver<io::Re
             }
         }
     };
-    thread::Builder::new().name("wal-read".into()).spawn(read).map_err(|error| {
-        anyhow!("cannot start a thread: {error}; check the limit of processes (ulimit -u)")
-    })?;
+    thread::Builder::new().name("wal-read".into()).spawn(read).map_err(super::no_thread)?;
     Ok(contents)
 }
 

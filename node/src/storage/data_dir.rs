@@ -42,10 +42,8 @@ pub struct DataDir {
     root: PathBuf,
     wal: PathBuf,
     data_key: Option<Arc<DataKey>>,
-    /// `None` for a copy without the file of the lock.
-    _lock: Option<Flock<fs::File>>,
-    /// See [`lock_wal`].
-    _wal_lock: Option<Flock<fs::File>>,
+    /// The locks of the data directory and of the log, see [`lock_to_read`] and [`lock_wal`].
+    _locks: [Option<Flock<fs::File>>; 2],
     /// The directory is only read, through links and copies in a temporary one.
     shadow: Option<TempDir>,
 }
@@ -68,14 +66,8 @@ impl DataDir {
         make(&wal)?;
         let wal_lock = lock_wal(&wal, FlockArg::LockExclusiveNonblock)?;
         restrict_permissions(&wal);
-        let opened = Self {
-            root: root.to_path_buf(),
-            wal,
-            data_key: None,
-            _lock: Some(lock),
-            _wal_lock: wal_lock,
-            shadow: None,
-        };
+        let opened =
+            Self { root: root.into(), wal, data_key: None, _locks: [Some(lock), wal_lock], shadow: None };
         let states = opened.states();
         if states.numbers().map_err(failed("read", root))?.is_empty() {
             make(&states.path(StateNumber(0)))?;
@@ -111,14 +103,7 @@ impl DataDir {
                 .try_for_each(|number| shadow::link_files(&states.path(number), &own.path(number)))
         });
         copied.map_err(|error| StorageError::Journals(root.into(), shadow.path().into(), error))?;
-        Ok(Self {
-            root: shadow.path().to_path_buf(),
-            wal,
-            data_key,
-            _lock: lock,
-            _wal_lock: wal_lock,
-            shadow: Some(shadow),
-        })
+        Ok(Self { root: shadow.path().into(), wal, data_key, _locks: [lock, wal_lock], shadow: Some(shadow) })
     }
 
     /// Whether the directory must not be changed, see [`Self::open_shadow`].
@@ -127,16 +112,19 @@ impl DataDir {
         self.shadow.is_some()
     }
 
+    /// `--data-dir`, or the temporary directory of [`Self::open_shadow`].
     #[must_use]
     pub fn root(&self) -> &Path {
         &self.root
     }
 
+    /// `--wal-dir`, or else `member/wal` in the data directory.
     #[must_use]
     pub fn wal(&self) -> &Path {
         &self.wal
     }
 
+    /// The result has the data key only if the directory is already unlocked.
     #[must_use]
     pub fn states(&self) -> StateDirectories {
         StateDirectories::beside(self.root.join(STATE), self.data_key())
@@ -247,17 +235,10 @@ fn warn_of_open_permissions(root: &Path) {
 /// the index of its first entry.
 #[must_use]
 pub fn logs_of_etcd(directory: &Path) -> Vec<PathBuf> {
+    let is_number = |part: &str| part.len() == 16 && part.bytes().all(|byte| byte.is_ascii_hexdigit());
     let is_log = |path: &PathBuf| {
-        let Some(stem) =
-            path.file_name().and_then(|name| name.to_str()).and_then(|name| name.strip_suffix(".wal"))
-        else {
-            return false;
-        };
-        stem.split_once('-').is_some_and(|(sequence, index)| {
-            [sequence, index]
-                .iter()
-                .all(|part| part.len() == 16 && part.bytes().all(|byte| byte.is_ascii_hexdigit()))
-        })
+        let parts = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".wal")?.split_once('-'));
+        parts.is_some_and(|(sequence, index)| is_number(sequence) && is_number(index))
     };
     let files = fs::read_dir(directory).into_iter().flatten().flatten().map(|file| file.path());
     let mut logs: Vec<PathBuf> = files.filter(is_log).collect();
@@ -305,6 +286,7 @@ pub fn has_own_data(root: &Path, wal: &Path) -> bool {
     wal::has_segments(wal) || states.numbers().is_ok_and(|numbers| numbers.into_iter().any(holds_files))
 }
 
+/// Whether [`logs_of_etcd`] finds a file. An unreadable directory has none.
 #[must_use]
 pub fn has_log_of_etcd(directory: &Path) -> bool {
     !logs_of_etcd(directory).is_empty()
@@ -325,16 +307,17 @@ fn reject_etcd(root: &Path, wal: Option<&Path>) -> Result<()> {
 }
 
 /// Keeps members out while a stopped one is read. Several readers may have the lock.
+///
+/// # Errors
+/// A member is running, or the lock cannot be taken. A missing lock file is no error, and gives `None`.
 pub fn lock_to_read(root: &Path) -> Result<Option<Flock<fs::File>>> {
     let path = root.join(LOCK);
     let file = match fs::File::open(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         opened => opened.map_err(failed("open", &path))?,
     };
-    match Flock::lock(file, FlockArg::LockSharedNonblock) {
-        Ok(lock) => Ok(Some(lock)),
-        Err((_, errno)) => Err(not_locked(root, &path, errno)),
-    }
+    let locked = Flock::lock(file, FlockArg::LockSharedNonblock);
+    locked.map(Some).map_err(|(_, errno)| not_locked(root, &path, errno))
 }
 
 /// Locks the directory of the log, because a process with another data directory may name it in `--wal-dir`.
@@ -363,22 +346,13 @@ fn not_locked(root: &Path, path: &Path, errno: Errno) -> StorageError {
 
 fn lock(root: &Path) -> Result<Flock<fs::File>> {
     let path = root.join(LOCK);
-    let file = fs::OpenOptions::new()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(&path)
-        .map_err(failed("open", &path))?;
-    match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
-        Ok(mut lock) => {
-            // The process id only helps the operator. The kernel holds the lock.
-            let text = format!("{}\n", std::process::id());
-            lock.set_len(0).and_then(|()| lock.write_all(text.as_bytes())).map_err(failed("write", &path))?;
-            Ok(lock)
-        }
-        Err((_, errno)) => Err(not_locked(root, &path, errno)),
-    }
+    let file = fs::OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path);
+    let locked = Flock::lock(file.map_err(failed("open", &path))?, FlockArg::LockExclusiveNonblock);
+    let mut lock = locked.map_err(|(_, errno)| not_locked(root, &path, errno))?;
+    // The process id only helps the operator. The kernel holds the lock.
+    let text = format!("{}\n", std::process::id());
+    lock.set_len(0).and_then(|()| lock.write_all(text.as_bytes())).map_err(failed("write", &path))?;
+    Ok(lock)
 }
 
 #[cfg(test)]

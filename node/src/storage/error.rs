@@ -12,6 +12,7 @@ pub type Result<T, E = StorageError> = std::result::Result<T, E>;
 
 /// A data directory, a key or a file to import cannot be used.
 #[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the error texts describe the variants")]
 pub enum StorageError {
     #[error("cannot {doing} {path}")]
     Io { doing: &'static str, path: PathBuf, source: io::Error },
@@ -104,6 +105,7 @@ pub fn failed(doing: &'static str, path: &Path) -> impl Fn(io::Error) -> Storage
 
 /// The file with the master keys is invalid.
 #[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the error texts describe the variants")]
 pub enum MasterFileError {
     #[error(transparent)]
     Io(io::Error),

@@ -5,6 +5,9 @@ use quorate_core::member::{DISK_INTERVAL, DiskSpace, FileSystem};
 use std::{io, path::Path, thread};
 
 /// The size of the file system of a path, and the free space that is available to this user.
+///
+/// # Errors
+/// The error of statvfs(3), for example for a missing path.
 pub fn file_system(path: &Path) -> io::Result<FileSystem> {
     let found = statvfs(path)?;
     // Some virtual file systems report no size.

@@ -21,9 +21,9 @@ mod writer;
 
 pub use mark::is_damaged as has_damaged_mark;
 pub use metrics::StoreMetrics;
-pub use persister::{Persister, StateEvent};
+pub(crate) use persister::{Persister, StateEvent};
 pub use reader::FjallReader;
-pub use receiving::Receiver;
+pub(crate) use receiving::Receiver;
 pub use tables::check as check_files;
 
 use crate::{
@@ -33,7 +33,7 @@ use crate::{
     },
     storage::{
         durable,
-        encryption::{DataKey, OVERHEAD_BYTES},
+        encryption::{FileKey, OVERHEAD_BYTES},
     },
 };
 use bytes::Bytes;
@@ -90,6 +90,7 @@ const FORMAT_NAME: &[u8] = b"FJL";
 /// An error that prevents the store from opening or from continuing.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
+    /// An operation has failed, but the stored data may be intact.
     #[error("state store: {0}")]
     Failed(String),
     /// Stored data is missing or damaged.
@@ -146,18 +147,14 @@ struct Keyspaces {
     /// Rows that the cleaner has copied from `revisions`, see [`parts`].
     parts: Keyspace,
     /// Encrypts values. Keys are not encrypted, because fjall sorts by them.
-    data_key: Option<Arc<DataKey>>,
+    data_key: FileKey,
 }
 
 /// fjall numbers its keyspaces, and names their directories by these numbers. These hold the values.
 const VALUE_KEYSPACES: [u64; 2] = [3, 4];
 
 impl Keyspaces {
-    fn open(
-        database: &Database,
-        memory: MemoryBudget,
-        data_key: Option<Arc<DataKey>>,
-    ) -> Result<Self, StateError> {
+    fn open(database: &Database, memory: MemoryBudget, data_key: FileKey) -> Result<Self, StateError> {
         let merged = || {
             KeyspaceCreateOptions::default()
                 .compaction_strategy(Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES)))
@@ -308,11 +305,7 @@ impl StateStore {
     /// # Errors
     /// The disk fails, a newer release has written the store, or stored data is lost. In the last case,
     /// [`Self::replace_lost`] creates an empty store, if the data can be restored from elsewhere.
-    pub fn open(
-        path: &Path,
-        memory: MemoryBudget,
-        data_key: Option<Arc<DataKey>>,
-    ) -> Result<Self, StateError> {
+    pub fn open(path: &Path, memory: MemoryBudget, data_key: FileKey) -> Result<Self, StateError> {
         Self::open_with(path, memory, data_key, WORKERS)
     }
 
@@ -320,18 +313,14 @@ impl StateStore {
     ///
     /// # Errors
     /// As [`Self::open`].
-    pub fn open_copy(
-        path: &Path,
-        memory: MemoryBudget,
-        data_key: Option<Arc<DataKey>>,
-    ) -> Result<Self, StateError> {
+    pub fn open_copy(path: &Path, memory: MemoryBudget, data_key: FileKey) -> Result<Self, StateError> {
         Self::open_with(path, memory, data_key, NO_WORKERS)
     }
 
     fn open_with(
         path: &Path,
         memory: MemoryBudget,
-        data_key: Option<Arc<DataKey>>,
+        data_key: FileKey,
         workers: usize,
     ) -> Result<Self, StateError> {
         fs::create_dir_all(path).map_err(failed("create", path))?;
@@ -420,7 +409,7 @@ impl StateStore {
     pub fn replace_lost(
         path: &Path,
         memory: MemoryBudget,
-        data_key: Option<Arc<DataKey>>,
+        data_key: FileKey,
         what: &str,
     ) -> Result<Self, StateError> {
         let aside = (1..)

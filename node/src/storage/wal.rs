@@ -25,8 +25,8 @@ use quorate_core::{
     wal::segment_file_name,
 };
 use std::{
-    collections::BTreeMap,
-    fs::{File, OpenOptions},
+    collections::{BTreeMap, btree_map::Entry},
+    fs::{self, File, OpenOptions},
     io,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
@@ -62,6 +62,7 @@ pub const ETCD_ASIDE: &str = "aside-etcd";
 /// the kernel may have discarded data that was written before.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("write-ahead log: cannot {operation} {path}: {message}")]
+#[expect(missing_docs, reason = "the docstring explains the fields")]
 pub struct WalError {
     pub operation: &'static str,
     pub path: PathBuf,
@@ -76,7 +77,9 @@ fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Wal
 /// Metrics of the WAL.
 #[derive(Debug)]
 pub struct WalMetrics {
+    /// Since the start of the process, without the zeros that fill new segments.
     pub written_bytes: Gauge<u64, AtomicU64>,
+    /// Successful calls of `fdatasync` on segments.
     pub syncs: AtomicU64,
     write_seconds: Histogram,
     sync_seconds: Histogram,
@@ -86,14 +89,8 @@ pub struct WalMetrics {
 
 impl Default for WalMetrics {
     fn default() -> Self {
-        let (written_bytes, kept_bytes) = (Gauge::default(), Gauge::default());
-        Self {
-            written_bytes,
-            syncs: AtomicU64::new(0),
-            write_seconds: disk_seconds(),
-            sync_seconds: disk_seconds(),
-            kept_bytes,
-        }
+        let (written_bytes, syncs, kept_bytes) = Default::default();
+        Self { written_bytes, syncs, write_seconds: disk_seconds(), sync_seconds: disk_seconds(), kept_bytes }
     }
 }
 
@@ -102,21 +99,12 @@ impl WalMetrics {
     pub fn register(&self, metrics: &mut Registry) {
         let kept = "Size of the write-ahead log on disk in bytes, including spare segments";
         metrics.register_with_unit("quorate_wal_kept", kept, Unit::Bytes, self.kept_bytes.clone());
-        metrics.register(
-            "etcd_disk_wal_write_bytes_total",
-            "Bytes written to the write-ahead log",
-            self.written_bytes.clone(),
-        );
-        metrics.register(
-            "etcd_disk_wal_write_duration_seconds",
-            "Duration of writes to the write-ahead log",
-            self.write_seconds.clone(),
-        );
-        metrics.register(
-            "etcd_disk_wal_fsync_duration_seconds",
-            "Duration of syncs of the write-ahead log",
-            self.sync_seconds.clone(),
-        );
+        let help = "Bytes written to the write-ahead log";
+        metrics.register("etcd_disk_wal_write_bytes_total", help, self.written_bytes.clone());
+        let help = "Duration of writes to the write-ahead log";
+        metrics.register("etcd_disk_wal_write_duration_seconds", help, self.write_seconds.clone());
+        let help = "Duration of syncs of the write-ahead log";
+        metrics.register("etcd_disk_wal_fsync_duration_seconds", help, self.sync_seconds.clone());
     }
 }
 
@@ -180,7 +168,7 @@ pub struct Listing {
 /// Whether the directory has segments. It may also have other files.
 #[must_use]
 pub fn has_segments(directory: &Path) -> bool {
-    let files = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    let files = fs::read_dir(directory).into_iter().flatten().flatten();
     files.filter_map(|file| file.file_name().into_string().ok()).any(|name| parse_name(&name).is_some())
 }
 
@@ -190,7 +178,7 @@ pub fn has_segments(directory: &Path) -> bool {
 /// Errors of the file system, and files that look like segments with a wrong name.
 pub fn list(directory: &Path) -> Result<Listing, WalError> {
     let mut found = Listing::default();
-    for file in std::fs::read_dir(directory).map_err(failed("list", directory))? {
+    for file in fs::read_dir(directory).map_err(failed("list", directory))? {
         let path = file.map_err(failed("list", directory))?.path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         let is_numbered = name.split('.').next().is_some_and(|first| u64::from_str_radix(first, 16).is_ok());
@@ -217,7 +205,7 @@ impl Listing {
     /// # Errors
     /// Errors of the file system.
     pub fn remove_unfinished(&self) -> Result<(), WalError> {
-        self.unfinished.iter().try_for_each(|path| std::fs::remove_file(path).map_err(failed("remove", path)))
+        self.unfinished.iter().try_for_each(|path| fs::remove_file(path).map_err(failed("remove", path)))
     }
 
     /// Moves all segments into a new subdirectory, and returns its path. `None`: there are no segments.
@@ -232,10 +220,9 @@ impl Listing {
             .map(|number| directory.join(format!("{ASIDE}{number}")))
             .find(|aside| !aside.exists())
             .expect("numbers do not end");
-        std::fs::create_dir(&aside).map_err(failed("create directory", &aside))?;
+        fs::create_dir(&aside).map_err(failed("create directory", &aside))?;
         for (segment, path) in &self.segments {
-            std::fs::rename(path, aside.join(segment_file_name(*segment)))
-                .map_err(failed("move aside", path))?;
+            fs::rename(path, aside.join(segment_file_name(*segment))).map_err(failed("move aside", path))?;
         }
         sync_directory(&aside)?;
         sync_directory(directory)?;
@@ -294,9 +281,7 @@ impl Wal {
         let preparer = Arc::new(Preparer::default());
         let metrics = Arc::new(WalMetrics::default());
         for (_, path) in list(directory)?.segments {
-            metrics
-                .kept_bytes
-                .inc_by(std::fs::metadata(&path).map_err(failed("read the size of", &path))?.len());
+            metrics.kept_bytes.inc_by(fs::metadata(&path).map_err(failed("read the size of", &path))?.len());
         }
         let (writes, queue) = mpsc::sync_channel(QUEUED_WRITES);
         let (deleter, deleting) = Deleter::start().map_err(failed("start thread for", directory))?;
@@ -371,7 +356,7 @@ impl Wal {
     }
 
     #[must_use]
-    pub fn metrics(&self) -> &WalMetrics {
+    pub(crate) fn metrics(&self) -> &WalMetrics {
         &self.metrics
     }
 }
@@ -431,7 +416,7 @@ impl<L: WalListener> WalWriter<L> {
 
     fn recycle(&mut self, from: SegmentId, to: SegmentId) -> Result<(), WalError> {
         let (old, new) = (self.path(from), self.path(to));
-        std::fs::rename(&old, &new).map_err(failed("rename", &old))?;
+        fs::rename(&old, &new).map_err(failed("rename", &old))?;
         if let Some(file) = self.files.remove(&from) {
             self.files.insert(to, file);
         }
@@ -441,7 +426,7 @@ impl<L: WalListener> WalWriter<L> {
     fn remove(&mut self, segment: SegmentId) -> Result<(), WalError> {
         let path = self.path(segment);
         self.files.remove(&segment);
-        let length = std::fs::metadata(&path).map_err(failed("read the size of", &path))?.len();
+        let length = fs::metadata(&path).map_err(failed("read the size of", &path))?.len();
         self.deleter.delete(&path)?;
         self.metrics.kept_bytes.dec_by(length);
         Ok(())
@@ -466,8 +451,8 @@ impl<L: WalListener> WalWriter<L> {
             None => zero_filled(&self.directory.join(format!("{segment}.now.tmp")), length, FillSync::AtEnd)?,
         };
         // A previous process may have created the segment just before it ended.
-        let replaced = std::fs::metadata(&path).map_or(0, |found| found.len());
-        std::fs::rename(&prepared, &path).map_err(failed("rename", &prepared))?;
+        let replaced = fs::metadata(&path).map_or(0, |found| found.len());
+        fs::rename(&prepared, &path).map_err(failed("rename", &prepared))?;
         self.metrics.kept_bytes.dec_by(replaced);
         self.files.insert(segment, file);
         let kept = self.metrics.kept_bytes.inc_by(length) + length;
@@ -479,8 +464,8 @@ impl<L: WalListener> WalWriter<L> {
 
     fn file(&mut self, segment: SegmentId) -> Result<&File, WalError> {
         Ok(match self.files.entry(segment) {
-            std::collections::btree_map::Entry::Occupied(open) => open.into_mut(),
-            std::collections::btree_map::Entry::Vacant(closed) => {
+            Entry::Occupied(open) => open.into_mut(),
+            Entry::Vacant(closed) => {
                 let path = self.directory.join(segment_file_name(segment));
                 closed.insert(OpenOptions::new().write(true).open(&path).map_err(failed("open", &path))?)
             }

@@ -19,7 +19,7 @@ use tracing::{
 };
 use tracing_subscriber::{
     filter::{LevelFilter, Targets},
-    fmt::{FmtContext, FormatEvent, FormatFields, MakeWriter, format::Writer},
+    fmt::{FmtContext, FormatEvent, FormatFields, format::Writer},
     layer::SubscriberExt,
     registry::LookupSpan,
     reload,
@@ -33,18 +33,12 @@ use tracing_subscriber::{
 pub fn start(settings: &LogSettings) -> Result<(), TelemetryError> {
     let sink = Sink::open(settings)?;
     let to_terminal = settings.outputs == [LogOutput::Stderr] && io::stderr().is_terminal();
-    let console = settings.format == LogFormat::Console;
     let (filter, handle) = reload::Layer::new(filter_of(settings.level));
     let set = move |level| handle.reload(filter_of(level));
     let _ = LEVEL.set((Mutex::new(settings.level), Box::new(set)));
     let registry = tracing_subscriber::registry().with(filter);
     let layer = tracing_subscriber::fmt::layer().with_writer(sink).with_ansi(to_terminal);
-    if console {
-        registry.with(layer.event_format(Console)).try_init()
-    } else {
-        registry.with(layer.event_format(Json)).try_init()
-    }
-    .map_err(TelemetryError::Subscriber)
+    registry.with(layer.event_format(settings.format)).try_init().map_err(TelemetryError::Subscriber)
 }
 
 /// The current level, and the function that changes the filter. Like the log itself, there is one for the
@@ -110,8 +104,8 @@ pub fn parse_level(name: &str) -> Result<Level, String> {
 }
 
 /// The outputs of the log. Each line is written with one call.
-#[derive(Clone, Debug)]
-struct Sink(Arc<[Output]>);
+#[derive(Debug)]
+struct Sink(Vec<Output>);
 
 #[derive(Debug)]
 enum Output {
@@ -122,7 +116,7 @@ enum Output {
 }
 
 impl Sink {
-    fn open(settings: &LogSettings) -> Result<Self, TelemetryError> {
+    fn open(settings: &LogSettings) -> Result<Arc<Self>, TelemetryError> {
         let open = |output: &LogOutput| {
             let path = match output {
                 LogOutput::Stderr => return Ok(Output::Stderr),
@@ -131,21 +125,19 @@ impl Sink {
             };
             let opened = match settings.rotation {
                 Some(rotation) => LogFile::open(path, rotation).map(|file| Output::Rotated(Mutex::new(file))),
-                None => fs::OpenOptions::new()
-                    .create(true)
-                    .append(true)
-                    .open(path)
-                    .map(|file| Output::File(Mutex::new(file))),
+                None => {
+                    fs::File::options().create(true).append(true).open(path).map(Mutex::new).map(Output::File)
+                }
             };
             opened.map_err(|error| TelemetryError::LogOutput(path.clone(), error))
         };
-        Ok(Self(settings.outputs.iter().map(open).collect::<Result<_, _>>()?))
+        Ok(Arc::new(Self(settings.outputs.iter().map(open).collect::<Result<_, _>>()?)))
     }
 }
 
 impl Write for &Sink {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        for output in &*self.0 {
+        for output in &self.0 {
             // The member continues if the log cannot be written.
             let _ = match output {
                 Output::Stderr => io::stderr().lock().write_all(line),
@@ -158,13 +150,6 @@ impl Write for &Sink {
     }
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
-    }
-}
-
-impl<'a> MakeWriter<'a> for Sink {
-    type Writer = &'a Sink;
-    fn make_writer(&'a self) -> Self::Writer {
-        self
     }
 }
 
@@ -226,12 +211,7 @@ struct Fields {
 
 impl Visit for Fields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        let text = format!("{value:?}");
-        if field.name() == "message" {
-            self.message = text;
-        } else {
-            self.others.insert(key(field), text.into());
-        }
+        self.record_str(field, &format!("{value:?}"));
     }
     fn record_str(&mut self, field: &Field, value: &str) {
         if field.name() == "message" {
@@ -266,59 +246,43 @@ fn key(field: &Field) -> String {
     field.name().replace('_', "-")
 }
 
-fn fields_of(event: &Event<'_>) -> Fields {
-    let mut fields = Fields::default();
-    event.record(&mut fields);
-    fields
-}
-
-struct Json;
-
 impl<S: Subscriber + for<'a> LookupSpan<'a>, N: for<'a> FormatFields<'a> + 'static> FormatEvent<S, N>
-    for Json
+    for LogFormat
 {
-    fn format_event(&self, _: &FmtContext<'_, S, N>, mut out: Writer<'_>, event: &Event<'_>) -> fmt::Result {
-        let fields = fields_of(event);
-        let string = |text: &str| Value::from(text).to_string();
-        write!(
-            out,
-            "{{\"level\":\"{}\",\"ts\":\"{}\",\"caller\":{},\"msg\":{}",
-            level_name(*event.metadata().level()),
-            timestamp(local_time()),
-            string(&caller(event, &fields)),
-            string(&fields.message)
-        )?;
-        for (name, value) in &fields.others {
-            write!(out, ",{}:{value}", string(name))?;
+    fn format_event(&self, _: &FmtContext<'_, S, N>, out: Writer<'_>, event: &Event<'_>) -> fmt::Result {
+        let mut fields = Fields::default();
+        event.record(&mut fields);
+        let (level, time) = (level_name(*event.metadata().level()), timestamp(local_time()));
+        match self {
+            Self::Json => write_json(out, level, &time, &caller(event, &fields), &fields),
+            Self::Console => write_console(out, level, &time, &fields),
         }
-        writeln!(out, "}}")
     }
 }
 
-struct Console;
-
-impl<S: Subscriber + for<'a> LookupSpan<'a>, N: for<'a> FormatFields<'a> + 'static> FormatEvent<S, N>
-    for Console
-{
-    fn format_event(&self, _: &FmtContext<'_, S, N>, mut out: Writer<'_>, event: &Event<'_>) -> fmt::Result {
-        let fields = fields_of(event);
-        let level = level_name(*event.metadata().level());
-        let (on, off) = match (out.has_ansi_escapes(), level) {
-            (true, "error") => ("\x1b[31m", "\x1b[0m"),
-            (true, "warn") => ("\x1b[33m", "\x1b[0m"),
-            (true, _) => ("\x1b[2m", "\x1b[0m"),
-            (false, _) => ("", ""),
-        };
-        write!(out, "{}  {on}{level}{off}  {}", timestamp(local_time()), without_controls(&fields.message))?;
-        for (name, value) in &fields.others {
-            write!(
-                out,
-                "  {on}{name}={off}{}",
-                value.as_str().map_or_else(|| value.to_string(), without_controls)
-            )?;
-        }
-        writeln!(out)
+fn write_json(mut out: Writer<'_>, level: &str, time: &str, caller: &str, fields: &Fields) -> fmt::Result {
+    let string = |text: &str| Value::from(text).to_string();
+    let (caller, message) = (string(caller), string(&fields.message));
+    write!(out, r#"{{"level":"{level}","ts":"{time}","caller":{caller},"msg":{message}"#)?;
+    for (name, value) in &fields.others {
+        write!(out, ",{}:{value}", string(name))?;
     }
+    writeln!(out, "}}")
+}
+
+fn write_console(mut out: Writer<'_>, level: &str, time: &str, fields: &Fields) -> fmt::Result {
+    let (on, off) = match (out.has_ansi_escapes(), level) {
+        (true, "error") => ("\x1b[31m", "\x1b[0m"),
+        (true, "warn") => ("\x1b[33m", "\x1b[0m"),
+        (true, _) => ("\x1b[2m", "\x1b[0m"),
+        (false, _) => ("", ""),
+    };
+    write!(out, "{time}  {on}{level}{off}  {}", without_controls(&fields.message))?;
+    for (name, value) in &fields.others {
+        let value = value.as_str().map_or_else(|| value.to_string(), without_controls);
+        write!(out, "  {on}{name}={off}{value}")?;
+    }
+    writeln!(out)
 }
 
 #[cfg(test)]
@@ -340,14 +304,7 @@ mod tests {
         let layer =
             tracing_subscriber::fmt::layer().with_writer(Sink::open(settings).unwrap()).with_ansi(false);
         let registry = tracing_subscriber::registry();
-        match settings.format {
-            LogFormat::Json => {
-                tracing::subscriber::with_default(registry.with(layer.event_format(Json)), log)
-            }
-            LogFormat::Console => {
-                tracing::subscriber::with_default(registry.with(layer.event_format(Console)), log)
-            }
-        }
+        tracing::subscriber::with_default(registry.with(layer.event_format(settings.format)), log);
         let LogOutput::File(path) = &settings.outputs[0] else { panic!("the test logs to a file") };
         fs::read_to_string(path).unwrap()
     }

@@ -33,47 +33,25 @@ impl Collector for ProcessMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let out = &mut encoder;
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let memory = |field| status_bytes(&status, field).map(ConstGauge::new);
-        encode_metric(
-            out,
-            "process_resident_memory_bytes",
-            "Resident memory size in bytes",
-            memory("VmRSS:"),
-        )?;
-        encode_metric(
-            out,
-            "process_virtual_memory_bytes",
-            "Virtual memory size in bytes",
-            memory("VmSize:"),
-        )?;
+        let memory = |field| status_bytes(&status, field);
         let limit = |resource| getrlimit(resource).ok().map(|(soft, _)| soft);
+        let open = fs::read_dir("/proc/self/fd").ok().map(|open| open.count() as u64);
+        let most = limit(Resource::RLIMIT_NOFILE);
+        for (name, help, value) in [
+            ("process_resident_memory_bytes", "Resident memory size in bytes", memory("VmRSS:")),
+            ("process_virtual_memory_bytes", "Virtual memory size in bytes", memory("VmSize:")),
+            ("process_open_fds", "Number of open file descriptors", open),
+            ("process_max_fds", "Maximum number of open file descriptors", most),
+            // etcd also has these metrics under its own names.
+            ("os_fd_used", "Number of open file descriptors", open),
+            ("os_fd_limit", "Maximum number of open file descriptors", most),
+        ] {
+            encode_metric(out, name, help, value.map(ConstGauge::new))?;
+        }
         // Without a limit, the value is a number that only a float can hold.
         let virtual_bytes = limit(Resource::RLIMIT_AS).map(|bytes| ConstGauge::new(bytes as f64));
-        encode_metric(
-            out,
-            "process_virtual_memory_max_bytes",
-            "Maximum amount of virtual memory available in bytes",
-            virtual_bytes,
-        )?;
-        let (open, most) = (
-            fs::read_dir("/proc/self/fd").ok().map(|open| open.count() as u64),
-            limit(Resource::RLIMIT_NOFILE),
-        );
-        encode_metric(out, "process_open_fds", "Number of open file descriptors", open.map(ConstGauge::new))?;
-        encode_metric(
-            out,
-            "process_max_fds",
-            "Maximum number of open file descriptors",
-            most.map(ConstGauge::new),
-        )?;
-        // etcd also has these metrics under its own names.
-        encode_metric(out, "os_fd_used", "Number of open file descriptors", open.map(ConstGauge::new))?;
-        encode_metric(
-            out,
-            "os_fd_limit",
-            "Maximum number of open file descriptors",
-            most.map(ConstGauge::new),
-        )?;
+        let help = "Maximum amount of virtual memory available in bytes";
+        encode_metric(out, "process_virtual_memory_max_bytes", help, virtual_bytes)?;
         let used = getrusage(UsageWho::RUSAGE_SELF).ok().map(|usage| usage.user_time() + usage.system_time());
         let used =
             used.and_then(|time| u64::try_from(time.num_microseconds()).ok()).map(Duration::from_micros);
@@ -81,25 +59,13 @@ impl Collector for ProcessMetrics {
         encode_metric(out, "process_cpu_seconds", "Total user and system CPU time spent in seconds", used)?;
         let traffic = fs::read_to_string("/proc/self/net/netstat").unwrap_or_default();
         let traffic = |field| ip_bytes(&traffic, field).map(ConstCounter::new);
-        encode_metric(
-            out,
-            "process_network_receive_bytes",
-            "Bytes received in the network namespace of the process",
-            traffic("InOctets"),
-        )?;
-        encode_metric(
-            out,
-            "process_network_transmit_bytes",
-            "Bytes sent in the network namespace of the process",
-            traffic("OutOctets"),
-        )?;
+        let help = "Bytes received in the network namespace of the process";
+        encode_metric(out, "process_network_receive_bytes", help, traffic("InOctets"))?;
+        let help = "Bytes sent in the network namespace of the process";
+        encode_metric(out, "process_network_transmit_bytes", help, traffic("OutOctets"))?;
         let started = ConstGauge::new(self.started.as_secs_f64());
-        encode_metric(
-            out,
-            "process_start_time_seconds",
-            "Start time of the process since unix epoch in seconds",
-            Some(started),
-        )
+        let help = "Start time of the process since unix epoch in seconds";
+        encode_metric(out, "process_start_time_seconds", help, Some(started))
     }
 }
 

@@ -59,16 +59,10 @@ impl Spans {
         }
         exporter.set_resource(&resource.build());
         let (ended, dropped) = (Counter::default(), Counter::default());
-        registry.register(
-            "quorate_spans",
-            "Spans of requests for tracing, including dropped ones",
-            ended.clone(),
-        );
-        registry.register(
-            "quorate_spans_dropped",
-            "Spans that were dropped because the collector was unreachable or too slow",
-            dropped.clone(),
-        );
+        let help = "Spans of requests for tracing, including dropped ones";
+        registry.register("quorate_spans", help, ended.clone());
+        let help = "Spans that were dropped because the collector was unreachable or too slow";
+        registry.register("quorate_spans_dropped", help, dropped.clone());
         let ((queue, spans), (flushes, asked)) = (mpsc::channel(QUEUED_MAX), mpsc::channel(1));
         let sender = SpanSender { exporter, spans, asked, dropped: dropped.clone(), is_broken: false };
         tokio::spawn(sender.run());

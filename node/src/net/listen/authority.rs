@@ -42,7 +42,7 @@ const DYNAMIC_ENTRIES: u64 = 128;
 const STAND_IN_SCHEME: &[u8] = b"abc";
 
 /// The bytes of one connection, between the client and the library.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct AuthorityFilter {
     /// Received bytes. If they begin with a HEADERS frame, it is incomplete.
     held: BytesMut,
@@ -80,14 +80,7 @@ impl AuthorityFilter {
     /// For a connection that begins with `preface_bytes` outside of any frame.
     #[must_use]
     pub fn after(preface_bytes: usize) -> Self {
-        Self {
-            held: BytesMut::new(),
-            ready: BytesMut::new(),
-            passing: preface_bytes,
-            is_off: false,
-            entries: 0,
-            empties: VecDeque::new(),
-        }
+        Self { passing: preface_bytes, ..Self::default() }
     }
 
     /// The buffer for bytes from the client. Call [`Self::advance`] after adding some.

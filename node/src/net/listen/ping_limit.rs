@@ -30,7 +30,7 @@ const REASON: &[u8] = b"too_many_pings";
 type Head = [u8; FRAME_HEAD_BYTES];
 
 /// The state of one connection.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct PingLimit {
     /// Minimum interval between pings while a stream is open.
     interval: Duration,
@@ -58,15 +58,7 @@ fn stream(head: &Head) -> u32 {
 
 impl PingLimit {
     pub fn new(interval: Duration) -> Self {
-        Self {
-            interval,
-            open_streams: HashSet::new(),
-            newest_stream: 0,
-            last_ping: None,
-            has_answered: false,
-            strikes: 0,
-            sent: Sent::default(),
-        }
+        Self { interval, ..Self::default() }
     }
 
     /// Processes the head of a frame from the client.

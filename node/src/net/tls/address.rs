@@ -46,12 +46,8 @@ impl KnownAddresses {
         address: IpAddr,
         peer_urls: &[String],
     ) -> Result<(), CertificateRejection> {
-        let failed = |_| Err(io::Error::other("the lookup was cancelled"));
-        let name_of_address = async move {
-            spawn_blocking(move || dns_lookup::lookup_addr(&address.to_canonical()))
-                .await
-                .unwrap_or_else(failed)
-        };
+        let name_of_address =
+            async move { spawn_blocking(move || dns_lookup::lookup_addr(&address.to_canonical())).await? };
         let addresses_of =
             |name: String| async move { Ok(lookup_host((name, 0)).await?.map(|found| found.ip()).collect()) };
         self.check_with(certificate, address, peer_urls, name_of_address, addresses_of).await

@@ -54,23 +54,13 @@ impl Authorities {
         if let Some(unsupported) = certificates.iter().map(unsupported_key).collect::<Option<Vec<_>>>() {
             return Err(TlsError::UnsupportedKeys(unsupported));
         }
-        Ok(Self {
-            certificates,
-            roots: roots.into(),
-            revoked,
-            algorithms: provider.signature_verification_algorithms,
-        })
+        Ok(Self { certificates, roots: roots.into(), revoked, ..Self::none(provider) })
     }
 
     /// Trusts nobody.
     pub(super) fn none(provider: &CryptoProvider) -> Self {
-        let (certificates, roots) = (Vec::new(), RootCertStore::empty().into());
-        Self {
-            certificates,
-            roots,
-            revoked: BTreeSet::new(),
-            algorithms: provider.signature_verification_algorithms,
-        }
+        let (roots, algorithms) = (RootCertStore::empty().into(), provider.signature_verification_algorithms);
+        Self { certificates: Vec::new(), roots, revoked: BTreeSet::new(), algorithms }
     }
 
     /// The authorities that the system trusts, without certificates that cannot be read.
@@ -78,12 +68,7 @@ impl Authorities {
         let certificates = rustls_native_certs::load_native_certs().certs;
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(certificates.iter().cloned());
-        Self {
-            certificates,
-            roots: roots.into(),
-            revoked,
-            algorithms: provider.signature_verification_algorithms,
-        }
+        Self { certificates, roots: roots.into(), revoked, ..Self::none(provider) }
     }
 
     /// Checks a certificate that rustls has rejected with this error.
@@ -154,19 +139,11 @@ impl Authorities {
             return verify_tls13_signature_with_raw_key(message, &key, signed, &self.algorithms);
         }
         let key = &parsed.public_key().subject_public_key.data;
-        let mut algorithms = self
-            .algorithms
-            .mapping
-            .iter()
-            .filter(|(scheme, _)| *scheme == signed.scheme)
-            .flat_map(|(_, all)| *all);
+        let of_scheme = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+        let mut algorithms = of_scheme.flat_map(|(_, all)| *all);
         let is_valid =
             algorithms.any(|algorithm| algorithm.verify_signature(key, message, signed.signature()).is_ok());
-        if is_valid {
-            Ok(HandshakeSignatureValid::assertion())
-        } else {
-            Err(CertificateError::BadSignature.into())
-        }
+        is_valid.then(HandshakeSignatureValid::assertion).ok_or(CertificateError::BadSignature.into())
     }
 }
 

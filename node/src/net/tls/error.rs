@@ -13,6 +13,7 @@ pub(super) type Cause = Box<dyn std::error::Error + Send + Sync>;
 
 /// Certificates, keys or revocation lists cannot be used.
 #[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the error texts describe the variants")]
 pub enum TlsError {
     #[error("cannot read {0}")]
     Read(PathBuf, #[source] io::Error),
@@ -56,6 +57,7 @@ pub(super) fn in_file(path: impl Into<PathBuf>, cause: impl Into<Cause>) -> TlsE
 
 /// The handshake has succeeded, but the flags do not allow the certificate of the other side.
 #[derive(Clone, Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the error texts describe the variants")]
 pub enum CertificateRejection {
     #[error(
         "{certificate} is not valid for {address}, the address of the connection (see \

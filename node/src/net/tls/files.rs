@@ -20,6 +20,7 @@ const ENCRYPTED: &[u8] = b"ENCRYPTED";
 
 /// A certificate chain, and the private key of its first certificate.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the docstring explains both fields")]
 pub struct KeyPair {
     pub cert_file: PathBuf,
     pub key_file: PathBuf,
@@ -83,11 +84,17 @@ impl Files {
 }
 
 /// Reads a chain of at least one certificate.
+///
+/// # Errors
+/// The file cannot be read, or has no valid PEM section with a certificate.
 pub fn chain(path: &PathBuf) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     Files::read([path].into_iter())?.certificates(path)
 }
 
 /// Reads a file of at most [`FILE_BYTES_MAX`].
+///
+/// # Errors
+/// The file cannot be read, or is longer.
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {

@@ -72,13 +72,8 @@ fn make(folder: &Path, pair: &KeyPair, urls: &[Url], years: u32) -> Result<(), C
     let certificate = params.self_signed(&key)?;
     DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     for (path, text) in [(&pair.key_file, key.serialize_pem()), (&pair.cert_file, certificate.pem())] {
-        File::options()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(path)?
-            .write_all(text.as_bytes())?;
+        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+        file.write_all(text.as_bytes())?;
     }
     Ok(())
 }

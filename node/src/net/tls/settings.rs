@@ -28,6 +28,7 @@ pub struct TlsSettings {
     /// The certificate of the server. Without it, no client can connect. It is also presented to peers,
     /// unless `own_as_client` is set.
     pub own: Option<KeyPair>,
+    /// The certificate for connections that this process opens.
     pub own_as_client: Option<KeyPair>,
     /// Trusted authorities. By default, the authorities that the system trusts.
     pub trusted_ca_file: Option<PathBuf>,
@@ -35,6 +36,7 @@ pub struct TlsSettings {
     pub client_cert_auth: bool,
     /// A client without a token is authenticated as the user in its certificate's common name (CN).
     pub names_users: bool,
+    /// Restricts the trusted certificates further, by their names.
     pub allowed: Allowed,
     /// Revoked certificates, in DER or PEM.
     pub crl_file: Option<PathBuf>,
@@ -42,20 +44,25 @@ pub struct TlsSettings {
     pub accepts_any_server: bool,
     /// The certificates of servers must be valid for this name, not for the host in their URL.
     pub server_name: Option<String>,
+    /// The flags give clients and peers the same value.
     pub protocol: Protocol,
 }
 
 /// Enabled versions and cipher suites.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Protocol {
+    /// From `--tls-min-version` to `--tls-max-version`.
     pub versions: RangeInclusive<TlsVersion>,
     /// Enabled suites of TLS 1.2; `None` enables all. The suites of TLS 1.3 are always enabled.
     pub cipher_suites: Option<Vec<CipherSuite>>,
 }
 
+/// The versions that rustls supports.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum TlsVersion {
+    /// RFC 5246.
     Tls12,
+    /// RFC 8446.
     Tls13,
 }
 
@@ -77,8 +84,7 @@ impl Protocol {
     fn versions(&self) -> Vec<&'static SupportedProtocolVersion> {
         let all = [(TlsVersion::Tls12, &version::TLS12), (TlsVersion::Tls13, &version::TLS13)];
         all.into_iter()
-            .filter(|(version, _)| self.versions.contains(version))
-            .map(|(_, version)| version)
+            .filter_map(|(name, version)| self.versions.contains(&name).then_some(version))
             .collect()
     }
 }
@@ -91,21 +97,15 @@ pub(super) fn cryptography() -> CryptoProvider {
 /// The supported TLS 1.2 suite of this name. The names are those of Go.
 #[must_use]
 pub fn cipher_suite(name: &str) -> Option<CipherSuite> {
-    let all = ring::ALL_CIPHER_SUITES
-        .iter()
-        .filter(|suite| suite.tls13().is_none())
-        .map(SupportedCipherSuite::suite);
-    all.into_iter().find(|suite| suite.as_str() == Some(name))
+    let of_tls12 = ring::ALL_CIPHER_SUITES.iter().filter(|suite| suite.tls13().is_none());
+    of_tls12.map(SupportedCipherSuite::suite).find(|suite| suite.as_str() == Some(name))
 }
 
 impl TlsSettings {
     pub(super) fn files(&self) -> impl Iterator<Item = &PathBuf> {
-        self.own
-            .iter()
-            .chain(&self.own_as_client)
-            .flat_map(|pair| [&pair.cert_file, &pair.key_file])
-            .chain(&self.trusted_ca_file)
-            .chain(&self.crl_file)
+        let pairs = self.own.iter().chain(&self.own_as_client);
+        let own = pairs.flat_map(|pair| [&pair.cert_file, &pair.key_file]);
+        own.chain(&self.trusted_ca_file).chain(&self.crl_file)
     }
 
     fn authorities(&self, files: &Files, provider: &CryptoProvider) -> Result<Authorities, TlsError> {

@@ -154,6 +154,7 @@ impl ServerCertVerifier for ServerVerifier {
 /// The certificates that may connect, out of those that a trusted authority has signed.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum Allowed {
+    /// Names are not checked.
     #[default]
     All,
     /// Certificates with one of these common names.
@@ -165,20 +166,16 @@ pub enum Allowed {
 impl Allowed {
     /// Checks the certificate chain of the other side, which begins with its own certificate.
     pub(super) fn check(&self, presented: Option<&[CertificateDer<'_>]>) -> Result<(), CertificateRejection> {
-        let certificate = match (self, presented.and_then(<[_]>::first)) {
-            (Self::All, _) => return Ok(()),
-            (_, None) => return Err(CertificateRejection::Missing { allowed: self.to_string() }),
-            (_, Some(certificate)) => certificate,
-        };
-        let is_allowed = match self {
-            Self::All => true,
-            Self::Names(names) => common_name(certificate).is_some_and(|name| names.contains(&name)),
-            Self::Hosts(hosts) => hosts.iter().any(|host| is_for(certificate, host)),
-        };
-        if is_allowed {
-            Ok(())
-        } else {
-            Err(CertificateRejection::Name { certificate: describe(certificate), allowed: self.to_string() })
+        match (self, presented.and_then(<[_]>::first)) {
+            (Self::All, _) => Ok(()),
+            (_, None) => Err(CertificateRejection::Missing { allowed: self.to_string() }),
+            (Self::Names(names), Some(own)) if common_name(own).is_some_and(|cn| names.contains(&cn)) => {
+                Ok(())
+            }
+            (Self::Hosts(hosts), Some(own)) if hosts.iter().any(|host| is_for(own, host)) => Ok(()),
+            (_, Some(own)) => {
+                Err(CertificateRejection::Name { certificate: describe(own), allowed: self.to_string() })
+            }
         }
     }
 }
@@ -210,12 +207,10 @@ pub(super) fn describe(certificate: &CertificateDer<'_>) -> String {
     let short = |text: String| text.chars().take(DESCRIBED_CHARS_MAX).collect::<String>();
     match parse_x509_certificate(certificate) {
         Ok((_, certificate)) => {
-            let (subject, issuer) =
-                (short(certificate.subject().to_string()), short(certificate.issuer().to_string()));
-            format!(
-                "certificate {} of {subject:?}, issued by {issuer:?}",
-                short(certificate.raw_serial_as_string())
-            )
+            let subject = short(certificate.subject().to_string());
+            let issuer = short(certificate.issuer().to_string());
+            let serial = short(certificate.raw_serial_as_string());
+            format!("certificate {serial} of {subject:?}, issued by {issuer:?}")
         }
         Err(error) => format!("a certificate that cannot be read ({error})"),
     }

@@ -20,12 +20,12 @@ use crate::{
 };
 use prometheus_client::metrics::counter::Counter;
 use quorate_core::{
-    cluster::admission::REMOVED,
+    cluster::admission::{AdmissionError, REMOVED},
     storage::codec::{self, FrameError},
     types::MemberId,
 };
 use quorate_web::{Event, HexId, Observations};
-use serde::de::DeserializeOwned;
+use serde::{Serialize, de::DeserializeOwned};
 use socket2::SockRef;
 use std::{
     collections::VecDeque,
@@ -126,14 +126,20 @@ async fn write_all(
     stall: Duration,
 ) -> io::Result<()> {
     while !bytes.is_empty() {
-        match timeout(stall, writer.write(bytes)).await {
-            Ok(Ok(0)) => return Err(io::ErrorKind::WriteZero.into()),
-            Ok(Ok(written)) => bytes = &bytes[written..],
-            Ok(Err(error)) => return Err(error),
-            Err(_) => return Err(io::ErrorKind::TimedOut.into()),
+        match timeout(stall, writer.write(bytes)).await?? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            written => bytes = &bytes[written..],
         }
     }
     timeout(stall, writer.flush()).await?
+}
+
+/// Writes the last frame of a connection.
+async fn close_with(transport: &Transport, stream: &mut Stream, frame: impl Serialize) -> io::Result<()> {
+    write_all(stream, &codec::encoded(PROTOCOL, &frame), transport.stall()).await?;
+    // The other side may have read the frame and closed the connection already.
+    let _ = stream.shutdown().await;
+    Ok(())
 }
 
 /// Maintains an outgoing connection to a peer forever, once the transport is open. New addresses apply to the
@@ -178,10 +184,8 @@ pub(super) async fn dial(
                 let settings = &transport.0.settings;
                 // Counted once, although there are two connections to each peer.
                 let _connected = (channel == Channel::Control).then(|| {
-                    (
-                        settings.traffic.connected(settings.member, member),
-                        Observed::new(&settings.observations, member),
-                    )
+                    let counted = settings.traffic.connected(settings.member, member);
+                    (counted, Observed::new(&settings.observations, member))
                 });
                 let revoked = settings.tls.until_revoked(&stream);
                 let ended = tokio::select! {
@@ -299,10 +303,7 @@ async fn handshake(
         )))
     };
     if let Err(rejection) = admitted {
-        let mut out = Vec::new();
-        codec::encode(PROTOCOL, &Frame::Leave(rejection.clone().into_reply()), &mut out);
-        let _ = write_all(&mut stream, &out, transport.stall()).await;
-        let _ = stream.shutdown().await;
+        let _ = close_with(transport, &mut stream, Frame::Leave(rejection.clone().into_reply())).await;
         return Err(End::Rejection(rejection));
     }
     Ok((stream, peer))
@@ -427,10 +428,7 @@ async fn accept_hello(
         Ok(Ok(Opening::Hello(hello))) => hello,
         Ok(Ok(Opening::Question(question))) => {
             certificate?;
-            let mut out = Vec::new();
-            codec::encode(PROTOCOL, &(settings.answer)(question.body).await, &mut out);
-            write_all(&mut stream, &out, transport.stall()).await?;
-            stream.shutdown().await?;
+            close_with(transport, &mut stream, (settings.answer)(question.body).await).await?;
             return Ok(None);
         }
         Ok(Ok(Opening::MembersRequest)) => {
@@ -443,10 +441,7 @@ async fn accept_hello(
                 "release {} cannot read the first message of this connection: {error}",
                 env!("CARGO_PKG_VERSION")
             );
-            let mut out = Vec::new();
-            codec::encode(PROTOCOL, &HelloReply::Refused(reason), &mut out);
-            write_all(&mut stream, &out, transport.stall()).await?;
-            let _ = stream.shutdown().await;
+            close_with(transport, &mut stream, HelloReply::Refused(reason)).await?;
             return Err(End::Frame(error));
         }
         Ok(Err(end)) => return Err(end),
@@ -459,24 +454,18 @@ async fn accept_hello(
     } else if hello.from.cluster != settings.cluster {
         // Another cluster token changes the IDs of the members, too.
         let (member, ours, theirs) = (hello.from.member, settings.cluster, hello.from.cluster);
-        Err(PeerRejection::Refused(
-            quorate_core::cluster::admission::AdmissionError::OtherCluster { member, ours, theirs }
-                .to_string(),
-        ))
+        Err(PeerRejection::Refused(AdmissionError::OtherCluster { member, ours, theirs }.to_string()))
     } else {
         Err(PeerRejection::Refused(format!(
             "this URL belongs to member {}, not to member {}; check the peer URLs with `etcdctl member list`",
             settings.member, hello.to
         )))
     };
-    let mut out = Vec::new();
     if let Err(rejection) = admitted {
-        codec::encode(PROTOCOL, &rejection.clone().into_reply(), &mut out);
-        write_all(&mut stream, &out, transport.stall()).await?;
-        let _ = stream.shutdown().await;
+        close_with(transport, &mut stream, rejection.clone().into_reply()).await?;
         return Err(End::Rejection(rejection));
     }
-    codec::encode(PROTOCOL, &HelloReply::Accepted(transport.identity()), &mut out);
+    let out = codec::encoded(PROTOCOL, &HelloReply::Accepted(transport.identity()));
     write_all(&mut stream, &out, transport.stall()).await?;
     Ok(Some((stream, reader, hello)))
 }
@@ -559,10 +548,7 @@ async fn answer(
         Ok(Err(reason)) => ClusterReply::Unknown(reason),
         Err(_) => ClusterReply::Unknown("no answer from a quorum in time".into()),
     };
-    let mut out = Vec::new();
-    codec::encode(PROTOCOL, &reply, &mut out);
-    write_all(stream, &out, transport.stall()).await?;
-    stream.shutdown().await
+    close_with(transport, stream, reply).await
 }
 
 /// The first message of a connection.

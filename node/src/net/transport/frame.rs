@@ -137,12 +137,9 @@ impl FrameReader {
     }
 
     async fn fill(&mut self, stream: &mut (impl AsyncRead + Unpin)) -> Result<(), ReadError> {
-        match timeout(self.silence, stream.read_buf(&mut self.buffer)).await {
-            Ok(Ok(0)) => Err(ReadError::Closed),
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(error.into()),
-            Err(_) => Err(ReadError::Io(io::ErrorKind::TimedOut.into())),
-        }
+        let read =
+            timeout(self.silence, stream.read_buf(&mut self.buffer)).await.map_err(io::Error::from)??;
+        if read == 0 { Err(ReadError::Closed) } else { Ok(()) }
     }
 }
 

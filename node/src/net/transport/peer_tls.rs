@@ -60,16 +60,9 @@ impl PeerTls {
         let handshakes = runtime.handle().clone();
         let run = move || runtime.block_on(future::pending::<()>());
         thread::Builder::new().name("peer-handshakes".into()).spawn(run)?;
-        Ok(Self {
-            secure: Some(Secure {
-                acceptor,
-                connector,
-                revocations,
-                addresses: checks_addresses.then(KnownAddresses::default),
-                handshakes,
-            }),
-            local: None,
-        })
+        let addresses = checks_addresses.then(KnownAddresses::default);
+        let secure = Some(Secure { acceptor, connector, revocations, addresses, handshakes });
+        Ok(Self { secure, local: None })
     }
 
     /// Sets the source address, because peers may accept a certificate only from that address.

@@ -4,7 +4,8 @@ use super::{Transport, connection, hello::Channel, queue::Queue};
 use crate::url::{Address, Url};
 use quorate_core::{cluster::admission::Addresses, consensus::Configuration, types::MemberId};
 use std::{collections::BTreeMap, sync::Arc};
-use tokio::{sync::watch, task::AbortHandle};
+use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
 
 /// The peers to which this member connects.
 #[derive(Debug)]
@@ -20,15 +21,7 @@ pub(super) struct Peer {
     pub(super) control: Arc<Queue>,
     pub(super) bulk: Arc<Queue>,
     addresses: watch::Sender<Vec<Url>>,
-    tasks: [AbortHandle; 2],
-}
-
-impl Drop for Peer {
-    fn drop(&mut self) {
-        for task in &self.tasks {
-            task.abort();
-        }
-    }
+    _tasks: [AbortOnDropHandle<()>; 2],
 }
 
 impl Peers {
@@ -83,17 +76,12 @@ impl Peer {
         let (control, bulk) = (Arc::new(Queue::default()), Arc::new(Queue::default()));
         let addresses = watch::Sender::new(addresses);
         let dial = |channel, queue: &Arc<Queue>| {
-            tokio::spawn(connection::dial(
-                transport.clone(),
-                member,
-                addresses.subscribe(),
-                channel,
-                Arc::clone(queue),
-            ))
-            .abort_handle()
+            let (transport, addresses, queue) = (transport.clone(), addresses.subscribe(), Arc::clone(queue));
+            let task = tokio::spawn(connection::dial(transport, member, addresses, channel, queue));
+            AbortOnDropHandle::new(task)
         };
         let tasks = [dial(Channel::Control, &control), dial(Channel::Bulk, &bulk)];
-        Self { control, bulk, addresses, tasks }
+        Self { control, bulk, addresses, _tasks: tasks }
     }
 }
 

@@ -79,9 +79,7 @@ impl Pings {
 impl Default for Traffic {
     fn default() -> Self {
         // The buckets of etcd, from 0.1 ms to 3 s.
-        let round_trips = Family::new_with_constructor(
-            (|| Histogram::new(exponential_buckets(0.0001, 2.0, 16))) as fn() -> Histogram,
-        );
+        let histogram: fn() -> Histogram = || Histogram::new(exponential_buckets(0.0001, 2.0, 16));
         Self {
             sent_bytes: Family::default(),
             received_bytes: Family::default(),
@@ -89,7 +87,7 @@ impl Default for Traffic {
             receive_failures: Family::default(),
             active_peers: Family::default(),
             disconnected_peers: Family::default(),
-            round_trips,
+            round_trips: Family::new_with_constructor(histogram),
             appends_sent: Appends::default(),
             appends_received: Appends::default(),
             by_peer: Arc::default(),
@@ -98,42 +96,22 @@ impl Default for Traffic {
 }
 
 impl Traffic {
+    /// Adds the metrics under the names of etcd.
     pub fn register(&self, metrics: &mut Registry) {
-        metrics.register(
-            "etcd_network_peer_sent_bytes",
-            "Bytes sent to other members",
-            self.sent_bytes.clone(),
-        );
-        metrics.register(
-            "etcd_network_peer_received_bytes",
-            "Bytes received from other members",
-            self.received_bytes.clone(),
-        );
-        metrics.register(
-            "etcd_network_peer_sent_failures",
-            "Connections to other members that failed or were lost",
-            self.send_failures.clone(),
-        );
-        metrics.register(
-            "etcd_network_peer_received_failures",
-            "Peer connections closed because of a protocol error",
-            self.receive_failures.clone(),
-        );
-        metrics.register(
-            "etcd_network_active_peers",
-            "Members to which this member is connected",
-            self.active_peers.clone(),
-        );
-        metrics.register(
-            "etcd_network_disconnected_peers",
-            "Connections to other members that ended",
-            self.disconnected_peers.clone(),
-        );
-        metrics.register(
-            "etcd_network_peer_round_trip_time_seconds",
-            "Round-trip time to other members",
-            self.round_trips.clone(),
-        );
+        let help = "Bytes sent to other members";
+        metrics.register("etcd_network_peer_sent_bytes", help, self.sent_bytes.clone());
+        let help = "Bytes received from other members";
+        metrics.register("etcd_network_peer_received_bytes", help, self.received_bytes.clone());
+        let help = "Connections to other members that failed or were lost";
+        metrics.register("etcd_network_peer_sent_failures", help, self.send_failures.clone());
+        let help = "Peer connections closed because of a protocol error";
+        metrics.register("etcd_network_peer_received_failures", help, self.receive_failures.clone());
+        let help = "Members to which this member is connected";
+        metrics.register("etcd_network_active_peers", help, self.active_peers.clone());
+        let help = "Connections to other members that ended";
+        metrics.register("etcd_network_disconnected_peers", help, self.disconnected_peers.clone());
+        let help = "Round-trip time to other members";
+        metrics.register("etcd_network_peer_round_trip_time_seconds", help, self.round_trips.clone());
     }
 
     /// Messages with entries and heartbeats, sent and received.
@@ -143,7 +121,7 @@ impl Traffic {
     }
 
     #[must_use]
-    pub fn round_trips(&self) -> BTreeMap<MemberId, RoundTrips> {
+    pub(crate) fn round_trips(&self) -> BTreeMap<MemberId, RoundTrips> {
         self.by_peer.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -176,10 +154,8 @@ impl Traffic {
     /// Counts a peer as connected until the returned value is dropped.
     pub fn connected(&self, local: MemberId, remote: MemberId) -> Connected {
         let pair = [("Local", local.to_string()), ("Remote", remote.to_string())];
-        let (active, disconnected) = (
-            self.active_peers.get_or_create_owned(&pair),
-            self.disconnected_peers.get_or_create_owned(&pair),
-        );
+        let active = self.active_peers.get_or_create_owned(&pair);
+        let disconnected = self.disconnected_peers.get_or_create_owned(&pair);
         active.set(1);
         Connected { active, disconnected }
     }

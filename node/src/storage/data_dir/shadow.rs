@@ -10,10 +10,8 @@ const COPIED_BYTES: usize = 256 << 10;
 pub(super) fn link_files(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir(to)?;
     for entry in fs::read_dir(from)? {
-        let (path, target) = {
-            let entry = entry?;
-            (entry.path(), to.join(entry.file_name()))
-        };
+        let entry = entry?;
+        let (path, target) = (entry.path(), to.join(entry.file_name()));
         if path.is_dir() {
             link_files(&path, &target)?;
         } else if from.ends_with("tables") {
@@ -31,14 +29,12 @@ fn copy_sparse(from: &Path, to: &Path) -> io::Result<()> {
     let length = source.metadata()?.len();
     target.set_len(length)?;
     let mut buffer = vec![0; COPIED_BYTES];
-    let mut at = 0;
-    while at < length {
+    for at in (0..length).step_by(COPIED_BYTES) {
         let count = usize::try_from(length - at).unwrap_or(usize::MAX).min(COPIED_BYTES);
         source.read_exact_at(&mut buffer[..count], at)?;
         if buffer[..count].iter().any(|byte| *byte != 0) {
             target.write_all_at(&buffer[..count], at)?;
         }
-        at += count as u64;
     }
     Ok(())
 }

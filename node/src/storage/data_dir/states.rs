@@ -34,6 +34,7 @@ impl StateDirectories {
         self.data_key.clone()
     }
 
+    /// The directory of a state, which may not exist.
     #[must_use]
     pub fn path(&self, state: StateNumber) -> PathBuf {
         match state.0 {
@@ -90,6 +91,7 @@ impl StateDirectories {
     }
 }
 
+/// Whether the name ends with [`DELETED_EXTENSION`]. Such a state must never be opened.
 #[must_use]
 pub fn is_being_deleted(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == DELETED_EXTENSION)

@@ -80,6 +80,7 @@ impl Sealing {
 }
 
 impl DataKey {
+    /// Draws a new salt, so that two values with the same key never share a nonce.
     #[must_use]
     pub fn new(key: &[u8; KEY_BYTES]) -> Self {
         let key = Prk::new_less_safe(HKDF_SHA256, key);

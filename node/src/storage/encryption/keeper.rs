@@ -78,9 +78,8 @@ impl Wrapped {
 
     /// Whether all copies are stored and valid.
     fn is_stored(&self, path: &Path) -> bool {
-        Self::copies(path).is_ok_and(|copies| {
-            copies.is_some_and(|copies| copies.iter().all(|copy| copy.as_ref().ok() == Some(self)))
-        })
+        let copies = Self::copies(path).ok().flatten();
+        copies.is_some_and(|copies| copies.iter().all(|copy| copy.as_ref().ok() == Some(self)))
     }
 
     /// Replaces the file atomically and durably.
@@ -187,14 +186,8 @@ impl Keeper {
                 (master, key, wrapped)
             }
         };
-        let mut keeper = Self {
-            path: path.to_owned(),
-            master_file: master_file.to_owned(),
-            key,
-            master,
-            wrapped,
-            trouble: None,
-        };
+        let (path, master_file) = (path.to_owned(), master_file.to_owned());
+        let mut keeper = Self { path, master_file, key, master, wrapped, trouble: None };
         keeper.follow(|_| Ok(masters));
         Ok(Some(keeper))
     }
@@ -207,6 +200,7 @@ impl Keeper {
         self.trouble.map_or(Ok(()), Err)
     }
 
+    /// Each call draws a new salt, so writers should share one result.
     #[must_use]
     pub fn data_key(&self) -> DataKey {
         DataKey::new(&self.key)

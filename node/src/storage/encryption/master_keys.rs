@@ -13,7 +13,7 @@ pub(crate) const FILE_BYTES_MAX: u64 = 64 << 10;
 const NAME_BYTES_MAX: usize = 256;
 
 #[derive(Clone, PartialEq, Eq)]
-pub struct MasterKey {
+pub(crate) struct MasterKey {
     pub name: String,
     pub key: [u8; KEY_BYTES],
 }
@@ -25,7 +25,7 @@ impl fmt::Debug for MasterKey {
 }
 
 /// Reads at least one key. Errors never contain a key.
-pub fn read(path: &Path) -> Result<Vec<MasterKey>> {
+pub(crate) fn read(path: &Path) -> Result<Vec<MasterKey>> {
     let failed = |error| StorageError::MasterFile(path.into(), error);
     let mut text = String::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));

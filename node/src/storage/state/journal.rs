@@ -161,12 +161,10 @@ pub(super) fn write_again(store: &Path, mark: &Mark) -> io::Result<Range<u64>> {
     let from = if newest == mark.journal { mark.offset } else { 0 };
     let file = fs::OpenOptions::new().read(true).write(true).open(path_of(store, newest))?;
     let mut buffer = vec![0; BUFFER_BYTES];
-    let mut at = from;
-    while at < end {
+    for at in (from..end).step_by(BUFFER_BYTES) {
         let count = usize::try_from(end - at).unwrap_or(usize::MAX).min(BUFFER_BYTES);
         file.read_exact_at(&mut buffer[..count], at)?;
         file.write_all_at(&buffer[..count], at)?;
-        at += count as u64;
     }
     file.sync_all()?;
     Ok(from..end)
@@ -176,13 +174,8 @@ fn list(store: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(store)? {
         let path = entry?.path();
-        let number = path
-            .file_name()
-            .and_then(|name| name.to_str())
-            .and_then(|name| name.strip_suffix(".jnl")?.parse().ok());
-        if let Some(number) = number {
-            found.push((number, path));
-        }
+        let number = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".jnl")?.parse().ok());
+        found.extend(number.map(|number| (number, path)));
     }
     found.sort();
     Ok(found)
@@ -246,9 +239,8 @@ impl Batches {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
             read => read?,
         }
-        let mut number = [0; 8];
-        number.copy_from_slice(&start[5..]);
-        Ok((start[0] == START).then(|| (u64::from_le_bytes(number), word(&start[1..5]))))
+        let [tag, _, _, _, _, number @ ..] = start;
+        Ok((tag == START).then(|| (u64::from_le_bytes(number), word(&start[1..5]))))
     }
 
     fn read_batch(&mut self, verify: bool) -> io::Result<Option<u64>> {
@@ -256,23 +248,20 @@ impl Batches {
         let mut hash = verify.then(Xxh3::new);
         for _ in 0..count {
             let [tag] = self.array()?;
+            if let Some(hash) = &mut hash {
+                hash.update(&[tag]);
+            }
             let length = match tag {
                 ITEM => {
                     // Type, compression, keyspace, and the lengths of the key, the value and the stored
                     // value.
                     let head: [u8; 20] = self.array()?;
                     if let Some(hash) = &mut hash {
-                        hash.update(&[tag]);
                         hash.update(&head);
                     }
                     u64::from(u16::from_le_bytes([head[10], head[11]])) + u64::from(word(&head[16..]))
                 }
-                CLEAR => {
-                    if let Some(hash) = &mut hash {
-                        hash.update(&[tag]);
-                    }
-                    8
-                }
+                CLEAR => 8,
                 _ => return Ok(None),
             };
             self.skip(length, hash.as_mut())?;

@@ -59,7 +59,7 @@ impl MarkFile {
         }
         let bytes = fs::read(&path)?;
         let mut mark = Mark::default();
-        for slot in bytes.chunks(usize::try_from(SLOT_BYTES).map_err(io::Error::other)?) {
+        for slot in bytes.chunks(SLOT_BYTES as usize) {
             match codec::decode::<Mark>(VERSION, slot, slot.len()) {
                 Ok((found, _)) if found.number >= mark.number => mark = found,
                 Err(error @ codec::FrameError::Version { .. }) => {
@@ -81,9 +81,7 @@ impl MarkFile {
     /// A file that cannot be written.
     pub fn set(&mut self, mark: Mark) -> io::Result<()> {
         let mark = Mark { number: self.mark.number + 1, ..mark };
-        let mut bytes = Vec::new();
-        codec::encode(VERSION, &mark, &mut bytes);
-        self.file.write_all_at(&bytes, mark.number % SLOTS * SLOT_BYTES)?;
+        self.file.write_all_at(&codec::encoded(VERSION, &mark), mark.number % SLOTS * SLOT_BYTES)?;
         self.file.sync_data()?;
         self.mark = mark;
         Ok(())
@@ -99,11 +97,10 @@ pub fn is_damaged(store: &Path) -> io::Result<bool> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         read => read?,
     };
-    let slots = bytes.chunks(usize::try_from(SLOT_BYTES).map_err(io::Error::other)?);
     let is_damaged = |slot: &[u8]| {
         slot.iter().any(|byte| *byte != 0) && codec::decode::<Mark>(VERSION, slot, slot.len()).is_err()
     };
-    Ok(slots.into_iter().any(is_damaged))
+    Ok(bytes.chunks(SLOT_BYTES as usize).any(is_damaged))
 }
 
 #[cfg(test)]

@@ -44,7 +44,7 @@ impl Default for StoreMetrics {
 }
 
 impl StoreMetrics {
-    pub fn register(&self, metrics: &mut Registry) {
+    pub(crate) fn register(&self, metrics: &mut Registry) {
         for (name, help, histogram) in [
             (
                 "etcd_disk_backend_commit_duration_seconds",

@@ -31,7 +31,7 @@ const BUFFER_BYTES: usize = 1 << 20;
 pub fn check(store: &Path, progress: &dyn Fn(usize)) -> io::Result<Vec<String>> {
     let mut damaged = Vec::new();
     for (keyspace, current) in keyspaces(store)? {
-        check_keyspace(&keyspace, &current, progress, &mut damaged)?;
+        damaged.extend(check_keyspace(&keyspace, &current, progress)?);
     }
     Ok(damaged)
 }
@@ -50,8 +50,7 @@ pub(super) fn check_at_start(store: &Path, checked_bytes: u64) -> Result<Vec<Unc
     for (keyspace, current) in keyspaces(store).map_err(failed("read the keyspaces of", store))? {
         let Some((list, checksum)) = current_list(&keyspace, &current) else { continue };
         require_unchanged(&list, checksum)?;
-        let path = |(table, checksum): (u64, _)| (keyspace.join("tables").join(table.to_string()), checksum);
-        let tables: Vec<Unchecked> = read_list(&list).unwrap_or_default().into_iter().map(path).collect();
+        let tables = read_list(&list).unwrap_or_default();
         let bytes: u64 = tables.iter().flat_map(|(table, _)| table.metadata()).map(|file| file.len()).sum();
         let may_wait =
             bytes > checked_bytes && VALUE_KEYSPACES.iter().any(|id| keyspace.ends_with(id.to_string()));
@@ -124,43 +123,25 @@ fn is_absent(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
 }
 
-fn check_keyspace(
-    keyspace: &Path,
-    current: &[u8],
-    progress: &dyn Fn(usize),
-    damaged: &mut Vec<String>,
-) -> io::Result<()> {
+fn check_keyspace(keyspace: &Path, current: &[u8], progress: &dyn Fn(usize)) -> io::Result<Vec<String>> {
     let Some((list, checksum)) = current_list(keyspace, current) else {
-        damaged.push(format!("{} is damaged", keyspace.join("current").display()));
-        return Ok(());
+        return Ok(vec![format!("{} is damaged", keyspace.join("current").display())]);
     };
-    if !is_intact(&list, checksum, progress, damaged)? {
-        return Ok(());
+    if let Some(damage) = damage_of(&list, checksum, progress)? {
+        return Ok(vec![damage]);
     }
     let Some(tables) = read_list(&list) else {
-        damaged.push(format!("{} has an unknown format", list.display()));
-        return Ok(());
+        return Ok(vec![format!("{} has an unknown format", list.display())]);
     };
-    for (table, checksum) in tables {
-        is_intact(&keyspace.join("tables").join(table.to_string()), checksum, progress, damaged)?;
-    }
-    Ok(())
+    tables.iter().filter_map(|(table, checksum)| damage_of(table, *checksum, progress).transpose()).collect()
 }
 
-/// Adds a description to `damaged` if the file is missing or was changed.
-fn is_intact(
-    path: &Path,
-    checksum: u128,
-    progress: &dyn Fn(usize),
-    damaged: &mut Vec<String>,
-) -> io::Result<bool> {
-    let found = checksum_of(path, progress)?;
-    match found {
-        None => damaged.push(format!("{} is missing", path.display())),
-        Some(found) if found != checksum => damaged.push(mismatch(path)),
-        Some(_) => {}
-    }
-    Ok(found == Some(checksum))
+/// A description if the file is missing or was changed.
+fn damage_of(path: &Path, checksum: u128, progress: &dyn Fn(usize)) -> io::Result<Option<String>> {
+    Ok(match checksum_of(path, progress)? {
+        None => Some(format!("{} is missing", path.display())),
+        Some(found) => (found != checksum).then(|| mismatch(path)),
+    })
 }
 
 /// `None` if the file is missing.
@@ -182,7 +163,7 @@ fn checksum_of(path: &Path, progress: &dyn Fn(usize)) -> io::Result<Option<u128>
 }
 
 /// The tables of a list with their checksums.
-fn read_list(path: &Path) -> Option<Vec<(u64, u128)>> {
+fn read_list(path: &Path) -> Option<Vec<Unchecked>> {
     let archive = sfa::Reader::new(path).ok()?;
     let section = archive.toc().section(b"tables")?;
     let content = fs::read(path).ok()?;
@@ -198,7 +179,7 @@ fn read_list(path: &Path) -> Option<Vec<(u64, u128)>> {
                 if kind != 0 {
                     return None;
                 }
-                tables.push((u64::try_from(table).ok()?, checksum));
+                tables.push((path.with_file_name("tables").join(table.to_string()), checksum));
             }
         }
     }

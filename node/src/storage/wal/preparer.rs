@@ -4,7 +4,7 @@ use super::{WalError, failed, free_bytes};
 use quorate_core::types::SegmentId;
 use std::{
     collections::VecDeque,
-    fs::{File, OpenOptions},
+    fs::File,
     io,
     os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
@@ -28,18 +28,11 @@ pub(super) enum FillSync {
 /// Creates a file of zeros on stable storage. The zeros are written, because a sparse file would allocate
 /// blocks later.
 pub(super) fn zero_filled(path: &Path, length: u64, sync: FillSync) -> Result<(PathBuf, File), WalError> {
-    let file = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .open(path)
-        .map_err(failed("create", path))?;
+    let file = File::create(path).map_err(failed("create", path))?;
     let zeros = vec![0; ZERO_FILL_BYTES];
-    let mut offset = 0;
-    while offset < length {
+    for offset in (0..length).step_by(ZERO_FILL_BYTES) {
         let count = usize::try_from(length - offset).unwrap_or(usize::MAX).min(zeros.len());
         file.write_all_at(&zeros[..count], offset).map_err(failed("fill", path))?;
-        offset += count as u64;
         if sync == FillSync::EachPiece {
             file.sync_data().map_err(failed("sync", path))?;
         }
@@ -54,12 +47,7 @@ fn zero_filled_ahead(directory: &Path, path: &Path, length: u64) -> Result<(Path
     let free = free_bytes(directory).map_err(failed("read the free space of", directory))?;
     if free / 2 < length {
         let message = format!("only {free} bytes are free, so no segment is created in advance");
-        return Err(WalError {
-            operation: "prepare",
-            path: path.to_owned(),
-            kind: io::ErrorKind::StorageFull,
-            message,
-        });
+        return Err(failed("prepare", path)(io::Error::new(io::ErrorKind::StorageFull, message)));
     }
     zero_filled(path, length, FillSync::EachPiece)
 }
@@ -124,16 +112,9 @@ impl Preparer {
 
     /// The request remains in the queue until it is done.
     fn next(&self) -> Option<(SegmentId, u64)> {
-        let mut state = self.lock();
-        loop {
-            if state.ended {
-                return None;
-            }
-            if let Some(front) = state.requested.front() {
-                return Some(*front);
-            }
-            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
-        }
+        let state = self.changed.wait_while(self.lock(), |state| !state.ended && state.requested.is_empty());
+        let state = state.unwrap_or_else(PoisonError::into_inner);
+        if state.ended { None } else { state.requested.front().copied() }
     }
 }
 
