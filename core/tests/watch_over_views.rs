@@ -7,8 +7,8 @@ mod rows;
 use bytes::Bytes;
 use quorate_core::command::{Command, Compact, DeleteRange, KeyRange, Op, Put, Txn, encode_command};
 use quorate_core::consensus::{Configuration, Entry, Payload};
-use quorate_core::kv::mvcc::{CleaningLimits, EncodedKeyValue, EventKind, KeyValue, View};
-use quorate_core::machine::{Machine, MachineLimits, MachineSettings};
+use quorate_core::kv::mvcc::{CleaningLimits, EncodedKeyValue, EventKind, KeyValue};
+use quorate_core::machine::{Machine, MachineLimits, MachineSettings, View};
 use quorate_core::machine::{MachineEffect, MachineInput};
 use quorate_core::storage::{MemoryStore, Table, WriteBatch};
 use quorate_core::types::{

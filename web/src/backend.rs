@@ -8,8 +8,8 @@ use quorate_core::{
     kv::{
         auth::Caller,
         lease::{LeaseCall, LeaseTime},
-        mvcc::View,
     },
+    machine::View,
     storage::StateReader,
     types::{ClusterId, MemberId, Revision, WallMs, entry::MembershipChange, timeline::Timeline},
 };

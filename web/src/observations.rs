@@ -8,7 +8,7 @@ use self::json::{HexId, milliseconds, now_ms};
 use crate::{limits::connection::remote_addr, metrics::slow_request::SlowRequest};
 use quorate_core::{
     command::Alarm,
-    kv::mvcc::View,
+    machine::View,
     storage::StateReader,
     types::{LogIndex, MemberId, entry::Configuration, timeline::Phases},
 };

@@ -25,7 +25,8 @@ use bytes::Bytes;
 use futures::{FutureExt as _, future::BoxFuture};
 use quorate_core::{
     command::{Command, Reply, RequestError, growth_bytes},
-    kv::{auth::Caller, mvcc::View},
+    kv::auth::Caller,
+    machine::View,
     types::{Revision, timeline::Timeline},
 };
 use std::{

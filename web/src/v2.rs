@@ -32,7 +32,7 @@ use bytes::Bytes;
 use form::{Form, Operation, Read};
 use quorate_core::{
     command::{Command, Reply},
-    kv::mvcc::View,
+    machine::View,
     types::{Revision, timeline::Timeline},
     v2::{Access, Caller, Error, ErrorCode, Guarded, GuardedChange, NodePath, Request},
 };

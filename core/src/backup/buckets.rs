@@ -4,7 +4,7 @@ use super::Versions;
 use crate::command::{AlarmKind, Member};
 use crate::kv::auth::{Permission, PermissionKind, User};
 use crate::kv::lease::Lease;
-use crate::kv::mvcc::View;
+use crate::machine::View;
 use crate::storage::StateReader;
 use crate::storage::protobuf::{bytes_tag, number_tag, put_bytes, put_message, put_number};
 use crate::types::{LeaseId, MemberId, Revision, RevisionId};

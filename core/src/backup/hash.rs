@@ -2,12 +2,13 @@
 
 use super::buckets::{Bucket, change_key};
 use crate::command::RequestError;
+use crate::kv::mvcc::EncodedKeyValue;
 use crate::kv::mvcc::index::{KeyRecord, Version};
 use crate::kv::mvcc::row::KeyValueRef;
 use crate::kv::mvcc::scrub::hash_kv;
 use crate::kv::mvcc::store::Found;
-use crate::kv::mvcc::{EncodedKeyValue, View};
 use crate::kv::mvcc::{Meter, at_once};
+use crate::machine::View;
 use crate::storage::StateReader;
 use crate::types::{Revision, RevisionId};
 use alloc::vec::Vec;

@@ -9,8 +9,8 @@ use super::{
 };
 use crate::kv::auth::{AuthError, Caller};
 use crate::kv::lease::LEASE_BYTES;
-use crate::kv::mvcc::View;
 use crate::kv::mvcc::cost::{self, Older};
+use crate::machine::View;
 use crate::storage::StateReader;
 use crate::storage::codec::varint_bytes;
 use crate::types::MemberId;

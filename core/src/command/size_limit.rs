@@ -3,8 +3,8 @@
 
 use super::{Command, CompareTarget, KeyRange, Op, RequestError, SortTarget, Txn};
 use crate::kv::auth::AuthChange;
-use crate::kv::mvcc::View;
 use crate::kv::mvcc::store::KeyBounds;
+use crate::machine::View;
 use crate::storage::StateReader;
 
 /// A bound with the texts for its error.

@@ -36,7 +36,7 @@
 //! ([`index_log`]).
 //!
 //! `Store` is the grid at one revision. It is cheap to clone, and each reader has a clone inside its
-//! [`View`]. A read finds cells in the index and then fetches the key-value of each cell: from memory if it
+//! [`crate::machine::View`]. A read finds cells in the index and then fetches the key-value of each cell: from memory if it
 //! is cached, else from the revision table.
 
 mod cleaning;
@@ -60,7 +60,6 @@ pub(crate) mod tree;
 pub(crate) mod txn;
 mod unread;
 
-pub use crate::machine::View;
 pub use cleaning::{Cleaning, CleaningLimits, Part, Rewrite};
 pub use meter::{Meter, at_once};
 pub use row::{EncodedKeyValue, KeyValue, StoredKeyValue};

@@ -58,7 +58,7 @@ impl DiskSpace {
     pub const UNLIMITED: Self = Self { state: FileSystem::UNLIMITED, wal: FileSystem::UNLIMITED };
 
     /// The size at which a store of `stored_bytes` reaches the reserve, if new values do not compress.
-    /// `deletion_bytes` as in [`crate::kv::mvcc::View::deletion_bytes`].
+    /// `deletion_bytes` as in [`crate::machine::View::deletion_bytes`].
     #[must_use]
     pub fn quota_bytes(self, stored_bytes: u64, deletion_bytes: u64) -> u64 {
         let [state, wal] = self.headrooms(deletion_bytes, 0);

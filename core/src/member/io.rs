@@ -11,7 +11,8 @@ use crate::consensus::{
     Configuration, DigestMessage, Envelope, Installable, MemberHistory, Role, SnapshotMessage,
 };
 use crate::kv::lease::LeaseChange;
-use crate::kv::mvcc::{Cleaning, View};
+use crate::kv::mvcc::Cleaning;
+use crate::machine::View;
 use crate::storage::{StateReader, WriteBatch};
 use crate::types::timeline::Timeline;
 use crate::types::{

@@ -17,8 +17,7 @@ use super::snapshot::{Incoming, Outgoing};
 use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::command::{Alarm, AlarmKind, RequestError};
 use crate::consensus::Entry;
-use crate::kv::mvcc::View;
-use crate::machine::{CompactionCounts, Machine, MachineEffect, MachineInput};
+use crate::machine::{CompactionCounts, Machine, MachineEffect, MachineInput, View};
 use crate::storage::{StateReader, WriteBatch};
 use crate::types::timeline::Timeline;
 use crate::types::{

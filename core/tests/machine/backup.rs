@@ -12,8 +12,7 @@ use quorate_core::command::{
 };
 use quorate_core::consensus::Configuration;
 use quorate_core::kv::auth::{AuthChange, Permission, PermissionKind};
-use quorate_core::kv::mvcc::View;
-use quorate_core::machine::Machine;
+use quorate_core::machine::{Machine, View};
 use quorate_core::storage::MemoryStore;
 use quorate_core::types::{LeaseId, LogId, LogIndex, MemberId, Revision, Term};
 

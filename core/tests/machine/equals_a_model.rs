@@ -11,8 +11,8 @@ use quorate_core::command::{
     Reply, RequestError, SortOrder, SortTarget, Txn, encode_command, validate,
 };
 use quorate_core::consensus::{Configuration, Entry, Payload};
-use quorate_core::kv::mvcc::{Event, EventKind, KeyValue, Meter, View, at_once};
-use quorate_core::machine::{Machine, MachineLimits, MachineSettings};
+use quorate_core::kv::mvcc::{Event, EventKind, KeyValue, Meter, at_once};
+use quorate_core::machine::{Machine, MachineLimits, MachineSettings, View};
 use quorate_core::machine::{MachineEffect, MachineInput};
 use quorate_core::storage::{MemoryStore, Table, WriteBatch};
 use quorate_core::types::{

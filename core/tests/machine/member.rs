@@ -6,8 +6,8 @@ use quorate_core::command::{
 };
 use quorate_core::consensus::{Configuration, Entry, Payload};
 use quorate_core::kv::auth::Caller;
-use quorate_core::kv::mvcc::{CleaningLimits, EncodedKeyValue, Event, EventKind, View};
-use quorate_core::machine::{Machine, MachineEffect, MachineInput, MachineLimits, MachineSettings};
+use quorate_core::kv::mvcc::{CleaningLimits, EncodedKeyValue, Event, EventKind};
+use quorate_core::machine::{Machine, MachineEffect, MachineInput, MachineLimits, MachineSettings, View};
 use quorate_core::storage::{MemoryStore, RowOp, StateReader, Table};
 use quorate_core::types::{BatchNumber, Incarnation, LogId, MemberId, RequestId, Revision, RevisionId, Term};
 

@@ -6,8 +6,7 @@ use bytes::Bytes;
 use quorate_core::command::{Command, KeyRange, Put, Range, RequestError, prepare};
 use quorate_core::consensus::{Limits, Settings};
 use quorate_core::kv::auth::Caller;
-use quorate_core::kv::mvcc::View;
-use quorate_core::machine::{Machine, MachineLimits, MachineSettings, MemoryRot, stored_applied};
+use quorate_core::machine::{Machine, MachineLimits, MachineSettings, MemoryRot, View, stored_applied};
 use quorate_core::member::{
     self, Answer, BatchLimits, Body, LocalRequestId, LogEffect, LogHalf, LogInput, MemberSettings, Request,
     StateEffect, StateHalf, StateInput, StoreDone, StoreWork, SyncLimits, WalDone, WalWork,

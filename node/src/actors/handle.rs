@@ -14,10 +14,8 @@ use super::{
 use crate::{config::identity::added_member_id, storage::state::FjallReader};
 use quorate_core::{
     command::{Command, Member, Reply, RequestError, check_and_prepare},
-    kv::{
-        lease::{LeaseCall, LeaseTime},
-        mvcc::View,
-    },
+    kv::lease::{LeaseCall, LeaseTime},
+    machine::View,
     member::{Answer, Body, INPUTS_PER_FLUSH, LocalRequestId, LogInput, Request},
     types::{MemberId, Revision, StreamId, WallMs, entry::MembershipChange, timeline::Timeline},
 };

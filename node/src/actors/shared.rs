@@ -10,7 +10,7 @@ use prometheus_client::metrics::counter::Counter;
 use quorate_core::{
     command::RaftStatus,
     consensus::Configuration,
-    kv::mvcc::View,
+    machine::View,
     member::DiskSpace,
     types::{ClusterId, Incarnation, MemberId, Revision, Term},
 };

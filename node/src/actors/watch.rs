@@ -5,7 +5,7 @@ use super::{queues::batches, shared::Shared, timer::Timer};
 use crate::storage::state::FjallReader;
 use actix::{Actor, ArbiterHandle, AsyncContext, Context, StreamHandler};
 use quorate_core::{
-    kv::mvcc::View,
+    machine::View,
     types::{Monotonic, StreamId},
     watch::{Hub, HubEffect, HubInput, HubLimits},
 };

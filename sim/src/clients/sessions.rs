@@ -16,7 +16,7 @@ use quorate_core::command::{
     Alarm, AlarmChange, AlarmKind, Command, KeyRange, OpReply, RequestError, prepare, validate,
 };
 use quorate_core::kv::auth::Caller;
-use quorate_core::kv::mvcc::View;
+use quorate_core::machine::View;
 use quorate_core::member::{
     Answer as MemberAnswer, Body, LocalRequestId, LogInput, Request as MemberRequest,
 };

@@ -22,7 +22,7 @@ use quorate_core::command::{Range, RangeReply};
 use quorate_core::consensus::{Entry, Role};
 use quorate_core::kv::lease::LeaseCall;
 use quorate_core::kv::mvcc::Cleaning;
-use quorate_core::kv::mvcc::View;
+use quorate_core::machine::View;
 use quorate_core::member::{
     Body, LocalRequestId, LogEffect, LogHalf, LogInput, PendingReply, Request, StateEffect, StateHalf,
     StateInput,

@@ -11,7 +11,7 @@ use quorate_core::cluster::admission::AdmissionError;
 use quorate_core::command::Header;
 use quorate_core::command::{Command, decode_with_header};
 use quorate_core::consensus::{Envelope, Message, RaftMessage, Role};
-use quorate_core::kv::mvcc::View;
+use quorate_core::machine::View;
 use quorate_core::member::{
     LogEffect, LogInput, MemberEvent, StateEffect, StateInput, ToLogHalf, ToStateHalf, WalDone,
 };

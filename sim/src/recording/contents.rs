@@ -2,7 +2,7 @@
 
 use super::words;
 use quorate_core::command::{KeyRange, Range};
-use quorate_core::kv::mvcc::View;
+use quorate_core::machine::View;
 use quorate_core::storage::MemoryStore;
 use quorate_core::v2::{Listing, NodePath, WatchPoint};
 use std::collections::{BTreeMap, BTreeSet};

@@ -19,7 +19,8 @@ use actix_web::{
     web::{self, Payload},
 };
 use futures::{FutureExt as _, future::LocalBoxFuture};
-use quorate_core::kv::{browse::PAGE_KEY_BYTES, mvcc::View};
+use quorate_core::kv::browse::PAGE_KEY_BYTES;
+use quorate_core::machine::View;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::{rc::Rc, sync::Arc};

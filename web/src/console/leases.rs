@@ -10,10 +10,7 @@ use crate::{
     service::{Call, Service},
 };
 use futures::future::join_all;
-use quorate_core::{
-    kv::{lease::LeaseCall, mvcc::View},
-    types::LeaseId,
-};
+use quorate_core::{kv::lease::LeaseCall, machine::View, types::LeaseId};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};

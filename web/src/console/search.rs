@@ -13,11 +13,7 @@ use crate::{
 };
 use memchr::memmem::Finder;
 use nix::time::{ClockId, clock_gettime};
-use quorate_core::{
-    command::RequestError,
-    kv::{browse::SearchCursor, mvcc::View},
-    storage::codec,
-};
+use quorate_core::{command::RequestError, kv::browse::SearchCursor, machine::View, storage::codec};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::{

@@ -11,10 +11,8 @@ use crate::{
     options::{cors::Cors, v2_access::V2Access},
     service::{Call, Service},
 };
-use quorate_core::kv::{
-    auth::{Auth, AuthError, Caller, Permission, PermissionKind, ROOT, User},
-    mvcc::View,
-};
+use quorate_core::kv::auth::{Auth, AuthError, Caller, Permission, PermissionKind, ROOT, User};
+use quorate_core::machine::View;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

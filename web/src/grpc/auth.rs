@@ -13,10 +13,8 @@ use crate::{
 };
 use quorate_core::{
     command::{Command, KeyRange, Reply, encode_command},
-    kv::{
-        auth::{AuthChange, AuthError, Caller, Permission, PermissionKind, ROOT},
-        mvcc::View,
-    },
+    kv::auth::{AuthChange, AuthError, Caller, Permission, PermissionKind, ROOT},
+    machine::View,
 };
 use ring::rand::{SecureRandom as _, SystemRandom};
 use std::sync::Arc;

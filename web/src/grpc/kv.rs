@@ -20,7 +20,8 @@ use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use prost::Message as _;
 use quorate_core::{
     command::{Command, Compact, Op, OpReply, Range, Reply, RequestError, Txn, validate},
-    kv::mvcc::{Meter, View},
+    kv::mvcc::Meter,
+    machine::View,
     types::Revision,
 };
 use slices::Slices;

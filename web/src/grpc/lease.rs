@@ -15,7 +15,8 @@ use futures::{
 use prost::Message as _;
 use quorate_core::{
     command::{Command, LeaseGrant, LeaseRevoke, Reply, RequestError},
-    kv::{lease::LeaseCall, mvcc::View},
+    kv::lease::LeaseCall,
+    machine::View,
     types::LeaseId,
 };
 use std::sync::Arc;

@@ -4,11 +4,8 @@
 use quorate_core::{
     command::{Command, Member, MemberAttributes, Reply, RequestError, check_and_prepare},
     consensus::{Configuration, Entry, Envelope, Limits, Message, Payload, RaftMessage, Settings},
-    kv::{
-        lease::{LeaseCall, LeaseTime},
-        mvcc::View,
-    },
-    machine::{Machine, MachineLimits, MachineSettings},
+    kv::lease::{LeaseCall, LeaseTime},
+    machine::{Machine, MachineLimits, MachineSettings, View},
     member::{
         self, Answer, Body, LocalRequestId, LogEffect, LogHalf, LogInput, MemberLimits, MemberSettings,
         Request, StateEffect, StateHalf, StateInput, StoreDone, StoreWork, WalDone, WalWork,

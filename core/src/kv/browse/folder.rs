@@ -3,7 +3,8 @@
 
 use super::{PAGE_ENTRIES_MAX, PAGE_KEY_BYTES, Scope};
 use crate::kv::auth::Interval;
-use crate::kv::mvcc::{View, index::Version, store::successor};
+use crate::kv::mvcc::{index::Version, store::successor};
+use crate::machine::View;
 use crate::storage::StateReader;
 use crate::types::{LeaseId, Revision};
 use alloc::vec::Vec;

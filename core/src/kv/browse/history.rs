@@ -3,7 +3,7 @@
 use super::PAGE_ENTRIES_MAX;
 use crate::command::{KeyRange, RequestError};
 use crate::kv::auth::Caller;
-use crate::kv::mvcc::View;
+use crate::machine::View;
 use crate::storage::StateReader;
 use crate::types::{LeaseId, Revision};
 use alloc::vec::Vec;

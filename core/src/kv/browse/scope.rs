@@ -3,7 +3,8 @@
 use super::Size;
 use crate::command::RequestError;
 use crate::kv::auth::{Caller, Interval};
-use crate::kv::mvcc::{View, index::Index};
+use crate::kv::mvcc::index::Index;
+use crate::machine::View;
 use crate::storage::StateReader;
 use alloc::vec::Vec;
 use bytes::Bytes;

@@ -7,9 +7,10 @@
 use super::{PAGE_ENTRIES_MAX, PAGE_KEY_BYTES, Scope};
 use crate::command::RequestError;
 use crate::kv::auth::Interval;
+use crate::kv::mvcc::EventKind;
 use crate::kv::mvcc::row::KeyValueRef;
 use crate::kv::mvcc::store::{Found, Scanned, Store};
-use crate::kv::mvcc::{EventKind, View};
+use crate::machine::View;
 use crate::storage::{ReadFailed, StateReader};
 use crate::types::{Revision, RevisionId};
 use alloc::vec::Vec;

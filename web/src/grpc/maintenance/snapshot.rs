@@ -15,7 +15,7 @@ use futures::{
 use quorate_core::{
     backup::{BackupWalk, Versions},
     command::{RequestError, limit::Limit},
-    kv::mvcc::View,
+    machine::View,
 };
 use ring::digest::{self, SHA256};
 use std::{sync::Arc, time::Instant};
