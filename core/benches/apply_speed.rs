@@ -3,13 +3,13 @@
 //! `cargo bench -p quorate-core --bench apply_speed`
 
 use bytes::Bytes;
-use quorate_core::command::{
-    Command, DeleteRange, KeyRange, LeaseGrant, LeaseRevoke, Put, Range, encode_command,
-};
+use quorate_core::command::{Command, DeleteRange, LeaseGrant, LeaseRevoke, Put, Range, encode_command};
 use quorate_core::consensus::{Entry, Payload};
 use quorate_core::machine::{Machine, MachineEffect, MachineInput, MachineLimits, MachineSettings};
 use quorate_core::storage::MemoryStore;
-use quorate_core::types::{Incarnation, LeaseId, LogId, LogIndex, MemberId, RequestId, Revision, Term};
+use quorate_core::types::{
+    Incarnation, KeyRange, LeaseId, LogId, LogIndex, MemberId, RequestId, Revision, Term,
+};
 use std::{env, fs, hint::black_box, process, sync::Arc, thread};
 
 const KEYS: u64 = 1_000_000;

@@ -11,7 +11,7 @@ use crate::kv::auth::{AuthChange, AuthError};
 use crate::kv::lease::LeaseClockCounts;
 use crate::kv::mvcc::{EncodedKeyValue, Unread};
 use crate::types::entry::ChangeError;
-use crate::types::{LeaseId, LogId, LogIndex, MemberId, Revision};
+use crate::types::{KeyRange, LeaseId, LogId, LogIndex, MemberId, Revision};
 use crate::v2;
 use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;
@@ -70,15 +70,6 @@ impl fmt::Debug for ImportStep {
             Self::Report { member, hash } => write!(f, "member {member} has the content {hash:032x}"),
         }
     }
-}
-
-/// A key or a range of keys (etcd API, KV: key ranges).
-/// `end` empty: the single key. `end` = `"\0"`: all keys from `key` on. Otherwise `[key, end)`, which is
-/// empty if `end <= key`.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct KeyRange {
-    pub key: Bytes,
-    pub end: Bytes,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -546,6 +537,21 @@ impl RequestError {
     #[must_use]
     pub const fn outcome_unknown() -> Self {
         Self::OutcomeUnknown
+    }
+}
+
+impl From<ChangeError> for RequestError {
+    fn from(refusal: ChangeError) -> Self {
+        match refusal {
+            ChangeError::MemberExists => Self::MemberExists,
+            ChangeError::PeerUrlExists => Self::PeerUrlExists,
+            ChangeError::MemberNotFound => Self::MemberNotFound,
+            ChangeError::NotLearner => Self::NotLearner,
+            ChangeError::LearnerNotReady => Self::LearnerNotReady,
+            ChangeError::TooManyLearners => Self::TooManyLearners,
+            ChangeError::NotEnoughStarted => Self::NotEnoughStarted,
+            ChangeError::Unhealthy => Self::Unhealthy,
+        }
     }
 }
 

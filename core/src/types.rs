@@ -3,6 +3,7 @@
 pub mod entry;
 pub mod timeline;
 
+use bytes::Bytes;
 use core::{fmt, time::Duration};
 use serde::{Deserialize, Serialize};
 
@@ -65,6 +66,15 @@ pub struct LogId {
 pub struct RevisionId {
     pub main: Revision,
     pub sub: u32,
+}
+
+/// A key or a range of keys (etcd API, KV: key ranges).
+/// `end` empty: the single key. `end` = `"\0"`: all keys from `key` on. Otherwise `[key, end)`, which is
+/// empty if `end <= key`.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct KeyRange {
+    pub key: Bytes,
+    pub end: Bytes,
 }
 
 /// Identifies a client's request on the member that received it, while its process runs. The host assigns

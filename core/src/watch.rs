@@ -39,13 +39,13 @@ mod watcher_group;
 
 pub use hub::WatchHub;
 
+use crate::command::RequestError;
 use crate::command::limit::Limit;
-use crate::command::{KeyRange, RequestError};
 use crate::kv::auth::{Auth, AuthError, Caller, NO_AUTH};
 use crate::kv::mvcc::{EncodedKeyValue, Event, EventKind};
 use crate::machine::View;
 use crate::storage::StateReader;
-use crate::types::{Revision, StreamId, WatchId};
+use crate::types::{KeyRange, Revision, StreamId, WatchId};
 use alloc::{sync::Arc, vec::Vec};
 use core::time::Duration;
 

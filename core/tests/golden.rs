@@ -7,8 +7,8 @@ use bytes::Bytes;
 use quorate_core::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use quorate_core::command::{
     Alarm, AlarmChange, AlarmKind, BumpRevision, Checkpointed, Command, Compact, Compare, CompareResult,
-    CompareTarget, ConfirmedLog, DeleteRange, ImportStep, KeyRange, LEASE_TTL_MAX_S, LeaseCheckpoint,
-    LeaseExpire, LeaseGrant, LeaseRevoke, MemberAttributes, Op, Put, Range, SortOrder, SortTarget, Txn,
+    CompareTarget, ConfirmedLog, DeleteRange, ImportStep, LEASE_TTL_MAX_S, LeaseCheckpoint, LeaseExpire,
+    LeaseGrant, LeaseRevoke, MemberAttributes, Op, Put, Range, SortOrder, SortTarget, Txn,
 };
 use quorate_core::consensus::{
     ChangeError, Configuration, DigestMessage, DigestOf, Entry, Envelope, ForwardError, ForwardMessage,
@@ -21,7 +21,7 @@ use quorate_core::member::Rows;
 use quorate_core::storage::Table;
 use quorate_core::storage::codec::{self, FRAME_HEADER, FrameError};
 use quorate_core::types::{
-    Incarnation, LeaseId, LogId, LogIndex, MemberId, ReadId, RequestId, Revision, Term,
+    Incarnation, KeyRange, LeaseId, LogId, LogIndex, MemberId, ReadId, RequestId, Revision, Term,
 };
 use quorate_core::v2;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};

@@ -5,14 +5,15 @@
 mod rows;
 
 use bytes::Bytes;
-use quorate_core::command::{Command, Compact, DeleteRange, KeyRange, Op, Put, Txn, encode_command};
+use quorate_core::command::{Command, Compact, DeleteRange, Op, Put, Txn, encode_command};
 use quorate_core::consensus::{Configuration, Entry, Payload};
 use quorate_core::kv::mvcc::{CleaningLimits, EncodedKeyValue, EventKind, KeyValue};
 use quorate_core::machine::{Machine, MachineLimits, MachineSettings, View};
 use quorate_core::machine::{MachineEffect, MachineInput};
 use quorate_core::storage::{MemoryStore, Table, WriteBatch};
 use quorate_core::types::{
-    BatchNumber, Incarnation, LogId, LogIndex, MemberId, Now, RequestId, Revision, StreamId, Term, WatchId,
+    BatchNumber, Incarnation, KeyRange, LogId, LogIndex, MemberId, Now, RequestId, Revision, StreamId, Term,
+    WatchId,
 };
 use quorate_core::watch::{Canceled, Hub, HubEffect, HubInput, HubLimits, WatchEvent, WatchRequest};
 use rand_chacha::ChaCha8Rng;

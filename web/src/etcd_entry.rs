@@ -8,11 +8,9 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use prost::Message;
 use quorate_core::{
-    command::{
-        Alarm, AlarmChange, AlarmKind, Command, Compact, KeyRange, LeaseGrant, LeaseRevoke, MemberAttributes,
-    },
+    command::{Alarm, AlarmChange, AlarmKind, Command, Compact, LeaseGrant, LeaseRevoke, MemberAttributes},
     kv::auth::{AuthChange, AuthRevision},
-    types::{LeaseId, MemberId, Revision},
+    types::{KeyRange, LeaseId, MemberId, Revision},
     v2::{Change, Compare, Condition, Delete, Write},
 };
 

@@ -4,12 +4,12 @@ use super::buckets::{Bucket, alarm_number, permission_number};
 use super::history::Sample;
 use super::import::parse_change_key;
 use super::reader::{Database, FileBytes, FileDamage};
-use crate::command::{Alarm, AlarmKind, KeyRange};
+use crate::command::{Alarm, AlarmKind};
 use crate::kv::auth::{Auth, AuthRevision, Permission, PermissionKind, User, UserId};
 use crate::kv::lease::Lease;
 use crate::kv::mvcc::hash::RunningHash;
 use crate::storage::protobuf::{Field, fields};
-use crate::types::{LeaseId, LogId, LogIndex, MemberId, Revision, Term};
+use crate::types::{KeyRange, LeaseId, LogId, LogIndex, MemberId, Revision, Term};
 use crate::v2::{self, NodeChanges, SpaceWriter};
 use alloc::{
     collections::{BTreeMap, BTreeSet},

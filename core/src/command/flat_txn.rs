@@ -143,7 +143,8 @@ impl<'de> Visitor<'de> for TxnVisitor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{CompareResult, CompareTarget, KeyRange};
+    use crate::command::{CompareResult, CompareTarget};
+    use crate::types::KeyRange;
     use bytes::Bytes;
 
     fn put(key: &'static str) -> Op {

@@ -1,11 +1,12 @@
 //! Bounds on what a request within `--max-request-bytes` may cause. They are checked before it is proposed,
 //! because every member must apply an entry that is in the log, again at each start.
 
-use super::{Command, CompareTarget, KeyRange, Op, RequestError, SortTarget, Txn};
+use super::{Command, CompareTarget, Op, RequestError, SortTarget, Txn};
 use crate::kv::auth::AuthChange;
 use crate::kv::mvcc::store::KeyBounds;
 use crate::machine::View;
 use crate::storage::StateReader;
+use crate::types::KeyRange;
 
 /// A bound with the texts for its error.
 #[derive(PartialEq, Eq, Debug)]

@@ -18,8 +18,9 @@ pub use interval::Interval;
 pub(crate) use rows::{read, write_changed};
 pub use rules::Caller;
 
-use crate::command::{Command, KeyRange};
+use crate::command::Command;
 use crate::kv::mvcc::hash::RunningHash;
+use crate::types::KeyRange;
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     string::String,

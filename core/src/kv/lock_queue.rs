@@ -22,8 +22,7 @@ pub use waiter::{
     Acquisition, Ownership, QueueKey, SESSION_TTL_S, Waiter, WaiterEffect, WaiterInput, remove, replace,
 };
 
-use crate::command::KeyRange;
-use crate::types::{LeaseId, Revision};
+use crate::types::{KeyRange, LeaseId, Revision};
 use alloc::{format, vec::Vec};
 use bytes::Bytes;
 

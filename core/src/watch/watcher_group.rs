@@ -3,9 +3,8 @@
 
 use super::interval::{End, Interval, IntervalMap};
 use super::{WatchEvent, WatchRequest};
-use crate::command::KeyRange;
 use crate::kv::mvcc::{Event, EventKind};
-use crate::types::{Revision, StreamId, WatchId};
+use crate::types::{KeyRange, Revision, StreamId, WatchId};
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use bytes::Bytes;
 

@@ -6,12 +6,14 @@ use crate::rows::count;
 use bytes::Bytes;
 use quorate_core::command::{
     Alarm, AlarmChange, AlarmKind, Command, Compact, Compare, CompareResult, CompareTarget, DeleteRange,
-    KeyRange, MemberAttributes, Op, OpReply, Put, Range, Reply, RequestError, Txn, encode_command,
+    MemberAttributes, Op, OpReply, Put, Range, Reply, RequestError, Txn, encode_command,
 };
 use quorate_core::consensus::{Entry, Payload};
 use quorate_core::machine::{Machine, MachineEffect, MachineInput, MachineLimits};
 use quorate_core::storage::Table;
-use quorate_core::types::{Incarnation, LeaseId, LogId, LogIndex, MemberId, RequestId, Revision, Term};
+use quorate_core::types::{
+    Incarnation, KeyRange, LeaseId, LogId, LogIndex, MemberId, RequestId, Revision, Term,
+};
 use quorate_core::v2;
 
 #[test]

@@ -2,12 +2,12 @@
 
 use crate::member::{Member, delete, get, limits, put, settings, then};
 use quorate_core::command::{
-    Command, Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, LeaseGrant, LeaseRevoke, Op, Put,
-    Reply, RequestError, Txn,
+    Command, Compare, CompareResult, CompareTarget, DeleteRange, LeaseGrant, LeaseRevoke, Op, Put, Reply,
+    RequestError, Txn,
 };
 use quorate_core::kv::auth::{AuthChange, AuthError, AuthRevision, Caller, Permission, PermissionKind};
 use quorate_core::machine::Machine;
-use quorate_core::types::{LeaseId, Revision};
+use quorate_core::types::{KeyRange, LeaseId, Revision};
 
 const LEASE: LeaseId = LeaseId(7);
 

@@ -7,14 +7,14 @@ use quorate_core::backup::{
     Versions,
 };
 use quorate_core::command::{
-    Alarm, AlarmChange, AlarmKind, Command, Compact, KeyRange, LeaseGrant, LeaseRevoke, MemberAttributes, Op,
-    Put, Range, Txn,
+    Alarm, AlarmChange, AlarmKind, Command, Compact, LeaseGrant, LeaseRevoke, MemberAttributes, Op, Put,
+    Range, Txn,
 };
 use quorate_core::consensus::Configuration;
 use quorate_core::kv::auth::{AuthChange, Permission, PermissionKind};
 use quorate_core::machine::{Machine, View};
 use quorate_core::storage::MemoryStore;
-use quorate_core::types::{LeaseId, LogId, LogIndex, MemberId, Revision, Term};
+use quorate_core::types::{KeyRange, LeaseId, LogId, LogIndex, MemberId, Revision, Term};
 
 const MEMBER: MemberId = MemberId(1);
 const RESTORED: LogId = LogId { term: Term(1), index: LogIndex(3) };

@@ -3,10 +3,10 @@
 use crate::auth::guarded;
 use crate::member::{Member, delete, put, then};
 use bytes::Bytes;
-use quorate_core::command::{Command, Compact, KeyRange, LeaseGrant, Op, Put, Range, RequestError};
+use quorate_core::command::{Command, Compact, LeaseGrant, Op, Put, Range, RequestError};
 use quorate_core::kv::auth::{AuthError, Caller};
 use quorate_core::kv::browse::{Child, PAGE_ENTRIES_MAX, PAGE_KEY_BYTES, SearchCursor, Size};
-use quorate_core::types::{LeaseId, Revision};
+use quorate_core::types::{KeyRange, LeaseId, Revision};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore as _, SeedableRng as _};
 use std::collections::BTreeSet;

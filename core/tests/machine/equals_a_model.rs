@@ -7,8 +7,8 @@ use crate::model::{Instant, Model};
 use crate::rows::count;
 use bytes::Bytes;
 use quorate_core::command::{
-    Command, Compact, Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, Op, OpReply, Put, Range,
-    Reply, RequestError, SortOrder, SortTarget, Txn, encode_command, validate,
+    Command, Compact, Compare, CompareResult, CompareTarget, DeleteRange, Op, OpReply, Put, Range, Reply,
+    RequestError, SortOrder, SortTarget, Txn, encode_command, validate,
 };
 use quorate_core::consensus::{Configuration, Entry, Payload};
 use quorate_core::kv::mvcc::{Event, EventKind, KeyValue, Meter, at_once};
@@ -16,7 +16,7 @@ use quorate_core::machine::{Machine, MachineLimits, MachineSettings, View};
 use quorate_core::machine::{MachineEffect, MachineInput};
 use quorate_core::storage::{MemoryStore, Table, WriteBatch};
 use quorate_core::types::{
-    BatchNumber, Incarnation, LeaseId, LogId, LogIndex, MemberId, RequestId, Revision, Term,
+    BatchNumber, Incarnation, KeyRange, LeaseId, LogId, LogIndex, MemberId, RequestId, Revision, Term,
 };
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};

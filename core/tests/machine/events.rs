@@ -1,9 +1,9 @@
 //! Tests the events that views return for watches.
 
 use crate::member::{Member, delete, key, previous, put, then};
-use quorate_core::command::{BumpRevision, Command, Compact, DeleteRange, KeyRange, Op};
+use quorate_core::command::{BumpRevision, Command, Compact, DeleteRange, Op};
 use quorate_core::kv::mvcc::{Event, EventKind};
-use quorate_core::types::{Now, Revision, StreamId};
+use quorate_core::types::{KeyRange, Now, Revision, StreamId};
 use quorate_core::watch::{Canceled, Hub, HubInput, HubLimits, WatchRequest};
 
 #[test]

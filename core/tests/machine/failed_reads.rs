@@ -3,14 +3,16 @@
 use crate::member::previous;
 use bytes::Bytes;
 use quorate_core::command::{
-    Command, Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, Op, Put, Range, RequestError, Txn,
+    Command, Compare, CompareResult, CompareTarget, DeleteRange, Op, Put, Range, RequestError, Txn,
     encode_command,
 };
 use quorate_core::consensus::{Entry, Payload};
 use quorate_core::machine::{Machine, MachineLimits, MachineSettings};
 use quorate_core::machine::{MachineEffect, MachineInput};
 use quorate_core::storage::MemoryStore;
-use quorate_core::types::{BatchNumber, Incarnation, LogId, LogIndex, MemberId, RequestId, Revision, Term};
+use quorate_core::types::{
+    BatchNumber, Incarnation, KeyRange, LogId, LogIndex, MemberId, RequestId, Revision, Term,
+};
 use std::sync::Arc;
 
 struct Member {

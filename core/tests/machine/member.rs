@@ -2,14 +2,16 @@
 
 use bytes::Bytes;
 use quorate_core::command::{
-    Command, DeleteRange, KeyRange, Op, Put, Range, Reply, RequestError, Txn, encode_command, encode_for,
+    Command, DeleteRange, Op, Put, Range, Reply, RequestError, Txn, encode_command, encode_for,
 };
 use quorate_core::consensus::{Configuration, Entry, Payload};
 use quorate_core::kv::auth::Caller;
 use quorate_core::kv::mvcc::{CleaningLimits, EncodedKeyValue, Event, EventKind};
 use quorate_core::machine::{Machine, MachineEffect, MachineInput, MachineLimits, MachineSettings, View};
 use quorate_core::storage::{MemoryStore, RowOp, StateReader, Table};
-use quorate_core::types::{BatchNumber, Incarnation, LogId, MemberId, RequestId, Revision, RevisionId, Term};
+use quorate_core::types::{
+    BatchNumber, Incarnation, KeyRange, LogId, MemberId, RequestId, Revision, RevisionId, Term,
+};
 
 pub(crate) type Effect = MachineEffect<MemoryStore>;
 

@@ -3,11 +3,11 @@
 
 use bytes::Bytes;
 use quorate_core::command::{
-    Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply, KeyRange, Op, OpReply, Put,
-    PutReply, Range, RangeReply, Reply, RequestError, SortOrder, SortTarget, Txn, TxnReply,
+    Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply, Op, OpReply, Put, PutReply, Range,
+    RangeReply, Reply, RequestError, SortOrder, SortTarget, Txn, TxnReply,
 };
 use quorate_core::kv::mvcc::KeyValue;
-use quorate_core::types::{LeaseId, Revision};
+use quorate_core::types::{KeyRange, LeaseId, Revision};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A change to a key. `kv` is `None` for a delete.

@@ -2,10 +2,10 @@
 
 use crate::member::{Member, delete, get, put, then};
 use quorate_core::command::{
-    Alarm, AlarmChange, AlarmKind, Command, Compact, KeyRange, LeaseGrant, MemberAttributes, Op, Put,
+    Alarm, AlarmChange, AlarmKind, Command, Compact, LeaseGrant, MemberAttributes, Op, Put,
 };
 use quorate_core::kv::auth::{AuthChange, Caller, Permission, PermissionKind};
-use quorate_core::types::{LeaseId, MemberId, Revision};
+use quorate_core::types::{KeyRange, LeaseId, MemberId, Revision};
 use quorate_core::v2;
 
 /// If this digest changes, members that are upgraded first differ from the others, and one side counts as

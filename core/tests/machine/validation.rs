@@ -3,12 +3,12 @@
 use crate::member::{Member, all, delete, get, key, member_with_keys, put, then};
 use bytes::Bytes;
 use quorate_core::command::{
-    COMMAND_KEYS_MAX, Command, Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, Op, Put, Range,
+    COMMAND_KEYS_MAX, Command, Compare, CompareResult, CompareTarget, DeleteRange, Op, Put, Range,
     RequestError, SortTarget, TXN_DEPTH_MAX, Txn, check_and_prepare, decode_command, encode_command,
     validate,
 };
 use quorate_core::kv::auth::Caller;
-use quorate_core::types::{Incarnation, LeaseId, MemberId, RequestId, Revision};
+use quorate_core::types::{Incarnation, KeyRange, LeaseId, MemberId, RequestId, Revision};
 
 #[test]
 fn small_commands_with_huge_effects_are_rejected_before_the_log() {

@@ -2,9 +2,9 @@
 //! a quorum, so it stops serving requests and replaces its state with the leader's, but keeps its log.
 
 use crate::cluster::Cluster;
-use quorate_core::command::{Alarm, AlarmKind, KeyRange, Range, RequestError};
+use quorate_core::command::{Alarm, AlarmKind, Range, RequestError};
 use quorate_core::machine::{MachineLimits, MemoryRot};
-use quorate_core::types::{MemberId, Revision};
+use quorate_core::types::{KeyRange, MemberId, Revision};
 use quorate_core::watch::HubLimits;
 use std::time::Duration;
 

@@ -1,10 +1,9 @@
 //! A watch from the past reads its events from the state store in slices, and then joins the synced group.
 
 use crate::cluster::{Cluster, stream};
-use quorate_core::command::KeyRange;
 use quorate_core::machine::MachineLimits;
 use quorate_core::storage::MemoryStore;
-use quorate_core::types::Revision;
+use quorate_core::types::{KeyRange, Revision};
 use quorate_core::watch::{HubInput, HubLimits, WatchRequest};
 
 #[test]

@@ -3,7 +3,7 @@
 //! cause in the trace.
 
 use bytes::Bytes;
-use quorate_core::command::{Command, KeyRange, Put, Range, RequestError, prepare};
+use quorate_core::command::{Command, Put, Range, RequestError, prepare};
 use quorate_core::consensus::{Limits, Settings};
 use quorate_core::kv::auth::Caller;
 use quorate_core::machine::{Machine, MachineLimits, MachineSettings, MemoryRot, View, stored_applied};
@@ -13,7 +13,8 @@ use quorate_core::member::{
 };
 use quorate_core::storage::{MemoryStore, WalOp};
 use quorate_core::types::{
-    BatchNumber, ClusterId, Incarnation, MemberId, Monotonic, Now, SegmentId, StreamId, WallMs, WriteNumber,
+    BatchNumber, ClusterId, Incarnation, KeyRange, MemberId, Monotonic, Now, SegmentId, StreamId, WallMs,
+    WriteNumber,
 };
 use quorate_core::wal::{Identity, Planner, Recovery, WalSettings, bootstrap_entries};
 use quorate_core::watch::{Hub, HubInput, HubLimits};

@@ -2,8 +2,7 @@
 
 use crate::log::{Log, STREAM, World, cancel, key, line, lines, range, roomy};
 use bytes::Bytes;
-use quorate_core::command::KeyRange;
-use quorate_core::types::{Revision, StreamId};
+use quorate_core::types::{KeyRange, Revision, StreamId};
 use quorate_core::watch::{HubLimits, WatchInput, WatchRequest, WatchResponse};
 use std::{sync::atomic::Ordering, time::Duration};
 

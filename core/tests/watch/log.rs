@@ -1,9 +1,9 @@
 //! A simple store for watches: a plain list of all events.
 
 use bytes::Bytes;
-use quorate_core::command::{KeyRange, RequestError};
+use quorate_core::command::RequestError;
 use quorate_core::kv::mvcc::{EncodedKeyValue, Event, EventKind};
-use quorate_core::types::{Monotonic, Now, Revision, RevisionId, StreamId, WallMs, WatchId};
+use quorate_core::types::{KeyRange, Monotonic, Now, Revision, RevisionId, StreamId, WallMs, WatchId};
 use quorate_core::watch::{History, HubEffect, HubLimits, WatchHub, WatchInput, WatchRequest, WatchResponse};
 use std::{
     sync::{

@@ -8,10 +8,9 @@
 
 use crate::log::{Log, World, line};
 use bytes::Bytes;
-use quorate_core::command::KeyRange;
 use quorate_core::kv::auth::Caller;
 use quorate_core::kv::mvcc::{Event, EventKind};
-use quorate_core::types::{Revision, StreamId, WatchId};
+use quorate_core::types::{KeyRange, Revision, StreamId, WatchId};
 use quorate_core::watch::{
     Canceled, History, HubEffect, HubLimits, WatchEvent, WatchInput, WatchLimit, WatchRequest, WatchResponse,
 };

@@ -278,7 +278,7 @@ mod tests {
         let (full, mut is_full) = watch::channel(false);
         hub.send(HubRequest::Open { stream: StreamId(1), responses, full }).await.unwrap();
         let request = WatchRequest {
-            range: quorate_core::command::KeyRange { key: "a".into(), end: "".into() },
+            range: quorate_core::types::KeyRange { key: "a".into(), end: "".into() },
             ..WatchRequest::default()
         };
         let create = || HubRequest::Stream(StreamId(1), WatchStreamRequest::Create(request.clone()));

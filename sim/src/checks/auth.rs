@@ -13,13 +13,13 @@ use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::world::{Event, Phase, World};
 use quorate_checker::history::{Key, OpId, Range, Request, Response};
-use quorate_core::command::{ApplyError, Command, KeyRange, decode_with_header, prepare};
+use quorate_core::command::{ApplyError, Command, decode_with_header, prepare};
 use quorate_core::kv::auth::{
     Auth, AuthChange, AuthRevision, Caller, Permission, PermissionKind, ROOT, UserId,
 };
 use quorate_core::machine::ApplyObserver;
 use quorate_core::member::Body;
-use quorate_core::types::LogIndex;
+use quorate_core::types::{KeyRange, LogIndex};
 use rules::{Rules, Verdict};
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -9,11 +9,11 @@ use crate::engine::clock::MILLISECOND;
 use crate::engine::world::{Event, World};
 use crate::faults::schedule::Fault;
 use quorate_checker::history::{KeyValue, OpId, Outcome, Response};
-use quorate_core::command::{KeyRange, Op, OpReply, Range, RangeReply, Reply, RequestError, SortTarget};
+use quorate_core::command::{Op, OpReply, Range, RangeReply, Reply, RequestError, SortTarget};
 use quorate_core::kv::mvcc::{Meter, at_once};
 use quorate_core::machine::View;
 use quorate_core::storage::MemoryStore;
-use quorate_core::types::Revision;
+use quorate_core::types::{KeyRange, Revision};
 use std::sync::Arc;
 
 /// A range between two chunks.

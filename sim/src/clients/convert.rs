@@ -3,13 +3,13 @@
 
 use quorate_checker::history::{self, Order, Refused, Relation, Request, Response, Target};
 use quorate_core::command::{
-    Command, Compact, Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply, KeyRange,
-    LeaseGrant, LeaseRevoke, Op, OpReply, Put, PutReply, Range, RangeReply, Reply, RequestError, SortOrder,
-    SortTarget, Txn, TxnReply,
+    Command, Compact, Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply, LeaseGrant,
+    LeaseRevoke, Op, OpReply, Put, PutReply, Range, RangeReply, Reply, RequestError, SortOrder, SortTarget,
+    Txn, TxnReply,
 };
 use quorate_core::kv::lease::LeaseCall;
 use quorate_core::kv::mvcc::{EncodedKeyValue, EventKind, KeyValue};
-use quorate_core::types::{LeaseId, Revision};
+use quorate_core::types::{KeyRange, LeaseId, Revision};
 use quorate_core::v2::NodePath;
 use quorate_core::watch::{WatchEvent, WatchRequest};
 

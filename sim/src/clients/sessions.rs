@@ -13,7 +13,7 @@ use crate::faults::schedule::FaultClass;
 use crate::member::host::{PendingRequest, Process};
 use quorate_checker::history::{Keys, OpId, Outcome, Record, Refused, Request, Response};
 use quorate_core::command::{
-    Alarm, AlarmChange, AlarmKind, Command, KeyRange, OpReply, RequestError, prepare, validate,
+    Alarm, AlarmChange, AlarmKind, Command, OpReply, RequestError, prepare, validate,
 };
 use quorate_core::kv::auth::Caller;
 use quorate_core::machine::View;
@@ -21,7 +21,7 @@ use quorate_core::member::{
     Answer as MemberAnswer, Body, LocalRequestId, LogInput, Request as MemberRequest,
 };
 use quorate_core::storage::MemoryStore;
-use quorate_core::types::{RequestId, Revision};
+use quorate_core::types::{KeyRange, RequestId, Revision};
 use std::{
     collections::BTreeMap,
     task::{Context, Waker},

@@ -9,10 +9,10 @@ use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::randomness::Rng;
 use crate::engine::world::{Event, Phase, World};
 use crate::faults::schedule::{Fault, FaultClass};
-use quorate_core::command::{KeyRange, Range};
+use quorate_core::command::Range;
 use quorate_core::machine::MemoryRot;
 use quorate_core::member::DigestEvent;
-use quorate_core::types::Revision;
+use quorate_core::types::{KeyRange, Revision};
 
 /// The delay from the write of a key until its bit flips, and also from the flip to the next write.
 const ROT_DELAY: Nanos = 300 * MILLISECOND;

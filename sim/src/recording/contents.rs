@@ -1,9 +1,10 @@
 //! The contents of a member's state as named items, so that two states can be compared.
 
 use super::words;
-use quorate_core::command::{KeyRange, Range};
+use quorate_core::command::Range;
 use quorate_core::machine::View;
 use quorate_core::storage::MemoryStore;
+use quorate_core::types::KeyRange;
 use quorate_core::v2::{Listing, NodePath, WatchPoint};
 use std::collections::{BTreeMap, BTreeSet};
 

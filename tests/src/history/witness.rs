@@ -169,9 +169,9 @@ fn number(value: &[u8]) -> Option<OpId> {
 mod tests {
     use super::*;
     use quorate_core::{
-        command::{DeleteRange, KeyRange, Put, Txn, encode_command},
+        command::{DeleteRange, Put, Txn, encode_command},
         consensus::Configuration,
-        types::{Incarnation, MemberId, RequestId},
+        types::{Incarnation, KeyRange, MemberId, RequestId},
     };
 
     fn entry(index: u64, command: &Command) -> LogEntry {

@@ -12,9 +12,10 @@ use crate::{
     service::{Call, Service},
 };
 use quorate_core::{
-    command::{Command, KeyRange, Reply, encode_command},
+    command::{Command, Reply, encode_command},
     kv::auth::{AuthChange, AuthError, Caller, Permission, PermissionKind, ROOT},
     machine::View,
+    types::KeyRange,
 };
 use ring::rand::{SecureRandom as _, SystemRandom};
 use std::sync::Arc;

@@ -17,14 +17,14 @@ use bytes::Bytes;
 use quorate_core::{
     command::{
         Alarm, AlarmKind, Command, Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply,
-        KeyRange, Member, Op, OpReply, Put, PutReply, Range, RangeReply, RequestError, SortOrder, SortTarget,
-        Txn, TxnReply, validate,
+        Member, Op, OpReply, Put, PutReply, Range, RangeReply, RequestError, SortOrder, SortTarget, Txn,
+        TxnReply, validate,
     },
     kv::{
         auth::Caller,
         mvcc::{EncodedKeyValue, EventKind},
     },
-    types::{LeaseId, Revision, WatchId},
+    types::{KeyRange, LeaseId, Revision, WatchId},
     watch::{Canceled, WatchEvent, WatchLimit, WatchRequest, WatchResponse},
 };
 

@@ -13,12 +13,12 @@ use crate::{
 };
 use bytes::Bytes;
 use quorate_core::{
-    command::{Command, KeyRange, OpReply, RequestError, Txn, TxnReply, encode_command, validate},
+    command::{Command, OpReply, RequestError, Txn, TxnReply, encode_command, validate},
     kv::{
         auth::Caller,
         lock_queue::{Acquisition, Ownership, Waiter, WaiterEffect, WaiterInput},
     },
-    types::{LeaseId, Revision},
+    types::{KeyRange, LeaseId, Revision},
     watch::{Canceled, WatchEvent, WatchRequest},
 };
 use std::{collections::VecDeque, time::Instant};

@@ -12,8 +12,8 @@ use actix_web::{
 };
 use bytes::Bytes;
 use quorate_core::{
-    command::{AlarmKind, KeyRange, Range, RequestError},
-    types::timeline::Timeline,
+    command::{AlarmKind, Range, RequestError},
+    types::{KeyRange, timeline::Timeline},
 };
 use serde_json::json;
 use std::fmt::Write as _;

@@ -1,7 +1,7 @@
 //! Changes to users and roles, as log entries contain them.
 
 use super::{Account, Auth, AuthError, AuthRevision, Permission, ROOT, User, UserId, role_bytes};
-use crate::command::KeyRange;
+use crate::types::KeyRange;
 use alloc::{collections::BTreeSet, string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;
 use core::fmt;

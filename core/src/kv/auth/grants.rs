@@ -2,7 +2,7 @@
 
 use super::Permission;
 use super::interval::{Interval, is_before};
-use crate::command::KeyRange;
+use crate::types::KeyRange;
 use alloc::vec::Vec;
 
 /// Invariant: sorted, disjoint, and with a gap between neighbours.

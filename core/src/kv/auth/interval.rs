@@ -1,7 +1,7 @@
 //! An interval of keys with plain bounds. [`KeyRange`] gives some values of its end a special meaning, which
 //! would make intersections unsafe.
 
-use crate::command::KeyRange;
+use crate::types::KeyRange;
 use bytes::Bytes;
 
 /// All keys from `start` to before `end`. `None` is no upper bound.

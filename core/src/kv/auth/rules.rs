@@ -2,9 +2,9 @@
 
 use super::{Account, Auth, AuthError, AuthRevision, Interval, UserId};
 use crate::command::walk::{Branches, Visitor, walk};
-use crate::command::{Command, DeleteRange, KeyRange, Op, Put, Txn};
+use crate::command::{Command, DeleteRange, Op, Put, Txn};
 use crate::kv::lease::table::LeaseKeys;
-use crate::types::LeaseId;
+use crate::types::{KeyRange, LeaseId};
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 

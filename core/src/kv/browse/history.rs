@@ -1,11 +1,11 @@
 //! The changes of one key that clients can still read.
 
 use super::PAGE_ENTRIES_MAX;
-use crate::command::{KeyRange, RequestError};
+use crate::command::RequestError;
 use crate::kv::auth::Caller;
 use crate::machine::View;
 use crate::storage::StateReader;
-use crate::types::{LeaseId, Revision};
+use crate::types::{KeyRange, LeaseId, Revision};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::iter::successors;

@@ -3,9 +3,9 @@
 
 use super::waiter::{first, found};
 use super::{below, prefix};
-use crate::command::{KeyRange, Op, Txn, TxnReply};
+use crate::command::{Op, Txn, TxnReply};
 use crate::kv::mvcc::{EncodedKeyValue, EventKind};
-use crate::types::Revision;
+use crate::types::{KeyRange, Revision};
 use crate::watch::{WatchEvent, WatchRequest};
 use alloc::vec;
 use bytes::Bytes;

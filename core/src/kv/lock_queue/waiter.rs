@@ -10,11 +10,11 @@
 
 use super::{QueuePosition, below, prefix, queue_key, queue_position};
 use crate::command::{
-    Compare, CompareResult, CompareTarget, DeleteRange, KeyRange, Op, OpReply, Put, Range, SortOrder,
-    SortTarget, Txn, TxnReply,
+    Compare, CompareResult, CompareTarget, DeleteRange, Op, OpReply, Put, Range, SortOrder, SortTarget, Txn,
+    TxnReply,
 };
 use crate::kv::mvcc::EncodedKeyValue;
-use crate::types::{LeaseId, Revision};
+use crate::types::{KeyRange, LeaseId, Revision};
 use alloc::vec;
 use bytes::Bytes;
 

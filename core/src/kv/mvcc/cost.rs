@@ -4,8 +4,9 @@ use super::read;
 use super::store::{KeyBounds, Store};
 use super::tree::Sum;
 use crate::command::walk::{Branches, Visitor, walk};
-use crate::command::{ApplyError, COMMAND_KEYS_MAX, Command, KeyRange, Op, Txn};
+use crate::command::{ApplyError, COMMAND_KEYS_MAX, Command, Op, Txn};
 use crate::storage::StateReader;
+use crate::types::KeyRange;
 use core::convert::Infallible;
 
 /// How to estimate the number of keys that an interval had at an older revision.

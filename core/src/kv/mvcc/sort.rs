@@ -153,11 +153,10 @@ async fn merge<R: StateReader>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::KeyRange;
     use crate::kv::mvcc::{at_once, read::range};
     use crate::storage::MemoryStore;
     use crate::storage::compression::Value;
-    use crate::types::{LeaseId, Revision};
+    use crate::types::{KeyRange, LeaseId, Revision};
     use alloc::format;
 
     #[test]

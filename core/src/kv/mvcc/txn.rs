@@ -11,12 +11,12 @@ use super::stop::Stop;
 use super::store::{KeyBounds, Store};
 use crate::command::walk::{Branches, Visitor, walk};
 use crate::command::{
-    ApplyError, Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply, KeyRange, Op, OpReply,
-    Put, PutReply, Range, RangeReply, Txn, TxnReply, ValueForm,
+    ApplyError, Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply, Op, OpReply, Put,
+    PutReply, Range, RangeReply, Txn, TxnReply, ValueForm,
 };
 use crate::storage::compression;
 use crate::storage::{Direction, ReadFailed, StateReader};
-use crate::types::{LeaseId, Revision, RevisionId};
+use crate::types::{KeyRange, LeaseId, Revision, RevisionId};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::cmp::Ordering;

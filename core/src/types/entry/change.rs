@@ -1,7 +1,6 @@
 //! Membership changes and the configurations that they result in.
 
 use super::Configuration;
-use crate::command::RequestError;
 use crate::types::MemberId;
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -163,21 +162,6 @@ impl Configuration {
         let mut next = Self { outgoing: BTreeSet::new(), ..self.clone() };
         next.peer_urls.retain(|member, _| self.voters.contains(member) || self.learners.contains(member));
         next
-    }
-}
-
-impl From<ChangeError> for RequestError {
-    fn from(refusal: ChangeError) -> Self {
-        match refusal {
-            ChangeError::MemberExists => Self::MemberExists,
-            ChangeError::PeerUrlExists => Self::PeerUrlExists,
-            ChangeError::MemberNotFound => Self::MemberNotFound,
-            ChangeError::NotLearner => Self::NotLearner,
-            ChangeError::LearnerNotReady => Self::LearnerNotReady,
-            ChangeError::TooManyLearners => Self::TooManyLearners,
-            ChangeError::NotEnoughStarted => Self::NotEnoughStarted,
-            ChangeError::Unhealthy => Self::Unhealthy,
-        }
     }
 }
 

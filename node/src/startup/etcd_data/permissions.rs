@@ -6,12 +6,12 @@ use crate::storage::import::DatabaseFile;
 use bytes::Bytes;
 use quorate_core::{
     backup::{Database, FileDamage},
-    command::{Command, KeyRange, Op, Put, Txn},
+    command::{Command, Op, Put, Txn},
     kv::{
         auth::{Auth, Caller},
         mvcc::EncodedKeyValue,
     },
-    types::{LeaseId, LogIndex},
+    types::{KeyRange, LeaseId, LogIndex},
 };
 use std::collections::BTreeMap;
 

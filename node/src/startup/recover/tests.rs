@@ -230,7 +230,7 @@ fn a_member_is_new_until_it_has_an_entry_from_a_leader() {
 #[test]
 fn announced_members_are_read_from_unapplied_entries() {
     let home = tempfile::tempdir().unwrap();
-    let range = quorate_core::command::KeyRange { key: vec![1].into(), end: Vec::new().into() };
+    let range = quorate_core::types::KeyRange { key: vec![1].into(), end: Vec::new().into() };
     let delete = Command::DeleteRange(quorate_core::command::DeleteRange { range, prev_kv: false });
     found(home.path(), &[announcement(3, 7), command(4, &delete), announcement(5, 8)]);
     let recovery = recover(&open(home.path()), &flags("one"), MemoryBudget::default()).unwrap();

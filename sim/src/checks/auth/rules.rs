@@ -1,9 +1,9 @@
 //! A model of the permissions, derived from the log. It uses plain lists and linear search, so that it is
 //! independent of the production code.
 
-use quorate_core::command::{Command, DeleteRange, KeyRange, Op, Put, Txn};
+use quorate_core::command::{Command, DeleteRange, Op, Put, Txn};
 use quorate_core::kv::auth::{AuthChange, Caller, Permission, PermissionKind, ROOT, UserId};
-use quorate_core::types::LeaseId;
+use quorate_core::types::{KeyRange, LeaseId};
 
 /// The id in a token that is valid but names no user.
 const NOBODY: UserId = UserId(0);

@@ -4,11 +4,11 @@ use super::super::{parts::Files, writer::StateWriter};
 use super::*;
 use crate::storage::disk_bytes;
 use quorate_core::{
-    command::{Command, Compact, KeyRange, Put, Range, encode_command},
+    command::{Command, Compact, Put, Range, encode_command},
     kv::mvcc::CleaningLimits,
     machine::{Machine, MachineEffect, MachineInput, MachineLimits, MachineSettings},
     types::{
-        Incarnation, LogId, MemberId, RequestId, Term,
+        Incarnation, KeyRange, LogId, MemberId, RequestId, Term,
         entry::{Entry, Payload},
     },
 };
