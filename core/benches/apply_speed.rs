@@ -6,10 +6,10 @@ use bytes::Bytes;
 use quorate_core::command::{Command, DeleteRange, LeaseGrant, LeaseRevoke, Put, Range, encode_command};
 use quorate_core::consensus::{Entry, Payload};
 use quorate_core::machine::{Machine, MachineEffect, MachineInput, MachineLimits, MachineSettings};
-use quorate_core::storage::MemoryStore;
 use quorate_core::types::{
     Incarnation, KeyRange, LeaseId, LogId, LogIndex, MemberId, RequestId, Revision, Term,
 };
+use quorate_testkit::MemoryStore;
 use std::{env, fs, hint::black_box, process, sync::Arc, thread};
 
 const KEYS: u64 = 1_000_000;

@@ -19,7 +19,6 @@
 
 extern crate alloc;
 
-pub mod backup;
 pub mod cluster;
 pub mod command;
 pub mod consensus;
@@ -67,19 +66,16 @@ pub const LIMIT_CONSTANTS: &[(&str, &dyn core::fmt::Debug)] = named_constants! {
     crate::v2::request => EXPIRED_MAX;
 };
 
-/// Makes the compiler generate the generic actors for the store in memory once, in this crate. Otherwise each test
-/// program generates them again.
-#[cfg(all(feature = "memory-store", not(test)))]
-#[doc(hidden)]
-#[inline(never)]
-#[must_use]
-pub fn generic_actors() -> [*const (); 5] {
-    use {machine::Machine, member::StateHalf, storage::MemoryStore, watch::Hub};
-    [
-        Machine::<MemoryStore>::open as _,
-        StateHalf::<MemoryStore>::step as _,
-        StateHalf::<MemoryStore>::flush as _,
-        Hub::<MemoryStore>::step as _,
-        Hub::<MemoryStore>::flush as _,
-    ]
+#[cfg(test)]
+extern crate self as quorate_core;
+
+/// The sources of `quorate-testkit`. Unit tests cannot use that package: it is built on another build of this
+/// crate, with other types.
+#[cfg(test)]
+#[path = "../testkit/src"]
+pub mod testkit {
+    pub mod memory;
+    pub mod v2_model;
+
+    pub use memory::MemoryStore;
 }

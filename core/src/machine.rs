@@ -7,8 +7,9 @@ pub(crate) mod compaction_hashes;
 mod compactor;
 mod divergence;
 mod effect;
+mod export;
 mod import_check;
-pub(crate) mod imported;
+mod imported;
 mod leases;
 mod opening;
 mod tables;
@@ -18,10 +19,11 @@ mod view;
 mod write_behind;
 
 pub use compactor::CompactionCounts;
-#[cfg(feature = "memory-store")]
+#[cfg(feature = "test-hooks")]
 pub use divergence::MemoryRot;
 pub use effect::{MachineEffect, MachineInput};
 pub use import_check::ImportCheck;
+pub use imported::{ImportWriter, Imported, ImportedVersion};
 pub use transfer::{Receiving, note_receiving, receiving};
 pub use verify::{StoreSummary, verify};
 pub use view::View;

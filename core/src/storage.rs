@@ -2,13 +2,8 @@
 
 pub mod codec;
 pub(crate) mod compression;
-#[cfg(feature = "memory-store")]
-mod memory;
-pub(crate) mod protobuf;
+pub mod protobuf;
 pub(crate) mod rows;
-
-#[cfg(feature = "memory-store")]
-pub use memory::{BAD_CHECKSUM, MemoryStore, READ_ERROR};
 
 use crate::types::{RevisionId, SegmentId};
 use alloc::{string::String, vec::Vec};

@@ -20,8 +20,6 @@ mod counts;
 mod error;
 mod etcd_store;
 pub(crate) mod event;
-#[cfg(any(test, feature = "memory-store"))]
-pub mod model;
 mod node;
 pub mod path;
 pub(crate) mod request;

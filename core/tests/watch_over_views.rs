@@ -10,12 +10,13 @@ use quorate_core::consensus::{Configuration, Entry, Payload};
 use quorate_core::kv::mvcc::{CleaningLimits, EncodedKeyValue, EventKind, KeyValue};
 use quorate_core::machine::{Machine, MachineLimits, MachineSettings, View};
 use quorate_core::machine::{MachineEffect, MachineInput};
-use quorate_core::storage::{MemoryStore, Table, WriteBatch};
+use quorate_core::storage::{Table, WriteBatch};
 use quorate_core::types::{
     BatchNumber, Incarnation, KeyRange, LogId, LogIndex, MemberId, Now, RequestId, Revision, StreamId, Term,
     WatchId,
 };
 use quorate_core::watch::{Canceled, Hub, HubEffect, HubInput, HubLimits, WatchEvent, WatchRequest};
+use quorate_testkit::MemoryStore;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 use rows::count;

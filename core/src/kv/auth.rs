@@ -204,7 +204,7 @@ impl Auth {
     }
 
     /// Creates users and roles from a snapshot or from etcd's database.
-    pub(crate) fn imported(
+    pub fn imported(
         is_enabled: bool,
         revision: AuthRevision,
         roles: impl IntoIterator<Item = (String, Vec<Permission>)>,
@@ -258,7 +258,7 @@ impl Auth {
     }
 
     /// Adds everything but the secrets. Each member of etcd 3.4 has hashed the passwords with its own salt.
-    pub(crate) fn hash_into(&self, hash: &mut RunningHash) {
+    pub fn hash_into(&self, hash: &mut RunningHash) {
         hash.encoded(&(self.is_enabled, self.revision, &self.roles));
         for (name, user) in self.users() {
             hash.encoded(&(name, user.id, user.password_since, user.password_hash.is_some(), &user.roles));

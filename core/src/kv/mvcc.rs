@@ -49,7 +49,7 @@ mod meter;
 pub(crate) mod read;
 pub(crate) mod recorder;
 pub(crate) mod revision_id;
-#[cfg(feature = "memory-store")]
+#[cfg(feature = "test-hooks")]
 mod rot;
 pub(crate) mod row;
 pub(crate) mod scrub;
@@ -61,8 +61,9 @@ pub(crate) mod txn;
 mod unread;
 
 pub use cleaning::{Cleaning, CleaningLimits, Part, Rewrite};
+pub use hash::RunningHash;
 pub use meter::{Meter, at_once};
-pub use row::{EncodedKeyValue, KeyValue, StoredKeyValue};
+pub use row::{EncodedKeyValue, KeyValue, KeyValueRef, StoredKeyValue};
 pub use unread::Unread;
 
 use crate::types::{Revision, RevisionId};

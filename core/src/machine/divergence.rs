@@ -47,7 +47,7 @@ impl<R: StateReader> Machine<R> {
 }
 
 /// A kind of memory error that no checksum detects.
-#[cfg(feature = "memory-store")]
+#[cfg(feature = "test-hooks")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MemoryRot {
     /// One bit of a key's record in the index.
@@ -56,7 +56,7 @@ pub enum MemoryRot {
     Value,
 }
 
-#[cfg(feature = "memory-store")]
+#[cfg(feature = "test-hooks")]
 impl<R: StateReader> Machine<R> {
     /// Flips a bit in memory. Returns `false` if the key or its row is not there.
     pub fn rot(&mut self, key: &[u8], rot: MemoryRot) -> bool {

@@ -1,18 +1,22 @@
-//! Writes the rows other than key-values for a state that was imported from etcd.
+//! Writes the rows of a state that is imported from files.
 
 use super::ImportCheck;
 use super::tables::{self, Applied};
 use crate::command::{Alarm, MemberAttributes};
+use crate::kv::auth::{Auth, write_changed};
 use crate::kv::lease::Lease;
-use crate::kv::mvcc::hash::RunningHash;
-use crate::storage::WriteBatch;
+use crate::kv::mvcc::{
+    KeyValueRef, RunningHash, index::Version, index_log::IndexLog, row::Row, store::tombstone,
+};
+use crate::storage::{Table, WriteBatch, compression, revision_key};
 use crate::types::entry::Configuration;
-use crate::types::{LeaseId, LogId, MemberId, Revision};
+use crate::types::{LeaseId, LogId, MemberId, Revision, RevisionId};
 use alloc::collections::{BTreeMap, BTreeSet};
+use bytes::Bytes;
 
-/// The contents of a state store, except key-values, users and the v2 tree.
+/// The contents of a state store, except key-values.
 #[derive(Debug)]
-pub(crate) struct Imported<'a> {
+pub struct Imported<'a> {
     pub applied: LogId,
     pub revision: Revision,
     /// -1 if the state was never compacted.
@@ -24,25 +28,82 @@ pub(crate) struct Imported<'a> {
     pub removed: &'a BTreeSet<MemberId>,
     pub alarms: &'a BTreeSet<Alarm>,
     pub leases: &'a BTreeMap<LeaseId, Lease>,
+    pub auth: &'a Auth,
+    /// As from [`super::View::v2_rows`].
+    pub v2_rows: &'a BTreeMap<Bytes, Bytes>,
 }
 
-/// Writes the last rows of an imported state.
-pub(crate) fn write(state: &Imported<'_>, batch: &mut WriteBatch) {
-    tables::write_format(batch);
-    Applied { applied: state.applied, revision: state.revision, chain: RunningHash::default() }.write(batch);
-    tables::write_import_check(Some(&ImportCheck::default()), batch);
-    if state.compact_revision.0 > 0 {
-        tables::write_compact_revision(state.compact_revision, batch);
+/// A change that an [`ImportWriter`] has added.
+#[derive(Clone, Copy, Debug)]
+pub struct ImportedVersion(Version);
+
+impl ImportedVersion {
+    /// 0 for a tombstone, and for a key without a lease.
+    #[must_use]
+    pub const fn lease(&self) -> LeaseId {
+        self.0.lease
     }
-    if state.incomplete_through.0 > 0 {
-        tables::write_imported(state.incomplete_through, batch);
+}
+
+/// Fills an empty state store, without an index in memory.
+#[derive(Debug, Default)]
+pub struct ImportWriter {
+    index_log: IndexLog,
+    /// The rows so far. The caller may take and store them at any time.
+    pub batch: WriteBatch,
+}
+
+impl ImportWriter {
+    /// Adds a change. Changes must come in the order of their ids.
+    pub fn add(&mut self, id: RevisionId, found: KeyValueRef<'_>, is_tombstone: bool) -> ImportedVersion {
+        let (version, row) = if is_tombstone {
+            tombstone(id, found.key)
+        } else {
+            // Version 0 would mark a tombstone in the index.
+            let fields = KeyValueRef { modified: id.main, version: found.version.max(1), ..found };
+            compression::with_smallest(found.value, |value| {
+                (Version::of(&fields, value, id.sub), Row::put(&fields, value))
+            })
+        };
+        self.index_log.note(found.key, &version, &mut self.batch);
+        self.batch.put(Table::Revisions, Bytes::copy_from_slice(&revision_key(id)), row.into_stored());
+        ImportedVersion(version)
     }
-    tables::write_configuration(state.configuration, batch);
-    tables::write_founders(state.configuration.peer_urls.len() as u64, batch);
-    tables::write_attributes(state.attributes, batch);
-    tables::write_removed(state.removed, batch);
-    tables::write_alarms(state.alarms, batch);
-    for (id, lease) in state.leases {
-        tables::write_lease(*id, lease, batch);
+
+    /// Replaces the newest version of a key by one without its lease, in the index only.
+    pub fn remove_lease(&mut self, key: &[u8], ImportedVersion(version): ImportedVersion) {
+        let lease_bytes = KeyValueRef { lease: version.lease, ..KeyValueRef::default() }.encode().0.len();
+        let length = version.length - u32::try_from(lease_bytes).expect("a number has at most 11 bytes");
+        self.index_log.note(key, &Version { lease: LeaseId(0), length, ..version }, &mut self.batch);
+    }
+
+    /// Returns the last batch, which makes the state usable.
+    #[must_use]
+    pub fn finish(mut self, state: &Imported<'_>) -> WriteBatch {
+        let batch = &mut self.batch;
+        self.index_log.flush(batch);
+        for (key, row) in state.v2_rows {
+            batch.put(Table::Meta, key.clone(), row.clone());
+        }
+        write_changed(&Auth::default(), state.auth, batch);
+        tables::write_format(batch);
+        Applied { applied: state.applied, revision: state.revision, chain: RunningHash::default() }
+            .write(batch);
+        tables::write_import_check(Some(&ImportCheck::default()), batch);
+        if state.compact_revision.0 > 0 {
+            tables::write_compact_revision(state.compact_revision, batch);
+        }
+        if state.incomplete_through.0 > 0 {
+            tables::write_imported(state.incomplete_through, batch);
+        }
+        tables::write_configuration(state.configuration, batch);
+        tables::write_founders(state.configuration.peer_urls.len() as u64, batch);
+        tables::write_attributes(state.attributes, batch);
+        tables::write_removed(state.removed, batch);
+        tables::write_alarms(state.alarms, batch);
+        for (id, lease) in state.leases {
+            tables::write_lease(*id, lease, batch);
+        }
+        self.batch
     }
 }

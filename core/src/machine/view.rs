@@ -208,11 +208,6 @@ impl<R: StateReader> View<R> {
         self.v2.auth()
     }
 
-    /// The stored rows of the v2 tree after the key `after`, for a backup.
-    pub fn v2_rows<'a>(&'a self, after: Option<&'a [u8]>) -> impl Iterator<Item = (Bytes, Bytes)> + 'a {
-        v2::stored_rows(&self.v2, after)
-    }
-
     /// A node of the v2 tree. A directory includes its direct children, or all descendants if `recursive`.
     /// Hidden nodes are left out.
     pub fn v2_get(&self, path: &NodePath, recursive: bool, bytes_max: u64) -> Result<Listing, v2::Error> {
@@ -244,7 +239,7 @@ impl<R: StateReader> View<R> {
     }
 
     /// The oldest version that a compaction at `revision` must still remove. Visits the whole index.
-    #[cfg(feature = "memory-store")]
+    #[cfg(feature = "test-hooks")]
     #[must_use]
     pub fn uncompacted(&self, revision: Revision) -> Option<crate::types::RevisionId> {
         let oldest = self.store.index.records().filter_map(|record| {

@@ -327,7 +327,7 @@ impl<R: StateReader> StateHalf<R> {
     }
 
     /// See [`Machine::rot`].
-    #[cfg(feature = "memory-store")]
+    #[cfg(feature = "test-hooks")]
     pub fn rot(&mut self, key: &[u8], rot: crate::machine::MemoryRot) -> bool {
         self.machine.rot(key, rot)
     }

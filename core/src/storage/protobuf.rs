@@ -7,31 +7,31 @@ const VARINT: u8 = 0;
 const LENGTH_DELIMITED: u8 = 2;
 
 /// The tag of a number field. Only for field numbers up to 15: their tags have one byte.
-pub(crate) const fn number_tag(field: u8) -> u8 {
+pub const fn number_tag(field: u8) -> u8 {
     field << 3 | VARINT
 }
 
 /// The tag of a field with bytes, text or a message. Only for field numbers up to 15.
-pub(crate) const fn bytes_tag(field: u8) -> u8 {
+pub const fn bytes_tag(field: u8) -> u8 {
     field << 3 | LENGTH_DELIMITED
 }
 
 #[expect(clippy::cast_sign_loss, reason = "protobuf's int64 is two's complement")]
-pub(crate) fn put_number(tag: u8, number: i64, out: &mut Vec<u8>) {
+pub fn put_number(tag: u8, number: i64, out: &mut Vec<u8>) {
     if number != 0 {
         out.push(tag);
         put_varint(number as u64, out);
     }
 }
 
-pub(crate) fn put_bytes(tag: u8, bytes: &[u8], out: &mut Vec<u8>) {
+pub fn put_bytes(tag: u8, bytes: &[u8], out: &mut Vec<u8>) {
     if !bytes.is_empty() {
         put_message(tag, bytes, out);
     }
 }
 
 /// A nested message is written even if it is empty.
-pub(crate) fn put_message(tag: u8, bytes: &[u8], out: &mut Vec<u8>) {
+pub fn put_message(tag: u8, bytes: &[u8], out: &mut Vec<u8>) {
     out.push(tag);
     put_varint(bytes.len() as u64, out);
     out.extend_from_slice(bytes);
@@ -66,7 +66,7 @@ pub(crate) fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Field<'a> {
+pub enum Field<'a> {
     Number(u64),
     Bytes(&'a [u8]),
 }
@@ -83,7 +83,7 @@ impl<'a> Field<'a> {
 }
 
 /// The fields of a message in order, with their numbers; `None` if the message is malformed.
-pub(crate) fn fields(mut bytes: &[u8]) -> Option<Vec<(u64, Field<'_>)>> {
+pub fn fields(mut bytes: &[u8]) -> Option<Vec<(u64, Field<'_>)>> {
     let mut fields = Vec::new();
     while !bytes.is_empty() {
         let tag = take_varint(&mut bytes)?;

@@ -9,6 +9,7 @@ use super::space::SpaceWriter;
 use crate::storage::WriteBatch;
 use crate::types::WallMs;
 use alloc::vec::Vec;
+use bytes::Bytes;
 
 /// Changed nodes in order. `None`: the node was deleted.
 pub type NodeChanges = Vec<(NodePath, Option<Node>)>;
@@ -32,6 +33,11 @@ impl EtcdStore {
     pub fn nodes(&self) -> impl Iterator<Item = (NodePath, &Node)> {
         let nodes = self.0.space().nodes.range::<[u8]>(None, None);
         nodes.filter_map(|(key, node)| Some((NodePath::from_key(key)?, node)))
+    }
+
+    /// The rows that a state store has for these nodes, in key order.
+    pub fn rows(&self) -> impl Iterator<Item = (Bytes, Bytes)> {
+        rows::stored(self.0.space(), None)
     }
 
     /// Applies a logged request, which may be rejected. etcd logs the time at which a node `expires`, in

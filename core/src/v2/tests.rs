@@ -1,9 +1,10 @@
-//! Tests each request, and compares random requests with the [`super::model`].
+//! Tests each request, and compares random requests with the [`Model`].
 
 use super::event::HISTORY_BYTES;
-use super::model::Model;
 use super::*;
-use crate::storage::{MemoryStore, WriteBatch};
+use crate::storage::WriteBatch;
+use crate::testkit::MemoryStore;
+use crate::testkit::v2_model::Model;
 use crate::types::WallMs;
 use alloc::{borrow::ToOwned, format, string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;

@@ -5,9 +5,9 @@ use quorate_core::cluster::survivors::continue_alone;
 use quorate_core::command::{Command, encode_command};
 use quorate_core::consensus::{Configuration, Entry, Payload};
 use quorate_core::machine::{Machine, MachineEffect, MachineInput, MachineLimits, MachineSettings};
-use quorate_core::storage::MemoryStore;
 use quorate_core::types::{ClusterId, Incarnation, LogId, MemberId, RequestId, Revision, Term};
 use quorate_core::wal::{Identity, Planner, Record, Recovered, WalSettings, bootstrap_entries};
+use quorate_testkit::MemoryStore;
 
 const BUMP: i64 = 1_000;
 

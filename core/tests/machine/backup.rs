@@ -2,10 +2,6 @@
 
 use crate::member::{Member, delete, limits, put, settings};
 use bytes::Bytes;
-use quorate_core::backup::{
-    BLOCK_BYTES, BackupWalk, Database, Destination, EtcdState, FileBytes, FileDamage, ImportedKeys, Importer,
-    Versions,
-};
 use quorate_core::command::{
     Alarm, AlarmChange, AlarmKind, Command, Compact, LeaseGrant, LeaseRevoke, MemberAttributes, Op, Put,
     Range, Txn,
@@ -13,8 +9,12 @@ use quorate_core::command::{
 use quorate_core::consensus::Configuration;
 use quorate_core::kv::auth::{AuthChange, Permission, PermissionKind};
 use quorate_core::machine::{Machine, View};
-use quorate_core::storage::MemoryStore;
 use quorate_core::types::{KeyRange, LeaseId, LogId, LogIndex, MemberId, Revision, Term};
+use quorate_etcd::{
+    BLOCK_BYTES, BackupWalk, Database, Destination, EtcdState, FileBytes, FileDamage, ImportedKeys, Importer,
+    Versions,
+};
+use quorate_testkit::MemoryStore;
 
 const MEMBER: MemberId = MemberId(1);
 const RESTORED: LogId = LogId { term: Term(1), index: LogIndex(3) };

@@ -14,10 +14,11 @@ use quorate_core::consensus::{Configuration, Entry, Payload};
 use quorate_core::kv::mvcc::{Event, EventKind, KeyValue, Meter, at_once};
 use quorate_core::machine::{Machine, MachineLimits, MachineSettings, View};
 use quorate_core::machine::{MachineEffect, MachineInput};
-use quorate_core::storage::{MemoryStore, Table, WriteBatch};
+use quorate_core::storage::{Table, WriteBatch};
 use quorate_core::types::{
     BatchNumber, Incarnation, KeyRange, LeaseId, LogId, LogIndex, MemberId, RequestId, Revision, Term,
 };
+use quorate_testkit::MemoryStore;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 use std::collections::VecDeque;

@@ -9,10 +9,10 @@ use quorate_core::command::{
 use quorate_core::consensus::{Entry, Payload};
 use quorate_core::machine::{Machine, MachineLimits, MachineSettings};
 use quorate_core::machine::{MachineEffect, MachineInput};
-use quorate_core::storage::MemoryStore;
 use quorate_core::types::{
     BatchNumber, Incarnation, KeyRange, LogId, LogIndex, MemberId, RequestId, Revision, Term,
 };
+use quorate_testkit::MemoryStore;
 use std::sync::Arc;
 
 struct Member {

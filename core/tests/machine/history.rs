@@ -3,12 +3,12 @@
 use crate::backup::{File, destination, everything, save};
 use crate::member::{Member, delete, limits, put, settings};
 use bytes::Bytes;
-use quorate_core::backup::{Base, Database, EtcdState, Importer, bases_for, change_row};
 use quorate_core::command::{Command, Compact, LeaseGrant, LeaseRevoke, Op, Put, Txn};
 use quorate_core::kv::mvcc::{EncodedKeyValue, EventKind};
 use quorate_core::machine::Machine;
-use quorate_core::storage::MemoryStore;
 use quorate_core::types::{LeaseId, Revision, WallMs};
+use quorate_etcd::{Base, Database, EtcdState, Importer, bases_for, change_row};
+use quorate_testkit::MemoryStore;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 use std::collections::BTreeMap;

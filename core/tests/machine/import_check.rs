@@ -3,12 +3,12 @@
 
 use crate::backup::{destination, import, save};
 use crate::member::{Member, limits, put, settings};
-use quorate_core::backup::Destination;
 use quorate_core::command::{Command, ImportStep, LeaseGrant, Put, encode_for};
 use quorate_core::consensus::{Configuration, Payload};
 use quorate_core::kv::auth::{AuthChange, AuthRevision};
 use quorate_core::machine::{Machine, MachineEffect};
 use quorate_core::types::{LeaseId, MemberId, RequestId};
+use quorate_etcd::Destination;
 
 const VOTERS: [MemberId; 3] = [MemberId(1), MemberId(2), MemberId(3)];
 

@@ -8,10 +8,11 @@ use quorate_core::consensus::{Configuration, Entry, Payload};
 use quorate_core::kv::auth::Caller;
 use quorate_core::kv::mvcc::{CleaningLimits, EncodedKeyValue, Event, EventKind};
 use quorate_core::machine::{Machine, MachineEffect, MachineInput, MachineLimits, MachineSettings, View};
-use quorate_core::storage::{MemoryStore, RowOp, StateReader, Table};
+use quorate_core::storage::{RowOp, StateReader, Table};
 use quorate_core::types::{
     BatchNumber, Incarnation, KeyRange, LogId, MemberId, RequestId, Revision, RevisionId, Term,
 };
+use quorate_testkit::MemoryStore;
 
 pub(crate) type Effect = MachineEffect<MemoryStore>;
 

@@ -5,8 +5,9 @@ use crate::rows::count;
 use bytes::Bytes;
 use quorate_core::command::{Command, Compact, Op, Range, RequestError};
 use quorate_core::machine::{Machine, MachineInput, MachineLimits};
-use quorate_core::storage::{MemoryStore, ReadFailed, StateReader, Table, WriteBatch, revision_key};
+use quorate_core::storage::{ReadFailed, StateReader, Table, WriteBatch, revision_key};
 use quorate_core::types::{Revision, RevisionId};
+use quorate_testkit::MemoryStore;
 
 fn write_format(member: &mut Member, format: u32) {
     let mut row = vec![];

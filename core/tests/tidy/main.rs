@@ -52,7 +52,8 @@ fn files(ending: &str) -> Vec<Text> {
 
 /// The Rust files of the packages that the program `quorate` is built from.
 fn product() -> impl Iterator<Item = Text> {
-    let folders = ["core/src/", "web/src/", "node/src/", "node/tools/src/", "node/program/src/"];
+    let folders =
+        ["core/src/", "core/etcd/src/", "web/src/", "node/src/", "node/tools/src/", "node/program/src/"];
     files(".rs").into_iter().filter(move |file| folders.iter().any(|folder| file.path.starts_with(folder)))
 }
 

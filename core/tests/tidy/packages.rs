@@ -22,7 +22,7 @@ const UNREACHABLE: [(&str, &[&str]); 4] = [
     ("quorate-checker", &["quorate-core", "quorate-web", "quorate-node", "madsim"]),
     ("quorate-core", &["quorate-web", "quorate-node", "madsim", "tokio"]),
     ("quorate-web", &["quorate-node", "madsim", "quorate-checker"]),
-    ("node", &["madsim", "sim", "quorate-checker"]),
+    ("node", &["madsim", "sim", "quorate-checker", "quorate-testkit"]),
 ];
 
 /// The packages that `cargo tree` lists with these arguments, each with its features.
@@ -45,6 +45,12 @@ fn core_has_only_the_listed_dependencies() {
     let packages = tree("-p quorate-core --edges=normal,build --depth=1");
     let names: Vec<&String> = packages[1..].iter().map(|(name, _)| name).collect();
     assert_eq!(names, CORE_DEPENDENCIES, "a new dependency of core is a decision: list it above");
+    for package in ["quorate-etcd", "quorate-testkit"] {
+        let packages = tree(&format!("-p {package} --edges=normal,build --depth=1"));
+        let names = packages[1..].iter().map(|(name, _)| name.as_str());
+        let others = names.filter(|name| *name != "quorate-core" && !CORE_DEPENDENCIES.contains(name));
+        assert_none(others, &format!("{package} may use only core and its dependencies"));
+    }
 }
 
 #[test]
@@ -62,7 +68,7 @@ fn no_package_reaches_a_forbidden_package() {
 
 #[test]
 fn the_product_is_built_without_the_features_for_tests() {
-    for feature in ["memory-store", "later-release"] {
+    for feature in ["test-hooks", "later-release"] {
         assert!(has_feature(feature, "--workspace"), "{feature} was renamed");
         assert!(
             !has_feature(feature, "-p node -p tests -p bench --edges=normal"),

@@ -13,11 +13,13 @@ fn assert_no_file(is_wrong: impl Fn(&Text) -> bool, next_step: &str) {
 /// With these attributes, the compiler proves that `core` does no I/O.
 #[test]
 fn core_is_compiled_without_std_and_unsafe_code() {
-    assert!(document("core/src/lib.rs").contains("\n#![no_std]\n#![forbid(unsafe_code)]\n"));
-    assert_no_file(
-        |file| file.path.starts_with("core/src/") && file.text.contains("extern crate std"),
-        "move the tests that need std to core/tests",
-    );
+    for folder in ["core/src/", "core/etcd/src/", "core/testkit/src/"] {
+        assert!(document(&format!("{folder}lib.rs")).contains("\n#![no_std]\n#![forbid(unsafe_code)]\n"));
+        assert_no_file(
+            |file| file.path.starts_with(folder) && file.text.contains("extern crate std"),
+            "move the tests that need std to core/tests",
+        );
+    }
 }
 
 /// Clippy has no lint for these attributes.

@@ -2,9 +2,9 @@
 
 use crate::cluster::{Cluster, stream};
 use quorate_core::machine::MachineLimits;
-use quorate_core::storage::MemoryStore;
 use quorate_core::types::{KeyRange, Revision};
 use quorate_core::watch::{HubInput, HubLimits, WatchRequest};
+use quorate_testkit::MemoryStore;
 
 #[test]
 fn a_watch_catches_up_from_disk() {

@@ -11,13 +11,14 @@ use quorate_core::member::{
     self, Answer, BatchLimits, Body, LocalRequestId, LogEffect, LogHalf, LogInput, MemberSettings, Request,
     StateEffect, StateHalf, StateInput, StoreDone, StoreWork, SyncLimits, WalDone, WalWork,
 };
-use quorate_core::storage::{MemoryStore, WalOp};
+use quorate_core::storage::WalOp;
 use quorate_core::types::{
     BatchNumber, ClusterId, Incarnation, KeyRange, MemberId, Monotonic, Now, SegmentId, StreamId, WallMs,
     WriteNumber,
 };
 use quorate_core::wal::{Identity, Planner, Recovery, WalSettings, bootstrap_entries};
 use quorate_core::watch::{Hub, HubInput, HubLimits};
+use quorate_testkit::MemoryStore;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Write};
 use std::sync::Arc;

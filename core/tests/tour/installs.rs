@@ -11,13 +11,13 @@ use quorate_core::member::{
     self, Answer, BatchLimits, LocalRequestId, MemberSettings, PendingReply, SnapshotEvent, SnapshotLimits,
     StateEffect, StateHalf, StateInput, StoreDone, StoreWork, ToLogHalf, ToStateHalf,
 };
-use quorate_core::storage::MemoryStore;
 use quorate_core::types::timeline::Timeline;
 use quorate_core::types::{
     ClusterId, Incarnation, LeaseId, LogId, LogIndex, MemberId, Monotonic, Now, RequestId, Revision, Term,
     WallMs, WriteNumber,
 };
 use quorate_core::wal::{Identity, Planner, WalSettings, bootstrap_entries};
+use quorate_testkit::MemoryStore;
 use std::{collections::VecDeque, time::Duration};
 
 const SENDER: MemberId = MemberId(1);

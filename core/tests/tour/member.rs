@@ -12,12 +12,12 @@ use quorate_core::member::{
     self, Body, LocalRequestId, LogEffect, LogHalf, LogInput, MemberEvent, MemberLimits, MemberSettings,
     Request, ToLogHalf, WalDone, WalWork,
 };
-use quorate_core::storage::MemoryStore;
 use quorate_core::types::{
     ClusterId, Incarnation, LogId, LogIndex, MemberId, Monotonic, Now, ReadId, Revision, Term, WallMs,
     WriteNumber,
 };
 use quorate_core::wal::{Identity, Planner, WalSettings, bootstrap_entries};
+use quorate_testkit::MemoryStore;
 use std::time::Duration;
 
 pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_millis(1_000);

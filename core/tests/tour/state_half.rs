@@ -10,7 +10,6 @@ use quorate_core::member::{
     self, BatchLimits, LocalRequestId, MemberSettings, PaceLimits, PendingReply, StateEffect, StateHalf,
     StateInput, StoreDone, StoreWork, ToLogHalf, ToStateHalf,
 };
-use quorate_core::storage::MemoryStore;
 use quorate_core::types::timeline::Timeline;
 use quorate_core::types::{
     BatchNumber, ClusterId, Incarnation, LeaseId, LogId, LogIndex, MemberId, Monotonic, Now, RequestId,
@@ -18,6 +17,7 @@ use quorate_core::types::{
 };
 use quorate_core::v2;
 use quorate_core::wal::{Identity, Planner, WalSettings, bootstrap_entries};
+use quorate_testkit::MemoryStore;
 use std::time::Duration;
 
 /// The state half of member 1, with its state store.

@@ -4,10 +4,10 @@ use super::requests::only;
 use crate::client::{Channel, Client, reader};
 use bytes::Bytes;
 use quorate_core::{
-    backup::change_row,
     kv::mvcc::KeyValue,
     types::{LeaseId, Revision, RevisionId},
 };
+use quorate_etcd::change_row;
 use quorate_web::proto::{
     etcdserverpb::{
         RangeRequest, ResponseHeader, WatchCreateRequest, WatchRequest, watch_client::WatchClient,

@@ -11,10 +11,10 @@ use crate::{
 };
 use anyhow::{Result, anyhow};
 use quorate_core::{
-    backup::{BackupWalk, Versions},
     machine::{Machine, MachineInput, MachineSettings},
     types::{Incarnation, LogIndex, MemberId, Revision},
 };
+use quorate_etcd::{BackupWalk, Versions};
 use ring::digest::{self, SHA256};
 use std::{fs::File, io::Write as _, path::Path};
 

@@ -1,7 +1,7 @@
 //! Errors of the data directory, its keys and imports.
 
 use super::{state::StateError, wal::WalError};
-use quorate_core::backup::FileDamage;
+use quorate_etcd::FileDamage;
 use std::{
     io,
     path::{Path, PathBuf},

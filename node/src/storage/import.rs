@@ -11,13 +11,13 @@ use super::{
 use crate::limits::memory::MemoryBudget;
 use crate::storage::error::{DigestMismatch, Result, StorageError, failed};
 use quorate_core::{
-    backup::{
-        BLOCK_BYTES, DIGEST_BYTES, Database, Destination, EtcdState, FileBytes, ImportedKeys, Importer,
-    },
     consensus::Entry,
     storage::WriteBatch,
     types::{LeaseId, LogId, MemberId, Revision, StateNumber, Term, WriteNumber},
     wal::{Cipher, Identity, Planner, Record, WalSettings},
+};
+use quorate_etcd::{
+    BLOCK_BYTES, DIGEST_BYTES, Database, Destination, EtcdState, FileBytes, ImportedKeys, Importer,
 };
 use rand_chacha::ChaCha20Rng;
 use rand_core::{RngCore, SeedableRng};

@@ -24,10 +24,8 @@ use crate::backup::directory::{BackupDir, History, Unversioned};
 use anyhow::{Context as _, Result};
 use clap::Args;
 use metrics::{Progress, Task};
-use quorate_core::{
-    backup::Confirmation,
-    types::{ClusterId, Revision, WallMs},
-};
+use quorate_core::types::{ClusterId, Revision, WallMs};
+use quorate_etcd::Confirmation;
 use quorate_node::{
     client::{
         Channel, Client,

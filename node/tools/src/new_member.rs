@@ -4,11 +4,11 @@
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use quorate_core::{
-    backup::Destination,
     command::MemberAttributes,
     types::{LogId, LogIndex},
     wal::{BOOTSTRAP_TERM, bootstrap_entries},
 };
+use quorate_etcd::Destination;
 use quorate_node::{
     config::{self, identity::Founding},
     storage::{

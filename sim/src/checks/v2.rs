@@ -6,8 +6,8 @@ use crate::clients::v2::{Operation, Outcome, Sessions, V2Call, is_op};
 use quorate_checker::history::OpId;
 use quorate_core::command::{Alarm, AlarmKind, Command, RequestError, decode_with_header};
 use quorate_core::types::{RequestId, WallMs};
-use quorate_core::v2::model::Model;
 use quorate_core::v2::{self, Change, Event, Request};
+use quorate_testkit::v2_model::Model;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The records of a run that are checked at its end.

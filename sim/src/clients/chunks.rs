@@ -12,8 +12,8 @@ use quorate_checker::history::{KeyValue, OpId, Outcome, Response};
 use quorate_core::command::{Op, OpReply, Range, RangeReply, Reply, RequestError, SortTarget};
 use quorate_core::kv::mvcc::{Meter, at_once};
 use quorate_core::machine::View;
-use quorate_core::storage::MemoryStore;
 use quorate_core::types::{KeyRange, Revision};
+use quorate_testkit::MemoryStore;
 use std::sync::Arc;
 
 /// A range between two chunks.

@@ -20,8 +20,8 @@ use quorate_core::machine::View;
 use quorate_core::member::{
     Answer as MemberAnswer, Body, LocalRequestId, LogInput, Request as MemberRequest,
 };
-use quorate_core::storage::MemoryStore;
 use quorate_core::types::{KeyRange, RequestId, Revision};
+use quorate_testkit::MemoryStore;
 use std::{
     collections::BTreeMap,
     task::{Context, Waker},

@@ -10,9 +10,9 @@ use crate::member::host::Process;
 use quorate_checker::history::{
     Delivery, Event as Change, OpId, Outcome, Record, Refused, Request, Response, Watch,
 };
-use quorate_core::storage::MemoryStore;
 use quorate_core::types::{Monotonic, StreamId, WatchId};
 use quorate_core::watch::{Canceled, HubEffect, HubInput, WatchRequest, WatchResponse};
+use quorate_testkit::MemoryStore;
 use std::collections::VecDeque;
 
 /// How many of a thousand watches join a stream that has other watches, if the member has one.

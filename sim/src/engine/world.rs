@@ -23,10 +23,10 @@ use crate::member::start::CLUSTER;
 use quorate_checker::history::{OpId, Outcome};
 use quorate_core::consensus::Envelope;
 use quorate_core::member::{LogEffect, ReadChunk, StateInput};
-use quorate_core::storage::MemoryStore;
 use quorate_core::types::{ClusterId, LogIndex, MemberId, SegmentId, StreamId};
 use quorate_core::wal::bootstrap_entries;
 use quorate_core::watch::{HubInput, WatchResponse};
+use quorate_testkit::MemoryStore;
 use std::{
     cell::Cell,
     cmp::Reverse,

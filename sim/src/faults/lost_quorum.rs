@@ -41,9 +41,9 @@ use quorate_core::cluster::survivors::{
 };
 use quorate_core::command::{Command, decode_command};
 use quorate_core::machine::{Machine, stored_applied};
-use quorate_core::storage::MemoryStore;
 use quorate_core::types::{LogId, LogIndex, RequestId, Revision};
 use quorate_core::wal::Recovered;
+use quorate_testkit::MemoryStore;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How many of a thousand runs lose their quorum.

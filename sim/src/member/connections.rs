@@ -13,9 +13,9 @@ use quorate_core::command::Command;
 use quorate_core::consensus::Configuration;
 use quorate_core::machine::View;
 use quorate_core::member::LogInput;
-use quorate_core::storage::MemoryStore;
 use quorate_core::types::{ClusterId, LogId, LogIndex, MemberId, Monotonic};
 use quorate_core::wal::Recovered;
+use quorate_testkit::MemoryStore;
 use std::{collections::BTreeMap, time::Duration};
 
 /// The knowledge of a process about other members.

@@ -27,7 +27,7 @@ use quorate_core::member::{
     Body, LocalRequestId, LogEffect, LogHalf, LogInput, PendingReply, Request, StateEffect, StateHalf,
     StateInput,
 };
-use quorate_core::storage::{MemoryStore, WalOp, WriteBatch};
+use quorate_core::storage::{WalOp, WriteBatch};
 #[expect(clippy::disallowed_types, reason = "only finds the entry of a request")]
 use quorate_core::types::RequestId;
 use quorate_core::types::{
@@ -35,6 +35,7 @@ use quorate_core::types::{
     StreamId, Term, WatchId, WriteNumber,
 };
 use quorate_core::watch::Hub;
+use quorate_testkit::MemoryStore;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,

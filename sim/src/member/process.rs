@@ -15,9 +15,9 @@ use quorate_core::machine::View;
 use quorate_core::member::{
     LogEffect, LogInput, MemberEvent, StateEffect, StateInput, ToLogHalf, ToStateHalf, WalDone,
 };
-use quorate_core::storage::{BAD_CHECKSUM, MemoryStore, READ_ERROR};
 use quorate_core::types::{LogId, MemberId, Monotonic, Now, Term};
 use quorate_core::watch::HubInput;
+use quorate_testkit::{BAD_CHECKSUM, MemoryStore, READ_ERROR};
 use std::sync::Arc;
 
 /// How many of a thousand process deaths are power failures; the second constant applies to processes that

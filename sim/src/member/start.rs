@@ -17,10 +17,11 @@ use quorate_core::cluster::start::{self, LogFound, Start, StartError, StateFound
 use quorate_core::consensus::{Configuration, Settings};
 use quorate_core::machine::{Machine, MachineLimits, MachineSettings, stored_applied};
 use quorate_core::member;
-use quorate_core::storage::{MemoryStore, READ_ERROR, ReadFailed, WalOp};
+use quorate_core::storage::{ReadFailed, WalOp};
 use quorate_core::types::{ClusterId, LogId, LogIndex};
 use quorate_core::wal::{Identity, Planner, Recovered, Recovery, WalDamage, bootstrap_entries};
 use quorate_core::watch::Hub;
+use quorate_testkit::{MemoryStore, READ_ERROR};
 use std::{sync::Arc, time::Duration};
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0x51);

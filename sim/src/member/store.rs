@@ -5,7 +5,8 @@
 use crate::engine::randomness::Rng;
 use bytes::Bytes;
 use quorate_core::kv::mvcc::Cleaning;
-use quorate_core::storage::{MemoryStore, Table, WriteBatch};
+use quorate_core::storage::{Table, WriteBatch};
+use quorate_testkit::MemoryStore;
 
 /// After this many synced batches, the journal is written to the tables and starts again.
 const JOURNAL_BATCHES: usize = 64;

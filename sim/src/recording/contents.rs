@@ -3,9 +3,9 @@
 use super::words;
 use quorate_core::command::Range;
 use quorate_core::machine::View;
-use quorate_core::storage::MemoryStore;
 use quorate_core::types::KeyRange;
 use quorate_core::v2::{Listing, NodePath, WatchPoint};
+use quorate_testkit::MemoryStore;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A difference lists at most this many items.

@@ -11,8 +11,8 @@ use quorate_core::kv::auth::{Caller, ROOT};
 use quorate_core::member::{
     LocalRequestId, LogEffect, MemberEvent, StateEffect, StoreWork, ToStateHalf, WalWork,
 };
-use quorate_core::storage::MemoryStore;
 use quorate_core::types::{LogIndex, WriteNumber};
+use quorate_testkit::MemoryStore;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A process gets at most this many notes that its state differs, because differences spread.

@@ -3,15 +3,16 @@
 
 use bytes::Bytes;
 use quorate_core::{
-    backup::{BackupWalk, Database, Destination, EtcdLog, EtcdState, FileBytes, Importer, Versions},
     command::{Command, LeaseGrant, Put, decode_command, encode_command},
     consensus::{Configuration, Entry, Envelope, Payload},
     kv::auth::AuthChange,
     machine::{Machine, MachineInput, MachineLimits, MachineSettings},
-    storage::{MemoryStore, Table, WalOp, WriteBatch, codec},
+    storage::{Table, WalOp, WriteBatch, codec},
     types::{ClusterId, Incarnation, LeaseId, LogId, LogIndex, MemberId, RequestId, SegmentId, Term},
     wal::{Identity, Planner, Record, Recovery, WalSettings, bootstrap_entries},
 };
+use quorate_etcd::{BackupWalk, Database, Destination, EtcdLog, EtcdState, FileBytes, Importer, Versions};
+use quorate_testkit::MemoryStore;
 use serde::{Serialize, Serializer, de::DeserializeOwned, ser::SerializeTuple as _};
 use std::{fmt::Debug, sync::LazyLock};
 

@@ -10,7 +10,6 @@ use quorate_core::{
         self, Answer, Body, LocalRequestId, LogEffect, LogHalf, LogInput, MemberLimits, MemberSettings,
         Request, StateEffect, StateHalf, StateInput, StoreDone, StoreWork, WalDone, WalWork,
     },
-    storage::MemoryStore,
     types::{
         BatchNumber, ClusterId, LogId, LogIndex, MemberId, Now, Revision, StreamId, Term, WallMs,
         entry::MembershipChange, timeline::Timeline,
@@ -18,6 +17,7 @@ use quorate_core::{
     wal::{BOOTSTRAP_TERM, Identity, Planner, WalSettings},
     watch::{Hub, HubInput, HubLimits},
 };
+use quorate_testkit::MemoryStore;
 use quorate_web::backend::{
     Backend, Consistency, Context, Peers, Status,
     watch_stream::{self, HubRequest, ResponseSender, WatchMetrics, WatchReceiver, WatchSender},

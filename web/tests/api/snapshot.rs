@@ -3,10 +3,8 @@
 use crate::local::Local;
 use crate::transport::{Routes, grpc_routes};
 use prometheus_client::registry::Registry;
-use quorate_core::{
-    backup::{DIGEST_BYTES, Database, FileBytes, Summary},
-    types::Revision,
-};
+use quorate_core::types::Revision;
+use quorate_etcd::{DIGEST_BYTES, Database, FileBytes, Summary};
 use quorate_web::{
     Options, SNAPSHOTS_MAX, ServerContext,
     proto::etcdserverpb::{self as pb, kv_client::KvClient, maintenance_client::MaintenanceClient},

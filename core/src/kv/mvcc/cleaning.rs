@@ -198,8 +198,8 @@ impl Cleaning {
 mod tests {
     use super::*;
     use crate::kv::mvcc::revision_id::first_of;
-    use crate::storage::MemoryStore;
     use crate::storage::compression::Value;
+    use crate::testkit::MemoryStore;
     use crate::types::LeaseId;
 
     const ROWS: i64 = 10;

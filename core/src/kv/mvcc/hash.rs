@@ -40,7 +40,7 @@ impl RunningHash {
     }
 
     /// Adds the encoding of a value.
-    pub(crate) fn encoded(&mut self, value: &impl Serialize) {
+    pub fn encoded(&mut self, value: &impl Serialize) {
         self.bytes(&postcard::to_allocvec(value).expect("serialization to memory"));
     }
 

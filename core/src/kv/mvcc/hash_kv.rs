@@ -153,8 +153,8 @@ mod tests {
     use super::*;
     use crate::kv::mvcc::scrub::hash_kv;
     use crate::kv::mvcc::{Meter, at_once};
-    use crate::storage::MemoryStore;
     use crate::storage::compression::Value;
+    use crate::testkit::MemoryStore;
     use crate::types::LeaseId;
     use alloc::format;
 

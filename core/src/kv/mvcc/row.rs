@@ -53,7 +53,7 @@ const LEASE: u8 = number_tag(6);
 
 /// A borrowed key-value, for encoding and decoding.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct KeyValueRef<'a> {
+pub struct KeyValueRef<'a> {
     pub key: &'a [u8],
     pub create: Revision,
     pub modified: Revision,

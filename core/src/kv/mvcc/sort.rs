@@ -154,8 +154,8 @@ async fn merge<R: StateReader>(
 mod tests {
     use super::*;
     use crate::kv::mvcc::{at_once, read::range};
-    use crate::storage::MemoryStore;
     use crate::storage::compression::Value;
+    use crate::testkit::MemoryStore;
     use crate::types::{KeyRange, LeaseId, Revision};
     use alloc::format;
 

@@ -451,7 +451,7 @@ fn send_message<R: StateReader>(to: MemberId, message: SnapshotMessage, out: &mu
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::MemoryStore;
+    use crate::testkit::MemoryStore;
     use crate::types::{Incarnation, Revision, Term};
 
     /// A diverged member asks for a state only while it is not busy, and serves no request meanwhile.

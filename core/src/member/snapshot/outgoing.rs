@@ -306,7 +306,7 @@ fn send_message<R: StateReader>(to: MemberId, message: SnapshotMessage, out: &mu
 mod tests {
     use super::*;
     use crate::machine::{MachineLimits, MachineSettings};
-    use crate::storage::MemoryStore;
+    use crate::testkit::MemoryStore;
     use crate::types::Incarnation;
 
     #[test]

@@ -1,7 +1,8 @@
 //! Tests the permissions of the v2 tree.
 
 use super::*;
-use crate::storage::{MemoryStore, WriteBatch};
+use crate::storage::WriteBatch;
+use crate::testkit::MemoryStore;
 use crate::types::WallMs;
 use crate::v2::{Change, Condition, SpaceWriter, WatchPoint, Write};
 use alloc::{borrow::ToOwned, format, string::ToString, vec};

@@ -29,13 +29,13 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 #[expect(clippy::disallowed_types, reason = "entries of etcd have no request id")]
 use quorate_core::types::RequestId;
 use quorate_core::{
-    backup::{Database, Destination, EtcdEntry, EtcdLog, EtcdSnapshot, EtcdState, MemberChange},
     command::{Command, ImportStep, encode_for},
     consensus::{Entry, Payload},
     kv::auth::{Auth, Caller},
     types::{LogId, LogIndex},
     wal::{BOOTSTRAP_TERM, Identity},
 };
+use quorate_etcd::{Database, Destination, EtcdEntry, EtcdLog, EtcdSnapshot, EtcdState, MemberChange};
 use quorate_web::etcd_entry::{Logged, V2Request, logged_request};
 use std::{fs, path::Path};
 

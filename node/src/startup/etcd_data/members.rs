@@ -2,12 +2,8 @@
 
 use crate::startup::inspect::MemberReport;
 use anyhow::{Context as _, Result, anyhow};
-use quorate_core::{
-    backup::{EtcdSnapshot, EtcdState, MemberChange, MemberChangeKind},
-    command::MemberAttributes,
-    consensus::Configuration,
-    types::MemberId,
-};
+use quorate_core::{command::MemberAttributes, consensus::Configuration, types::MemberId};
+use quorate_etcd::{EtcdSnapshot, EtcdState, MemberChange, MemberChangeKind};
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -5,7 +5,6 @@
 use crate::storage::import::DatabaseFile;
 use bytes::Bytes;
 use quorate_core::{
-    backup::{Database, FileDamage},
     command::{Command, Op, Put, Txn},
     kv::{
         auth::{Auth, Caller},
@@ -13,6 +12,7 @@ use quorate_core::{
     },
     types::{KeyRange, LeaseId, LogIndex},
 };
+use quorate_etcd::{Database, FileDamage};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]

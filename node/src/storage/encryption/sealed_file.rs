@@ -2,7 +2,8 @@
 //! digest, which is encrypted too, detects missing blocks and those of other files.
 
 use super::{DataKey, OVERHEAD_BYTES};
-use quorate_core::{backup::PAGE_BYTES, wal::Cipher as _};
+use quorate_core::wal::Cipher as _;
+use quorate_etcd::PAGE_BYTES;
 use std::{fs::File, io, os::unix::fs::FileExt as _};
 
 /// Plain bytes in each block but the last.

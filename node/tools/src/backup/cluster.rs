@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(super) struct Seen {
     pub cluster: ClusterId,
     pub revision: Revision,
-    /// See [`quorate_core::backup::Base::status`].
+    /// See [`quorate_etcd::Base::status`].
     pub status: u64,
 }
 

@@ -25,10 +25,8 @@ pub use source::{ENDED_LEASE_TTL_S, RestoredFrom, Source};
 use anyhow::{Context as _, Result, anyhow, bail};
 use bytes::Bytes;
 use nix::fcntl::{Flock, FlockArg};
-use quorate_core::{
-    backup::{Base, Confirmation, HistoryRecord, first_kept},
-    types::{Revision, WallMs},
-};
+use quorate_core::types::{Revision, WallMs};
+use quorate_etcd::{Base, Confirmation, HistoryRecord, first_kept};
 use quorate_node::storage::error::{StorageError, failed};
 use quorate_node::{
     clock::Clock,

@@ -34,7 +34,7 @@ pub(super) struct Progress {
     failing: BTreeMap<Task, String>,
     /// Whether the newest snapshot has failed a trial restore.
     pub is_wrong: bool,
-    /// [`quorate_core::backup::Base::status`] at the last check of the cluster.
+    /// [`quorate_etcd::Base::status`] at the last check of the cluster.
     pub status: Option<u64>,
 }
 

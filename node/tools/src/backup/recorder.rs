@@ -3,10 +3,8 @@
 use crate::backup::directory::{ChangeWriter, History, SampleWriter, Unversioned};
 use anyhow::Result;
 use bytes::Bytes;
-use quorate_core::{
-    backup::{Base, Confirmation, HistoryRecord},
-    types::{Revision, WallMs},
-};
+use quorate_core::types::{Revision, WallMs};
+use quorate_etcd::{Base, Confirmation, HistoryRecord};
 use quorate_node::client::watch::rows_by_revision;
 use quorate_web::proto::mvccpb::Event;
 use std::ops::ControlFlow;

@@ -6,10 +6,8 @@ use crate::{
     snapshot::save,
 };
 use anyhow::{Result, anyhow, bail, ensure};
-use quorate_core::{
-    backup::{Base, EtcdState},
-    types::Revision,
-};
+use quorate_core::types::Revision;
+use quorate_etcd::{Base, EtcdState};
 use quorate_node::{
     client::{ANSWER_LIMIT, Channel},
     clock::Clock,

@@ -4,11 +4,11 @@ use super::{Backup, PAUSE, metrics::Task, say};
 use crate::backup::directory::{History, Moment, Point, Source};
 use anyhow::{Result, anyhow, bail, ensure};
 use quorate_core::{
-    backup::{Base, Destination},
     machine::{Machine, MachineLimits, MachineSettings},
     types::{ClusterId, Incarnation, LogId, LogIndex, MemberId, Revision, Term, entry::Configuration},
     wal::Identity,
 };
+use quorate_etcd::{Base, Destination, hash_of_etcd};
 use quorate_node::{
     client::Channel,
     clock::Clock,
@@ -157,7 +157,7 @@ fn try_restore(
     let read = |error| anyhow!("cannot read the restored state ({error:?})");
     // The cluster may be etcd or Quorate, which compute different hashes, so both are accepted.
     ensure!(
-        view.hash_of_etcd(compacted, restored.keys.placeholder).map_err(read)? == expected.hash
+        hash_of_etcd(&view, compacted, restored.keys.placeholder).map_err(read)? == expected.hash
             || view.hash_of_quorate(compacted).map_err(read)? == expected.hash,
         "the restored data differs from that of the cluster (HashKV at revision {revision}): compare the \
          members with `etcdctl endpoint hashkv --cluster`"

@@ -11,10 +11,8 @@ use crate::{
     snapshot::save,
 };
 use anyhow::{Result, bail};
-use quorate_core::{
-    backup::{Database, EtcdState, HistoryRecord},
-    types::WallMs,
-};
+use quorate_core::types::WallMs;
+use quorate_etcd::{Database, EtcdState, HistoryRecord};
 use quorate_node::{
     client::{
         newest_revision,

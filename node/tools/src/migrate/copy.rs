@@ -2,10 +2,8 @@
 
 use crate::{backup::directory::ChangeReader, new_member::NewMember};
 use anyhow::{Context as _, Result, anyhow, ensure};
-use quorate_core::{
-    backup::{Database, EtcdState, HistoryRecord, ImportedKeys, KeyHash},
-    types::Revision,
-};
+use quorate_core::types::Revision;
+use quorate_etcd::{Database, EtcdState, HistoryRecord, ImportedKeys, KeyHash};
 use quorate_node::storage::{
     data_dir::DataDir,
     import::{DatabaseFile, Import},

@@ -8,7 +8,8 @@ use super::{
     source::{self, Writes},
 };
 use anyhow::{Context as _, Result, anyhow, ensure};
-use quorate_core::{backup::EtcdState, types::Revision};
+use quorate_core::types::Revision;
+use quorate_etcd::EtcdState;
 use quorate_node::storage::{encryption::FileKey, import::RESTORING};
 use std::time::Duration;
 use tokio::{

@@ -3,7 +3,8 @@
 use super::format::{Cell, Format, show};
 use anyhow::{Result, anyhow};
 use clap::Args;
-use quorate_core::{backup::KvSummary, types::Revision};
+use quorate_core::types::Revision;
+use quorate_etcd::KvSummary;
 use quorate_node::{client::output::print, storage::import::DatabaseFile};
 use std::path::PathBuf;
 

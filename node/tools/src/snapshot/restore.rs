@@ -7,7 +7,8 @@ use crate::{
 use anyhow::{Context as _, Result, bail};
 use clap::{ArgAction, Args};
 use indicatif::{ProgressBar, ProgressStyle};
-use quorate_core::{backup::Destination, types::Revision};
+use quorate_core::types::Revision;
+use quorate_etcd::Destination;
 use quorate_node::{client::output::report, config::identity::restored_cluster_id};
 use std::path::PathBuf;
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
-use quorate_core::backup::{DIGEST_BYTES, EtcdState, Versions};
+use quorate_etcd::{DIGEST_BYTES, EtcdState, Versions};
 use quorate_node::{
     client::{
         Channel, Client,

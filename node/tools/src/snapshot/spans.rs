@@ -2,10 +2,8 @@
 
 use crate::backup::directory::{History, Source, show_time};
 use anyhow::Result;
-use quorate_core::{
-    backup::{Base, HistoryRecord},
-    types::{Revision, WallMs},
-};
+use quorate_core::types::{Revision, WallMs};
+use quorate_etcd::{Base, HistoryRecord};
 use quorate_node::client::output::table;
 use std::path::Path;
 

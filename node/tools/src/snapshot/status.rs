@@ -6,7 +6,7 @@ use super::{
 };
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use quorate_core::backup::{Database, Summary};
+use quorate_etcd::{Database, Summary};
 use quorate_node::{client::output::print, storage::import::DatabaseFile};
 use std::path::PathBuf;
 

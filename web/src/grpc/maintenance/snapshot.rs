@@ -1,4 +1,4 @@
-//! Maintenance: streams a snapshot of this member as a file (see [`quorate_core::backup`]).
+//! Maintenance: streams a snapshot of this member as a file (see [`quorate_etcd`]).
 
 use crate::{
     api_error::ApiError,
@@ -13,10 +13,10 @@ use futures::{
     stream::{self, BoxStream},
 };
 use quorate_core::{
-    backup::{BackupWalk, Versions},
     command::{RequestError, limit::Limit},
     machine::View,
 };
+use quorate_etcd::{BackupWalk, Versions};
 use ring::digest::{self, SHA256};
 use std::{sync::Arc, time::Instant};
 use tokio::sync::{OwnedSemaphorePermit, watch};

@@ -3,7 +3,8 @@
 
 use super::failed;
 use anyhow::{Result, anyhow};
-use quorate_core::{backup::HistoryRecord, storage::codec::FrameError, types::Revision, wal::Cipher as _};
+use quorate_core::{storage::codec::FrameError, types::Revision, wal::Cipher as _};
+use quorate_etcd::HistoryRecord;
 use quorate_node::storage::{durable, encryption::FileKey};
 use std::{
     fs::File,
@@ -192,7 +193,8 @@ pub(super) fn files_after(changes: &[(Revision, PathBuf)], revision: Revision) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::{backup::Confirmation, types::WallMs};
+    use quorate_core::types::WallMs;
+    use quorate_etcd::Confirmation;
     use std::fs;
 
     #[test]

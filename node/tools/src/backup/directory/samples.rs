@@ -3,10 +3,8 @@
 use super::{ChangeReader, ChangeWriter, History, SAMPLES};
 use anyhow::Result;
 use bytes::Bytes;
-use quorate_core::{
-    backup::{Base, Confirmation, EtcdState, HistoryRecord, Sample},
-    types::{LeaseId, WallMs},
-};
+use quorate_core::types::{LeaseId, WallMs};
+use quorate_etcd::{Base, Confirmation, EtcdState, HistoryRecord, Sample};
 use std::collections::BTreeMap;
 
 /// In place of [`Base::status`], which is a hash.

@@ -3,11 +3,9 @@
 use super::{History, Moment, Point, changes::files_after, failed, show_time};
 use anyhow::{Context as _, Result, anyhow, bail};
 use bytes::Bytes;
-use quorate_core::{
-    backup::{
-        Base, Database, Destination, EtcdState, HistoryRecord, ImportedKeys, UNCONFIRMED_MS_MAX, bases_for,
-    },
-    types::{LeaseId, Revision, WallMs},
+use quorate_core::types::{LeaseId, Revision, WallMs};
+use quorate_etcd::{
+    Base, Database, Destination, EtcdState, HistoryRecord, ImportedKeys, UNCONFIRMED_MS_MAX, bases_for,
 };
 use quorate_node::storage::{
     data_dir::DataDir,

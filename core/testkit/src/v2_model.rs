@@ -1,11 +1,6 @@
 //! A simple, slow model of the v2 tree, with nested directories. Tests and the simulator compare the real
 //! tree with it.
 
-use super::{
-    Action, Change, Compare, Condition, Delete, ErrorCode, Event, Listing, NodeImage, NodePath, Request,
-    Write,
-};
-use crate::types::WallMs;
 use alloc::{
     boxed::Box,
     collections::BTreeMap,
@@ -14,6 +9,11 @@ use alloc::{
     vec::Vec,
 };
 use bytes::Bytes;
+use quorate_core::types::WallMs;
+use quorate_core::v2::{
+    Action, Change, Compare, Condition, Delete, ErrorCode, Event, Listing, NodeImage, NodePath, Request,
+    Write,
+};
 
 #[derive(Clone, Debug)]
 struct Tree {
@@ -131,7 +131,7 @@ impl Model {
         core::mem::take(&mut self.events)
     }
 
-    /// Like [`super::Space::get`].
+    /// Like [`quorate_core::machine::View::v2_get`].
     ///
     /// # Errors
     /// The same errors, without the index.

@@ -1,15 +1,15 @@
 //! A state store in memory, for tests and the simulator. Snapshots are cheap, reads can be made to fail, and
 //! rows can be corrupted.
 
-use super::{ReadFailed, RowOp, StateReader, Table, WriteBatch, parse_revision_key};
-use crate::kv::mvcc::{Cleaning, Part};
-use crate::types::RevisionId;
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use bytes::Bytes;
 use core::{
     ops::{Bound, ControlFlow},
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
 };
+use quorate_core::kv::mvcc::{Cleaning, Part};
+use quorate_core::storage::{ReadFailed, RowOp, StateReader, Table, WriteBatch, parse_revision_key};
+use quorate_core::types::RevisionId;
 
 const TABLES: usize = 3;
 /// Revisions per chunk of [`Table::Revisions`]. A write copies one chunk, and each chunk is a [`Part`].
@@ -257,9 +257,9 @@ impl StateReader for MemoryStore {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::revision_key;
-    use crate::types::Revision;
     use alloc::vec;
+    use quorate_core::storage::revision_key;
+    use quorate_core::types::Revision;
 
     type Model = BTreeMap<(Table, Bytes), Bytes>;
 

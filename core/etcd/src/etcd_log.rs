@@ -8,11 +8,11 @@
 //! The checksum of a record covers the data of all records so far. The first record of each file repeats the
 //! last checksum of the previous file.
 
-use super::reader::FileDamage;
-use crate::storage::protobuf::fields;
-use crate::types::{ClusterId, LogId, LogIndex, MemberId, Term};
+use crate::reader::FileDamage;
 use alloc::{format, string::String, vec::Vec};
 use bytes::Bytes;
+use quorate_core::storage::protobuf::fields;
+use quorate_core::types::{ClusterId, LogId, LogIndex, MemberId, Term};
 
 /// Limits of the last applied entries that keep their data, for members that have stopped earlier.
 const APPLIED_ENTRIES_MAX: u64 = 5_000;
@@ -233,8 +233,8 @@ fn entry(data: &[u8]) -> Option<EtcdEntry> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::protobuf::{bytes_tag, number_tag, put_bytes, put_number};
     use alloc::vec;
+    use quorate_core::storage::protobuf::{bytes_tag, number_tag, put_bytes, put_number};
 
     struct Writer(Vec<u8>, u32);
 

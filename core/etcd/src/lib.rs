@@ -13,6 +13,12 @@
 //!
 //! The first pages refer to the last one, so the size of a file is computed before it is written: see
 //! [`BackupWalk::begin`].
+#![no_std]
+#![forbid(unsafe_code)]
+#![deny(clippy::float_arithmetic)]
+#![warn(missing_docs, clippy::missing_errors_doc)]
+
+extern crate alloc;
 
 mod buckets;
 mod etcd_log;
@@ -31,6 +37,7 @@ mod walk;
 pub use etcd_log::{EtcdEntry, EtcdLog};
 pub use etcd_snapshot::{EtcdSnapshot, MemberChange, MemberChangeKind};
 pub use etcd_state::EtcdState;
+pub use hash::hash_of_etcd;
 pub use history::{
     Base, Confirmation, HistoryRecord, Sample, UNCONFIRMED_MS_MAX, bases_for, change_row, first_kept,
 };

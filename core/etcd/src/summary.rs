@@ -1,18 +1,19 @@
 //! Reads and checks a whole file, and summarises it like `etcdutl snapshot status`.
 
-use super::buckets::Bucket;
-use super::etcd_state::EtcdState;
-use super::import::parse_change_key;
-use super::key_hash::KeyHash;
-use super::reader::{Database, FileBytes, FileDamage};
-use crate::kv::mvcc::{EncodedKeyValue, hash::RunningHash};
-use crate::types::{Revision, RevisionId};
+use crate::buckets::Bucket;
+use crate::etcd_state::EtcdState;
+use crate::import::parse_change_key;
+use crate::key_hash::KeyHash;
+use crate::reader::{Database, FileBytes, FileDamage};
 use alloc::{
     collections::BTreeSet,
     format,
     string::{String, ToString as _},
 };
 use bytes::Bytes;
+use quorate_core::kv::mvcc::EncodedKeyValue;
+use quorate_core::kv::mvcc::RunningHash;
+use quorate_core::types::{Revision, RevisionId};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Summary {

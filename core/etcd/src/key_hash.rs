@@ -5,12 +5,11 @@
 //! It keeps a running checksum for every row. The checksum of consecutive rows is computed from the running
 //! checksums at their start and their end.
 
-use super::import::parse_change_key;
-use crate::kv::mvcc::hash::RunningHash;
-use crate::kv::mvcc::row::KeyValueRef;
-use crate::types::Revision;
+use crate::import::parse_change_key;
 use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 use crc32c::{crc32c, crc32c_append, crc32c_combine};
+use quorate_core::kv::mvcc::{KeyValueRef, RunningHash};
+use quorate_core::types::Revision;
 
 /// Keeps about 80 bytes for each row.
 #[derive(Clone, Debug, Default)]
@@ -98,10 +97,10 @@ impl KeyHash {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::change_row;
-    use crate::kv::mvcc::KeyValue;
-    use crate::types::RevisionId;
+    use crate::change_row;
     use bytes::Bytes;
+    use quorate_core::kv::mvcc::KeyValue;
+    use quorate_core::types::RevisionId;
 
     /// The hash as etcd computes it: from all rows, in one pass.
     fn expected(rows: &[(Bytes, Bytes, i64)], keep: &[i64], revision: i64, compacted: i64) -> u32 {

@@ -1,16 +1,9 @@
 //! Reads the contents of an etcd database, except its keys.
 
-use super::buckets::{Bucket, alarm_number, permission_number};
-use super::history::Sample;
-use super::import::parse_change_key;
-use super::reader::{Database, FileBytes, FileDamage};
-use crate::command::{Alarm, AlarmKind};
-use crate::kv::auth::{Auth, AuthRevision, Permission, PermissionKind, User, UserId};
-use crate::kv::lease::Lease;
-use crate::kv::mvcc::hash::RunningHash;
-use crate::storage::protobuf::{Field, fields};
-use crate::types::{KeyRange, LeaseId, LogId, LogIndex, MemberId, Revision, Term};
-use crate::v2::{self, NodeChanges, SpaceWriter};
+use crate::buckets::{Bucket, alarm_number, permission_number};
+use crate::history::Sample;
+use crate::import::parse_change_key;
+use crate::reader::{Database, FileBytes, FileDamage};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     format,
@@ -18,6 +11,13 @@ use alloc::{
     vec::Vec,
 };
 use bytes::Bytes;
+use quorate_core::command::{Alarm, AlarmKind};
+use quorate_core::kv::auth::{Auth, AuthRevision, Permission, PermissionKind, User, UserId};
+use quorate_core::kv::lease::Lease;
+use quorate_core::kv::mvcc::RunningHash;
+use quorate_core::storage::protobuf::{Field, fields};
+use quorate_core::types::{KeyRange, LeaseId, LogId, LogIndex, MemberId, Revision, Term};
+use quorate_core::v2::{EtcdStore, NodeChanges};
 
 /// The contents of a database, except its keys.
 #[derive(Clone, Debug)]
@@ -111,7 +111,7 @@ impl EtcdState {
 
     /// Replaces the v2 tree. `index` is that of its last change.
     pub fn replace_v2_tree(&mut self, index: u64, nodes: &NodeChanges) {
-        self.v2_rows = v2::stored_rows(SpaceWriter::imported(index, nodes).space(), None).collect();
+        self.v2_rows = EtcdStore::new(index, nodes).rows().collect();
     }
 
     /// Lets each lease begin with its whole time to live.

@@ -1,6 +1,6 @@
 //! Writes the rows of one bucket as a B+ tree, from the leaves up. The rows must arrive in key order.
 
-use super::page::{HEADER_BYTES, Header, Kind, PAGE_BYTES, ROW_BYTES};
+use crate::page::{HEADER_BYTES, Header, Kind, PAGE_BYTES, ROW_BYTES};
 use alloc::{boxed::Box, vec::Vec};
 
 /// Maximum length of a leaf, which takes several consecutive pages. A larger row has its own leaf.

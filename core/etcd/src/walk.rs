@@ -1,19 +1,15 @@
 //! Writes a snapshot file in pieces, from one view.
 
-use super::Versions;
-use super::buckets::{self, Bucket, change_key};
-use super::page::{Meta, PAGE_BYTES};
-use super::tree::{TreeWriter, Value};
-use crate::command::RequestError;
-use crate::kv::mvcc::revision_id::after;
-use crate::kv::mvcc::row::{KeyValueRef, bytes_field_len};
-use crate::kv::mvcc::store::Scanned;
-use crate::kv::mvcc::{EncodedKeyValue, EventKind};
-use crate::machine::View;
-use crate::storage::StateReader;
-use crate::types::{LogId, RevisionId};
+use crate::Versions;
+use crate::buckets::{self, Bucket, change_key};
+use crate::page::{Meta, PAGE_BYTES};
+use crate::tree::{TreeWriter, Value};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
+use quorate_core::command::RequestError;
+use quorate_core::machine::View;
+use quorate_core::storage::StateReader;
+use quorate_core::types::{LogId, RevisionId};
 
 /// The progress of writing one file. Each step reads from the same view.
 #[derive(Debug)]
@@ -44,16 +40,7 @@ impl BackupWalk {
     /// Measures the file. This visits the whole index, so it must run on a thread that may block.
     #[must_use]
     pub fn begin<R: StateReader>(view: &View<R>, versions: Versions) -> Self {
-        let compacted = view.compact_revision();
-        let mut changes = Vec::new();
-        for record in view.store.index.records() {
-            changes.extend(record.versions_from(record.kept_from(compacted)).map(|version| {
-                let tombstone = || bytes_field_len(record.key_len()) as u32;
-                let length = if version.is_tombstone() { tombstone() } else { version.length };
-                (version.id, version.is_tombstone(), length)
-            }));
-        }
-        changes.sort_unstable();
+        let changes = view.export_sizes();
         let mut nothing = Vec::new();
         let mut page = 2;
         for bucket in Bucket::ALL {
@@ -137,25 +124,12 @@ impl BackupWalk {
         bytes: usize,
         out: &mut Vec<u8>,
     ) -> Result<Stage, RequestError> {
-        let (mut next, mut taken) = (None, 0);
-        let tree = &mut self.tree;
-        let visit = |Scanned { id, change, .. }| {
-            let Some((kind, kv)) = change else { return ControlFlow::Continue(()) };
-            let is_tombstone = kind == EventKind::Delete;
-            let EncodedKeyValue(kv) = if is_tombstone {
-                KeyValueRef { key: kv.fields().key, ..KeyValueRef::default() }.encode()
-            } else {
-                kv
-            };
-            tree.push(&change_key(id, is_tombstone), Value::Bytes(&kv), out);
+        let mut taken = 0;
+        let next = view.export(from, |id, is_tombstone, kv| {
+            self.tree.push(&change_key(id, is_tombstone), Value::Bytes(kv), out);
             taken += kv.len();
-            if taken < bytes {
-                return ControlFlow::Continue(());
-            }
-            next = Some(after(id));
-            ControlFlow::Break(())
-        };
-        view.store.scan(from, visit).map_err(|_| RequestError::StorageFailed)?;
+            if taken < bytes { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
         Ok(next.map_or_else(|| self.end_bucket(out), Stage::Changes))
     }
 

@@ -8,26 +8,21 @@
 //!
 //! A member cannot use the state store until `finish` has written its last batch.
 
-use super::buckets::Bucket;
-use super::etcd_state::EtcdState;
-use super::reader::{Database, FileBytes, FileDamage, Visit};
-use crate::command::MemberAttributes;
-use crate::kv::auth::{Auth, write_changed};
-use crate::kv::mvcc::index::Version;
-use crate::kv::mvcc::index_log::IndexLog;
-use crate::kv::mvcc::row::{KeyValueRef, Row};
-use crate::kv::mvcc::store::tombstone;
-use crate::machine::imported::{self, Imported};
-use crate::storage::compression;
-use crate::storage::{Table, WriteBatch, revision_key};
-use crate::types::entry::Configuration;
-use crate::types::{LeaseId, LogId, MemberId, Revision, RevisionId};
+use crate::buckets::Bucket;
+use crate::etcd_state::EtcdState;
+use crate::reader::{Database, FileBytes, FileDamage, Visit};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     format,
     string::String,
 };
 use bytes::Bytes;
+use quorate_core::command::MemberAttributes;
+use quorate_core::kv::mvcc::KeyValueRef;
+use quorate_core::machine::{ImportWriter, Imported, ImportedVersion};
+use quorate_core::storage::WriteBatch;
+use quorate_core::types::entry::Configuration;
+use quorate_core::types::{LeaseId, LogId, MemberId, Revision, RevisionId};
 
 /// Revisions of a file are below this number, so a restore can add a bump without an overflow.
 const REVISION_END: i64 = 1 << 62;
@@ -75,11 +70,10 @@ pub struct Importer {
     /// keys are deleted with it.
     leases: BTreeSet<LeaseId>,
     /// Keys whose newest version names a lease that is not in `leases`, each with that version.
-    leased: BTreeMap<Bytes, Version>,
+    leased: BTreeMap<Bytes, ImportedVersion>,
     /// The last row that was taken.
     last: RevisionId,
-    index_log: IndexLog,
-    batch: WriteBatch,
+    writer: ImportWriter,
     imported: ImportedKeys,
 }
 
@@ -100,8 +94,7 @@ impl Importer {
             leases: state.leases.keys().copied().collect(),
             leased: BTreeMap::new(),
             last: RevisionId::default(),
-            index_log: IndexLog::default(),
-            batch: WriteBatch::default(),
+            writer: ImportWriter::default(),
             imported: ImportedKeys { revision: first, ..Default::default() },
         }
     }
@@ -128,22 +121,12 @@ impl Importer {
         let found = KeyValueRef::decode(value)
             .ok_or_else(|| format!("the key-value of revision {id} is malformed"))?;
         self.imported.changes += 1;
-        let (version, row) = if is_tombstone {
-            tombstone(id, found.key)
-        } else {
-            // Version 0 would mark a tombstone in the index.
-            let fields = KeyValueRef { modified: id.main, version: found.version.max(1), ..found };
-            compression::with_smallest(found.value, |value| {
-                (Version::of(&fields, value, id.sub), Row::put(&fields, value))
-            })
-        };
-        if version.lease != LeaseId(0) && !self.leases.contains(&version.lease) {
+        let version = self.writer.add(id, found, is_tombstone);
+        if version.lease() != LeaseId(0) && !self.leases.contains(&version.lease()) {
             self.leased.insert(Bytes::copy_from_slice(found.key), version);
         } else if !self.leased.is_empty() {
             self.leased.remove(found.key);
         }
-        self.index_log.note(found.key, &version, &mut self.batch);
-        self.batch.put(Table::Revisions, Bytes::copy_from_slice(&revision_key(id)), row.into_stored());
         self.write_if_full(write)
     }
 
@@ -164,14 +147,14 @@ impl Importer {
     /// # Errors
     /// `write` failed. The import cannot continue.
     pub fn flush(&mut self, write: Write<'_>) -> Result<(), String> {
-        write(core::mem::take(&mut self.batch))
+        write(core::mem::take(&mut self.writer.batch))
     }
 
     /// The leases that did not exist at the beginning and have current keys. If the state passed to
     /// [`Self::finish`] lacks such a lease, its keys are imported without a lease.
     #[must_use]
     pub fn new_leases(&self) -> BTreeSet<LeaseId> {
-        self.leased.values().map(|version| version.lease).collect()
+        self.leased.values().map(|version| version.lease()).collect()
     }
 
     /// Completes the state with the leases, users, roles and alarms that exist at the end.
@@ -187,28 +170,20 @@ impl Importer {
         self.remove_missing_leases(state, &mut *write)?;
         let mut imported = self.imported;
         imported.revision = Revision(imported.revision.0 + to.bump_revision).max(self.compacted);
-        let batch = &mut self.batch;
-        self.index_log.flush(batch);
-        for (key, row) in &state.v2_rows {
-            batch.put(Table::Meta, key.clone(), row.clone());
-        }
-        write_changed(&Auth::default(), &state.auth(), batch);
-        imported::write(
-            &Imported {
-                applied: to.applied,
-                revision: imported.revision,
-                // The source may have compacted its history since the beginning.
-                compact_revision: self.compacted.max(state.compact_revision),
-                incomplete_through: self.compacted,
-                configuration: &to.configuration,
-                attributes: &to.attributes,
-                removed: &to.removed,
-                alarms: &state.alarms,
-                leases: &state.leases,
-            },
-            batch,
-        );
-        write(self.batch)?;
+        write(self.writer.finish(&Imported {
+            applied: to.applied,
+            revision: imported.revision,
+            // The source may have compacted its history since the beginning.
+            compact_revision: self.compacted.max(state.compact_revision),
+            incomplete_through: self.compacted,
+            configuration: &to.configuration,
+            attributes: &to.attributes,
+            removed: &to.removed,
+            alarms: &state.alarms,
+            leases: &state.leases,
+            auth: &state.auth(),
+            v2_rows: &state.v2_rows,
+        }))?;
         Ok(imported)
     }
 
@@ -216,22 +191,17 @@ impl Importer {
     /// index only. Older versions are left unchanged, because it is normal for them to name a lease that has expired.
     fn remove_missing_leases(&mut self, state: &EtcdState, write: Write<'_>) -> Result<(), String> {
         let mut orphans = core::mem::take(&mut self.leased);
-        orphans.retain(|_, version| !state.leases.contains_key(&version.lease));
+        orphans.retain(|_, version| !state.leases.contains_key(&version.lease()));
         self.imported.orphans = orphans.len() as u64;
         for (key, version) in orphans {
-            let lease_bytes = KeyValueRef { lease: version.lease, ..KeyValueRef::default() }.encode().0.len();
-            let length = version.length - u32::try_from(lease_bytes).expect("a number has at most 11 bytes");
-            self.index_log.note(&key, &Version { lease: LeaseId(0), length, ..version }, &mut self.batch);
+            self.writer.remove_lease(&key, version);
             self.write_if_full(&mut *write)?;
         }
         Ok(())
     }
 
     fn write_if_full(&mut self, write: Write<'_>) -> Result<(), String> {
-        if self.batch.bytes >= BATCH_BYTES {
-            write(core::mem::take(&mut self.batch))?;
-        }
-        Ok(())
+        if self.writer.batch.bytes >= BATCH_BYTES { self.flush(write) } else { Ok(()) }
     }
 }
 

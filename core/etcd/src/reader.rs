@@ -1,7 +1,7 @@
 //! Reads a bbolt file: a snapshot, or the database in a data directory of etcd.
 
-use super::buckets::Bucket;
-use super::page::{HEADER_BYTES, Header, Kind, Meta, PAGE_BYTES, ROW_BYTES, u32_at, u64_at};
+use crate::buckets::Bucket;
+use crate::page::{HEADER_BYTES, Header, Kind, Meta, PAGE_BYTES, ROW_BYTES, u32_at, u64_at};
 use alloc::{format, string::String, vec, vec::Vec};
 use core::fmt;
 

@@ -6,9 +6,9 @@
 //!  snapshot  {v2 store 1, metadata 2 {members 1 {voters 1, learners 2}, index 2, term 3}}
 //! ```
 
-use crate::storage::protobuf::{Field, fields};
-use crate::types::{LogId, LogIndex, MemberId, Term};
 use alloc::{collections::BTreeSet, vec::Vec};
+use quorate_core::storage::protobuf::{Field, fields};
+use quorate_core::types::{LogId, LogIndex, MemberId, Term};
 
 /// The state of etcd's Raft and of its v2 store after one entry.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -1,14 +1,14 @@
 //! Encodes the rows of a snapshot as etcd does, except the rows that hold key-values.
 
-use super::Versions;
-use crate::command::{AlarmKind, Member};
-use crate::kv::auth::{Permission, PermissionKind, User};
-use crate::kv::lease::Lease;
-use crate::machine::View;
-use crate::storage::StateReader;
-use crate::storage::protobuf::{bytes_tag, number_tag, put_bytes, put_message, put_number};
-use crate::types::{LeaseId, MemberId, Revision, RevisionId};
+use crate::Versions;
 use alloc::{boxed::Box, format, string::String, vec, vec::Vec};
+use quorate_core::command::{AlarmKind, Member};
+use quorate_core::kv::auth::{Permission, PermissionKind, User};
+use quorate_core::kv::lease::Lease;
+use quorate_core::machine::View;
+use quorate_core::storage::StateReader;
+use quorate_core::storage::protobuf::{bytes_tag, number_tag, put_bytes, put_message, put_number};
+use quorate_core::types::{LeaseId, MemberId, Revision, RevisionId};
 
 /// The tables of a file. They are written in this order, which is that of their names.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -66,7 +66,7 @@ impl Bucket {
 pub(super) type Row = (Vec<u8>, Vec<u8>);
 
 /// The rows of a bucket after the key `after`, in key order. There are none for [`Bucket::Key`], which is
-/// written by [`super::BackupWalk`].
+/// written by [`crate::BackupWalk`].
 pub(super) fn rows<'a, R: StateReader>(
     view: &'a View<R>,
     bucket: Bucket,
@@ -122,7 +122,7 @@ pub(super) fn change_key(id: RevisionId, is_tombstone: bool) -> Vec<u8> {
 }
 
 fn alarms<R: StateReader>(view: &View<R>) -> Vec<Row> {
-    let row = |alarm: &crate::command::Alarm| {
+    let row = |alarm: &quorate_core::command::Alarm| {
         let mut key = Vec::new();
         put_number(number_tag(1), alarm.member.0.cast_signed(), &mut key);
         put_number(number_tag(2), alarm_number(alarm.kind), &mut key);
@@ -193,8 +193,8 @@ fn leases<'a, R: StateReader>(
     let positive = from
         .filter(|from| *from >= 0 && after != Some(-1))
         .into_iter()
-        .flat_map(|from| view.store.leases.iter_from(LeaseId(from)));
-    positive.chain(view.store.leases.iter_from(LeaseId(negative_from)).take_while(|(id, _)| id.0 < 0))
+        .flat_map(|from| view.leases_from(LeaseId(from)));
+    positive.chain(view.leases_from(LeaseId(negative_from)).take_while(|(id, _)| id.0 < 0))
 }
 
 fn lease(id: LeaseId, Lease { ttl_s, remaining_s, .. }: Lease) -> Vec<u8> {

@@ -10,13 +10,12 @@
 //! and changes. Leases and v2 keys change without a revision, so no watch reports them. The backup compares them
 //! at an interval, and stores each difference as a [`Sample`].
 
-use super::buckets::change_key;
-use crate::kv::mvcc::KeyValue;
-use crate::kv::mvcc::row::KeyValueRef;
-use crate::storage::codec::{self, FRAME_HEADER, FrameError};
-use crate::types::{ClusterId, LeaseId, Revision, RevisionId, WallMs};
+use crate::buckets::change_key;
 use alloc::{collections::BTreeSet, vec::Vec};
 use bytes::Bytes;
+use quorate_core::kv::mvcc::{KeyValue, KeyValueRef};
+use quorate_core::storage::codec::{self, FRAME_HEADER, FrameError};
+use quorate_core::types::{ClusterId, LeaseId, Revision, RevisionId, WallMs};
 use serde::{Deserialize, Serialize};
 
 /// The version of a record's frame.
@@ -114,7 +113,7 @@ pub struct Base {
     pub verified: Option<WallMs>,
     /// A hash of what the cluster has told about its users, roles and alarms just before the snapshot.
     pub status: u64,
-    /// [`super::EtcdState::unversioned_hash`]
+    /// [`crate::EtcdState::unversioned_hash`]
     pub unversioned: u64,
     /// The last moment at which the cluster certainly had the content of the previous base.
     pub previous_until: Confirmation,
