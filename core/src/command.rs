@@ -285,9 +285,7 @@ pub use encoding::{Header, decode_command, decode_with_header, encode_command, e
 pub(crate) use encoding::{ValueForm, decode_stored, stamp, time_of};
 pub use flat_txn::TXN_DEPTH_MAX;
 pub use lease::{Checkpointed, LEASE_TTL_MAX_S, LeaseCheckpoint, LeaseExpire, LeaseGrant, LeaseRevoke};
-pub use prepare::{
-    COMMAND_BYTES, Prepared, check_and_prepare, growth_bytes, prepare, raft_request_bytes, validate,
-};
+pub use prepare::{COMMAND_BYTES, Prepared, check_and_prepare, growth_bytes, prepare, validate};
 pub use size_limit::SizeLimit;
 
 /// A command may visit each key of the store once, plus this many additional keys: see

@@ -16,6 +16,7 @@
 #![no_std]
 #![forbid(unsafe_code)]
 #![deny(clippy::float_arithmetic)]
+#![warn(missing_docs, clippy::missing_errors_doc)]
 
 extern crate alloc;
 

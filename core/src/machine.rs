@@ -24,7 +24,8 @@ pub use divergence::MemoryRot;
 pub use effect::{MachineEffect, MachineInput};
 pub use import_check::ImportCheck;
 pub use imported::{ImportWriter, Imported, ImportedVersion};
-pub use transfer::{Receiving, note_receiving, receiving};
+pub(crate) use transfer::note_receiving;
+pub use transfer::{Receiving, receiving};
 pub use verify::{StoreSummary, verify};
 pub use view::View;
 
@@ -32,7 +33,7 @@ use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::command::{AlarmKind, ApplyError, Command};
 use crate::kv::lease::Lease;
 use crate::kv::mvcc::{Cleaning, CleaningLimits};
-use crate::storage::{ReadFailed, StateReader, Table};
+use crate::storage::{ReadFailed, StateReader, rows};
 use crate::types::entry::{Configuration, Entry, MemberHistory};
 use crate::types::{BatchNumber, Incarnation, LeaseId, LogId, LogIndex, MemberId, Revision, WallMs};
 use crate::v2::SpaceWriter;
@@ -40,7 +41,6 @@ use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use apply::{Applier, Fatal, OwnReply};
 use compaction_hashes::CompactionHashes;
 use compactor::{Compactor, Horizon};
-use core::ops::ControlFlow;
 use write_behind::{Reached, WriteBehind};
 
 #[derive(Clone, Debug)]
@@ -124,13 +124,7 @@ pub struct Machine<R: StateReader> {
 
 /// The last entry that a state store has applied, read without opening a machine. `None` for an empty store.
 pub fn stored_applied<R: StateReader>(reader: &R) -> Result<Option<LogId>, ReadFailed> {
-    let mut is_empty = true;
-    let visit = &mut |_: &[u8], _| {
-        is_empty = false;
-        ControlFlow::Break(())
-    };
-    reader.scan(Table::Meta, &[], &[], visit)?;
-    if is_empty { Ok(None) } else { Ok(Some(tables::Tables::load(reader)?.applied.applied)) }
+    if rows::is_empty(reader)? { Ok(None) } else { Ok(Some(tables::Tables::load(reader)?.applied.applied)) }
 }
 
 fn reached<R: StateReader>(Applier { store, index_log, .. }: &Applier<R>) -> Reached {
@@ -199,15 +193,13 @@ impl<R: StateReader> Machine<R> {
 
     /// The cluster's time as of the last command that carried one, and the time when the next node of the v2
     /// tree expires.
-    #[must_use]
-    pub fn v2_times(&self) -> (WallMs, Option<WallMs>) {
+    pub(crate) fn v2_times(&self) -> (WallMs, Option<WallMs>) {
         (self.applier.v2.space().time(), self.applier.v2.next_expiry())
     }
 
     /// The announcement that this member must make if the level that it last announced differs from the
     /// newest level that its release supports.
-    #[must_use]
-    pub fn due_announcement(&self) -> Option<LevelAnnouncement> {
+    pub(crate) fn due_announcement(&self) -> Option<LevelAnnouncement> {
         let (member, newest) = (self.member(), self.limits.feature_level);
         let is_member = self.view.configuration.contains(member);
         (is_member && self.view.levels.of(member) != newest).then_some(LevelAnnouncement { member, newest })
@@ -405,7 +397,7 @@ impl<R: StateReader> Machine<R> {
             );
         }
         if may_checkpoint && let Some(checkpoint) = index_log.write_leaves(&store.index, leaves, batch) {
-            tables::write_checkpoint(checkpoint, batch);
+            tables::CHECKPOINT.write(&checkpoint, batch);
         }
     }
 

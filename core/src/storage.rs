@@ -8,7 +8,7 @@ pub(crate) mod rows;
 use crate::types::{RevisionId, SegmentId};
 use alloc::{string::String, vec::Vec};
 use bytes::Bytes;
-use core::{fmt, ops::ControlFlow};
+use core::ops::ControlFlow;
 use serde::{Deserialize, Serialize};
 
 /// An operation on the WAL's directory. Core plans these operations; the host or the simulated disk carries
@@ -44,7 +44,7 @@ pub enum Table {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Direction {
+pub(crate) enum Direction {
     Forward,
     Backward,
 }
@@ -83,7 +83,8 @@ impl WriteBatch {
 }
 
 /// Why the state store cannot be read. If this happens while an entry is applied, the member must stop.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("state store: {}", self.reason())]
 pub enum ReadFailed {
     /// A stored row is missing, malformed or fails its checksum.
     Damaged(String),
@@ -98,12 +99,6 @@ impl ReadFailed {
         match self {
             Self::Damaged(reason) | Self::Refused(reason) => reason,
         }
-    }
-}
-
-impl fmt::Display for ReadFailed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "state store: {}", self.reason())
     }
 }
 

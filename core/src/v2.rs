@@ -39,8 +39,8 @@ pub use node::Node;
 pub use path::{DEPTH_MAX, NodePath, PATH_BYTES_MAX};
 pub use request::{Change, Compare, Condition, Delete, EXPIRED_MAX, Request, Write};
 pub(crate) use rows::stored as stored_rows;
-pub(crate) use space::SpaceWriter;
-pub use space::{Listing, Space};
+pub use space::Listing;
+pub(crate) use space::{Space, SpaceWriter};
 
 #[cfg(test)]
 mod tests;

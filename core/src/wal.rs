@@ -22,7 +22,6 @@ use crate::types::{
     ClusterId, Incarnation, LogId, LogIndex, MemberId, RequestId, SegmentId, StateNumber, Term,
 };
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
-use core::fmt;
 use serde::{Deserialize, Serialize};
 
 /// The records of the log. Append-only: variant numbers are on disk.
@@ -188,66 +187,35 @@ pub struct Location {
     pub length: u32,
 }
 
+const REPLACE: &str = "replace this member, because data that it has acknowledged is lost: run \
+    `etcdctl member remove` and `etcdctl member add`, and start it with an empty data directory \
+    (and an empty --wal-dir)";
+
 /// Why a WAL cannot be opened. Each error names the file and the offset, and says what to do.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum WalDamage {
     /// Data that was synced is missing or corrupt.
+    #[error("{} is corrupt at offset {offset}: {what}; {REPLACE}", segment_file_name(*segment))]
     Corrupt { segment: SegmentId, offset: u64, what: String },
     /// A segment between others is missing.
+    #[error("{} is missing between other log segments; restore the file, or {REPLACE}", segment_file_name(*segment))]
     Missing { segment: SegmentId },
     /// Written by a newer release, from that record on; offset 0 is the preamble.
+    #[error("{} has format version {version} at offset {offset}, but this release supports only \
+         versions up to {WAL_VERSION}; start the release that wrote the file, or a newer release", segment_file_name(*segment))]
     Newer { segment: SegmentId, offset: u64, version: u8 },
     /// The file is not a segment of this log.
+    #[error("{} is not a log segment; move the file out of the directory, and restore the segment of \
+         that name if there was one", segment_file_name(*segment))]
     Foreign { segment: SegmentId },
     /// The segment is encrypted, and no key was given.
+    #[error("{} is encrypted, but the data directory has no key; restore the file member/key that \
+         belongs to this log, or {REPLACE}", segment_file_name(*segment))]
     Locked { segment: SegmentId },
     /// No write ever became durable, so no other member knows of this one: bootstrap it again.
+    #[error("the log has no complete first write, so this member has never run; start it as a new member")]
     Empty,
 }
-
-impl fmt::Display for WalDamage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const REPLACE: &str = "replace this member, because data that it has acknowledged is lost: run \
-             `etcdctl member remove` and `etcdctl member add`, and start it with an empty data directory \
-             (and an empty --wal-dir)";
-        match self {
-            Self::Corrupt { segment, offset, what } => {
-                write!(f, "{} is corrupt at offset {offset}: {what}; {REPLACE}", segment_file_name(*segment))
-            }
-            Self::Missing { segment } => {
-                write!(
-                    f,
-                    "{} is missing between other log segments; restore the file, or {REPLACE}",
-                    segment_file_name(*segment)
-                )
-            }
-            Self::Newer { segment, offset, version } => write!(
-                f,
-                "{} has format version {version} at offset {offset}, but this release supports only \
-                 versions up to {WAL_VERSION}; start the release that wrote the file, or a newer release",
-                segment_file_name(*segment)
-            ),
-            Self::Foreign { segment } => write!(
-                f,
-                "{} is not a log segment; move the file out of the directory, and restore the segment of \
-                 that name if there was one",
-                segment_file_name(*segment)
-            ),
-            Self::Locked { segment } => write!(
-                f,
-                "{} is encrypted, but the data directory has no key; restore the file member/key that \
-                 belongs to this log, or {REPLACE}",
-                segment_file_name(*segment)
-            ),
-            Self::Empty => write!(
-                f,
-                "the log has no complete first write, so this member has never run; start it as a new member"
-            ),
-        }
-    }
-}
-
-impl core::error::Error for WalDamage {}
 
 /// The layout of segments.
 #[derive(Clone, Copy, Debug)]

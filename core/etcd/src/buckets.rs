@@ -73,25 +73,18 @@ pub(super) fn rows<'a, R: StateReader>(
     after: Option<&'a [u8]>,
     versions: &'a Versions,
 ) -> Box<dyn Iterator<Item = Row> + 'a> {
-    let few = |rows: Vec<Row>| {
-        Box::new(rows.into_iter().filter(move |(key, _)| after.is_none_or(|after| &key[..] > after)))
-    };
+    let is_new = move |key: &[u8]| after.is_none_or(|after| key > after);
+    let few = |rows: Vec<Row>| Box::new(rows.into_iter().filter(move |(key, _)| is_new(key)));
     match bucket {
         Bucket::Key => few(Vec::new()),
         Bucket::Alarm => few(alarms(view)),
         Bucket::Auth => few(auth(view)),
         Bucket::AuthRoles => {
-            let roles = view
-                .auth()
-                .roles()
-                .skip_while(move |(name, _)| after.is_some_and(|after| name.as_bytes() <= after));
+            let roles = view.auth().roles().skip_while(move |(name, _)| !is_new(name.as_bytes()));
             Box::new(roles.map(|(name, permissions)| (name.into(), role(name, permissions))))
         }
         Bucket::AuthUsers => {
-            let users = view
-                .auth()
-                .users()
-                .skip_while(move |(name, _)| after.is_some_and(|after| name.as_bytes() <= after));
+            let users = view.auth().users().skip_while(move |(name, _)| !is_new(name.as_bytes()));
             Box::new(users.map(|(name, known)| (name.into(), user(name, known))))
         }
         Bucket::Cluster => few(vec![("clusterVersion".into(), versions.cluster.clone().into_bytes())]),

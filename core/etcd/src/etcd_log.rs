@@ -32,7 +32,7 @@ pub struct EtcdEntry {
 }
 
 /// The log read so far. Its files must be read in order.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct EtcdLog {
     /// The last entry applied to the database.
     applied: LogIndex,
@@ -53,18 +53,8 @@ pub struct EtcdLog {
 
 impl EtcdLog {
     #[must_use]
-    pub const fn new(applied: LogIndex) -> Self {
-        Self {
-            applied,
-            emptied: LogIndex(applied.0.saturating_sub(APPLIED_ENTRIES_MAX)),
-            kept_bytes: 0,
-            checksum: None,
-            identity: None,
-            term: Term(0),
-            vote: None,
-            entries: Vec::new(),
-            torn: None,
-        }
+    pub fn new(applied: LogIndex) -> Self {
+        Self { applied, emptied: LogIndex(applied.0.saturating_sub(APPLIED_ENTRIES_MAX)), ..Self::default() }
     }
 
     /// Reads a whole file. Only the last file may end with an interrupted write.

@@ -179,9 +179,7 @@ impl EtcdState {
                 let (id, lease) = lease(value)?;
                 self.leases.insert(id, lease);
             }
-            (Bucket::Alarm, _) => {
-                self.alarms.extend(alarm(key)?);
-            }
+            (Bucket::Alarm, _) => self.alarms.extend(alarm(key)?),
             (Bucket::Members, _) => {
                 self.members.insert(member_id(key)?, value.to_vec());
             }

@@ -104,8 +104,7 @@ impl Importer {
     /// # Errors
     /// The row is malformed, or `write` failed. The import cannot continue.
     pub fn take(&mut self, key: &[u8], value: &[u8], write: Write<'_>) -> Result<(), String> {
-        let (id, is_tombstone) =
-            parse_change_key(key).ok_or_else(|| format!("malformed revision {}", key.escape_ascii()))?;
+        let (id, is_tombstone) = change_id(key)?;
         if id.main > self.newest {
             return Ok(());
         }
@@ -118,8 +117,7 @@ impl Importer {
             self.imported.placeholder = Some(id);
             return Ok(());
         }
-        let found = KeyValueRef::decode(value)
-            .ok_or_else(|| format!("the key-value of revision {id} is malformed"))?;
+        let found = key_value(id, value)?;
         self.imported.changes += 1;
         let version = self.writer.add(id, found, is_tombstone);
         if version.lease() != LeaseId(0) && !self.leases.contains(&version.lease()) {
@@ -221,12 +219,17 @@ impl<F: FileBytes> Database<F> {
     pub fn newest_revision(&self) -> Result<Revision, FileDamage> {
         let Some(keys) = self.bucket(Bucket::Key)? else { return Ok(Revision(0)) };
         let Some(last) = self.last_key(&keys)? else { return Ok(Revision(0)) };
-        let parsed = parse_change_key(&last).map(|(id, _)| id.main);
-        parsed.ok_or_else(|| FileDamage {
-            offset: 0,
-            what: format!("malformed revision {}", last.escape_ascii()),
-        })
+        change_id(&last).map(|(id, _)| id.main).map_err(|what| FileDamage { offset: 0, what })
     }
+}
+
+/// As [`parse_change_key`], with an error for the operator.
+pub(super) fn change_id(key: &[u8]) -> Result<(RevisionId, bool), String> {
+    parse_change_key(key).ok_or_else(|| format!("malformed revision {}", key.escape_ascii()))
+}
+
+pub(super) fn key_value(id: RevisionId, row: &[u8]) -> Result<KeyValueRef<'_>, String> {
+    KeyValueRef::decode(row).ok_or_else(|| format!("the key-value of revision {id} is malformed"))
 }
 
 /// Decodes a key of [`Bucket::Key`] as the revision, and whether the row is a tombstone.

@@ -5,10 +5,10 @@
 //! It keeps a running checksum for every row. The checksum of consecutive rows is computed from the running
 //! checksums at their start and their end.
 
-use crate::import::parse_change_key;
-use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
+use crate::import::{change_id, key_value};
+use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use crc32c::{crc32c, crc32c_append, crc32c_combine};
-use quorate_core::kv::mvcc::{KeyValueRef, RunningHash};
+use quorate_core::kv::mvcc::RunningHash;
 use quorate_core::types::Revision;
 
 /// Keeps about 80 bytes for each row.
@@ -49,10 +49,8 @@ impl KeyHash {
     /// # Errors
     /// The row is malformed.
     pub fn take(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
-        let (id, is_tombstone) =
-            parse_change_key(key).ok_or_else(|| format!("malformed revision {}", key.escape_ascii()))?;
-        let changed = KeyValueRef::decode(value)
-            .ok_or_else(|| format!("the key-value of revision {id} is malformed"))?;
+        let (id, is_tombstone) = change_id(key)?;
+        let changed = key_value(id, value)?;
         let mut name = RunningHash::default();
         name.bytes(changed.key);
         if let Some(before) = self.newest.insert(name.value(), self.rows.len()) {

@@ -2,8 +2,7 @@
 
 use crate::buckets::Bucket;
 use crate::page::{HEADER_BYTES, Header, Kind, Meta, PAGE_BYTES, ROW_BYTES, u32_at, u64_at};
-use alloc::{format, string::String, vec, vec::Vec};
-use core::fmt;
+use alloc::{borrow::ToOwned as _, format, string::String, vec, vec::Vec};
 
 /// The supported page sizes. bbolt uses the page size of the operating system that created the file.
 const PAGE_SIZES: [usize; 5] = [PAGE_BYTES, 8 << 10, 16 << 10, 32 << 10, 64 << 10];
@@ -23,19 +22,12 @@ pub trait FileBytes {
 }
 
 /// A description of damage, with its offset in the file.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("corrupt at offset {offset}: {what}")]
 pub struct FileDamage {
     pub offset: u64,
     pub what: String,
 }
-
-impl fmt::Display for FileDamage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "corrupt at offset {}: {}", self.offset, self.what)
-    }
-}
-
-impl core::error::Error for FileDamage {}
 
 /// A table of the file.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -270,12 +262,6 @@ fn visit_leaf_row(
     if last_key.as_ref().is_some_and(|last| &last[..] >= key) {
         return Err(format!("row {row} is out of order"));
     }
-    match last_key {
-        Some(last) => {
-            last.clear();
-            last.extend_from_slice(key);
-        }
-        None => *last_key = Some(key.to_vec()),
-    }
+    key.clone_into(last_key.get_or_insert_default());
     visit(key, value, flags & 1 == 1)
 }

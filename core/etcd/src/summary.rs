@@ -2,7 +2,7 @@
 
 use crate::buckets::Bucket;
 use crate::etcd_state::EtcdState;
-use crate::import::parse_change_key;
+use crate::import::{change_id, key_value};
 use crate::key_hash::KeyHash;
 use crate::reader::{Database, FileBytes, FileDamage};
 use alloc::{
@@ -10,12 +10,10 @@ use alloc::{
     format,
     string::{String, ToString as _},
 };
-use bytes::Bytes;
-use quorate_core::kv::mvcc::EncodedKeyValue;
 use quorate_core::kv::mvcc::RunningHash;
 use quorate_core::types::{Revision, RevisionId};
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Summary {
     /// CRC-32C of all bucket names, keys and values. It does not depend on the layout of pages.
     pub hash: u32,
@@ -67,13 +65,7 @@ impl<F: FileBytes> Database<F> {
     /// # Errors
     /// [`FileDamage`]
     pub fn summarise(&self) -> Result<Summary, FileDamage> {
-        let mut summary = Summary {
-            hash: 0,
-            revision: Revision(0),
-            keys: 0,
-            bytes: self.used_bytes(),
-            version: String::new(),
-        };
+        let mut summary = Summary { bytes: self.used_bytes(), ..Summary::default() };
         let mut keys = BTreeSet::new();
         for found in self.buckets()? {
             let bucket = Bucket::named(&found.name);
@@ -106,16 +98,13 @@ impl<F: FileBytes> Database<F> {
 /// Checks that the row key and the key-value of a change match. Returns its revision, whether it is a
 /// deletion, and a hash of the changed key, which takes less memory than the key.
 fn check_change(key: &[u8], value: &[u8]) -> Result<(RevisionId, bool, u128), String> {
-    let (id, is_tombstone) =
-        parse_change_key(key).ok_or_else(|| format!("malformed revision {}", key.escape_ascii()))?;
-    let found = EncodedKeyValue(Bytes::copy_from_slice(value))
-        .decode()
-        .ok_or_else(|| format!("the key-value of revision {id} is malformed"))?;
+    let (id, is_tombstone) = change_id(key)?;
+    let found = key_value(id, value)?;
     // `etcdutl snapshot restore --bump-revision` writes rows with an empty value.
-    if !is_tombstone && !value.is_empty() && found.mod_revision != id.main {
-        return Err(format!("the key-value of revision {id} has revision {}", found.mod_revision));
+    if !is_tombstone && !value.is_empty() && found.modified != id.main {
+        return Err(format!("the key-value of revision {id} has revision {}", found.modified));
     }
     let mut name = RunningHash::default();
-    name.bytes(&found.key);
+    name.bytes(found.key);
     Ok((id, is_tombstone, name.value()))
 }

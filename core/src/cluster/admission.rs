@@ -12,7 +12,7 @@ mod roster;
 use crate::types::{ClusterId, Incarnation, LogId, MemberId, Monotonic};
 pub use addresses::Addresses;
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
-use core::{fmt, time::Duration};
+use core::time::Duration;
 pub use own_log::OwnLog;
 pub use roster::{Announced, ClusterMember, ClusterMembers, Roster};
 use serde::{Deserialize, Serialize};
@@ -49,47 +49,63 @@ pub struct PeerIdentity {
 }
 
 /// Why a process may not act as a member.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AdmissionError {
     /// The member was removed from the cluster.
+    #[error("{REMOVED}")]
     Removed,
     /// The process founds its own cluster, at the address of a member that was added to this one.
-    Founder {
-        member: MemberId,
-        ours: ClusterId,
-        theirs: ClusterId,
-        peer_urls: Vec<String>,
-    },
-    OtherCluster {
-        member: MemberId,
-        ours: ClusterId,
-        theirs: ClusterId,
-    },
+    #[error("cluster ID mismatch: {} is member {member} of the running cluster {ours}, but was started \
+         with --initial-cluster-state=new, which creates the new cluster {theirs}. Delete its \
+         data directory, which has no data yet, and start it with \
+         --initial-cluster-state=existing", peer_urls.join(","))]
+    Founder { member: MemberId, ours: ClusterId, theirs: ClusterId, peer_urls: Vec<String> },
+    #[error(
+        "cluster ID mismatch: member {member} belongs to cluster {theirs}, but this member belongs \
+         to cluster {ours}; --initial-cluster-token and --initial-cluster must be equal on all \
+         members. In a restored cluster, restore all members from the same snapshot, and replace a \
+         member that has lost its data"
+    )]
+    OtherCluster { member: MemberId, ours: ClusterId, theirs: ClusterId },
     /// A surviving member has founded this cluster with the data of an earlier cluster, to which the checked
     /// process still belongs. The process gets the error for a removed member.
-    LeftBehind {
-        member: MemberId,
-        ours: ClusterId,
-        theirs: ClusterId,
-    },
+    #[error(
+        "member {member} of cluster {theirs} was left behind: another member has continued alone as \
+         cluster {ours}"
+    )]
+    LeftBehind { member: MemberId, ours: ClusterId, theirs: ClusterId },
     /// The process uses the id of the member that checks it.
+    #[error(
+        "member {0} received a connection from a process with the same member ID; give every \
+         member its own --name and --initial-advertise-peer-urls"
+    )]
     OwnId(MemberId),
     /// The member has run before, and this process has none of its data.
+    #[error(
+        "member {0} has run before, but its data directory is empty now, so its votes and \
+         acknowledged log entries are lost. Restore the data directory, or run `etcdctl member \
+         remove {0}` and `etcdctl member add`, and start the member with the flags that this \
+         prints"
+    )]
     Wiped(MemberId),
     /// Another process of the member is connected and answers.
+    #[error("another process is already connected as member {0}; stop one of them")]
     Cloned(MemberId),
     /// The log of the process lacks entries that the member has confirmed.
-    OldCopy {
-        member: MemberId,
-        log_end: LogId,
-    },
+    #[error("member {member} runs on an old copy of its data directory: its log ends at entry {}, and \
+         entries that it has acknowledged are missing. Restore the newest data directory, or run \
+         `etcdctl member remove {member}` and `etcdctl member add`, and start the member with an \
+         empty data directory (and an empty --wal-dir)", log_end.index)]
+    OldCopy { member: MemberId, log_end: LogId },
     /// The member was already seen in a later incarnation.
-    OldIncarnation {
-        member: MemberId,
-        seen: Incarnation,
-        incarnation: Incarnation,
-    },
+    #[error(
+        "member {member} runs on an old copy of its data directory (incarnation {incarnation}, but \
+         incarnation {seen} was already seen); restore the newest copy, or replace the member"
+    )]
+    OldIncarnation { member: MemberId, seen: Incarnation, incarnation: Incarnation },
+    #[error("too many members: {MEMBERS_SEEN_MAX} are already connected")]
     TooManyMembers,
+    #[error("too many connections of member {0}: {MEMBER_CONNECTIONS_MAX} are already open")]
     TooManyConnections(MemberId),
 }
 
@@ -98,69 +114,6 @@ impl AdmissionError {
     #[must_use]
     pub const fn is_final(&self) -> bool {
         matches!(self, Self::Removed | Self::Founder { .. } | Self::LeftBehind { .. } | Self::Wiped(_))
-    }
-}
-
-impl fmt::Display for AdmissionError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Removed => f.write_str(REMOVED),
-            Self::Founder { member, ours, theirs, peer_urls } => write!(
-                f,
-                "cluster ID mismatch: {} is member {member} of the running cluster {ours}, but was started \
-                 with --initial-cluster-state=new, which creates the new cluster {theirs}. Delete its \
-                 data directory, which has no data yet, and start it with \
-                 --initial-cluster-state=existing",
-                peer_urls.join(",")
-            ),
-            Self::OtherCluster { member, ours, theirs } => write!(
-                f,
-                "cluster ID mismatch: member {member} belongs to cluster {theirs}, but this member belongs \
-                 to cluster {ours}; --initial-cluster-token and --initial-cluster must be equal on all \
-                 members. In a restored cluster, restore all members from the same snapshot, and replace a \
-                 member that has lost its data"
-            ),
-            Self::LeftBehind { member, ours, theirs } => write!(
-                f,
-                "member {member} of cluster {theirs} was left behind: another member has continued alone as \
-                 cluster {ours}"
-            ),
-            Self::OwnId(member) => write!(
-                f,
-                "member {member} received a connection from a process with the same member ID; give every \
-                 member its own --name and --initial-advertise-peer-urls"
-            ),
-            Self::Wiped(member) => write!(
-                f,
-                "member {member} has run before, but its data directory is empty now, so its votes and \
-                 acknowledged log entries are lost. Restore the data directory, or run `etcdctl member \
-                 remove {member}` and `etcdctl member add`, and start the member with the flags that this \
-                 prints"
-            ),
-            Self::Cloned(member) => {
-                write!(f, "another process is already connected as member {member}; stop one of them")
-            }
-            Self::OldCopy { member, log_end } => write!(
-                f,
-                "member {member} runs on an old copy of its data directory: its log ends at entry {}, and \
-                 entries that it has acknowledged are missing. Restore the newest data directory, or run \
-                 `etcdctl member remove {member}` and `etcdctl member add`, and start the member with an \
-                 empty data directory (and an empty --wal-dir)",
-                log_end.index
-            ),
-            Self::OldIncarnation { member, seen, incarnation } => write!(
-                f,
-                "member {member} runs on an old copy of its data directory (incarnation {incarnation}, but \
-                 incarnation {seen} was already seen); restore the newest copy, or replace the member"
-            ),
-            Self::TooManyMembers => write!(f, "too many members: {MEMBERS_SEEN_MAX} are already connected"),
-            Self::TooManyConnections(member) => {
-                write!(
-                    f,
-                    "too many connections of member {member}: {MEMBER_CONNECTIONS_MAX} are already open"
-                )
-            }
-        }
     }
 }
 
@@ -252,7 +205,7 @@ pub struct Admission {
     seen: BTreeMap<MemberId, Seen>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Seen {
     incarnation: Incarnation,
     process: u64,
@@ -263,14 +216,8 @@ struct Seen {
 }
 
 impl Seen {
-    const fn new(peer: &PeerIdentity, now: Monotonic) -> Self {
-        Self {
-            incarnation: peer.incarnation,
-            process: peer.process,
-            connections: 0,
-            control_connections: 0,
-            heard: now,
-        }
+    fn new(peer: &PeerIdentity, now: Monotonic) -> Self {
+        Self { incarnation: peer.incarnation, process: peer.process, heard: now, ..Self::default() }
     }
 }
 

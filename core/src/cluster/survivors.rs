@@ -71,35 +71,47 @@ pub struct Choice {
 }
 
 /// Why a survivor must not continue alone, unless the operator accepts it.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Objection {
     /// These members are a majority, and they run or can be started. The cluster continues without any loss.
+    #[error("a majority of the members is alive ({}): start or connect these members as usual, and the \
+         cluster continues without any loss", list(.0))]
     MajorityAlive(Vec<MemberId>),
     /// This member of the lost cluster answers as a member of another one: it has continued alone already.
-    Continued {
-        member: MemberId,
-        cluster: ClusterId,
-    },
+    #[error(
+        "member {member} runs in cluster {cluster}: it has continued alone already. Add this member \
+         to that cluster instead, with an empty data directory"
+    )]
+    Continued { member: MemberId, cluster: ClusterId },
     /// Another survivor has newer writes.
-    Older {
-        better: MemberId,
-        end: LogId,
-    },
+    #[error("member {better} has newer writes: its log ends at entry {} of term {}", end.index, end.term)]
+    Older { better: MemberId, end: LogId },
     /// Another survivor has newer writes. It has lost its state, but can receive one.
+    #[error(
+        "member {0} has newer writes, but has lost its state store. Start all surviving members \
+         as usual. Once this member logs that it has installed a snapshot, stop them, and compare \
+         them again"
+    )]
     Repairable(MemberId),
+    #[error("the data of this member is damaged")]
     Damaged,
+    #[error("this member is a learner, and never had a vote in the cluster")]
     Learner,
 }
 
 /// Why there is nothing to choose.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ChoiceError {
+    #[error("no data directory of a stopped member was given, so no member can continue")]
     Nobody,
     /// The data belongs to different clusters.
+    #[error("the data belongs to different clusters ({}); give members of one cluster", list(.0))]
     Clusters(BTreeSet<ClusterId>),
     /// The operator's choice is not among the survivors.
+    #[error("member {0} is not among the given data directories")]
     Unknown(MemberId),
     /// Two survivors are the same member.
+    #[error("two of the data directories belong to member {0}; give only the newest copy")]
     Copies(MemberId),
 }
 
@@ -173,60 +185,6 @@ fn list(members: impl IntoIterator<Item = impl fmt::Display>) -> String {
     let names: Vec<String> = members.into_iter().map(|member| format!("{member}")).collect();
     names.join(", ")
 }
-
-impl fmt::Display for Objection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::MajorityAlive(members) => write!(
-                f,
-                "a majority of the members is alive ({}): start or connect these members as usual, and the \
-                 cluster continues without any loss",
-                list(members)
-            ),
-            Self::Continued { member, cluster } => write!(
-                f,
-                "member {member} runs in cluster {cluster}: it has continued alone already. Add this member \
-                 to that cluster instead, with an empty data directory"
-            ),
-            Self::Older { better, end } => write!(
-                f,
-                "member {better} has newer writes: its log ends at entry {} of term {}",
-                end.index, end.term
-            ),
-            Self::Repairable(member) => write!(
-                f,
-                "member {member} has newer writes, but has lost its state store. Start all surviving members \
-                 as usual. Once this member logs that it has installed a snapshot, stop them, and compare \
-                 them again"
-            ),
-            Self::Damaged => write!(f, "the data of this member is damaged"),
-            Self::Learner => write!(f, "this member is a learner, and never had a vote in the cluster"),
-        }
-    }
-}
-
-impl fmt::Display for ChoiceError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Nobody => {
-                write!(f, "no data directory of a stopped member was given, so no member can continue")
-            }
-            Self::Clusters(clusters) => {
-                write!(
-                    f,
-                    "the data belongs to different clusters ({}); give members of one cluster",
-                    list(clusters)
-                )
-            }
-            Self::Unknown(member) => write!(f, "member {member} is not among the given data directories"),
-            Self::Copies(member) => {
-                write!(f, "two of the data directories belong to member {member}; give only the newest copy")
-            }
-        }
-    }
-}
-
-impl core::error::Error for ChoiceError {}
 
 #[cfg(test)]
 mod tests {

@@ -4,16 +4,14 @@
 
 use super::duplicate_keys::Duplicates;
 use super::walk::{Branches, Visitor, walk};
-use super::{
-    Command, DeleteRange, LEASE_TTL_MAX_S, Op, Put, Range, RequestError, TXN_DEPTH_MAX, Txn, encode_for,
-};
+use super::{Command, LEASE_TTL_MAX_S, Op, Put, RequestError, TXN_DEPTH_MAX, Txn, encode_for};
 use crate::kv::auth::{AuthError, Caller};
 use crate::kv::lease::LEASE_BYTES;
 use crate::kv::mvcc::cost::{self, Older};
 use crate::machine::View;
 use crate::storage::StateReader;
 use crate::storage::codec::varint_bytes;
-use crate::types::MemberId;
+use crate::types::{KeyRange, MemberId};
 use crate::v2;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -35,7 +33,7 @@ pub const COMMAND_BYTES: usize = 240 << 20;
 pub fn validate(command: &Command, txn_ops_max: usize) -> Result<(), RequestError> {
     match command {
         Command::Put(put) => validate_put(put),
-        Command::DeleteRange(request) => validate_delete(request),
+        Command::DeleteRange(request) => validate_range(&request.range),
         Command::Txn(txn) => {
             walk(txn, &mut Shape { budgets: alloc::vec![txn_ops_max] })?;
             walk(txn, &mut Duplicates::default())
@@ -58,8 +56,8 @@ pub fn validate(command: &Command, txn_ops_max: usize) -> Result<(), RequestErro
     }
 }
 
-fn validate_range(request: &Range) -> Result<(), RequestError> {
-    if request.range.key.is_empty() { Err(RequestError::EmptyKey) } else { Ok(()) }
+fn validate_range(range: &KeyRange) -> Result<(), RequestError> {
+    if range.key.is_empty() { Err(RequestError::EmptyKey) } else { Ok(()) }
 }
 
 fn validate_put(put: &Put) -> Result<(), RequestError> {
@@ -72,10 +70,6 @@ fn validate_put(put: &Put) -> Result<(), RequestError> {
     } else {
         Ok(())
     }
-}
-
-fn validate_delete(request: &DeleteRange) -> Result<(), RequestError> {
-    if request.range.key.is_empty() { Err(RequestError::EmptyKey) } else { Ok(()) }
 }
 
 /// Prepares a valid command, unless the caller may not send it, it is too large, or it would visit too many
@@ -132,8 +126,7 @@ pub fn prepare(caller: Caller, command: &Command) -> Prepared {
 /// The size that `--max-request-bytes` limits: that of the message in etcd's log. This message wraps the
 /// request in one field and adds a header with an id. The id starts with the low 16 bits of the member id,
 /// and its encoded length depends on its value.
-#[must_use]
-pub fn raft_request_bytes(member: MemberId, request_bytes: usize) -> usize {
+pub(crate) fn raft_request_bytes(member: MemberId, request_bytes: usize) -> usize {
     const TAG: usize = 1;
     const HEADER_TAG: usize = 2;
     let id = member.0 << 48 | 1 << 47;
@@ -205,9 +198,9 @@ impl Visitor<'_> for Shape {
 
     fn op(&mut self, op: &Op) -> Result<(), RequestError> {
         match op {
-            Op::Range(request) => validate_range(request),
+            Op::Range(request) => validate_range(&request.range),
             Op::Put(put) => validate_put(put),
-            Op::DeleteRange(request) => validate_delete(request),
+            Op::DeleteRange(request) => validate_range(&request.range),
             Op::Txn(_) => Ok(()),
         }
     }

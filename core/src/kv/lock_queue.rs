@@ -50,7 +50,7 @@ pub fn queue_key(prefix: &Bytes, lease: LeaseId) -> Bytes {
 
 /// The position of a key in its queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum QueuePosition<K> {
+pub(crate) enum QueuePosition<K> {
     /// The key was deleted. A newer key of the same name does not count.
     Gone,
     /// The key owns the lock.
@@ -61,7 +61,7 @@ pub enum QueuePosition<K> {
 
 /// Finds the position of the key created at `created`. `queue` must contain that key and its predecessor if
 /// they exist, and may contain any other keys of the queue.
-pub fn queue_position<K>(
+pub(crate) fn queue_position<K>(
     created: Revision,
     queue: impl IntoIterator<Item = (K, Revision)>,
 ) -> QueuePosition<K> {

@@ -143,7 +143,7 @@ impl<R: StateReader> Applier<R> {
     pub fn bootstrap(&mut self, configuration: Configuration) -> bool {
         let is_fresh = self.configuration.is_none();
         if is_fresh {
-            tables::write_configuration(&configuration, &mut self.batch);
+            tables::CONFIGURATION.write(&configuration, &mut self.batch);
             self.founders = configuration.peer_urls.len() as u64;
             self.configuration = Some(Arc::new(configuration));
         }
@@ -358,14 +358,14 @@ impl<R: StateReader> Applier<R> {
         // no hash.
         self.compaction = (request.revision.0 > 0).then(|| HashWalk::new(&self.store, request.revision));
         self.store.compact_revision = request.revision;
-        self.write_small(|_, batch| tables::write_compact_revision(request.revision, batch));
+        self.write_small(|_, batch| tables::COMPACT_REVISION.write(&request.revision, batch));
         Ok(Reply::Compact { revision: self.store.revision })
     }
 
     fn bump_revision(&mut self, BumpRevision { revisions }: BumpRevision) -> Result<Reply, ApplyError> {
         let bumped = Revision(self.store.revision.0.saturating_add(revisions));
         (self.store.revision, self.store.imported_through) = (bumped, bumped);
-        self.write_small(|_, batch| tables::write_imported(bumped, batch));
+        self.write_small(|_, batch| tables::IMPORTED.write(&bumped, batch));
         self.compact(Compact { revision: bumped, physical: false })
     }
 
@@ -379,7 +379,7 @@ impl<R: StateReader> Applier<R> {
             self.alarms.remove(&alarm) || replaces
         };
         if changed {
-            self.write_small(|state, batch| tables::write_alarms(&state.alarms, batch));
+            self.write_small(|state, batch| tables::ALARMS.write(&state.alarms, batch));
         }
         let alarms = if active || changed { alloc::vec![alarm] } else { Vec::new() };
         Reply::Alarm { revision: self.store.revision, alarms }
@@ -395,7 +395,7 @@ impl<R: StateReader> Applier<R> {
         self.check_member(attributes.member)?;
         Arc::make_mut(&mut self.attributes).insert(attributes.member, attributes.clone());
         self.has_new_history = true;
-        self.write_small(|state, batch| tables::write_attributes(&state.attributes, batch));
+        self.write_small(|state, batch| tables::ATTRIBUTES.write(&state.attributes, batch));
         Ok(Reply::Published)
     }
 
@@ -405,7 +405,7 @@ impl<R: StateReader> Applier<R> {
         self.check_member(member)?;
         let confirmed = Arc::make_mut(&mut self.confirmed).entry(member).or_default();
         *confirmed = last.max(*confirmed);
-        self.write_small(|state, batch| tables::write_confirmed(&state.confirmed, batch));
+        self.write_small(|state, batch| tables::CONFIRMED.write(&state.confirmed, batch));
         Ok(Reply::Published)
     }
 
@@ -421,7 +421,7 @@ impl<R: StateReader> Applier<R> {
         change(&mut self.levels);
         self.levels.update(&configuration.members().into_iter().collect());
         if self.levels != before {
-            self.write_small(|state, batch| tables::write_levels(&state.levels, batch));
+            self.write_small(|state, batch| tables::LEVELS.write(&state.levels, batch));
         }
     }
 
@@ -460,24 +460,24 @@ impl<R: StateReader> Applier<R> {
         } else {
             self.note_removed(configuration);
         }
-        self.write_small(|state, batch| tables::write_founders(state.founders, batch));
+        self.write_small(|state, batch| tables::FOUNDERS.write(&state.founders, batch));
         let members = &configuration.peer_urls;
         if self.attributes.keys().any(|id| !members.contains_key(id)) {
             Arc::make_mut(&mut self.attributes).retain(|id, _| members.contains_key(id));
-            self.write_small(|state, batch| tables::write_attributes(&state.attributes, batch));
+            self.write_small(|state, batch| tables::ATTRIBUTES.write(&state.attributes, batch));
         }
         if self.confirmed.keys().any(|id| !members.contains_key(id)) {
             Arc::make_mut(&mut self.confirmed).retain(|id, _| members.contains_key(id));
-            self.write_small(|state, batch| tables::write_confirmed(&state.confirmed, batch));
+            self.write_small(|state, batch| tables::CONFIRMED.write(&state.confirmed, batch));
         }
         // A removed member can no longer clear the alarm for its disk.
         let is_stale =
             |alarm: &Alarm| alarm.kind == AlarmKind::DiskFull && !members.contains_key(&alarm.member);
         if self.alarms.iter().any(is_stale) {
             self.alarms.retain(|alarm| !is_stale(alarm));
-            self.write_small(|state, batch| tables::write_alarms(&state.alarms, batch));
+            self.write_small(|state, batch| tables::ALARMS.write(&state.alarms, batch));
         }
-        self.write_small(|_, batch| tables::write_configuration(configuration, batch));
+        self.write_small(|_, batch| tables::CONFIGURATION.write(configuration, batch));
         self.configuration = Some(Arc::new(configuration.clone()));
         self.change_levels(|_| ());
     }
@@ -490,7 +490,7 @@ impl<R: StateReader> Applier<R> {
         if removed != *self.removed {
             self.removed = Arc::new(removed);
             self.has_new_history = true;
-            self.write_small(|state, batch| tables::write_removed(&state.removed, batch));
+            self.write_small(|state, batch| tables::REMOVED.write(&state.removed, batch));
         }
     }
 

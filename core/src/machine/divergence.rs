@@ -17,7 +17,7 @@ impl<R: StateReader> Machine<R> {
     /// Marks the state as diverged, also in the state store, so that it is not served after a restart.
     pub fn mark_diverged(&mut self) {
         if !core::mem::replace(&mut self.applier.is_diverged, true) {
-            tables::write_diverged(&mut self.applier.batch);
+            tables::DIVERGED.write(&true, &mut self.applier.batch);
             self.dirty = true;
         }
     }
@@ -29,7 +29,7 @@ impl<R: StateReader> Machine<R> {
     }
 
     /// Returns the digests noted since the last call, each with its log index.
-    pub fn take_marks(&mut self) -> Vec<(LogIndex, u128)> {
+    pub(crate) fn take_marks(&mut self) -> Vec<(LogIndex, u128)> {
         core::mem::take(&mut self.applier.marks)
     }
 

@@ -93,7 +93,7 @@ impl<R: StateReader> Applier<R> {
     }
 
     fn set_import_check(&mut self, check: Option<ImportCheck>) {
-        tables::write_import_check(check.as_ref(), &mut self.batch);
+        tables::IMPORT_CHECK.write_or_delete(check.as_ref(), &mut self.batch);
         self.import_check = check;
     }
 
@@ -103,7 +103,7 @@ impl<R: StateReader> Applier<R> {
         Arc::make_mut(&mut self.auth).set_token_key(token_key);
         auth::write_changed(&before, &self.auth, &mut self.batch);
         self.founders = self.configuration.as_ref().map_or(0, |members| members.peer_urls.len() as u64);
-        tables::write_founders(self.founders, &mut self.batch);
+        tables::FOUNDERS.write(&self.founders, &mut self.batch);
         self.digest = self.hash_content();
         self.digest.value()
     }

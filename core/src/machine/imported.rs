@@ -89,18 +89,18 @@ impl ImportWriter {
         tables::write_format(batch);
         Applied { applied: state.applied, revision: state.revision, chain: RunningHash::default() }
             .write(batch);
-        tables::write_import_check(Some(&ImportCheck::default()), batch);
+        tables::IMPORT_CHECK.write(&ImportCheck::default(), batch);
         if state.compact_revision.0 > 0 {
-            tables::write_compact_revision(state.compact_revision, batch);
+            tables::COMPACT_REVISION.write(&state.compact_revision, batch);
         }
         if state.incomplete_through.0 > 0 {
-            tables::write_imported(state.incomplete_through, batch);
+            tables::IMPORTED.write(&state.incomplete_through, batch);
         }
-        tables::write_configuration(state.configuration, batch);
-        tables::write_founders(state.configuration.peer_urls.len() as u64, batch);
-        tables::write_attributes(state.attributes, batch);
-        tables::write_removed(state.removed, batch);
-        tables::write_alarms(state.alarms, batch);
+        tables::CONFIGURATION.write(state.configuration, batch);
+        tables::FOUNDERS.write(&(state.configuration.peer_urls.len() as u64), batch);
+        tables::ATTRIBUTES.write(state.attributes, batch);
+        tables::REMOVED.write(state.removed, batch);
+        tables::ALARMS.write(state.alarms, batch);
         for (id, lease) in state.leases {
             tables::write_lease(*id, lease, batch);
         }

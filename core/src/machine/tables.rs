@@ -18,7 +18,8 @@ use alloc::{
     vec::Vec,
 };
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use core::marker::PhantomData;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 /// Version of the state store: its tables and the meaning of their keys.
 ///
@@ -27,33 +28,57 @@ use serde::{Deserialize, Serialize};
 /// newer version.
 const STATE_FORMAT: u32 = 5;
 
-const FORMAT: &[u8] = b"format";
-const APPLIED: &[u8] = b"applied";
-const COMPACT_REVISION: &[u8] = b"compacted";
+const FORMAT: Row<u32> = Row::at(b"format");
+const APPLIED: Row<Applied> = Row::at(b"applied");
+pub(super) const COMPACT_REVISION: Row<Revision> = Row::at(b"compacted");
 /// The position of the newest complete checkpoint in the index log.
-const CHECKPOINT: &[u8] = b"checkpoint";
-const CONFIGURATION: &[u8] = b"configuration";
-const ATTRIBUTES: &[u8] = b"members";
+pub(super) const CHECKPOINT: Row<Checkpoint> = Row::at(b"checkpoint");
+pub(super) const CONFIGURATION: Row<Configuration> = Row::at(b"configuration");
+pub(super) const ATTRIBUTES: Row<BTreeMap<MemberId, MemberAttributes>> = Row::at(b"members");
 /// The last entry of its log that each member has confirmed.
-const CONFIRMED: &[u8] = b"confirmed";
-const ALARMS: &[u8] = b"alarms";
+pub(super) const CONFIRMED: Row<BTreeMap<MemberId, LogId>> = Row::at(b"confirmed");
+pub(super) const ALARMS: Row<BTreeSet<Alarm>> = Row::at(b"alarms");
 /// Missing while no member has announced more than the first feature level.
-const LEVELS: &[u8] = b"levels";
+pub(super) const LEVELS: Row<FeatureLevels> = Row::at(b"levels");
 /// Ids of removed members.
-const REMOVED: &[u8] = b"removed";
+pub(super) const REMOVED: Row<BTreeSet<MemberId>> = Row::at(b"removed");
 /// The number of members that founded the cluster.
-const FOUNDERS: &[u8] = b"founders";
+pub(super) const FOUNDERS: Row<u64> = Row::at(b"founders");
 /// Prefix of one row per lease, followed by the lease id.
 const LEASE: &[u8] = b"lease/";
 /// Only present in a state that was imported or whose revision was bumped: the revision up to which changes
 /// may be missing.
-const IMPORTED: &[u8] = b"imported";
+pub(super) const IMPORTED: Row<Revision> = Row::at(b"imported");
 /// Only present in a state from files that was not compared with those of the other members yet.
-const IMPORT_CHECK: &[u8] = b"import-check";
+pub(super) const IMPORT_CHECK: Row<ImportCheck> = Row::at(b"import-check");
 /// Only present in a state that has diverged.
-const DIVERGED: &[u8] = b"diverged";
+pub(super) const DIVERGED: Row<bool> = Row::at(b"diverged");
 /// Only present while a snapshot is being received: its id and the last row received.
-const RECEIVING: &[u8] = b"receiving";
+pub(super) const RECEIVING: Row<(SnapshotId, Position)> = Row::at(b"receiving");
+
+/// The key of a row that exists at most once, with the type of its content.
+pub(super) struct Row<T>(&'static [u8], PhantomData<T>);
+
+impl<T: Serialize + DeserializeOwned> Row<T> {
+    const fn at(key: &'static [u8]) -> Self {
+        Self(key, PhantomData)
+    }
+
+    pub fn read(&self, reader: &impl StateReader) -> Result<Option<T>, ReadFailed> {
+        rows::get(reader, self.0)
+    }
+
+    pub fn write(&self, content: &T, batch: &mut WriteBatch) {
+        rows::put(Bytes::from_static(self.0), content, batch);
+    }
+
+    pub fn write_or_delete(&self, content: Option<&T>, batch: &mut WriteBatch) {
+        match content {
+            Some(content) => self.write(content, batch),
+            None => rows::delete(Bytes::from_static(self.0), batch),
+        }
+    }
+}
 
 /// The progress of the state store. Written with every batch.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -66,7 +91,7 @@ pub(super) struct Applied {
 
 impl Applied {
     pub fn write(&self, batch: &mut WriteBatch) {
-        write(APPLIED, self, batch);
+        APPLIED.write(self, batch);
     }
 }
 
@@ -94,7 +119,7 @@ pub(super) struct Tables {
 
 impl Tables {
     pub fn load<R: StateReader>(reader: &R) -> Result<Self, ReadFailed> {
-        let format: Option<u32> = rows::get(reader, FORMAT)?;
+        let format = FORMAT.read(reader)?;
         if let Some(found) = format.filter(|found| *found != STATE_FORMAT) {
             return Err(ReadFailed::Refused(format!(
                 "the state store has format {found}, but this release supports only format \
@@ -103,73 +128,34 @@ impl Tables {
         }
         let fresh =
             Applied { applied: LogId::default(), revision: Revision(1), chain: RunningHash::default() };
-        if read_receiving(reader)?.is_some() {
+        if RECEIVING.read(reader)?.is_some() {
             return Err(ReadFailed::Damaged("the state store has an incomplete snapshot".into()));
         }
-        let configuration: Option<Configuration> = rows::get(reader, CONFIGURATION)?;
+        let configuration = CONFIGURATION.read(reader)?;
         // The row for the founders is missing until the first configuration entry is applied.
         let members = configuration.as_ref().map_or(0, |configuration| configuration.peer_urls.len() as u64);
         Ok(Self {
             has_format: format.is_some(),
-            applied: rows::get(reader, APPLIED)?.unwrap_or(fresh),
-            compact_revision: rows::get(reader, COMPACT_REVISION)?.unwrap_or(Revision(-1)),
-            checkpoint: rows::get(reader, CHECKPOINT)?.unwrap_or_default(),
-            imported_through: rows::get(reader, IMPORTED)?.unwrap_or_default(),
+            applied: APPLIED.read(reader)?.unwrap_or(fresh),
+            compact_revision: COMPACT_REVISION.read(reader)?.unwrap_or(Revision(-1)),
+            checkpoint: CHECKPOINT.read(reader)?.unwrap_or_default(),
+            imported_through: IMPORTED.read(reader)?.unwrap_or_default(),
             configuration,
-            attributes: rows::get(reader, ATTRIBUTES)?.unwrap_or_default(),
-            confirmed: rows::get(reader, CONFIRMED)?.unwrap_or_default(),
-            alarms: rows::get(reader, ALARMS)?.unwrap_or_default(),
-            removed: rows::get(reader, REMOVED)?.unwrap_or_default(),
-            founders: rows::get(reader, FOUNDERS)?.unwrap_or(members),
-            is_diverged: rows::get(reader, DIVERGED)?.unwrap_or_default(),
-            levels: rows::get(reader, LEVELS)?.unwrap_or_default(),
+            attributes: ATTRIBUTES.read(reader)?.unwrap_or_default(),
+            confirmed: CONFIRMED.read(reader)?.unwrap_or_default(),
+            alarms: ALARMS.read(reader)?.unwrap_or_default(),
+            removed: REMOVED.read(reader)?.unwrap_or_default(),
+            founders: FOUNDERS.read(reader)?.unwrap_or(members),
+            is_diverged: DIVERGED.read(reader)?.unwrap_or_default(),
+            levels: LEVELS.read(reader)?.unwrap_or_default(),
             auth: auth::read(reader)?,
-            import_check: rows::get(reader, IMPORT_CHECK)?,
+            import_check: IMPORT_CHECK.read(reader)?,
         })
     }
 }
 
 pub(super) fn write_format(batch: &mut WriteBatch) {
-    write(FORMAT, &STATE_FORMAT, batch);
-}
-pub(super) fn write_compact_revision(revision: Revision, batch: &mut WriteBatch) {
-    write(COMPACT_REVISION, &revision, batch);
-}
-pub(super) fn write_checkpoint(checkpoint: Checkpoint, batch: &mut WriteBatch) {
-    write(CHECKPOINT, &checkpoint, batch);
-}
-pub(super) fn write_imported(through: Revision, batch: &mut WriteBatch) {
-    write(IMPORTED, &through, batch);
-}
-pub(super) fn write_import_check(check: Option<&ImportCheck>, batch: &mut WriteBatch) {
-    match check {
-        Some(check) => write(IMPORT_CHECK, check, batch),
-        None => rows::delete(Bytes::from_static(IMPORT_CHECK), batch),
-    }
-}
-pub(super) fn write_configuration(configuration: &Configuration, batch: &mut WriteBatch) {
-    write(CONFIGURATION, configuration, batch);
-}
-pub(super) fn write_removed(removed: &BTreeSet<MemberId>, batch: &mut WriteBatch) {
-    write(REMOVED, removed, batch);
-}
-pub(super) fn write_founders(founders: u64, batch: &mut WriteBatch) {
-    write(FOUNDERS, &founders, batch);
-}
-pub(super) fn write_levels(levels: &FeatureLevels, batch: &mut WriteBatch) {
-    write(LEVELS, levels, batch);
-}
-pub(super) fn write_attributes(attributes: &BTreeMap<MemberId, MemberAttributes>, batch: &mut WriteBatch) {
-    write(ATTRIBUTES, attributes, batch);
-}
-pub(super) fn write_confirmed(confirmed: &BTreeMap<MemberId, LogId>, batch: &mut WriteBatch) {
-    write(CONFIRMED, confirmed, batch);
-}
-pub(super) fn write_alarms(alarms: &BTreeSet<Alarm>, batch: &mut WriteBatch) {
-    write(ALARMS, alarms, batch);
-}
-pub(super) fn write_diverged(batch: &mut WriteBatch) {
-    write(DIVERGED, &true, batch);
+    FORMAT.write(&STATE_FORMAT, batch);
 }
 pub(super) fn write_lease(id: LeaseId, lease: &Lease, batch: &mut WriteBatch) {
     rows::put(lease_key(id), lease, batch);
@@ -192,20 +178,4 @@ fn parse_lease_id(key: &[u8]) -> Option<LeaseId> {
 /// All leases, ordered by id.
 pub(super) fn read_leases<R: StateReader>(reader: &R) -> Result<Vec<(LeaseId, Lease)>, ReadFailed> {
     rows::get_all(reader, LEASE, parse_lease_id)
-}
-
-pub(super) fn read_receiving<R: StateReader>(
-    reader: &R,
-) -> Result<Option<(SnapshotId, Position)>, ReadFailed> {
-    rows::get(reader, RECEIVING)
-}
-pub(super) fn write_receiving(reached: Option<(SnapshotId, Position)>, batch: &mut WriteBatch) {
-    match reached {
-        Some(reached) => write(RECEIVING, &reached, batch),
-        None => rows::delete(Bytes::from_static(RECEIVING), batch),
-    }
-}
-
-fn write<T: Serialize>(key: &'static [u8], row: &T, batch: &mut WriteBatch) {
-    rows::put(Bytes::from_static(key), row, batch);
 }

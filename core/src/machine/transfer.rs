@@ -3,9 +3,8 @@
 use super::tables::{self, Tables};
 use super::{Machine, MachineSettings};
 use crate::consensus::{Position, Snapshot, SnapshotId};
-use crate::storage::{ReadFailed, StateReader, Table, WriteBatch};
+use crate::storage::{ReadFailed, StateReader, WriteBatch, rows};
 use crate::types::{Incarnation, LogId, RequestId};
-use core::ops::ControlFlow;
 
 /// The content of a state directory that a snapshot is being received into.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -21,20 +20,15 @@ pub enum Receiving {
 }
 
 pub fn receiving<R: StateReader>(reader: &R) -> Result<Receiving, ReadFailed> {
-    if let Some((snapshot, after)) = tables::read_receiving(reader)? {
+    if let Some((snapshot, after)) = tables::RECEIVING.read(reader)? {
         return Ok(Receiving::Part { snapshot, after });
     }
-    let mut found = Receiving::Nothing;
-    reader.scan(Table::Meta, &[], &[], &mut |_, _| {
-        found = Receiving::Other;
-        ControlFlow::Break(())
-    })?;
-    Ok(found)
+    Ok(if rows::is_empty(reader)? { Receiving::Nothing } else { Receiving::Other })
 }
 
 /// Adds the position in the snapshot to a batch of received rows. `None` marks the snapshot as complete.
-pub fn note_receiving(reached: Option<(SnapshotId, Position)>, batch: &mut WriteBatch) {
-    tables::write_receiving(reached, batch);
+pub(crate) fn note_receiving(reached: Option<(SnapshotId, Position)>, batch: &mut WriteBatch) {
+    tables::RECEIVING.write_or_delete(reached.as_ref(), batch);
 }
 
 impl<R: StateReader> Machine<R> {
@@ -73,7 +67,7 @@ impl<R: StateReader> Machine<R> {
     }
 
     /// Opens another store with the settings of this machine.
-    pub fn open_another(&self, reader: R) -> Result<Self, ReadFailed> {
+    pub(crate) fn open_another(&self, reader: R) -> Result<Self, ReadFailed> {
         let (member, incarnation) = self.applier.own_requests;
         Self::open(MachineSettings { member, incarnation, limits: self.limits }, reader)
     }

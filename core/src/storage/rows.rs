@@ -26,6 +26,16 @@ pub(crate) fn get<R: StateReader, T: DeserializeOwned>(
     reader.get(Table::Meta, key)?.map(|stored| decode(key, &stored)).transpose()
 }
 
+pub(crate) fn is_empty<R: StateReader>(reader: &R) -> Result<bool, ReadFailed> {
+    let mut is_empty = true;
+    let visit = &mut |_: &[u8], _| {
+        is_empty = false;
+        ControlFlow::Break(())
+    };
+    reader.scan(Table::Meta, &[], &[], visit)?;
+    Ok(is_empty)
+}
+
 /// The rows whose keys begin with `prefix`, in order. `parse` turns the rest of each key into a name.
 pub(crate) fn get_all<R: StateReader, K, T: DeserializeOwned>(
     reader: &R,
@@ -35,21 +45,13 @@ pub(crate) fn get_all<R: StateReader, K, T: DeserializeOwned>(
     let mut end = prefix.to_vec();
     *end.last_mut().expect("a prefix is not empty") += 1;
     let mut rows = Vec::new();
-    let mut failed = None;
+    let mut read = Ok(());
     reader.scan(Table::Meta, prefix, &end, &mut |key, stored| {
         let name = parse(&key[prefix.len()..]).ok_or_else(|| unreadable(key, "unknown type of row"));
-        match name.and_then(|name| Ok((name, decode(key, &stored)?))) {
-            Ok(row) => {
-                rows.push(row);
-                ControlFlow::Continue(())
-            }
-            Err(error) => {
-                failed = Some(error);
-                ControlFlow::Break(())
-            }
-        }
+        read = name.and_then(|name| Ok((name, decode(key, &stored)?))).map(|row| rows.push(row));
+        if read.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
-    failed.map_or(Ok(rows), Err)
+    read.map(|()| rows)
 }
 
 fn decode<T: DeserializeOwned>(key: &[u8], stored: &[u8]) -> Result<T, ReadFailed> {

@@ -20,7 +20,6 @@ use super::space::Space;
 use crate::storage::codec;
 use alloc::{string::String, vec::Vec};
 use bytes::Bytes;
-use core::fmt;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 /// The name of the user that must exist before authentication can be enabled, and of the role with all
@@ -77,12 +76,17 @@ pub struct User {
 
 /// Why a change to users or roles failed. Each variant has an HTTP status, and the text is sent to the
 /// client.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AuthError {
+    #[error("{0}")]
     Invalid(String),
+    #[error("Insufficient credentials")]
     Unauthorized,
+    #[error("{0}")]
     Forbidden(String),
+    #[error("{0}")]
     NotFound(String),
+    #[error("{0}")]
     Conflict(String),
 }
 
@@ -95,17 +99,6 @@ impl AuthError {
             Self::Forbidden(_) => 403,
             Self::NotFound(_) => 404,
             Self::Conflict(_) => 409,
-        }
-    }
-}
-
-impl fmt::Display for AuthError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unauthorized => f.write_str("Insufficient credentials"),
-            Self::Invalid(why) | Self::Forbidden(why) | Self::NotFound(why) | Self::Conflict(why) => {
-                f.write_str(why)
-            }
         }
     }
 }

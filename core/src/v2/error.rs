@@ -1,7 +1,6 @@
 //! Errors of v2 requests. They follow from state and request, so they are equal on every member.
 
 use alloc::string::String;
-use core::fmt;
 
 /// The errors of the v2 API. Clients receive the numbers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -69,7 +68,8 @@ impl ErrorCode {
     }
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{}: {} ({cause}) [{index}]", code.number(), code.message())]
 pub struct Error {
     pub code: ErrorCode,
     /// The path, failed comparison or field that caused the error.
@@ -89,11 +89,5 @@ impl Error {
     #[must_use]
     pub fn unauthorized() -> Self {
         Self::of_request(ErrorCode::Unauthorized, "Insufficient credentials".into())
-    }
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {} ({}) [{}]", self.code.number(), self.code.message(), self.cause, self.index)
     }
 }

@@ -80,7 +80,7 @@ impl NodePath {
     }
 
     /// All directories above the node, from the top down, without the root.
-    pub fn parents(&self) -> impl Iterator<Item = Self> + '_ {
+    pub(crate) fn parents(&self) -> impl Iterator<Item = Self> + '_ {
         self.0
             .char_indices()
             .skip(1)

@@ -224,6 +224,9 @@ pub struct SpaceWriter {
     expiries: BTreeSet<(WallMs, Bytes)>,
 }
 
+/// The event of a change, unless it was rejected.
+type Done = Result<Arc<Event>, Rejected>;
+
 /// A rejected request, before the tree's index is added to the error.
 pub(super) type Rejected = (ErrorCode, String);
 
@@ -292,14 +295,8 @@ impl SpaceWriter {
         request: &Request,
         batch: &mut WriteBatch,
     ) -> Result<Option<Arc<Event>>, Error> {
-        self.apply_for(
-            &Caller::Guest,
-            Access { writes: true, ..Access::default() },
-            at,
-            fresh,
-            request,
-            batch,
-        )
+        let access = Access { writes: true, ..Access::default() };
+        self.apply_for(&Caller::Guest, access, at, fresh, request, batch)
     }
 
     /// Like [`Self::apply`], for a caller that needs the given access.
@@ -348,12 +345,7 @@ impl SpaceWriter {
         done.map_err(|(code, cause)| Error { code, cause, index: self.space.index })
     }
 
-    pub(super) fn write(
-        &mut self,
-        path: &NodePath,
-        write: &Write,
-        batch: &mut WriteBatch,
-    ) -> Result<Arc<Event>, Rejected> {
+    pub(super) fn write(&mut self, path: &NodePath, write: &Write, batch: &mut WriteBatch) -> Done {
         match &write.condition {
             Condition::Set => {
                 let before = match self.space.find(path) {
@@ -381,12 +373,7 @@ impl SpaceWriter {
         }
     }
 
-    fn create(
-        &mut self,
-        path: &NodePath,
-        write: &Write,
-        batch: &mut WriteBatch,
-    ) -> Result<Arc<Event>, Rejected> {
+    fn create(&mut self, path: &NodePath, write: &Write, batch: &mut WriteBatch) -> Done {
         let before = self.space.find(path).ok();
         if before.is_some() && !path.is_root() {
             return Err((ErrorCode::KeyExists, path.as_str().into()));
@@ -403,7 +390,7 @@ impl SpaceWriter {
         value: Bytes,
         write: &Write,
         batch: &mut WriteBatch,
-    ) -> Result<Arc<Event>, Rejected> {
+    ) -> Done {
         if path.is_root() {
             return Err((ErrorCode::RootReadOnly, "/".into()));
         }
@@ -452,7 +439,7 @@ impl SpaceWriter {
         compare: Option<&Compare>,
         write: &Write,
         batch: &mut WriteBatch,
-    ) -> Result<Arc<Event>, Rejected> {
+    ) -> Done {
         if path.is_root() {
             return Err((ErrorCode::RootReadOnly, "/".into()));
         }
@@ -474,21 +461,11 @@ impl SpaceWriter {
         // As in etcd, a directory itself keeps its index, because only its expiry changes.
         let modified = if before.is_directory() { before.modified } else { index };
         self.put(path.key(), Node { modified, ..shown.clone() }, batch);
-        Ok(self.record(
-            action,
-            NodeImage::of(path, &shown),
-            Some(NodeImage::of(path, &before)),
-            write.refresh,
-            batch,
-        ))
+        let previous = Some(NodeImage::of(path, &before));
+        Ok(self.record(action, NodeImage::of(path, &shown), previous, write.refresh, batch))
     }
 
-    pub(super) fn delete(
-        &mut self,
-        path: &NodePath,
-        delete: &Delete,
-        batch: &mut WriteBatch,
-    ) -> Result<Arc<Event>, Rejected> {
+    pub(super) fn delete(&mut self, path: &NodePath, delete: &Delete, batch: &mut WriteBatch) -> Done {
         if path.is_root() && delete.compare.is_none() {
             return Err((ErrorCode::RootReadOnly, "/".into()));
         }
@@ -636,17 +613,9 @@ fn check(compare: &Compare, node: &Node) -> Result<(), Rejected> {
     let stored = node.value.clone().unwrap_or_default();
     let by_value = compare.value.as_ref().filter(|value| **value != stored);
     let by_index = compare.modified.filter(|modified| *modified != node.modified);
-    let values = || {
-        by_value.map(|value| {
-            format!("[{} != {}]", String::from_utf8_lossy(value), String::from_utf8_lossy(&stored))
-        })
-    };
-    let indexes = || by_index.map(|modified| format!("[{modified} != {}]", node.modified));
-    match (values(), indexes()) {
-        (None, None) => Ok(()),
-        (values, indexes) => {
-            let causes: Vec<String> = values.into_iter().chain(indexes).collect();
-            Err((ErrorCode::CompareFailed, causes.join(" ")))
-        }
-    }
+    let text = String::from_utf8_lossy;
+    let values = by_value.map(|value| format!("[{} != {}]", text(value), text(&stored)));
+    let indexes = by_index.map(|modified| format!("[{modified} != {}]", node.modified));
+    let causes: Vec<String> = values.into_iter().chain(indexes).collect();
+    if causes.is_empty() { Ok(()) } else { Err((ErrorCode::CompareFailed, causes.join(" "))) }
 }

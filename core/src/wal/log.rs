@@ -7,7 +7,7 @@ use crate::types::{LogId, LogIndex, SegmentId, Term};
 use alloc::{collections::VecDeque, vec::Vec};
 
 /// One file of the log. The ids of the segments have no gaps.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Segment {
     pub id: SegmentId,
     /// Size of the file.
@@ -44,16 +44,7 @@ pub(super) struct SegmentedLog {
 
 impl Segment {
     pub fn new(id: SegmentId, length: u64, base: Option<LogId>) -> Self {
-        Self {
-            id,
-            length,
-            base,
-            written: 0,
-            first: LogIndex(0),
-            offsets: Vec::new(),
-            end: 0,
-            gaps: Vec::new(),
-        }
+        Self { id, length, base, ..Self::default() }
     }
 
     fn position(&self, index: LogIndex) -> Option<usize> {

@@ -188,25 +188,13 @@ impl Planner {
     }
 
     fn new(initial: InitialState) -> Self {
-        let InitialState {
-            settings,
-            cipher,
-            seed,
-            identity,
-            state,
-            log,
-            end,
-            synced_through,
-            rewrites,
-            resume,
-            spares,
-        } = initial;
+        let InitialState { settings, cipher, seed, identity, state, log, end, spares, .. } = initial;
         assert!(
             settings.segment_bytes <= u64::from(u32::MAX),
             "segments of {} bytes: 4 GiB is the limit",
             settings.segment_bytes
         );
-        let (tag, start) = match resume {
+        let (tag, start) = match initial.resume {
             Resume::Behind(tag) => (tag, end.offset),
             Resume::Fresh { newest, .. } => (SegmentTag { segment: newest, seed: 0 }, 0),
         };
@@ -218,7 +206,7 @@ impl Planner {
             state,
             log,
             tag,
-            ops: rewrites,
+            ops: initial.rewrites,
             start,
             buffer: Vec::new(),
             spares,
@@ -226,7 +214,7 @@ impl Planner {
             sealed: WriteNumber(0),
             in_flight: VecDeque::new(),
             durable: LogPosition::default(),
-            synced_through,
+            synced_through: initial.synced_through,
             significant: end,
             recorded: LogPosition::default(),
             released: LogIndex(0),
@@ -285,8 +273,7 @@ impl Planner {
     }
 
     /// The number of the next write.
-    #[must_use]
-    pub fn next_write(&self) -> WriteNumber {
+    pub(crate) fn next_write(&self) -> WriteNumber {
         self.sealed.next()
     }
 
@@ -303,7 +290,7 @@ impl Planner {
 
     /// On a nearly full disk, keeps only the spare segment that is needed next, and removes files even if
     /// there is nothing to write.
-    pub fn save_space(&mut self, saves_space: bool) {
+    pub(crate) fn save_space(&mut self, saves_space: bool) {
         self.saves_space = saves_space;
     }
 
@@ -355,8 +342,7 @@ impl Planner {
     }
 
     /// The total size of the segments that could be removed if entries through `through` were released.
-    #[must_use]
-    pub fn releasable_bytes(&self, through: LogIndex) -> u64 {
+    pub(crate) fn releasable_bytes(&self, through: LogIndex) -> u64 {
         self.log.segments.iter().take(self.log.releasable(through)).map(|segment| segment.length).sum()
     }
 
@@ -394,8 +380,7 @@ impl Planner {
 
     /// The next part of the log for a check of all its bytes, including preambles and void records. `None` at
     /// the end.
-    #[must_use]
-    pub fn stretch(&self, segment: SegmentId, offset: u64, bytes: u32) -> Option<Location> {
+    pub(crate) fn stretch(&self, segment: SegmentId, offset: u64, bytes: u32) -> Option<Location> {
         self.log.stretch(LogPosition { segment, offset }, bytes, self.durable)
     }
 

@@ -205,16 +205,7 @@ impl<H: History> WatchHub<H> {
         for ((id, watch), error) in forbidden {
             self.remove((id, watch));
             let stream = self.streams.get_mut(&id).expect("the stream of the watch");
-            stream.emit(
-                id,
-                WatchResponse {
-                    revision,
-                    watch,
-                    canceled: Some(Canceled::Forbidden(error)),
-                    ..WatchResponse::default()
-                },
-                out,
-            );
+            stream.emit(id, canceled(revision, watch, Canceled::Forbidden(error)), out);
         }
     }
 
@@ -237,18 +228,8 @@ impl<H: History> WatchHub<H> {
         let (watch, interest) = match check_request(stream, request, limit, self.view.auth()) {
             Ok(checked) => checked,
             Err(reason) => {
-                let canceled = Some(reason);
-                return stream.emit(
-                    id,
-                    WatchResponse {
-                        revision,
-                        watch: NO_WATCH,
-                        created: true,
-                        canceled,
-                        ..WatchResponse::default()
-                    },
-                    out,
-                );
+                let response = WatchResponse { created: true, ..canceled(revision, NO_WATCH, reason) };
+                return stream.emit(id, response, out);
             }
         };
         stream.emit(id, WatchResponse { revision, watch, created: true, ..WatchResponse::default() }, out);
@@ -274,9 +255,8 @@ impl<H: History> WatchHub<H> {
         if !self.remove((id, watch)) {
             return;
         }
-        let canceled = Some(Canceled::Requested);
         let stream = self.streams.get_mut(&id).expect("the stream of the watch");
-        stream.emit(id, WatchResponse { revision, watch, canceled, ..WatchResponse::default() }, out);
+        stream.emit(id, canceled(revision, watch, Canceled::Requested), out);
     }
 
     /// Sends progress only if every watch of the stream has all events, so that the client can resume each of
@@ -729,6 +709,10 @@ impl<H: History> WatchHub<H> {
 /// Whether a watch has received everything up to the newest revision and has reached its start revision.
 fn has_all(watcher: &Watcher, is_synced_current: bool, revision: Revision) -> bool {
     watcher.sync_state == SyncState::Synced && is_synced_current && watcher.start_revision <= revision
+}
+
+fn canceled(revision: Revision, watch: WatchId, reason: Canceled) -> WatchResponse {
+    WatchResponse { revision, watch, canceled: Some(reason), ..WatchResponse::default() }
 }
 
 fn compacted(watch: WatchId, compact_revision: Revision) -> WatchResponse {

@@ -4,7 +4,7 @@ use crate::{assert_none, root};
 use std::process::Command;
 
 /// Dependencies allowed in `core`: data structures and arithmetic, no I/O.
-const CORE_DEPENDENCIES: [&str; 9] = [
+const CORE_DEPENDENCIES: [&str; 10] = [
     "arrayvec",
     "bytes",
     "crc32c",
@@ -14,6 +14,7 @@ const CORE_DEPENDENCIES: [&str; 9] = [
     "rand_core",
     "serde",
     "serde_bytes",
+    "thiserror",
 ];
 
 /// Each package with the packages that it must not depend on, directly or indirectly. The checker of

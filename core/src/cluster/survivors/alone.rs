@@ -5,33 +5,23 @@ use crate::machine::Machine;
 use crate::storage::StateReader;
 use crate::wal::Recovered;
 use alloc::{string::String, vec::Vec};
-use core::fmt;
 
 /// Why a member cannot continue alone.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AloneError {
     /// The member has lost its state and needs a snapshot from another member.
+    #[error(
+        "this member has lost its state, so it cannot continue alone: use the data of another \
+         member, or restore a snapshot"
+    )]
     StateLost,
     /// The member had not received the entry that adds it, and the operator has given no peer URLs.
+    #[error(
+        "the data of this member does not contain its peer URLs, so no new member could reach it: \
+         add --initial-advertise-peer-urls"
+    )]
     NoPeerUrls,
 }
-
-impl fmt::Display for AloneError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::StateLost => {
-                "this member has lost its state, so it cannot continue alone: use the data of another \
-                 member, or restore a snapshot"
-            }
-            Self::NoPeerUrls => {
-                "the data of this member does not contain its peer URLs, so no new member could reach it: \
-                 add --initial-advertise-peer-urls"
-            }
-        })
-    }
-}
-
-impl core::error::Error for AloneError {}
 
 /// Makes a member the only one of a new cluster, with the next write to its log. Returns `false` if the
 /// member is alone already and `bump_revision` is 0: then nothing changes. Without `peer_urls`, the member

@@ -47,8 +47,7 @@ impl Interval {
     }
 
     /// Whether all keys of the interval are smaller than `key`.
-    #[must_use]
-    pub fn is_below(&self, key: &[u8]) -> bool {
+    pub(crate) fn is_below(&self, key: &[u8]) -> bool {
         self.end.as_deref().is_some_and(|end| end <= key)
     }
 

@@ -68,7 +68,7 @@ pub struct LeaseClockCounts {
 }
 
 /// The state of the clock during one leadership.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Tenure {
     term: Term,
     /// The leader's first entry of the term.
@@ -122,21 +122,8 @@ impl LeaseClock {
 
     /// Starts the clock because this member became leader. `first` is its first entry of the term.
     pub fn begin(&mut self, term: Term, first: LogIndex, now: Monotonic) {
-        self.tenure = Some(Tenure {
-            term,
-            first,
-            since: now,
-            is_ready: false,
-            to_load: Some(Bound::Unbounded),
-            timings: BTreeMap::new(),
-            deadlines: BTreeSet::new(),
-            checkpoints: BTreeSet::new(),
-            pending_expiries: 0,
-            pending_checkpoints: 0,
-            to_clear: BTreeSet::new(),
-            waiting: BTreeMap::new(),
-            paused_until: Monotonic::default(),
-        });
+        let to_load = Some(Bound::Unbounded);
+        self.tenure = Some(Tenure { term, first, since: now, to_load, ..Tenure::default() });
     }
 
     /// Stops the clock because this member lost leadership. Returns the requests that were waiting.

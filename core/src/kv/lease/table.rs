@@ -3,7 +3,7 @@
 
 use super::attached::Attachments;
 use crate::kv::mvcc::index::{Index, Key, KeyRecord};
-use crate::kv::mvcc::tree::{Measure, Sum, Tree};
+use crate::kv::mvcc::tree::{Measure, Tree};
 use crate::types::{LeaseId, LogIndex};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
@@ -42,11 +42,7 @@ struct LeaseEntry {
     only_key: Option<Key>,
 }
 
-impl Measure<LeaseId> for LeaseEntry {
-    fn measure(&self, _: &LeaseId) -> Sum {
-        Sum { count: 1, entries: 1, bytes: 0 }
-    }
-}
+impl Measure<LeaseId> for LeaseEntry {}
 
 /// Leases changed since this process started, for metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

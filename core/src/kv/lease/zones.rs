@@ -4,7 +4,7 @@
 //! Zones are not replicated state. A member that has restarted has other zones for the same keys.
 
 use crate::kv::mvcc::index::{Index, Key, KeyRecord};
-use crate::kv::mvcc::tree::{Measure, Sum, Tree};
+use crate::kv::mvcc::tree::{Measure, Tree};
 use crate::types::LeaseId;
 use alloc::vec::Vec;
 
@@ -27,17 +27,9 @@ pub(super) struct Zone {
     end: Option<Key>,
 }
 
-impl Measure<Key> for Zone {
-    fn measure(&self, _: &Key) -> Sum {
-        Sum { count: 1, entries: 1, bytes: 0 }
-    }
-}
+impl Measure<Key> for Zone {}
 
-impl Measure<ZoneNumber> for Key {
-    fn measure(&self, _: &ZoneNumber) -> Sum {
-        Sum { count: 1, entries: 1, bytes: 0 }
-    }
-}
+impl Measure<ZoneNumber> for Key {}
 
 /// The keys of an interval now belong to another zone.
 #[derive(Debug)]

@@ -144,8 +144,7 @@ impl Configuration {
     /// The first step towards `next`. If at most one voter is added or removed, this step is `next` itself,
     /// because then any quorums of the two configurations overlap. Otherwise it is a joint configuration
     /// (Raft §6; thesis §4.1, §4.3).
-    #[must_use]
-    pub fn step_to(&self, next: Self) -> Self {
+    pub(crate) fn step_to(&self, next: Self) -> Self {
         if self.voters.symmetric_difference(&next.voters).count() <= 1 {
             return next;
         }

@@ -17,8 +17,7 @@ pub struct Permissions {
 }
 
 impl Permissions {
-    #[must_use]
-    pub fn of_everything() -> Self {
+    pub(crate) fn of_everything() -> Self {
         let all = || Some(alloc::vec!["/*".into()]);
         Self { read: all(), write: all() }
     }

@@ -3,7 +3,7 @@
 
 use super::version::{Run, Version};
 use crate::kv::mvcc::revision_id::after;
-use crate::kv::mvcc::tree::{Measure, Sum, Tree};
+use crate::kv::mvcc::tree::{Measure, Tree};
 use crate::types::RevisionId;
 use alloc::sync::Arc;
 use core::ops::Range;
@@ -15,11 +15,7 @@ pub(super) struct History(Tree<RevisionId, SharedRun>);
 #[derive(Clone)]
 struct SharedRun(Arc<[u8]>);
 
-impl Measure<RevisionId> for SharedRun {
-    fn measure(&self, _: &RevisionId) -> Sum {
-        Sum { count: 1, entries: 1, bytes: 0 }
-    }
-}
+impl Measure<RevisionId> for SharedRun {}
 
 impl History {
     pub const fn is_empty(&self) -> bool {

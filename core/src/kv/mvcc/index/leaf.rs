@@ -41,6 +41,7 @@ const SPARE_BYTES: usize = 32;
 const _: () = assert!(PACKED_BYTES_MAX <= RUN_BYTES_MAX);
 const _: () = assert!((KEYS_MAX + 2) * (SHORT_KEY_BYTES_MAX + RUN_BYTES_MAX) <= u16::MAX as usize);
 
+#[derive(Default)]
 pub(crate) struct PackedLeaf {
     slots: [Slot; KEYS_MAX + 1],
     keys: u8,
@@ -410,13 +411,6 @@ impl PackedLeaf {
 impl fmt::Debug for PackedLeaf {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PackedLeaf").field("keys", &self.keys).finish_non_exhaustive()
-    }
-}
-
-impl Default for PackedLeaf {
-    fn default() -> Self {
-        let slots = [Slot::default(); KEYS_MAX + 1];
-        Self { slots, keys: 0, prefix: 0, bytes: Vec::new(), sides: None, marks: Marks::default() }
     }
 }
 

@@ -11,7 +11,10 @@ pub type Tree<K, V> = BTree<Pairs<K, V>>;
 
 /// Defines the sum of one entry.
 pub trait Measure<K> {
-    fn measure(&self, key: &K) -> Sum;
+    /// By default, an entry is live and has no bytes.
+    fn measure(&self, _key: &K) -> Sum {
+        Sum { count: 1, entries: 1, bytes: 0 }
+    }
 }
 
 pub struct Pairs<K, V>(Vec<(K, V)>);
