@@ -20,7 +20,9 @@ use serde::{Deserialize, Serialize};
 
 /// A change that goes through the log. It must be deterministic, so everything random or local is decided
 /// before it is proposed.
+/// Variants without a description are the requests of etcd's API.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum Command {
     Put(Put),
     DeleteRange(DeleteRange),
@@ -33,32 +35,34 @@ pub enum Command {
     V2(v2::Request),
     LeaseGrant(LeaseGrant),
     LeaseRevoke(LeaseRevoke),
+    /// Proposed by the leader's lease clock.
     LeaseExpire(LeaseExpire),
+    /// Proposed by the leader's lease clock.
     LeaseCheckpoint(LeaseCheckpoint),
     Auth(AuthChange),
     /// A change to the v2 tree, or to its users and roles, with the caller whose permissions it needs.
     V2Guarded(v2::Guarded),
+    /// Proposed by each member, see [`crate::cluster::admission::OwnLog`].
     ConfirmLog(ConfirmedLog),
+    /// Proposed by a member whose release supports another feature level than it last announced.
     AnnounceLevel(LevelAnnouncement),
     /// The first change of a cluster that one member continues alone.
     BumpRevision(BumpRevision),
+    /// Has an effect only in a cluster that has started from files.
     Import(ImportStep),
 }
 
 /// A step of a cluster that has started from files, see [`crate::machine::ImportCheck`]. It has no effect once
 /// the members have compared their content.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum ImportStep {
     /// The result of a v2 request in etcd's log.
     V2Nodes(v2::NodeChanges),
     /// Sets the key for tokens, and makes each member hash its content. Only the first one counts.
-    Begin {
-        token_key: Bytes,
-    },
-    Report {
-        member: MemberId,
-        hash: u128,
-    },
+    Begin { token_key: Bytes },
+    /// A member publishes the hash of its content.
+    Report { member: MemberId, hash: u128 },
 }
 
 /// Leaves out keys and values.
@@ -72,7 +76,9 @@ impl fmt::Debug for ImportStep {
     }
 }
 
+/// etcd's `PutRequest`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct Put {
     pub key: Bytes,
     pub value: Bytes,
@@ -82,13 +88,17 @@ pub struct Put {
     pub ignore_lease: bool,
 }
 
+/// etcd's `DeleteRangeRequest`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct DeleteRange {
     pub range: KeyRange,
     pub prev_kv: bool,
 }
 
+/// etcd's `RangeRequest.SortOrder`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum SortOrder {
     #[default]
     None,
@@ -96,7 +106,9 @@ pub enum SortOrder {
     Descend,
 }
 
+/// etcd's `RangeRequest.SortTarget`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum SortTarget {
     #[default]
     Key,
@@ -108,6 +120,7 @@ pub enum SortTarget {
 
 /// A range request. As in protobuf, zero means that a number is not set.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct Range {
     pub range: KeyRange,
     /// Maximum number of keys to return. 0 or less is unlimited.
@@ -145,7 +158,9 @@ impl Range {
     }
 }
 
+/// etcd's `Compare.CompareResult`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum CompareResult {
     Equal,
     Greater,
@@ -155,6 +170,7 @@ pub enum CompareResult {
 
 /// The property of a stored key to compare, and the value to compare it with.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum CompareTarget {
     Version(i64),
     Create(Revision),
@@ -165,13 +181,16 @@ pub enum CompareTarget {
 
 /// Requires `stored <result> target` for the key, or for every key of the range.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct Compare {
     pub range: KeyRange,
     pub result: CompareResult,
     pub target: CompareTarget,
 }
 
+/// etcd's `RequestOp`: one step of a txn.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum Op {
     Range(Range),
     Put(Put),
@@ -184,14 +203,17 @@ pub enum Op {
 ///
 /// Stored as a flat list, see [`flat_txn`]: decoding a txn needs no stack space, however deeply it is nested.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct Txn {
     pub compare: Vec<Compare>,
     pub success: Vec<Op>,
     pub failure: Vec<Op>,
 }
 
+/// etcd's `CompactionRequest`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Compact {
+    /// The oldest revision that stays readable.
     pub revision: Revision,
     /// Reply only after the replying member has freed the space.
     pub physical: bool,
@@ -206,10 +228,12 @@ pub struct BumpRevision {
     pub revisions: i64,
 }
 
+/// etcd's `AlarmType`. An active alarm rejects commands on all members.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum AlarmKind {
     /// Raised by an operator, or by a member at `--quota-backend-bytes`. Only an operator disarms it.
     NoSpace,
+    /// Rejects all changes that clients make to keys and leases.
     Corrupt,
     /// Raised by a member whose disk is nearly full, and cleared by this member once there is room. Clients
     /// see it as `NoSpace`. A member has at most one of the two, and `NoSpace` replaces this one.
@@ -233,7 +257,9 @@ impl AlarmKind {
     }
 }
 
+/// etcd's `AlarmMember`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct Alarm {
     pub member: MemberId,
     pub kind: AlarmKind,
@@ -241,6 +267,7 @@ pub struct Alarm {
 
 /// Raising an active alarm returns it again. Disarming an inactive one returns nothing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct AlarmChange {
     pub alarm: Alarm,
     pub active: bool,
@@ -248,6 +275,7 @@ pub struct AlarmChange {
 
 /// The name and client URLs that a member publishes after its start.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct MemberAttributes {
     pub member: MemberId,
     pub name: String,
@@ -257,6 +285,7 @@ pub struct MemberAttributes {
 /// A member confirms that its log durably holds all committed entries through `last`. A process under its id
 /// whose log ends earlier runs on an old copy of the data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct ConfirmedLog {
     pub member: MemberId,
     pub last: LogId,
@@ -264,6 +293,7 @@ pub struct ConfirmedLog {
 
 /// A member as `MemberList` shows it. Name and client URLs are empty until it has started once.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct Member {
     pub id: MemberId,
     pub name: String,
@@ -297,6 +327,7 @@ pub const COMMAND_KEYS_MAX: u64 = 1_000_000;
 
 /// The reply to a [`Command`], from the member that received the request, after it applied the command.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum Reply {
     Put(PutReply),
     DeleteRange(DeleteRangeReply),
@@ -308,6 +339,7 @@ pub enum Reply {
         revision: Revision,
         alarms: Vec<Alarm>,
     },
+    /// The reply to a member's announcement about itself, and to an [`ImportStep`].
     Published,
     /// The result of a change to the v2 tree. An expiry without expired nodes has no event.
     V2(Result<Option<Arc<v2::Event>>, v2::Error>),
@@ -382,13 +414,16 @@ impl fmt::Display for Reply {
 /// In all replies, `revision` is the store's revision after the operation (`header.revision` in etcd's API).
 /// `unread` stands for the key-values if they are too large for the reply.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct PutReply {
     pub revision: Revision,
     pub prev_kv: Option<EncodedKeyValue>,
     pub unread: Option<Box<Unread>>,
 }
 
+/// etcd's `DeleteRangeResponse`. [`PutReply`] explains `revision` and `unread`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct DeleteRangeReply {
     pub revision: Revision,
     pub deleted: i64,
@@ -396,7 +431,9 @@ pub struct DeleteRangeReply {
     pub unread: Option<Box<Unread>>,
 }
 
+/// etcd's `RangeResponse`. [`PutReply`] explains `revision` and `unread`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct RangeReply {
     pub revision: Revision,
     pub kvs: Vec<EncodedKeyValue>,
@@ -406,14 +443,18 @@ pub struct RangeReply {
     pub count: i64,
 }
 
+/// etcd's `TxnResponse`. A nested txn has the revision 0.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct TxnReply {
     pub revision: Revision,
     pub succeeded: bool,
     pub responses: Vec<OpReply>,
 }
 
+/// etcd's `ResponseOp`.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum OpReply {
     Range(RangeReply),
     Put(PutReply),
@@ -465,6 +506,7 @@ impl OpReply {
 ///
 /// An error means that the request had no effect, with one exception: [`RequestError::OutcomeUnknown`].
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum RequestError {
     // Errors in the request itself.
     EmptyKey,
@@ -555,19 +597,23 @@ impl From<ChangeError> for RequestError {
 
 /// The Raft status of this member, for `Maintenance.Status` and metrics.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct RaftStatus {
     pub member: MemberId,
+    /// `None` while this member knows no leader.
     pub leader: Option<MemberId>,
     pub term: crate::types::Term,
     pub committed: LogIndex,
     /// The applied index that the log half knows of. The published state may be ahead of it.
     pub applied: LogIndex,
+    /// This member's WAL is synced through this entry.
     pub durable: LogIndex,
     /// The first index that is still in the WAL.
     pub first: LogIndex,
     pub is_learner: bool,
     pub leader_changes: u64,
     pub proposals_pending: u64,
+    /// Counted only while this member led.
     pub led: LeaderCounts,
     /// Counted by this leader's lease clock.
     pub leases: LeaseClockCounts,

@@ -43,7 +43,9 @@ use compaction_hashes::CompactionHashes;
 use compactor::{Compactor, Horizon};
 use write_behind::{Reached, WriteBehind};
 
+/// The limits of a machine, and the member and incarnation whose requests get a reply.
 #[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct MachineSettings {
     pub member: MemberId,
     pub incarnation: Incarnation,
@@ -53,6 +55,7 @@ pub struct MachineSettings {
 /// A slice hashes this many keys for each leaf that another slice may visit.
 const HASHED_KEYS_PER_LEAF: usize = 16;
 
+/// Bounds on the memory and the background work of a [`Machine`].
 #[derive(Clone, Copy, Debug)]
 pub struct MachineLimits {
     /// Bytes of persisted rows to keep in memory.
@@ -69,6 +72,7 @@ pub struct MachineLimits {
     pub checked_bytes: u64,
     /// Bytes of key-values in the reply to a command. The others stay [`crate::kv::mvcc::Unread`].
     pub reply_bytes: u64,
+    /// The tolerated garbage. A nearly full disk lowers it.
     pub cleaning: CleaningLimits,
     /// The members compare the digest at every entry whose index is a multiple of this number. It must be
     /// equal on all members.
@@ -102,6 +106,7 @@ pub trait ApplyObserver: core::fmt::Debug + Send {
     fn applied(&mut self, at: LogIndex, command: &Command, error: Option<ApplyError>);
 }
 
+/// The replicated state of one member. Readers see the result of its steps only after [`Self::flush`].
 #[derive(Debug)]
 pub struct Machine<R: StateReader> {
     limits: MachineLimits,
@@ -123,6 +128,9 @@ pub struct Machine<R: StateReader> {
 }
 
 /// The last entry that a state store has applied, read without opening a machine. `None` for an empty store.
+///
+/// # Errors
+/// The store is unreadable, damaged, incomplete or of another format.
 pub fn stored_applied<R: StateReader>(reader: &R) -> Result<Option<LogId>, ReadFailed> {
     if rows::is_empty(reader)? { Ok(None) } else { Ok(Some(tables::Tables::load(reader)?.applied.applied)) }
 }
@@ -135,6 +143,9 @@ fn reached<R: StateReader>(Applier { store, index_log, .. }: &Applier<R>) -> Rea
 
 impl<R: StateReader> Machine<R> {
     /// Builds the state from the store; an empty store gives a fresh state.
+    ///
+    /// # Errors
+    /// As [`stored_applied`], or the cluster uses a newer feature level than this release supports.
     pub fn open(settings: MachineSettings, reader: R) -> Result<Self, ReadFailed> {
         let tables = tables::Tables::load(&reader)?;
         tables.levels.check(settings.limits.feature_level).map_err(ReadFailed::Refused)?;
@@ -170,6 +181,7 @@ impl<R: StateReader> Machine<R> {
         }
     }
 
+    /// See [`MachineSettings`].
     #[must_use]
     pub fn member(&self) -> MemberId {
         self.applier.member()
@@ -186,6 +198,7 @@ impl<R: StateReader> Machine<R> {
         self.applier.store.size.plain_bytes + self.view.other_bytes()
     }
 
+    /// The last applied entry, which may not be published yet.
     #[must_use]
     pub fn applied(&self) -> LogId {
         self.applier.applied
@@ -217,6 +230,7 @@ impl<R: StateReader> Machine<R> {
         self.applier.configuration.as_deref()
     }
 
+    /// The started and the removed members as of [`Self::applied`].
     #[must_use]
     pub fn history(&self) -> MemberHistory {
         self.applier.history()
@@ -250,6 +264,7 @@ impl<R: StateReader> Machine<R> {
         self.behind.bytes() + self.applier.batch.bytes > self.limits.unpersisted_bytes
     }
 
+    /// Handles one input. After [`MachineEffect::Fatal`], all inputs are ignored.
     pub fn step(&mut self, input: MachineInput<R>, out: &mut Vec<MachineEffect<R>>) {
         if self.failed {
             return;

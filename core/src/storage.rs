@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 /// An operation on the WAL's directory. Core plans these operations; the host or the simulated disk carries
 /// them out in order. After an error the host reports it and carries out nothing more.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum WalOp {
     /// Create a segment file of `length` zero bytes. It gets its name once the zeros are on stable storage. A
     /// file left by an interrupted start is replaced.
@@ -51,25 +52,31 @@ pub(crate) enum Direction {
 
 /// A change of one row.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum RowOp {
+    /// Inserts or replaces the row with this key.
     Put { table: Table, key: Bytes, value: Bytes },
+    /// Removes the row with this key, if there is one.
     Delete { table: Table, key: Bytes },
 }
 
 /// Rows that are stored together or not at all.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct WriteBatch {
+    /// In order: the last change of a key counts.
     pub rows: Vec<RowOp>,
     /// Size of keys and values. Limits what may be waiting for the store.
     pub bytes: usize,
 }
 
 impl WriteBatch {
+    /// Appends a [`RowOp::Put`], and counts its bytes.
     pub fn put(&mut self, table: Table, key: Bytes, value: Bytes) {
         self.bytes += key.len() + value.len();
         self.rows.push(RowOp::Put { table, key, value });
     }
 
+    /// Appends a [`RowOp::Delete`], and counts its bytes.
     pub fn delete(&mut self, table: Table, key: Bytes) {
         self.bytes += key.len();
         self.rows.push(RowOp::Delete { table, key });
@@ -94,6 +101,7 @@ pub enum ReadFailed {
 }
 
 impl ReadFailed {
+    /// The text without the prefix that `Display` adds.
     #[must_use]
     pub fn reason(&self) -> &str {
         match self {
@@ -105,15 +113,25 @@ impl ReadFailed {
 /// An immutable snapshot of the state store, taken after a batch was stored. Cheap to clone. Reads block the
 /// caller.
 pub trait StateReader: Clone + Send + Sync + 'static {
+    /// The value of a row; `None` if there is no such row.
+    ///
+    /// # Errors
+    /// The row is damaged or cannot be read.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, ReadFailed>;
 
     /// As [`Self::get`] for each key. A store may wait for several reads at once.
+    ///
+    /// # Errors
+    /// As [`Self::get`], for any of the keys.
     fn get_each(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, ReadFailed> {
         keys.iter().map(|key| self.get(table, key)).collect()
     }
 
     /// Visits rows with `start <= key < end` in key order until `visit` breaks. An empty `end` means the end
     /// of the table.
+    ///
+    /// # Errors
+    /// A row is damaged or cannot be read. Earlier rows may have been visited.
     fn scan(
         &self,
         table: Table,

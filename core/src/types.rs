@@ -57,12 +57,15 @@ number!(/// The id of a WAL segment file. Ids only grow, even if a file is recyc
 /// The id of a log entry. The order of the fields makes `Ord` the "more up-to-date" rule of Raft §5.4.1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct LogId {
+    /// The term of the leader that created the entry.
     pub term: Term,
+    /// 0 stands for the position before the first entry.
     pub index: LogIndex,
 }
 
 /// A single change within a revision. `sub` numbers the keys that one txn changed, from 0.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct RevisionId {
     pub main: Revision,
     pub sub: u32,
@@ -72,6 +75,7 @@ pub struct RevisionId {
 /// `end` empty: the single key. `end` = `"\0"`: all keys from `key` on. Otherwise `[key, end)`, which is
 /// empty if `end <= key`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct KeyRange {
     pub key: Bytes,
     pub end: Bytes,
@@ -84,6 +88,7 @@ pub struct LocalRequestId(pub u64);
 
 /// Identifies a proposal for ever: the member that received it, that member's incarnation, and a number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct RequestId {
     pub member: MemberId,
     pub incarnation: Incarnation,
@@ -105,7 +110,9 @@ impl RequestId {
 }
 
 /// Identifies one attempt at a linearizable read. Retries get a new id.
+/// The fields are those of a [`RequestId`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct ReadId {
     pub member: MemberId,
     pub incarnation: Incarnation,
@@ -125,7 +132,9 @@ pub struct WallMs(pub u64);
 /// The current time, passed in by the host. Core has no clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Now {
+    /// For deadlines and durations.
     pub monotonic: Monotonic,
+    /// For timestamps.
     pub wall: WallMs,
 }
 

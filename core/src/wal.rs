@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 
 /// The records of the log. Append-only: variant numbers are on disk.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum Record {
     /// First in every segment: the owner of the log, and everything from earlier segments that is still
     /// valid.
@@ -33,30 +34,20 @@ pub enum Record {
     /// The start of an incarnation: this member has opened its data directory for the n-th time.
     Incarnation(Incarnation),
     /// Term and vote (Raft Figure 2, persistent state).
-    HardState {
-        term: Term,
-        vote: Option<MemberId>,
-    },
+    HardState { term: Term, vote: Option<MemberId> },
+    /// Its index follows that of the last valid entry.
     Entry(Entry),
     /// Voids the entries from `from` on, because a leader overruled them. Their bytes are not overwritten.
-    Truncate {
-        from: LogIndex,
-    },
+    Truncate { from: LogIndex },
     /// Entries through this index are known to be committed. A hint, which may be lost without harm.
     Commit(LogIndex),
     /// A torn tail was cut at open: everything from the named position on is void.
-    TornTail {
-        segment: SegmentId,
-        offset: u64,
-    },
+    TornTail { segment: SegmentId, offset: u64 },
     /// Carries only the position of the last sync.
     Idle,
     /// Voids all earlier entries. A state through `last` came from another member and lies, synced, in
     /// directory `state`; the log continues after `last`.
-    Install {
-        last: LogId,
-        state: StateNumber,
-    },
+    Install { last: LogId, state: StateNumber },
     /// The directory of the state from here on. Written when another state replaces the current one under the
     /// same log, and after each segment header, unless the state is still in its first directory.
     State(StateNumber),
@@ -67,6 +58,7 @@ pub enum Record {
 
 /// The identity of a log and its hard state at the start of a segment.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct SegmentHeader {
     pub identity: Identity,
     pub incarnation: Incarnation,
@@ -77,8 +69,10 @@ pub struct SegmentHeader {
     pub commit: LogIndex,
 }
 
-/// The owner of a data directory. Only [`Recovered::leave_others`] changes the cluster.
+/// The cluster and the member that own a data directory. Only [`Recovered::leave_others`] changes the
+/// cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Identity {
     pub cluster: ClusterId,
     pub member: MemberId,
@@ -87,11 +81,15 @@ pub struct Identity {
 /// The result of recovery, from which [`crate::consensus::Consensus`] starts.
 #[derive(Debug)]
 pub struct Recovered {
+    /// The newest owner that the log names.
     pub identity: Identity,
     /// The new incarnation. The planner writes its record first.
     pub incarnation: Incarnation,
+    /// The newest term that this member has recorded.
     pub term: Term,
+    /// `None` if the member has not voted in `term`.
     pub vote: Option<MemberId>,
+    /// Entries through this index are committed. Later ones may be, too.
     pub commit: LogIndex,
     /// The directory of the state that belongs to this log. All others are void.
     pub state: StateNumber,
@@ -109,6 +107,7 @@ pub struct Recovered {
     /// host must carry them out before it deletes any file because of the log's content. Carrying them out
     /// twice is harmless.
     pub rewrites: Vec<WalOp>,
+    /// Continues the log. Its first write is not sealed yet.
     pub planner: Planner,
 }
 
@@ -180,7 +179,9 @@ impl Identity {
 }
 
 /// The location of entries in a segment, for [`crate::consensus::WalWork::Read`].
+/// Offset and length are in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Location {
     pub segment: SegmentId,
     pub offset: u64,
@@ -193,24 +194,37 @@ const REPLACE: &str = "replace this member, because data that it has acknowledge
 
 /// Why a WAL cannot be opened. Each error names the file and the offset, and says what to do.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the texts explain the variants")]
 pub enum WalDamage {
     /// Data that was synced is missing or corrupt.
     #[error("{} is corrupt at offset {offset}: {what}; {REPLACE}", segment_file_name(*segment))]
     Corrupt { segment: SegmentId, offset: u64, what: String },
     /// A segment between others is missing.
-    #[error("{} is missing between other log segments; restore the file, or {REPLACE}", segment_file_name(*segment))]
+    #[error(
+        "{} is missing between other log segments; restore the file, or {REPLACE}",
+        segment_file_name(*segment)
+    )]
     Missing { segment: SegmentId },
     /// Written by a newer release, from that record on; offset 0 is the preamble.
-    #[error("{} has format version {version} at offset {offset}, but this release supports only \
-         versions up to {WAL_VERSION}; start the release that wrote the file, or a newer release", segment_file_name(*segment))]
+    #[error(
+        "{} has format version {version} at offset {offset}, but this release supports only \
+         versions up to {WAL_VERSION}; start the release that wrote the file, or a newer release",
+        segment_file_name(*segment)
+    )]
     Newer { segment: SegmentId, offset: u64, version: u8 },
     /// The file is not a segment of this log.
-    #[error("{} is not a log segment; move the file out of the directory, and restore the segment of \
-         that name if there was one", segment_file_name(*segment))]
+    #[error(
+        "{} is not a log segment; move the file out of the directory, and restore the segment of \
+         that name if there was one",
+        segment_file_name(*segment)
+    )]
     Foreign { segment: SegmentId },
     /// The segment is encrypted, and no key was given.
-    #[error("{} is encrypted, but the data directory has no key; restore the file member/key that \
-         belongs to this log, or {REPLACE}", segment_file_name(*segment))]
+    #[error(
+        "{} is encrypted, but the data directory has no key; restore the file member/key that \
+         belongs to this log, or {REPLACE}",
+        segment_file_name(*segment)
+    )]
     Locked { segment: SegmentId },
     /// No write ever became durable, so no other member knows of this one: bootstrap it again.
     #[error("the log has no complete first write, so this member has never run; start it as a new member")]

@@ -49,6 +49,7 @@ use crate::types::{KeyRange, Revision, StreamId, WatchId};
 use alloc::{sync::Arc, vec::Vec};
 use core::time::Duration;
 
+/// Bounds on the memory and the work of one hub.
 #[derive(Clone, Copy, Debug)]
 pub struct HubLimits {
     /// Maximum bytes of responses that one stream has not drained; above it the stream waits. Counted by
@@ -104,7 +105,9 @@ impl Default for HubLimits {
     }
 }
 
+/// etcd's `WatchCreateRequest`, with its caller.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct WatchRequest {
     pub range: KeyRange,
     /// 0 starts with the next change.
@@ -131,8 +134,14 @@ pub trait History {
         Revision(0)
     }
     /// As [`View::events`].
+    ///
+    /// # Errors
+    /// The history cannot be read. The hub tries again later.
     fn events(&self, after: Revision, limit: usize, bytes: usize) -> Result<Vec<Event>, RequestError>;
     /// As [`View::before`].
+    ///
+    /// # Errors
+    /// As [`Self::events`].
     fn before(&self, events: &[&Event], bytes: usize) -> Result<Vec<Option<EncodedKeyValue>>, RequestError>;
     /// As [`View::auth`].
     fn auth(&self) -> &Auth {
@@ -164,19 +173,25 @@ impl<R: StateReader> History for View<R> {
 /// The watch hub of a member, which reads from published views.
 pub type Hub<R> = WatchHub<View<R>>;
 
+/// An input of a [`Hub`].
 pub type HubInput<R> = WatchInput<View<R>>;
 
+/// An input of [`WatchHub::step`]. Requests on a stream that is not open are ignored.
 #[derive(Clone, Debug)]
 pub enum WatchInput<H> {
     /// A newer state. The hub ignores it if it already has a newer one.
     Published(Arc<H>),
+    /// A client has opened a stream. There is no response.
     Open(StreamId),
+    /// The response has `created`, and also `canceled` if the request is rejected.
     Create(StreamId, WatchRequest),
+    /// An unknown watch gets no response.
     Cancel(StreamId, WatchId),
     /// A client's progress request for the whole stream.
     Progress(StreamId),
     /// The client received this many bytes of responses, counted by [`WatchResponse::bytes`].
     Drained(StreamId, usize),
+    /// Removes the stream and its watches, without responses.
     Close(StreamId),
     /// [`WatchHub::deadline`] may have passed. An early wake-up is harmless.
     Wake,
@@ -184,6 +199,7 @@ pub enum WatchInput<H> {
 
 /// A response to send on a stream. Responses must be sent in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct HubEffect {
     pub stream: StreamId,
     pub response: WatchResponse,
@@ -191,6 +207,7 @@ pub struct HubEffect {
 
 /// A response to a watcher. The fields are those of etcd's `WatchResponse`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct WatchResponse {
     /// `header.revision` of a response without events. With events: the watch has received everything up to
     /// this revision, once the last fragment has arrived.
@@ -216,15 +233,20 @@ impl WatchResponse {
     }
 }
 
+/// Why a watch has ended, or was rejected.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Canceled {
     /// By the client.
     Requested,
     /// The next revision of the watch is below this compact revision.
     Compacted(Revision),
+    /// The end of the range is not above its key.
     EmptyRange,
+    /// The stream already has a watch with the requested id.
     DuplicateId,
+    /// The start revision is below 0.
     NegativeStart,
+    /// The client may try again after other watches have ended.
     TooManyWatches(WatchLimit),
     /// The caller may not read the whole range, or not any more.
     Forbidden(AuthError),
@@ -240,6 +262,7 @@ pub enum WatchLimit {
 }
 
 impl WatchLimit {
+    /// The limit under which metrics count the rejection.
     #[must_use]
     pub const fn limit(self) -> Limit {
         match self {
@@ -249,7 +272,9 @@ impl WatchLimit {
     }
 }
 
+/// etcd's `mvccpb.Event`.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct WatchEvent {
     pub kind: EventKind,
     pub kv: EncodedKeyValue,

@@ -25,9 +25,11 @@ const SECTOR_BYTES: usize = 512;
 /// An entry of etcd's log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EtcdEntry {
+    /// Term and index in etcd's Raft.
     pub id: LogId,
     /// Whether the entry changes the members instead of the store.
     pub is_member_change: bool,
+    /// Protobuf. It may have been dropped, see [`EtcdLog::emptied`].
     pub data: Bytes,
 }
 
@@ -41,9 +43,11 @@ pub struct EtcdLog {
     /// At least the size of the later entries up to `applied`.
     kept_bytes: usize,
     checksum: Option<u32>,
+    /// `None` until the record with the ids is read.
     pub identity: Option<(ClusterId, MemberId)>,
     /// The newest term that the member has seen, and its vote in this term.
     pub term: Term,
+    /// `None` if the member has not voted in `term`.
     pub vote: Option<MemberId>,
     /// The entries up to the end of the log, without gaps. They include all that the database lacks.
     pub entries: Vec<EtcdEntry>,
@@ -52,6 +56,7 @@ pub struct EtcdLog {
 }
 
 impl EtcdLog {
+    /// `applied` is the last entry that the member's database has applied.
     #[must_use]
     pub fn new(applied: LogIndex) -> Self {
         Self { applied, emptied: LogIndex(applied.0.saturating_sub(APPLIED_ENTRIES_MAX)), ..Self::default() }

@@ -10,8 +10,9 @@ use alloc::{collections::BTreeSet, vec::Vec};
 use quorate_core::storage::protobuf::{Field, fields};
 use quorate_core::types::{LogId, LogIndex, MemberId, Term};
 
-/// The state of etcd's Raft and of its v2 store after one entry.
+/// etcd's voters, learners and v2 store after the entry `last`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct EtcdSnapshot {
     pub last: LogId,
     pub voters: BTreeSet<MemberId>,
@@ -50,6 +51,7 @@ fn first(message: &[u8], wanted: u64) -> Option<Field<'_>> {
 
 /// etcd's `ConfChange`.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct MemberChange {
     pub kind: MemberChangeKind,
     pub member: MemberId,
@@ -57,7 +59,9 @@ pub struct MemberChange {
     pub context: Vec<u8>,
 }
 
+/// etcd's `ConfChangeType`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum MemberChangeKind {
     /// Adds a voter or a learner, or promotes a learner. The context tells which.
     Add,

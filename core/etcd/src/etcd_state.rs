@@ -32,7 +32,9 @@ pub struct EtcdState {
     pub cluster_version: String,
     /// The members as JSON, by id.
     pub members: BTreeMap<MemberId, Vec<u8>>,
+    /// The ids in the bucket `members_removed`.
     pub removed: BTreeSet<MemberId>,
+    /// Alarms of unknown kinds are left out.
     pub alarms: BTreeSet<Alarm>,
     pub(super) is_auth_enabled: bool,
     pub(super) auth_revision: AuthRevision,

@@ -29,6 +29,7 @@ pub const UNCONFIRMED_MS_MAX: u64 = 5_000;
 
 /// A record of a file with changes. Append-only: the order of the variants is on disk.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum HistoryRecord {
     /// All changes of one revision.
     Changes {
@@ -40,6 +41,7 @@ pub enum HistoryRecord {
     },
     /// All changes up to this moment come before this record.
     Current(Confirmation),
+    /// Changes that have no revision.
     Sample(Sample),
     /// The encrypted frame of another record.
     Sealed(Bytes),
@@ -58,12 +60,14 @@ pub struct Sample {
 
 /// A moment at which the cluster had this revision, and the users, roles and alarms of the newest snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Confirmation {
     pub time: WallMs,
     pub revision: Revision,
 }
 
 impl HistoryRecord {
+    /// Appends the record to `out`, in a frame with a checksum.
     pub fn encode(&self, out: &mut Vec<u8>) {
         codec::encode(FORMAT, &(self, END), out);
     }
@@ -104,10 +108,13 @@ pub fn change_row(id: RevisionId, change: &KeyValue, is_delete: bool) -> (Bytes,
 /// A snapshot within an unbroken history, or the result of a [`Sample`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Base {
+    /// The cluster from which the backup has read it.
     pub cluster: ClusterId,
+    /// The cluster's newest revision at that moment.
     pub revision: Revision,
     /// -1 if the cluster had never been compacted.
     pub compact_revision: Revision,
+    /// That moment, on the clock of the backup.
     pub time: WallMs,
     /// The time of its last successful trial restore.
     pub verified: Option<WallMs>,

@@ -32,6 +32,7 @@ const BATCH_BYTES: usize = 2 << 20;
 /// The result of importing the keys of a database.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ImportedKeys {
+    /// The newest revision of the state, including a bump.
     pub revision: Revision,
     /// Number of changes, including those of keys that were deleted later.
     pub changes: u64,
@@ -46,9 +47,13 @@ pub struct ImportedKeys {
 /// The cluster that the imported state will belong to.
 #[derive(Clone, Debug)]
 pub struct Destination {
+    /// The entry after which the new log continues.
     pub applied: LogId,
+    /// The members as of `applied`.
     pub configuration: Configuration,
+    /// Names and client URLs. These members count as started.
     pub attributes: BTreeMap<MemberId, MemberAttributes>,
+    /// Ids that no new member may use.
     pub removed: BTreeSet<MemberId>,
     /// Number of revisions without changes to add after the newest one.
     pub bump_revision: i64,

@@ -58,6 +58,7 @@ pub const BLOCK_BYTES: usize = 512;
 /// The etcd versions in a file. They decide which releases of etcd accept the file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Versions {
+    /// The row `clusterVersion`, such as `3.6.0`.
     pub cluster: String,
     /// Empty for releases before 3.6.
     pub storage: String,

@@ -2,6 +2,7 @@
 
 use alloc::{format, string::String, vec::Vec};
 
+/// The page size of written files. Files with pages of up to 64 KiB can be read.
 pub const PAGE_BYTES: usize = 4_096;
 pub(super) const HEADER_BYTES: usize = 16;
 /// Length of a row's header in a leaf or branch.

@@ -24,6 +24,7 @@ pub trait FileBytes {
 /// A description of damage, with its offset in the file.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("corrupt at offset {offset}: {what}")]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct FileDamage {
     pub offset: u64,
     pub what: String,
@@ -32,6 +33,7 @@ pub struct FileDamage {
 /// A table of the file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BucketFound {
+    /// Not necessarily UTF-8.
     pub name: Vec<u8>,
     place: Place,
 }
@@ -85,6 +87,7 @@ impl<F: FileBytes> Database<F> {
         }
     }
 
+    /// The argument of [`Self::open`].
     pub const fn file(&self) -> &F {
         &self.file
     }

@@ -13,10 +13,12 @@ use alloc::{
 use quorate_core::kv::mvcc::RunningHash;
 use quorate_core::types::{Revision, RevisionId};
 
+/// The result of [`Database::summarise`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Summary {
     /// CRC-32C of all bucket names, keys and values. It does not depend on the layout of pages.
     pub hash: u32,
+    /// The revision of the last change; 0 if there is none.
     pub revision: Revision,
     /// Number of keys that exist at the newest revision.
     pub keys: u64,
@@ -31,6 +33,7 @@ pub struct Summary {
 pub struct KvSummary {
     /// etcd's own `HashKV`, which differs from that of a member of Quorate.
     pub hash: u32,
+    /// The last revision that the hash covers.
     pub revision: Revision,
     /// -1 before the first compaction.
     pub compact_revision: Revision,

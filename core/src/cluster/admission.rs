@@ -27,13 +27,15 @@ pub const REMOVED: &str = "the member has been permanently removed from the clus
 
 /// The traffic of a connection. Control messages never wait behind bulk messages.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its variants")]
 pub enum Channel {
     Control,
     Bulk,
 }
 
-/// The identity that a process claims.
+/// The cluster, member, release of Quorate and incarnation that a process claims.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct PeerIdentity {
     pub cluster: ClusterId,
     pub member: MemberId,
@@ -50,15 +52,19 @@ pub struct PeerIdentity {
 
 /// Why a process may not act as a member.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the texts explain the variants")]
 pub enum AdmissionError {
     /// The member was removed from the cluster.
     #[error("{REMOVED}")]
     Removed,
     /// The process founds its own cluster, at the address of a member that was added to this one.
-    #[error("cluster ID mismatch: {} is member {member} of the running cluster {ours}, but was started \
+    #[error(
+        "cluster ID mismatch: {} is member {member} of the running cluster {ours}, but was started \
          with --initial-cluster-state=new, which creates the new cluster {theirs}. Delete its \
          data directory, which has no data yet, and start it with \
-         --initial-cluster-state=existing", peer_urls.join(","))]
+         --initial-cluster-state=existing",
+        peer_urls.join(",")
+    )]
     Founder { member: MemberId, ours: ClusterId, theirs: ClusterId, peer_urls: Vec<String> },
     #[error(
         "cluster ID mismatch: member {member} belongs to cluster {theirs}, but this member belongs \
@@ -92,10 +98,13 @@ pub enum AdmissionError {
     #[error("another process is already connected as member {0}; stop one of them")]
     Cloned(MemberId),
     /// The log of the process lacks entries that the member has confirmed.
-    #[error("member {member} runs on an old copy of its data directory: its log ends at entry {}, and \
+    #[error(
+        "member {member} runs on an old copy of its data directory: its log ends at entry {}, and \
          entries that it has acknowledged are missing. Restore the newest data directory, or run \
          `etcdctl member remove {member}` and `etcdctl member add`, and start the member with an \
-         empty data directory (and an empty --wal-dir)", log_end.index)]
+         empty data directory (and an empty --wal-dir)",
+        log_end.index
+    )]
     OldCopy { member: MemberId, log_end: LogId },
     /// The member was already seen in a later incarnation.
     #[error(

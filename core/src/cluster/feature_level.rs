@@ -19,6 +19,7 @@ use alloc::{
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
+/// A set of commands and formats. Each level includes all lower ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct FeatureLevel(pub u32);
 
@@ -43,6 +44,7 @@ impl fmt::Display for FeatureLevel {
 
 /// A member announces the newest level that its release supports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct LevelAnnouncement {
     pub member: MemberId,
     pub newest: FeatureLevel,
@@ -58,6 +60,7 @@ pub struct FeatureLevels {
 }
 
 impl FeatureLevels {
+    /// The newest level that members may use. It never falls.
     #[must_use]
     pub const fn cluster(&self) -> FeatureLevel {
         self.cluster

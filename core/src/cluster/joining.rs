@@ -41,6 +41,7 @@ pub enum ClusterReply {
 /// The *place* of a new process in a running cluster: its ids, and the list of members.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Place {
+    /// The ids that the running cluster has for itself and for this member.
     pub identity: Identity,
     /// The members, including this one.
     pub configuration: Configuration,
@@ -48,6 +49,7 @@ pub struct Place {
 
 /// Why a process cannot join.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum JoinError {
     /// The flags name no other member.
     Alone,
@@ -62,6 +64,7 @@ pub enum JoinError {
 /// The first difference between the flags and the running cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Difference {
+    /// The flags name more or fewer members than the cluster has.
     Count,
     /// The flags name no member at the addresses of this one.
     Unnamed(ClusterMember),

@@ -30,6 +30,7 @@ pub enum LogFound {
 }
 
 impl LogFound {
+    /// The condition of a log that was recovered without an error.
     #[must_use]
     pub fn of(log: &Recovered) -> Self {
         if log.base.index == LogIndex(0) { Self::Complete } else { Self::Released }
@@ -99,11 +100,14 @@ pub enum Start {
     Replay,
     /// With its log only. It serves no requests until another member has sent a state.
     AwaitState,
+    /// Not at all. Nothing on disk is changed.
     Refuse(StartError),
 }
 
 /// Why a member must not start.
+/// [`Self::explain`] has the text of each variant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the texts explain the variants")]
 pub enum StartError {
     LogUnreadable,
     StateUnreadable,
@@ -140,6 +144,7 @@ pub fn decide(log: LogFound, state: StateFound, has_others: bool) -> Start {
 
 /// A directory and the problem found there.
 #[derive(Clone, Copy, Debug)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Place<'a> {
     pub directory: &'a str,
     pub found: &'a str,

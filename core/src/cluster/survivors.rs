@@ -19,8 +19,9 @@ use alloc::{
 pub use alone::{AloneError, continue_alone};
 use core::{cmp::Reverse, fmt};
 
-/// The data of a stopped member.
+/// The ids and the data of a stopped member.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Survivor {
     pub cluster: ClusterId,
     pub member: MemberId,
@@ -63,6 +64,7 @@ pub fn needs_state(log: LogFound, state: StateFound) -> bool {
 pub struct Choice {
     /// Its position in the list of survivors.
     pub position: usize,
+    /// Empty if the survivor may continue without the operator's consent.
     pub objections: Vec<Objection>,
     /// Members whose data was not inspected. It may be newer.
     pub unseen: Vec<MemberId>,
@@ -72,10 +74,14 @@ pub struct Choice {
 
 /// Why a survivor must not continue alone, unless the operator accepts it.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the texts explain the variants")]
 pub enum Objection {
     /// These members are a majority, and they run or can be started. The cluster continues without any loss.
-    #[error("a majority of the members is alive ({}): start or connect these members as usual, and the \
-         cluster continues without any loss", list(.0))]
+    #[error(
+        "a majority of the members is alive ({}): start or connect these members as usual, and the \
+         cluster continues without any loss",
+        list(.0)
+    )]
     MajorityAlive(Vec<MemberId>),
     /// This member of the lost cluster answers as a member of another one: it has continued alone already.
     #[error(
@@ -101,6 +107,7 @@ pub enum Objection {
 
 /// Why there is nothing to choose.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the texts explain the variants")]
 pub enum ChoiceError {
     #[error("no data directory of a stopped member was given, so no member can continue")]
     Nobody,

@@ -6,7 +6,9 @@ use crate::kv::auth::AuthError;
 /// Errors that apply may return. Each follows from state and command alone, so it is equal on every member. A
 /// failed read from disk is not an error of this kind, because it is local: the other members may have
 /// applied the command successfully.
+/// Each variant becomes the [`RequestError`] of the same name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the description of the type explains its variants")]
 pub enum ApplyError {
     EmptyKey,
     KeyNotFound,

@@ -34,6 +34,7 @@ enum HeaderField {
 pub struct Header {
     /// The cluster's time at which the leader appended the command.
     pub time: Option<WallMs>,
+    /// A user, or else anonymous: the log stores nothing about tokens.
     pub caller: Caller,
 }
 
@@ -145,11 +146,17 @@ fn header_of(fields: &[HeaderField]) -> Header {
 }
 
 /// The inverse of [`encode_command`].
+///
+/// # Errors
+/// The bytes are not exactly one intact command that this release knows.
 pub fn decode_command(bytes: &[u8]) -> Result<Command, FrameError> {
     decode_with_header(bytes).map(|(command, _)| command)
 }
 
 /// Decodes a command with its header.
+///
+/// # Errors
+/// As [`decode_command`].
 pub fn decode_with_header(bytes: &[u8]) -> Result<(Command, Header), FrameError> {
     let (mut command, header, form) = decode_stored(bytes)?;
     for put in puts_of(&mut command).into_iter().filter(|_| form == ValueForm::Tagged) {

@@ -9,6 +9,7 @@ pub const LEASE_TTL_MAX_S: i64 = 9_000_000_000;
 
 /// Creates a lease. The id must not be 0: if a client asks for any id, one is chosen before proposing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct LeaseGrant {
     pub lease: LeaseId,
     /// Between 1 and [`LEASE_TTL_MAX_S`].
@@ -17,6 +18,7 @@ pub struct LeaseGrant {
 
 /// Deletes a lease and its keys, in one revision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct LeaseRevoke {
     pub lease: LeaseId,
 }
@@ -24,6 +26,7 @@ pub struct LeaseRevoke {
 /// The leader of `term` found that a lease has expired. Ignored if the entry is of another term or the lease
 /// was granted again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct LeaseExpire {
     pub lease: LeaseId,
     /// The log entry that granted the lease.
@@ -34,12 +37,15 @@ pub struct LeaseExpire {
 /// The leader of `term` saves the remaining time of long leases. Ignored under the same conditions as
 /// [`LeaseExpire`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct LeaseCheckpoint {
     pub term: Term,
     pub leases: Vec<Checkpointed>,
 }
 
+/// The remaining time of one lease in a [`LeaseCheckpoint`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Checkpointed {
     pub lease: LeaseId,
     /// The log entry that granted the lease.

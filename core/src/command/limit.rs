@@ -1,11 +1,11 @@
 //! The limits that make a member reject requests or close connections.
 
 macro_rules! limits {
-    ($($(#[$doc:meta])* $name:ident => $text:literal,)*) => {
+    ($($name:ident => $text:literal,)*) => {
         /// A limit that has rejected or delayed a request. Hosts count both by [`Self::name`].
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         pub enum Limit {
-            $($(#[$doc])* $name,)*
+            $(#[doc = concat!("`", $text, "` in docs/guides/limits.md")] $name,)*
         }
 
         impl Limit {

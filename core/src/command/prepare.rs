@@ -30,6 +30,9 @@ pub struct Prepared {
 pub const COMMAND_BYTES: usize = 240 << 20;
 
 /// Validates a command: limits, duplicate keys and empty keys (etcd API error table). Needs no state.
+///
+/// # Errors
+/// The first rule that the command breaks. Duplicate keys are checked last.
 pub fn validate(command: &Command, txn_ops_max: usize) -> Result<(), RequestError> {
     match command {
         Command::Put(put) => validate_put(put),
@@ -77,6 +80,10 @@ fn validate_put(put: &Put) -> Result<(), RequestError> {
 ///
 /// `request_bytes` is the size of the protobuf request. The limit `request_bytes_max` applies to it as in
 /// etcd, see [`raft_request_bytes`].
+///
+/// # Errors
+/// [`RequestError::RequestTooLarge`], or an error of [`View::check_may`], [`View::check_cost`] or
+/// [`View::check_sizes`].
 pub fn check_and_prepare<R: StateReader>(
     view: &View<R>,
     member: MemberId,
@@ -104,6 +111,9 @@ pub fn check_and_prepare<R: StateReader>(
 impl<R: StateReader> View<R> {
     /// Returns an error if the caller lacks permission for a command. Call it before proposing. The command
     /// is checked again when it is applied, on the state that all members share.
+    ///
+    /// # Errors
+    /// [`RequestError::Auth`]
     pub fn check_may(&self, caller: Caller, command: &Command) -> Result<(), RequestError> {
         Ok(self.auth().check_command(caller, command, self.store.lease_keys())?)
     }
@@ -111,6 +121,9 @@ impl<R: StateReader> View<R> {
     /// Returns an error for a command that would visit more keys than allowed (see
     /// [`crate::command::COMMAND_KEYS_MAX`]). Call it before proposing. The command is checked again when it
     /// is applied, on the state that all members share.
+    ///
+    /// # Errors
+    /// [`RequestError::TooManyKeys`], or [`RequestError::Diverged`].
     pub fn check_cost(&self, command: &Command) -> Result<(), RequestError> {
         self.check_not_diverged()?;
         cost::check(&self.store, command, Older::AllIndexed).map_err(RequestError::from)

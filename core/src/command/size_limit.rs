@@ -11,8 +11,11 @@ use crate::types::KeyRange;
 /// A bound with the texts for its error.
 #[derive(PartialEq, Eq, Debug)]
 pub struct SizeLimit {
+    /// The thing that is bounded, as a noun phrase.
     pub what: &'static str,
+    /// The largest allowed size.
     pub bytes: u64,
+    /// The client's next step, as an imperative.
     pub advice: &'static str,
 }
 
@@ -22,6 +25,7 @@ impl SizeLimit {
         Self { what: "the name of a user or role", bytes: 32 << 10, advice: "use a shorter name" };
     /// A user or role is one row, which must fit into a message between members.
     pub const USERS: Self = Self { what: "users and roles", bytes: 64 << 20, advice: "delete some of them" };
+    /// Counts the stored sizes, see [`crate::v2::Auth::user_bytes`].
     pub const V2_USERS: Self = Self { what: "v2 users with their roles", bytes: 8 << 20, ..Self::USERS };
     /// The list of all members must fit into the answer to a member that joins.
     pub const PEER_URLS: Self =
@@ -39,6 +43,8 @@ impl SizeLimit {
         advice: "split the txn",
     };
 
+    /// # Errors
+    /// [`RequestError::TooLarge`] if `bytes` exceeds the bound.
     pub fn check(&'static self, bytes: u64) -> Result<(), RequestError> {
         if bytes > self.bytes { Err(RequestError::TooLarge(self)) } else { Ok(()) }
     }
@@ -60,6 +66,9 @@ impl Command {
 
 impl<R: StateReader> View<R> {
     /// Returns the bytes of stored values that a valid command writes again.
+    ///
+    /// # Errors
+    /// [`RequestError::TooLarge`] with the first bound that the command exceeds.
     pub fn check_sizes(&self, command: &Command) -> Result<u64, RequestError> {
         let (mut kept, mut compared) = (0, 0);
         match command {

@@ -53,7 +53,9 @@ impl UserId {
     }
 }
 
+/// etcd's `Permission.Type`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum PermissionKind {
     Read,
     Write,
@@ -61,11 +63,13 @@ pub enum PermissionKind {
 }
 
 impl PermissionKind {
+    /// Whether it allows ranges, compares, watches and `prev_kv`.
     #[must_use]
     pub const fn reads(self) -> bool {
         matches!(self, Self::Read | Self::ReadWrite)
     }
 
+    /// Whether it allows puts and deletes.
     #[must_use]
     pub const fn writes(self) -> bool {
         matches!(self, Self::Write | Self::ReadWrite)
@@ -74,6 +78,7 @@ impl PermissionKind {
 
 /// A permission to access the keys in a range.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct Permission {
     pub kind: PermissionKind,
     pub range: KeyRange,
@@ -90,11 +95,13 @@ impl Permission {
 /// Stored. Fields are append-only, with a new version of the row's frame.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct User {
+    /// Commands in the log name their caller by this id.
     pub id: UserId,
     /// A bcrypt hash. `None`: the user cannot log in with a password.
     pub password_hash: Option<String>,
     /// When the password was last changed. Older tokens are invalid.
     pub password_since: AuthRevision,
+    /// Names of roles. [`ROOT`] need not exist as a role.
     pub roles: BTreeSet<String>,
 }
 
@@ -157,31 +164,37 @@ impl Default for Auth {
 }
 
 impl Auth {
+    /// Whether permissions are checked. Otherwise every request is allowed.
     #[must_use]
     pub const fn is_enabled(&self) -> bool {
         self.is_enabled
     }
 
+    /// Rises with each change, except with the one that enables authentication.
     #[must_use]
     pub const fn revision(&self) -> AuthRevision {
         self.revision
     }
 
+    /// The secret that signs tokens. Enabling authentication replaces it.
     #[must_use]
     pub const fn token_key(&self) -> &Bytes {
         &self.token_key
     }
 
+    /// `None` if no user has this name.
     #[must_use]
     pub fn user(&self, name: &str) -> Option<&User> {
         self.user_of(*self.names.get(name)?)
     }
 
+    /// `None` if the user was deleted, even if a new one has the same name.
     #[must_use]
     pub fn user_of(&self, id: UserId) -> Option<&User> {
         self.accounts.get(&id).map(|account| &account.user)
     }
 
+    /// `None` if the user was deleted.
     #[must_use]
     pub fn name_of(&self, id: UserId) -> Option<&str> {
         self.accounts.get(&id).map(|account| account.name.as_str())

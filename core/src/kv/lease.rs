@@ -44,11 +44,13 @@ use serde::{Deserialize, Serialize};
 pub enum LeaseCall {
     /// Renew the lease for its full TTL.
     KeepAlive(LeaseId),
+    /// Read the remaining time, rounded down to seconds, without a renewal.
     TimeToLive(LeaseId),
 }
 
 /// The granted and the remaining seconds of a lease. Sent between members, so fields are append-only.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct LeaseTime {
     pub ttl_s: i64,
     pub remaining_s: i64,

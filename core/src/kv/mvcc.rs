@@ -36,8 +36,8 @@
 //! ([`index_log`]).
 //!
 //! `Store` is the grid at one revision. It is cheap to clone, and each reader has a clone inside its
-//! [`crate::machine::View`]. A read finds cells in the index and then fetches the key-value of each cell: from memory if it
-//! is cached, else from the revision table.
+//! [`crate::machine::View`]. A read finds cells in the index and then fetches the key-value of each cell:
+//! from memory if it is cached, else from the revision table.
 
 mod cleaning;
 pub(crate) mod cost;
@@ -70,15 +70,20 @@ use crate::types::{Revision, RevisionId};
 
 /// One change to a key, as watchers receive it.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct Event {
+    /// Events are ordered by it.
     pub id: RevisionId,
     pub kind: EventKind,
     /// A delete has only the key and the mod revision, as in etcd.
     pub kv: StoredKeyValue,
+    /// The key in `kv`, so that watches can match it without decoding.
     pub key: bytes::Bytes,
 }
 
+/// etcd's `Event.EventType`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum EventKind {
     Put,
     Delete,
@@ -87,10 +92,13 @@ pub enum EventKind {
 /// Operations since this process started.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct OpCounts {
+    /// Only ranges in txns that went through the log, and that this member replied to.
     pub ranges: u64,
+    /// Including those in txns.
     pub puts: u64,
     /// Bytes of the keys and values that were put.
     pub put_bytes: u64,
+    /// A delete of a range counts once.
     pub deletes: u64,
     /// Txns with more than one operation.
     pub txns: u64,
@@ -98,6 +106,7 @@ pub struct OpCounts {
 
 /// The reply to `HashKV`. It is equal among members, but differs from etcd's hash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct KvHash {
     pub hash: u32,
     pub hash_revision: Revision,

@@ -15,6 +15,7 @@ const VERSIONS_PER_LEAF: u64 = 8;
 /// The work since the state was opened, for metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct CompactionCounts {
+    /// Only slices that removed a version.
     pub slices: u64,
     /// Versions of keys, including tombstones.
     pub deleted_versions: u64,

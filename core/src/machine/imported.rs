@@ -15,7 +15,9 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 /// The contents of a state store, except key-values.
+/// Fields mean the same as in a [`super::View`].
 #[derive(Debug)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Imported<'a> {
     pub applied: LogId,
     pub revision: Revision,

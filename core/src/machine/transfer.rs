@@ -8,17 +8,20 @@ use crate::types::{Incarnation, LogId, RequestId};
 
 /// The content of a state directory that a snapshot is being received into.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum Receiving {
+    /// The directory has no row in [`crate::storage::Table::Meta`].
     Nothing,
     /// The rows of a snapshot up to `after`.
-    Part {
-        snapshot: SnapshotId,
-        after: Position,
-    },
+    Part { snapshot: SnapshotId, after: Position },
     /// Anything else, such as a complete state.
     Other,
 }
 
+/// Finds out whether an interrupted transfer can continue in this store.
+///
+/// # Errors
+/// The store is unreadable or damaged.
 pub fn receiving<R: StateReader>(reader: &R) -> Result<Receiving, ReadFailed> {
     if let Some((snapshot, after)) = tables::RECEIVING.read(reader)? {
         return Ok(Receiving::Part { snapshot, after });
@@ -32,6 +35,7 @@ pub(crate) fn note_receiving(reached: Option<(SnapshotId, Position)>, batch: &mu
 }
 
 impl<R: StateReader> Machine<R> {
+    /// See [`MachineSettings`].
     #[must_use]
     pub fn incarnation(&self) -> Incarnation {
         self.applier.own_requests.1
@@ -45,6 +49,9 @@ impl<R: StateReader> Machine<R> {
 
     /// Describes the state in a store as a snapshot. `None` if the store is empty, as a new member's may be
     /// for a while.
+    ///
+    /// # Errors
+    /// As [`super::stored_applied`], or the store has applied entries but lacks a configuration.
     pub fn describe(&self, reader: &R, id: SnapshotId) -> Result<Option<Snapshot>, ReadFailed> {
         let tables = Tables::load(reader)?;
         let Some(configuration) = tables.configuration else {

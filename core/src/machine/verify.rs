@@ -11,7 +11,9 @@ use alloc::collections::BTreeMap;
 use core::ops::ControlFlow;
 
 /// The contents of an intact state store.
+/// Fields mean the same as in a [`super::View`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct StoreSummary {
     pub applied: LogId,
     pub revision: Revision,
@@ -19,7 +21,9 @@ pub struct StoreSummary {
     pub compact_revision: Revision,
     /// Changes since the last compaction, and keys that are older.
     pub rows: u64,
+    /// Their number.
     pub leases: u64,
+    /// `None` in a fresh store.
     pub configuration: Option<Configuration>,
     pub attributes: BTreeMap<MemberId, MemberAttributes>,
     /// The state differs from that of a quorum, or was lost.

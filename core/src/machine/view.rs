@@ -105,12 +105,16 @@ impl<R: StateReader> View<R> {
         self.store.imported_through
     }
 
+    /// The last log entry that this state includes.
     #[must_use]
     pub fn applied(&self) -> LogId {
         self.applied
     }
 
     /// Returns an error if this state has diverged from a quorum's. The client must then ask another member.
+    ///
+    /// # Errors
+    /// [`RequestError::Diverged`]
     pub fn check_not_diverged(&self) -> Result<(), RequestError> {
         if self.is_diverged { Err(RequestError::Diverged) } else { Ok(()) }
     }
@@ -141,11 +145,13 @@ impl<R: StateReader> View<R> {
         &self.confirmed
     }
 
+    /// The applied configuration. Consensus may already use a newer one.
     #[must_use]
     pub fn configuration(&self) -> &Configuration {
         &self.configuration
     }
 
+    /// The active alarms, ordered by member.
     #[must_use]
     pub fn alarms(&self) -> &[Alarm] {
         &self.alarms
@@ -163,17 +169,26 @@ impl<R: StateReader> View<R> {
         &self.auth
     }
 
-    /// Returns an error if the caller may not renew a lease.
+    /// Checks whether the caller may renew a lease.
+    ///
+    /// # Errors
+    /// The caller may not write all keys of the lease.
     pub fn check_may_keep(&self, caller: Caller, lease: LeaseId) -> Result<(), RequestError> {
         Ok(self.auth.check_lease(caller, lease, self.store.lease_keys())?)
     }
 
-    /// Returns an error if the caller may not list the keys of a lease.
+    /// Checks whether the caller may list the keys of a lease.
+    ///
+    /// # Errors
+    /// The caller may not read all of them.
     pub fn check_may_see_keys(&self, caller: Caller, lease: LeaseId) -> Result<(), RequestError> {
         Ok(self.auth.check_lease_keys(caller, lease, self.store.lease_keys())?)
     }
 
-    /// Returns an error if the caller may not read everything that a read-only txn asks for.
+    /// Checks the permissions for a read-only txn.
+    ///
+    /// # Errors
+    /// The caller may not read the range of a compare, or of an op in either branch.
     pub fn check_may_read(&self, caller: Caller, txn: &Txn) -> Result<(), RequestError> {
         Ok(self.auth.check_txn(caller, txn, self.store.lease_keys())?)
     }
@@ -197,6 +212,7 @@ impl<R: StateReader> View<R> {
         self.v2.index(self.v2_fresh_index())
     }
 
+    /// Changes of the v2 tree since this state was opened, for metrics.
     #[must_use]
     pub const fn v2_counts(&self) -> v2::Counts {
         self.v2.counts()
@@ -210,6 +226,9 @@ impl<R: StateReader> View<R> {
 
     /// A node of the v2 tree. A directory includes its direct children, or all descendants if `recursive`.
     /// Hidden nodes are left out.
+    ///
+    /// # Errors
+    /// The node is missing, its path leads through a file, or its descendants exceed `bytes_max`.
     pub fn v2_get(&self, path: &NodePath, recursive: bool, bytes_max: u64) -> Result<Listing, v2::Error> {
         self.v2.get(path, recursive, bytes_max, self.v2_fresh_index())
     }
@@ -262,6 +281,9 @@ impl<R: StateReader> View<R> {
 
     /// The first matching event of the v2 tree at or after index `from`, or `None` if there is none yet.
     /// Moves `from` past the checked events.
+    ///
+    /// # Errors
+    /// The history no longer has all events from `from` on.
     pub fn v2_next_event(
         &self,
         point: &WatchPoint,
@@ -285,6 +307,7 @@ impl<R: StateReader> View<R> {
         self.store.index.sum().bytes
     }
 
+    /// `None` if the lease has ended or was never granted.
     #[must_use]
     pub fn lease(&self, id: LeaseId) -> Option<Lease> {
         self.store.leases.get(id)
@@ -301,11 +324,13 @@ impl<R: StateReader> View<R> {
         self.store.leases.len()
     }
 
+    /// Operations on keys since this state was opened, for metrics.
     #[must_use]
     pub fn op_counts(&self) -> OpCounts {
         self.store.counts
     }
 
+    /// Changes of leases since this state was opened, for metrics.
     #[must_use]
     pub fn lease_counts(&self) -> LeaseCounts {
         self.store.leases.counts
@@ -336,9 +361,12 @@ impl<R: StateReader> View<R> {
         cost::cost(&self.store, command, Older::AllIndexed)
     }
 
-    /// Evaluates a range, or a txn whose ops are all ranges, in the slices of `meter` (etcd API, Range and Txn).
-    /// Returns an error for a compacted or future revision. Any other op returns `KeyNotFound`, as an op of
-    /// unknown kind does in etcd.
+    /// Evaluates a range, or a txn whose ops are all ranges, in the slices of `meter` (etcd API, Range and
+    /// Txn).
+    ///
+    /// # Errors
+    /// A key is empty, a revision is compacted or in the future, or the state is diverged or unreadable. Any
+    /// other op returns `KeyNotFound`, as an op of unknown kind does in etcd.
     pub async fn read(&self, op: &Op, mut meter: Meter) -> Result<OpReply, RequestError> {
         self.check_not_diverged()?;
         let reply = match op {
@@ -350,12 +378,18 @@ impl<R: StateReader> View<R> {
     }
 
     /// As [`Self::read`], at once and with a complete reply.
+    ///
+    /// # Errors
+    /// As [`Self::read`].
     pub fn range(&self, request: &Range) -> Result<RangeReply, RequestError> {
         self.check_not_diverged()?;
         at_once(read::range(&self.store, request, &mut Meter::unlimited())).map_err(request_error)
     }
 
     /// As [`Self::read`], at once and with a complete reply.
+    ///
+    /// # Errors
+    /// As [`Self::read`].
     pub fn read_txn(&self, request: &Txn) -> Result<TxnReply, RequestError> {
         self.check_not_diverged()?;
         at_once(txn::read(&self.store, request, &mut Meter::unlimited())).map_err(request_error)
@@ -375,6 +409,9 @@ impl<R: StateReader> View<R> {
 
     /// The next key-values of a reply of this member: at least one, and none after the one that reaches `bytes`.
     /// Call it on the newest view, while [`Unread::bytes`] is above 0. A compaction does not make it fail.
+    ///
+    /// # Errors
+    /// The state is diverged or unreadable.
     pub async fn read_chunk(
         &self,
         unread: &mut Unread,
@@ -386,6 +423,9 @@ impl<R: StateReader> View<R> {
     }
 
     /// Reads all that is unread in a reply, at once.
+    ///
+    /// # Errors
+    /// As [`Self::read_chunk`].
     pub fn complete(&self, mut reply: OpReply) -> Result<OpReply, RequestError> {
         reply.fill(&mut |mut unread| {
             let mut kvs = Vec::new();
@@ -400,6 +440,9 @@ impl<R: StateReader> View<R> {
     /// Changes after revision `after` in order, up to `limit` changes or about `bytes` of key-values. Never
     /// splits a revision, so it may return more. Changes before the compact revision are missing once
     /// compaction has removed them.
+    ///
+    /// # Errors
+    /// The state is diverged or unreadable.
     pub fn events(&self, after: Revision, limit: usize, bytes: usize) -> Result<Vec<Event>, RequestError> {
         self.check_not_diverged()?;
         self.store.events(after.next(), limit, bytes).map_err(unreadable)
@@ -408,6 +451,9 @@ impl<R: StateReader> View<R> {
     /// The version of each event's key at the revision before the event. `None` if the key did not exist then, or
     /// that revision is compacted. Each result owns its bytes. Stops at the end of a revision after `bytes` of
     /// key-values, so the result may be shorter than `events`.
+    ///
+    /// # Errors
+    /// The state is diverged or unreadable.
     pub fn before(
         &self,
         events: &[&Event],
@@ -440,11 +486,17 @@ impl<R: StateReader> View<R> {
     /// every value, so it must not run on a thread that serves requests.
     ///
     /// At the revisions of the last compactions, the hash from before the compaction is returned from memory.
+    ///
+    /// # Errors
+    /// The revision is compacted or in the future, or the state is diverged or unreadable.
     pub fn hash_kv(&self, revision: Revision) -> Result<KvHash, RequestError> {
         at_once(self.hash_kv_in_slices(revision, Meter::unlimited()))
     }
 
     /// As [`Self::hash_kv`], in the slices of `meter`.
+    ///
+    /// # Errors
+    /// As [`Self::hash_kv`].
     pub async fn hash_kv_in_slices(
         &self,
         revision: Revision,

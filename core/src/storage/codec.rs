@@ -12,23 +12,18 @@ use serde::{Serialize, de::DeserializeOwned};
 /// Bytes before the body.
 pub const FRAME_HEADER: usize = 9;
 
+/// Why bytes are not a usable frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum FrameError {
     /// More bytes are needed. If there are none, the frame was truncated.
-    Short {
-        needed: usize,
-    },
+    Short { needed: usize },
     /// The length exceeds the reader's limit.
-    TooLong {
-        length: usize,
-        limit: usize,
-    },
+    TooLong { length: usize, limit: usize },
+    /// The CRC-32C does not match version and body.
     Checksum,
     /// This release does not know the version of the frame.
-    Version {
-        found: u8,
-        newest: u8,
-    },
+    Version { found: u8, newest: u8 },
     /// The checksum is correct, but the body does not have the format of its version.
     Body,
 }
@@ -133,6 +128,9 @@ fn seal(start: usize, out: &mut [u8]) {
 }
 
 /// Splits the first frame off `bytes`. Returns its version, its body and its length.
+///
+/// # Errors
+/// The frame is incomplete, empty, longer than `limit`, or has a wrong checksum.
 pub fn split(bytes: &[u8], limit: usize) -> Result<(u8, &[u8], usize), FrameError> {
     if bytes.len() < FRAME_HEADER {
         return Err(FrameError::Short { needed: FRAME_HEADER });
@@ -154,6 +152,9 @@ pub fn split(bytes: &[u8], limit: usize) -> Result<(u8, &[u8], usize), FrameErro
 
 /// Decodes the frame at the start of `bytes`, which must have exactly `version`. Returns the body and the
 /// frame's length.
+///
+/// # Errors
+/// As [`split`], or the version differs, or the body is malformed.
 pub fn decode<T: DeserializeOwned>(
     version: u8,
     bytes: &[u8],

@@ -16,6 +16,7 @@ pub const fn bytes_tag(field: u8) -> u8 {
     field << 3 | LENGTH_DELIMITED
 }
 
+/// Appends an `int64` field, unless it is 0.
 #[expect(clippy::cast_sign_loss, reason = "protobuf's int64 is two's complement")]
 pub fn put_number(tag: u8, number: i64, out: &mut Vec<u8>) {
     if number != 0 {
@@ -24,6 +25,7 @@ pub fn put_number(tag: u8, number: i64, out: &mut Vec<u8>) {
     }
 }
 
+/// Appends a field with bytes or text, unless it is empty.
 pub fn put_bytes(tag: u8, bytes: &[u8], out: &mut Vec<u8>) {
     if !bytes.is_empty() {
         put_message(tag, bytes, out);
@@ -65,18 +67,23 @@ pub(crate) fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
     None
 }
 
+/// The value of a field. Wire types of a fixed size are not supported.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Field<'a> {
+    /// A varint.
     Number(u64),
+    /// Bytes, text or a nested message.
     Bytes(&'a [u8]),
 }
 
 impl<'a> Field<'a> {
+    /// The value as an `int64`; `None` for another wire type.
     #[expect(clippy::cast_possible_wrap, reason = "protobuf's int64 is two's complement")]
     pub const fn number(self) -> Option<i64> {
         if let Self::Number(number) = self { Some(number as i64) } else { None }
     }
 
+    /// `None` for another wire type.
     pub const fn bytes(self) -> Option<&'a [u8]> {
         if let Self::Bytes(bytes) = self { Some(bytes) } else { None }
     }

@@ -17,19 +17,21 @@ use serde::{Deserialize, Serialize};
 /// One position of the replicated log (Raft §5.3).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Entry {
+    /// Two entries with the same id are equal, on all members.
     pub id: LogId,
+    /// Applied once the entry is committed.
     pub payload: Payload,
 }
 
 /// The content of an entry. Append-only: the variant numbers are on disk and on the wire.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum Payload {
     /// A leader's first entry in its term. Committing it commits all earlier entries (Raft §5.4.2, §8).
     Empty,
-    Command {
-        request: RequestId,
-        command: Bytes,
-    },
+    /// The encoded [`crate::command::Command`] of a request.
+    Command { request: RequestId, command: Bytes },
+    /// A new list of members. It applies as soon as it is in the log, committed or not.
     Configuration {
         /// The request for the change. `None` for the first members of a cluster and for the end of a joint
         /// configuration.
@@ -76,8 +78,11 @@ impl Payload {
 /// needs a quorum of `voters` and one of `outgoing`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Configuration {
+    /// In a joint configuration, the voters after the change.
     pub voters: BTreeSet<MemberId>,
+    /// In a joint configuration, all voters before the change.
     pub outgoing: BTreeSet<MemberId>,
+    /// Members that receive the log, but count for no quorum.
     pub learners: BTreeSet<MemberId>,
     /// The peer URLs of each voter and learner.
     pub peer_urls: BTreeMap<MemberId, Vec<String>>,

@@ -15,11 +15,13 @@ pub struct Timeline {
 }
 
 impl Timeline {
+    /// Begins the timeline of a request that has just left the queue.
     #[must_use]
     pub const fn accepted(at: Monotonic) -> Self {
         Self { accepted: Some(at), decided: None }
     }
 
+    /// Adds the time of the log's decision.
     #[must_use]
     pub const fn decided(self, at: Monotonic) -> Self {
         Self { decided: Some(at), ..self }

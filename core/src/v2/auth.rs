@@ -32,7 +32,9 @@ const VERSION: u8 = 1;
 
 /// The authenticated identity of a request.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum Caller {
+    /// A request without credentials. It has the role [`GUEST`].
     #[default]
     Guest,
     /// A user that has authenticated with its password. Valid until the password changes.
@@ -42,6 +44,7 @@ pub enum Caller {
 /// The kind of access to a key that a request needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Access {
+    /// Whether the patterns for writing apply, instead of those for reading.
     pub writes: bool,
     /// Whether the request is recursive. Users need a pattern that ends with `*` for that.
     pub recursive: bool,
@@ -53,14 +56,19 @@ pub struct Access {
 /// A change with the caller whose permissions it needs. The permissions are checked on the state to which the
 /// change is applied.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Guarded {
     pub caller: Caller,
     pub change: GuardedChange,
 }
 
+/// The change in a [`Guarded`] command.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum GuardedChange {
+    /// A request that needs this access to its path.
     Key { request: Request, access: Access },
+    /// Needs the role [`ROOT`] while authentication is enabled.
     Auth(AuthChange),
 }
 
@@ -71,12 +79,14 @@ pub struct User {
     pub password: String,
     /// The index at which the password was set.
     pub password_set: u64,
+    /// The roles need not exist.
     pub roles: Names,
 }
 
 /// Why a change to users or roles failed. Each variant has an HTTP status, and the text is sent to the
 /// client.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the description of the type explains its variants")]
 pub enum AuthError {
     #[error("{0}")]
     Invalid(String),
@@ -91,6 +101,7 @@ pub enum AuthError {
 }
 
 impl AuthError {
+    /// The status that etcd 3.4 sends for this error.
     #[must_use]
     pub const fn http_status(&self) -> u16 {
         match self {
@@ -127,6 +138,7 @@ impl Auth<'_> {
         has_any && self.stored(&enabled_path()).unwrap_or_default()
     }
 
+    /// `None` if there is no such user. The user [`ROOT`] always has the role of that name.
     #[must_use]
     pub fn user(self, name: &str) -> Option<User> {
         let mut user: User = self.stored(&users_path().child(name))?;

@@ -13,11 +13,13 @@ pub struct Counts {
 }
 
 impl Counts {
+    /// Successful changes. Each expired node counts as one.
     #[must_use]
     pub const fn done(&self, action: Action) -> u64 {
         self.done[action as usize]
     }
 
+    /// Rejected requests, except those that lacked permission.
     #[must_use]
     pub const fn failed(&self, action: Action) -> u64 {
         self.failed[action as usize]

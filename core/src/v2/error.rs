@@ -5,6 +5,7 @@ use alloc::string::String;
 /// The errors of the v2 API. Clients receive the numbers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(u16)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum ErrorCode {
     KeyNotFound = 100,
     CompareFailed = 101,
@@ -26,6 +27,7 @@ pub enum ErrorCode {
 }
 
 impl ErrorCode {
+    /// The field `errorCode` of the response.
     #[must_use]
     pub const fn number(self) -> u16 {
         self as u16
@@ -55,6 +57,7 @@ impl ErrorCode {
         }
     }
 
+    /// The status that etcd 3.4 sends for this error.
     #[must_use]
     pub const fn http_status(self) -> u16 {
         match self {
@@ -68,8 +71,10 @@ impl ErrorCode {
     }
 }
 
+/// The body of an error response of the v2 API.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{}: {} ({cause}) [{index}]", code.number(), code.message())]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct Error {
     pub code: ErrorCode,
     /// The path, failed comparison or field that caused the error.

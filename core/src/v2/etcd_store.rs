@@ -14,6 +14,7 @@ use bytes::Bytes;
 /// Changed nodes in order. `None`: the node was deleted.
 pub type NodeChanges = Vec<(NodePath, Option<Node>)>;
 
+/// A v2 tree that replays etcd's log in memory, and returns the changed nodes.
 #[derive(Debug)]
 pub struct EtcdStore(SpaceWriter);
 
@@ -24,6 +25,7 @@ impl EtcdStore {
         Self(SpaceWriter::imported(index, nodes))
     }
 
+    /// The index of the last change.
     #[must_use]
     pub const fn index(&self) -> u64 {
         self.0.space().index(0)

@@ -16,6 +16,7 @@ pub(crate) const HISTORY_BYTES: u64 = 64 << 20;
 
 /// Stored in the state store, so variants are append-only.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum Action {
     Get,
     Create,
@@ -46,6 +47,7 @@ impl Action {
 
 /// A node as replies and events show it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct NodeImage {
     pub path: NodePath,
     pub is_directory: bool,
@@ -57,6 +59,7 @@ pub struct NodeImage {
 }
 
 impl NodeImage {
+    /// Shares the value with `node`.
     #[must_use]
     pub fn of(path: &NodePath, node: &Node) -> Self {
         Self {
@@ -76,7 +79,9 @@ impl NodeImage {
     }
 }
 
+/// One change of the tree, as its client and the watchers receive it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct Event {
     pub action: Action,
     /// The index of the change.
@@ -118,7 +123,9 @@ impl Measure<u64> for Arc<Event> {
 }
 
 /// The node or directory that a client watches.
+/// [`Self::matches`] explains `recursive`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct WatchPoint {
     pub path: NodePath,
     pub recursive: bool,

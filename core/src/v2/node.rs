@@ -19,6 +19,7 @@ pub struct Node {
 }
 
 impl Node {
+    /// Whether the node has no value. An empty value is that of a file.
     #[must_use]
     pub const fn is_directory(&self) -> bool {
         self.value.is_none()

@@ -53,16 +53,19 @@ impl NodePath {
         Self(names.join("/"))
     }
 
+    /// Empty for the root, unlike [`Self::or_slash`].
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
+    /// Whether the path has no component.
     #[must_use]
     pub fn is_root(&self) -> bool {
         self.0.is_empty()
     }
 
+    /// Appends a component, without normalising it or checking the limits.
     #[must_use]
     pub fn child(&self, name: &str) -> Self {
         Self(format!("{self}/{name}"))

@@ -13,15 +13,20 @@ pub const EXPIRED_MAX: usize = 250;
 /// Length of a name that is generated from the index, including its slash.
 const NUMBER_BYTES: u64 = 21;
 
+/// The action of a [`Request`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Change {
+    /// Creates or changes one node. Missing directories above a new node are created, too.
     Write(Write),
+    /// Deletes one node, with one event for all that is below it.
     Delete(Delete),
     /// Deletes up to [`EXPIRED_MAX`] nodes that have expired at the command's time. Proposed by the leader.
     Expire,
 }
 
+/// A change of the node at a path. [`Change::Expire`] ignores the path.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Request {
     pub path: NodePath,
     pub change: Change,
@@ -47,11 +52,13 @@ impl Request {
 pub struct Write {
     /// Ignored for a directory, except that an update of a directory must not have a value.
     pub value: Bytes,
+    /// Only for a new node: an update never changes the kind of a node.
     pub is_directory: bool,
     /// Seconds until the node expires, from the command's time. `None`: never.
     pub ttl_s: Option<u64>,
     /// Changes only the expiry, without an event for watchers.
     pub refresh: bool,
+    /// Also decides the action of the event.
     pub condition: Condition,
 }
 
@@ -79,6 +86,7 @@ pub struct Compare {
     pub modified: Option<u64>,
 }
 
+/// A DELETE request.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Delete {
     /// Allows deleting an empty directory.

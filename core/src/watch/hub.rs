@@ -95,6 +95,7 @@ struct Delivered {
 }
 
 impl<H: History> WatchHub<H> {
+    /// A hub without streams, at the revision of `view`.
     #[must_use]
     pub fn new(limits: HubLimits, view: Arc<H>, now: Now) -> Self {
         Self {

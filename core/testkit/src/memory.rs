@@ -55,6 +55,7 @@ struct Rows {
 }
 
 impl MemoryStore {
+    /// Stores a batch. Earlier clones do not see it.
     pub fn write(&mut self, batch: &WriteBatch) {
         let rows = Arc::make_mut(&mut self.rows);
         for row in &batch.rows {
@@ -87,10 +88,12 @@ impl MemoryStore {
         garbage
     }
 
+    /// Removes the rows with these keys, if they exist.
     pub fn delete(&mut self, rows: &[(Table, Bytes)]) {
         rows.iter().for_each(|(table, key)| Arc::make_mut(&mut self.rows).delete(*table, key));
     }
 
+    /// Deletes all [`Self::garbage`] at once.
     pub fn clean(&mut self, cleaning: Cleaning) {
         self.delete(&self.garbage(cleaning));
     }
@@ -113,6 +116,7 @@ impl MemoryStore {
         Self { rows: Arc::default(), device: Arc::clone(&self.device) }
     }
 
+    /// In ascending order, also if reads fail.
     pub fn keys(&self, table: Table) -> impl Iterator<Item = &Bytes> {
         self.rows.tables[table as usize].values().flat_map(|chunk| chunk.keys())
     }
@@ -122,6 +126,7 @@ impl MemoryStore {
         self.device.broken.store(true, Ordering::Relaxed);
     }
 
+    /// Ends [`Self::fail_all_reads`]. Corrupt rows stay corrupt.
     pub fn repair(&self) {
         self.device.broken.store(false, Ordering::Relaxed);
     }

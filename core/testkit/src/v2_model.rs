@@ -121,6 +121,7 @@ impl Model {
         Self { root: Tree::directory(0), index, now: 0, events: Vec::new() }
     }
 
+    /// The index of the last change.
     #[must_use]
     pub const fn index(&self) -> u64 {
         self.index

@@ -24,6 +24,7 @@ pub struct Announced {
 
 /// All members with their announcements, and the removed ones.
 #[derive(Clone, Debug, Default)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Roster {
     pub members: Vec<Member>,
     pub announced: Announced,
@@ -32,13 +33,15 @@ pub struct Roster {
 
 /// The members of a cluster, as reported to a process that asks.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct ClusterMembers {
     pub cluster: ClusterId,
     pub members: Vec<ClusterMember>,
 }
 
-/// One member of a cluster, as reported to a process that asks.
+/// The id, peer URLs and role of one member, as reported to a process that asks.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct ClusterMember {
     pub member: MemberId,
     pub peer_urls: Vec<String>,

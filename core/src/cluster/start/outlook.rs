@@ -17,7 +17,9 @@ pub enum Severity {
 /// An observation about a data directory, with the next step.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Finding {
+    /// Whether the operator must act.
     pub severity: Severity,
+    /// For the operator.
     pub text: String,
 }
 

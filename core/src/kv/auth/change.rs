@@ -9,45 +9,30 @@ use serde::{Deserialize, Serialize};
 
 /// Stored in the log, so variants are append-only. Passwords are already hashed.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum AuthChange {
     /// Sets a new random key for tokens. Does nothing if authentication is already enabled.
-    Enable {
-        token_key: Bytes,
-    },
+    Enable { token_key: Bytes },
+    /// Keeps all users and roles.
     Disable,
-    AddUser {
-        name: String,
-        password_hash: Option<String>,
-    },
-    DeleteUser {
-        name: String,
-    },
-    ChangePassword {
-        name: String,
-        password_hash: Option<String>,
-    },
-    GrantRole {
-        user: String,
-        role: String,
-    },
-    RevokeRole {
-        user: String,
-        role: String,
-    },
-    AddRole {
-        name: String,
-    },
-    DeleteRole {
-        name: String,
-    },
-    GrantPermission {
-        role: String,
-        permission: Permission,
-    },
-    RevokePermission {
-        role: String,
-        range: KeyRange,
-    },
+    /// Without a hash, the user can never log in with a password.
+    AddUser { name: String, password_hash: Option<String> },
+    /// Rejected for root while authentication is enabled.
+    DeleteUser { name: String },
+    /// Invalidates the user's tokens.
+    ChangePassword { name: String, password_hash: Option<String> },
+    /// The role must exist, unless it is root.
+    GrantRole { user: String, role: String },
+    /// The user root keeps the role root while authentication is enabled.
+    RevokeRole { user: String, role: String },
+    /// The new role has no permissions.
+    AddRole { name: String },
+    /// Also revokes the role from all users.
+    DeleteRole { name: String },
+    /// Replaces a permission for the same range.
+    GrantPermission { role: String, permission: Permission },
+    /// The range must be exactly that of a permission.
+    RevokePermission { role: String, range: KeyRange },
 }
 
 /// Leaves out hashes and keys.

@@ -2,6 +2,7 @@
 
 /// `web` maps each variant to etcd's code and text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum AuthError {
     RootUserMissing,
     RootRoleMissing,

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 /// All keys from `start` to before `end`. `None` is no upper bound.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Interval {
     pub start: Bytes,
     pub end: Option<Bytes>,
@@ -51,6 +52,7 @@ impl Interval {
         self.end.as_deref().is_some_and(|end| end <= key)
     }
 
+    /// Whether `start <= key < end`.
     #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         &self.start[..] <= key && !self.is_below(key)

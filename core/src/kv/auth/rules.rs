@@ -14,6 +14,7 @@ pub enum Caller {
     /// The request has no credentials.
     #[default]
     Anonymous,
+    /// The credentials are valid. The user may have been deleted since.
     User(UserId),
     /// A user whose token has an old auth revision. Such a token is still valid for requests that concern no
     /// keys.
@@ -77,12 +78,18 @@ impl Auth {
     }
 
     /// Checks a request that every user may make.
+    ///
+    /// # Errors
+    /// Authentication is enabled, and the caller has no valid credentials or was deleted.
     pub fn check_user(&self, caller: Caller) -> Result<(), AuthError> {
         // As in etcd, a valid token is enough, even if its name is not that of a user.
         if caller == Caller::User(NOBODY) { Ok(()) } else { self.account(caller).map(drop) }
     }
 
     /// Checks a request that only root may make.
+    ///
+    /// # Errors
+    /// Authentication is enabled, and the caller is not a user with the role root.
     pub fn check_root(&self, caller: Caller) -> Result<(), AuthError> {
         match self.account(caller) {
             Err(AuthError::PermissionDenied) => Err(AuthError::UserNotFound),
@@ -90,6 +97,8 @@ impl Auth {
         }
     }
 
+    /// # Errors
+    /// The caller may not read every key of the range, or has an old token.
     pub fn check_read(&self, caller: Caller, range: &KeyRange) -> Result<(), AuthError> {
         permit(self.account_for_keys(caller)?, |account| account.grants.may_read(range))
     }
@@ -103,17 +112,24 @@ impl Auth {
         if parts.is_empty() { Err(AuthError::PermissionDenied) } else { Ok(parts) }
     }
 
+    /// # Errors
+    /// The caller may not write every key of the range, or has an old token.
     pub fn check_write(&self, caller: Caller, range: &KeyRange) -> Result<(), AuthError> {
         permit(self.account_for_keys(caller)?, |account| account.grants.may_write(range))
     }
 
     /// Users may view themselves and their own roles; root may view everything.
+    ///
+    /// # Errors
+    /// Authentication is enabled, and the caller is neither this user nor root.
     pub fn check_view_user(&self, caller: Caller, name: &str) -> Result<(), AuthError> {
         permit(self.account(caller)?, |account| {
             account.grants.is_root || self.names.get(name) == Some(&account.user.id)
         })
     }
 
+    /// # Errors
+    /// Authentication is enabled, and the caller has neither this role nor the role root.
     pub fn check_view_role(&self, caller: Caller, name: &str) -> Result<(), AuthError> {
         permit(self.account(caller)?, |account| account.grants.is_root || account.user.roles.contains(name))
     }

@@ -10,26 +10,23 @@ use crate::types::{LeaseId, Revision};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
+/// Totals over the keys that the caller may read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Size {
+    /// Deleted keys do not count.
     pub keys: u64,
     /// Encoded bytes of the keys with their newest values.
     pub bytes: u64,
 }
 
+/// An entry of a [`Folder`].
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum Child {
-    Key {
-        key: Bytes,
-        bytes: u64,
-        modified: Revision,
-        lease: LeaseId,
-    },
+    /// A key without a further separator, with the encoded size, revision and lease of its newest version.
+    Key { key: Bytes, bytes: u64, modified: Revision, lease: LeaseId },
     /// All keys with `prefix`, which ends with the separator.
-    Folder {
-        prefix: Bytes,
-        size: Size,
-    },
+    Folder { prefix: Bytes, size: Size },
 }
 
 /// One page of the children of a prefix.

@@ -10,13 +10,16 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::iter::successors;
 
+/// The put or delete of a key at one revision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Change {
     pub revision: Revision,
     /// 0 if the key was deleted.
     pub version: i64,
     /// The encoded size of the key and its value.
     pub bytes: u64,
+    /// 0 for none.
     pub lease: LeaseId,
 }
 
@@ -32,7 +35,10 @@ pub struct History {
 
 impl<R: StateReader> View<R> {
     /// The changes of a key at the revision `from` and before. They do not depend on the progress of
-    /// background compaction. Returns an error if the caller may not read the key.
+    /// background compaction.
+    ///
+    /// # Errors
+    /// The caller may not read the key, or this state has diverged.
     pub fn history(&self, caller: Caller, key: &Bytes, from: Revision) -> Result<History, RequestError> {
         self.check_not_diverged()?;
         self.auth().check_read(caller, &KeyRange { key: key.clone(), end: Bytes::new() })?;

@@ -14,7 +14,9 @@ use bytes::Bytes;
 /// Keys that are returned for each lease or queue. The others are only counted.
 const KEYS_SHOWN_MAX: usize = 10;
 
+/// The id of a lease, its granted TTL in seconds, and the number of all its keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct LeaseSummary {
     pub id: LeaseId,
     pub ttl_s: i64,
@@ -23,6 +25,7 @@ pub struct LeaseSummary {
     pub keys: Vec<Bytes>,
 }
 
+/// The result of [`View::lease_page`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LeasePage {
     /// Ordered by id.
@@ -31,8 +34,9 @@ pub struct LeasePage {
     pub next: Option<LeaseId>,
 }
 
-/// A key in a lock queue.
+/// A key in a lock queue, with its lease and its create revision.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct QueuedKey {
     pub key: Bytes,
     pub lease: LeaseId,
@@ -44,12 +48,15 @@ pub struct QueuedKey {
 /// A lock or an election, see [`crate::kv::lock_queue`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LockQueue {
+    /// The prefix of its keys, without the last slash.
     pub name: Bytes,
+    /// The owner and all waiters in the scope.
     pub key_count: usize,
     /// The first keys in the order of their arrival, so the first one owns the lock.
     pub keys: Vec<QueuedKey>,
 }
 
+/// The result of [`View::lock_queues`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LockQueues {
     /// Ordered by name.
@@ -62,6 +69,9 @@ impl<R: StateReader> View<R> {
     /// The leases from the id `from` on. Root sees all of them. Other users see a lease only if it has keys
     /// and they may read all of them, because the id of a lease without keys is enough to revoke it. For
     /// these users, a page may take time in proportion to all leases.
+    ///
+    /// # Errors
+    /// The caller has no valid credentials, or this state has diverged.
     pub fn lease_page(&self, caller: Caller, from: LeaseId) -> Result<LeasePage, RequestError> {
         self.check_not_diverged()?;
         self.auth().check_user(caller)?;

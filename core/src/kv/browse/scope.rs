@@ -18,7 +18,10 @@ pub struct Scope {
 }
 
 impl<R: StateReader> View<R> {
-    /// Returns an error if the caller may read no key with this prefix, or if this state has diverged.
+    /// The keys with this prefix that the caller may read.
+    ///
+    /// # Errors
+    /// The caller may read no such key, or this state has diverged.
     pub fn scope(&self, caller: Caller, prefix: Bytes) -> Result<Scope, RequestError> {
         self.check_not_diverged()?;
         let intervals = self.auth().readable(caller, &Interval::with_prefix(&prefix))?;

@@ -44,13 +44,16 @@ enum Position {
     Revisions(RevisionId),
 }
 
+/// A key that has the wanted text in its name or its value.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Match {
     pub key: Bytes,
     /// The part of the value around the match; empty if only the key matches.
     pub excerpt: Bytes,
 }
 
+/// The result of one call of [`View::search`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SearchSlice {
     /// The revision that the search sees.
@@ -65,7 +68,10 @@ pub struct SearchSlice {
 
 impl<R: StateReader> View<R> {
     /// Searches one slice: the first one, or the one at `cursor`. `find` returns the position of the wanted
-    /// text in a key or value. Returns an error if the revision of the search was compacted meanwhile.
+    /// text in a key or value.
+    ///
+    /// # Errors
+    /// The revision of the search is compacted or in the future, or the state store cannot be read.
     pub fn search(
         &self,
         scope: &Scope,

@@ -62,6 +62,7 @@ pub(crate) struct LeaseClock {
 /// Events on this member while it led, for metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LeaseClockCounts {
+    /// Successful keepalives.
     pub renewed: u64,
     /// Leases that ended because their time was over.
     pub expired: u64,

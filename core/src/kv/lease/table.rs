@@ -47,6 +47,7 @@ impl Measure<LeaseId> for LeaseEntry {}
 /// Leases changed since this process started, for metrics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LeaseCounts {
+    /// Rejected grants do not count.
     pub granted: u64,
     /// Revoked or expired.
     pub ended: u64,

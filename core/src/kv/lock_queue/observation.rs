@@ -13,6 +13,7 @@ use bytes::Bytes;
 /// The leader of an election. Its value is the one proclaimed last.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Leader {
+    /// The queue key with the lowest create revision.
     pub kv: EncodedKeyValue,
     /// Store revision at which the leader was read.
     pub revision: Revision,
@@ -57,6 +58,7 @@ impl Observation {
         Self { prefix: prefix(name), has_leader: false }
     }
 
+    /// Takes the reply to [`leader_query`]. Returns the leader, if there is one, and the watch to open.
     pub fn on_queried(&mut self, reply: &TxnReply) -> (Option<Leader>, Source) {
         let leader = leader(reply);
         let source = self.follow(leader.as_ref(), reply.revision.next());

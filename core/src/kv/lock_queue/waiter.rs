@@ -35,6 +35,7 @@ pub struct Acquisition {
 /// A client's key in a lock queue.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QueueKey {
+    /// See [`queue_key`].
     pub key: Bytes,
     /// Create revision: the fencing token.
     pub created: Revision,
@@ -43,7 +44,9 @@ pub struct QueueKey {
 /// Ownership of a lock queue. It ends when the queue key is deleted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Ownership {
+    /// The oldest key of the queue.
     pub queue_key: QueueKey,
+    /// The client's lease, or the one that was granted for it.
     pub lease: LeaseId,
     /// Revision of the txn that created or found the queue key.
     pub queued_at: Revision,
@@ -53,6 +56,7 @@ pub struct Ownership {
 
 /// The next step of the host. Each variant but `Done` names the input that continues the waiter.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum WaiterEffect {
     /// Grant a lease, then pass [`WaiterInput::Lease`].
     GrantLease { ttl_s: i64 },
@@ -65,10 +69,14 @@ pub enum WaiterEffect {
     Done(Option<Ownership>),
 }
 
+/// The result of the last [`WaiterEffect`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum WaiterInput {
+    /// The id of the granted lease.
     Lease(LeaseId),
+    /// The reply must contain all its key-values.
     Txn(TxnReply),
+    /// A watched key may have been deleted.
     Changed,
 }
 
@@ -97,6 +105,7 @@ pub struct Waiter {
 }
 
 impl Waiter {
+    /// Also returns the first effect.
     #[must_use]
     pub fn new(acquisition: Acquisition) -> (Self, WaiterEffect) {
         let lease = acquisition.lease;

@@ -53,9 +53,11 @@ impl CleaningLimits {
 /// A file of the revision table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Part {
-    /// Its first and its last row.
+    /// The id of its first row.
     pub first: RevisionId,
+    /// The id of its last row.
     pub last: RevisionId,
+    /// Their number, including garbage.
     pub rows: u64,
     /// Its size on disk.
     pub bytes: u64,

@@ -18,6 +18,7 @@ impl Default for RunningHash {
 }
 
 impl RunningHash {
+    /// Adds a number. The order of the calls matters.
     pub fn word(&mut self, word: u64) {
         let [a, b] = self.0;
         let a = (a ^ word).wrapping_mul(MULTIPLIER[0]).rotate_left(29) ^ b;

@@ -10,6 +10,7 @@ use bytes::{Buf, Bytes};
 
 /// One version of a key, decoded.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct KeyValue {
     pub key: Bytes,
     pub create_revision: Revision,
@@ -53,6 +54,7 @@ const LEASE: u8 = number_tag(6);
 
 /// A borrowed key-value, for encoding and decoding.
 #[derive(Clone, Copy, Debug, Default)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct KeyValueRef<'a> {
     pub key: &'a [u8],
     pub create: Revision,
@@ -97,6 +99,7 @@ impl KeyValueRef<'_> {
         put_number(LEASE, self.lease.0, out);
     }
 
+    /// Allocates exactly [`Self::encoded_len`] bytes.
     pub fn encode(&self) -> EncodedKeyValue {
         let mut out = Vec::with_capacity(self.encoded_len());
         self.encode_into(&mut out);
@@ -232,6 +235,7 @@ pub(crate) const fn bytes_field_len(length: usize) -> usize {
 }
 
 impl KeyValue {
+    /// The inverse of [`EncodedKeyValue::decode`].
     #[must_use]
     pub fn encode(&self) -> EncodedKeyValue {
         KeyValueRef {
@@ -274,21 +278,25 @@ impl EncodedKeyValue {
         self.share(self.fields().value)
     }
 
+    /// 0 for a delete.
     #[must_use]
     pub fn create_revision(&self) -> Revision {
         self.fields().create
     }
 
+    /// The revision of this put or delete.
     #[must_use]
     pub fn mod_revision(&self) -> Revision {
         self.fields().modified
     }
 
+    /// The number of puts since the key was created; 0 for a delete.
     #[must_use]
     pub fn version(&self) -> i64 {
         self.fields().version
     }
 
+    /// 0 for none.
     #[must_use]
     pub fn lease(&self) -> LeaseId {
         self.fields().lease

@@ -16,7 +16,8 @@ use core::any::Any;
 /// Bounds the work for a chunk of small key-values.
 const CHUNK_KEYS_MAX: usize = 2_048;
 
-/// All key-values of one range, or the previous ones of a put or delete. [`crate::machine::View::read_chunk`] reads them.
+/// All key-values of one range, or the previous ones of a put or delete.
+/// [`crate::machine::View::read_chunk`] reads them.
 #[derive(Clone, Debug)]
 pub struct Unread {
     /// In key order, its interval shrinks with each chunk.
@@ -64,7 +65,7 @@ impl Unread {
         self.largest_bytes
     }
 
-    /// As [`crate::machine::View::sort_bytes`]. This memory is in use from the first chunk to the last one.
+    /// As [`crate::machine::View::sort_bytes`]. This memory is in use from the first chunk to the last.
     #[must_use]
     pub const fn sort_bytes(&self) -> u64 {
         self.sort_bytes
@@ -144,6 +145,9 @@ impl OpReply {
     }
 
     /// Replaces each [`Unread`], in the order of the ops, by the key-values that `read` returns for it.
+    ///
+    /// # Errors
+    /// The first error of `read`. The reply then lacks key-values.
     pub fn fill<E>(
         &mut self,
         read: &mut impl FnMut(Box<Unread>) -> Result<Vec<EncodedKeyValue>, E>,

@@ -12,29 +12,23 @@ use serde::{Deserialize, Serialize};
 
 /// A membership change. Append-only: the variant numbers are on the wire.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum MembershipChange {
-    Add {
-        member: MemberId,
-        peer_urls: Vec<String>,
-        learner: bool,
-    },
+    /// Add a voter or a learner, with an id and peer URLs that no other member has.
+    Add { member: MemberId, peer_urls: Vec<String>, learner: bool },
     /// Make a learner a voter.
     Promote(MemberId),
     /// Change a member's peer URLs.
-    Update {
-        member: MemberId,
-        peer_urls: Vec<String>,
-    },
+    Update { member: MemberId, peer_urls: Vec<String> },
+    /// Remove a voter or a learner for good.
     Remove(MemberId),
     /// Replace several members by several others at once.
-    Replace {
-        removed: BTreeSet<MemberId>,
-        added: BTreeMap<MemberId, Vec<String>>,
-    },
+    Replace { removed: BTreeSet<MemberId>, added: BTreeMap<MemberId, Vec<String>> },
 }
 
 /// Why a membership change was rejected. Append-only, as above.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum ChangeError {
     MemberExists,
     PeerUrlExists,
@@ -60,6 +54,7 @@ pub struct MemberHistory {
 }
 
 impl Configuration {
+    /// Whether decisions need two quorums (Raft §6).
     #[must_use]
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 /// Each name is one component of a [`NodePath`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum AuthChange {
     Enable,
     Disable,
@@ -27,6 +28,7 @@ pub enum AuthChange {
 
 /// Creates the user if it does not exist, unless roles are granted or revoked.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct UserChange {
     pub name: String,
     /// The hash of a new password. `None` keeps the password.
@@ -39,6 +41,7 @@ pub struct UserChange {
 
 /// Creates the role, unless permissions are granted or revoked.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct RoleChange {
     pub name: String,
     pub permissions: Permissions,
@@ -48,17 +51,14 @@ pub struct RoleChange {
 
 /// The result of a change.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum Changed {
+    /// The response has no user or role.
     Done,
     /// The user after the change. As in etcd, `is_new` is false if the request has roles.
-    User {
-        is_new: bool,
-        roles: Names,
-    },
-    Role {
-        is_new: bool,
-        permissions: Permissions,
-    },
+    User { is_new: bool, roles: Names },
+    /// The permissions of the role after the change, and whether the change created it.
+    Role { is_new: bool, permissions: Permissions },
 }
 
 impl AuthChange {

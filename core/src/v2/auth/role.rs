@@ -11,6 +11,7 @@ pub type Names = Option<Vec<String>>;
 ///
 /// Stored as the value of a role's node. Fields are append-only, with a new format version.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct Permissions {
     pub read: Names,
     pub write: Names,
