@@ -121,7 +121,7 @@ fn started_as(is_encrypted: bool) -> (Planner, Disk) {
 }
 
 /// The results on which two recoveries of the same bytes must agree.
-fn summary(recovered: &Recovered) -> impl PartialEq + fmt::Debug + use<> {
+fn summary(recovered: &Recovered) -> impl PartialEq + core::fmt::Debug + use<> {
     let Recovered {
         identity,
         incarnation,
