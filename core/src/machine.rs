@@ -7,8 +7,9 @@ pub(crate) mod compaction_hashes;
 mod compactor;
 mod divergence;
 mod effect;
+mod export;
 mod import_check;
-pub(crate) mod imported;
+mod imported;
 mod leases;
 mod opening;
 mod tables;
@@ -18,11 +19,13 @@ mod view;
 mod write_behind;
 
 pub use compactor::CompactionCounts;
-#[cfg(feature = "memory-store")]
+#[cfg(feature = "test-hooks")]
 pub use divergence::MemoryRot;
 pub use effect::{MachineEffect, MachineInput};
 pub use import_check::ImportCheck;
-pub use transfer::{Receiving, note_receiving, receiving};
+pub use imported::{ImportWriter, Imported, ImportedVersion};
+pub(crate) use transfer::note_receiving;
+pub use transfer::{Receiving, receiving};
 pub use verify::{StoreSummary, verify};
 pub use view::View;
 
@@ -30,7 +33,7 @@ use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::command::{AlarmKind, ApplyError, Command};
 use crate::kv::lease::Lease;
 use crate::kv::mvcc::{Cleaning, CleaningLimits};
-use crate::storage::{ReadFailed, StateReader, Table};
+use crate::storage::{ReadFailed, StateReader, rows};
 use crate::types::entry::{Configuration, Entry, MemberHistory};
 use crate::types::{BatchNumber, Incarnation, LeaseId, LogId, LogIndex, MemberId, Revision, WallMs};
 use crate::v2::SpaceWriter;
@@ -38,10 +41,11 @@ use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use apply::{Applier, Fatal, OwnReply};
 use compaction_hashes::CompactionHashes;
 use compactor::{Compactor, Horizon};
-use core::ops::ControlFlow;
 use write_behind::{Reached, WriteBehind};
 
+/// The limits of a machine, and the member and incarnation whose requests get a reply.
 #[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct MachineSettings {
     pub member: MemberId,
     pub incarnation: Incarnation,
@@ -51,6 +55,7 @@ pub struct MachineSettings {
 /// A slice hashes this many keys for each leaf that another slice may visit.
 const HASHED_KEYS_PER_LEAF: usize = 16;
 
+/// Bounds on the memory and the background work of a [`Machine`].
 #[derive(Clone, Copy, Debug)]
 pub struct MachineLimits {
     /// Bytes of persisted rows to keep in memory.
@@ -67,6 +72,7 @@ pub struct MachineLimits {
     pub checked_bytes: u64,
     /// Bytes of key-values in the reply to a command. The others stay [`crate::kv::mvcc::Unread`].
     pub reply_bytes: u64,
+    /// The tolerated garbage. A nearly full disk lowers it.
     pub cleaning: CleaningLimits,
     /// The members compare the digest at every entry whose index is a multiple of this number. It must be
     /// equal on all members.
@@ -100,6 +106,7 @@ pub trait ApplyObserver: core::fmt::Debug + Send {
     fn applied(&mut self, at: LogIndex, command: &Command, error: Option<ApplyError>);
 }
 
+/// The replicated state of one member. Readers see the result of its steps only after [`Self::flush`].
 #[derive(Debug)]
 pub struct Machine<R: StateReader> {
     limits: MachineLimits,
@@ -121,14 +128,11 @@ pub struct Machine<R: StateReader> {
 }
 
 /// The last entry that a state store has applied, read without opening a machine. `None` for an empty store.
+///
+/// # Errors
+/// The store is unreadable, damaged, incomplete or of another format.
 pub fn stored_applied<R: StateReader>(reader: &R) -> Result<Option<LogId>, ReadFailed> {
-    let mut is_empty = true;
-    let visit = &mut |_: &[u8], _| {
-        is_empty = false;
-        ControlFlow::Break(())
-    };
-    reader.scan(Table::Meta, &[], &[], visit)?;
-    if is_empty { Ok(None) } else { Ok(Some(tables::Tables::load(reader)?.applied.applied)) }
+    if rows::is_empty(reader)? { Ok(None) } else { Ok(Some(tables::Tables::load(reader)?.applied.applied)) }
 }
 
 fn reached<R: StateReader>(Applier { store, index_log, .. }: &Applier<R>) -> Reached {
@@ -139,6 +143,9 @@ fn reached<R: StateReader>(Applier { store, index_log, .. }: &Applier<R>) -> Rea
 
 impl<R: StateReader> Machine<R> {
     /// Builds the state from the store; an empty store gives a fresh state.
+    ///
+    /// # Errors
+    /// As [`stored_applied`], or the cluster uses a newer feature level than this release supports.
     pub fn open(settings: MachineSettings, reader: R) -> Result<Self, ReadFailed> {
         let tables = tables::Tables::load(&reader)?;
         tables.levels.check(settings.limits.feature_level).map_err(ReadFailed::Refused)?;
@@ -174,6 +181,7 @@ impl<R: StateReader> Machine<R> {
         }
     }
 
+    /// See [`MachineSettings`].
     #[must_use]
     pub fn member(&self) -> MemberId {
         self.applier.member()
@@ -190,6 +198,7 @@ impl<R: StateReader> Machine<R> {
         self.applier.store.size.plain_bytes + self.view.other_bytes()
     }
 
+    /// The last applied entry, which may not be published yet.
     #[must_use]
     pub fn applied(&self) -> LogId {
         self.applier.applied
@@ -197,15 +206,13 @@ impl<R: StateReader> Machine<R> {
 
     /// The cluster's time as of the last command that carried one, and the time when the next node of the v2
     /// tree expires.
-    #[must_use]
-    pub fn v2_times(&self) -> (WallMs, Option<WallMs>) {
+    pub(crate) fn v2_times(&self) -> (WallMs, Option<WallMs>) {
         (self.applier.v2.space().time(), self.applier.v2.next_expiry())
     }
 
     /// The announcement that this member must make if the level that it last announced differs from the
     /// newest level that its release supports.
-    #[must_use]
-    pub fn due_announcement(&self) -> Option<LevelAnnouncement> {
+    pub(crate) fn due_announcement(&self) -> Option<LevelAnnouncement> {
         let (member, newest) = (self.member(), self.limits.feature_level);
         let is_member = self.view.configuration.contains(member);
         (is_member && self.view.levels.of(member) != newest).then_some(LevelAnnouncement { member, newest })
@@ -223,6 +230,7 @@ impl<R: StateReader> Machine<R> {
         self.applier.configuration.as_deref()
     }
 
+    /// The started and the removed members as of [`Self::applied`].
     #[must_use]
     pub fn history(&self) -> MemberHistory {
         self.applier.history()
@@ -256,6 +264,7 @@ impl<R: StateReader> Machine<R> {
         self.behind.bytes() + self.applier.batch.bytes > self.limits.unpersisted_bytes
     }
 
+    /// Handles one input. After [`MachineEffect::Fatal`], all inputs are ignored.
     pub fn step(&mut self, input: MachineInput<R>, out: &mut Vec<MachineEffect<R>>) {
         if self.failed {
             return;
@@ -403,7 +412,7 @@ impl<R: StateReader> Machine<R> {
             );
         }
         if may_checkpoint && let Some(checkpoint) = index_log.write_leaves(&store.index, leaves, batch) {
-            tables::write_checkpoint(checkpoint, batch);
+            tables::CHECKPOINT.write(&checkpoint, batch);
         }
     }
 

@@ -2,23 +2,19 @@
 
 pub mod codec;
 pub(crate) mod compression;
-#[cfg(feature = "memory-store")]
-mod memory;
-pub(crate) mod protobuf;
+pub mod protobuf;
 pub(crate) mod rows;
-
-#[cfg(feature = "memory-store")]
-pub use memory::{BAD_CHECKSUM, MemoryStore, READ_ERROR};
 
 use crate::types::{RevisionId, SegmentId};
 use alloc::{string::String, vec::Vec};
 use bytes::Bytes;
-use core::{fmt, ops::ControlFlow};
+use core::ops::ControlFlow;
 use serde::{Deserialize, Serialize};
 
 /// An operation on the WAL's directory. Core plans these operations; the host or the simulated disk carries
 /// them out in order. After an error the host reports it and carries out nothing more.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum WalOp {
     /// Create a segment file of `length` zero bytes. It gets its name once the zeros are on stable storage. A
     /// file left by an interrupted start is replaced.
@@ -49,32 +45,38 @@ pub enum Table {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Direction {
+pub(crate) enum Direction {
     Forward,
     Backward,
 }
 
 /// A change of one row.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum RowOp {
+    /// Inserts or replaces the row with this key.
     Put { table: Table, key: Bytes, value: Bytes },
+    /// Removes the row with this key, if there is one.
     Delete { table: Table, key: Bytes },
 }
 
 /// Rows that are stored together or not at all.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct WriteBatch {
+    /// In order: the last change of a key counts.
     pub rows: Vec<RowOp>,
     /// Size of keys and values. Limits what may be waiting for the store.
     pub bytes: usize,
 }
 
 impl WriteBatch {
+    /// Appends a [`RowOp::Put`], and counts its bytes.
     pub fn put(&mut self, table: Table, key: Bytes, value: Bytes) {
         self.bytes += key.len() + value.len();
         self.rows.push(RowOp::Put { table, key, value });
     }
 
+    /// Appends a [`RowOp::Delete`], and counts its bytes.
     pub fn delete(&mut self, table: Table, key: Bytes) {
         self.bytes += key.len();
         self.rows.push(RowOp::Delete { table, key });
@@ -88,7 +90,8 @@ impl WriteBatch {
 }
 
 /// Why the state store cannot be read. If this happens while an entry is applied, the member must stop.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("state store: {}", self.reason())]
 pub enum ReadFailed {
     /// A stored row is missing, malformed or fails its checksum.
     Damaged(String),
@@ -98,6 +101,7 @@ pub enum ReadFailed {
 }
 
 impl ReadFailed {
+    /// The text without the prefix that `Display` adds.
     #[must_use]
     pub fn reason(&self) -> &str {
         match self {
@@ -106,24 +110,28 @@ impl ReadFailed {
     }
 }
 
-impl fmt::Display for ReadFailed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "state store: {}", self.reason())
-    }
-}
-
 /// An immutable snapshot of the state store, taken after a batch was stored. Cheap to clone. Reads block the
 /// caller.
 pub trait StateReader: Clone + Send + Sync + 'static {
+    /// The value of a row; `None` if there is no such row.
+    ///
+    /// # Errors
+    /// The row is damaged or cannot be read.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, ReadFailed>;
 
     /// As [`Self::get`] for each key. A store may wait for several reads at once.
+    ///
+    /// # Errors
+    /// As [`Self::get`], for any of the keys.
     fn get_each(&self, table: Table, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, ReadFailed> {
         keys.iter().map(|key| self.get(table, key)).collect()
     }
 
     /// Visits rows with `start <= key < end` in key order until `visit` breaks. An empty `end` means the end
     /// of the table.
+    ///
+    /// # Errors
+    /// A row is damaged or cannot be read. Earlier rows may have been visited.
     fn scan(
         &self,
         table: Table,

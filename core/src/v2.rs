@@ -20,8 +20,6 @@ mod counts;
 mod error;
 mod etcd_store;
 pub(crate) mod event;
-#[cfg(any(test, feature = "memory-store"))]
-pub mod model;
 mod node;
 pub mod path;
 pub(crate) mod request;
@@ -41,8 +39,8 @@ pub use node::Node;
 pub use path::{DEPTH_MAX, NodePath, PATH_BYTES_MAX};
 pub use request::{Change, Compare, Condition, Delete, EXPIRED_MAX, Request, Write};
 pub(crate) use rows::stored as stored_rows;
-pub(crate) use space::SpaceWriter;
-pub use space::{Listing, Space};
+pub use space::Listing;
+pub(crate) use space::{Space, SpaceWriter};
 
 #[cfg(test)]
 mod tests;

@@ -4,16 +4,14 @@
 
 use super::duplicate_keys::Duplicates;
 use super::walk::{Branches, Visitor, walk};
-use super::{
-    Command, DeleteRange, LEASE_TTL_MAX_S, Op, Put, Range, RequestError, TXN_DEPTH_MAX, Txn, encode_for,
-};
+use super::{Command, LEASE_TTL_MAX_S, Op, Put, RequestError, TXN_DEPTH_MAX, Txn, encode_for};
 use crate::kv::auth::{AuthError, Caller};
 use crate::kv::lease::LEASE_BYTES;
-use crate::kv::mvcc::View;
 use crate::kv::mvcc::cost::{self, Older};
+use crate::machine::View;
 use crate::storage::StateReader;
 use crate::storage::codec::varint_bytes;
-use crate::types::MemberId;
+use crate::types::{KeyRange, MemberId};
 use crate::v2;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -32,10 +30,13 @@ pub struct Prepared {
 pub const COMMAND_BYTES: usize = 240 << 20;
 
 /// Validates a command: limits, duplicate keys and empty keys (etcd API error table). Needs no state.
+///
+/// # Errors
+/// The first rule that the command breaks. Duplicate keys are checked last.
 pub fn validate(command: &Command, txn_ops_max: usize) -> Result<(), RequestError> {
     match command {
         Command::Put(put) => validate_put(put),
-        Command::DeleteRange(request) => validate_delete(request),
+        Command::DeleteRange(request) => validate_range(&request.range),
         Command::Txn(txn) => txn.validate(txn_ops_max),
         Command::LeaseGrant(grant) if grant.ttl_s > LEASE_TTL_MAX_S => Err(RequestError::LeaseTtlTooLarge),
         Command::LeaseGrant(_)
@@ -66,8 +67,8 @@ impl Txn {
     }
 }
 
-fn validate_range(request: &Range) -> Result<(), RequestError> {
-    if request.range.key.is_empty() { Err(RequestError::EmptyKey) } else { Ok(()) }
+fn validate_range(range: &KeyRange) -> Result<(), RequestError> {
+    if range.key.is_empty() { Err(RequestError::EmptyKey) } else { Ok(()) }
 }
 
 fn validate_put(put: &Put) -> Result<(), RequestError> {
@@ -82,15 +83,15 @@ fn validate_put(put: &Put) -> Result<(), RequestError> {
     }
 }
 
-fn validate_delete(request: &DeleteRange) -> Result<(), RequestError> {
-    if request.range.key.is_empty() { Err(RequestError::EmptyKey) } else { Ok(()) }
-}
-
 /// Prepares a valid command, unless the caller may not send it, it is too large, or it would visit too many
 /// keys.
 ///
 /// `request_bytes` is the size of the protobuf request. The limit `request_bytes_max` applies to it as in
 /// etcd, see [`raft_request_bytes`].
+///
+/// # Errors
+/// [`RequestError::RequestTooLarge`], or an error of [`View::check_may`], [`View::check_cost`] or
+/// [`View::check_sizes`].
 pub fn check_and_prepare<R: StateReader>(
     view: &View<R>,
     member: MemberId,
@@ -118,6 +119,9 @@ pub fn check_and_prepare<R: StateReader>(
 impl<R: StateReader> View<R> {
     /// Returns an error if the caller lacks permission for a command. Call it before proposing. The command
     /// is checked again when it is applied, on the state that all members share.
+    ///
+    /// # Errors
+    /// [`RequestError::Auth`]
     pub fn check_may(&self, caller: Caller, command: &Command) -> Result<(), RequestError> {
         Ok(self.auth().check_command(caller, command, self.store.lease_keys())?)
     }
@@ -125,6 +129,9 @@ impl<R: StateReader> View<R> {
     /// Returns an error for a command that would visit more keys than allowed (see
     /// [`crate::command::COMMAND_KEYS_MAX`]). Call it before proposing. The command is checked again when it
     /// is applied, on the state that all members share.
+    ///
+    /// # Errors
+    /// [`RequestError::TooManyKeys`], or [`RequestError::Diverged`].
     pub fn check_cost(&self, command: &Command) -> Result<(), RequestError> {
         self.check_not_diverged()?;
         cost::check(&self.store, command, Older::AllIndexed).map_err(RequestError::from)
@@ -140,8 +147,7 @@ pub fn prepare(caller: Caller, command: &Command) -> Prepared {
 /// The size that `--max-request-bytes` limits: that of the message in etcd's log. This message wraps the
 /// request in one field and adds a header with an id. The id starts with the low 16 bits of the member id,
 /// and its encoded length depends on its value.
-#[must_use]
-pub fn raft_request_bytes(member: MemberId, request_bytes: usize) -> usize {
+pub(crate) fn raft_request_bytes(member: MemberId, request_bytes: usize) -> usize {
     const TAG: usize = 1;
     const HEADER_TAG: usize = 2;
     let id = member.0 << 48 | 1 << 47;
@@ -213,9 +219,9 @@ impl Visitor<'_> for Shape {
 
     fn op(&mut self, op: &Op) -> Result<(), RequestError> {
         match op {
-            Op::Range(request) => validate_range(request),
+            Op::Range(request) => validate_range(&request.range),
             Op::Put(put) => validate_put(put),
-            Op::DeleteRange(request) => validate_delete(request),
+            Op::DeleteRange(request) => validate_range(&request.range),
             Op::Txn(_) => Ok(()),
         }
     }

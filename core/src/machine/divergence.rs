@@ -17,7 +17,7 @@ impl<R: StateReader> Machine<R> {
     /// Marks the state as diverged, also in the state store, so that it is not served after a restart.
     pub fn mark_diverged(&mut self) {
         if !core::mem::replace(&mut self.applier.is_diverged, true) {
-            tables::write_diverged(&mut self.applier.batch);
+            tables::DIVERGED.write(&true, &mut self.applier.batch);
             self.dirty = true;
         }
     }
@@ -29,7 +29,7 @@ impl<R: StateReader> Machine<R> {
     }
 
     /// Returns the digests noted since the last call, each with its log index.
-    pub fn take_marks(&mut self) -> Vec<(LogIndex, u128)> {
+    pub(crate) fn take_marks(&mut self) -> Vec<(LogIndex, u128)> {
         core::mem::take(&mut self.applier.marks)
     }
 
@@ -47,7 +47,7 @@ impl<R: StateReader> Machine<R> {
 }
 
 /// A kind of memory error that no checksum detects.
-#[cfg(feature = "memory-store")]
+#[cfg(feature = "test-hooks")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MemoryRot {
     /// One bit of a key's record in the index.
@@ -56,7 +56,7 @@ pub enum MemoryRot {
     Value,
 }
 
-#[cfg(feature = "memory-store")]
+#[cfg(feature = "test-hooks")]
 impl<R: StateReader> Machine<R> {
     /// Flips a bit in memory. Returns `false` if the key or its row is not there.
     pub fn rot(&mut self, key: &[u8], rot: MemoryRot) -> bool {

@@ -3,41 +3,39 @@
 use super::tables::{self, Tables};
 use super::{Machine, MachineSettings};
 use crate::consensus::{Position, Snapshot, SnapshotId};
-use crate::storage::{ReadFailed, StateReader, Table, WriteBatch};
+use crate::storage::{ReadFailed, StateReader, WriteBatch, rows};
 use crate::types::{Incarnation, LogId, RequestId};
-use core::ops::ControlFlow;
 
 /// The content of a state directory that a snapshot is being received into.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum Receiving {
+    /// The directory has no row in [`crate::storage::Table::Meta`].
     Nothing,
     /// The rows of a snapshot up to `after`.
-    Part {
-        snapshot: SnapshotId,
-        after: Position,
-    },
+    Part { snapshot: SnapshotId, after: Position },
     /// Anything else, such as a complete state.
     Other,
 }
 
+/// Finds out whether an interrupted transfer can continue in this store.
+///
+/// # Errors
+/// The store is unreadable or damaged.
 pub fn receiving<R: StateReader>(reader: &R) -> Result<Receiving, ReadFailed> {
-    if let Some((snapshot, after)) = tables::read_receiving(reader)? {
+    if let Some((snapshot, after)) = tables::RECEIVING.read(reader)? {
         return Ok(Receiving::Part { snapshot, after });
     }
-    let mut found = Receiving::Nothing;
-    reader.scan(Table::Meta, &[], &[], &mut |_, _| {
-        found = Receiving::Other;
-        ControlFlow::Break(())
-    })?;
-    Ok(found)
+    Ok(if rows::is_empty(reader)? { Receiving::Nothing } else { Receiving::Other })
 }
 
 /// Adds the position in the snapshot to a batch of received rows. `None` marks the snapshot as complete.
-pub fn note_receiving(reached: Option<(SnapshotId, Position)>, batch: &mut WriteBatch) {
-    tables::write_receiving(reached, batch);
+pub(crate) fn note_receiving(reached: Option<(SnapshotId, Position)>, batch: &mut WriteBatch) {
+    tables::RECEIVING.write_or_delete(reached.as_ref(), batch);
 }
 
 impl<R: StateReader> Machine<R> {
+    /// See [`MachineSettings`].
     #[must_use]
     pub fn incarnation(&self) -> Incarnation {
         self.applier.own_requests.1
@@ -51,6 +49,9 @@ impl<R: StateReader> Machine<R> {
 
     /// Describes the state in a store as a snapshot. `None` if the store is empty, as a new member's may be
     /// for a while.
+    ///
+    /// # Errors
+    /// As [`super::stored_applied`], or the store has applied entries but lacks a configuration.
     pub fn describe(&self, reader: &R, id: SnapshotId) -> Result<Option<Snapshot>, ReadFailed> {
         let tables = Tables::load(reader)?;
         let Some(configuration) = tables.configuration else {
@@ -73,7 +74,7 @@ impl<R: StateReader> Machine<R> {
     }
 
     /// Opens another store with the settings of this machine.
-    pub fn open_another(&self, reader: R) -> Result<Self, ReadFailed> {
+    pub(crate) fn open_another(&self, reader: R) -> Result<Self, ReadFailed> {
         let (member, incarnation) = self.applier.own_requests;
         Self::open(MachineSettings { member, incarnation, limits: self.limits }, reader)
     }

@@ -17,8 +17,7 @@ use super::snapshot::{Incoming, Outgoing};
 use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::command::{Alarm, AlarmKind, RequestError};
 use crate::consensus::Entry;
-use crate::kv::mvcc::View;
-use crate::machine::{CompactionCounts, Machine, MachineEffect, MachineInput};
+use crate::machine::{CompactionCounts, Machine, MachineEffect, MachineInput, View};
 use crate::storage::{StateReader, WriteBatch};
 use crate::types::timeline::Timeline;
 use crate::types::{
@@ -330,7 +329,7 @@ impl<R: StateReader> StateHalf<R> {
     }
 
     /// See [`Machine::rot`].
-    #[cfg(feature = "memory-store")]
+    #[cfg(feature = "test-hooks")]
     pub fn rot(&mut self, key: &[u8], rot: crate::machine::MemoryRot) -> bool {
         self.machine.rot(key, rot)
     }

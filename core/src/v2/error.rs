@@ -1,11 +1,11 @@
 //! Errors of v2 requests. They follow from state and request, so they are equal on every member.
 
 use alloc::string::String;
-use core::fmt;
 
 /// The errors of the v2 API. Clients receive the numbers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(u16)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum ErrorCode {
     KeyNotFound = 100,
     CompareFailed = 101,
@@ -27,6 +27,7 @@ pub enum ErrorCode {
 }
 
 impl ErrorCode {
+    /// The field `errorCode` of the response.
     #[must_use]
     pub const fn number(self) -> u16 {
         self as u16
@@ -56,6 +57,7 @@ impl ErrorCode {
         }
     }
 
+    /// The status that etcd 3.4 sends for this error.
     #[must_use]
     pub const fn http_status(self) -> u16 {
         match self {
@@ -69,7 +71,10 @@ impl ErrorCode {
     }
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+/// The body of an error response of the v2 API.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{}: {} ({cause}) [{index}]", code.number(), code.message())]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub struct Error {
     pub code: ErrorCode,
     /// The path, failed comparison or field that caused the error.
@@ -89,11 +94,5 @@ impl Error {
     #[must_use]
     pub fn unauthorized() -> Self {
         Self::of_request(ErrorCode::Unauthorized, "Insufficient credentials".into())
-    }
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {} ({}) [{}]", self.code.number(), self.code.message(), self.cause, self.index)
     }
 }

@@ -9,10 +9,12 @@ use super::space::SpaceWriter;
 use crate::storage::WriteBatch;
 use crate::types::WallMs;
 use alloc::vec::Vec;
+use bytes::Bytes;
 
 /// Changed nodes in order. `None`: the node was deleted.
 pub type NodeChanges = Vec<(NodePath, Option<Node>)>;
 
+/// A v2 tree that replays etcd's log in memory, and returns the changed nodes.
 #[derive(Debug)]
 pub struct EtcdStore(SpaceWriter);
 
@@ -23,6 +25,7 @@ impl EtcdStore {
         Self(SpaceWriter::imported(index, nodes))
     }
 
+    /// The index of the last change.
     #[must_use]
     pub const fn index(&self) -> u64 {
         self.0.space().index(0)
@@ -32,6 +35,11 @@ impl EtcdStore {
     pub fn nodes(&self) -> impl Iterator<Item = (NodePath, &Node)> {
         let nodes = self.0.space().nodes.range::<[u8]>(None, None);
         nodes.filter_map(|(key, node)| Some((NodePath::from_key(key)?, node)))
+    }
+
+    /// The rows that a state store has for these nodes, in key order.
+    pub fn rows(&self) -> impl Iterator<Item = (Bytes, Bytes)> {
+        rows::stored(self.0.space(), None)
     }
 
     /// Applies a logged request, which may be rejected. etcd logs the time at which a node `expires`, in

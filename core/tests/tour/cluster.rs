@@ -3,21 +3,22 @@
 //! cause in the trace.
 
 use bytes::Bytes;
-use quorate_core::command::{Command, KeyRange, Put, Range, RequestError, prepare};
+use quorate_core::command::{Command, Put, Range, RequestError, prepare};
 use quorate_core::consensus::{Limits, Settings};
 use quorate_core::kv::auth::Caller;
-use quorate_core::kv::mvcc::View;
-use quorate_core::machine::{Machine, MachineLimits, MachineSettings, MemoryRot, stored_applied};
+use quorate_core::machine::{Machine, MachineLimits, MachineSettings, MemoryRot, View, stored_applied};
 use quorate_core::member::{
     self, Answer, BatchLimits, Body, LocalRequestId, LogEffect, LogHalf, LogInput, MemberSettings, Request,
     StateEffect, StateHalf, StateInput, StoreDone, StoreWork, SyncLimits, WalDone, WalWork,
 };
-use quorate_core::storage::{MemoryStore, WalOp};
+use quorate_core::storage::WalOp;
 use quorate_core::types::{
-    BatchNumber, ClusterId, Incarnation, MemberId, Monotonic, Now, SegmentId, StreamId, WallMs, WriteNumber,
+    BatchNumber, ClusterId, Incarnation, KeyRange, MemberId, Monotonic, Now, SegmentId, StreamId, WallMs,
+    WriteNumber,
 };
 use quorate_core::wal::{Identity, Planner, Recovery, WalSettings, bootstrap_entries};
 use quorate_core::watch::{Hub, HubInput, HubLimits};
+use quorate_testkit::MemoryStore;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Write};
 use std::sync::Arc;

@@ -11,13 +11,13 @@ use quorate_core::cluster::admission::AdmissionError;
 use quorate_core::command::Header;
 use quorate_core::command::{Command, decode_with_header};
 use quorate_core::consensus::{Envelope, Message, RaftMessage, Role};
-use quorate_core::kv::mvcc::View;
+use quorate_core::machine::View;
 use quorate_core::member::{
     LogEffect, LogInput, MemberEvent, StateEffect, StateInput, ToLogHalf, ToStateHalf, WalDone,
 };
-use quorate_core::storage::{BAD_CHECKSUM, MemoryStore, READ_ERROR};
 use quorate_core::types::{LogId, MemberId, Monotonic, Now, Term};
 use quorate_core::watch::HubInput;
+use quorate_testkit::{BAD_CHECKSUM, MemoryStore, READ_ERROR};
 use std::sync::Arc;
 
 /// How many of a thousand process deaths are power failures; the second constant applies to processes that

@@ -24,7 +24,7 @@ use quorate_core::{
         auth::Caller,
         mvcc::{EncodedKeyValue, EventKind},
     },
-    types::{LeaseId, Revision, WatchId},
+    types::{KeyRange, LeaseId, Revision, WatchId},
     watch::{Canceled, WatchEvent, WatchLimit, WatchRequest, WatchResponse},
 };
 

@@ -16,7 +16,7 @@ use quorate_core::{
         auth::Caller,
         lock_queue::{Acquisition, Ownership, Waiter, WaiterEffect, WaiterInput},
     },
-    types::{LeaseId, Revision},
+    types::{KeyRange, LeaseId, Revision},
     watch::{Canceled, WatchEvent, WatchRequest},
 };
 use std::{collections::VecDeque, time::Instant};

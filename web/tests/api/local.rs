@@ -4,16 +4,12 @@
 use quorate_core::{
     command::{Command, Member, MemberAttributes, Reply, RequestError, check_and_prepare},
     consensus::{Configuration, Entry, Envelope, Limits, Message, Payload, RaftMessage, Settings},
-    kv::{
-        lease::{LeaseCall, LeaseTime},
-        mvcc::View,
-    },
-    machine::{Machine, MachineLimits, MachineSettings},
+    kv::lease::{LeaseCall, LeaseTime},
+    machine::{Machine, MachineLimits, MachineSettings, View},
     member::{
         self, Answer, Body, LocalRequestId, LogEffect, LogHalf, LogInput, MemberLimits, MemberSettings,
         Request, StateEffect, StateHalf, StateInput, StoreDone, StoreWork, WalDone, WalWork,
     },
-    storage::MemoryStore,
     types::{
         BatchNumber, ClusterId, LogId, LogIndex, MemberId, Now, Revision, StreamId, Term, WallMs,
         entry::MembershipChange, timeline::Timeline,
@@ -21,6 +17,7 @@ use quorate_core::{
     wal::{BOOTSTRAP_TERM, Identity, Planner, WalSettings},
     watch::{Hub, HubInput, HubLimits},
 };
+use quorate_testkit::MemoryStore;
 use quorate_web::backend::{
     Backend, Consistency, Context, Peers, Status,
     watch_stream::{self, HubRequest, ResponseSender, WatchMetrics, WatchReceiver, WatchSender},

@@ -1,11 +1,12 @@
 //! An interval of keys with plain bounds. [`KeyRange`] gives some values of its end a special meaning, which
 //! would make intersections unsafe.
 
-use crate::command::KeyRange;
+use crate::types::KeyRange;
 use bytes::Bytes;
 
 /// All keys from `start` to before `end`. `None` is no upper bound.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Interval {
     pub start: Bytes,
     pub end: Option<Bytes>,
@@ -47,11 +48,11 @@ impl Interval {
     }
 
     /// Whether all keys of the interval are smaller than `key`.
-    #[must_use]
-    pub fn is_below(&self, key: &[u8]) -> bool {
+    pub(crate) fn is_below(&self, key: &[u8]) -> bool {
         self.end.as_deref().is_some_and(|end| end <= key)
     }
 
+    /// Whether `start <= key < end`.
     #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         &self.start[..] <= key && !self.is_below(key)

@@ -7,9 +7,10 @@
 use super::{PAGE_ENTRIES_MAX, PAGE_KEY_BYTES, Scope};
 use crate::command::RequestError;
 use crate::kv::auth::Interval;
+use crate::kv::mvcc::EventKind;
 use crate::kv::mvcc::row::KeyValueRef;
 use crate::kv::mvcc::store::{Found, Scanned, Store};
-use crate::kv::mvcc::{EventKind, View};
+use crate::machine::View;
 use crate::storage::{ReadFailed, StateReader};
 use crate::types::{Revision, RevisionId};
 use alloc::vec::Vec;
@@ -43,13 +44,16 @@ enum Position {
     Revisions(RevisionId),
 }
 
+/// A key that has the wanted text in its name or its value.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Match {
     pub key: Bytes,
     /// The part of the value around the match; empty if only the key matches.
     pub excerpt: Bytes,
 }
 
+/// The result of one call of [`View::search`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SearchSlice {
     /// The revision that the search sees.
@@ -64,7 +68,10 @@ pub struct SearchSlice {
 
 impl<R: StateReader> View<R> {
     /// Searches one slice: the first one, or the one at `cursor`. `find` returns the position of the wanted
-    /// text in a key or value. Returns an error if the revision of the search was compacted meanwhile.
+    /// text in a key or value.
+    ///
+    /// # Errors
+    /// The revision of the search is compacted or in the future, or the state store cannot be read.
     pub fn search(
         &self,
         scope: &Scope,

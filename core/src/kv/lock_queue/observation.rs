@@ -3,9 +3,9 @@
 
 use super::waiter::{first, found};
 use super::{below, prefix};
-use crate::command::{KeyRange, Op, Txn, TxnReply};
+use crate::command::{Op, Txn, TxnReply};
 use crate::kv::mvcc::{EncodedKeyValue, EventKind};
-use crate::types::Revision;
+use crate::types::{KeyRange, Revision};
 use crate::watch::{WatchEvent, WatchRequest};
 use alloc::vec;
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use bytes::Bytes;
 /// The leader of an election. Its value is the one proclaimed last.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Leader {
+    /// The queue key with the lowest create revision.
     pub kv: EncodedKeyValue,
     /// Store revision at which the leader was read.
     pub revision: Revision,
@@ -57,6 +58,7 @@ impl Observation {
         Self { prefix: prefix(name), has_leader: false }
     }
 
+    /// Takes the reply to [`leader_query`]. Returns the leader, if there is one, and the watch to open.
     pub fn on_queried(&mut self, reply: &TxnReply) -> (Option<Leader>, Source) {
         let leader = leader(reply);
         let source = self.follow(leader.as_ref(), reply.revision.next());

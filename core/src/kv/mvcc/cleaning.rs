@@ -53,9 +53,11 @@ impl CleaningLimits {
 /// A file of the revision table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Part {
-    /// Its first and its last row.
+    /// The id of its first row.
     pub first: RevisionId,
+    /// The id of its last row.
     pub last: RevisionId,
+    /// Their number, including garbage.
     pub rows: u64,
     /// Its size on disk.
     pub bytes: u64,
@@ -198,8 +200,8 @@ impl Cleaning {
 mod tests {
     use super::*;
     use crate::kv::mvcc::revision_id::first_of;
-    use crate::storage::MemoryStore;
     use crate::storage::compression::Value;
+    use crate::testkit::MemoryStore;
     use crate::types::LeaseId;
 
     const ROWS: i64 = 10;

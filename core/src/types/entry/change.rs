@@ -1,7 +1,6 @@
 //! Membership changes and the configurations that they result in.
 
 use super::Configuration;
-use crate::command::RequestError;
 use crate::types::MemberId;
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -13,29 +12,23 @@ use serde::{Deserialize, Serialize};
 
 /// A membership change. Append-only: the variant numbers are on the wire.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum MembershipChange {
-    Add {
-        member: MemberId,
-        peer_urls: Vec<String>,
-        learner: bool,
-    },
+    /// Add a voter or a learner, with an id and peer URLs that no other member has.
+    Add { member: MemberId, peer_urls: Vec<String>, learner: bool },
     /// Make a learner a voter.
     Promote(MemberId),
     /// Change a member's peer URLs.
-    Update {
-        member: MemberId,
-        peer_urls: Vec<String>,
-    },
+    Update { member: MemberId, peer_urls: Vec<String> },
+    /// Remove a voter or a learner for good.
     Remove(MemberId),
     /// Replace several members by several others at once.
-    Replace {
-        removed: BTreeSet<MemberId>,
-        added: BTreeMap<MemberId, Vec<String>>,
-    },
+    Replace { removed: BTreeSet<MemberId>, added: BTreeMap<MemberId, Vec<String>> },
 }
 
 /// Why a membership change was rejected. Append-only, as above.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum ChangeError {
     MemberExists,
     PeerUrlExists,
@@ -61,6 +54,7 @@ pub struct MemberHistory {
 }
 
 impl Configuration {
+    /// Whether decisions need two quorums (Raft §6).
     #[must_use]
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
@@ -145,8 +139,7 @@ impl Configuration {
     /// The first step towards `next`. If at most one voter is added or removed, this step is `next` itself,
     /// because then any quorums of the two configurations overlap. Otherwise it is a joint configuration
     /// (Raft §6; thesis §4.1, §4.3).
-    #[must_use]
-    pub fn step_to(&self, next: Self) -> Self {
+    pub(crate) fn step_to(&self, next: Self) -> Self {
         if self.voters.symmetric_difference(&next.voters).count() <= 1 {
             return next;
         }
@@ -163,21 +156,6 @@ impl Configuration {
         let mut next = Self { outgoing: BTreeSet::new(), ..self.clone() };
         next.peer_urls.retain(|member, _| self.voters.contains(member) || self.learners.contains(member));
         next
-    }
-}
-
-impl From<ChangeError> for RequestError {
-    fn from(refusal: ChangeError) -> Self {
-        match refusal {
-            ChangeError::MemberExists => Self::MemberExists,
-            ChangeError::PeerUrlExists => Self::PeerUrlExists,
-            ChangeError::MemberNotFound => Self::MemberNotFound,
-            ChangeError::NotLearner => Self::NotLearner,
-            ChangeError::LearnerNotReady => Self::LearnerNotReady,
-            ChangeError::TooManyLearners => Self::TooManyLearners,
-            ChangeError::NotEnoughStarted => Self::NotEnoughStarted,
-            ChangeError::Unhealthy => Self::Unhealthy,
-        }
     }
 }
 

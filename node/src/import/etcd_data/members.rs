@@ -1,12 +1,8 @@
 //! The members of an etcd cluster, as its log changes them.
 
 use anyhow::{Context as _, Result, anyhow};
-use quorate_core::{
-    backup::{EtcdSnapshot, EtcdState, MemberChange, MemberChangeKind},
-    command::MemberAttributes,
-    consensus::Configuration,
-    types::MemberId,
-};
+use quorate_core::{command::MemberAttributes, consensus::Configuration, types::MemberId};
+use quorate_etcd::{EtcdSnapshot, EtcdState, MemberChange, MemberChangeKind};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

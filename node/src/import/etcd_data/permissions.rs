@@ -5,14 +5,14 @@
 use crate::import::DatabaseFile;
 use bytes::Bytes;
 use quorate_core::{
-    backup::{Database, FileDamage},
-    command::{Command, KeyRange, Op, Put, Txn},
+    command::{Command, Op, Put, Txn},
     kv::{
         auth::{Auth, Caller},
         mvcc::EncodedKeyValue,
     },
-    types::{LeaseId, LogIndex},
+    types::{KeyRange, LeaseId, LogIndex},
 };
+use quorate_etcd::{Database, FileDamage};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]

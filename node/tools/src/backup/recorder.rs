@@ -7,10 +7,8 @@ use crate::{
 };
 use anyhow::Result;
 use bytes::Bytes;
-use quorate_core::{
-    backup::{Base, Confirmation, HistoryRecord},
-    types::{Revision, WallMs},
-};
+use quorate_core::types::{Revision, WallMs};
+use quorate_etcd::{Base, Confirmation, HistoryRecord};
 use quorate_node::storage::error::failed;
 use quorate_web::proto::mvccpb::Event;
 use std::ops::ControlFlow;

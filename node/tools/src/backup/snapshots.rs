@@ -7,10 +7,8 @@ use crate::{
     snapshot::save,
 };
 use anyhow::{Result, anyhow, bail, ensure};
-use quorate_core::{
-    backup::{Base, EtcdState},
-    types::Revision,
-};
+use quorate_core::types::Revision;
+use quorate_etcd::{Base, EtcdState};
 use quorate_node::{clock::Clock, import::DatabaseFile, storage::encryption::FileKey};
 use std::{fs, path::Path};
 use tokio::{

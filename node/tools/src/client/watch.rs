@@ -5,10 +5,10 @@ pub use quorate_node::client::watch::{changed, follow, follow_revisions, watch_m
 use super::{Client, requests::only};
 use bytes::Bytes;
 use quorate_core::{
-    backup::change_row,
     kv::mvcc::KeyValue,
     types::{LeaseId, Revision, RevisionId},
 };
+use quorate_etcd::change_row;
 use quorate_web::proto::mvccpb::{Event, event::EventType};
 use std::{ops::ControlFlow, time::Duration};
 use tokio::time::sleep;

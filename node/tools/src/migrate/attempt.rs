@@ -16,10 +16,8 @@ use crate::{
     snapshot::save,
 };
 use anyhow::{Result, bail};
-use quorate_core::{
-    backup::{Database, EtcdState, HistoryRecord},
-    types::WallMs,
-};
+use quorate_core::types::WallMs;
+use quorate_etcd::{Database, EtcdState, HistoryRecord};
 use quorate_node::{
     import::DatabaseFile,
     storage::{data_dir::DataDir, encryption::FileKey},

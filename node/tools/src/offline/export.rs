@@ -4,10 +4,10 @@
 use super::Source;
 use anyhow::{Result, anyhow};
 use quorate_core::{
-    backup::{BackupWalk, Versions},
     machine::{Machine, MachineInput, MachineSettings},
     types::{Incarnation, LogIndex, MemberId, Revision},
 };
+use quorate_etcd::{BackupWalk, Versions};
 use quorate_node::{
     limits::memory::MemoryBudget,
     startup::recover::{Found, Phases, machine_limits},

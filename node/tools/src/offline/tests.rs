@@ -1,10 +1,10 @@
 use super::{inspect::inspect, *};
 use quorate_core::{
-    backup::{Destination, EtcdState, Versions, change_row},
     kv::mvcc::KeyValue,
     types::{LeaseId, LogId, LogIndex, Revision, RevisionId, StateNumber, Term},
     wal::bootstrap_entries,
 };
+use quorate_etcd::{Destination, EtcdState, Versions, change_row};
 use quorate_node::{
     config::identity::Founding,
     import::{DatabaseFile, Import, LogToContinue},

@@ -4,7 +4,8 @@ use super::format::{Cell, Format, show};
 use crate::output::print;
 use anyhow::{Result, anyhow};
 use clap::Args;
-use quorate_core::{backup::KvSummary, types::Revision};
+use quorate_core::types::Revision;
+use quorate_etcd::KvSummary;
 use quorate_node::import::DatabaseFile;
 use std::path::PathBuf;
 

@@ -7,7 +7,7 @@ use crate::{
 };
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
-use quorate_core::backup::{DIGEST_BYTES, EtcdState, Versions};
+use quorate_etcd::{DIGEST_BYTES, EtcdState, Versions};
 use quorate_node::{
     import::{self, DatabaseFile},
     storage::encryption::{

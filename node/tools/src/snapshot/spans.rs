@@ -5,10 +5,8 @@ use crate::{
     output::titled_table,
 };
 use anyhow::Result;
-use quorate_core::{
-    backup::{Base, HistoryRecord},
-    types::{Revision, WallMs},
-};
+use quorate_core::types::{Revision, WallMs};
+use quorate_etcd::{Base, HistoryRecord};
 use std::path::Path;
 
 /// Revisions without a gap.

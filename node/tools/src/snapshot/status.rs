@@ -7,7 +7,7 @@ use super::{
 use crate::output::print;
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use quorate_core::backup::{Database, Summary};
+use quorate_etcd::{Database, Summary};
 use quorate_node::import::DatabaseFile;
 use std::path::PathBuf;
 

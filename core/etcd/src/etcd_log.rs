@@ -8,11 +8,11 @@
 //! The checksum of a record covers the data of all records so far. The first record of each file repeats the
 //! last checksum of the previous file.
 
-use super::reader::FileDamage;
-use crate::storage::protobuf::fields;
-use crate::types::{ClusterId, LogId, LogIndex, MemberId, Term};
+use crate::reader::FileDamage;
 use alloc::{format, string::String, vec::Vec};
 use bytes::Bytes;
+use quorate_core::storage::protobuf::fields;
+use quorate_core::types::{ClusterId, LogId, LogIndex, MemberId, Term};
 
 /// Limits of the last applied entries that keep their data, for members that have stopped earlier.
 const APPLIED_ENTRIES_MAX: u64 = 5_000;
@@ -25,14 +25,16 @@ const SECTOR_BYTES: usize = 512;
 /// An entry of etcd's log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EtcdEntry {
+    /// Term and index in etcd's Raft.
     pub id: LogId,
     /// Whether the entry changes the members instead of the store.
     pub is_member_change: bool,
+    /// Protobuf. It may have been dropped, see [`EtcdLog::emptied`].
     pub data: Bytes,
 }
 
 /// The log read so far. Its files must be read in order.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct EtcdLog {
     /// The last entry applied to the database.
     applied: LogIndex,
@@ -41,9 +43,11 @@ pub struct EtcdLog {
     /// At least the size of the later entries up to `applied`.
     kept_bytes: usize,
     checksum: Option<u32>,
+    /// `None` until the record with the ids is read.
     pub identity: Option<(ClusterId, MemberId)>,
     /// The newest term that the member has seen, and its vote in this term.
     pub term: Term,
+    /// `None` if the member has not voted in `term`.
     pub vote: Option<MemberId>,
     /// The entries up to the end of the log, without gaps. They include all that the database lacks.
     pub entries: Vec<EtcdEntry>,
@@ -52,19 +56,10 @@ pub struct EtcdLog {
 }
 
 impl EtcdLog {
+    /// `applied` is the last entry that the member's database has applied.
     #[must_use]
-    pub const fn new(applied: LogIndex) -> Self {
-        Self {
-            applied,
-            emptied: LogIndex(applied.0.saturating_sub(APPLIED_ENTRIES_MAX)),
-            kept_bytes: 0,
-            checksum: None,
-            identity: None,
-            term: Term(0),
-            vote: None,
-            entries: Vec::new(),
-            torn: None,
-        }
+    pub fn new(applied: LogIndex) -> Self {
+        Self { applied, emptied: LogIndex(applied.0.saturating_sub(APPLIED_ENTRIES_MAX)), ..Self::default() }
     }
 
     /// Reads a whole file. Only the last file may end with an interrupted write.
@@ -233,8 +228,8 @@ fn entry(data: &[u8]) -> Option<EtcdEntry> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::protobuf::{bytes_tag, number_tag, put_bytes, put_number};
     use alloc::vec;
+    use quorate_core::storage::protobuf::{bytes_tag, number_tag, put_bytes, put_number};
 
     struct Writer(Vec<u8>, u32);
 

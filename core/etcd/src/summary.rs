@@ -1,23 +1,24 @@
 //! Reads and checks a whole file, and summarises it like `etcdutl snapshot status`.
 
-use super::buckets::Bucket;
-use super::etcd_state::EtcdState;
-use super::import::parse_change_key;
-use super::key_hash::KeyHash;
-use super::reader::{Database, FileBytes, FileDamage};
-use crate::kv::mvcc::{EncodedKeyValue, hash::RunningHash};
-use crate::types::{Revision, RevisionId};
+use crate::buckets::Bucket;
+use crate::etcd_state::EtcdState;
+use crate::import::{change_id, key_value};
+use crate::key_hash::KeyHash;
+use crate::reader::{Database, FileBytes, FileDamage};
 use alloc::{
     collections::BTreeSet,
     format,
     string::{String, ToString as _},
 };
-use bytes::Bytes;
+use quorate_core::kv::mvcc::RunningHash;
+use quorate_core::types::{Revision, RevisionId};
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+/// The result of [`Database::summarise`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Summary {
     /// CRC-32C of all bucket names, keys and values. It does not depend on the layout of pages.
     pub hash: u32,
+    /// The revision of the last change; 0 if there is none.
     pub revision: Revision,
     /// Number of keys that exist at the newest revision.
     pub keys: u64,
@@ -32,6 +33,7 @@ pub struct Summary {
 pub struct KvSummary {
     /// etcd's own `HashKV`, which differs from that of a member of Quorate.
     pub hash: u32,
+    /// The last revision that the hash covers.
     pub revision: Revision,
     /// -1 before the first compaction.
     pub compact_revision: Revision,
@@ -66,13 +68,7 @@ impl<F: FileBytes> Database<F> {
     /// # Errors
     /// [`FileDamage`]
     pub fn summarise(&self) -> Result<Summary, FileDamage> {
-        let mut summary = Summary {
-            hash: 0,
-            revision: Revision(0),
-            keys: 0,
-            bytes: self.used_bytes(),
-            version: String::new(),
-        };
+        let mut summary = Summary { bytes: self.used_bytes(), ..Summary::default() };
         let mut keys = BTreeSet::new();
         for found in self.buckets()? {
             let bucket = Bucket::named(&found.name);
@@ -105,16 +101,13 @@ impl<F: FileBytes> Database<F> {
 /// Checks that the row key and the key-value of a change match. Returns its revision, whether it is a
 /// deletion, and a hash of the changed key, which takes less memory than the key.
 fn check_change(key: &[u8], value: &[u8]) -> Result<(RevisionId, bool, u128), String> {
-    let (id, is_tombstone) =
-        parse_change_key(key).ok_or_else(|| format!("malformed revision {}", key.escape_ascii()))?;
-    let found = EncodedKeyValue(Bytes::copy_from_slice(value))
-        .decode()
-        .ok_or_else(|| format!("the key-value of revision {id} is malformed"))?;
+    let (id, is_tombstone) = change_id(key)?;
+    let found = key_value(id, value)?;
     // `etcdutl snapshot restore --bump-revision` writes rows with an empty value.
-    if !is_tombstone && !value.is_empty() && found.mod_revision != id.main {
-        return Err(format!("the key-value of revision {id} has revision {}", found.mod_revision));
+    if !is_tombstone && !value.is_empty() && found.modified != id.main {
+        return Err(format!("the key-value of revision {id} has revision {}", found.modified));
     }
     let mut name = RunningHash::default();
-    name.bytes(&found.key);
+    name.bytes(found.key);
     Ok((id, is_tombstone, name.value()))
 }

@@ -1,9 +1,8 @@
 //! Reads a bbolt file: a snapshot, or the database in a data directory of etcd.
 
-use super::buckets::Bucket;
-use super::page::{HEADER_BYTES, Header, Kind, Meta, PAGE_BYTES, ROW_BYTES, u32_at, u64_at};
-use alloc::{format, string::String, vec, vec::Vec};
-use core::fmt;
+use crate::buckets::Bucket;
+use crate::page::{HEADER_BYTES, Header, Kind, Meta, PAGE_BYTES, ROW_BYTES, u32_at, u64_at};
+use alloc::{borrow::ToOwned as _, format, string::String, vec, vec::Vec};
 
 /// The supported page sizes. bbolt uses the page size of the operating system that created the file.
 const PAGE_SIZES: [usize; 5] = [PAGE_BYTES, 8 << 10, 16 << 10, 32 << 10, 64 << 10];
@@ -23,23 +22,18 @@ pub trait FileBytes {
 }
 
 /// A description of damage, with its offset in the file.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("corrupt at offset {offset}: {what}")]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct FileDamage {
     pub offset: u64,
     pub what: String,
 }
 
-impl fmt::Display for FileDamage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "corrupt at offset {}: {}", self.offset, self.what)
-    }
-}
-
-impl core::error::Error for FileDamage {}
-
 /// A table of the file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BucketFound {
+    /// Not necessarily UTF-8.
     pub name: Vec<u8>,
     place: Place,
 }
@@ -93,6 +87,7 @@ impl<F: FileBytes> Database<F> {
         }
     }
 
+    /// The argument of [`Self::open`].
     pub const fn file(&self) -> &F {
         &self.file
     }
@@ -270,12 +265,6 @@ fn visit_leaf_row(
     if last_key.as_ref().is_some_and(|last| &last[..] >= key) {
         return Err(format!("row {row} is out of order"));
     }
-    match last_key {
-        Some(last) => {
-            last.clear();
-            last.extend_from_slice(key);
-        }
-        None => *last_key = Some(key.to_vec()),
-    }
+    key.clone_into(last_key.get_or_insert_default());
     visit(key, value, flags & 1 == 1)
 }

@@ -1,11 +1,6 @@
 //! A simple, slow model of the v2 tree, with nested directories. Tests and the simulator compare the real
 //! tree with it.
 
-use super::{
-    Action, Change, Compare, Condition, Delete, ErrorCode, Event, Listing, NodeImage, NodePath, Request,
-    Write,
-};
-use crate::types::WallMs;
 use alloc::{
     boxed::Box,
     collections::BTreeMap,
@@ -14,6 +9,11 @@ use alloc::{
     vec::Vec,
 };
 use bytes::Bytes;
+use quorate_core::types::WallMs;
+use quorate_core::v2::{
+    Action, Change, Compare, Condition, Delete, ErrorCode, Event, Listing, NodeImage, NodePath, Request,
+    Write,
+};
 
 #[derive(Clone, Debug)]
 struct Tree {
@@ -121,6 +121,7 @@ impl Model {
         Self { root: Tree::directory(0), index, now: 0, events: Vec::new() }
     }
 
+    /// The index of the last change.
     #[must_use]
     pub const fn index(&self) -> u64 {
         self.index
@@ -131,7 +132,7 @@ impl Model {
         core::mem::take(&mut self.events)
     }
 
-    /// Like [`super::Space::get`].
+    /// Like [`quorate_core::machine::View::v2_get`].
     ///
     /// # Errors
     /// The same errors, without the index.

@@ -10,13 +10,12 @@
 //! and changes. Leases and v2 keys change without a revision, so no watch reports them. The backup compares them
 //! at an interval, and stores each difference as a [`Sample`].
 
-use super::buckets::change_key;
-use crate::kv::mvcc::KeyValue;
-use crate::kv::mvcc::row::KeyValueRef;
-use crate::storage::codec::{self, FRAME_HEADER, FrameError};
-use crate::types::{ClusterId, LeaseId, Revision, RevisionId, WallMs};
+use crate::buckets::change_key;
 use alloc::{collections::BTreeSet, vec::Vec};
 use bytes::Bytes;
+use quorate_core::kv::mvcc::{KeyValue, KeyValueRef};
+use quorate_core::storage::codec::{self, FRAME_HEADER, FrameError};
+use quorate_core::types::{ClusterId, LeaseId, Revision, RevisionId, WallMs};
 use serde::{Deserialize, Serialize};
 
 /// The version of a record's frame.
@@ -30,6 +29,7 @@ pub const UNCONFIRMED_MS_MAX: u64 = 5_000;
 
 /// A record of a file with changes. Append-only: the order of the variants is on disk.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of each variant explains its fields")]
 pub enum HistoryRecord {
     /// All changes of one revision.
     Changes {
@@ -41,6 +41,7 @@ pub enum HistoryRecord {
     },
     /// All changes up to this moment come before this record.
     Current(Confirmation),
+    /// Changes that have no revision.
     Sample(Sample),
     /// The encrypted frame of another record.
     Sealed(Bytes),
@@ -59,12 +60,14 @@ pub struct Sample {
 
 /// A moment at which the cluster had this revision, and the users, roles and alarms of the newest snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Confirmation {
     pub time: WallMs,
     pub revision: Revision,
 }
 
 impl HistoryRecord {
+    /// Appends the record to `out`, in a frame with a checksum.
     pub fn encode(&self, out: &mut Vec<u8>) {
         codec::encode(FORMAT, &(self, END), out);
     }
@@ -105,16 +108,19 @@ pub fn change_row(id: RevisionId, change: &KeyValue, is_delete: bool) -> (Bytes,
 /// A snapshot within an unbroken history, or the result of a [`Sample`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Base {
+    /// The cluster from which the backup has read it.
     pub cluster: ClusterId,
+    /// The cluster's newest revision at that moment.
     pub revision: Revision,
     /// -1 if the cluster had never been compacted.
     pub compact_revision: Revision,
+    /// That moment, on the clock of the backup.
     pub time: WallMs,
     /// The time of its last successful trial restore.
     pub verified: Option<WallMs>,
     /// A hash of what the cluster has told about its users, roles and alarms just before the snapshot.
     pub status: u64,
-    /// [`super::EtcdState::unversioned_hash`]
+    /// [`crate::EtcdState::unversioned_hash`]
     pub unversioned: u64,
     /// The last moment at which the cluster certainly had the content of the previous base.
     pub previous_until: Confirmation,

@@ -1,0 +1,30 @@
+//! The actix messages of the actors. They are rare, so each is followed by a flush of its own. Frequent inputs
+//! come in batches, see [`super::queues`].
+
+use actix::Message;
+use quorate_core::member::{ChunkRead, DiskSpace, WalDone};
+
+/// The deadline of an actor has come. Each actor sends it to itself.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct Wake;
+
+/// The process is about to end, so the log half must reject further requests.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct Stop;
+
+/// The free space, for the log half.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct DiskMeasured(pub DiskSpace);
+
+/// The result of a read from the WAL that the log half has asked for.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct LogRead(pub WalDone);
+
+/// A chunk of a snapshot that the state half has asked for.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct SnapshotRead(pub ChunkRead);
