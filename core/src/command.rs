@@ -582,8 +582,8 @@ impl RequestError {
 }
 
 impl From<ChangeError> for RequestError {
-    fn from(refusal: ChangeError) -> Self {
-        match refusal {
+    fn from(rejection: ChangeError) -> Self {
+        match rejection {
             ChangeError::MemberExists => Self::MemberExists,
             ChangeError::PeerUrlExists => Self::PeerUrlExists,
             ChangeError::MemberNotFound => Self::MemberNotFound,

@@ -148,7 +148,7 @@ impl<R: StateReader> Machine<R> {
     /// As [`stored_applied`], or the cluster uses a newer feature level than this release supports.
     pub fn open(settings: MachineSettings, reader: R) -> Result<Self, ReadFailed> {
         let tables = tables::Tables::load(&reader)?;
-        tables.levels.check(settings.limits.feature_level).map_err(ReadFailed::Refused)?;
+        tables.levels.check(settings.limits.feature_level).map_err(ReadFailed::Rejected)?;
         let v2 = SpaceWriter::open(&reader)?;
         let (store, index_log) = opening::open_store(reader, &tables)?;
         opening::check_some(&store, settings.limits.checked_bytes)?;

@@ -56,7 +56,7 @@ pub use io::{
 };
 pub use log_half::LogHalf;
 pub use pace::PaceLimits;
-pub use request::{Answer, Body, Request};
+pub use request::{Body, MemberReply, Request};
 pub use snapshot::{ChunkRead, ReadChunk, Rows, SnapshotEvent, SnapshotLimits};
 pub use state_half::{BatchLimits, StateHalf, SyncLimits};
 

@@ -97,7 +97,7 @@ pub enum ReadFailed {
     Damaged(String),
     /// The read itself failed: file descriptors or memory were short, the device failed, or a newer release
     /// wrote the row. The stored data may be intact.
-    Refused(String),
+    Rejected(String),
 }
 
 impl ReadFailed {
@@ -105,7 +105,7 @@ impl ReadFailed {
     #[must_use]
     pub fn reason(&self) -> &str {
         match self {
-            Self::Damaged(reason) | Self::Refused(reason) => reason,
+            Self::Damaged(reason) | Self::Rejected(reason) => reason,
         }
     }
 }

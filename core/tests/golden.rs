@@ -143,14 +143,14 @@ fn read_number(message: &ReadMessage) -> u8 {
     match message {
         ReadMessage::Request(_) => 0,
         ReadMessage::Reply { .. } => 1,
-        ReadMessage::Refused { .. } => 2,
+        ReadMessage::Rejected { .. } => 2,
     }
 }
 
 fn forward_number(message: &ForwardMessage) -> u8 {
     match message {
         ForwardMessage::Request(_) => 0,
-        ForwardMessage::Refused { .. } => 1,
+        ForwardMessage::Rejected { .. } => 1,
         ForwardMessage::Change(_) => 2,
     }
 }
@@ -159,7 +159,7 @@ fn lease_number(message: &LeaseMessage) -> u8 {
     match message {
         LeaseMessage::Request(_) => 0,
         LeaseMessage::Reply(_) => 1,
-        LeaseMessage::Refused(_) => 2,
+        LeaseMessage::Rejected(_) => 2,
     }
 }
 
@@ -210,7 +210,7 @@ fn read_messages() -> Vec<ReadMessage> {
     vec![
         ReadMessage::Request(vec![read(1), read(2)]),
         ReadMessage::Reply { reads: vec![read(1)], index: LogIndex(302) },
-        ReadMessage::Refused { reads: vec![read(2)] },
+        ReadMessage::Rejected { reads: vec![read(2)] },
     ]
 }
 
@@ -266,7 +266,7 @@ fn forward_messages() -> Vec<ForwardMessage> {
     let changes = changes()
         .into_iter()
         .map(|change| ForwardMessage::Change(Reconfiguration { request: request(8), change }));
-    let rejected = CHANGE_ERRORS.into_iter().map(|error| ForwardMessage::Refused {
+    let rejected = CHANGE_ERRORS.into_iter().map(|error| ForwardMessage::Rejected {
         requests: vec![request(8)],
         error: ForwardError::Change(error),
     });
@@ -275,8 +275,8 @@ fn forward_messages() -> Vec<ForwardMessage> {
             request: request(8),
             command: Bytes::from_static(b"command"),
         }]),
-        ForwardMessage::Refused { requests: vec![request(8), request(9)], error: ForwardError::NotLeader },
-        ForwardMessage::Refused { requests: vec![], error: ForwardError::TooMany },
+        ForwardMessage::Rejected { requests: vec![request(8), request(9)], error: ForwardError::NotLeader },
+        ForwardMessage::Rejected { requests: vec![], error: ForwardError::TooMany },
     ];
     commands.into_iter().chain(changes).chain(rejected).collect()
 }
@@ -289,7 +289,7 @@ fn lease_messages() -> Vec<LeaseMessage> {
             (read(2), LeaseCall::TimeToLive(LeaseId(5))),
         ]),
         LeaseMessage::Reply(vec![(read(1), Some(time)), (read(2), None)]),
-        LeaseMessage::Refused(vec![read(2)]),
+        LeaseMessage::Rejected(vec![read(2)]),
     ]
 }
 

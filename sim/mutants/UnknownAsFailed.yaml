@@ -3,6 +3,6 @@ changes:
   - file: core/src/member/log_half.rs
     after: >-
       if let Some(Waiter { local_id: Some(local_id), timeline, .. }) = waiter {
-      out.push(LogEffect::Answer(local_id,
+      out.push(LogEffect::Reply(local_id,
     old: Err(error)
     new: Err(if error == RequestError::OutcomeUnknown { RequestError::LeaderChanged } else { error })

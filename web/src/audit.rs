@@ -295,13 +295,13 @@ fn is_for_caller(code: Code, text: &str) -> bool {
 impl Drop for Entry {
     fn drop(&mut self) {
         let Some(subject) = &self.subject else { return };
-        let is_refused = self.outcome.as_ref().is_some_and(|outcome| outcome.is_for_caller);
-        if !(subject.changes || is_refused || self.log.0.reads) {
+        let is_rejected = self.outcome.as_ref().is_some_and(|outcome| outcome.is_for_caller);
+        if !(subject.changes || is_rejected || self.log.0.reads) {
             return;
         }
         let connection = self.connection.as_ref();
         let certificate = connection.and_then(|of| of.origin().certificate_name.as_deref());
-        let is_unauthenticated = is_refused && self.user.is_none() && certificate.is_none();
+        let is_unauthenticated = is_rejected && self.user.is_none() && certificate.is_none();
         // For an unauthenticated caller, only the first key or range is logged.
         let shown_spans = if is_unauthenticated { subject.spans.len().min(1) } else { subject.spans.len() };
         let line = Line {

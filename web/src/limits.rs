@@ -5,7 +5,7 @@ pub(crate) mod connection;
 pub(crate) mod pace;
 pub(crate) mod permit;
 pub(crate) mod pool;
-pub(crate) mod refusals;
+pub(crate) mod rejections;
 mod search_turn;
 #[cfg(test)]
 mod tests;
@@ -17,7 +17,7 @@ use client::Clients;
 use futures::future::BoxFuture;
 use pace::Pace;
 use pool::{Account, POOLS, Pool, Waiters};
-use refusals::Refusals;
+use rejections::Rejections;
 use search_turn::SearchTurn;
 use std::{num::NonZero, sync::Arc, thread::available_parallelism};
 use tokio::{
@@ -42,7 +42,7 @@ pub(crate) const PASSWORDS_WAITING_MAX: usize = 4_096;
 #[derive(Debug)]
 pub(crate) struct Limits {
     pub options: Arc<Options>,
-    pub refusals: Refusals,
+    pub rejections: Rejections,
     pub clients: Clients,
     pub search_turn: Mutex<SearchTurn>,
     accounts: [Account; POOLS],
@@ -56,7 +56,7 @@ impl Limits {
     pub fn new(options: Arc<Options>) -> Self {
         Self {
             options,
-            refusals: Refusals::default(),
+            rejections: Rejections::default(),
             clients: Clients::default(),
             search_turn: Mutex::default(),
             accounts: Default::default(),

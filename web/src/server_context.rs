@@ -76,7 +76,7 @@ impl ServerContext {
     ) -> Self {
         let options = Arc::new(options);
         let limits = Arc::new(Limits::new(Arc::clone(&options)));
-        limits.refusals.register(&mut registry);
+        limits.rejections.register(&mut registry);
         Self(Arc::new(Parts {
             passwords: Passwords::new(Arc::clone(&limits)),
             limits,
@@ -102,8 +102,8 @@ impl ServerContext {
     }
 
     /// For the host: counts a connection that is rejected or closed because of a limit.
-    pub fn refused(&self, limit: Limit) {
-        self.0.limits.refusals.add(limit, None);
+    pub fn rejected(&self, limit: Limit) {
+        self.0.limits.rejections.add(limit, None);
     }
 
     /// For the host: measures the commands that its state machine applies.
@@ -159,7 +159,7 @@ impl ServerContext {
     /// Counts an error that a client receives, if a limit has caused it.
     pub(crate) fn counted(&self, error: impl Into<ApiError>, connection: Option<&Connection>) -> ApiError {
         let error = error.into();
-        self.0.limits.refusals.add_error(&error, connection.map(Connection::client_id));
+        self.0.limits.rejections.add_error(&error, connection.map(Connection::client_id));
         error
     }
 

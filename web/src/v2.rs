@@ -91,7 +91,7 @@ async fn serve<B: Backend>(
             let read = get(service, request, &path, &read, access, &mut record).await;
             let read = record.end(read);
             let counters = &service.server.metrics().counters;
-            if read.is_ok() { &counters.v2_reads } else { &counters.v2_reads_refused }.add(access.recursive);
+            if read.is_ok() { &counters.v2_reads } else { &counters.v2_reads_rejected }.add(access.recursive);
             read
         }
         Operation::Watch { point, from, stream } => {

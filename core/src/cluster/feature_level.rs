@@ -8,7 +8,7 @@
 //! 2. The level of the cluster is the lowest of them. It rises when an entry is applied, so all members use
 //!    the addition from the same entry on.
 //! 3. It never falls. Until it rises, members can return to the older release. Afterwards, the older release
-//!    refuses the data.
+//!    rejects the data.
 
 use crate::types::MemberId;
 use alloc::{

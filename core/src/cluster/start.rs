@@ -1,7 +1,7 @@
 //! Decides how a member starts, from the state of its log and its state store.
 //!
 //! The host collects these facts and carries the decision out. It changes nothing on disk before the
-//! decision, and nothing at all if the start is refused.
+//! decision, and nothing at all if the start is rejected.
 
 mod outlook;
 
@@ -65,7 +65,7 @@ impl StateFound {
             Ok(Some(applied)) => applied,
             Ok(None) => return Self::Empty,
             Err(ReadFailed::Damaged(_)) => return Self::Damaged,
-            Err(ReadFailed::Refused(_)) => return Self::Unreadable,
+            Err(ReadFailed::Rejected(_)) => return Self::Unreadable,
         };
         let Some(log) = log else { return Self::Ahead };
         if applied.index == LogIndex(0) {
@@ -101,7 +101,7 @@ pub enum Start {
     /// With its log only. It serves no requests until another member has sent a state.
     AwaitState,
     /// Not at all. Nothing on disk is changed.
-    Refuse(StartError),
+    Reject(StartError),
 }
 
 /// Why a member must not start.
@@ -123,21 +123,21 @@ pub enum StartError {
 pub fn decide(log: LogFound, state: StateFound, has_others: bool) -> Start {
     use {LogFound as Log, StateFound as State};
     match (log, state) {
-        (Log::Unreadable, _) => Start::Refuse(StartError::LogUnreadable),
-        (_, State::Unreadable) => Start::Refuse(StartError::StateUnreadable),
-        (Log::Damaged, _) => Start::Refuse(StartError::LogDamaged),
+        (Log::Unreadable, _) => Start::Reject(StartError::LogUnreadable),
+        (_, State::Unreadable) => Start::Reject(StartError::StateUnreadable),
+        (Log::Damaged, _) => Start::Reject(StartError::LogDamaged),
         // The state store is written only after the log's first write is durable.
         (Log::Missing | Log::Unfinished, State::Empty) => Start::BeginAsNew,
-        (Log::Missing, _) => Start::Refuse(StartError::LogMissing),
-        (Log::Unfinished, _) => Start::Refuse(StartError::LogUnfinished),
+        (Log::Missing, _) => Start::Reject(StartError::LogMissing),
+        (Log::Unfinished, _) => Start::Reject(StartError::LogUnfinished),
         (Log::Complete | Log::Released, State::Fitting) => Start::GoOn,
-        (Log::Complete | Log::Released, State::Ahead) => Start::Refuse(StartError::LogTooShort),
+        (Log::Complete | Log::Released, State::Ahead) => Start::Reject(StartError::LogTooShort),
         (Log::Complete, State::Empty | State::Damaged | State::Behind | State::Foreign) => Start::Replay,
         (Log::Released, State::Empty | State::Damaged | State::Behind | State::Foreign) if has_others => {
             Start::AwaitState
         }
         (Log::Released, State::Empty | State::Damaged | State::Behind | State::Foreign) => {
-            Start::Refuse(StartError::StateLost)
+            Start::Reject(StartError::StateLost)
         }
     }
 }

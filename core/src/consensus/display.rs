@@ -62,7 +62,7 @@ impl Display for Envelope {
             Message::Read(ReadMessage::Reply { reads, index }) => {
                 write!(f, "ReadIndexReply@{term} {} index={index}", List(reads))
             }
-            Message::Read(ReadMessage::Refused { reads }) => {
+            Message::Read(ReadMessage::Rejected { reads }) => {
                 write!(f, "ReadIndexRefused@{term} {}", List(reads))
             }
             Message::Forward(ForwardMessage::Request(proposals)) => {
@@ -83,11 +83,11 @@ impl Display for Envelope {
                     None => write!(f, " [{id} no such lease]"),
                 })
             }
-            Message::Lease(LeaseMessage::Refused(ids)) => write!(f, "LeaseRefused@{term} {}", List(ids)),
+            Message::Lease(LeaseMessage::Rejected(ids)) => write!(f, "LeaseRefused@{term} {}", List(ids)),
             Message::Forward(ForwardMessage::Change(Reconfiguration { request, change })) => {
                 write!(f, "Forward@{term} [{request}: {change}]")
             }
-            Message::Forward(ForwardMessage::Refused { requests, error }) => {
+            Message::Forward(ForwardMessage::Rejected { requests, error }) => {
                 write!(f, "ForwardRefused@{term} {} {error}", List(requests))
             }
             Message::Snapshot(SnapshotMessage::Offer(snapshot)) => {
@@ -207,8 +207,8 @@ impl Display for ConsensusEffect {
             Self::State(ToStateHalf::Digest { from, .. }) => write!(f, "n{from} sends a digest"),
             Self::State(message) => write!(f, "{message}"),
             Self::ReadReady(read, index) => write!(f, "read {read} ready at {index}"),
-            Self::RefuseRead(read, error) => write!(f, "refuse read {read}: {error:?}"),
-            Self::Refuse(request, _, error) => write!(f, "refuse {request}: {error:?}"),
+            Self::RejectRead(read, error) => write!(f, "refuse read {read}: {error:?}"),
+            Self::Reject(request, _, error) => write!(f, "refuse {request}: {error:?}"),
             Self::RoleChanged { term, role, leader: Some(leader) } if *role == Role::Follower => {
                 write!(f, "became follower(n{leader})@{term}")
             }

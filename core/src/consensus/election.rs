@@ -282,8 +282,8 @@ impl Consensus {
         }
         shared.leader = leader;
         if let State::Leader(mut left) = left {
-            left.refuse_changes(shared, out);
-            left.rounds.refuse(shared, out);
+            left.reject_changes(shared, out);
+            left.rounds.reject(shared, out);
             shared.rearm();
         }
     }

@@ -98,9 +98,9 @@ pub enum ConsensusEffect {
     /// Any state applied through this index or beyond may answer the read.
     ReadReady(ReadId, LogIndex),
     /// The read was not confirmed. It may be sent again under a new id.
-    RefuseRead(ReadId, RequestError),
+    RejectRead(ReadId, RequestError),
     /// The request will not be answered by the state half. The waiter is `Some` if a client still waits.
-    Refuse(RequestId, Option<Waiter>, RequestError),
+    Reject(RequestId, Option<Waiter>, RequestError),
     /// The term, the role or the known leader has changed.
     RoleChanged { term: Term, role: Role, leader: Option<MemberId> },
     /// A message about leases from another member in the current term.

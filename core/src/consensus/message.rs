@@ -67,7 +67,7 @@ pub enum ReadMessage {
     /// Any state that is applied through `index` may serve these reads.
     Reply { reads: Vec<ReadId>, index: LogIndex },
     /// The sender cannot confirm these reads. They may be sent again under new ids.
-    Refused { reads: Vec<ReadId> },
+    Rejected { reads: Vec<ReadId> },
 }
 
 /// Proposals that a follower received.
@@ -77,7 +77,7 @@ pub enum ForwardMessage {
     /// Only the leader of the envelope's term appends these, each once.
     Request(Vec<Proposal>),
     /// The leader did not append these.
-    Refused { requests: Vec<RequestId>, error: ForwardError },
+    Rejected { requests: Vec<RequestId>, error: ForwardError },
     /// A membership change, handled like a proposal.
     Change(Reconfiguration),
 }
@@ -90,7 +90,7 @@ pub enum LeaseMessage {
     /// `None`: the lease does not exist.
     Reply(Vec<(ReadId, Option<LeaseTime>)>),
     /// The sender cannot serve these calls. They may be sent again under new ids.
-    Refused(Vec<ReadId>),
+    Rejected(Vec<ReadId>),
 }
 
 /// Why a leader rejected a forwarded proposal. Nothing was appended.
@@ -162,7 +162,7 @@ impl Message {
                     | RaftMessage::RequestVote { .. }
             ),
             Self::Read(message) => !matches!(message, ReadMessage::Request(_)),
-            Self::Forward(message) => matches!(message, ForwardMessage::Refused { .. }),
+            Self::Forward(message) => matches!(message, ForwardMessage::Rejected { .. }),
             Self::Lease(message) => !matches!(message, LeaseMessage::Request(_)),
             Self::Snapshot(message) => {
                 matches!(
@@ -191,7 +191,7 @@ impl Message {
             Self::Read(ReadMessage::Reply { index, .. }) => *index,
             Self::Snapshot(message) => message.highest_index(),
             Self::Digest(message) => message.highest_index(),
-            Self::Read(ReadMessage::Request(_) | ReadMessage::Refused { .. })
+            Self::Read(ReadMessage::Request(_) | ReadMessage::Rejected { .. })
             | Self::Forward(_)
             | Self::Lease(_) => LogIndex(0),
         }

@@ -117,7 +117,7 @@ impl Proposals {
 
     /// Handles a rejection from a member in `term`. The rejection counts only if the proposal was sent in
     /// that term. Otherwise an earlier leader may have appended a copy.
-    pub(super) fn refused(
+    pub(super) fn rejected(
         &mut self,
         request: RequestId,
         term: Term,
@@ -125,13 +125,13 @@ impl Proposals {
     ) -> Option<ConsensusEffect> {
         self.sent.get(&request).filter(|sent| sent.term == term)?;
         let sent = self.sent.remove(&request)?;
-        Some(self.refuse(request, sent.waiter, error))
+        Some(self.reject(request, sent.waiter, error))
     }
 
     /// Ends the wait for a request that was just removed.
-    fn refuse(&mut self, request: RequestId, waiter: Option<Waiter>, error: RequestError) -> ConsensusEffect {
+    fn reject(&mut self, request: RequestId, waiter: Option<Waiter>, error: RequestError) -> ConsensusEffect {
         self.waiters -= usize::from(waiter.is_some());
-        ConsensusEffect::Refuse(request, waiter.filter(|waiter| waiter.local_id.is_some()), error)
+        ConsensusEffect::Reject(request, waiter.filter(|waiter| waiter.local_id.is_some()), error)
     }
 }
 
@@ -176,7 +176,7 @@ impl Leader {
                 && let Some(limit) = shared.exceeded()
             {
                 let error = RequestError::TooManyRequests(limit);
-                out.push(shared.proposals.refuse(held.request(), held.waiter, error));
+                out.push(shared.proposals.reject(held.request(), held.waiter, error));
                 continue;
             }
             match shared.mark_sent(held) {
@@ -196,23 +196,23 @@ impl Leader {
         out: &mut Vec<ConsensusEffect>,
     ) {
         let window_max = shared.settings.limits.forward_window;
-        let mut refused = Vec::new();
+        let mut rejected = Vec::new();
         let mut error = ForwardError::NotLeader;
         for proposal in proposals {
             if !self.dedup.entry(proposal.request.member).or_default().insert(proposal.request, window_max) {
                 continue;
             }
             if self.transfer.is_some() {
-                refused.push(proposal.request);
+                rejected.push(proposal.request);
             } else if shared.is_full() {
                 error = ForwardError::TooMany;
-                refused.push(proposal.request);
+                rejected.push(proposal.request);
             } else {
                 shared.append_proposal(proposal);
             }
         }
-        if !refused.is_empty() {
-            shared.send(from, ForwardMessage::Refused { requests: refused, error }, out);
+        if !rejected.is_empty() {
+            shared.send(from, ForwardMessage::Rejected { requests: rejected, error }, out);
         }
     }
 }
@@ -224,7 +224,7 @@ impl Shared {
         self.proposals.waiters += usize::from(waiter.is_some());
         if self.proposals.len() >= self.settings.limits.pending_proposals {
             let error = RequestError::TooManyRequests(Limit::PendingProposals);
-            out.push(self.proposals.refuse(held.request(), waiter, error));
+            out.push(self.proposals.reject(held.request(), waiter, error));
         } else {
             self.proposals.held.push_back(held);
         }
@@ -302,7 +302,7 @@ impl Shared {
             self.proposals.sent.iter().filter(is_lost).map(|(request, _)| *request).collect();
         for request in lost {
             let waiter = self.proposals.sent.remove(&request).and_then(|sent| sent.waiter);
-            out.push(self.proposals.refuse(request, waiter, RequestError::OutcomeUnknown));
+            out.push(self.proposals.reject(request, waiter, RequestError::OutcomeUnknown));
         }
     }
 
@@ -312,14 +312,14 @@ impl Shared {
         let (now, limit) = (self.now, self.settings.election_timeout);
         let is_over = |held: &mut Held| held.since.is_some_and(|since| now.since(since) >= limit);
         while let Some(held) = self.proposals.held.pop_front_if(is_over) {
-            out.push(self.proposals.refuse(held.request(), held.waiter, RequestError::NoLeader));
+            out.push(self.proposals.reject(held.request(), held.waiter, RequestError::NoLeader));
         }
         while let Some(oldest) = self.proposals.sent.first_entry() {
             if now.since(oldest.get().since) < limit * SENT_TIMEOUTS_MAX {
                 break;
             }
             let (request, sent) = oldest.remove_entry();
-            out.push(self.proposals.refuse(request, sent.waiter, RequestError::OutcomeUnknown));
+            out.push(self.proposals.reject(request, sent.waiter, RequestError::OutcomeUnknown));
         }
     }
 }
@@ -354,8 +354,8 @@ impl Consensus {
     ) {
         match message {
             ForwardMessage::Request(proposals) => self.on_forward(from, proposals, out),
-            ForwardMessage::Refused { requests, error } => {
-                self.on_forward_refused(from, requests, error, out)
+            ForwardMessage::Rejected { requests, error } => {
+                self.on_forward_rejected(from, requests, error, out)
             }
             ForwardMessage::Change(reconfiguration) => self.on_forward_change(from, reconfiguration, out),
         }
@@ -393,7 +393,7 @@ impl Consensus {
         }
     }
 
-    fn on_forward_refused(
+    fn on_forward_rejected(
         &mut self,
         from: MemberId,
         requests: Vec<RequestId>,
@@ -404,7 +404,7 @@ impl Consensus {
             return;
         }
         for request in requests {
-            out.extend(self.shared.proposals.refused(request, self.shared.term, error.into()));
+            out.extend(self.shared.proposals.rejected(request, self.shared.term, error.into()));
         }
     }
 }

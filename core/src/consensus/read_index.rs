@@ -63,17 +63,17 @@ impl Rounds {
     }
 
     /// Rejects all reads, because this member no longer leads.
-    pub(super) fn refuse(self, shared: &Shared, out: &mut Vec<ConsensusEffect>) {
+    pub(super) fn reject(self, shared: &Shared, out: &mut Vec<ConsensusEffect>) {
         let mut theirs: BTreeMap<MemberId, Vec<ReadId>> = BTreeMap::new();
         for read in self.open.into_iter().flat_map(|round| round.reads).chain(self.waiting) {
             if read.member == shared.member() {
-                out.push(ConsensusEffect::RefuseRead(read, RequestError::LeaderChanged));
+                out.push(ConsensusEffect::RejectRead(read, RequestError::LeaderChanged));
             } else {
                 theirs.entry(read.member).or_default().push(read);
             }
         }
         for (to, reads) in theirs {
-            shared.send(to, ReadMessage::Refused { reads }, out);
+            shared.send(to, ReadMessage::Rejected { reads }, out);
         }
     }
 }
@@ -164,19 +164,19 @@ impl Shared {
         }
     }
 
-    fn on_read_refused(&mut self, reads: Vec<ReadId>, out: &mut Vec<ConsensusEffect>) {
+    fn on_read_rejected(&mut self, reads: Vec<ReadId>, out: &mut Vec<ConsensusEffect>) {
         for read in reads {
             if self.reads.sent.remove(&read).is_some() {
-                out.push(ConsensusEffect::RefuseRead(read, RequestError::LeaderChanged));
+                out.push(ConsensusEffect::RejectRead(read, RequestError::LeaderChanged));
             }
         }
     }
 
     /// Rejects the reads that were sent to the previous leader.
-    pub(super) fn refuse_sent_reads(&mut self, out: &mut Vec<ConsensusEffect>) {
+    pub(super) fn reject_sent_reads(&mut self, out: &mut Vec<ConsensusEffect>) {
         let sent = core::mem::take(&mut self.reads.sent);
         out.extend(
-            sent.into_keys().map(|read| ConsensusEffect::RefuseRead(read, RequestError::LeaderChanged)),
+            sent.into_keys().map(|read| ConsensusEffect::RejectRead(read, RequestError::LeaderChanged)),
         );
     }
 
@@ -184,13 +184,13 @@ impl Shared {
     pub(super) fn expire_reads(&mut self, out: &mut Vec<ConsensusEffect>) {
         let (now, limit) = (self.now, self.settings.election_timeout);
         while let Some((_, read)) = self.reads.unsent.pop_front_if(|(since, _)| now.since(*since) >= limit) {
-            out.push(ConsensusEffect::RefuseRead(read, RequestError::NoLeader));
+            out.push(ConsensusEffect::RejectRead(read, RequestError::NoLeader));
         }
         while let Some(oldest) = self.reads.sent.first_entry() {
             if now.since(*oldest.get()) < limit {
                 break;
             }
-            out.push(ConsensusEffect::RefuseRead(oldest.remove_entry().0, RequestError::TimedOut));
+            out.push(ConsensusEffect::RejectRead(oldest.remove_entry().0, RequestError::TimedOut));
         }
     }
 }
@@ -201,7 +201,7 @@ impl Consensus {
         let shared = &mut self.shared;
         if shared.reads.len() + with_us >= shared.settings.limits.pending_reads {
             return out
-                .push(ConsensusEffect::RefuseRead(read, RequestError::TooManyRequests(Limit::PendingReads)));
+                .push(ConsensusEffect::RejectRead(read, RequestError::TooManyRequests(Limit::PendingReads)));
         }
         shared.reads.unsent.push_back((shared.now, read));
     }
@@ -215,7 +215,7 @@ impl Consensus {
         match message {
             ReadMessage::Request(reads) => self.on_read_request(from, reads, out),
             ReadMessage::Reply { reads, index } => self.shared.on_read_reply(from, reads, index, out),
-            ReadMessage::Refused { reads } => self.shared.on_read_refused(reads, out),
+            ReadMessage::Rejected { reads } => self.shared.on_read_rejected(reads, out),
         }
     }
 
@@ -228,7 +228,7 @@ impl Consensus {
             Some((leader, _)) if leader.rounds.len() + reads.len() <= limit => {
                 leader.rounds.waiting.extend(reads)
             }
-            _ => self.shared.send(from, ReadMessage::Refused { reads }, out),
+            _ => self.shared.send(from, ReadMessage::Rejected { reads }, out),
         }
     }
 }

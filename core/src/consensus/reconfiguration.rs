@@ -46,14 +46,14 @@ impl Leader {
         if self.changes.len() < CHANGES_WAITING_MAX {
             self.changes.push_back(reconfiguration);
         } else {
-            shared.refuse_change(reconfiguration, ForwardError::TooMany, out);
+            shared.reject_change(reconfiguration, ForwardError::TooMany, out);
         }
     }
 
     /// Rejects the queued changes, because this member no longer leads. None of them was appended.
-    pub(super) fn refuse_changes(&mut self, shared: &mut Shared, out: &mut Vec<ConsensusEffect>) {
+    pub(super) fn reject_changes(&mut self, shared: &mut Shared, out: &mut Vec<ConsensusEffect>) {
         for reconfiguration in self.changes.drain(..) {
-            shared.refuse_change(reconfiguration, ForwardError::NotLeader, out);
+            shared.reject_change(reconfiguration, ForwardError::NotLeader, out);
         }
     }
 
@@ -89,7 +89,7 @@ impl Leader {
                     {
                         shared.led.rejected_promotions[reason] += 1;
                     }
-                    shared.refuse_change(reconfiguration, ForwardError::Change(error), out);
+                    shared.reject_change(reconfiguration, ForwardError::Change(error), out);
                 }
             }
         }
@@ -215,7 +215,7 @@ impl Shared {
     }
 
     /// Tells the member that received a change that it was rejected.
-    fn refuse_change(
+    fn reject_change(
         &mut self,
         reconfiguration: Reconfiguration,
         error: ForwardError,
@@ -225,7 +225,7 @@ impl Shared {
         if request.member != self.member() {
             return self.send(
                 request.member,
-                ForwardMessage::Refused { requests: alloc::vec![request], error },
+                ForwardMessage::Rejected { requests: alloc::vec![request], error },
                 out,
             );
         }
@@ -233,7 +233,7 @@ impl Shared {
             ForwardError::TooMany => RequestError::TooManyRequests(Limit::ChangesWaiting),
             error => error.into(),
         };
-        out.extend(self.proposals.refused(request, self.term, error));
+        out.extend(self.proposals.rejected(request, self.term, error));
     }
 }
 

@@ -103,15 +103,15 @@ impl Consensus {
             Message::Raft(RaftMessage::RequestVote { .. }) => RaftMessage::Vote { granted: false }.into(),
             Message::Forward(ForwardMessage::Request(proposals)) => {
                 let requests = proposals.into_iter().map(|proposal| proposal.request).collect();
-                ForwardMessage::Refused { requests, error: ForwardError::NotLeader }.into()
+                ForwardMessage::Rejected { requests, error: ForwardError::NotLeader }.into()
             }
             Message::Forward(ForwardMessage::Change(Reconfiguration { request, .. })) => {
-                ForwardMessage::Refused { requests: alloc::vec![request], error: ForwardError::NotLeader }
+                ForwardMessage::Rejected { requests: alloc::vec![request], error: ForwardError::NotLeader }
                     .into()
             }
-            Message::Read(ReadMessage::Request(reads)) => ReadMessage::Refused { reads }.into(),
+            Message::Read(ReadMessage::Request(reads)) => ReadMessage::Rejected { reads }.into(),
             Message::Lease(LeaseMessage::Request(calls)) => {
-                LeaseMessage::Refused(calls.into_iter().map(|(id, _)| id).collect()).into()
+                LeaseMessage::Rejected(calls.into_iter().map(|(id, _)| id).collect()).into()
             }
             _ => return,
         };

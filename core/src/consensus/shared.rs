@@ -160,7 +160,7 @@ impl Shared {
     pub(super) fn forget_leader(&mut self, out: &mut Vec<ConsensusEffect>) {
         self.leader = None;
         self.acknowledgement = None;
-        self.refuse_sent_reads(out);
+        self.reject_sent_reads(out);
     }
 
     pub(super) fn announce(&mut self, role: Role, out: &mut Vec<ConsensusEffect>) {

@@ -121,7 +121,7 @@ impl Tables {
     pub fn load<R: StateReader>(reader: &R) -> Result<Self, ReadFailed> {
         let format = FORMAT.read(reader)?;
         if let Some(found) = format.filter(|found| *found != STATE_FORMAT) {
-            return Err(ReadFailed::Refused(format!(
+            return Err(ReadFailed::Rejected(format!(
                 "the state store has format {found}, but this release supports only format \
                  {STATE_FORMAT}; start the release that wrote the data"
             )));

@@ -5,7 +5,7 @@ use super::io::{
     LogEffect, LogInput, MemberEvent, PendingReply, StateEffect, StateInput, StoreDone, StoreWork, ToLogHalf,
     ToStateHalf, WalDone, WalWork,
 };
-use super::request::{Answer, Body, Request};
+use super::request::{Body, MemberReply, Request};
 use super::snapshot::SnapshotEvent;
 use crate::command::{OpReply, Reply, RequestError};
 use crate::consensus::{Role, SnapshotMessage};
@@ -64,7 +64,7 @@ impl Display for LogEffect {
             Self::Wal(work) => write!(f, "to wal: {work}"),
             Self::Send(envelope) => write!(f, "{envelope}"),
             Self::State(order) => write!(f, "to state: {order}"),
-            Self::Answer(local_id, answer, _) => answered(f, *local_id, answer),
+            Self::Reply(local_id, answer, _) => answered(f, *local_id, answer),
             Self::Connect(configuration) => write!(f, "connect to {} members", configuration.members().len()),
             Self::Event(event) => write!(f, "{event}"),
             Self::Fatal(reason) => write!(f, "fatal: {reason}"),
@@ -195,7 +195,7 @@ impl<R: StateReader> Display for StateEffect<R> {
             Self::Publish(view) => {
                 write!(f, "publish revision {} applied {}", view.revision(), view.applied())
             }
-            Self::Answer(local_id, answer, _) => answered(f, *local_id, answer),
+            Self::Reply(local_id, answer, _) => answered(f, *local_id, answer),
             Self::Log(report) => write!(f, "to log: {report}"),
             Self::ReadChunk(read) => write!(f, "read a chunk for n{}", read.to),
             Self::Snapshot(notice) => write!(f, "{notice}"),
@@ -283,15 +283,15 @@ impl Display for SnapshotEvent {
 fn answered(
     f: &mut Formatter<'_>,
     local_id: LocalRequestId,
-    answer: &Result<Answer, RequestError>,
+    answer: &Result<MemberReply, RequestError>,
 ) -> fmt::Result {
     write!(f, "answer {local_id}: ")?;
     match answer {
-        Ok(Answer::Reply(reply)) => write!(f, "{}", Short(reply)),
-        Ok(Answer::Ready) => write!(f, "ready"),
-        Ok(Answer::Lease(Some(time))) => write!(f, "{time}"),
-        Ok(Answer::Lease(None)) => write!(f, "no such lease"),
-        Ok(Answer::Transferred) => write!(f, "transferred"),
+        Ok(MemberReply::Applied(reply)) => write!(f, "{}", Short(reply)),
+        Ok(MemberReply::Ready) => write!(f, "ready"),
+        Ok(MemberReply::Lease(Some(time))) => write!(f, "{time}"),
+        Ok(MemberReply::Lease(None)) => write!(f, "no such lease"),
+        Ok(MemberReply::Transferred) => write!(f, "transferred"),
         Err(error) => write!(f, "{error:?}"),
     }
 }

@@ -3,7 +3,7 @@
 
 use super::agreement::DigestEvent;
 use super::disk::{DiskSpace, Headroom};
-use super::request::{Answer, Request};
+use super::request::{MemberReply, Request};
 use super::snapshot::{ChunkRead, ReadChunk, SnapshotEvent};
 use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::command::RequestError;
@@ -73,7 +73,7 @@ pub enum LogEffect {
     /// Pass this to the other half as [`StateInput::Log`].
     State(ToStateHalf),
     /// The only reply to that request.
-    Answer(LocalRequestId, Result<Answer, RequestError>, Timeline),
+    Reply(LocalRequestId, Result<MemberReply, RequestError>, Timeline),
     /// The members to connect to; never emitted before this incarnation is durable. A peer that connects to
     /// this member is answered at the address that it gives, even if it is not in this configuration. That
     /// peer may be a newer leader, and without answering it, this member would never learn of newer members.
@@ -163,7 +163,7 @@ pub enum StateEffect<R: StateReader> {
     /// The newest state for readers and watch hubs.
     Publish(Arc<View<R>>),
     /// The only reply to that request.
-    Answer(LocalRequestId, Result<Answer, RequestError>, Timeline),
+    Reply(LocalRequestId, Result<MemberReply, RequestError>, Timeline),
     /// Pass this to the other half as [`LogInput::State`].
     Log(ToLogHalf),
     /// Read on a thread that may block, and return the chunk.

@@ -15,7 +15,7 @@ use super::disk::DiskGuard;
 use super::io::{LogEffect, LogInput, MemberEvent, SpaceAlarms, ToStateHalf, WalDone};
 use super::next_deadline::NextDeadline;
 use super::reads::Reads;
-use super::request::{Answer, Body, Request};
+use super::request::{Body, MemberReply, Request};
 use super::v2_expiry::V2Expiry;
 use crate::command::limit::Limit;
 use crate::command::{Command, Prepared, RaftStatus, RequestError, encode_command};
@@ -249,7 +249,7 @@ impl LogHalf {
         let deadline = request.deadline.map_or(own, |theirs| theirs.min(own));
         if self.waiting() >= self.settings.limits.waiting_requests {
             let error = Err(RequestError::TooManyRequests(Limit::WaitingRequests));
-            return out.push(LogEffect::Answer(request.local_id, error, Timeline::accepted(now.monotonic)));
+            return out.push(LogEffect::Reply(request.local_id, error, Timeline::accepted(now.monotonic)));
         }
         if !self.is_open {
             self.due.note(deadline);
@@ -267,7 +267,7 @@ impl LogHalf {
         let Request { local_id, require_leader, body, .. } = request;
         let timeline = Timeline::accepted(now.monotonic);
         if let Err(error) = self.check_serving(require_leader) {
-            return out.push(LogEffect::Answer(local_id, Err(error), timeline));
+            return out.push(LogEffect::Reply(local_id, Err(error), timeline));
         }
         let waiter = Waiter { local_id: Some(local_id), deadline, timeline };
         match body {
@@ -277,7 +277,7 @@ impl LogHalf {
                     let proposal = Proposal { request: self.next_request(), command: prepared.command };
                     self.propose(now, proposal, waiter, out);
                 }
-                Err(error) => out.push(LogEffect::Answer(local_id, Err(error), timeline)),
+                Err(error) => out.push(LogEffect::Reply(local_id, Err(error), timeline)),
             },
             Body::Reconfigure(change) => {
                 let change = Reconfiguration { request: self.next_request(), change };
@@ -376,14 +376,14 @@ impl LogHalf {
     ) {
         let timeline = Timeline::accepted(now.monotonic);
         if self.consensus.status().leader != Some(self.member) {
-            out.push(LogEffect::Answer(local_id, Err(RequestError::NotLeader), timeline));
+            out.push(LogEffect::Reply(local_id, Err(RequestError::NotLeader), timeline));
         } else if target == self.member {
-            out.push(LogEffect::Answer(local_id, Ok(Answer::Transferred), timeline));
+            out.push(LogEffect::Reply(local_id, Ok(MemberReply::Transferred), timeline));
         } else if self.consensus.configuration().voters.contains(&target) {
             self.begin_transfer(Transfer { local_id, deadline, target: Some(target), timeline });
             self.step_consensus(now, ConsensusInput::Transfer(target), out);
         } else {
-            out.push(LogEffect::Answer(local_id, Err(RequestError::BadLeaderTransferee), timeline));
+            out.push(LogEffect::Reply(local_id, Err(RequestError::BadLeaderTransferee), timeline));
         }
     }
 
@@ -397,7 +397,7 @@ impl LogHalf {
     ) {
         let timeline = Timeline::accepted(now.monotonic);
         let Some(target) = self.consensus.successor() else {
-            return out.push(LogEffect::Answer(local_id, Ok(Answer::Transferred), timeline));
+            return out.push(LogEffect::Reply(local_id, Ok(MemberReply::Transferred), timeline));
         };
         out.push(LogEffect::Event(MemberEvent::HandingOver { to: target }));
         self.begin_transfer(Transfer { local_id, deadline, target: None, timeline });
@@ -506,12 +506,12 @@ impl LogHalf {
                     self.serve(now, read, index, out);
                 }
             }
-            ConsensusEffect::RefuseRead(read, _) => {
-                if !self.on_lease_round_refused(now, read.sequence) {
-                    self.reads.refuse(now, read.sequence, self.settings.limits.read_retry);
+            ConsensusEffect::RejectRead(read, _) => {
+                if !self.on_lease_round_rejected(now, read.sequence) {
+                    self.reads.reject(now, read.sequence, self.settings.limits.read_retry);
                 }
             }
-            ConsensusEffect::Refuse(request, waiter, error) => self.refuse(request, waiter, error, out),
+            ConsensusEffect::Reject(request, waiter, error) => self.reject(request, waiter, error, out),
             ConsensusEffect::Lease { from, message } => self.on_lease_message(now, from, message, out),
             ConsensusEffect::RoleChanged { term, role, leader } => {
                 self.on_role_changed(now, term, role, leader, out)
@@ -542,13 +542,13 @@ impl LogHalf {
     fn serve(&mut self, now: Now, read: ReadId, index: LogIndex, out: &mut Vec<LogEffect>) {
         let Some((local_id, deadline, timeline)) = self.reads.confirm(now, read.sequence) else { return };
         out.push(if index <= self.applied {
-            LogEffect::Answer(local_id, Ok(Answer::Ready), timeline)
+            LogEffect::Reply(local_id, Ok(MemberReply::Ready), timeline)
         } else {
             LogEffect::State(ToStateHalf::Serve { local_id, deadline, index, timeline })
         });
     }
 
-    fn refuse(
+    fn reject(
         &mut self,
         request: RequestId,
         waiter: Option<Waiter>,
@@ -558,7 +558,7 @@ impl LogHalf {
         self.raising.take_if(|raising| *raising == request);
         self.upgrade.announcing.take_if(|announcing| *announcing == request);
         if let Some(Waiter { local_id: Some(local_id), timeline, .. }) = waiter {
-            out.push(LogEffect::Answer(local_id, Err(error), timeline));
+            out.push(LogEffect::Reply(local_id, Err(error), timeline));
         }
     }
 
@@ -578,7 +578,11 @@ impl LogHalf {
         self.transfers.retain(|transfer| {
             let done = transfer.target.map_or(leader != own, |target| target == leader);
             if done {
-                out.push(LogEffect::Answer(transfer.local_id, Ok(Answer::Transferred), transfer.timeline));
+                out.push(LogEffect::Reply(
+                    transfer.local_id,
+                    Ok(MemberReply::Transferred),
+                    transfer.timeline,
+                ));
             }
             !done
         });

@@ -95,7 +95,7 @@ impl Reads {
     }
 
     /// The attempt failed. The next one starts after a pause that doubles up to `pause_max`.
-    pub(super) fn refuse(&mut self, now: Now, sequence: u64, pause_max: Duration) {
+    pub(super) fn reject(&mut self, now: Now, sequence: u64, pause_max: Duration) {
         let Some(local_id) = self.asked.remove(&sequence) else { return };
         let Some(read) = self.waiting.get_mut(&local_id) else { return };
         read.asked = None;

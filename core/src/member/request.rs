@@ -1,4 +1,4 @@
-//! Clients' requests and their answers.
+//! Clients' requests and their replies.
 
 use crate::command::{Prepared, Reply};
 use crate::kv::lease::{LeaseCall, LeaseTime};
@@ -23,26 +23,26 @@ pub struct Request {
 pub enum Body {
     /// Append a command to the log. The reply comes once this member has applied it.
     Propose(Prepared),
-    /// Change the members. Answered by [`Reply::Members`], like a command.
+    /// Change the members. The reply is [`Reply::Members`], like a command.
     Reconfigure(MembershipChange),
-    /// A linearizable read (ReadIndex). Answered by [`Answer::Ready`].
+    /// A linearizable read (ReadIndex). The reply is [`MemberReply::Ready`].
     Read,
-    /// A call to the lease clock. Answered by [`Answer::Lease`].
+    /// A call to the lease clock. The reply is [`MemberReply::Lease`].
     Lease(LeaseCall),
     /// Transfer leadership to that member. Answered once it leads; rejected unless this member leads.
     Transfer(MemberId),
     /// Transfer leadership to the voter with the longest log, because this member is about to stop. Answered
     /// once another member leads.
     HandOver,
-    /// Check that both halves run. Answered by [`Answer::Ready`], without a quorum.
+    /// Check that both halves run. The reply is [`MemberReply::Ready`], without a quorum.
     Ping,
 }
 
-/// The answer to a request.
+/// The reply to a request.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Answer {
+pub enum MemberReply {
     /// The result of a command that this member has applied.
-    Reply(Reply),
+    Applied(Reply),
     /// The read may use the newest published state, or any later one.
     Ready,
     /// The lease's TTL and remaining time according to the leader's clock. After a keepalive, the full TTL
@@ -52,7 +52,7 @@ pub enum Answer {
     Transferred,
 }
 
-impl Answer {
+impl MemberReply {
     /// The reply to a proposal.
     ///
     /// # Panics
@@ -60,12 +60,12 @@ impl Answer {
     #[must_use]
     pub fn into_reply(self) -> Reply {
         match self {
-            Self::Reply(reply) => reply,
+            Self::Applied(reply) => reply,
             Self::Ready | Self::Lease(_) | Self::Transferred => panic!("a proposal was answered by {self:?}"),
         }
     }
 
-    /// The answer to a lease call.
+    /// The reply to a lease call.
     ///
     /// # Panics
     /// If this answers another kind of request.

@@ -11,7 +11,7 @@ use super::io::{
 };
 use super::next_deadline::NextDeadline;
 use super::pace::Pace;
-use super::request::Answer;
+use super::request::MemberReply;
 use super::scrubber::Scrubber;
 use super::snapshot::{Incoming, Outgoing};
 use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
@@ -275,7 +275,7 @@ impl<R: StateReader> StateHalf<R> {
         if is_large {
             // Clients may send the next large requests as soon as they have their responses. So the log half
             // must learn first that there is room for them.
-            out[first..].sort_by_key(|effect| matches!(effect, StateEffect::Answer(..)));
+            out[first..].sort_by_key(|effect| matches!(effect, StateEffect::Reply(..)));
         }
         self.pace.end_turn(now.monotonic);
         self.check_invariants();
@@ -375,9 +375,9 @@ impl<R: StateReader> StateHalf<R> {
         out: &mut Vec<StateEffect<R>>,
     ) {
         if self.machine.is_diverged() {
-            out.push(StateEffect::Answer(local_id, Err(RequestError::Diverged), timeline));
+            out.push(StateEffect::Reply(local_id, Err(RequestError::Diverged), timeline));
         } else if index <= self.published() {
-            out.push(StateEffect::Answer(local_id, Ok(Answer::Ready), timeline));
+            out.push(StateEffect::Reply(local_id, Ok(MemberReply::Ready), timeline));
             // The log half answers a read itself if it knows that the index is applied. This report lets it
             // answer the next ones.
             self.report_through(index, out);
@@ -416,7 +416,7 @@ impl<R: StateReader> StateHalf<R> {
                 MachineEffect::Reply(request, reply) => {
                     let client = self.pending_replies.remove(&request.sequence);
                     out.extend(client.map(|PendingReply { local_id, timeline, .. }| {
-                        StateEffect::Answer(local_id, reply.map(Answer::Reply), timeline)
+                        StateEffect::Reply(local_id, reply.map(MemberReply::Applied), timeline)
                     }));
                 }
                 MachineEffect::Persist { number, batch, applied } => {
@@ -448,7 +448,7 @@ impl<R: StateReader> StateHalf<R> {
                 break;
             }
             let (_, timeline) = first.remove();
-            out.push(StateEffect::Answer(local_id, Ok(Answer::Ready), timeline));
+            out.push(StateEffect::Reply(local_id, Ok(MemberReply::Ready), timeline));
         }
     }
 
@@ -588,12 +588,12 @@ impl<R: StateReader> StateHalf<R> {
         self.pending_replies.retain(|_, PendingReply { local_id, deadline, timeline, .. }| {
             let over = due.is_over(*deadline, now);
             let error = Err(RequestError::OutcomeUnknown);
-            out.extend(over.then(|| StateEffect::Answer(*local_id, error, *timeline)));
+            out.extend(over.then(|| StateEffect::Reply(*local_id, error, *timeline)));
             !over
         });
         self.reads.retain(|(_, local_id), (deadline, timeline)| {
             let over = due.is_over(*deadline, now);
-            out.extend(over.then(|| StateEffect::Answer(*local_id, Err(RequestError::TimedOut), *timeline)));
+            out.extend(over.then(|| StateEffect::Reply(*local_id, Err(RequestError::TimedOut), *timeline)));
             !over
         });
     }

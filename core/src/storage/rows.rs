@@ -57,7 +57,7 @@ pub(crate) fn get_all<R: StateReader, K, T: DeserializeOwned>(
 fn decode<T: DeserializeOwned>(key: &[u8], stored: &[u8]) -> Result<T, ReadFailed> {
     codec::decode(ROW_VERSION, stored, stored.len()).map(|(row, _)| row).map_err(|error| match error {
         codec::FrameError::Version { .. } => {
-            ReadFailed::Refused(format!("row {}: {error}", key.escape_ascii()))
+            ReadFailed::Rejected(format!("row {}: {error}", key.escape_ascii()))
         }
         error => unreadable(key, error),
     })

@@ -167,7 +167,7 @@ impl MemoryStore {
 
     fn check_device(&self) -> Result<(), ReadFailed> {
         if self.device.broken.load(Ordering::Relaxed) {
-            Err(ReadFailed::Refused(READ_ERROR.into()))
+            Err(ReadFailed::Rejected(READ_ERROR.into()))
         } else {
             Ok(())
         }
@@ -180,7 +180,7 @@ impl MemoryStore {
             self.device.failing.store(left - 1, Ordering::Relaxed);
         }
         match row.rotten {
-            _ if left == 1 => Err(ReadFailed::Refused(READ_ERROR.into())),
+            _ if left == 1 => Err(ReadFailed::Rejected(READ_ERROR.into())),
             true => Err(ReadFailed::Damaged(BAD_CHECKSUM.into())),
             false => Ok(row.value.clone()),
         }

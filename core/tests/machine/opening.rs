@@ -25,7 +25,7 @@ fn a_store_with_an_unknown_format_is_not_opened() {
         write_format(&mut member, format);
         let expected = format!("the state store has format {format}");
         let error = Machine::open(settings(limits(1)), member.store.clone()).unwrap_err();
-        assert!(matches!(&error, ReadFailed::Refused(reason) if reason.starts_with(&expected)), "{error}");
+        assert!(matches!(&error, ReadFailed::Rejected(reason) if reason.starts_with(&expected)), "{error}");
     }
 }
 

@@ -20,7 +20,7 @@ fn a_deposed_leader_serves_no_read() {
     world.heal();
     world.wake(2);
     world.settle();
-    assert!(world.effects.contains(&(1, ConsensusEffect::RefuseRead(read, RequestError::LeaderChanged))));
+    assert!(world.effects.contains(&(1, ConsensusEffect::RejectRead(read, RequestError::LeaderChanged))));
     insta::assert_snapshot!(world.trace(), @r"
       288ms n1 read 1:1:2
               n1 → n2 Heartbeat@2 commit=4 round=1

@@ -28,7 +28,7 @@ fn a_forwarded_change_outlives_the_leader_it_removes() {
     let rejected = world
         .effects
         .iter()
-        .find(|(_, effect)| matches!(effect, ConsensusEffect::Refuse(request, ..) if *request == removal));
+        .find(|(_, effect)| matches!(effect, ConsensusEffect::Reject(request, ..) if *request == removal));
     assert_eq!(rejected, None, "{}", world.trace());
     let is_handed_over = |(id, effect): &(u64, ConsensusEffect)| match effect {
         ConsensusEffect::State(ToStateHalf::Apply { entries, .. }) => {

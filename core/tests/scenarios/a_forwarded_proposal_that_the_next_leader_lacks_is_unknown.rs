@@ -15,7 +15,7 @@ fn a_forwarded_proposal_that_the_next_leader_lacks_is_unknown() {
     world.clear();
     world.elect(3);
     assert!(
-        world.effects.contains(&(2, ConsensusEffect::Refuse(request, None, RequestError::outcome_unknown())))
+        world.effects.contains(&(2, ConsensusEffect::Reject(request, None, RequestError::outcome_unknown())))
     );
     assert_eq!(world.occurrences(request), 0);
     insta::assert_snapshot!(world.trace(), @r"

@@ -21,7 +21,7 @@ fn a_learner_catches_up_and_is_promoted() {
     assert_eq!(world.occurrences(added), 1);
     let early = world.change(1, MembershipChange::Promote(MemberId(3)));
     world.wake(1);
-    let rejected = (1, ConsensusEffect::Refuse(early, None, RequestError::LearnerNotReady));
+    let rejected = (1, ConsensusEffect::Reject(early, None, RequestError::LearnerNotReady));
     assert!(world.effects.contains(&rejected), "n3 has no entries yet\n{}", world.trace());
     world.note("n3 starts");
     world.join(3);

@@ -18,7 +18,7 @@ fn a_proposal_pending_at_step_down_ends_as_unknown() {
     world.wake(2);
     world.settle();
     assert!(
-        world.effects.contains(&(1, ConsensusEffect::Refuse(request, None, RequestError::outcome_unknown())))
+        world.effects.contains(&(1, ConsensusEffect::Reject(request, None, RequestError::outcome_unknown())))
     );
     assert_eq!(world.occurrences(request), 0);
     insta::assert_snapshot!(world.trace(), @r"

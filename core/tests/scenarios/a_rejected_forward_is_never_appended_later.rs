@@ -28,7 +28,7 @@ fn a_rejected_forward_is_never_appended_later() {
     world.settle();
     assert!(world.effects.contains(&(
         2,
-        ConsensusEffect::Refuse(request, None, RequestError::TooManyRequests(Limit::UnappliedEntries))
+        ConsensusEffect::Reject(request, None, RequestError::TooManyRequests(Limit::UnappliedEntries))
     )));
     world.note("the leader has caught up, and a copy arrives");
     (1..=3).for_each(|id| world.resume_disk(id));

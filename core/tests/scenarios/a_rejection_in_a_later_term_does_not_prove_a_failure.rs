@@ -33,7 +33,7 @@ fn a_rejection_in_a_later_term_does_not_prove_a_failure() {
     let rejected = world
         .effects
         .iter()
-        .find(|(_, effect)| matches!(effect, ConsensusEffect::Refuse(other, ..) if *other == request));
+        .find(|(_, effect)| matches!(effect, ConsensusEffect::Reject(other, ..) if *other == request));
     assert_eq!(rejected, None, "{}", world.trace());
     assert_eq!(world.consensus(2).status().proposals_pending, 1);
     world.run(2 * crate::world::ELECTION_TIMEOUT);

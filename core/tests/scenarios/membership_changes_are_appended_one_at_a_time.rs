@@ -24,7 +24,7 @@ fn membership_changes_are_appended_one_at_a_time() {
     let again = world.change(1, add(4, true));
     world.wake(1);
     assert!(
-        world.effects.contains(&(1, ConsensusEffect::Refuse(again, None, RequestError::MemberNotFound))),
+        world.effects.contains(&(1, ConsensusEffect::Reject(again, None, RequestError::MemberNotFound))),
         "the id of a removed member must not be reused"
     );
     insta::assert_snapshot!(world.trace(), @r"
@@ -109,7 +109,7 @@ fn waiting_membership_changes_are_limited() {
     world.step_all(1, vec![change(0)]);
     world.step_all(1, (1..=CHANGES_WAITING_MAX + 3).map(change).collect());
     let rejected = |(_, effect): &&(u64, ConsensusEffect)| {
-        matches!(effect, ConsensusEffect::Refuse(_, _, RequestError::TooManyRequests(Limit::ChangesWaiting)))
+        matches!(effect, ConsensusEffect::Reject(_, _, RequestError::TooManyRequests(Limit::ChangesWaiting)))
     };
     assert_eq!(world.effects.iter().filter(rejected).count(), 3);
 }

@@ -24,7 +24,7 @@ fn proposals_and_reads_are_limited() {
         .filter(|request| {
             world.effects.contains(&(
                 1,
-                ConsensusEffect::Refuse(
+                ConsensusEffect::Reject(
                     **request,
                     None,
                     RequestError::TooManyRequests(Limit::PendingProposals),
@@ -46,7 +46,7 @@ fn unapplied_proposals_are_limited_in_number() {
     let rejections = world.effects.iter().filter(|(_, effect)| {
         matches!(
             effect,
-            ConsensusEffect::Refuse(_, _, RequestError::TooManyRequests(Limit::UnappliedEntries))
+            ConsensusEffect::Reject(_, _, RequestError::TooManyRequests(Limit::UnappliedEntries))
         )
     });
     assert_eq!(rejections.count(), requests.len() - 4);
@@ -66,7 +66,7 @@ fn unapplied_proposals_are_limited_in_bytes() {
         .filter(|request| {
             world.effects.contains(&(
                 1,
-                ConsensusEffect::Refuse(
+                ConsensusEffect::Reject(
                     **request,
                     None,
                     RequestError::TooManyRequests(Limit::UnappliedBytes),
@@ -93,7 +93,7 @@ fn reads_waiting_for_a_quorum_are_limited() {
         let read = ReadId { member: MemberId(1), incarnation: Incarnation(1), sequence };
         world.effects.contains(&(
             1,
-            ConsensusEffect::RefuseRead(read, RequestError::TooManyRequests(Limit::PendingReads)),
+            ConsensusEffect::RejectRead(read, RequestError::TooManyRequests(Limit::PendingReads)),
         ))
     };
     assert_eq!([1, 2, 3, 4, 5].map(rejected), [false, false, false, true, true]);
@@ -113,7 +113,7 @@ fn reads_without_a_leader_are_limited() {
     world.step_all(1, inputs);
     assert!(world.effects.contains(&(
         1,
-        ConsensusEffect::RefuseRead(last, RequestError::TooManyRequests(Limit::PendingReads))
+        ConsensusEffect::RejectRead(last, RequestError::TooManyRequests(Limit::PendingReads))
     )));
 }
 

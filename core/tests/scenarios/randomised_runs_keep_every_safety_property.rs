@@ -102,7 +102,7 @@ fn run(seed: u64, tally: &mut Tally) {
     run_without_faults(&mut world, count, seed);
     for (id, effect) in &world.effects {
         match effect {
-            ConsensusEffect::Refuse(request, _, error) if *error != RequestError::outcome_unknown() => {
+            ConsensusEffect::Reject(request, _, error) if *error != RequestError::outcome_unknown() => {
                 assert_eq!(
                     world.occurrences(*request),
                     0,

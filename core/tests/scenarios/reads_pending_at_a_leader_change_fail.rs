@@ -15,7 +15,7 @@ fn reads_pending_at_a_leader_change_fail() {
     world.clear();
     world.receive(1, 3, 2, Message::Raft(RaftMessage::TimeoutNow));
     world.settle();
-    assert!(world.effects.contains(&(2, ConsensusEffect::RefuseRead(read, RequestError::LeaderChanged))));
+    assert!(world.effects.contains(&(2, ConsensusEffect::RejectRead(read, RequestError::LeaderChanged))));
     insta::assert_snapshot!(world.trace(), @r"
     166ms n1 → n3 TimeoutNow@2
             became candidate@3

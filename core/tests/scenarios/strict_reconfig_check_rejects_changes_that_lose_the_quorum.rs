@@ -9,7 +9,7 @@ use quorate_core::types::MemberId;
 fn change_error(world: &mut World, change: MembershipChange) -> Option<RequestError> {
     let request = world.change(1, change);
     world.effects.iter().find_map(|(_, effect)| match effect {
-        ConsensusEffect::Refuse(rejected, _, error) if *rejected == request => Some(error.clone()),
+        ConsensusEffect::Reject(rejected, _, error) if *rejected == request => Some(error.clone()),
         _ => None,
     })
 }

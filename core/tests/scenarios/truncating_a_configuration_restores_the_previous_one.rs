@@ -24,7 +24,7 @@ fn truncating_a_configuration_restores_the_previous_one() {
     assert_eq!(members(&world, 1), [1, 2, 3].map(MemberId));
     assert_eq!(world.occurrences(lost), 0);
     assert!(
-        world.effects.contains(&(1, ConsensusEffect::Refuse(lost, None, RequestError::outcome_unknown())))
+        world.effects.contains(&(1, ConsensusEffect::Reject(lost, None, RequestError::outcome_unknown())))
     );
     insta::assert_snapshot!(world.trace(), @r"
     165ms n1 add n4 [1:1:1]

@@ -22,8 +22,8 @@ fn without_a_leader_proposals_wait_an_election_timeout() {
     let read = world.read(1);
     world.pass(crate::world::ELECTION_TIMEOUT);
     world.wake(1);
-    assert!(world.effects.contains(&(1, ConsensusEffect::Refuse(request, None, RequestError::NoLeader))));
-    assert!(world.effects.contains(&(1, ConsensusEffect::RefuseRead(read, RequestError::NoLeader))));
+    assert!(world.effects.contains(&(1, ConsensusEffect::Reject(request, None, RequestError::NoLeader))));
+    assert!(world.effects.contains(&(1, ConsensusEffect::RejectRead(read, RequestError::NoLeader))));
     insta::assert_snapshot!(world.trace(), @r"
     369ms n1 propose [1:1:2]
     369ms n1 read 1:1:3

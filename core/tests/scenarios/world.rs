@@ -632,7 +632,7 @@ impl World {
                 );
                 self.reads_answered += 1;
             }
-            ConsensusEffect::RefuseRead(read, _) => {
+            ConsensusEffect::RejectRead(read, _) => {
                 self.reads.remove(&read).expect("a second reply to a read");
             }
             ConsensusEffect::RoleChanged { term, role: Role::Leader, .. } => {
@@ -656,7 +656,7 @@ impl World {
             }
             ConsensusEffect::State(_)
             | ConsensusEffect::Wal(WalWork::Prepare { .. })
-            | ConsensusEffect::Refuse(..)
+            | ConsensusEffect::Reject(..)
             | ConsensusEffect::RoleChanged { .. }
             | ConsensusEffect::Lease { .. }
             | ConsensusEffect::LogDamaged { .. }

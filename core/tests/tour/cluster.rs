@@ -8,8 +8,8 @@ use quorate_core::consensus::{Limits, Settings};
 use quorate_core::kv::auth::Caller;
 use quorate_core::machine::{Machine, MachineLimits, MachineSettings, MemoryRot, View, stored_applied};
 use quorate_core::member::{
-    self, Answer, BatchLimits, Body, LocalRequestId, LogEffect, LogHalf, LogInput, MemberSettings, Request,
-    StateEffect, StateHalf, StateInput, StoreDone, StoreWork, SyncLimits, WalDone, WalWork,
+    self, BatchLimits, Body, LocalRequestId, LogEffect, LogHalf, LogInput, MemberReply, MemberSettings,
+    Request, StateEffect, StateHalf, StateInput, StoreDone, StoreWork, SyncLimits, WalDone, WalWork,
 };
 use quorate_core::storage::WalOp;
 use quorate_core::types::{
@@ -465,7 +465,7 @@ impl Cluster {
                 LogEffect::State(order) => {
                     self.enqueue(Duration::ZERO, id, Event::State(StateInput::Log(order)))
                 }
-                LogEffect::Answer(local_id, answer, _) => self.answer(id, local_id, answer),
+                LogEffect::Reply(local_id, answer, _) => self.answer(id, local_id, answer),
                 LogEffect::Fatal(reason) => panic!("{reason}"),
             }
         }
@@ -480,7 +480,7 @@ impl Cluster {
                     self.processes.get_mut(&id).unwrap().running.as_mut().unwrap().view = Arc::clone(&view);
                     self.step_hub(id, HubInput::<MemoryStore>::Published(view));
                 }
-                StateEffect::Answer(local_id, answer, _) => self.answer(id, local_id, answer),
+                StateEffect::Reply(local_id, answer, _) => self.answer(id, local_id, answer),
                 StateEffect::ReadChunk(read) => {
                     self.enqueue(STORE, id, Event::State(StateInput::ChunkRead(read.run())))
                 }
@@ -512,8 +512,10 @@ impl Cluster {
         }
     }
 
-    fn answer(&mut self, id: u64, local_id: LocalRequestId, answer: Result<Answer, RequestError>) {
-        let Some(key) = self.reads.remove(&local_id).filter(|_| answer == Ok(Answer::Ready)) else { return };
+    fn answer(&mut self, id: u64, local_id: LocalRequestId, answer: Result<MemberReply, RequestError>) {
+        let Some(key) = self.reads.remove(&local_id).filter(|_| answer == Ok(MemberReply::Ready)) else {
+            return;
+        };
         let view = &self.processes[&id].running.as_ref().unwrap().view;
         let range = Range { range: KeyRange { key: key.clone(), end: Bytes::new() }, ..Range::default() };
         let reply = view.range(&range).unwrap();

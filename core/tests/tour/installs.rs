@@ -8,8 +8,8 @@ use quorate_core::consensus::{Chunk, Entry, Installable, Payload, SnapshotId, Sn
 use quorate_core::kv::lease::LeaseChange;
 use quorate_core::machine::{Machine, MachineLimits, MachineSettings};
 use quorate_core::member::{
-    self, Answer, BatchLimits, LocalRequestId, MemberSettings, PendingReply, SnapshotEvent, SnapshotLimits,
-    StateEffect, StateHalf, StateInput, StoreDone, StoreWork, ToLogHalf, ToStateHalf,
+    self, BatchLimits, LocalRequestId, MemberReply, MemberSettings, PendingReply, SnapshotEvent,
+    SnapshotLimits, StateEffect, StateHalf, StateInput, StoreDone, StoreWork, ToLogHalf, ToStateHalf,
 };
 use quorate_core::types::timeline::Timeline;
 use quorate_core::types::{
@@ -43,7 +43,7 @@ struct State {
     outbox: Vec<SnapshotMessage>,
     installable: Option<Installable>,
     ended: usize,
-    answers: Vec<(LocalRequestId, Result<Answer, RequestError>)>,
+    answers: Vec<(LocalRequestId, Result<MemberReply, RequestError>)>,
     notices: Vec<SnapshotEvent>,
     leases: Vec<LeaseChange>,
 }
@@ -151,7 +151,7 @@ impl State {
                     self.installable = Some(*installable)
                 }
                 StateEffect::Log(ToLogHalf::SnapshotEnded(_)) => self.ended += 1,
-                StateEffect::Answer(local_id, answer, _) => self.answers.push((local_id, answer)),
+                StateEffect::Reply(local_id, answer, _) => self.answers.push((local_id, answer)),
                 StateEffect::Snapshot(notice) => self.notices.push(notice),
                 StateEffect::Digest(notice) => panic!("{notice}"),
                 StateEffect::Fatal(reason) => panic!("{reason}"),

@@ -5,7 +5,8 @@ use quorate_core::command::{Command, RequestError, decode_command};
 use quorate_core::consensus::{Envelope, LeaseMessage, Message, Payload, RaftMessage};
 use quorate_core::kv::lease::{Lease, LeaseCall, LeaseChange, LeaseLimits, LeaseTime};
 use quorate_core::member::{
-    Answer, Body, LocalRequestId, LogEffect, LogInput, MemberLimits, MemberSettings, ToLogHalf, ToStateHalf,
+    Body, LocalRequestId, LogEffect, LogInput, MemberLimits, MemberReply, MemberSettings, ToLogHalf,
+    ToStateHalf,
 };
 use quorate_core::types::{Incarnation, LeaseId, LogId, LogIndex, MemberId, ReadId, Revision, Term};
 use std::time::Duration;
@@ -39,7 +40,7 @@ fn lease_messages(effects: &[LogEffect]) -> Vec<LeaseMessage> {
 
 fn replies(effects: &[LogEffect]) -> Vec<(LocalRequestId, Option<LeaseTime>)> {
     let reply = |effect: &LogEffect| match effect {
-        LogEffect::Answer(local_id, Ok(Answer::Lease(time)), _) => Some((*local_id, *time)),
+        LogEffect::Reply(local_id, Ok(MemberReply::Lease(time)), _) => Some((*local_id, *time)),
         _ => None,
     };
     effects.iter().filter_map(reply).collect()
@@ -118,7 +119,7 @@ fn a_rejected_keepalive_is_retried_until_it_times_out() {
     let mut member = Member::following(MemberSettings::default());
     let local_id = member.request(keep_alive(), Some(ELECTION_TIMEOUT * 3));
     let first = sent_calls(&member.take_effects());
-    member.receive(Message::Lease(LeaseMessage::Refused(vec![first[0].0])));
+    member.receive(Message::Lease(LeaseMessage::Rejected(vec![first[0].0])));
     member.pass(MemberLimits::default().read_pause);
     assert_eq!(sent_calls(&member.take_effects()).len(), 1);
     for _ in 0..40 {
@@ -157,7 +158,7 @@ fn waiting_keepalives_are_limited() {
     let calls = |ids: &[u64]| ids.iter().map(|id| (theirs(*id), LeaseCall::KeepAlive(LEASE))).collect();
     member.receive(Message::Lease(LeaseMessage::Request(calls(&[1, 2]))));
     member.receive(Message::Lease(LeaseMessage::Request(calls(&[3]))));
-    assert_eq!(lease_messages(&member.take_effects()), [LeaseMessage::Refused(vec![theirs(3)])]);
+    assert_eq!(lease_messages(&member.take_effects()), [LeaseMessage::Rejected(vec![theirs(3)])]);
     confirm(&mut member, 1);
     assert_eq!(lease_messages(&member.take_effects()).len(), 1);
     member.receive(Message::Lease(LeaseMessage::Request(calls(&[3]))));
@@ -228,6 +229,6 @@ fn keepalives_at_a_deposed_leader_are_retried() {
     }));
     member.pass(MemberLimits::default().read_pause);
     let effects = member.take_effects();
-    assert!(lease_messages(&effects).contains(&LeaseMessage::Refused(vec![theirs(1)])), "{effects:?}");
+    assert!(lease_messages(&effects).contains(&LeaseMessage::Rejected(vec![theirs(1)])), "{effects:?}");
     assert_eq!(sent_calls(&effects).len(), 1, "{local_id} must be sent to the new leader");
 }

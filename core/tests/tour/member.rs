@@ -143,7 +143,7 @@ pub(crate) fn put() -> Body {
 
 pub(crate) fn errors(effects: &[LogEffect]) -> Vec<(LocalRequestId, RequestError)> {
     let error = |effect: &LogEffect| match effect {
-        LogEffect::Answer(local_id, Err(error), _) => Some((*local_id, error.clone())),
+        LogEffect::Reply(local_id, Err(error), _) => Some((*local_id, error.clone())),
         _ => None,
     };
     effects.iter().filter_map(error).collect()
@@ -176,9 +176,9 @@ fn a_member_is_silent_until_its_start_is_durable() {
     member.receive_heartbeat();
     member.pass(ELECTION_TIMEOUT / 2);
     let effects = member.take_effects();
-    let sent = effects.iter().filter(|effect| {
-        matches!(effect, LogEffect::Send(_) | LogEffect::Answer(..) | LogEffect::Connect(_))
-    });
+    let sent = effects
+        .iter()
+        .filter(|effect| matches!(effect, LogEffect::Send(_) | LogEffect::Reply(..) | LogEffect::Connect(_)));
     assert_eq!(sent.count(), 0, "{effects:?}");
     assert_eq!(member.half.status().term, Term(1), "messages of term 2 must wait for the opening");
     member.durable();
@@ -264,16 +264,12 @@ fn a_read_without_a_reply_is_retried_with_a_new_id() {
     // The reply to the first attempt is for an earlier time, so it must be ignored.
     member.receive(Message::Read(ReadMessage::Reply { reads: first, index: LogIndex(0) }));
     assert_eq!(
-        member.take_effects().iter().filter(|effect| matches!(effect, LogEffect::Answer(..))).count(),
+        member.take_effects().iter().filter(|effect| matches!(effect, LogEffect::Reply(..))).count(),
         0
     );
     member.receive(Message::Read(ReadMessage::Reply { reads: second, index: LogIndex(0) }));
     assert_eq!(
-        member
-            .take_effects()
-            .iter()
-            .filter(|effect| matches!(effect, LogEffect::Answer(_, Ok(_), _)))
-            .count(),
+        member.take_effects().iter().filter(|effect| matches!(effect, LogEffect::Reply(_, Ok(_), _))).count(),
         1
     );
 }
@@ -308,6 +304,6 @@ fn a_read_with_an_applied_index_is_served_at_once() {
         member
             .take_effects()
             .iter()
-            .any(|effect| matches!(effect, LogEffect::Answer(answered, Ok(_), _) if *answered == local_id))
+            .any(|effect| matches!(effect, LogEffect::Reply(answered, Ok(_), _) if *answered == local_id))
     );
 }

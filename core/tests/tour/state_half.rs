@@ -226,7 +226,7 @@ fn large_applied_entries_are_reported_before_their_replies() {
     state.half.flush(Now::default(), &mut effects);
     let place = |wanted: fn(&StateEffect<MemoryStore>) -> bool| effects.iter().position(wanted).unwrap();
     let reported = place(|effect| matches!(effect, StateEffect::Log(ToLogHalf::Applied { .. })));
-    assert!(reported < place(|effect| matches!(effect, StateEffect::Answer(..))));
+    assert!(reported < place(|effect| matches!(effect, StateEffect::Reply(..))));
 }
 
 #[test]

@@ -16,7 +16,7 @@ use quorate_core::{
     command::{Command, Member, Proposable as _, Reply, RequestError, check_and_prepare},
     kv::lease::{LeaseCall, LeaseTime},
     machine::View,
-    member::{Answer, Body, INPUTS_PER_FLUSH, LocalRequestId, LogInput, Request},
+    member::{Body, INPUTS_PER_FLUSH, LocalRequestId, LogInput, MemberReply, Request},
     types::{MemberId, Revision, StreamId, WallMs, entry::MembershipChange, timeline::Timeline},
 };
 use quorate_web::backend::{
@@ -67,7 +67,7 @@ type ReplyQueue = mpsc::UnboundedSender<(ReplySender, TimedReply)>;
 type ReplySender = oneshot::Sender<TimedReply>;
 
 /// A reply, and when the request passed each step.
-pub(super) type TimedReply = (Result<Answer, RequestError>, Timeline);
+pub(super) type TimedReply = (Result<MemberReply, RequestError>, Timeline);
 
 impl MemberHandle {
     /// Runs the queues on the thread of the calling worker.
@@ -81,7 +81,7 @@ impl MemberHandle {
     ///
     /// # Errors
     /// The error of the member.
-    pub async fn request(&self, body: Body, context: Context) -> Result<Answer, RequestError> {
+    pub async fn request(&self, body: Body, context: Context) -> Result<MemberReply, RequestError> {
         self.timed_request(body, context, &mut Timeline::default()).await
     }
 
@@ -90,7 +90,7 @@ impl MemberHandle {
         body: Body,
         context: Context,
         timeline: &mut Timeline,
-    ) -> Result<Answer, RequestError> {
+    ) -> Result<MemberReply, RequestError> {
         let (local_id, reply) = self.shared.pending_replies.register(&self.replies);
         let _pending = PendingRequest { handle: self, local_id };
         let now = Instant::now();
@@ -160,7 +160,7 @@ impl Backend for MemberHandle {
         if answer.as_ref().is_err_and(is_failed_proposal) {
             self.shared.proposals_failed.inc();
         }
-        answer.map(Answer::into_reply)
+        answer.map(MemberReply::into_reply)
     }
 
     async fn view(
@@ -182,7 +182,7 @@ impl Backend for MemberHandle {
     }
 
     async fn lease(&self, call: LeaseCall, context: Context) -> Result<Option<LeaseTime>, RequestError> {
-        self.request(Body::Lease(call), context).await.map(Answer::into_lease_time)
+        self.request(Body::Lease(call), context).await.map(MemberReply::into_lease_time)
     }
 
     fn watch(&self, _context: Context) -> (WatchSender, WatchReceiver) {
@@ -382,20 +382,20 @@ mod tests {
         let (inbox, mut arrived) = mpsc::channel(2);
         inbox.try_send(LogInput::Stop.into()).unwrap();
         let (requests, replies) = (start_requests(Arc::clone(&shared), inbox), start_replies());
-        let (hasty, refused) = shared.pending_replies.register(&replies);
+        let (hasty, rejected) = shared.pending_replies.register(&replies);
         let (patient, _) = shared.pending_replies.register(&replies);
         requests.send(read(hasty, Duration::from_millis(20))).unwrap();
         requests.send(read(patient, LONG)).unwrap();
-        assert_eq!(refused.await.map(|(reply, _)| reply), Ok(Err(RequestError::timed_out())));
+        assert_eq!(rejected.await.map(|(reply, _)| reply), Ok(Err(RequestError::timed_out())));
         assert!(matches!(arrived.recv().await, Some(Inbound { input: LogInput::Stop, .. })));
         assert!(matches!(
             arrived.recv().await,
             Some(Inbound { input: LogInput::Client(request), .. }) if request.local_id == patient
         ));
         drop(arrived);
-        let (late, refused) = shared.pending_replies.register(&replies);
+        let (late, rejected) = shared.pending_replies.register(&replies);
         requests.send(read(late, LONG)).unwrap();
-        assert_eq!(refused.await.map(|(reply, _)| reply), Ok(Err(RequestError::Stopped)));
+        assert_eq!(rejected.await.map(|(reply, _)| reply), Ok(Err(RequestError::Stopped)));
     }
 
     #[actix_rt::test]
@@ -406,10 +406,10 @@ mod tests {
         assert_ne!(first, second);
         assert!(pending.remove(second));
         let timeline = Timeline::default();
-        pending.reply(second, (Ok(Answer::Ready), timeline));
+        pending.reply(second, (Ok(MemberReply::Ready), timeline));
         assert!(never.try_recv().is_err());
         pending.reply(first, (Err(RequestError::timed_out()), timeline));
-        pending.reply(first, (Ok(Answer::Ready), timeline));
+        pending.reply(first, (Ok(MemberReply::Ready), timeline));
         assert_eq!(answered.await, Ok((Err(RequestError::timed_out()), timeline)));
         assert!(!pending.remove(first));
     }

@@ -100,7 +100,7 @@ impl LogActor {
             LogEffect::Send(envelope) => self.parts.transport.send(envelope),
             // If the state half has ended, it has logged the reason, and the process ends.
             LogEffect::State(order) => drop(self.parts.state_queue.send(StateInput::Log(order))),
-            LogEffect::Answer(local_id, answer, timeline) => {
+            LogEffect::Reply(local_id, answer, timeline) => {
                 self.parts.shared.pending_replies.reply(local_id, (answer, timeline))
             }
             LogEffect::Connect(configuration) => self.connect(&configuration),

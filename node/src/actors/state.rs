@@ -91,7 +91,7 @@ impl StateActor {
                 self.parts.observations.published(&self.parts.shared.view.borrow(), &view);
                 self.parts.shared.publish(view);
             }
-            StateEffect::Answer(local_id, answer, timeline) => {
+            StateEffect::Reply(local_id, answer, timeline) => {
                 self.parts.shared.pending_replies.reply(local_id, (answer, timeline))
             }
             StateEffect::Store(work) => {

@@ -351,7 +351,7 @@ struct Worker<T> {
     grpc: GrpcServer,
     server_context: ServerContext,
     ping_interval: Duration,
-    refusals: Throttle,
+    rejections: Throttle,
     options: ListenerOptions,
 }
 
@@ -408,7 +408,14 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Worker<T> {
         let (api, streams) = (context.server_context.options(), context.max_concurrent_streams);
         let grpc = GrpcServer::new(routes, api, streams, &context.keepalive, context.stop);
         let (server_context, ping_interval) = (context.server_context, context.keepalive.ping_interval);
-        Ok(Self { http1, grpc, server_context, ping_interval, refusals: Throttle::of_refusals(), options })
+        Ok(Self {
+            http1,
+            grpc,
+            server_context,
+            ping_interval,
+            rejections: Throttle::of_rejections(),
+            options,
+        })
     }
 
     async fn connection(&self, stream: T, address: Option<SocketAddr>) {
@@ -454,7 +461,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Worker<T> {
             }
             Err(Rejected::Closed) => {}
             Err(rejected @ Rejected::Timeout) => {
-                self.server_context.refused(Limit::FirstBytesTimeout);
+                self.server_context.rejected(Limit::FirstBytesTimeout);
                 self.reject(address, &rejected);
             }
             Err(rejected) => self.reject(address, &rejected),
@@ -494,7 +501,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Worker<T> {
     }
 
     fn reject(&self, address: Option<SocketAddr>, why: &Rejected) {
-        let Some(suppressed) = self.refusals.admit(Instant::now()) else { return };
+        let Some(suppressed) = self.rejections.admit(Instant::now()) else { return };
         let address = remote_addr(address);
         tracing::warn!(
             target: "quorate", remote_addr = address, error = %why, suppressed,

@@ -118,7 +118,7 @@ struct Inner {
     settings: PeerSettings,
     admission: Mutex<Admission>,
     peers: Mutex<Peers>,
-    refusals: Throttle,
+    rejections: Throttle,
     /// See [`Transport::open`].
     is_open: watch::Sender<bool>,
     /// Remaining budget for large frames that are being received.
@@ -134,7 +134,7 @@ impl Transport {
             settings,
             admission,
             peers,
-            refusals: Throttle::of_refusals(),
+            rejections: Throttle::of_rejections(),
             is_open: watch::Sender::new(false),
             receiving: Arc::new(ByteBudget::new(RECEIVE_BYTES)),
         }))

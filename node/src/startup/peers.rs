@@ -82,7 +82,7 @@ pub(super) fn settings(
                 match backend.view(Consistency::Linearizable, context, &mut Timeline::default()).await {
                     Ok(view) => Ok(Roster::new(&view, &announced)),
                     Err(_) if local.has_newcomers() => Ok(local),
-                    Err(refusal) => Err(ApiError::from(refusal).reply().text.into_owned()),
+                    Err(rejection) => Err(ApiError::from(rejection).reply().text.into_owned()),
                 }
             })
         }),
@@ -112,8 +112,8 @@ pub(super) async fn confirm_log(backend: MemberHandle, own_log: Arc<Mutex<OwnLog
             let context = Context::internal(Some(Instant::now() + ANSWER_TIMEOUT));
             match backend.propose(command, context, &mut Timeline::default()).await {
                 Ok(_) => tracing::debug!(target: "quorate", "confirmed the end of the log of this member"),
-                Err(refusal) => tracing::debug!(
-                    target: "quorate", error = ?refusal,
+                Err(rejection) => tracing::debug!(
+                    target: "quorate", error = ?rejection,
                     "cannot confirm the end of the log of this member yet; trying again"
                 ),
             }

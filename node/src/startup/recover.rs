@@ -200,7 +200,7 @@ impl Found {
             state = match path.try_exists() {
                 Ok(true) => open_state(directory, &path, memory),
                 Ok(false) => Err(ReadFailed::Damaged("the directory does not exist".into())),
-                Err(error) => Err(ReadFailed::Refused(error.to_string())),
+                Err(error) => Err(ReadFailed::Rejected(error.to_string())),
             };
             let stored = state.as_ref().ok().and_then(|state| state.applied);
             let reached = stored.map_or(applied, |stored| stored.index);
@@ -255,12 +255,12 @@ impl Found {
         let has_others = log.ok().and_then(start::has_others).unwrap_or_else(|| flags.name_others());
         let decision =
             start::decide(log.map_or_else(LogError::found, LogFound::of), self.state_found(), has_others);
-        let Start::Refuse(refused) = decision else { return Ok(decision) };
+        let Start::Reject(rejected) = decision else { return Ok(decision) };
         let in_log = self.describe_log();
         let wal = directory.wal().display().to_string();
         let state = directory.states().path(self.state_number).display().to_string();
         let in_state = self.describe_state();
-        bail!(refused.explain(
+        bail!(rejected.explain(
             Place { directory: &wal, found: &in_log },
             Place { directory: &state, found: &in_state },
         ))

@@ -339,13 +339,13 @@ impl RunningMember {
                 // publishes its name only after its log durably holds entries from the leader.
                 Ok(()) if self.fresh.load(Ordering::Relaxed) => sleep(PUBLISH_PAUSE).await,
                 Ok(()) => is_current = true,
-                Err(refusal) => {
-                    if logged.as_ref() != Some(&refusal) {
+                Err(rejection) => {
+                    if logged.as_ref() != Some(&rejection) {
                         tracing::info!(
-                            target: "quorate", error = ?refusal,
+                            target: "quorate", error = ?rejection,
                             "cannot publish the name and client URLs of this member yet; trying again"
                         );
-                        logged = Some(refusal);
+                        logged = Some(rejection);
                     }
                     sleep(PUBLISH_PAUSE).await;
                 }
@@ -416,8 +416,8 @@ impl RunningMember {
         match self.backend.request(Body::HandOver, context).await {
             Ok(_) if raft.leader == Some(raft.member) => sleep(LINGER).await,
             Ok(_) => {}
-            Err(refusal) => tracing::warn!(
-                target: "quorate", error = ?refusal,
+            Err(rejection) => tracing::warn!(
+                target: "quorate", error = ?rejection,
                 "leadership was not transferred before the shutdown"
             ),
         }

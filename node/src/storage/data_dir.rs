@@ -427,11 +427,12 @@ mod tests {
             synced,
             [("", "a"), ("a", "b"), ("a/b", "c")].map(|(parent, name)| (parent.into(), vec![name.into()]))
         );
-        let refused = make_with(&temporary.path().join("d"), &mut |_| Err(io::ErrorKind::StorageFull.into()))
-            .unwrap_err();
+        let rejected =
+            make_with(&temporary.path().join("d"), &mut |_| Err(io::ErrorKind::StorageFull.into()))
+                .unwrap_err();
         assert!(
-            crate::full_text(&refused).starts_with(&format!("cannot sync {}", temporary.path().display())),
-            "{refused}"
+            crate::full_text(&rejected).starts_with(&format!("cannot sync {}", temporary.path().display())),
+            "{rejected}"
         );
     }
 

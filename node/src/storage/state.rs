@@ -121,7 +121,7 @@ impl From<StateError> for ReadFailed {
     fn from(error: StateError) -> Self {
         match error {
             StateError::Lost(what) => Self::Damaged(what),
-            error => Self::Refused(error.to_string()),
+            error => Self::Rejected(error.to_string()),
         }
     }
 }

@@ -10,11 +10,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Logs the events of `server_context`, each kind up to the rate of [`Throttle::of_refusals`].
+/// Logs the events of `server_context`, each kind up to the rate of [`Throttle::of_rejections`].
 pub fn log(server_context: &ServerContext, slow_syncs: Arc<SlowSyncs>) {
     let options = server_context.options();
     let expected = Expected { request: options.slow_request, apply: options.slow_apply };
-    let (failed_logins, slow_requests) = (Throttle::of_refusals(), Throttle::of_refusals());
+    let (failed_logins, slow_requests) = (Throttle::of_rejections(), Throttle::of_rejections());
     let observations = server_context.observations().clone();
     server_context.on_event(move |event| match event {
         ServerEvent::FailedLogin(login) => log_failed_login(&login, &failed_logins),

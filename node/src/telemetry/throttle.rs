@@ -6,9 +6,9 @@ use std::{
 };
 
 /// Lines about rejected connections that one endpoint may log at once.
-pub const REFUSALS_BURST: u32 = 64;
+pub const REJECTIONS_BURST: u32 = 64;
 /// After a burst, one line is logged in each interval.
-pub const REFUSALS_INTERVAL: Duration = Duration::from_secs(1);
+pub const REJECTIONS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A token bucket: admits a burst, then one event in each interval, and counts the events in between.
 #[derive(Debug)]
@@ -34,8 +34,8 @@ impl Throttle {
 
     /// For lines about rejected connections.
     #[must_use]
-    pub fn of_refusals() -> Self {
-        Self::new(REFUSALS_BURST, REFUSALS_INTERVAL, Instant::now())
+    pub fn of_rejections() -> Self {
+        Self::new(REJECTIONS_BURST, REJECTIONS_INTERVAL, Instant::now())
     }
 
     /// `Some` if the caller may log now, with the number of events suppressed since the previous line.

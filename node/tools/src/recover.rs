@@ -117,7 +117,7 @@ pub async fn run(connection: &Connection, options: Options) -> Outcome {
     }
     let choice = choose(&survivors, &survey.running(), wanted)?;
     print(&survey.explain(&survivors, &choice))?;
-    if refuses(&survey, &choice, &options.accept) {
+    if rejects(&survey, &choice, &options.accept) {
         return Ok(ExitCode::FAILURE);
     }
     let chosen = survey.stopped(survivors[choice.position].member);
@@ -136,7 +136,7 @@ pub async fn run(connection: &Connection, options: Options) -> Outcome {
 }
 
 /// Reports the objections that the operator has not accepted.
-fn refuses(survey: &Survey, choice: &Choice, accepted: &[Reason]) -> bool {
+fn rejects(survey: &Survey, choice: &Choice, accepted: &[Reason]) -> bool {
     let open: Vec<Reason> =
         choice.objections.iter().map(Reason::of).filter(|reason| !accepted.contains(reason)).collect();
     for objection in choice.objections.iter().filter(|objection| open.contains(&Reason::of(objection))) {

@@ -8,7 +8,7 @@ use crate::faults::schedule::{FaultClass, Schedule};
 use quorate_checker::lease::LeaseOracle;
 use quorate_core::command::{AlarmChange, AlarmKind, Command, RequestError};
 use quorate_core::kv::lease::LeaseCall;
-use quorate_core::member::Answer;
+use quorate_core::member::MemberReply;
 use quorate_core::types::{LeaseId, LogIndex, MemberId, Term};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -120,10 +120,10 @@ impl World {
         &mut self,
         call: LeaseCall,
         called: Nanos,
-        answer: &Result<Answer, RequestError>,
+        answer: &Result<MemberReply, RequestError>,
     ) {
         let time = match answer {
-            Ok(Answer::Lease(time)) => Some(time.map(|time| (time.ttl_s, time.remaining_s))),
+            Ok(MemberReply::Lease(time)) => Some(time.map(|time| (time.ttl_s, time.remaining_s))),
             _ => None,
         };
         let oracle = &mut self.leases.oracle;

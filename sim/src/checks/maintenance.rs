@@ -13,7 +13,7 @@ use quorate_checker::history::OpId;
 use quorate_core::command::{AlarmKind, Command, Put, RequestError, prepare};
 use quorate_core::consensus::MembershipChange::{self, Promote, Remove};
 use quorate_core::kv::auth::Caller;
-use quorate_core::member::{Answer, Body, LogInput, Request};
+use quorate_core::member::{Body, LogInput, MemberReply, Request};
 use quorate_core::types::MemberId;
 use quorate_core::types::entry::ChangeError;
 use std::collections::VecDeque;
@@ -193,7 +193,7 @@ impl World {
         self.after(delay, Event::Phase(Phase::Maintaining));
     }
 
-    pub(crate) fn on_maintenance_answer(&mut self, answer: Result<Answer, RequestError>) {
+    pub(crate) fn on_maintenance_answer(&mut self, answer: Result<MemberReply, RequestError>) {
         let Some(Step::Ask { member, text, expected, .. }) = self.maintenance.steps.pop_front() else {
             unreachable!("only a request has a response")
         };

@@ -17,9 +17,7 @@ use quorate_core::command::{
 };
 use quorate_core::kv::auth::Caller;
 use quorate_core::machine::View;
-use quorate_core::member::{
-    Answer as MemberAnswer, Body, LocalRequestId, LogInput, Request as MemberRequest,
-};
+use quorate_core::member::{Body, LocalRequestId, LogInput, MemberReply, Request as MemberRequest};
 use quorate_core::types::{KeyRange, RequestId, Revision};
 use quorate_testkit::MemoryStore;
 use std::{
@@ -323,7 +321,7 @@ impl World {
         &mut self,
         member: usize,
         local_id: LocalRequestId,
-        answer: Result<MemberAnswer, RequestError>,
+        answer: Result<MemberReply, RequestError>,
     ) {
         let process = self.members[member].process.as_mut().expect("runs");
         let Some(pending) = process.pending.remove(&local_id) else {
@@ -358,15 +356,15 @@ impl World {
             return self.on_roster_read(op, answer);
         }
         let answer = match answer {
-            Ok(MemberAnswer::Reply(reply)) => match self.complete(member, reply) {
-                Ok(reply) => Ok(MemberAnswer::Reply(reply)),
+            Ok(MemberReply::Applied(reply)) => match self.complete(member, reply) {
+                Ok(reply) => Ok(MemberReply::Applied(reply)),
                 // The client discards an incomplete response.
                 Err(_) => return self.reply(op, Outcome::Unknown),
             },
             other => other,
         };
         let outcome = match answer {
-            Ok(MemberAnswer::Reply(reply)) => match convert::response(&reply) {
+            Ok(MemberReply::Applied(reply)) => match convert::response(&reply) {
                 Some(response) => Outcome::Ok { response, rank: pending.rank.map(|rank| rank.0) },
                 None => {
                     return self
@@ -374,12 +372,12 @@ impl World {
                         .report(Checker::Health, || format!("{local_id} got the response {reply:?}"));
                 }
             },
-            Ok(MemberAnswer::Ready) => return self.serve(member, op, pending),
-            Ok(MemberAnswer::Lease(time)) => {
+            Ok(MemberReply::Ready) => return self.serve(member, op, pending),
+            Ok(MemberReply::Lease(time)) => {
                 let seconds = time.map(|time| (time.ttl_s, time.remaining_s));
                 Outcome::Ok { response: Response::LeaseTime { seconds }, rank: None }
             }
-            Ok(MemberAnswer::Transferred) => unreachable!("only the simulator itself transfers leadership"),
+            Ok(MemberReply::Transferred) => unreachable!("only the simulator itself transfers leadership"),
             Err(RequestError::OutcomeUnknown { .. }) => Outcome::Unknown,
             Err(error) => Outcome::Refused(convert::refused(&error)),
         };

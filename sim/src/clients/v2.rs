@@ -13,9 +13,7 @@ use crate::recording::words;
 use quorate_checker::history::OpId;
 use quorate_core::command::{Command, Reply, RequestError, prepare};
 use quorate_core::kv::auth::Caller;
-use quorate_core::member::{
-    Answer as MemberAnswer, Body, LocalRequestId, LogInput, Request as MemberRequest,
-};
+use quorate_core::member::{Body, LocalRequestId, LogInput, MemberReply, Request as MemberRequest};
 use quorate_core::types::{Term, WallMs};
 use quorate_core::v2::{
     self, Change, Compare, Condition, Delete, Listing, NodePath, Request, WatchPoint, Write,
@@ -302,13 +300,13 @@ impl World {
         member: usize,
         op: OpId,
         call: PendingRequest,
-        answer: Result<MemberAnswer, RequestError>,
+        answer: Result<MemberReply, RequestError>,
     ) {
         let outcome = match answer {
-            Ok(MemberAnswer::Reply(Reply::V2(done))) => {
+            Ok(MemberReply::Applied(Reply::V2(done))) => {
                 Outcome::Changed(done.map(|event| (*event.expect("a client's change has an event")).clone()))
             }
-            Ok(MemberAnswer::Ready) => {
+            Ok(MemberReply::Ready) => {
                 let view = &self.members[member].process.as_ref().expect("runs").view;
                 self.checks.on_read_answered(member, op, call.committed, view.applied().index);
                 let Some(Route::V2Get { path, recursive }) = call.route else {

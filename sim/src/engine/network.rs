@@ -234,18 +234,18 @@ pub fn digest(envelope: &Envelope, mix: &mut impl FnMut(u64)) {
         }
         Message::Raft(RaftMessage::Vote { granted }) => mix(9 ^ u64::from(*granted) << 8),
         Message::Forward(ForwardMessage::Request(proposals)) => mix(10 ^ (proposals.len() as u64) << 8),
-        Message::Forward(ForwardMessage::Refused { requests, .. }) => mix(11 ^ (requests.len() as u64) << 8),
+        Message::Forward(ForwardMessage::Rejected { requests, .. }) => mix(11 ^ (requests.len() as u64) << 8),
         Message::Forward(ForwardMessage::Change(reconfiguration)) => {
             mix(21 ^ reconfiguration.request.sequence << 8)
         }
         Message::Lease(LeaseMessage::Request(calls)) => mix(18 ^ (calls.len() as u64) << 8),
         Message::Lease(LeaseMessage::Reply(answers)) => mix(19 ^ (answers.len() as u64) << 8),
-        Message::Lease(LeaseMessage::Refused(ids)) => mix(20 ^ (ids.len() as u64) << 8),
+        Message::Lease(LeaseMessage::Rejected(ids)) => mix(20 ^ (ids.len() as u64) << 8),
         Message::Read(ReadMessage::Request(reads)) => mix(12 ^ (reads.len() as u64) << 8),
         Message::Read(ReadMessage::Reply { reads, index }) => {
             mix(13 ^ (reads.len() as u64) << 8 ^ index.0 << 32)
         }
-        Message::Read(ReadMessage::Refused { reads }) => mix(14 ^ (reads.len() as u64) << 8),
+        Message::Read(ReadMessage::Rejected { reads }) => mix(14 ^ (reads.len() as u64) << 8),
         Message::Raft(RaftMessage::TimeoutNow) => mix(15),
         Message::Snapshot(SnapshotMessage::Offer(snapshot)) => {
             mix(16 ^ snapshot.id.number << 8 ^ snapshot.last.index.0 << 32)

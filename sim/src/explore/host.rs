@@ -218,7 +218,7 @@ impl Host {
                 ConsensusEffect::InvalidMessage { .. } => output.invalid = Some(effect.to_string()),
                 ConsensusEffect::Wal(WalWork::Prepare { .. })
                 | ConsensusEffect::RoleChanged { .. }
-                | ConsensusEffect::Refuse(..) => {}
+                | ConsensusEffect::Reject(..) => {}
                 effect => unreachable!("the exploration has no model for this effect: {effect}"),
             }
         }

@@ -18,7 +18,7 @@ use quorate_checker::history::OpId;
 use quorate_core::command::{Command, Member as Listed, MemberAttributes, Reply, RequestError, prepare};
 use quorate_core::consensus::{Configuration, MembershipChange};
 use quorate_core::kv::auth::Caller;
-use quorate_core::member::{Answer, Body, LogInput, Request};
+use quorate_core::member::{Body, LogInput, MemberReply, Request};
 use quorate_core::types::{LogIndex, MemberId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -289,9 +289,9 @@ impl World {
         self.after(delay, Event::Restart { member, incarnation });
     }
 
-    pub(crate) fn on_reconfigured(&mut self, op: OpId, answer: Result<Answer, RequestError>) {
+    pub(crate) fn on_reconfigured(&mut self, op: OpId, answer: Result<MemberReply, RequestError>) {
         let outcome = match answer {
-            Ok(Answer::Reply(Reply::Members(members))) => Ok(members),
+            Ok(MemberReply::Applied(Reply::Members(members))) => Ok(members),
             Ok(answer) => {
                 return self.checks.report(Checker::Membership, || {
                     format!("a membership change got the response {answer:?}")

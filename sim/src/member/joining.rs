@@ -10,7 +10,7 @@ use quorate_core::cluster::admission::Roster;
 use quorate_core::cluster::joining::{
     ASK_AGAIN_AFTER, CONFIRM_TIMEOUT, ClusterReply, JOIN_TIMEOUT, JoinError, Joining, Place,
 };
-use quorate_core::member::{Answer, Body, LogInput, Request};
+use quorate_core::member::{Body, LogInput, MemberReply, Request};
 use quorate_core::types::MemberId;
 use quorate_core::wal::Identity;
 use std::collections::BTreeMap;
@@ -103,7 +103,7 @@ impl World {
     pub(crate) fn on_roster_read(
         &mut self,
         op: OpId,
-        answer: Result<Answer, quorate_core::command::RequestError>,
+        answer: Result<MemberReply, quorate_core::command::RequestError>,
     ) {
         let other = (op % 1_000_000) as usize;
         let (member, of) = (other / 1_000, other % 1_000);

@@ -430,7 +430,7 @@ impl World {
                 }
                 self.send_to_state_half(member, StateInput::Log(message));
             }
-            LogEffect::Answer(local_id, answer, _) => self.on_answer(member, local_id, answer),
+            LogEffect::Reply(local_id, answer, _) => self.on_answer(member, local_id, answer),
             LogEffect::Connect(configuration) => {
                 self.members[member].process.as_mut().expect("runs").connections.configure(&configuration);
             }
@@ -444,7 +444,7 @@ impl World {
         match effect {
             StateEffect::Store(work) => self.on_store_work(member, work),
             StateEffect::Publish(view) => self.on_publish(member, view),
-            StateEffect::Answer(local_id, answer, _) => self.on_answer(member, local_id, answer),
+            StateEffect::Reply(local_id, answer, _) => self.on_answer(member, local_id, answer),
             StateEffect::Log(report) => self.send_to_log_half(member, LogInput::State(report)),
             StateEffect::ReadChunk(read) => {
                 let incarnation = self.members[member].incarnation;

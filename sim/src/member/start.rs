@@ -155,7 +155,7 @@ impl World {
                 format!("member {member} finds state {found:?}, log {log:?}: {decision:?}")
             });
         }
-        if let Start::Refuse(refused) = decision {
+        if let Start::Reject(refused) = decision {
             return self.on_start_refused(member, refused, &log.err().map(|(_, why)| why), &state);
         }
         if !matches!(decision, Start::GoOn | Start::BeginAsNew)

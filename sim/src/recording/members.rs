@@ -530,7 +530,7 @@ impl Observer<'_> {
             }
             LogEffect::Event(MemberEvent::Opened) => self.note(Kind::Role, "has synced its incarnation"),
             LogEffect::Event(event) => self.note(Kind::Milestone, &format!("reports: {event}")),
-            LogEffect::Answer(local_id, answer, _) => self.on_answer(*local_id, answer.as_ref().err()),
+            LogEffect::Reply(local_id, answer, _) => self.on_answer(*local_id, answer.as_ref().err()),
             LogEffect::Fatal(reason) => self.note(Kind::Milestone, &format!("stops itself: {reason}")),
             _ => {}
         }
@@ -547,7 +547,7 @@ impl Observer<'_> {
                 let text = format!("may delete its garbage for good; its state is synced at index {synced}");
                 self.note(Kind::Store, &text);
             }
-            StateEffect::Answer(local_id, answer, _) => self.on_answer(*local_id, answer.as_ref().err()),
+            StateEffect::Reply(local_id, answer, _) => self.on_answer(*local_id, answer.as_ref().err()),
             StateEffect::Fatal(reason) => self.note(Kind::Milestone, &format!("stops itself: {reason}")),
             _ => {}
         }

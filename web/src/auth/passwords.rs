@@ -92,7 +92,7 @@ impl Passwords {
         connection: Option<&Connection>,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, RequestError> {
-        let places = self.limits.claim(Pool::Logins, connection).or_refuse(1)?;
+        let places = self.limits.claim(Pool::Logins, connection).or_reject(1)?;
         let turns = self.limits.claim(Pool::PasswordTurns, connection).wait_for(1);
         let turns = match connection {
             Some(connection) => tokio::select! {
@@ -151,7 +151,7 @@ mod tests {
     #[tokio::test]
     async fn a_waiting_login_uses_the_result_of_an_earlier_one() {
         let passwords = cheap();
-        let earlier = passwords.limits.claim(Pool::PasswordTurns, None).or_refuse(1);
+        let earlier = passwords.limits.claim(Pool::PasswordTurns, None).or_reject(1);
         // No password has this hash, so only the memory can confirm it.
         let waiting = passwords.verify(b"secret".to_vec(), Some("no hash".into()), None);
         let succeed = async {
@@ -177,7 +177,7 @@ mod tests {
         let waiting = passwords
             .limits
             .claim(Pool::Logins, None)
-            .or_refuse(PASSWORDS_WAITING_MAX)
+            .or_reject(PASSWORDS_WAITING_MAX)
             .expect("no login is waiting");
         let rejected = Err(RequestError::TooManyRequests(Limit::PasswordsWaiting));
         assert_eq!(passwords.hash(b"secret".to_vec(), None).await, rejected);
@@ -211,7 +211,7 @@ mod tests {
         let working = passwords
             .limits
             .claim(Pool::PasswordTurns, None)
-            .or_refuse(1)
+            .or_reject(1)
             .expect("no password is being hashed");
         gone.mark_disconnected();
         assert_eq!(passwords.hash(b"secret".to_vec(), Some(&gone)).await, Err(RequestError::timed_out()));

@@ -103,21 +103,21 @@ async fn ask<B: Backend, A: DeserializeOwned>(
 
 /// Answers the question of a member.
 pub(crate) async fn answer<B: Backend>(service: &Service<B>, question: &[u8]) -> Vec<u8> {
-    let refuse = |reason: String| encode(&Err::<(), _>(reason));
+    let reject = |reason: String| encode(&Err::<(), _>(reason));
     let status = service.backend.status();
     let Question { cluster, to, topic } = match serde_json::from_slice(question) {
         Ok(question) => question,
-        Err(error) => return refuse(format!("cannot read the question: {error}")),
+        Err(error) => return reject(format!("cannot read the question: {error}")),
     };
     if (cluster, to.0) != (status.cluster.0, status.raft.member) {
-        return refuse("another member answers at this peer URL".into());
+        return reject("another member answers at this peer URL".into());
     }
     match topic {
         Topic::Report { with_events } => {
             let service = service.clone();
             // The host's thread for peers also sends heartbeats, and there may be thousands of events.
             let encoded = move || encode(&Ok::<_, ()>(report(&service, with_events)));
-            tokio::task::spawn_blocking(encoded).await.unwrap_or_else(|error| refuse(error.to_string()))
+            tokio::task::spawn_blocking(encoded).await.unwrap_or_else(|error| reject(error.to_string()))
         }
         Topic::TransferTo(target) => {
             let transferred = service.backend.transfer(target.0, Context::internal(None)).await;

@@ -1,4 +1,4 @@
-//! Slow requests, refusals and connected clients of this member. Only root sees them, because they name the
+//! Slow requests, rejections and connected clients of this member. Only root sees them, because they name the
 //! keys and addresses of all users.
 
 use super::endpoint::{Served, request};
@@ -24,14 +24,14 @@ request!(RequestsRequest, "requests", changes: false);
 pub(super) async fn list<B: Backend>(service: Service<B>, _: RequestsRequest, call: Call) -> Served {
     service.require_root(&call)?;
     let (view, limits) = (service.backend.current(), service.server.limits());
-    let by_limit = limits.refusals.by_limit().filter(|(_, count)| *count > 0);
+    let by_limit = limits.rejections.by_limit().filter(|(_, count)| *count > 0);
     let by_limit = by_limit.map(|(limit, count)| json!({ "limit": limit.name(), "count": count }));
-    let by_client = limits.refusals.by_client().into_iter().map(|((id, limit), refused)| {
+    let by_client = limits.rejections.by_client().into_iter().map(|((id, limit), rejected)| {
         json!({
             "client": name(id, view.auth()),
             "limit": limit.name(),
-            "count": refused.count,
-            "last_ms": unix_ms(refused.last),
+            "count": rejected.count,
+            "last_ms": unix_ms(rejected.last),
         })
     });
     let mut clients = limits.clients.connected();

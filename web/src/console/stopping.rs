@@ -139,21 +139,21 @@ mod tests {
 
     #[test]
     fn an_unhealthy_voter_does_not_count() {
-        let refused = |problem| {
+        let rejected = |problem| {
             (false, format!("Without it, 1 of 3 voters are ready; the cluster needs 2. m3 {problem}."))
         };
-        assert_eq!(verdict(2, |_| Err("refused".into())), refused("does not answer"));
+        assert_eq!(verdict(2, |_| Err("refused".into())), rejected("does not answer"));
         assert_eq!(
             verdict(2, |report| Ok(Report { applied_index: 3_999, ..report })),
-            refused("is far behind")
+            rejected("is far behind")
         );
         assert_eq!(
             verdict(2, |report| Ok(Report { leader: None, ..report })),
-            refused("does not follow the leader")
+            rejected("does not follow the leader")
         );
         assert_eq!(
             verdict(2, |report| Ok(Report { is_diverged: true, ..report })),
-            refused("is being repaired")
+            rejected("is being repaired")
         );
     }
 }

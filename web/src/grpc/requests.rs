@@ -111,7 +111,7 @@ impl Requests {
 
     /// Counts the message as a part of its open call, so that other large requests need not wait for it.
     pub fn count_as_call(&mut self, bytes: usize) -> Result<(), ApiError> {
-        self.reserved = Some(self.claim(Pool::Calls).or_refuse(bytes)?);
+        self.reserved = Some(self.claim(Pool::Calls).or_reject(bytes)?);
         Ok(())
     }
 
@@ -218,7 +218,7 @@ impl Requests {
             self.reserved = Some(whole);
         } else {
             // One window arrives in any case.
-            self.reserved = Some(self.claim(Pool::Calls).or_refuse(length.min(window))?);
+            self.reserved = Some(self.claim(Pool::Calls).or_reject(length.min(window))?);
             self.waiting = (bytes > window).then(|| whole.wait_for(bytes).boxed());
         }
         Ok(())

@@ -29,7 +29,7 @@ pub(super) fn admit(
     connection: Option<&Connection>,
 ) -> Result<RpcPermit, RequestError> {
     let Some(open) = connection else { return Ok(None) };
-    let reserve = || limits.claim(Pool::Calls, connection).or_refuse(STREAM_BYTES);
+    let reserve = || limits.claim(Pool::Calls, connection).or_reject(STREAM_BYTES);
     let reserved = (open.open_calls() >= UNCOUNTED_STREAMS).then(reserve).transpose()?;
     Ok(Some((open.open_call(), reserved)))
 }
@@ -39,7 +39,7 @@ pub(super) fn reserve_window(
     limits: &Arc<Limits>,
     connection: Option<&Connection>,
 ) -> Result<Option<Reservation>, RequestError> {
-    let reserve = |_| limits.claim(Pool::Calls, connection).or_refuse(limits.options.stream_window_bytes());
+    let reserve = |_| limits.claim(Pool::Calls, connection).or_reject(limits.options.stream_window_bytes());
     connection.filter(|open| open.open_calls() > UNCOUNTED_STREAMS).map(reserve).transpose()
 }
 

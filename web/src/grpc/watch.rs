@@ -145,7 +145,7 @@ impl<B: Backend> WatchStream<B> {
                         self.open_watches.add(if response.created { 1 } else { -1 });
                     }
                     if let Some(Canceled::TooManyWatches(limit)) = response.canceled {
-                        self.service.server.limits().refusals.add(limit.limit(), self.client);
+                        self.service.server.limits().rejections.add(limit.limit(), self.client);
                     }
                     let message = convert::watch_response(&self.service.backend.status(), &response);
                     if response.created && let Ok((audit_entry, _span)) = self.audit_entries.try_recv() {

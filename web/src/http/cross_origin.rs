@@ -1,5 +1,5 @@
 //! Recognises requests that a page of another site has made a browser send (cross-site request forgery).
-//! A browser sends some of them without asking the server first, so the server must refuse them itself.
+//! A browser sends some of them without asking the server first, so the server must reject them itself.
 
 use crate::options::cors::Cors;
 use actix_web::http::header::{HOST, HeaderMap, HeaderValue, ORIGIN};

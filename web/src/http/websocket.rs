@@ -96,14 +96,14 @@ pub(crate) fn serve(
     handler: impl FnOnce(HttpRequest, Payload) -> LocalBoxFuture<'static, HttpResponse>,
 ) -> HttpResponse {
     let header = |name| request.headers().get(name);
-    let refuse = |status, why: &'static str| {
+    let reject = |status, why: &'static str| {
         HttpResponse::build(status).insert_header((SEC_WEBSOCKET_VERSION, VERSION)).body(why)
     };
     let Some(key) = header(SEC_WEBSOCKET_KEY) else {
-        return refuse(StatusCode::BAD_REQUEST, "the header Sec-WebSocket-Key is missing\n");
+        return reject(StatusCode::BAD_REQUEST, "the header Sec-WebSocket-Key is missing\n");
     };
     if header(SEC_WEBSOCKET_VERSION).is_none_or(|version| version != VERSION) {
-        return refuse(
+        return reject(
             StatusCode::UPGRADE_REQUIRED,
             "unsupported WebSocket version: only version 13 is supported\n",
         );

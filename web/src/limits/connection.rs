@@ -131,19 +131,19 @@ impl Connection {
     /// As [`Self::close`], because of a limit.
     pub fn close_for(&self, limit: Limit, why: &'static str) {
         if self.close_reason().is_none() {
-            self.refused(limit);
+            self.rejected(limit);
         }
         self.close(why);
     }
 
     /// For the host: counts a connection that it closes because of a limit.
-    pub fn refused(&self, limit: Limit) {
-        self.0.limits.refusals.add(limit, Some(self.client_id()));
+    pub fn rejected(&self, limit: Limit) {
+        self.0.limits.rejections.add(limit, Some(self.client_id()));
     }
 
     /// For the host: counts a limit that makes the client wait.
     pub fn delayed(&self, limit: Limit) {
-        self.0.limits.refusals.add_delay(limit);
+        self.0.limits.rejections.add_delay(limit);
     }
 
     /// The client at the other end.

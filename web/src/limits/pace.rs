@@ -102,7 +102,7 @@ impl Limits {
         {
             // Work that is not paced passes meanwhile.
             reserved.resize(0);
-            self.refusals.add_delay(Limit::Pacing);
+            self.rejections.add_delay(Limit::Pacing);
             let enter = async {
                 let gate = Arc::clone(&pace.gates[usize::from(pool == Pool::LargeWrites)]).lock_owned().await;
                 if *gate > Instant::now() {

@@ -143,7 +143,7 @@ impl Reservation {
     }
 
     /// For what takes its memory even while it waits. One connection may use the whole share of its client.
-    pub fn or_refuse(mut self, amount: usize) -> Result<Self, RequestError> {
+    pub fn or_reject(mut self, amount: usize) -> Result<Self, RequestError> {
         if self.accounts().rev().take(2).any(|account| self.room_in(account) == 0) {
             return Err(RequestError::TooManyRequests(self.pool.limit()));
         }
@@ -163,7 +163,7 @@ impl Reservation {
         if self.try_resize(amount) {
             return self;
         }
-        self.limits.refusals.add_delay(self.pool.limit());
+        self.limits.rejections.add_delay(self.pool.limit());
         spawned(Box::pin(self.wait_in_line(amount))).await
     }
 

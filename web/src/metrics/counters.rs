@@ -68,7 +68,7 @@ pub(crate) struct Counters {
     pub v2_watchers: Gauge,
     pub v2_watch_requests: Counter,
     pub v2_reads: V2Reads,
-    pub v2_reads_refused: V2Reads,
+    pub v2_reads_rejected: V2Reads,
     /// Latest result of each health check, by name and endpoint.
     pub checks: Family<[(&'static str, &'static str); 2], Gauge>,
     /// Number of health checks, by name, result and endpoint.
@@ -97,7 +97,7 @@ impl Counters {
         registry.register(
             "etcd_debugging_store_reads_failed",
             "Failed reads of the v2 tree by this member",
-            counters.v2_reads_refused.0.clone(),
+            counters.v2_reads_rejected.0.clone(),
         );
         registry.register(
             "etcd_server_healthcheck",

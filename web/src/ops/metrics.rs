@@ -158,16 +158,16 @@ fn current_values<B: Backend>(service: &Service<B>) -> Registry {
         }
     }
     registry.register("etcd_debugging_store_writes", "Changes of the v2 tree, with failed ones", writes);
-    let refused = Family::<Labels, Counter>::default();
+    let rejected = Family::<Labels, Counter>::default();
     for (reason, count) in
         REASONS.into_iter().zip(raft.led.rejected_promotions).filter(|(_, count)| *count > 0)
     {
-        refused.get_or_create(&vec![("Reason", reason.to_owned())]).inc_by(count);
+        rejected.get_or_create(&vec![("Reason", reason.to_owned())]).inc_by(count);
     }
     registry.register(
         "etcd_server_learner_promote_failures",
         "Rejected promotions of learners while this member led",
-        refused,
+        rejected,
     );
 
     let mut family = |name: &str, help: &str, rows: Vec<Labels>| {

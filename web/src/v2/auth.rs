@@ -143,7 +143,8 @@ pub(super) async fn permitted<B: Backend>(
     path: &NodePath,
     access: Access,
 ) -> Result<Caller, Error> {
-    let failed = |refusal: RequestError| from_api_error(service.server.counted(refusal, request.conn_data()));
+    let failed =
+        |rejection: RequestError| from_api_error(service.server.counted(rejection, request.conn_data()));
     if !is_admitted(service, view, request).await.map_err(failed)? {
         return Err(Error::of_request(ErrorCode::Unauthorized, GUARDED.into()));
     }

@@ -90,8 +90,8 @@ fn bad_escape(encoded: &str) -> Option<&str> {
 }
 
 fn check_escapes(encoded: &str) -> Result<(), Error> {
-    let refuse = |escape| Error::of_request(ErrorCode::InvalidForm, format!("invalid URL escape {escape:?}"));
-    bad_escape(encoded).map_or(Ok(()), |escape| Err(refuse(escape)))
+    let reject = |escape| Error::of_request(ErrorCode::InvalidForm, format!("invalid URL escape {escape:?}"));
+    bad_escape(encoded).map_or(Ok(()), |escape| Err(reject(escape)))
 }
 
 impl Form {
@@ -120,12 +120,12 @@ impl Form {
         self.0.get(name).cloned().unwrap_or_default()
     }
 
-    fn flag(&self, name: &str, refuse: impl FnOnce() -> Error) -> Result<Option<bool>, Error> {
+    fn flag(&self, name: &str, reject: impl FnOnce() -> Error) -> Result<Option<bool>, Error> {
         match self.get(name) {
             None => Ok(None),
             Some("1" | "t" | "T" | "TRUE" | "true" | "True") => Ok(Some(true)),
             Some("0" | "f" | "F" | "FALSE" | "false" | "False") => Ok(Some(false)),
-            Some(_) => Err(refuse()),
+            Some(_) => Err(reject()),
         }
     }
 

@@ -78,7 +78,7 @@ fn leader_stats<B: Backend>(service: &Service<B>) -> HttpResponse {
 fn store_stats<B: Backend>(service: &Service<B>) -> HttpResponse {
     let (counts, own) = (service.backend.current().v2_counts(), &service.server.metrics().counters);
     let mut text =
-        format!(r#"{{"getsSuccess":{},"getsFail":{}"#, own.v2_reads.sum(), own.v2_reads_refused.sum());
+        format!(r#"{{"getsSuccess":{},"getsFail":{}"#, own.v2_reads.sum(), own.v2_reads_rejected.sum());
     for (name, action) in [
         ("sets", Action::Set),
         ("delete", Action::Delete),

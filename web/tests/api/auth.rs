@@ -237,10 +237,10 @@ async fn revoking_a_permission_cancels_watches() {
     let responses = WatchClient::new(secured.routes.clone()).watch(with(&secured.alice, requests)).await;
     let mut responses = responses.expect("a stream").into_inner();
     let mut next = async || responses.message().await.expect("it goes on").expect("it goes on");
-    let refused = next().await;
-    assert_eq!((refused.watch_id, refused.created, refused.canceled), (-1, true, true));
+    let rejected = next().await;
+    assert_eq!((rejected.watch_id, rejected.created, rejected.canceled), (-1, true, true));
     assert_eq!(
-        refused.cancel_reason,
+        rejected.cancel_reason,
         "rpc error: code = PermissionDenied desc = etcdserver: permission denied"
     );
     assert!(next().await.created);

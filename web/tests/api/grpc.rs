@@ -669,17 +669,17 @@ async fn invalid_watches_are_canceled_without_ending_the_stream() {
     fill(&local, 3).await;
     kv(&local).compact(pb::CompactionRequest { revision: 3, physical: false }).await.expect("compacted");
     let mut watching = Watching::open(&local, false).await;
-    let refused = watching
+    let rejected = watching
         .create(pb::WatchCreateRequest { key: "b".into(), range_end: "a".into(), ..Default::default() })
         .await;
-    assert_eq!((refused.watch_id, refused.created, refused.canceled), (-1, true, true));
-    assert_eq!(refused.cancel_reason, "mvcc: watcher range is empty");
-    let refused = watching.create(pb::WatchCreateRequest { start_revision: -1, ..watch_everything() }).await;
+    assert_eq!((rejected.watch_id, rejected.created, rejected.canceled), (-1, true, true));
+    assert_eq!(rejected.cancel_reason, "mvcc: watcher range is empty");
+    let rejected = watching.create(pb::WatchCreateRequest { start_revision: -1, ..watch_everything() }).await;
     assert_eq!(
-        (refused.watch_id, refused.created, refused.canceled, refused.compact_revision),
+        (rejected.watch_id, rejected.created, rejected.canceled, rejected.compact_revision),
         (-1, true, true, 0)
     );
-    assert_eq!(refused.cancel_reason, "etcdserver: mvcc: required revision has been compacted");
+    assert_eq!(rejected.cancel_reason, "etcdserver: mvcc: required revision has been compacted");
     let created = watching.create(pb::WatchCreateRequest { start_revision: 2, ..watch_everything() }).await;
     assert_eq!((created.watch_id, created.created, created.canceled), (0, true, false));
     let compacted = watching.next_response().await;

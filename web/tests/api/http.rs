@@ -289,8 +289,8 @@ async fn downgrades_are_validated_and_never_started() {
             assert_eq!(ask(&body).await, returned(400, text), "{body}");
         }
     }
-    let refused = returned(501, "Downgrade ENABLE is not supported by this release");
-    assert_eq!(ask(r#"{"action": "ENABLE", "version": "3.6"}"#).await, refused);
+    let rejected = returned(501, "Downgrade ENABLE is not supported by this release");
+    assert_eq!(ask(r#"{"action": "ENABLE", "version": "3.6"}"#).await, rejected);
     assert_eq!(ask(r#"{"action": 7}"#).await, returned(500, "etcdserver: unknown method"));
 }
 

@@ -56,10 +56,10 @@ async fn put_unfinished(routes: &mut Routes, body: tonic::body::Body) -> tonic::
         .header("content-type", "application/grpc")
         .body(body)
         .expect("a request");
-    refused(routes, request).await
+    rejected(routes, request).await
 }
 
-async fn refused(routes: &Routes, request: http::Request<tonic::body::Body>) -> tonic::Status {
+async fn rejected(routes: &Routes, request: http::Request<tonic::body::Body>) -> tonic::Status {
     let answer = tower::ServiceExt::oneshot(routes.clone(), request).await.expect("answered");
     tonic::Status::from_header_map(answer.headers()).expect("refused")
 }

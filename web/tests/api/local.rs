@@ -7,7 +7,7 @@ use quorate_core::{
     kv::lease::{LeaseCall, LeaseTime},
     machine::{Machine, MachineLimits, MachineSettings, View},
     member::{
-        self, Answer, Body, LocalRequestId, LogEffect, LogHalf, LogInput, MemberLimits, MemberSettings,
+        self, Body, LocalRequestId, LogEffect, LogHalf, LogInput, MemberLimits, MemberReply, MemberSettings,
         Request, StateEffect, StateHalf, StateInput, StoreDone, StoreWork, WalDone, WalWork,
     },
     types::{
@@ -63,7 +63,7 @@ struct Host {
     /// Inputs that are not yet processed, in order.
     inputs: VecDeque<Input>,
     requests_sent: u64,
-    answers: BTreeMap<LocalRequestId, Result<Answer, RequestError>>,
+    answers: BTreeMap<LocalRequestId, Result<MemberReply, RequestError>>,
     streams: BTreeMap<StreamId, Client>,
     streams_opened: u64,
     /// Number of ids given to new members.
@@ -247,7 +247,7 @@ impl Host {
     }
 
     /// Sends a request to the member, and lets time pass until there is a reply.
-    fn request(&mut self, body: Body, context: Context) -> Result<Answer, RequestError> {
+    fn request(&mut self, body: Body, context: Context) -> Result<MemberReply, RequestError> {
         self.requests_sent += 1;
         let local_id = LocalRequestId(self.requests_sent);
         let deadline = context
@@ -317,7 +317,7 @@ impl Host {
                 }
                 LogEffect::Wal(WalWork::Read { .. }) => unreachable!("no other member needs entries"),
                 LogEffect::State(order) => self.inputs.push_back(Input::State(StateInput::Log(order))),
-                LogEffect::Answer(local_id, answer, _) => drop(self.answers.insert(local_id, answer)),
+                LogEffect::Reply(local_id, answer, _) => drop(self.answers.insert(local_id, answer)),
                 LogEffect::Wal(WalWork::Prepare { .. })
                 | LogEffect::Send(_)
                 | LogEffect::Connect(_)
@@ -350,7 +350,7 @@ impl Host {
                     });
                     self.step_hub(HubInput::<MemoryStore>::Published(view));
                 }
-                StateEffect::Answer(local_id, answer, _) => drop(self.answers.insert(local_id, answer)),
+                StateEffect::Reply(local_id, answer, _) => drop(self.answers.insert(local_id, answer)),
                 StateEffect::Log(report) => self.inputs.push_back(Input::Log(LogInput::State(report))),
                 StateEffect::Store(_)
                 | StateEffect::ReadChunk(_)
@@ -423,7 +423,7 @@ impl Backend for Local {
             context.request_bytes,
             MAX_REQUEST_BYTES,
         )?;
-        host.request(Body::Propose(prepared), context).map(Answer::into_reply)
+        host.request(Body::Propose(prepared), context).map(MemberReply::into_reply)
     }
 
     async fn view(
@@ -444,7 +444,7 @@ impl Backend for Local {
     }
 
     async fn lease(&self, call: LeaseCall, context: Context) -> Result<Option<LeaseTime>, RequestError> {
-        self.host().request(Body::Lease(call), context).map(Answer::into_lease_time)
+        self.host().request(Body::Lease(call), context).map(MemberReply::into_lease_time)
     }
 
     fn watch(&self, _: Context) -> (WatchSender, WatchReceiver) {

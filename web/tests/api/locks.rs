@@ -132,8 +132,8 @@ async fn a_client_leaves_the_lock_queue_at_its_deadline() {
     lock(local.clone(), 1).await.expect("free");
     let mut request = Request::new(LockRequest { name: "l".into(), lease: 2 });
     request.set_timeout(Duration::from_millis(500));
-    let refused = received(LockClient::new(routes(&local)).lock(request).await);
-    assert_eq!(refused, (Code::DeadlineExceeded, "context deadline exceeded".to_owned()));
+    let rejected = received(LockClient::new(routes(&local)).lock(request).await);
+    assert_eq!(rejected, (Code::DeadlineExceeded, "context deadline exceeded".to_owned()));
     until_queue_is(&local, "l", &["l/1"]).await;
 }
 

@@ -85,8 +85,8 @@ async fn concurrent_snapshots_are_limited_and_learners_serve_them() {
     for _ in 0..SNAPSHOTS_MAX {
         saving.push(begin(routes.clone()).await.expect("a stream"));
     }
-    let refused = begin(routes.clone()).await.expect_err("one more");
-    assert_eq!((refused.code(), refused.message()), (Code::Unknown, "etcdserver: too many requests"));
+    let rejected = begin(routes.clone()).await.expect_err("one more");
+    assert_eq!((rejected.code(), rejected.message()), (Code::Unknown, "etcdserver: too many requests"));
     saving.pop();
     begin(routes).await.expect("a stream");
 }

@@ -129,10 +129,10 @@ async fn only_pages_of_allowed_origins_can_connect() {
     let origins = BTreeSet::from(["https://a.example".to_owned()]);
     let server = Server::start(Options { cors: Cors::Only(origins), ..Options::default() });
     let client = |address| {
-        for (origin, refused) in
+        for (origin, rejected) in
             [(Some("https://a.example"), None), (None, None), (Some("https://b.example"), Some(403))]
         {
-            assert_eq!(connect(address, "/v3/watch", origin).err(), refused, "{origin:?}");
+            assert_eq!(connect(address, "/v3/watch", origin).err(), rejected, "{origin:?}");
         }
     };
     server.run_client(client).await;

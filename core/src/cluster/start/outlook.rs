@@ -55,7 +55,7 @@ pub fn outlook(
                 state_place.directory, state_place.found, log_place.directory, log_place.found
             ),
         ),
-        Start::Refuse(refused) => (Severity::Fatal, refused.explain(log_place, state_place)),
+        Start::Reject(rejected) => (Severity::Fatal, rejected.explain(log_place, state_place)),
     };
     Some(Finding { severity, text })
 }

@@ -45,49 +45,49 @@ fn every_combination_of_facts_has_a_decision() {
             Log::Missing,
             [
                 BeginAsNew,
-                Refuse(LogMissing),
-                Refuse(StateUnreadable),
-                Refuse(LogMissing),
-                Refuse(LogMissing),
-                Refuse(LogMissing),
-                Refuse(LogMissing),
+                Reject(LogMissing),
+                Reject(StateUnreadable),
+                Reject(LogMissing),
+                Reject(LogMissing),
+                Reject(LogMissing),
+                Reject(LogMissing),
             ],
         ),
         (
             Log::Unfinished,
             [
                 BeginAsNew,
-                Refuse(LogUnfinished),
-                Refuse(StateUnreadable),
-                Refuse(LogUnfinished),
-                Refuse(LogUnfinished),
-                Refuse(LogUnfinished),
-                Refuse(LogUnfinished),
+                Reject(LogUnfinished),
+                Reject(StateUnreadable),
+                Reject(LogUnfinished),
+                Reject(LogUnfinished),
+                Reject(LogUnfinished),
+                Reject(LogUnfinished),
             ],
         ),
         (
             Log::Damaged,
             [
-                Refuse(LogDamaged),
-                Refuse(LogDamaged),
-                Refuse(StateUnreadable),
-                Refuse(LogDamaged),
-                Refuse(LogDamaged),
-                Refuse(LogDamaged),
-                Refuse(LogDamaged),
+                Reject(LogDamaged),
+                Reject(LogDamaged),
+                Reject(StateUnreadable),
+                Reject(LogDamaged),
+                Reject(LogDamaged),
+                Reject(LogDamaged),
+                Reject(LogDamaged),
             ],
         ),
-        (Log::Unreadable, [Refuse(LogUnreadable); 7]),
-        (Log::Complete, [Replay, Replay, Refuse(StateUnreadable), GoOn, Replay, Refuse(LogTooShort), Replay]),
+        (Log::Unreadable, [Reject(LogUnreadable); 7]),
+        (Log::Complete, [Replay, Replay, Reject(StateUnreadable), GoOn, Replay, Reject(LogTooShort), Replay]),
         (
             Log::Released,
             [
                 AwaitState,
                 AwaitState,
-                Refuse(StateUnreadable),
+                Reject(StateUnreadable),
                 GoOn,
                 AwaitState,
-                Refuse(LogTooShort),
+                Reject(LogTooShort),
                 AwaitState,
             ],
         ),
@@ -95,7 +95,7 @@ fn every_combination_of_facts_has_a_decision() {
     for (log, state, others, start) in starts() {
         let (_, row) = table.iter().find(|(of, _)| *of == log).unwrap();
         let expected = row[STATES.iter().position(|of| *of == state).unwrap()];
-        let expected = if expected == AwaitState && !others { Refuse(StateLost) } else { expected };
+        let expected = if expected == AwaitState && !others { Reject(StateLost) } else { expected };
         assert_eq!(start, expected, "{log:?} {state:?} others: {others}");
     }
 }
@@ -105,9 +105,9 @@ fn unreadable_data_never_counts_as_lost() {
     for (log, state, _, start) in
         starts().filter(|(log, state, ..)| *log == LogFound::Unreadable || *state == StateFound::Unreadable)
     {
-        let Start::Refuse(refused) = start else { panic!("{log:?} {state:?}: {start:?}") };
+        let Start::Reject(rejected) = start else { panic!("{log:?} {state:?}: {start:?}") };
         let place = Place { directory: "/data", found: "Too many open files" };
-        assert!(refused.explain(place, place).contains("Nothing was changed, and the data may be intact"));
+        assert!(rejected.explain(place, place).contains("Nothing was changed, and the data may be intact"));
     }
 }
 
@@ -118,8 +118,8 @@ fn every_error_names_directory_fault_and_remedy() {
         Place { directory: "/state", found: "found-state" },
     );
     for (.., start) in starts() {
-        let Start::Refuse(refused) = start else { continue };
-        let text = refused.explain(log, state);
+        let Start::Reject(rejected) = start else { continue };
+        let text = rejected.explain(log, state);
         let remedies = ["start this member again", "Restore the ", "found-log"];
         assert!(
             (text.contains("/log") || text.contains("/state"))
@@ -178,7 +178,7 @@ fn state_is_compared_with_the_log_by_index_and_term() {
         "a state without a log is no new member's"
     );
     assert_eq!(StateFound::of(Err(&ReadFailed::Damaged(String::new())), Some(&log)), StateFound::Damaged);
-    assert_eq!(StateFound::of(Err(&ReadFailed::Refused(String::new())), Some(&log)), StateFound::Unreadable);
+    assert_eq!(StateFound::of(Err(&ReadFailed::Rejected(String::new())), Some(&log)), StateFound::Unreadable);
 }
 
 #[test]

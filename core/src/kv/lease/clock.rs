@@ -44,7 +44,7 @@ impl Default for LeaseLimits {
 }
 
 /// Pause before the next expiry after one was rejected, as happens while the alarm `CORRUPT` is raised.
-const REFUSED_PAUSE: Duration = Duration::from_secs(5);
+const REJECTED_PAUSE: Duration = Duration::from_secs(5);
 
 /// The reply to a lease request, with the id of the request. `None` means that the lease does not exist.
 pub(crate) type Answered = (ReadId, Option<LeaseTime>);
@@ -264,7 +264,7 @@ impl LeaseClock {
         }
         let Some(timing) = tenure.timings.get(&id).copied() else { return };
         match timing.pending {
-            Some(Pending::Expiry) => tenure.paused_until = now + REFUSED_PAUSE,
+            Some(Pending::Expiry) => tenure.paused_until = now + REJECTED_PAUSE,
             Some(Pending::Checkpoint) => {}
             Some(Pending::Clearing) | None => return,
         }

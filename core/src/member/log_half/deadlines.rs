@@ -38,13 +38,13 @@ impl LogHalf {
         for (local_id, timeline, what) in self.reads.overdue(now) {
             match what {
                 Overdue::TimedOut => {
-                    out.push(LogEffect::Answer(local_id, Err(RequestError::TimedOut), timeline))
+                    out.push(LogEffect::Reply(local_id, Err(RequestError::TimedOut), timeline))
                 }
                 Overdue::Again { require_leader } => match self.check_serving(require_leader) {
                     Ok(()) => self.ask(now, local_id, out),
                     Err(error) => {
                         self.reads.cancel(local_id);
-                        out.push(LogEffect::Answer(local_id, Err(error), timeline));
+                        out.push(LogEffect::Reply(local_id, Err(error), timeline));
                     }
                 },
             }
@@ -57,7 +57,7 @@ impl LogHalf {
     /// Checks everything with a deadline. The remaining deadlines determine the next check.
     fn expire_requests(&mut self, now: Monotonic, out: &mut Vec<LogEffect>) {
         let timed_out =
-            |local_id, timeline| LogEffect::Answer(local_id, Err(RequestError::TimedOut), timeline);
+            |local_id, timeline| LogEffect::Reply(local_id, Err(RequestError::TimedOut), timeline);
         let due = &mut self.due;
         self.early.retain(|(deadline, request)| {
             let over = due.is_over(*deadline, now);
@@ -75,7 +75,7 @@ impl LogHalf {
             // A withdrawn request will never be in a log. The outcome of any other is known to the leader
             // only.
             let error = if withdrawn { RequestError::TimedOut } else { RequestError::OutcomeUnknown };
-            self.refuse(request, Some(waiter), error, out);
+            self.reject(request, Some(waiter), error, out);
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::consensus::{ConsensusInput, LeaseMessage, Proposal};
 use crate::kv::lease::clock::{Answered, LeaseClock};
 use crate::kv::lease::{Lease, LeaseCall, LeaseChange, LeaseClockCounts, LeaseLimits};
 use crate::member::io::ToStateHalf;
-use crate::member::request::Answer;
+use crate::member::request::MemberReply;
 use crate::types::{LeaseId, LogIndex, MemberId, Monotonic, Now, ReadId, Term};
 use alloc::{
     collections::{BTreeMap, VecDeque},
@@ -106,9 +106,9 @@ impl LogHalf {
                 for calls in own.chunks(CALLS_PER_MESSAGE) {
                     self.leases.outbox.push((leader, LeaseMessage::Request(calls.to_vec())));
                 }
-                self.refuse_lease_calls(now, theirs.into_iter().map(|(caller, _)| caller));
+                self.reject_lease_calls(now, theirs.into_iter().map(|(caller, _)| caller));
             }
-            None => self.refuse_lease_calls(now, calls.into_iter().map(|(caller, _)| caller)),
+            None => self.reject_lease_calls(now, calls.into_iter().map(|(caller, _)| caller)),
         }
     }
 
@@ -154,23 +154,23 @@ impl LogHalf {
             return;
         }
         if let Some((local_id, _, timeline)) = self.reads.confirm(now, caller.sequence) {
-            out.push(LogEffect::Answer(local_id, Ok(Answer::Lease(time)), timeline));
+            out.push(LogEffect::Reply(local_id, Ok(MemberReply::Lease(time)), timeline));
         }
     }
 
     /// Rejects calls that this member cannot answer. Their callers retry.
-    fn refuse_lease_calls(&mut self, now: Now, callers: impl IntoIterator<Item = ReadId>) {
+    fn reject_lease_calls(&mut self, now: Now, callers: impl IntoIterator<Item = ReadId>) {
         let mut theirs: BTreeMap<MemberId, Vec<ReadId>> = BTreeMap::new();
         for caller in callers {
             self.leases.open -= 1;
             if caller.member == self.member {
-                self.reads.refuse(now, caller.sequence, self.settings.limits.read_retry);
+                self.reads.reject(now, caller.sequence, self.settings.limits.read_retry);
             } else {
                 theirs.entry(caller.member).or_default().push(caller);
             }
         }
         for (to, callers) in theirs {
-            self.leases.outbox.push((to, LeaseMessage::Refused(callers)));
+            self.leases.outbox.push((to, LeaseMessage::Rejected(callers)));
         }
     }
 
@@ -187,16 +187,16 @@ impl LogHalf {
             }
             LeaseMessage::Request(calls) => {
                 let callers = calls.into_iter().map(|(caller, _)| caller).collect();
-                self.leases.outbox.push((from, LeaseMessage::Refused(callers)));
+                self.leases.outbox.push((from, LeaseMessage::Rejected(callers)));
             }
             LeaseMessage::Reply(answers) => {
                 for answered in answers {
                     self.answer_lease_call(now, answered, out);
                 }
             }
-            LeaseMessage::Refused(callers) => {
+            LeaseMessage::Rejected(callers) => {
                 for caller in callers {
-                    self.reads.refuse(now, caller.sequence, self.settings.limits.read_retry);
+                    self.reads.reject(now, caller.sequence, self.settings.limits.read_retry);
                 }
             }
         }
@@ -215,7 +215,7 @@ impl LogHalf {
         let status = self.consensus.status();
         if status.leader != Some(self.member) || status.term != term {
             // Another leader confirmed the read. So this member's lease clock is no longer valid.
-            self.refuse_lease_calls(now, calls.into_iter().map(|(caller, _)| caller));
+            self.reject_lease_calls(now, calls.into_iter().map(|(caller, _)| caller));
         } else if index <= self.applied {
             self.call_clock(now, calls);
         } else {
@@ -226,9 +226,9 @@ impl LogHalf {
     }
 
     /// If the failed read was for lease calls, rejects them. Returns whether the read was for lease calls.
-    pub(super) fn on_lease_round_refused(&mut self, now: Now, sequence: u64) -> bool {
+    pub(super) fn on_lease_round_rejected(&mut self, now: Now, sequence: u64) -> bool {
         let Some((_, calls)) = self.leases.asked.remove(&sequence) else { return false };
-        self.refuse_lease_calls(now, calls.into_iter().map(|(caller, _)| caller));
+        self.reject_lease_calls(now, calls.into_iter().map(|(caller, _)| caller));
         true
     }
 
@@ -258,7 +258,7 @@ impl LogHalf {
         let asked = core::mem::take(&mut self.leases.asked).into_values().flat_map(|(_, calls)| calls);
         let confirmed = core::mem::take(&mut self.leases.confirmed).into_iter().flat_map(|(_, calls)| calls);
         callers.extend(asked.chain(confirmed).map(|(caller, _)| caller));
-        self.refuse_lease_calls(now, callers);
+        self.reject_lease_calls(now, callers);
         if let Some(term) = leads {
             let first = self.consensus.term_start().expect("this member leads");
             self.leases.clock.begin(term, first, now.monotonic);

@@ -131,12 +131,12 @@ impl<R: StateReader> StateHalf<R> {
         self.outgoing.give_up(out);
         let reads = core::mem::take(&mut self.reads);
         out.extend(reads.into_iter().map(|((_, local_id), (_, timeline))| {
-            StateEffect::Answer(local_id, Err(RequestError::Diverged), timeline)
+            StateEffect::Reply(local_id, Err(RequestError::Diverged), timeline)
         }));
         // The diverged state may have produced wrong results for these requests.
         let pending_replies = core::mem::take(&mut self.pending_replies);
         out.extend(pending_replies.into_values().map(|PendingReply { local_id, timeline, .. }| {
-            StateEffect::Answer(local_id, Err(RequestError::OutcomeUnknown), timeline)
+            StateEffect::Reply(local_id, Err(RequestError::OutcomeUnknown), timeline)
         }));
         self.ask_for_state(now, out);
     }

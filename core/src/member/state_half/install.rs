@@ -140,7 +140,7 @@ impl<R: StateReader> StateHalf<R> {
             let keeps = kept.contains(sequence);
             if !keeps {
                 let error = Err(RequestError::OutcomeUnknown);
-                out.push(StateEffect::Answer(pending.local_id, error, pending.timeline));
+                out.push(StateEffect::Reply(pending.local_id, error, pending.timeline));
             }
             keeps
         });

@@ -239,14 +239,14 @@ fn the_newer_name_of_a_flag_wins() {
 
 #[test]
 fn the_error_of_an_unsupported_flag_names_an_alternative() {
-    let refusal = |arguments: &[&str], environment: &[(&str, &str)]| {
+    let rejection = |arguments: &[&str], environment: &[(&str, &str)]| {
         let environment = environment.iter().map(|(name, value)| (name.into(), value.into()));
         Config::read(arguments.iter().map(OsString::from), environment).unwrap_err().message
     };
     let expected = "--discovery is not supported (value \"http://a.b\"): use --discovery-endpoints";
-    assert!(refusal(&["--discovery=http://a.b"], &[]).starts_with(expected));
+    assert!(rejection(&["--discovery=http://a.b"], &[]).starts_with(expected));
     assert!(
-        refusal(&[], &[("ETCD_PROXY", "on")]).starts_with("ETCD_PROXY is not supported (value \"on\"): ")
+        rejection(&[], &[("ETCD_PROXY", "on")]).starts_with("ETCD_PROXY is not supported (value \"on\"): ")
     );
 }
 

@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_that_differs_from_raft_is_refused() {
+    fn a_list_that_differs_from_raft_is_rejected() {
         let mut members = Members::default();
         let (added, none) = (change(Add, 7, LEARNER), EtcdSnapshot::default());
         members.change(&added, 1).unwrap();

@@ -214,7 +214,7 @@ impl Http2 {
                     return too_many();
                 }
             } else if let Some(pings) = self.pings.as_ref().filter(|pings| pings.is_exceeded()) {
-                connection.refused(Limit::Pings);
+                connection.rejected(Limit::Pings);
                 let is_sent = pings.goaway().is_some_and(|frame| {
                     let written = Pin::new(&mut *io).poll_write(cx, &frame);
                     matches!(written, Poll::Ready(Ok(bytes)) if bytes == frame.len())
@@ -275,7 +275,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> ClientIo<T> {
                     pings.sent(parts, bytes);
                 }
             } else if parts.first().is_some_and(|part| part.starts_with(TIMEOUT_STATUS)) {
-                self.connection.refused(Limit::HeadersTimeout);
+                self.connection.rejected(Limit::HeadersTimeout);
                 self.log_closed(HEADERS_TIMED_OUT);
             }
         }

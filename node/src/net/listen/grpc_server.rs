@@ -57,7 +57,7 @@ impl GrpcServer {
             .initial_stream_window_size(window(options.stream_window_bytes()))
             // More than the waiting requests of a client may fill, so that they never block its other requests.
             .initial_connection_window_size(window(options.streams * STREAM_BYTES));
-        Self { http2, routes, streams, warnings: Arc::new(Throttle::of_refusals()), stop }
+        Self { http2, routes, streams, warnings: Arc::new(Throttle::of_rejections()), stop }
     }
 
     /// Returns when the connection is closed. Once the member stops, the connection accepts no new RPCs, and

@@ -74,7 +74,7 @@ pub(super) struct CountedConnection<'a> {
 impl ConnectionLimiter {
     #[must_use]
     pub fn new(maximum: usize) -> Self {
-        Self { maximum: maximum.max(1), open: Mutex::default(), lines: Throttle::of_refusals() }
+        Self { maximum: maximum.max(1), open: Mutex::default(), lines: Throttle::of_rejections() }
     }
 
     /// Counts a new connection, and closes idle ones if there are too many.

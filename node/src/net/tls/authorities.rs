@@ -77,14 +77,14 @@ impl Authorities {
         certificate: &CertificateDer<'_>,
         purpose: Purpose,
         now: UnixTime,
-        refused: Error,
+        rejected: Error,
     ) -> Result<(), Error> {
-        let Ok((_, parsed)) = parse_x509_certificate(certificate) else { return Err(refused) };
+        let Ok((_, parsed)) = parse_x509_certificate(certificate) else { return Err(rejected) };
         if parsed.version() != X509Version::V1 {
             // This fails for unknown critical extensions.
             ParsedCertificate::try_from(certificate)?;
             if !parsed.is_ca() {
-                return Err(refused);
+                return Err(rejected);
             }
         }
         let now = i64::try_from(now.as_secs()).ok().and_then(|now| ASN1Time::from_timestamp(now).ok());
@@ -128,11 +128,11 @@ impl Authorities {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
         is_tls13: bool,
-        refused: Error,
+        rejected: Error,
     ) -> Result<HandshakeSignatureValid, Error> {
         let parsed = parse_x509_certificate(certificate).map(|(_, parsed)| parsed);
         let Some(parsed) = parsed.ok().filter(|parsed| parsed.version() == X509Version::V1) else {
-            return Err(refused);
+            return Err(rejected);
         };
         if is_tls13 {
             let key = SubjectPublicKeyInfoDer::from(parsed.public_key().raw);

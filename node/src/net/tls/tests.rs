@@ -121,9 +121,9 @@ async fn a_rejected_certificate_is_described_briefly() {
     let config = builder.with_root_certificates(roots).with_client_auth_cert(vec![certificate], key).unwrap();
     let (client, server) = duplex(1 << 16);
     let connector = TlsConnector::from(Arc::new(config));
-    let (_, refused) =
+    let (_, rejected) =
         tokio::join!(connector.connect("localhost".try_into().unwrap(), client), acceptor.accept(server));
-    let why = refused.unwrap_err().to_string();
+    let why = rejected.unwrap_err().to_string();
     assert!(
         why.starts_with("certificate signed by unknown authority: certificate ")
             && why.contains("CN=stranger x"),
@@ -135,27 +135,27 @@ async fn a_rejected_certificate_is_described_briefly() {
 #[test]
 fn errors_about_certificates_name_the_file() {
     let own = Own::new();
-    let refused = |settings: TlsSettings| crate::full_text(&Acceptor::new(&settings).unwrap_err());
+    let rejected = |settings: TlsSettings| crate::full_text(&Acceptor::new(&settings).unwrap_err());
     let key = own.path("key").display().to_string();
     let pair = |cert: &str, key: &str| Some(KeyPair { cert_file: own.path(cert), key_file: own.path(key) });
     assert!(
-        refused(TlsSettings { own: pair("none", "key"), ..own.settings() }).contains("/none: No such file")
+        rejected(TlsSettings { own: pair("none", "key"), ..own.settings() }).contains("/none: No such file")
     );
     assert!(
-        refused(TlsSettings { own: pair("key", "key"), ..own.settings() })
+        rejected(TlsSettings { own: pair("key", "key"), ..own.settings() })
             .contains(&format!("{key} contains no certificate in PEM format"))
     );
     assert!(
-        refused(TlsSettings { own: pair("cert", "cert"), ..own.settings() })
+        rejected(TlsSettings { own: pair("cert", "cert"), ..own.settings() })
             .contains("contains no private key in PEM format")
     );
     let other = Own::new();
     let stolen = KeyPair { cert_file: own.path("cert"), key_file: other.path("key") };
-    assert!(refused(TlsSettings { own: Some(stolen), ..own.settings() }).contains("do not match"));
+    assert!(rejected(TlsSettings { own: Some(stolen), ..own.settings() }).contains("do not match"));
     let large = own.path("large");
     fs::File::create(&large).unwrap().set_len(files::FILE_BYTES_MAX + 1).unwrap();
     assert!(
-        refused(TlsSettings { trusted_ca_file: Some(large), ..own.settings() })
+        rejected(TlsSettings { trusted_ca_file: Some(large), ..own.settings() })
             .contains("longer than 67108864 bytes")
     );
     assert!(Path::new(&key).is_file());

@@ -89,7 +89,7 @@ enum End {
     Rejection(PeerRejection),
     /// The peer has rejected this member.
     #[error("{}", match .0 {
-        HelloReply::Refused(reason) | HelloReply::Banned(reason) => format!("rejected by the peer: {reason}"),
+        HelloReply::Rejected(reason) | HelloReply::Banned(reason) => format!("rejected by the peer: {reason}"),
         HelloReply::Removed => REMOVED.into(),
         HelloReply::Accepted(_) => "unexpected reply: the peer accepted the connection twice".into(),
     })]
@@ -242,7 +242,7 @@ async fn report_rejection(transport: &Transport, reply: HelloReply) {
     let event = match reply {
         HelloReply::Banned(reason) => PeerEvent::Banned(reason),
         HelloReply::Removed => PeerEvent::Removed,
-        HelloReply::Accepted(_) | HelloReply::Refused(_) => return,
+        HelloReply::Accepted(_) | HelloReply::Rejected(_) => return,
     };
     (transport.0.settings.deliver)(event).await;
 }
@@ -297,7 +297,7 @@ async fn handshake(
     let admitted = if peer.member == member {
         transport.admit(&peer, &[])
     } else {
-        Err(PeerRejection::Refused(format!(
+        Err(PeerRejection::Rejected(format!(
             "member {} answered at a URL of member {member}; check the peer URLs with `etcdctl member list`",
             peer.member
         )))
@@ -394,7 +394,7 @@ pub(super) async fn accept(transport: Transport, listener: TcpListener, is_secur
 
 /// Logs a rejected connection, at a limited rate.
 fn reject(transport: &Transport, from: &dyn fmt::Display, why: &dyn fmt::Display) {
-    if let Some(suppressed) = transport.0.refusals.admit(Instant::now()) {
+    if let Some(suppressed) = transport.0.rejections.admit(Instant::now()) {
         tracing::warn!(
             target: "quorate", remote_addr = %from, error = %why, suppressed,
             "rejected connection on peer endpoint"
@@ -441,22 +441,22 @@ async fn accept_hello(
                 "release {} cannot read the first message of this connection: {error}",
                 env!("CARGO_PKG_VERSION")
             );
-            close_with(transport, &mut stream, HelloReply::Refused(reason)).await?;
+            close_with(transport, &mut stream, HelloReply::Rejected(reason)).await?;
             return Err(End::Frame(error));
         }
         Ok(Err(end)) => return Err(end),
         Err(_) => return Err(End::Foreign("no data received in time")),
     };
     let admitted = if let Err(reason) = certificate {
-        Err(PeerRejection::Refused(reason.to_string()))
+        Err(PeerRejection::Rejected(reason.to_string()))
     } else if hello.to == settings.member {
         transport.admit(&hello.from, &hello.peer_urls)
     } else if hello.from.cluster != settings.cluster {
         // Another cluster token changes the IDs of the members, too.
         let (member, ours, theirs) = (hello.from.member, settings.cluster, hello.from.cluster);
-        Err(PeerRejection::Refused(AdmissionError::OtherCluster { member, ours, theirs }.to_string()))
+        Err(PeerRejection::Rejected(AdmissionError::OtherCluster { member, ours, theirs }.to_string()))
     } else {
-        Err(PeerRejection::Refused(format!(
+        Err(PeerRejection::Rejected(format!(
             "this URL belongs to member {}, not to member {}; check the peer URLs with `etcdctl member list`",
             settings.member, hello.to
         )))
@@ -505,7 +505,7 @@ async fn serve(
     let member = hello.from.member;
     match end {
         End::Closed | End::Io(_) => {
-            if let Some(suppressed) = transport.0.refusals.admit(Instant::now()) {
+            if let Some(suppressed) = transport.0.rejections.admit(Instant::now()) {
                 tracing::info!(
                     target: "quorate", remote_peer_id = %member, channel = ?hello.channel, suppressed,
                     "peer connection ended"

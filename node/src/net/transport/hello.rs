@@ -50,7 +50,7 @@ pub struct Question {
 pub enum HelloReply {
     Accepted(PeerIdentity),
     /// Rejected for now.
-    Refused(String),
+    Rejected(String),
     /// Rejected: the process must not run with this data.
     Banned(String),
     /// Rejected: the member was removed from the cluster.
@@ -61,7 +61,7 @@ pub enum HelloReply {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PeerRejection {
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     #[error("{0}")]
     Banned(String),
     #[error("{REMOVED}")]
@@ -73,7 +73,7 @@ impl From<AdmissionError> for PeerRejection {
         match rejection {
             AdmissionError::Removed | AdmissionError::LeftBehind { .. } => Self::Removed,
             rejection if rejection.is_final() => Self::Banned(rejection.to_string()),
-            rejection => Self::Refused(rejection.to_string()),
+            rejection => Self::Rejected(rejection.to_string()),
         }
     }
 }
@@ -81,7 +81,7 @@ impl From<AdmissionError> for PeerRejection {
 impl PeerRejection {
     pub(super) fn into_reply(self) -> HelloReply {
         match self {
-            Self::Refused(reason) => HelloReply::Refused(reason),
+            Self::Rejected(reason) => HelloReply::Rejected(reason),
             Self::Banned(reason) => HelloReply::Banned(reason),
             Self::Removed => HelloReply::Removed,
         }
@@ -130,7 +130,7 @@ mod tests {
         };
         insta::assert_snapshot!(hex(&[&MAGIC[..], &encoded(&hello)].concat()), @"51554f524154450a2e000000e9c6cf200188ef99abc5e88c9111aab30205302e312e3003ccf7020102ac02eebb0301010a687474703a2f2f613a3101b424");
         insta::assert_snapshot!(hex(&encoded(&HelloReply::Accepted(identity()))), @"1c000000385a44c9010088ef99abc5e88c9111aab30205302e312e3003ccf7020102ac02");
-        insta::assert_snapshot!(hex(&encoded(&HelloReply::Refused("no".into()))), @"05000000e6f9dba40101026e6f");
+        insta::assert_snapshot!(hex(&encoded(&HelloReply::Rejected("no".into()))), @"05000000e6f9dba40101026e6f");
         insta::assert_snapshot!(hex(&encoded(&HelloReply::Banned("no".into()))), @"05000000df70f9c60102026e6f");
         insta::assert_snapshot!(hex(&encoded(&HelloReply::Removed)), @"02000000511c93f10103");
         let member = ClusterMember {

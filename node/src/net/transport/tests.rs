@@ -313,7 +313,7 @@ async fn a_peer_with_a_rejected_certificate_receives_the_reason() {
     let mut stream = tls.connect(&urls, Duration::from_secs(9)).await.unwrap();
     stream.write_all(&hello(1, 2)).await.unwrap();
     let (reply, _) = codec::decode::<HelloReply>(PROTOCOL, &read_all(stream).await, 4_096).unwrap();
-    assert_eq!(reply, HelloReply::Refused(expected.into()));
+    assert_eq!(reply, HelloReply::Rejected(expected.into()));
     let stranger = Transport::new(PeerSettings { tls, ..b.transport.0.settings.clone() });
     assert!(ask(&stranger, &urls, b"you".into()).await.is_err(), "its question must not be answered");
 }
@@ -515,7 +515,7 @@ async fn a_peer_of_another_cluster_is_rejected_with_the_reason() {
         (hello(1, 3), "this URL belongs to member 2, not to member 3"),
     ] {
         let bytes = read_all(connect(&b, &hello).await).await;
-        let (HelloReply::Refused(reason), _) = codec::decode::<HelloReply>(PROTOCOL, &bytes, 4_096).unwrap()
+        let (HelloReply::Rejected(reason), _) = codec::decode::<HelloReply>(PROTOCOL, &bytes, 4_096).unwrap()
         else {
             panic!("the connection was accepted")
         };
@@ -531,7 +531,7 @@ async fn a_newer_protocol_is_rejected_with_a_readable_reply() {
     codec::encode(PROTOCOL + 1, &"a hello of another form", &mut bytes);
     let bytes = read_all(connect(&b, &bytes).await).await;
     let (reply, _) = codec::decode::<HelloReply>(1, &bytes, 4_096).unwrap();
-    let HelloReply::Refused(reason) = reply else { panic!("the connection was accepted") };
+    let HelloReply::Rejected(reason) = reply else { panic!("the connection was accepted") };
     assert!(reason.contains("format version 2 is newer than 1"), "{reason}");
 }
 

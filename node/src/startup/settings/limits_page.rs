@@ -30,7 +30,7 @@ const CONSTANTS: &[(&str, &dyn Debug)] = quorate_core::named_constants! {
     crate::storage::encryption::master_keys => FILE_BYTES_MAX;
     crate::storage::wal => KEPT_LOG_ALARM_BYTES QUEUED_WRITES;
     crate::telemetry::spans => QUEUED_MAX;
-    crate::telemetry::throttle => REFUSALS_BURST REFUSALS_INTERVAL;
+    crate::telemetry::throttle => REJECTIONS_BURST REJECTIONS_INTERVAL;
 };
 
 /// Lists fields with their values: `Type in settings => field field;`.

@@ -106,7 +106,7 @@ impl FjallReader {
         for row in rows {
             let InternalValue { key, value } = row.map_err(fjall::Error::from).map_err(|error| {
                 let reason = report(keyspace, &error);
-                if is_damage(&error) { ReadFailed::Damaged(reason) } else { ReadFailed::Refused(reason) }
+                if is_damage(&error) { ReadFailed::Damaged(reason) } else { ReadFailed::Rejected(reason) }
             })?;
             let key = if table == Table::Revisions { row_key(&key.user_key) } else { &key.user_key };
             let value = self.0.keyspaces.unseal(table, key, value.into()).ok_or_else(|| {

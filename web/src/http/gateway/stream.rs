@@ -142,7 +142,7 @@ async fn read_requests<Q: Name + Default>(
             is_ready = !requests.is_empty();
             for request in requests {
                 let is_last =
-                    request.as_ref().inspect_err(|error| limits.refusals.add_error(error, client)).is_err();
+                    request.as_ref().inspect_err(|error| limits.rejections.add_error(error, client)).is_err();
                 if sender.send(request.map_err(Status::from)).await.is_err() || is_last {
                     return;
                 }

@@ -12,21 +12,21 @@ use std::{
     time::SystemTime,
 };
 
-/// Pairs of a client and a limit that are counted. A new pair replaces the one with the oldest refusal.
-pub(crate) const REFUSED_CLIENTS_MAX: usize = 256;
+/// Pairs of a client and a limit that are counted. A new pair replaces the one with the oldest rejection.
+pub(crate) const REJECTED_CLIENTS_MAX: usize = 256;
 
 type ByLimit = Family<[(&'static str, &'static str); 1], Counter>;
 
 #[derive(Debug, Default)]
-pub(crate) struct Refusals {
-    refused: ByLimit,
+pub(crate) struct Rejections {
+    rejected: ByLimit,
     delayed: ByLimit,
-    by_client: Mutex<BTreeMap<(ClientId, Limit), Refused>>,
+    by_client: Mutex<BTreeMap<(ClientId, Limit), Rejected>>,
 }
 
-/// The refusals of one client by one limit.
+/// The rejections of one client by one limit.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Refused {
+pub(crate) struct Rejected {
     pub count: u64,
     pub last: SystemTime,
 }
@@ -35,10 +35,10 @@ fn counter(counters: &ByLimit, limit: Limit) -> Counter {
     counters.get_or_create(&[("limit", limit.name())]).clone()
 }
 
-impl Refusals {
+impl Rejections {
     pub fn register(&self, registry: &mut Registry) {
         for (name, help, counters) in [
-            ("refused", "Requests rejected and connections closed because of a limit", &self.refused),
+            ("refused", "Requests rejected and connections closed because of a limit", &self.rejected),
             ("delayed", "Times that a request had to wait because of a limit", &self.delayed),
         ] {
             Limit::ALL.iter().for_each(|limit| drop(counter(counters, *limit)));
@@ -46,19 +46,19 @@ impl Refusals {
         }
     }
 
-    /// `client`: `None` if the connection was refused before it had one.
+    /// `client`: `None` if the connection was rejected before it had one.
     pub fn add(&self, limit: Limit, client: Option<ClientId>) {
-        counter(&self.refused, limit).inc();
+        counter(&self.rejected, limit).inc();
         let Some(client) = client else { return };
         let (mut by_client, last) =
             (self.by_client.lock().unwrap_or_else(PoisonError::into_inner), SystemTime::now());
         let count = by_client.remove(&(client, limit)).map_or(0, |before| before.count) + 1;
-        if by_client.len() == REFUSED_CLIENTS_MAX
-            && let Some((&oldest, _)) = by_client.iter().min_by_key(|(_, refused)| refused.last)
+        if by_client.len() == REJECTED_CLIENTS_MAX
+            && let Some((&oldest, _)) = by_client.iter().min_by_key(|(_, rejected)| rejected.last)
         {
             by_client.remove(&oldest);
         }
-        by_client.insert((client, limit), Refused { count, last });
+        by_client.insert((client, limit), Rejected { count, last });
     }
 
     pub fn add_delay(&self, limit: Limit) {
@@ -66,10 +66,10 @@ impl Refusals {
     }
 
     pub fn by_limit(&self) -> impl Iterator<Item = (Limit, u64)> {
-        Limit::ALL.iter().map(|limit| (*limit, counter(&self.refused, *limit).get()))
+        Limit::ALL.iter().map(|limit| (*limit, counter(&self.rejected, *limit).get()))
     }
 
-    pub fn by_client(&self) -> BTreeMap<(ClientId, Limit), Refused> {
+    pub fn by_client(&self) -> BTreeMap<(ClientId, Limit), Rejected> {
         self.by_client.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -113,20 +113,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_are_counted_by_limit() {
-        let refusals = Refusals::default();
+    fn rejections_are_counted_by_limit() {
+        let rejections = Rejections::default();
         let error = ApiError::from(RequestError::TooManyRequests(Limit::Snapshots));
-        refusals.add_error(&error, None);
-        refusals.add_error(&RequestError::NoLeader.into(), None);
-        let counted: Vec<_> = refusals.by_limit().filter(|(_, count)| *count > 0).collect();
+        rejections.add_error(&error, None);
+        rejections.add_error(&RequestError::NoLeader.into(), None);
+        let counted: Vec<_> = rejections.by_limit().filter(|(_, count)| *count > 0).collect();
         assert_eq!(counted, [(Limit::Snapshots, 1)]);
     }
 
     #[test]
     fn only_the_latest_clients_are_counted() {
-        let (refusals, user) = (Refusals::default(), |id| ClientId::User(quorate_core::kv::auth::UserId(id)));
-        (0..1_000).chain([999]).for_each(|id| refusals.add(Limit::TxnOps, Some(user(id))));
-        let by_client = refusals.by_client();
-        assert_eq!((by_client.len(), by_client[&(user(999), Limit::TxnOps)].count), (REFUSED_CLIENTS_MAX, 2));
+        let (rejections, user) =
+            (Rejections::default(), |id| ClientId::User(quorate_core::kv::auth::UserId(id)));
+        (0..1_000).chain([999]).for_each(|id| rejections.add(Limit::TxnOps, Some(user(id))));
+        let by_client = rejections.by_client();
+        assert_eq!(
+            (by_client.len(), by_client[&(user(999), Limit::TxnOps)].count),
+            (REJECTED_CLIENTS_MAX, 2)
+        );
     }
 }
