@@ -194,12 +194,12 @@ async fn claim(client: &Client, pop: &Pop, lease: i64) -> Result<Option<(String,
 
 /// The first free job, and the revision from which a new job may appear.
 async fn first_free(client: &Client, name: &str) -> Result<(Option<(String, KeyValue)>, i64), Status> {
-    let taken = claimed(client, name).await?;
+    // A claim may end while the jobs are read, so the watch begins after this first read.
+    let (taken, next) = claimed(client, name).await?;
     let folder = jobs(name);
     let mut rest = RangeRequest { limit: PAGE, ..below(&folder) };
     loop {
         let page = client.range(&rest).await?;
-        let next = page.header.unwrap_or_default().revision + 1;
         let Some(last) = page.kvs.last() else { return Ok((None, next)) };
         rest.key = [&last.key[..], &[0]].concat().into();
         let free = page.kvs.into_iter().find_map(|job| {
@@ -253,7 +253,7 @@ struct ListedJob {
 }
 
 async fn list(client: &Client, name: &str, output: Format) -> Outcome {
-    let (folder, taken) = (jobs(name), claimed(client, name).await?);
+    let (folder, taken) = (jobs(name), claimed(client, name).await?.0);
     let waiting = client.range(&below(&folder)).await?.kvs;
     let shown = |job: &KeyValue| ListedJob {
         taken: taken.contains(&job.key[folder.len()..]),
@@ -274,10 +274,12 @@ async fn list(client: &Client, name: &str, output: Format) -> Outcome {
 }
 
 /// The keys of the claimed jobs, below the folder of jobs.
-async fn claimed(client: &Client, name: &str) -> Result<BTreeSet<Bytes>, Status> {
+/// Also returns the next revision.
+async fn claimed(client: &Client, name: &str) -> Result<(BTreeSet<Bytes>, i64), Status> {
     let folder = claims(name);
     let found = client.range(&RangeRequest { keys_only: true, ..below(&folder) }).await?;
-    Ok(found.kvs.iter().map(|claim| claim.key.slice(folder.len()..)).collect())
+    let next = found.header.unwrap_or_default().revision + 1;
+    Ok((found.kvs.iter().map(|claim| claim.key.slice(folder.len()..)).collect(), next))
 }
 
 fn place(name: &str) -> String {
