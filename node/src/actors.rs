@@ -12,12 +12,14 @@ mod state;
 mod timer;
 pub(crate) mod watch;
 
-pub use compactions::CompactionMetrics;
-pub use handle::{MemberHandle, PendingReplies};
+pub(crate) use compactions::CompactionMetrics;
+pub(crate) use handle::MemberHandle;
 pub(crate) use log::{LogActor, LogParts, WalReporter};
 pub(crate) use messages::{DiskMeasured, Stop};
-pub use queues::{INBOX_INPUTS, Inbound, LogQueue, PeerInbox, StateQueue};
-pub use shared::{Leadership, Member, Shared};
+#[cfg(test)]
+pub(crate) use queues::INBOX_INPUTS;
+pub(crate) use queues::{Inbound, PeerInbox};
+pub(crate) use shared::{Member, Shared};
 pub use snapshots::SnapshotMetrics;
 pub(crate) use state::{StateActor, StateParts};
 pub(crate) use watch::HubActor;

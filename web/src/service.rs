@@ -26,7 +26,8 @@ use bytes::Bytes;
 use futures::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use quorate_core::{
     command::{Command, Proposable, Reply, RequestError, growth_bytes, validate},
-    kv::{auth::Caller, mvcc::View},
+    kv::auth::Caller,
+    machine::View,
     types::{Revision, timeline::Timeline},
 };
 use std::{

@@ -30,7 +30,7 @@ use bytes::Bytes;
 use form::{Form, Operation, Read};
 use quorate_core::{
     command::V2Change,
-    kv::mvcc::View,
+    machine::View,
     types::{Revision, timeline::Timeline},
     v2::{Access, Error, ErrorCode, NodePath},
 };

@@ -187,7 +187,7 @@ fn every_alert_has_a_section_in_the_guide() {
     assert_none(missing, "describe these alerts in docs/guides/alerts.md");
 }
 
-/// Operators look up the label of `quorate_requests_rejected_total` on this page.
+/// Operators look up the label of `quorate_requests_refused_total` on this page.
 #[test]
 fn limits_that_count_rejections_are_documented() {
     let page = document("docs/guides/limits.md");

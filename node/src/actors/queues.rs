@@ -33,7 +33,7 @@ impl PeerInbox {
             PeerEvent::Removed => LogInput::Removed,
         };
         // If the log half has ended, the process is ending.
-        let _ = self.inbox.send(Inbound { input, share: Some(share) }).await;
+        let _ = self.inbox.send(Inbound { input, _share: Some(share) }).await;
     }
 }
 
@@ -42,7 +42,7 @@ impl PeerInbox {
 pub struct Inbound {
     pub input: LogInput,
     /// The message's share of the byte limit.
-    pub share: Option<OwnedSemaphorePermit>,
+    pub _share: Option<OwnedSemaphorePermit>,
 }
 
 impl Inbound {
@@ -55,7 +55,7 @@ impl Inbound {
 
 impl From<LogInput> for Inbound {
     fn from(input: LogInput) -> Self {
-        Self { input, share: None }
+        Self { input, _share: None }
     }
 }
 

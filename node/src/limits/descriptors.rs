@@ -20,7 +20,7 @@ const CLIENTS_PART: usize = 8;
 /// call `select`.
 ///
 /// # Errors
-/// The system rejects, and the limit stays.
+/// The system rejects the change, and the limit stays.
 pub fn raise_limit() -> nix::Result<()> {
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard)

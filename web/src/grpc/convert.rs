@@ -16,9 +16,8 @@ use crate::{
 use bytes::Bytes;
 use quorate_core::{
     command::{
-        Alarm, AlarmKind, Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply, KeyRange,
-        Member, Op, OpReply, Put, PutReply, Range, RangeReply, RequestError, SortOrder, SortTarget, Txn,
-        TxnReply,
+        Alarm, AlarmKind, Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply, Member, Op,
+        OpReply, Put, PutReply, Range, RangeReply, RequestError, SortOrder, SortTarget, Txn, TxnReply,
     },
     kv::{
         auth::Caller,

@@ -19,7 +19,8 @@ use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use prost::Message as _;
 use quorate_core::{
     command::{Compact, Op, OpReply, Range, RequestError, Txn},
-    kv::mvcc::{Meter, View},
+    kv::mvcc::Meter,
+    machine::View,
     types::Revision,
 };
 use slices::Slices;

@@ -15,7 +15,8 @@ use futures::{
 use prost::Message as _;
 use quorate_core::{
     command::{LeaseGrant, LeaseRevoke},
-    kv::{lease::LeaseCall, mvcc::View},
+    kv::lease::LeaseCall,
+    machine::View,
     types::LeaseId,
 };
 use tonic::Status;

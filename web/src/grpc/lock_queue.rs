@@ -11,7 +11,7 @@ use crate::{
 };
 use bytes::Bytes;
 use quorate_core::{
-    command::{KeyRange, Proposable as _, RequestError, Txn, TxnReply, encode_command},
+    command::{Proposable as _, RequestError, Txn, TxnReply, encode_command},
     kv::{
         auth::Caller,
         lock_queue::{Acquisition, Ownership, Waiter, WaiterEffect, WaiterInput},

@@ -28,7 +28,8 @@ use actix_web::{
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use quorate_core::{
     command::{RequestError, SizeLimit, V2AuthChange},
-    kv::{auth as v3, auth::ROOT, mvcc::View},
+    kv::{auth as v3, auth::ROOT},
+    machine::View,
     v2::{
         Access, Auth, AuthChange, AuthError, Caller, Changed, Error, ErrorCode, Names, NodePath, Permissions,
         RoleChange, UserChange,

@@ -25,6 +25,7 @@ use crate::{
     storage::data_dir,
 };
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+#[expect(clippy::disallowed_types, reason = "entries of etcd have no request id")]
 use quorate_core::types::RequestId;
 use quorate_core::{
     command::{Command, ImportStep, encode_for},
@@ -33,8 +34,6 @@ use quorate_core::{
     types::{LogId, LogIndex},
     wal::{BOOTSTRAP_TERM, Identity},
 };
-#[expect(clippy::disallowed_types, reason = "entries of etcd have no request id")]
-use quorate_etcd::{Database, Destination, EtcdEntry, EtcdLog, EtcdSnapshot, EtcdState, MemberChange};
 use quorate_etcd::{Database, Destination, EtcdEntry, EtcdLog, EtcdSnapshot, EtcdState, MemberChange};
 use std::{fs, path::Path};
 

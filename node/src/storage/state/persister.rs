@@ -29,13 +29,14 @@ const MERGE_BYTES: usize = 4 << 20;
 type Done = StoreDone<FjallReader>;
 
 /// Queues jobs for the thread. [`quorate_core::machine::MachineLimits`]'s `unpersisted_bytes` limits the
-/// queue. When this is dropped, the thread finishes the queue and ends; [`Persister::close`] waits for that.
+/// queue. When this is dropped, the thread finishes the queue and ends.
 #[derive(Debug)]
 pub struct Persister {
     jobs: mpsc::Sender<StoreWork>,
     metrics: StoreMetrics,
     /// The directory of the current state.
     path: Arc<Mutex<PathBuf>>,
+    #[cfg_attr(not(test), expect(dead_code, reason = "a member ends with its process"))]
     thread: thread::JoinHandle<()>,
 }
 
@@ -91,17 +92,17 @@ impl Persister {
     pub const fn metrics(&self) -> &StoreMetrics {
         &self.metrics
     }
+}
 
+#[cfg(test)]
+impl Persister {
     /// Writes and syncs all queued jobs, and ends the thread.
     pub fn close(self) {
         let _ = self.jobs.send(StoreWork::Sync);
         drop(self.jobs);
         let _ = self.thread.join();
     }
-}
 
-#[cfg(test)]
-impl Persister {
     /// Writes all queued jobs and ends without a sync, like a process that is killed.
     pub(super) fn abandon(self) {
         drop(self.jobs);

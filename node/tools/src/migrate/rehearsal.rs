@@ -110,7 +110,7 @@ impl Findings {
     }
 
     /// etcd also sends its messages over the connections that other members have opened. So it works even if its
-    /// own connections are rejected, but Quorate does not.
+    /// own connections are refused, but Quorate does not.
     async fn check_peers(&mut self, config: &Config, members: &[MemberReport]) {
         let Some(others) = members.get(1..).filter(|others| !others.is_empty()) else { return };
         let settings = &config.peer_tls;
