@@ -32,12 +32,12 @@ fn a_deposed_leader_serves_no_read() {
       290ms n2 → n1 Heartbeat@3 commit=0 round=0
               refuse read 1:1:2: LeaderChanged
               became follower(n2)@3
-              write 4, then
-              | n1 → n2 HeartbeatReply@3 round=0
+              write 4
       290ms n2 → n3 Heartbeat@3 commit=6 round=0
               n3 → n2 HeartbeatReply@3 round=0
       291ms n3 → n2 HeartbeatReply@3 round=0
       293ms n1 durable 4
+              n1 → n2 HeartbeatReply@3 round=0
       294ms n1 → n2 HeartbeatReply@3 round=0
               n2 → n1 Append@3 after=3/5 [] commit=6 round=0
       295ms n2 → n1 Append@3 after=3/5 [] commit=6 round=0
@@ -45,10 +45,10 @@ fn a_deposed_leader_serves_no_read() {
       296ms n1 → n2 AppendRejected@3 after=3/5 hint=2/4
               n2 → n1 Append@3 after=2/4 [3/5 3/6:n2#1] commit=6 round=0
       297ms n2 → n1 Append@3 after=2/4 [3/5 3/6:n2#1] commit=6 round=0
-              write 5, then
-              | n1 → n2 Appended@3 matched=6 round=0
+              write 5
               committed [3/5 3/6:n2#1]
       300ms n1 durable 5
+              n1 → n2 Appended@3 matched=6 round=0
       301ms n1 → n2 Appended@3 matched=6 round=0
     ");
 }

@@ -30,10 +30,10 @@ fn a_duplicated_forward_appends_once() {
               n1 → n3 Append@2 after=2/4 [2/5:n2#1] commit=4 round=0
               write 4
       167ms n1 → n2 Append@2 after=2/4 [2/5:n2#1] commit=4 round=0
-              write 4, then
-              | n2 → n1 Appended@2 matched=5 round=0
+              write 4
       169ms n1 durable 4
       170ms n2 durable 4
+              n2 → n1 Appended@2 matched=5 round=0
       171ms n2 → n1 Appended@2 matched=5 round=0
               n1 → n2 Append@2 after=2/5 [] commit=5 round=0
               n1 → n3 Append@2 after=2/5 [] commit=5 round=0

@@ -22,11 +22,11 @@ fn a_follower_acknowledges_entries_only_once_they_are_durable() {
               n1 → n3 Append@2 after=2/4 [2/5:n1#1] commit=4 round=0
               write 4
       166ms n1 → n2 Append@2 after=2/4 [2/5:n1#1] commit=4 round=0
-              write 4, then
-              | n2 → n1 Appended@2 matched=5 round=0
+              write 4
       168ms n1 durable 4
     -- the disk of n2 responds
       171ms n2 durable 4
+              n2 → n1 Appended@2 matched=5 round=0
       172ms n2 → n1 Appended@2 matched=5 round=0
               n1 → n2 Append@2 after=2/5 [] commit=5 round=0
               n1 → n3 Append@2 after=2/5 [] commit=5 round=0

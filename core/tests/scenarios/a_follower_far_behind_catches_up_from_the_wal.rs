@@ -40,36 +40,36 @@ fn a_follower_far_behind_catches_up_from_the_wal() {
     242ms n1 log read from segment 1, 648 bytes
             n1 → n3 Append@2 after=2/4 [2/5:n1#1 2/6:n1#2 2/7:n1#3] commit=16 round=0
     243ms n1 → n3 Append@2 after=2/4 [2/5:n1#1 2/6:n1#2 2/7:n1#3] commit=16 round=0
-            write 5, then
-            | n3 → n1 Appended@2 matched=7 round=0
+            write 5
             committed [2/5:n1#1 2/6:n1#2 2/7:n1#3]
     246ms n3 durable 5
+            n3 → n1 Appended@2 matched=7 round=0
     247ms n3 → n1 Appended@2 matched=7 round=0
             read log in segment 1
     248ms n1 log read from segment 1, 648 bytes
             n1 → n3 Append@2 after=2/7 [2/8:n1#4 2/9:n1#5 2/10:n1#6] commit=16 round=0
             read log in segment 1
     249ms n1 → n3 Append@2 after=2/7 [2/8:n1#4 2/9:n1#5 2/10:n1#6] commit=16 round=0
-            write 6, then
-            | n3 → n1 Appended@2 matched=10 round=0
+            write 6
             committed [2/8:n1#4 2/9:n1#5 2/10:n1#6]
     249ms n1 log read from segment 1, 648 bytes
             n1 → n3 Append@2 after=2/10 [2/11:n1#7 2/12:n1#8 2/13:n1#9] commit=16 round=0
             read log in segment 1
     250ms n1 → n3 Append@2 after=2/10 [2/11:n1#7 2/12:n1#8 2/13:n1#9] commit=16 round=0
-            write 7, then
-            | n3 → n1 Appended@2 matched=13 round=0
+            write 7
             committed [2/11:n1#7 2/12:n1#8 2/13:n1#9]
     250ms n1 log read from segment 1, 592 bytes
             n1 → n3 Append@2 after=2/13 [2/14:n1#10 2/15:n1#11 2/16:n1#12] commit=16 round=0
     251ms n1 → n3 Append@2 after=2/13 [2/14:n1#10 2/15:n1#11 2/16:n1#12] commit=16 round=0
-            write 8, then
-            | n3 → n1 Appended@2 matched=16 round=0
+            write 8
             committed [2/14:n1#10 2/15:n1#11 2/16:n1#12]
     252ms n3 durable 6
+            n3 → n1 Appended@2 matched=10 round=0
     253ms n3 durable 7
+            n3 → n1 Appended@2 matched=13 round=0
     253ms n3 → n1 Appended@2 matched=10 round=0
     254ms n3 durable 8
+            n3 → n1 Appended@2 matched=16 round=0
     254ms n3 → n1 Appended@2 matched=13 round=0
     255ms n3 → n1 Appended@2 matched=16 round=0
     255ms n1 wake

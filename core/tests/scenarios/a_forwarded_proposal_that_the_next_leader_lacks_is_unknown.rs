@@ -27,15 +27,15 @@ fn a_forwarded_proposal_that_the_next_leader_lacks_is_unknown() {
             n2 → n3 PreVoteReply@3 granted=true
     268ms n2 → n3 PreVoteReply@3 granted=true
             became candidate@3
-            write 4, then
-            | n3 → n1 RequestVote@3 end=2/4
-            | n3 → n2 RequestVote@3 end=2/4
+            write 4
     271ms n3 durable 4
+            n3 → n1 RequestVote@3 end=2/4
+            n3 → n2 RequestVote@3 end=2/4
     272ms n3 → n2 RequestVote@3 end=2/4
             became follower@3
-            write 4, then
-            | n2 → n3 Vote@3 granted=true
+            write 4
     275ms n2 durable 4
+            n2 → n3 Vote@3 granted=true
     276ms n2 → n3 Vote@3 granted=true
             became leader@3
             n3 → n1 Append@3 after=2/4 [3/5] commit=4 round=0
@@ -43,10 +43,10 @@ fn a_forwarded_proposal_that_the_next_leader_lacks_is_unknown() {
             write 5
     277ms n3 → n2 Append@3 after=2/4 [3/5] commit=4 round=0
             became follower(n3)@3
-            write 5, then
-            | n2 → n3 Appended@3 matched=5 round=0
+            write 5
     279ms n3 durable 5
     280ms n2 durable 5
+            n2 → n3 Appended@3 matched=5 round=0
     281ms n2 → n3 Appended@3 matched=5 round=0
             n3 → n2 Append@3 after=3/5 [] commit=5 round=0
             committed [3/5]

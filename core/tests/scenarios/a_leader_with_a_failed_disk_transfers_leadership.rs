@@ -22,17 +22,17 @@ fn a_leader_with_a_failed_disk_transfers_leadership() {
             n1 → n2 TimeoutNow@2
     172ms n1 → n2 TimeoutNow@2
             became candidate@3
-            write 5, then
-            | n2 → n1 RequestVote@3 end=2/5 transfer
-            | n2 → n3 RequestVote@3 end=2/5 transfer
+            write 5
     175ms n2 durable 5
+            n2 → n1 RequestVote@3 end=2/5 transfer
+            n2 → n3 RequestVote@3 end=2/5 transfer
     176ms n2 → n1 RequestVote@3 end=2/5 transfer
             became follower@3
     176ms n2 → n3 RequestVote@3 end=2/5 transfer
             became follower@3
-            write 4, then
-            | n3 → n2 Vote@3 granted=true
+            write 4
     179ms n3 durable 4
+            n3 → n2 Vote@3 granted=true
     180ms n3 → n2 Vote@3 granted=true
             became leader@3
             n2 → n1 Append@3 after=2/5 [3/6] commit=5 round=0
@@ -47,10 +47,10 @@ fn a_leader_with_a_failed_disk_transfers_leadership() {
             n2 → n3 Append@3 after=2/4 [2/5:n1#1 3/6] commit=5 round=0
     183ms n2 durable 6
     183ms n2 → n3 Append@3 after=2/4 [2/5:n1#1 3/6] commit=5 round=0
-            write 5, then
-            | n3 → n2 Appended@3 matched=6 round=0
+            write 5
             committed [2/5:n1#1]
     186ms n3 durable 5
+            n3 → n2 Appended@3 matched=6 round=0
     187ms n3 → n2 Appended@3 matched=6 round=0
             n2 → n3 Append@3 after=3/6 [] commit=6 round=0
             committed [3/6]

@@ -29,21 +29,20 @@ fn a_leader_with_a_stalled_disk_transfers_leadership() {
             n3 → n1 HeartbeatReply@2 round=0
     272ms n1 → n2 TimeoutNow@2
             became candidate@3
-            write 6, then
-            | n2 → n1 RequestVote@3 end=2/5 transfer
-            | n2 → n3 RequestVote@3 end=2/5 transfer
+            write 6
     273ms n2 → n1 HeartbeatReply@2 round=0
     273ms n3 → n1 HeartbeatReply@2 round=0
     275ms n2 durable 6
+            n2 → n1 RequestVote@3 end=2/5 transfer
+            n2 → n3 RequestVote@3 end=2/5 transfer
     276ms n2 → n1 RequestVote@3 end=2/5 transfer
             became follower@3
-            write 5, then
-            | n1 → n2 Vote@3 granted=true
+            write 5
     276ms n2 → n3 RequestVote@3 end=2/5 transfer
             became follower@3
-            write 6, then
-            | n3 → n2 Vote@3 granted=true
+            write 6
     279ms n3 durable 6
+            n3 → n2 Vote@3 granted=true
     280ms n3 → n2 Vote@3 granted=true
             became leader@3
             n2 → n1 Append@3 after=2/5 [3/6] commit=5 round=0
@@ -51,14 +50,13 @@ fn a_leader_with_a_stalled_disk_transfers_leadership() {
             write 7
     281ms n2 → n1 Append@3 after=2/5 [3/6] commit=5 round=0
             became follower(n2)@3
-            write 6, then
-            | n1 → n2 Appended@3 matched=6 round=0
+            write 6
     281ms n2 → n3 Append@3 after=2/5 [3/6] commit=5 round=0
             became follower(n2)@3
-            write 7, then
-            | n3 → n2 Appended@3 matched=6 round=0
+            write 7
     283ms n2 durable 7
     284ms n3 durable 7
+            n3 → n2 Appended@3 matched=6 round=0
     285ms n3 → n2 Appended@3 matched=6 round=0
             n2 → n3 Append@3 after=3/6 [] commit=6 round=0
             committed [3/6]

@@ -36,13 +36,13 @@ fn a_leadership_transfer_times_out() {
     272ms n1 → n2 Heartbeat@2 commit=5 round=0
             n2 → n1 HeartbeatReply@2 round=0
     272ms n1 → n2 Append@2 after=2/5 [2/6:n1#2] commit=5 round=0
-            write 6, then
-            | n2 → n1 Appended@2 matched=6 round=0
+            write 6
     273ms n2 → n1 HeartbeatReply@2 round=0
             n1 → n2 Append@2 after=2/6 [] commit=5 round=0
     274ms n1 durable 6
     274ms n1 → n2 Append@2 after=2/6 [] commit=5 round=0
     275ms n2 durable 6
+            n2 → n1 Appended@2 matched=6 round=0
             n2 → n1 Appended@2 matched=6 round=0
     276ms n2 → n1 Appended@2 matched=6 round=0
             n1 → n2 Append@2 after=2/6 [] commit=6 round=0

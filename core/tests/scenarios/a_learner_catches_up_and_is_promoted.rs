@@ -46,10 +46,10 @@ fn a_learner_catches_up_and_is_promoted() {
               n1 → n3 Append@2 after=2/11 [2/12:configuration:n2#9] commit=11 round=0
               write 12
       173ms n1 → n2 Append@2 after=2/11 [2/12:configuration:n2#9] commit=11 round=0
-              write 12, then
-              | n2 → n1 Appended@2 matched=12 round=0
+              write 12
       175ms n1 durable 12
       176ms n2 durable 12
+              n2 → n1 Appended@2 matched=12 round=0
       177ms n2 → n1 Appended@2 matched=12 round=0
               n1 → n2 Append@2 after=2/12 [] commit=12 round=0
               committed [2/12:configuration:n2#9]
@@ -71,8 +71,7 @@ fn a_learner_catches_up_and_is_promoted() {
               write 13
       188ms n1 → n3 Heartbeat@2 commit=0 round=0
               became follower(n1)@2
-              write 2, then
-              | n3 → n1 HeartbeatReply@2 round=0
+              write 2
       188ms n3 durable 1
       189ms n1 → n2 Heartbeat@2 commit=12 round=0
               n2 → n1 HeartbeatReply@2 round=0
@@ -82,6 +81,7 @@ fn a_learner_catches_up_and_is_promoted() {
       191ms n1 durable 13
       191ms n2 durable 13
       191ms n3 durable 2
+              n3 → n1 HeartbeatReply@2 round=0
               n3 → n1 HeartbeatReply@2 round=0
       192ms n3 → n1 HeartbeatReply@2 round=0
               n1 → n3 Append@2 after=2/12 [] commit=12 round=0
@@ -95,24 +95,24 @@ fn a_learner_catches_up_and_is_promoted() {
               n1 → n3 Append@2 after=0/0 [1/1:configuration .. 2/12:configuration:n2#9 (12)] commit=12 round=0
       194ms n3 → n1 AppendRejected@2 after=2/12 hint=0/0
       195ms n1 → n3 Append@2 after=0/0 [1/1:configuration .. 2/12:configuration:n2#9 (12)] commit=12 round=0
-              write 3, then
-              | n3 → n1 Appended@2 matched=12 round=0
+              write 3
               committed [1/1:configuration .. 2/12:configuration:n2#9 (12)]
       198ms n3 durable 3
+              n3 → n1 Appended@2 matched=12 round=0
       199ms n3 → n1 Appended@2 matched=12 round=0
       199ms n1 promote n3 [1:1:11]
               n1 → n2 Append@2 after=2/12 [2/13:configuration:n1#11] commit=12 round=0
               n1 → n3 Append@2 after=2/12 [2/13:configuration:n1#11] commit=12 round=0
               write 14
       200ms n1 → n2 Append@2 after=2/12 [2/13:configuration:n1#11] commit=12 round=0
-              write 14, then
-              | n2 → n1 Appended@2 matched=13 round=0
+              write 14
       200ms n1 → n3 Append@2 after=2/12 [2/13:configuration:n1#11] commit=12 round=0
-              write 4, then
-              | n3 → n1 Appended@2 matched=13 round=0
+              write 4
       202ms n1 durable 14
       203ms n2 durable 14
+              n2 → n1 Appended@2 matched=13 round=0
       203ms n3 durable 4
+              n3 → n1 Appended@2 matched=13 round=0
       204ms n2 → n1 Appended@2 matched=13 round=0
               n1 → n2 Append@2 after=2/13 [] commit=13 round=0
               n1 → n3 Append@2 after=2/13 [] commit=13 round=0
@@ -127,10 +127,10 @@ fn a_learner_catches_up_and_is_promoted() {
               n1 → n3 Append@2 after=2/13 [2/14:n1#12] commit=13 round=0
               write 15
       206ms n1 → n3 Append@2 after=2/13 [2/14:n1#12] commit=13 round=0
-              write 5, then
-              | n3 → n1 Appended@2 matched=14 round=0
+              write 5
       208ms n1 durable 15
       209ms n3 durable 5
+              n3 → n1 Appended@2 matched=14 round=0
       210ms n3 → n1 Appended@2 matched=14 round=0
               n1 → n2 Append@2 after=2/14 [] commit=14 round=0
               n1 → n3 Append@2 after=2/14 [] commit=14 round=0

@@ -31,21 +31,21 @@ fn a_member_recovers_its_term_vote_and_log() {
             n3 → n2 PreVoteReply@3 granted=true
     328ms n1 → n2 PreVoteReply@3 granted=true
             became candidate@3
-            write 2, then
-            | n2 → n1 RequestVote@3 end=2/6
-            | n2 → n3 RequestVote@3 end=2/6
+            write 2
     328ms n3 → n2 PreVoteReply@3 granted=true
     331ms n2 durable 2
+            n2 → n1 RequestVote@3 end=2/6
+            n2 → n3 RequestVote@3 end=2/6
     332ms n2 → n1 RequestVote@3 end=2/6
             became follower@3
-            write 2, then
-            | n1 → n2 Vote@3 granted=true
+            write 2
     332ms n2 → n3 RequestVote@3 end=2/6
             became follower@3
-            write 2, then
-            | n3 → n2 Vote@3 granted=true
+            write 2
     335ms n1 durable 2
+            n1 → n2 Vote@3 granted=true
     335ms n3 durable 2
+            n3 → n2 Vote@3 granted=true
     336ms n1 → n2 Vote@3 granted=true
             became leader@3
             n2 → n1 Append@3 after=2/6 [3/7] commit=5 round=0
@@ -54,15 +54,15 @@ fn a_member_recovers_its_term_vote_and_log() {
     336ms n3 → n2 Vote@3 granted=true
     337ms n2 → n1 Append@3 after=2/6 [3/7] commit=5 round=0
             became follower(n2)@3
-            write 3, then
-            | n1 → n2 Appended@3 matched=7 round=0
+            write 3
     337ms n2 → n3 Append@3 after=2/6 [3/7] commit=5 round=0
             became follower(n2)@3
-            write 3, then
-            | n3 → n2 Appended@3 matched=7 round=0
+            write 3
     339ms n2 durable 3
     340ms n1 durable 3
+            n1 → n2 Appended@3 matched=7 round=0
     340ms n3 durable 3
+            n3 → n2 Appended@3 matched=7 round=0
     341ms n1 → n2 Appended@3 matched=7 round=0
             n2 → n1 Append@3 after=3/7 [] commit=7 round=0
             committed [2/6:n1#2 3/7]

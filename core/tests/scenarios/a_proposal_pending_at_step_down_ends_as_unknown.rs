@@ -28,14 +28,14 @@ fn a_proposal_pending_at_step_down_ends_as_unknown() {
             write 6
     289ms n2 → n1 Heartbeat@3 commit=0 round=0
             became follower(n2)@3
-            write 5, then
-            | n1 → n2 HeartbeatReply@3 round=0
+            write 5
     289ms n2 → n3 Heartbeat@3 commit=5 round=0
             n3 → n2 HeartbeatReply@3 round=0
             write 6
     290ms n3 → n2 HeartbeatReply@3 round=0
     291ms n2 durable 6
     292ms n1 durable 5
+            n1 → n2 HeartbeatReply@3 round=0
     292ms n3 durable 6
     293ms n1 → n2 HeartbeatReply@3 round=0
             n2 → n1 Append@3 after=3/5 [] commit=5 round=0
@@ -44,11 +44,11 @@ fn a_proposal_pending_at_step_down_ends_as_unknown() {
     295ms n1 → n2 AppendRejected@3 after=3/5 hint=2/5
             n2 → n1 Append@3 after=2/4 [3/5] commit=5 round=0
     296ms n2 → n1 Append@3 after=2/4 [3/5] commit=5 round=0
-            write 6, then
-            | n1 → n2 Appended@3 matched=5 round=0
+            write 6
             committed [3/5]
             refuse 1:1:1: OutcomeUnknown
     299ms n1 durable 6
+            n1 → n2 Appended@3 matched=5 round=0
     300ms n1 → n2 Appended@3 matched=5 round=0
     ");
 }

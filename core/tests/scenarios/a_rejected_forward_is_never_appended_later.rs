@@ -47,9 +47,13 @@ fn a_rejected_forward_is_never_appended_later() {
       171ms n1 durable 4
       171ms n1 durable 5
       171ms n2 durable 4
+              n2 → n1 Appended@2 matched=5 round=0
       171ms n2 durable 5
+              n2 → n1 Appended@2 matched=6 round=0
       171ms n3 durable 4
+              n3 → n1 Appended@2 matched=5 round=0
       171ms n3 durable 5
+              n3 → n1 Appended@2 matched=6 round=0
       172ms n2 → n1 Appended@2 matched=5 round=0
               n1 → n2 Append@2 after=2/6 [] commit=5 round=0
               n1 → n3 Append@2 after=2/6 [] commit=5 round=0

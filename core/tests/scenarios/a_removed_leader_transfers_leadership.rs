@@ -35,10 +35,10 @@ fn a_removed_leader_transfers_leadership() {
               n1 → n3 Append@2 after=2/4 [2/5:configuration:n1#1] commit=4 round=0
               write 4
       166ms n1 → n2 Append@2 after=2/4 [2/5:configuration:n1#1] commit=4 round=0
-              write 4, then
-              | n2 → n1 Appended@2 matched=5 round=0
+              write 4
       168ms n1 durable 4
       169ms n2 durable 4
+              n2 → n1 Appended@2 matched=5 round=0
       170ms n2 → n1 Appended@2 matched=5 round=0
     -- n3 is back
       170ms n1 wake
@@ -58,9 +58,9 @@ fn a_removed_leader_transfers_leadership() {
       174ms n3 → n1 AppendRejected@2 after=2/5 hint=2/4
               n1 → n3 Append@2 after=2/4 [2/5:configuration:n1#1] commit=4 round=0
       175ms n1 → n3 Append@2 after=2/4 [2/5:configuration:n1#1] commit=4 round=0
-              write 5, then
-              | n3 → n1 Appended@2 matched=5 round=0
+              write 5
       178ms n3 durable 5
+              n3 → n1 Appended@2 matched=5 round=0
       179ms n3 → n1 Appended@2 matched=5 round=0
               n1 → n2 Append@2 after=2/5 [] commit=5 round=0
               n1 → n3 Append@2 after=2/5 [] commit=5 round=0
@@ -72,24 +72,24 @@ fn a_removed_leader_transfers_leadership() {
               committed [2/5:configuration:n1#1]
       180ms n1 → n3 TimeoutNow@2
               became candidate@3
-              write 6, then
-              | n3 → n2 RequestVote@3 end=2/5 transfer
+              write 6
       183ms n3 durable 6
+              n3 → n2 RequestVote@3 end=2/5 transfer
       184ms n3 → n2 RequestVote@3 end=2/5 transfer
               became follower@3
-              write 5, then
-              | n2 → n3 Vote@3 granted=true
+              write 5
       187ms n2 durable 5
+              n2 → n3 Vote@3 granted=true
       188ms n2 → n3 Vote@3 granted=true
               became leader@3
               n3 → n2 Append@3 after=2/5 [3/6] commit=5 round=0
               write 7
       189ms n3 → n2 Append@3 after=2/5 [3/6] commit=5 round=0
               became follower(n3)@3
-              write 6, then
-              | n2 → n3 Appended@3 matched=6 round=0
+              write 6
       191ms n3 durable 7
       192ms n2 durable 6
+              n2 → n3 Appended@3 matched=6 round=0
       193ms n2 → n3 Appended@3 matched=6 round=0
               n3 → n2 Append@3 after=3/6 [] commit=6 round=0
               committed [3/6]

@@ -37,15 +37,15 @@ fn a_reordered_append_does_not_truncate() {
               n1 → n3 Append@2 after=2/5 [2/6:n1#2] commit=4 round=0
               write 5
       166ms n1 → n2 Append@2 after=2/4 [2/5:n1#1] commit=4 round=0
-              write 4, then
-              | n2 → n1 Appended@2 matched=5 round=0
+              write 4
       166ms n1 → n2 Append@2 after=2/5 [2/6:n1#2] commit=4 round=0
-              write 5, then
-              | n2 → n1 Appended@2 matched=6 round=0
+              write 5
       168ms n1 durable 4
       168ms n1 durable 5
       169ms n2 durable 4
+              n2 → n1 Appended@2 matched=5 round=0
       169ms n2 durable 5
+              n2 → n1 Appended@2 matched=6 round=0
       170ms n2 → n1 Appended@2 matched=5 round=0
               n1 → n2 Append@2 after=2/6 [] commit=5 round=0
               n1 → n3 Append@2 after=2/6 [] commit=5 round=0
@@ -71,15 +71,15 @@ fn a_reordered_append_does_not_truncate() {
               n3 → n2 PreVoteReply@3 granted=true
       290ms n3 → n2 PreVoteReply@3 granted=true
               became candidate@3
-              write 6, then
-              | n2 → n1 RequestVote@3 end=2/6
-              | n2 → n3 RequestVote@3 end=2/6
+              write 6
       293ms n2 durable 6
+              n2 → n1 RequestVote@3 end=2/6
+              n2 → n3 RequestVote@3 end=2/6
       294ms n2 → n3 RequestVote@3 end=2/6
               became follower@3
-              write 4, then
-              | n3 → n2 Vote@3 granted=true
+              write 4
       297ms n3 durable 4
+              n3 → n2 Vote@3 granted=true
       298ms n3 → n2 Vote@3 granted=true
               became leader@3
               n2 → n1 Append@3 after=2/6 [3/7] commit=6 round=0
@@ -92,10 +92,10 @@ fn a_reordered_append_does_not_truncate() {
               n2 → n3 Append@3 after=2/4 [2/5:n1#1 2/6:n1#2 3/7] commit=6 round=0
       301ms n2 durable 7
       301ms n2 → n3 Append@3 after=2/4 [2/5:n1#1 2/6:n1#2 3/7] commit=6 round=0
-              write 5, then
-              | n3 → n2 Appended@3 matched=7 round=0
+              write 5
               committed [2/5:n1#1 2/6:n1#2]
       304ms n3 durable 5
+              n3 → n2 Appended@3 matched=7 round=0
       305ms n3 → n2 Appended@3 matched=7 round=0
               n2 → n3 Append@3 after=3/7 [] commit=7 round=0
               committed [3/7]

@@ -23,13 +23,13 @@ fn a_slow_disk_of_the_leader_does_not_delay_commits() {
               n1 → n3 Append@2 after=2/4 [2/5:n1#1] commit=4 round=0
               write 4
       166ms n1 → n2 Append@2 after=2/4 [2/5:n1#1] commit=4 round=0
-              write 4, then
-              | n2 → n1 Appended@2 matched=5 round=0
+              write 4
       166ms n1 → n3 Append@2 after=2/4 [2/5:n1#1] commit=4 round=0
-              write 4, then
-              | n3 → n1 Appended@2 matched=5 round=0
+              write 4
       169ms n2 durable 4
+              n2 → n1 Appended@2 matched=5 round=0
       169ms n3 durable 4
+              n3 → n1 Appended@2 matched=5 round=0
       170ms n2 → n1 Appended@2 matched=5 round=0
       170ms n3 → n1 Appended@2 matched=5 round=0
               n1 → n2 Append@2 after=2/5 [] commit=5 round=0

@@ -39,14 +39,14 @@ fn a_sole_member_remembers_the_member_it_added_before_a_crash() {
             n2 → n1 PreVoteReply@3 granted=true
     258ms n2 → n1 PreVoteReply@3 granted=true
             became candidate@3
-            write 2, then
-            | n1 → n2 RequestVote@3 end=2/3
+            write 2
     261ms n1 durable 2
+            n1 → n2 RequestVote@3 end=2/3
     262ms n1 → n2 RequestVote@3 end=2/3
             became follower@3
-            write 2, then
-            | n2 → n1 Vote@3 granted=true
+            write 2
     265ms n2 durable 2
+            n2 → n1 Vote@3 granted=true
     266ms n2 → n1 Vote@3 granted=true
             became leader@3
             n1 → n2 Append@3 after=2/3 [3/4] commit=3 round=0
@@ -60,16 +60,16 @@ fn a_sole_member_remembers_the_member_it_added_before_a_crash() {
     269ms n1 log read from segment 1, 608 bytes
             n1 → n2 Append@3 after=0/0 [1/1:configuration 2/2 2/3:configuration:n1#1] commit=3 round=0
     270ms n1 → n2 Append@3 after=0/0 [1/1:configuration 2/2 2/3:configuration:n1#1] commit=3 round=0
-            write 3, then
-            | n2 → n1 Appended@3 matched=3 round=0
+            write 3
             committed [1/1:configuration 2/2 2/3:configuration:n1#1]
     273ms n2 durable 3
+            n2 → n1 Appended@3 matched=3 round=0
     274ms n2 → n1 Appended@3 matched=3 round=0
             n1 → n2 Append@3 after=2/3 [3/4] commit=3 round=0
     275ms n1 → n2 Append@3 after=2/3 [3/4] commit=3 round=0
-            write 4, then
-            | n2 → n1 Appended@3 matched=4 round=0
+            write 4
     278ms n2 durable 4
+            n2 → n1 Appended@3 matched=4 round=0
     279ms n2 → n1 Appended@3 matched=4 round=0
             n1 → n2 Append@3 after=3/4 [] commit=4 round=0
             committed [3/4]

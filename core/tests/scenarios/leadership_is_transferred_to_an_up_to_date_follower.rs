@@ -26,10 +26,10 @@ fn leadership_is_transferred_to_an_up_to_date_follower() {
     165ms n1 transfer to n2
     165ms n1 propose [1:1:2]
     166ms n1 → n2 Append@2 after=2/4 [2/5:n1#1] commit=4 round=0
-            write 4, then
-            | n2 → n1 Appended@2 matched=5 round=0
+            write 4
     168ms n1 durable 4
     169ms n2 durable 4
+            n2 → n1 Appended@2 matched=5 round=0
     170ms n2 → n1 Appended@2 matched=5 round=0
             n1 → n2 Append@2 after=2/5 [] commit=5 round=0
             n1 → n3 Append@2 after=2/5 [] commit=5 round=0
@@ -39,15 +39,15 @@ fn leadership_is_transferred_to_an_up_to_date_follower() {
             committed [2/5:n1#1]
     171ms n1 → n2 TimeoutNow@2
             became candidate@3
-            write 5, then
-            | n2 → n1 RequestVote@3 end=2/5 transfer
-            | n2 → n3 RequestVote@3 end=2/5 transfer
+            write 5
     174ms n2 durable 5
+            n2 → n1 RequestVote@3 end=2/5 transfer
+            n2 → n3 RequestVote@3 end=2/5 transfer
     175ms n2 → n1 RequestVote@3 end=2/5 transfer
             became follower@3
-            write 5, then
-            | n1 → n2 Vote@3 granted=true
+            write 5
     178ms n1 durable 5
+            n1 → n2 Vote@3 granted=true
     179ms n1 → n2 Vote@3 granted=true
             became leader@3
             n2 → n1 Append@3 after=2/5 [3/6] commit=5 round=0
@@ -56,21 +56,21 @@ fn leadership_is_transferred_to_an_up_to_date_follower() {
     180ms n2 → n1 Append@3 after=2/5 [3/6] commit=5 round=0
             became follower(n2)@3
             n1 → n2 Forward@3 [1:1:2]
-            write 6, then
-            | n1 → n2 Appended@3 matched=6 round=0
+            write 6
     181ms n1 → n2 Forward@3 [1:1:2]
             write 7
     182ms n2 durable 6
     183ms n1 durable 6
+            n1 → n2 Appended@3 matched=6 round=0
     184ms n2 durable 7
     184ms n1 → n2 Appended@3 matched=6 round=0
             n2 → n1 Append@3 after=3/6 [3/7:n1#2] commit=6 round=0
             committed [3/6]
     185ms n2 → n1 Append@3 after=3/6 [3/7:n1#2] commit=6 round=0
-            write 7, then
-            | n1 → n2 Appended@3 matched=7 round=0
+            write 7
             committed [3/6]
     188ms n1 durable 7
+            n1 → n2 Appended@3 matched=7 round=0
     189ms n1 → n2 Appended@3 matched=7 round=0
             n2 → n1 Append@3 after=3/7 [] commit=7 round=0
             committed [3/7:n1#2]

@@ -28,10 +28,10 @@ fn learners_do_not_vote_or_count_for_the_quorum() {
             n1 → n3 Append@2 after=2/2 [2/3:n1#1] commit=2 round=0
             write 4
     166ms n1 → n3 Append@2 after=2/2 [2/3:n1#1] commit=2 round=0
-            write 3, then
-            | n3 → n1 Appended@2 matched=3 round=0
+            write 3
     168ms n1 durable 4
     169ms n3 durable 3
+            n3 → n1 Appended@2 matched=3 round=0
     170ms n3 → n1 Appended@2 matched=3 round=0
     170ms n1 crashes
     370ms n3 wake

@@ -35,14 +35,14 @@ fn membership_changes_are_appended_one_at_a_time() {
             write 4
     165ms n1 remove n4 [1:1:2]
     166ms n1 → n2 Append@2 after=2/4 [2/5:configuration:n1#1] commit=4 round=0
-            write 4, then
-            | n2 → n1 Appended@2 matched=5 round=0
+            write 4
     166ms n1 → n3 Append@2 after=2/4 [2/5:configuration:n1#1] commit=4 round=0
-            write 4, then
-            | n3 → n1 Appended@2 matched=5 round=0
+            write 4
     168ms n1 durable 4
     169ms n2 durable 4
+            n2 → n1 Appended@2 matched=5 round=0
     169ms n3 durable 4
+            n3 → n1 Appended@2 matched=5 round=0
     170ms n2 → n1 Appended@2 matched=5 round=0
             n1 → n2 Append@2 after=2/5 [] commit=5 round=0
             n1 → n3 Append@2 after=2/5 [] commit=5 round=0
@@ -56,14 +56,14 @@ fn membership_changes_are_appended_one_at_a_time() {
     171ms n1 → n3 Append@2 after=2/5 [] commit=5 round=0
             committed [2/5:configuration:n1#1]
     171ms n1 → n2 Append@2 after=2/5 [2/6:configuration:n1#2] commit=5 round=0
-            write 5, then
-            | n2 → n1 Appended@2 matched=6 round=0
+            write 5
     171ms n1 → n3 Append@2 after=2/5 [2/6:configuration:n1#2] commit=5 round=0
-            write 5, then
-            | n3 → n1 Appended@2 matched=6 round=0
+            write 5
     173ms n1 durable 5
     174ms n2 durable 5
+            n2 → n1 Appended@2 matched=6 round=0
     174ms n3 durable 5
+            n3 → n1 Appended@2 matched=6 round=0
     175ms n2 → n1 Appended@2 matched=6 round=0
             n1 → n2 Append@2 after=2/6 [] commit=6 round=0
             n1 → n3 Append@2 after=2/6 [] commit=6 round=0

@@ -38,14 +38,14 @@ fn several_voters_change_at_once_by_a_joint_configuration() {
               n1 → n5 Append@2 after=2/4 [2/5:configuration:n1#1] commit=4 round=0
               write 4
       166ms n1 → n2 Append@2 after=2/4 [2/5:configuration:n1#1] commit=4 round=0
-              write 4, then
-              | n2 → n1 Appended@2 matched=5 round=0
+              write 4
       166ms n1 → n3 Append@2 after=2/4 [2/5:configuration:n1#1] commit=4 round=0
-              write 4, then
-              | n3 → n1 Appended@2 matched=5 round=0
+              write 4
       168ms n1 durable 4
       169ms n2 durable 4
+              n2 → n1 Appended@2 matched=5 round=0
       169ms n3 durable 4
+              n3 → n1 Appended@2 matched=5 round=0
       170ms n2 → n1 Appended@2 matched=5 round=0
               n1 → n2 Append@2 after=2/5 [] commit=5 round=0
               n1 → n3 Append@2 after=2/5 [] commit=5 round=0
@@ -60,14 +60,14 @@ fn several_voters_change_at_once_by_a_joint_configuration() {
               n1 → n3 Append@2 after=2/5 [2/6:n1#2] commit=5 round=0
               write 5
       172ms n1 → n2 Append@2 after=2/5 [2/6:n1#2] commit=5 round=0
-              write 5, then
-              | n2 → n1 Appended@2 matched=6 round=0
+              write 5
       172ms n1 → n3 Append@2 after=2/5 [2/6:n1#2] commit=5 round=0
-              write 5, then
-              | n3 → n1 Appended@2 matched=6 round=0
+              write 5
       174ms n1 durable 5
       175ms n2 durable 5
+              n2 → n1 Appended@2 matched=6 round=0
       175ms n3 durable 5
+              n3 → n1 Appended@2 matched=6 round=0
       176ms n2 → n1 Appended@2 matched=6 round=0
       176ms n3 → n1 Appended@2 matched=6 round=0
     -- n4 starts
@@ -83,12 +83,12 @@ fn several_voters_change_at_once_by_a_joint_configuration() {
               n3 → n1 HeartbeatReply@2 round=0
       177ms n1 → n4 Heartbeat@2 commit=0 round=0
               became follower(n1)@2
-              write 2, then
-              | n4 → n1 HeartbeatReply@2 round=0
+              write 2
       178ms n2 → n1 HeartbeatReply@2 round=0
       178ms n3 → n1 HeartbeatReply@2 round=0
       179ms n4 durable 1
       180ms n4 durable 2
+              n4 → n1 HeartbeatReply@2 round=0
       181ms n4 → n1 HeartbeatReply@2 round=0
               n1 → n4 Append@2 after=2/5 [] commit=5 round=0
       182ms n1 → n4 Append@2 after=2/5 [] commit=5 round=0
@@ -96,10 +96,10 @@ fn several_voters_change_at_once_by_a_joint_configuration() {
       183ms n4 → n1 AppendRejected@2 after=2/5 hint=0/0
               n1 → n4 Append@2 after=0/0 [1/1:configuration 1/2:configuration 1/3:configuration 2/4 2/5:configuration:n1#1 2/6:n1#2] commit=5 round=0
       184ms n1 → n4 Append@2 after=0/0 [1/1:configuration 1/2:configuration 1/3:configuration 2/4 2/5:configuration:n1#1 2/6:n1#2] commit=5 round=0
-              write 3, then
-              | n4 → n1 Appended@2 matched=6 round=0
+              write 3
               committed [1/1:configuration 1/2:configuration 1/3:configuration 2/4 2/5:configuration:n1#1]
       187ms n4 durable 3
+              n4 → n1 Appended@2 matched=6 round=0
       188ms n4 → n1 Appended@2 matched=6 round=0
               n1 → n2 Append@2 after=2/6 [2/7:configuration] commit=6 round=0
               n1 → n3 Append@2 after=2/6 [2/7:configuration] commit=6 round=0
@@ -107,21 +107,21 @@ fn several_voters_change_at_once_by_a_joint_configuration() {
               write 6
               committed [2/6:n1#2]
       189ms n1 → n2 Append@2 after=2/6 [2/7:configuration] commit=6 round=0
-              write 6, then
-              | n2 → n1 Appended@2 matched=7 round=0
+              write 6
               committed [2/6:n1#2]
       189ms n1 → n3 Append@2 after=2/6 [2/7:configuration] commit=6 round=0
-              write 6, then
-              | n3 → n1 Appended@2 matched=7 round=0
+              write 6
               committed [2/6:n1#2]
       189ms n1 → n4 Append@2 after=2/6 [2/7:configuration] commit=6 round=0
-              write 4, then
-              | n4 → n1 Appended@2 matched=7 round=0
+              write 4
               committed [2/6:n1#2]
       191ms n1 durable 6
       192ms n2 durable 6
+              n2 → n1 Appended@2 matched=7 round=0
       192ms n3 durable 6
+              n3 → n1 Appended@2 matched=7 round=0
       192ms n4 durable 4
+              n4 → n1 Appended@2 matched=7 round=0
       193ms n2 → n1 Appended@2 matched=7 round=0
       193ms n3 → n1 Appended@2 matched=7 round=0
       193ms n4 → n1 Appended@2 matched=7 round=0

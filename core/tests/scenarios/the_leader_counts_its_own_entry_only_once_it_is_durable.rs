@@ -22,9 +22,9 @@ fn the_leader_counts_its_own_entry_only_once_it_is_durable() {
               n1 → n3 Append@2 after=2/4 [2/5:n1#1] commit=4 round=0
               write 4
       166ms n1 → n2 Append@2 after=2/4 [2/5:n1#1] commit=4 round=0
-              write 4, then
-              | n2 → n1 Appended@2 matched=5 round=0
+              write 4
       169ms n2 durable 4
+              n2 → n1 Appended@2 matched=5 round=0
       170ms n2 → n1 Appended@2 matched=5 round=0
     -- the disk of n1 responds
       173ms n1 durable 4

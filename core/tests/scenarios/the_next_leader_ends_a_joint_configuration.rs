@@ -48,22 +48,22 @@ fn the_next_leader_ends_a_joint_configuration() {
               n4 → n2 PreVoteReply@3 granted=true
       475ms n4 → n2 PreVoteReply@3 granted=true
               became candidate@3
-              write 5, then
-              | n2 → n1 RequestVote@3 end=2/5
-              | n2 → n3 RequestVote@3 end=2/5
-              | n2 → n4 RequestVote@3 end=2/5
-              | n2 → n5 RequestVote@3 end=2/5
+              write 5
       478ms n2 durable 5
+              n2 → n1 RequestVote@3 end=2/5
+              n2 → n3 RequestVote@3 end=2/5
+              n2 → n4 RequestVote@3 end=2/5
+              n2 → n5 RequestVote@3 end=2/5
       479ms n2 → n3 RequestVote@3 end=2/5
               became follower@3
-              write 5, then
-              | n3 → n2 Vote@3 granted=true
+              write 5
       479ms n2 → n4 RequestVote@3 end=2/5
               became follower@3
-              write 2, then
-              | n4 → n2 Vote@3 granted=true
+              write 2
       482ms n3 durable 5
+              n3 → n2 Vote@3 granted=true
       482ms n4 durable 2
+              n4 → n2 Vote@3 granted=true
       483ms n3 → n2 Vote@3 granted=true
       483ms n4 → n2 Vote@3 granted=true
               became leader@3
@@ -74,8 +74,7 @@ fn the_next_leader_ends_a_joint_configuration() {
               write 6
       484ms n2 → n3 Append@3 after=2/5 [3/6] commit=5 round=0
               became follower(n2)@3
-              write 6, then
-              | n3 → n2 Appended@3 matched=6 round=0
+              write 6
       484ms n2 → n4 Append@3 after=2/5 [3/6] commit=5 round=0
               n4 → n2 AppendRejected@3 after=2/5 hint=0/0
               became follower(n2)@3
@@ -83,28 +82,29 @@ fn the_next_leader_ends_a_joint_configuration() {
               n2 → n4 Append@3 after=0/0 [1/1:configuration 1/2:configuration 1/3:configuration 2/4 2/5:configuration:n1#1 3/6] commit=5 round=0
       486ms n2 durable 6
       486ms n2 → n4 Append@3 after=0/0 [1/1:configuration 1/2:configuration 1/3:configuration 2/4 2/5:configuration:n1#1 3/6] commit=5 round=0
-              write 3, then
-              | n4 → n2 Appended@3 matched=6 round=0
+              write 3
               committed [1/1:configuration 1/2:configuration 1/3:configuration 2/4 2/5:configuration:n1#1]
       487ms n3 durable 6
+              n3 → n2 Appended@3 matched=6 round=0
       488ms n3 → n2 Appended@3 matched=6 round=0
       489ms n4 durable 3
+              n4 → n2 Appended@3 matched=6 round=0
       490ms n4 → n2 Appended@3 matched=6 round=0
               n2 → n3 Append@3 after=3/6 [3/7:configuration] commit=6 round=0
               n2 → n4 Append@3 after=3/6 [3/7:configuration] commit=6 round=0
               write 7
               committed [3/6]
       491ms n2 → n3 Append@3 after=3/6 [3/7:configuration] commit=6 round=0
-              write 7, then
-              | n3 → n2 Appended@3 matched=7 round=0
+              write 7
               committed [3/6]
       491ms n2 → n4 Append@3 after=3/6 [3/7:configuration] commit=6 round=0
-              write 4, then
-              | n4 → n2 Appended@3 matched=7 round=0
+              write 4
               committed [3/6]
       493ms n2 durable 7
       494ms n3 durable 7
+              n3 → n2 Appended@3 matched=7 round=0
       494ms n4 durable 4
+              n4 → n2 Appended@3 matched=7 round=0
       495ms n3 → n2 Appended@3 matched=7 round=0
       495ms n4 → n2 Appended@3 matched=7 round=0
               n2 → n3 Append@3 after=3/7 [] commit=7 round=0

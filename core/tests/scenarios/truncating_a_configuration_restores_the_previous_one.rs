@@ -41,15 +41,15 @@ fn truncating_a_configuration_restores_the_previous_one() {
             n3 → n2 PreVoteReply@3 granted=true
     370ms n3 → n2 PreVoteReply@3 granted=true
             became candidate@3
-            write 4, then
-            | n2 → n1 RequestVote@3 end=2/4
-            | n2 → n3 RequestVote@3 end=2/4
+            write 4
     373ms n2 durable 4
+            n2 → n1 RequestVote@3 end=2/4
+            n2 → n3 RequestVote@3 end=2/4
     374ms n2 → n3 RequestVote@3 end=2/4
             became follower@3
-            write 4, then
-            | n3 → n2 Vote@3 granted=true
+            write 4
     377ms n3 durable 4
+            n3 → n2 Vote@3 granted=true
     378ms n3 → n2 Vote@3 granted=true
             became leader@3
             n2 → n1 Append@3 after=2/4 [3/5] commit=4 round=0
@@ -57,10 +57,10 @@ fn truncating_a_configuration_restores_the_previous_one() {
             write 5
     379ms n2 → n3 Append@3 after=2/4 [3/5] commit=4 round=0
             became follower(n2)@3
-            write 5, then
-            | n3 → n2 Appended@3 matched=5 round=0
+            write 5
     381ms n2 durable 5
     382ms n3 durable 5
+            n3 → n2 Appended@3 matched=5 round=0
     383ms n3 → n2 Appended@3 matched=5 round=0
             n2 → n3 Append@3 after=3/5 [] commit=5 round=0
             committed [3/5]
@@ -72,14 +72,14 @@ fn truncating_a_configuration_restores_the_previous_one() {
             write 6
     389ms n2 → n1 Heartbeat@3 commit=0 round=0
             became follower(n2)@3
-            write 5, then
-            | n1 → n2 HeartbeatReply@3 round=0
+            write 5
     389ms n2 → n3 Heartbeat@3 commit=5 round=0
             n3 → n2 HeartbeatReply@3 round=0
             write 6
     390ms n3 → n2 HeartbeatReply@3 round=0
     391ms n2 durable 6
     392ms n1 durable 5
+            n1 → n2 HeartbeatReply@3 round=0
     392ms n3 durable 6
     393ms n1 → n2 HeartbeatReply@3 round=0
             n2 → n1 Append@3 after=3/5 [] commit=5 round=0
@@ -88,11 +88,11 @@ fn truncating_a_configuration_restores_the_previous_one() {
     395ms n1 → n2 AppendRejected@3 after=3/5 hint=2/5
             n2 → n1 Append@3 after=2/4 [3/5] commit=5 round=0
     396ms n2 → n1 Append@3 after=2/4 [3/5] commit=5 round=0
-            write 6, then
-            | n1 → n2 Appended@3 matched=5 round=0
+            write 6
             committed [3/5]
             refuse 1:1:1: OutcomeUnknown
     399ms n1 durable 6
+            n1 → n2 Appended@3 matched=5 round=0
     400ms n1 → n2 Appended@3 matched=5 round=0
     ");
 }
