@@ -15,10 +15,10 @@ pub(crate) mod watch;
 pub(crate) use compactions::CompactionMetrics;
 pub(crate) use handle::MemberHandle;
 pub(crate) use log::{LogActor, LogParts, WalReporter};
-pub(crate) use messages::{DiskMeasured, Stop};
+pub(crate) use messages::Stop;
 #[cfg(test)]
 pub(crate) use queues::INBOX_INPUTS;
-pub(crate) use queues::{Inbound, PeerInbox};
+pub(crate) use queues::{Inbound, LogQueue, PeerInbox};
 pub(crate) use shared::{Member, Shared};
 pub use snapshots::SnapshotMetrics;
 pub(crate) use state::{StateActor, StateParts};

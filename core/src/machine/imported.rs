@@ -51,7 +51,7 @@ impl ImportedVersion {
 #[derive(Debug, Default)]
 pub struct ImportWriter {
     index_log: IndexLog,
-    /// The rows so far. The caller may take and store them at any time.
+    /// The rows so far. The caller may take them at any time, but must store them in order, before the last batch.
     pub batch: WriteBatch,
 }
 

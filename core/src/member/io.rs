@@ -27,7 +27,7 @@ pub use crate::consensus::{PendingReply, ToStateHalf, WalWork};
 /// Inputs of the log half.
 #[derive(Clone, PartialEq, Debug)]
 pub enum LogInput {
-    /// A request, which gets exactly one reply from one of the halves.
+    /// A request, which gets exactly one reply from one of the halves unless it is cancelled.
     Client(Request),
     /// The client no longer waits for this request; do not answer it.
     Cancel(LocalRequestId),

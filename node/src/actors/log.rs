@@ -2,7 +2,7 @@
 //! executes the effects.
 
 use super::{
-    messages::{DiskMeasured, LogRead, Stop, Wake},
+    messages::{LogRead, Stop, Wake},
     queues::{Inbound, LogQueue, StateQueue},
     shared::{Leadership, Shared},
     timer::Timer,
@@ -291,15 +291,6 @@ impl Handler<Stop> for LogActor {
 
     fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
         self.step(LogInput::Stop);
-        self.flush(ctx);
-    }
-}
-
-impl Handler<DiskMeasured> for LogActor {
-    type Result = ();
-
-    fn handle(&mut self, DiskMeasured(space): DiskMeasured, ctx: &mut Self::Context) {
-        self.step(LogInput::Disk(space));
         self.flush(ctx);
     }
 }

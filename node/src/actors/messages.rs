@@ -2,7 +2,7 @@
 //! come in batches, see [`super::queues`].
 
 use actix::Message;
-use quorate_core::member::{ChunkRead, DiskSpace, WalDone};
+use quorate_core::member::{ChunkRead, WalDone};
 
 /// The deadline of an actor has come. Each actor sends it to itself.
 #[derive(Message)]
@@ -13,11 +13,6 @@ pub(super) struct Wake;
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Stop;
-
-/// The free space, for the log half.
-#[derive(Message)]
-#[rtype(result = "()")]
-pub(crate) struct DiskMeasured(pub DiskSpace);
 
 /// The result of a read from the WAL that the log half has asked for.
 #[derive(Message)]

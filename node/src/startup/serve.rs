@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     actors::{
-        CompactionMetrics, DiskMeasured, Inbound, LogActor, LogParts, MemberHandle, Shared, SnapshotMetrics,
+        CompactionMetrics, Inbound, LogActor, LogParts, LogQueue, MemberHandle, Shared, SnapshotMetrics,
         StateActor, StateParts, Stop, WalReporter,
     },
     clock::Clock,
@@ -36,7 +36,7 @@ use prometheus_client::{
 use quorate_core::{
     cluster::admission::OwnLog,
     command::{Command, MemberAttributes},
-    member::{self, Body, StateInput},
+    member::{self, Body, LogInput, StateInput},
     types::timeline::Timeline,
 };
 use quorate_web::{
@@ -157,6 +157,8 @@ impl RunningMember {
 
         let facts = settings::member(&config, &identity, incarnation);
         let shared = Arc::new(Shared::new(facts, machine.view()));
+        // The free space must be the first input, before a replay of the log writes rows to a full disk.
+        watch_disk(&directory, Arc::clone(&shared), log_queue.clone())?;
         let (snapshots, compactions) = (SnapshotMetrics::default(), CompactionMetrics::default());
         let mut metrics = Registry::default();
         snapshots.register(&mut metrics);
@@ -223,7 +225,6 @@ impl RunningMember {
         StateActor::start_on(&threads::arbiter("state-half"), state_parts, state_inputs);
         let log_thread = threads::arbiter("log-half");
         let log_actor = LogActor::start_on(&log_thread, log_parts, log_inputs, inbox_inputs);
-        watch_disk(&directory, Arc::clone(&context.shared), log_actor.clone())?;
         let backend = context.backend();
         Ok(Self {
             config,
@@ -424,10 +425,11 @@ impl RunningMember {
     }
 }
 
-fn watch_disk(directory: &DataDir, shared: Arc<Shared>, log: Addr<LogActor>) -> Result<()> {
+fn watch_disk(directory: &DataDir, shared: Arc<Shared>, log: LogQueue) -> Result<()> {
     let report = move |space| {
         shared.disk.send_replace(space);
-        log.do_send(DiskMeasured(space));
+        // If the log half has ended, the process is ending.
+        let _ = log.send(LogInput::Disk(space));
     };
     space::watch(&directory.root().join("member"), directory.wal(), report)
         .map_err(|error| anyhow!("cannot start a thread: {error}; check the limit of processes (ulimit -u)"))

@@ -13,7 +13,7 @@ pub enum Cors {
     /// Only the pages of the member itself.
     #[default]
     SameOrigin,
-    /// `*`: pages of all sites, but never with the browser's certificate or cookies.
+    /// `*`: pages of all sites, but no changes or WebSockets with the browser's certificate.
     Any,
     /// The member's own pages, and these exact values of the header `Origin`.
     Only(BTreeSet<String>),

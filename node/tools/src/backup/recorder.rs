@@ -293,7 +293,8 @@ fn resume_file(history: &History, first: Revision) -> Result<Option<ChangeWriter
     loop {
         match reader.read() {
             Ok(Some(HistoryRecord::Current(_))) => {}
-            Ok(_) => return reader.into_writer().map(Some),
+            Ok(Some(_)) => return Ok(None),
+            Ok(None) => return reader.into_writer().map(Some),
             Err(error) => {
                 report(format_args!("{error:#}; beginning a new history with a snapshot"));
                 return Ok(None);
