@@ -85,15 +85,15 @@ async fn damage_in_a_large_store_is_found_after_the_start() -> Result<()> {
     fixture.put_many(0, 100, MIB).await?;
     fixture.member().stop().await?;
     let tables = fixture.member().data_dir.join("member/state/keyspaces/3/tables");
-    // The start reads the values of a few keys, but none from the middle of this file.
+    // The start reads the values of a few keys, but not the first of this file.
     let table = tables.join("2");
-    files::flip(&table, 4 * MIB as u64, 4)?;
+    files::flip(&table, MIB as u64 / 2, 4)?;
     fixture.member().spawn()?;
     fixture.member().wait_failure(&[&table.display().to_string(), "checksum mismatch"]).await?;
     assert_contains(&fixture.member().log_text()?, &["recovered"]);
     // The next start checks everything before it serves.
     fixture.member().start_failing(&["cannot start this member", "is lost", "checksum mismatch"]).await?;
-    files::flip(&table, 4 * MIB as u64, 4)?;
+    files::flip(&table, MIB as u64 / 2, 4)?;
     fixture.start_unharmed(0).await
 }
 
