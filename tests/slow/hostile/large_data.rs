@@ -85,15 +85,20 @@ async fn damage_in_a_large_store_is_found_after_the_start() -> Result<()> {
     fixture.put_many(0, 100, MIB).await?;
     fixture.member().stop().await?;
     let tables = fixture.member().data_dir.join("member/state/keyspaces/3/tables");
-    // The start reads the values of a few keys, but not the first of this file.
-    let table = tables.join("2");
-    files::flip(&table, MIB as u64 / 2, 4)?;
+    // The start reads 8 evenly spaced values, but not this large one. Its file depends on timing.
+    let key = b"key 000024";
+    let in_value = |table| {
+        let row = fs::read(&table).ok()?.windows(key.len()).position(|bytes| bytes == key)?;
+        Some((table, (row + MIB / 2) as u64))
+    };
+    let (table, offset) = files::tree(&tables)?.into_iter().find_map(in_value).expect("a table has the key");
+    files::flip(&table, offset, 4)?;
     fixture.member().spawn()?;
     fixture.member().wait_failure(&[&table.display().to_string(), "checksum mismatch"]).await?;
     assert_contains(&fixture.member().log_text()?, &["recovered"]);
     // The next start checks everything before it serves.
     fixture.member().start_failing(&["cannot start this member", "is lost", "checksum mismatch"]).await?;
-    files::flip(&table, MIB as u64 / 2, 4)?;
+    files::flip(&table, offset, 4)?;
     fixture.start_unharmed(0).await
 }
 
