@@ -14,7 +14,7 @@ use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use quorate_core::{command::RequestError, kv::auth::AuthError, types::Revision};
 use serde::Serialize;
 use std::{
-    fmt, mem,
+    mem,
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
@@ -110,6 +110,35 @@ impl AuditLog {
         self.0.arrived.notify_all();
     }
 
+    /// Adds the line of a call, unless it is a read that is not logged.
+    pub(crate) fn write(&self, subject: &Subject, entry: &Entry) {
+        let is_rejected = entry.outcome.as_ref().is_some_and(|outcome| outcome.is_for_caller);
+        if !(subject.changes || is_rejected || self.0.reads) {
+            return;
+        }
+        let connection = entry.connection.as_ref();
+        let certificate = connection.and_then(|of| of.origin().certificate_name.as_deref());
+        let is_unauthenticated = is_rejected && entry.user.is_none() && certificate.is_none();
+        // For an unauthenticated caller, only the first key or range is logged.
+        let shown_spans = if is_unauthenticated { subject.spans.len().min(1) } else { subject.spans.len() };
+        let line = Line {
+            ts: OffsetDateTime::now_utc().format(&Rfc3339).unwrap_or_default(),
+            user: entry.user.as_deref(),
+            certificate,
+            remote_addr: remote_addr(connection.and_then(Connection::address)),
+            method: &subject.method,
+            keys: &subject.spans[..shown_spans],
+            more_keys: subject.more_spans + subject.spans.len() - shown_spans,
+            about: &subject.names,
+            outcome: entry
+                .outcome
+                .as_ref()
+                .map_or("the client disconnected before the response", |outcome| &outcome.text),
+            revision: entry.revision.map(|revision| revision.0),
+        };
+        self.push(&line, is_unauthenticated);
+    }
+
     fn push(&self, line: &Line<'_>, is_unauthenticated: bool) {
         let mut bytes = serde_json::to_vec(line).expect("strings and numbers can always be encoded");
         bytes.push(b'\n');
@@ -168,112 +197,33 @@ const fn is_zero(number: &usize) -> bool {
     *number == 0
 }
 
-/// The entry of a running request, which is logged when the last clone is dropped. Empty without an audit
-/// log.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct AuditEntry(Option<Arc<Mutex<Entry>>>);
-
-#[derive(Debug)]
-struct Entry {
-    log: AuditLog,
-    connection: Option<Connection>,
-    user: Option<String>,
+/// The facts about a call from which its line is made.
+#[derive(Debug, Default)]
+pub(crate) struct Entry {
+    pub connection: Option<Connection>,
+    pub user: Option<String>,
     /// `None` if the request was never parsed.
-    subject: Option<Subject>,
-    revision: Option<Revision>,
+    pub subject: Option<Subject>,
+    pub revision: Option<Revision>,
     /// `None` if the client disconnected first.
-    outcome: Option<Outcome>,
+    pub outcome: Option<Outcome>,
 }
 
 #[derive(Debug)]
-struct Outcome {
-    text: String,
+pub(crate) struct Outcome {
+    pub code: Code,
+    pub text: String,
     /// Whether the request was rejected because of its caller.
-    is_for_caller: bool,
+    pub is_for_caller: bool,
 }
 
-impl AuditEntry {
-    pub fn begin(log: Option<&AuditLog>, connection: Option<&Connection>) -> Self {
-        let entry = |log: &AuditLog| Entry {
-            log: log.clone(),
-            connection: connection.cloned(),
-            user: None,
-            subject: None,
-            revision: None,
-            outcome: None,
-        };
-        Self(log.map(|log| Arc::new(Mutex::new(entry(log)))))
+impl Outcome {
+    pub fn ok() -> Self {
+        Self { code: Code::Ok, text: "ok".into(), is_for_caller: false }
     }
 
-    /// An entry for another request on the same stream.
-    pub fn next_request(&self) -> Self {
-        let Some(entry) = &self.0 else { return Self::default() };
-        let entry = entry.lock().unwrap_or_else(PoisonError::into_inner);
-        let next = Self::begin(Some(&entry.log), entry.connection.as_ref());
-        next.set_user(|| entry.user.clone());
-        next
-    }
-
-    fn note(&self, note: impl FnOnce(&mut Entry)) {
-        if let Some(entry) = &self.0 {
-            note(&mut entry.lock().unwrap_or_else(PoisonError::into_inner));
-        }
-    }
-
-    /// Sets the authenticated user.
-    pub fn set_user(&self, user: impl FnOnce() -> Option<String>) {
-        self.note(|entry| entry.user = user());
-    }
-
-    pub fn set_request(&self, request: &impl Audit) {
-        self.note(|entry| entry.subject = Some(Subject::of(request)));
-    }
-
-    /// Sets the error of a request that was rejected before it was parsed.
-    pub fn reject_unparsed(&self, path: &str, error: &ApiError) {
-        self.set_method(path, true);
-        self.failed(&error.reply().text, true);
-    }
-
-    /// Names a request that has no message of the v3 API. `changes`: see [`Subject::changes`].
-    pub fn set_method(&self, method: impl fmt::Display, changes: bool) {
-        let subject = || Subject { method: method.to_string().into(), changes, ..Subject::default() };
-        self.note(|entry| entry.subject = Some(subject()));
-    }
-
-    /// Adds details to the subject.
-    pub fn describe(&self, describe: impl FnOnce(&mut Subject)) {
-        self.note(|entry| {
-            if let Some(subject) = &mut entry.subject {
-                describe(subject);
-            }
-        });
-    }
-
-    /// Sets the revision of the response.
-    pub fn set_revision(&self, revision: Revision) {
-        self.note(|entry| entry.revision = Some(revision));
-    }
-
-    pub fn succeeded(&self) {
-        self.note(|entry| entry.outcome = Some(Outcome { text: "ok".into(), is_for_caller: false }));
-    }
-
-    /// `is_for_caller`: whether the request was rejected because of its caller.
-    pub fn failed(&self, text: &str, is_for_caller: bool) {
-        self.note(|entry| entry.outcome = Some(Outcome { text: text.into(), is_for_caller }));
-    }
-
-    /// Sets the result. A stream has succeeded once its response begins.
-    pub fn finish<T>(&self, result: &Result<T, ApiError>) {
-        match result {
-            Ok(_) => self.succeeded(),
-            Err(error) if self.0.is_some() => {
-                let reply = error.reply();
-                self.failed(&reply.text, is_for_caller(reply.code, &reply.text));
-            }
-            Err(_) => {}
-        }
+    pub fn error(code: Code, text: &str) -> Self {
+        Self { code, text: text.into(), is_for_caller: is_for_caller(code, text) }
     }
 }
 
@@ -292,48 +242,18 @@ fn is_for_caller(code: Code, text: &str) -> bool {
         || text == ApiError::CertificateAtGateway.reply().text
 }
 
-impl Drop for Entry {
-    fn drop(&mut self) {
-        let Some(subject) = &self.subject else { return };
-        let is_rejected = self.outcome.as_ref().is_some_and(|outcome| outcome.is_for_caller);
-        if !(subject.changes || is_rejected || self.log.0.reads) {
-            return;
-        }
-        let connection = self.connection.as_ref();
-        let certificate = connection.and_then(|of| of.origin().certificate_name.as_deref());
-        let is_unauthenticated = is_rejected && self.user.is_none() && certificate.is_none();
-        // For an unauthenticated caller, only the first key or range is logged.
-        let shown_spans = if is_unauthenticated { subject.spans.len().min(1) } else { subject.spans.len() };
-        let line = Line {
-            ts: OffsetDateTime::now_utc().format(&Rfc3339).unwrap_or_default(),
-            user: self.user.as_deref(),
-            certificate,
-            remote_addr: remote_addr(connection.and_then(Connection::address)),
-            method: &subject.method,
-            keys: &subject.spans[..shown_spans],
-            more_keys: subject.more_spans + subject.spans.len() - shown_spans,
-            about: &subject.names,
-            outcome: self
-                .outcome
-                .as_ref()
-                .map_or("the client disconnected before the response", |outcome| &outcome.text),
-            revision: self.revision.map(|revision| revision.0),
-        };
-        self.log.push(&line, is_unauthenticated);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::{subject::KEY_BYTES_MAX, *};
+    use crate::call_record::CallRecord;
 
     fn log_put(log: &AuditLog) {
-        let audit_entry = AuditEntry::begin(Some(log), None);
-        audit_entry.set_request(&crate::proto::etcdserverpb::PutRequest {
+        let record = CallRecord::begin(Some(log), None);
+        record.set_request(&crate::proto::etcdserverpb::PutRequest {
             key: vec![b'k'; KEY_BYTES_MAX].into(),
             ..Default::default()
         });
-        audit_entry.succeeded();
+        record.succeeded();
     }
 
     #[test]
@@ -361,9 +281,9 @@ mod tests {
         let keys = (0..9).map(pb_range).collect();
         let request = crate::proto::etcdserverpb::TxnRequest { success: keys, ..Default::default() };
         for _ in 0..UNAUTHENTICATED_PER_MINUTE + 50 {
-            let audit_entry = AuditEntry::begin(Some(&log), None);
-            audit_entry.set_request(&request);
-            audit_entry.failed("etcdserver: user name is empty", true);
+            let record = CallRecord::begin(Some(&log), None);
+            record.set_request(&request);
+            record.failed("etcdserver: user name is empty", true);
         }
         log_put(&log);
         log.close();
@@ -389,9 +309,9 @@ mod tests {
     #[test]
     fn requests_of_disconnected_clients_are_logged() {
         let log = AuditLog::new(false, &mut Registry::default());
-        let audit_entry = AuditEntry::begin(Some(&log), None);
-        audit_entry.set_request(&crate::proto::etcdserverpb::CompactionRequest::default());
-        drop(audit_entry);
+        let record = CallRecord::begin(Some(&log), None);
+        record.set_request(&crate::proto::etcdserverpb::CompactionRequest::default());
+        drop(record);
         let line = String::from_utf8(log.take().expect("a line is waiting")).expect("text");
         assert!(line.contains("the client disconnected"), "{line}");
     }

@@ -18,7 +18,7 @@ mod methods;
 pub(crate) mod requests;
 pub(crate) mod responses;
 mod routes;
-pub(crate) mod running_rpc;
+pub(crate) mod rpc_permit;
 pub(crate) mod watch;
 
 pub(crate) use methods::routes;

@@ -12,6 +12,7 @@ pub mod api_error;
 mod audit;
 mod auth;
 pub mod backend;
+mod call_record;
 mod console;
 mod events;
 pub mod grpc;

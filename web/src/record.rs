@@ -1,8 +1,7 @@
-//! The record of one read or write. The request only notes facts in it. At its end, the audit log, the spans,
-//! the metrics and the log of slow requests read them.
+//! The record of one read or write of a call. At its end, the durations and the log of slow requests read it,
+//! and its facts go to the [record of the call](crate::call_record).
 //!
-//! Most calls have one record. A call that waits for a lock has one for each of its reads and writes, so the
-//! line of the audit log and the parent span belong to the [`Call`].
+//! Most calls have one read or write. A call that waits for a lock has several, and its wait is not slow work.
 
 use crate::{
     events::ServerEvent,
@@ -59,17 +58,17 @@ impl Drop for Record<'_> {
     fn drop(&mut self) {
         let Self { server, call, timeline, revision, outcome, .. } = *self;
         if let Some(lease) = self.granted {
-            call.audit_entry.describe(|subject| subject.lease(lease.0));
+            call.record.describe(|subject| subject.lease(lease.0));
         }
         if let Some(revision) = revision {
-            call.audit_entry.set_revision(revision);
+            call.record.set_revision(revision);
         }
 
         let Some((kind, key)) = self.label else { return };
         let ended = Instant::now();
         let took = ended - self.begun;
         if let Some(timeline) = timeline {
-            call.span.add_phases(took, timeline, kind.is_read());
+            call.record.add_spans(|spans| spans.add_phases(took, timeline, kind.is_read()));
         }
 
         let (durations, has_succeeded) = (&server.metrics().durations, outcome == RequestOutcome::Succeeded);

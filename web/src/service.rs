@@ -6,8 +6,9 @@
 
 use crate::{
     api_error::ApiError,
-    audit::{Audit, AuditEntry},
+    audit::Audit,
     backend::{Backend, Consistency, Context, Source, Status},
+    call_record::CallRecord,
     events::WRONG_TOKEN,
     limits::{
         UNCOUNTED_BYTES,
@@ -20,7 +21,6 @@ use crate::{
     proto::etcdserverpb::{ResponseHeader, TxnRequest},
     record::Record,
     server_context::ServerContext,
-    spans::RequestSpan,
 };
 use bytes::Bytes;
 use futures::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
@@ -54,13 +54,11 @@ pub(crate) struct Call {
     pub context: Context,
     /// The connection of the request, if the host has set it.
     pub connection: Option<Connection>,
-    /// The token in the request's metadata.
+    /// The token in the request's metadata or, for v2, the header `Authorization`.
     pub token: Option<Bytes>,
     /// The value of [`ETCD_RELEASE`] in the request's metadata.
     pub etcd_release: Option<Bytes>,
-    pub audit_entry: AuditEntry,
-    /// The span of the operation, which ends with the call.
-    pub span: RequestSpan,
+    pub record: CallRecord,
     pub begun: Instant,
     /// The memory of a request with very many parts. Its response needs about as much.
     pub decoded: Option<Arc<Reservation>>,
@@ -111,25 +109,17 @@ impl Call {
             return Err(ApiError::DeadlineExceeded);
         }
         let require_leader = metadata("hasleader") == Some(b"true");
-        let credentials = metadata("token").or_else(|| metadata("authorization"));
-        let token =
-            credentials.map(|token| Bytes::copy_from_slice(token.strip_prefix(b"Bearer ").unwrap_or(token)));
+        let token = metadata("token").or_else(|| metadata("authorization")).map(token);
         let context =
             Context { deadline, require_leader, source, request_bytes: 0, caller: Caller::Anonymous };
-        let (audit_entry, span) = (AuditEntry::default(), RequestSpan::default());
+        let record = CallRecord::default();
         let etcd_release = metadata(ETCD_RELEASE).map(Bytes::copy_from_slice);
-        Ok(Self { context, connection, token, etcd_release, audit_entry, span, begun, decoded: None })
+        Ok(Self { context, connection, token, etcd_release, record, begun, decoded: None })
     }
 
     /// A call without metadata and without a deadline.
     pub(crate) fn anonymous(source: Source, connection: Option<&Connection>) -> Self {
         Self::new(|_| None, None, source, connection.cloned()).expect("only metadata and timeouts can fail")
-    }
-
-    /// Adds the decoded request to the entry of the audit log, and begins the span of its operation.
-    pub(crate) fn set_request(&mut self, request: &(impl Audit + 'static)) {
-        self.audit_entry.set_request(request);
-        self.span = self.span.operation(request);
     }
 
     /// `None` for a Unix socket.
@@ -203,13 +193,13 @@ impl<B: Backend> Service<B> {
         Self { backend, server }
     }
 
-    /// Adds the caller to a call, and to its entry in the audit log.
+    /// Adds the caller to a call, and to its record.
     pub(crate) fn authenticated(&self, mut call: Call) -> Call {
         call.context.caller = self.caller(&call);
         if let (Caller::User(user), Some(connection)) = (call.context.caller, &call.connection) {
             connection.serve(user);
         }
-        call.audit_entry.set_user(|| self.user_name(call.context.caller));
+        call.record.set_user(|| self.user_name(call.context.caller));
         call
     }
 
@@ -288,7 +278,7 @@ impl<B: Backend> Service<B> {
         let is_dense = fields > self.server.options().fields_max();
         let checked = if is_dense { Err(RequestError::TooManyOps.into()) } else { self.require_user(&call) };
         if let Err(error) = checked {
-            call.audit_entry.reject_unparsed(TxnRequest::METHOD, &error);
+            call.record.reject_unparsed(TxnRequest::METHOD, &error);
             tokio::time::sleep(REJECTION_PAUSE).await;
             return Err(error);
         }
@@ -459,6 +449,11 @@ impl<B: Backend> Service<B> {
         let work_bytes = bytes.saturating_mul(COPIES);
         self.read(view, work_bytes, call, move |view| Ok(WithPermit { response: read(view)?, permit })).await
     }
+}
+
+/// The token in the credentials of a request, which may name their scheme (RFC 6750).
+pub(crate) fn token(credentials: &[u8]) -> Bytes {
+    Bytes::copy_from_slice(credentials.strip_prefix(b"Bearer ").unwrap_or(credentials))
 }
 
 /// The header of a response from this member (etcd API, `ResponseHeader`).

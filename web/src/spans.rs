@@ -18,10 +18,7 @@ use opentelemetry::{
     propagation::{Extractor, TextMapPropagator as _},
     trace::{Span as _, SpanBuilder, SpanKind, Status, TraceContextExt as _, Tracer as _},
 };
-use opentelemetry_sdk::{
-    propagation::TraceContextPropagator,
-    trace::{SdkTracer, Span},
-};
+use opentelemetry_sdk::{propagation::TraceContextPropagator, trace::SdkTracer};
 use quorate_core::types::{Monotonic, timeline::Timeline};
 use std::{
     any::Any,
@@ -59,17 +56,14 @@ impl fmt::Debug for SpanSource {
     }
 }
 
-/// The span of a request or of a part of it. Without a value, the request is not sampled.
-///
-/// The span ends when its last clone is dropped, or with [`Self::end_rpc`].
-#[derive(Clone, Debug, Default)]
-pub(crate) struct RequestSpan(Option<Arc<Recorded>>);
-
+/// The open spans of a sampled call. Each context contains a span.
 #[derive(Debug)]
-struct Recorded {
+pub(crate) struct Spans {
     source: SpanSource,
-    /// Contains the span.
-    context: Context,
+    rpc: Context,
+    /// `false` for one request on a stream.
+    ends_rpc: bool,
+    operation: Option<Context>,
 }
 
 /// The metadata in which a client names its span (W3C Trace Context).
@@ -93,7 +87,7 @@ impl Extractor for TraceHeaders<'_> {
     }
 }
 
-impl RequestSpan {
+impl Spans {
     /// Begins the span of an RPC. `method`: such as `etcdserverpb.KV/Put`. `header` returns a value by its
     /// lower-case name. `client`: the address of the client, unless it uses a Unix socket.
     pub fn of_rpc<'a>(
@@ -101,14 +95,14 @@ impl RequestSpan {
         method: &'static str,
         header: impl Fn(&'static str) -> Option<&'a [u8]>,
         client: Option<SocketAddr>,
-    ) -> Self {
-        let Some(source) = source else { return Self::default() };
+    ) -> Option<Self> {
+        let source = source?;
         let headers = TraceHeaders { parent: header(PARENT), state: header(STATE) };
         let parent = TraceContextPropagator::new().extract_with_context(&Context::new(), &headers);
         let builder = SpanBuilder::from_name(method).with_kind(SpanKind::Server);
         let mut span = source.tracer.build_with_context(builder, &parent);
         if !span.is_recording() {
-            return Self::default();
+            return None;
         }
         span.set_attribute(KeyValue::new("rpc.system.name", "grpc"));
         span.set_attribute(KeyValue::new("rpc.method", method));
@@ -116,29 +110,24 @@ impl RequestSpan {
             span.set_attribute(KeyValue::new("client.address", client.ip().to_string()));
             span.set_attribute(KeyValue::new("client.port", i64::from(client.port())));
         }
-        Self::new(source, &parent, span)
+        Some(Self { source: source.clone(), rpc: parent.with_span(span), ends_rpc: true, operation: None })
     }
 
-    fn new(source: &SpanSource, parent: &Context, span: Span) -> Self {
-        Self(Some(Arc::new(Recorded { source: source.clone(), context: parent.with_span(span) })))
+    /// The spans of one request on the stream of this RPC.
+    pub fn of_request(&self) -> Self {
+        Self { source: self.source.clone(), rpc: self.rpc.clone(), ends_rpc: false, operation: None }
     }
 
-    pub fn is_sampled(&self) -> bool {
-        self.0.is_some()
-    }
-
-    /// Begins the span of an operation that etcd traces, too. For other requests, this is the span of the
-    /// RPC.
-    pub fn operation(&self, request: &dyn Any) -> Self {
-        let Some(Recorded { source, context }) = self.0.as_deref() else { return Self::default() };
-        let Some((name, attributes)) = operation::describe(request) else { return self.clone() };
+    /// Begins the span of an operation, if etcd traces it, too.
+    pub fn begin_operation(&mut self, request: &dyn Any) {
+        let Some((name, attributes)) = operation::describe(request) else { return };
         let builder = SpanBuilder::from_name(name).with_attributes(attributes);
-        Self::new(source, context, source.tracer.build_with_context(builder, context))
+        self.operation = Some(self.rpc.with_span(self.source.tracer.build_with_context(builder, &self.rpc)));
     }
 
     /// Adds a span for each phase of a request that ends now.
     pub fn add_phases(&self, took: Duration, timeline: Timeline, is_read: bool) {
-        let Some(Recorded { source, context }) = self.0.as_deref() else { return };
+        let (source, context) = (&self.source, self.operation.as_ref().unwrap_or(&self.rpc));
         let (ended, end) = ((source.now)(), SystemTime::now());
         let begun = Monotonic(ended.0.saturating_sub(took));
         let phases = timeline.phases(begun, ended);
@@ -158,12 +147,15 @@ impl RequestSpan {
         begin(context, state, decided).end_with_timestamp(at(ended));
     }
 
-    /// Records the status of a response. As in other gRPC servers, only errors of the server mark the span as
-    /// failed.
-    pub fn responded(&self, status: &tonic::Status) {
-        let Some(Recorded { context, .. }) = self.0.as_deref() else { return };
+    /// As in other gRPC servers, only errors of the server mark the span of the RPC as failed.
+    pub fn end(self, code: Code, text: String) {
+        drop(self.operation);
+        if !self.ends_rpc {
+            return;
+        }
+        let span = self.rpc.span();
         if matches!(
-            status.code(),
+            code,
             Code::Unknown
                 | Code::DeadlineExceeded
                 | Code::Unimplemented
@@ -171,14 +163,8 @@ impl RequestSpan {
                 | Code::Unavailable
                 | Code::DataLoss
         ) {
-            context.span().set_status(Status::error(status.message().to_owned()));
+            span.set_status(Status::error(text));
         }
-    }
-
-    /// Ends the span of an RPC.
-    pub fn end_rpc(&self, code: Code) {
-        let Some(Recorded { context, .. }) = self.0.as_deref() else { return };
-        let span = context.span();
         span.set_attribute(KeyValue::new("rpc.response.status_code", status_name(code)));
         span.end();
     }

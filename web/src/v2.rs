@@ -1,8 +1,8 @@
 //! The v2 API of etcd 3.4 over HTTP/1.1. `/v2/keys/...` is here; users and roles are in `auth`, the
 //! membership in `members`.
 
-mod audit;
 mod auth;
+mod calls;
 mod error_message;
 mod form;
 mod members;
@@ -12,7 +12,7 @@ mod watch;
 
 use crate::{
     api_error::ApiError,
-    backend::{Backend, Consistency, Source},
+    backend::{Backend, Consistency},
     http::plain_text::method_not_allowed,
     http::request_body::Body,
     http::response_body::ResponseBody,
@@ -58,13 +58,10 @@ async fn handle<B: Backend>(service: &Service<B>, request: &HttpRequest, payload
     if ![Method::HEAD, Method::GET, Method::PUT, Method::POST, Method::DELETE].contains(request.method()) {
         return method_not_allowed(METHODS);
     }
-    let audit_entry = audit::begin(service, request);
-    let served = serve(service, request, payload).await;
+    let call = calls::begin(service, request);
+    let served = serve(service, request, payload, &call).await;
     // The audit log omits the cause of an error, which may contain values.
-    audit::end(
-        &audit_entry,
-        served.as_ref().map_err(|error| (error.code.http_status(), error.code.message())),
-    );
+    calls::end(&call, served.as_ref().map_err(|error| (error.code.http_status(), error.code.message())));
     served.unwrap_or_else(|error| response::error(&service.backend.status(), &error))
 }
 
@@ -72,37 +69,36 @@ async fn serve<B: Backend>(
     service: &Service<B>,
     request: &HttpRequest,
     payload: Payload,
+    call: &Call,
 ) -> Result<HttpResponse, Error> {
     let failed = |error: ApiError| from_api_error(service.server.counted(error, request.conn_data()));
-    let call = Call::anonymous(Source::Gateway, request.conn_data());
-    let call = Call { audit_entry: audit::entry_of(request), ..call };
-    service.admit(&call, false).map_err(failed)?;
+    service.admit(call, false).map_err(failed)?;
     let body = body(service, request, payload).await?;
     let form = Form::read(request.query_string(), &body)?;
     let (path, slash) = path(request.uri().path())?;
     let operation = form.parse(request.method(), path.clone())?;
     let writes = ![Method::GET, Method::HEAD].contains(request.method());
     let access = Access { writes, recursive: form.recursive()?, slash };
-    call.audit_entry.describe(|subject| subject.node(path.or_slash(), access.recursive));
+    call.record.describe(|subject| subject.node(path.or_slash(), access.recursive));
     match operation {
         Operation::Read(read) => {
             let key = KeyPrefix::new(path.as_str().as_bytes());
-            let mut record = service.record(RequestKind::V2Read, key, &call);
-            let read = get(service, request, &path, &read, access, &mut record).await;
+            let mut record = service.record(RequestKind::V2Read, key, call);
+            let read = get(service, &path, &read, access, &mut record).await;
             let read = record.end(read);
             let counters = &service.server.metrics().counters;
             if read.is_ok() { &counters.v2_reads } else { &counters.v2_reads_rejected }.add(access.recursive);
             read
         }
         Operation::Watch { point, from, stream } => {
-            let caller = auth::permitted(service, &service.backend.current(), request, &path, access).await?;
-            watch::respond(service, call, (point, from, stream), (caller, access))
+            let caller = auth::permitted(service, &service.backend.current(), call, &path, access).await?;
+            watch::respond(service, call.clone(), (point, from, stream), (caller, access))
         }
         Operation::Change { request: operation, without_node } => {
             let view = service.backend.current();
-            let caller = auth::permitted(service, &view, request, &path, access).await?;
+            let caller = auth::permitted(service, &view, call, &path, access).await?;
             let guard = view.v2_auth().is_enabled().then_some((caller, access));
-            change(service, V2Change(operation, guard), without_node, &call).await
+            change(service, V2Change(operation, guard), without_node, call).await
         }
     }
 }
@@ -132,7 +128,6 @@ async fn body<B: Backend>(
 
 async fn get<B: Backend>(
     service: &Service<B>,
-    request: &HttpRequest,
     path: &NodePath,
     read: &Read,
     access: Access,
@@ -140,12 +135,12 @@ async fn get<B: Backend>(
 ) -> Result<HttpResponse, Error> {
     let call = record.call;
     let consistency = if read.quorum { Consistency::Linearizable } else { Consistency::Serializable };
-    let failed = |error: ApiError| from_api_error(service.server.counted(error, request.conn_data()));
+    let failed = |error: ApiError| from_api_error(service.server.counted(error, call.connection.as_ref()));
     let mut timeline = Timeline::default();
     let view = service.backend.view(consistency, call.context, &mut timeline).await;
     record.timeline = read.quorum.then_some(timeline);
     let view = view.map_err(|error| failed(error.into()))?;
-    auth::permitted(service, &view, request, path, access).await?;
+    auth::permitted(service, &view, call, path, access).await?;
     let bytes = view.v2_listing_bytes(path, read.recursive);
     let head = Headers::new(&service.backend.status(), view.v2_index());
     let (path, recursive, bytes_max) =
@@ -169,7 +164,7 @@ async fn change<B: Backend>(
     let event = service.propose(change, bytes, call).await.map_err(failed)??;
     let event = event.expect("every change by a client has an event");
     let head = Headers::new(&service.backend.status(), event.index);
-    call.audit_entry.set_revision(Revision(event.index.cast_signed()));
+    call.record.set_revision(Revision(event.index.cast_signed()));
     let status = if event.is_created() { StatusCode::CREATED } else { StatusCode::OK };
     let (permit, shown) = if without_node {
         (ResponsePermit::default(), EventJson::action(event.action))

@@ -64,7 +64,7 @@ where
         let body = if body.trim_ascii().is_empty() { b"{}" } else { body };
         let request: Q =
             serde_json::from_slice(body).map_err(|error| ApiError::BadJson(error.to_string()))?;
-        call.audit_entry.set_request(&request);
+        call.record.set_request(&request);
         Ok(serve(serving.clone(), request, call).boxed_local())
     };
     resource(Q::METHOD.trim_start_matches("console"), service.clone(), Rc::new(parse))
@@ -99,7 +99,7 @@ async fn respond<B: Backend>(
     let call = call(service, request)?;
     let body = Body::read_all(request, payload, service.server.limits()).await?;
     let served = serve(&body, call.clone())?.await;
-    call.audit_entry.finish(&served);
+    call.record.finish(&served);
     served
 }
 

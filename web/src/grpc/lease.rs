@@ -75,10 +75,9 @@ impl<B: Backend> Service<B> {
                 let (service, call) = (service.clone(), call.clone());
                 async move {
                     let request = request?;
-                    let mut call = Call { audit_entry: call.audit_entry.next_request(), ..call };
-                    call.set_request(&request);
+                    let record = call.record.of_request(&request).unwrap_or_default();
                     let response = service.keep_alive(request, &call).await;
-                    call.audit_entry.finish(&response);
+                    record.finish(&response);
                     Ok(response?)
                 }
             })

@@ -150,7 +150,7 @@ fn large(WithPermit { response, permit }: WithPermit<impl Message>) -> Result<Re
     Responses::one(&response, |_| permit)
 }
 
-/// Decodes the request, authenticates the caller, and adds the request to the audit log and to the span.
+/// Decodes the request, authenticates the caller, and adds the request to the record of the call.
 fn one_request<B, Q, Serving>(
     service: &Arc<Service<B>>,
     serve: impl Fn(Arc<Service<B>>, Q, Call) -> Serving + Copy + Send + Sync + 'static,
@@ -163,9 +163,9 @@ where
     let service = Arc::clone(service);
     Method::OneRequest(Box::new(move |message, call| {
         let call = service.authenticated(call);
-        let begin = move |service, message, mut call: Call| {
+        let begin = move |service, message, call: Call| {
             let request: Q = decode(message)?;
-            call.set_request(&request);
+            call.record.set_request(&request);
             Ok(serve(service, request, call).boxed())
         };
         let (service, may_be_long) =

@@ -3,7 +3,7 @@
 
 use crate::{
     api_error::ApiError,
-    grpc::{PREFIX_BYTES, running_rpc::reserve_window},
+    grpc::{PREFIX_BYTES, rpc_permit::reserve_window},
     limits::{
         PROGRESS_BYTES, UNCOUNTED_BYTES,
         connection::Connection,

@@ -2,9 +2,10 @@
 
 use crate::{
     api_error::ApiError,
+    call_record::CallRecord,
     grpc::{
         PREFIX_BYTES,
-        running_rpc::{RunningRpc, reserve_window},
+        rpc_permit::{RpcPermit, reserve_window},
     },
     limits::{Limits, connection::Connection, permit::ResponsePermit, pool::Reservation},
 };
@@ -109,15 +110,15 @@ impl Responses {
         }
     }
 
-    pub fn into_http(self, mut rpc: RunningRpc) -> Response<ResponseBody> {
-        rpc.responded();
-        let mut response = Response::new(ResponseBody(Some((self, rpc))));
+    pub fn into_http(self, mut record: CallRecord, permit: RpcPermit) -> Response<ResponseBody> {
+        record.responded();
+        let mut response = Response::new(ResponseBody(Some((self, record, permit))));
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         response
     }
 
     /// The next bytes, or `None` before the status.
-    fn poll_bytes(&mut self, context: &mut Context<'_>, rpc: &RunningRpc) -> Poll<Option<Bytes>> {
+    fn poll_bytes(&mut self, context: &mut Context<'_>, record: &CallRecord) -> Poll<Option<Bytes>> {
         self.backlog.iter_mut().for_each(|backlog| backlog.reserved = None);
         while self.first.is_empty() {
             self.permit = ResponsePermit::default();
@@ -133,7 +134,7 @@ impl Responses {
                         match next(context, &mut batch) {
                             Poll::Ready(Some(Ok(permit))) => {
                                 self.permit = permit;
-                                rpc.sent();
+                                record.sent();
                             }
                             Poll::Ready(end) => {
                                 self.rest = Source::after(end);
@@ -190,7 +191,7 @@ fn append(message: &impl Message, buffer: &mut Vec<u8>) -> Result<(), ApiError> 
 /// The body of a gRPC response. The RPC stays open until the body has ended or is dropped. The default is an
 /// empty body, for a response whose headers contain the status.
 #[derive(Default)]
-pub struct ResponseBody(Option<(Responses, RunningRpc)>);
+pub struct ResponseBody(Option<(Responses, CallRecord, RpcPermit)>);
 
 impl fmt::Debug for ResponseBody {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -206,19 +207,19 @@ impl http_body::Body for ResponseBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let Some((responses, rpc)) = &mut self.0 else { return Poll::Ready(None) };
-        if let Some(bytes) = ready!(responses.poll_bytes(context, rpc)) {
+        let Some((responses, record, _permit)) = &mut self.0 else { return Poll::Ready(None) };
+        if let Some(bytes) = ready!(responses.poll_bytes(context, record)) {
             return Poll::Ready(Some(Ok(Frame::data(bytes))));
         }
-        let (responses, rpc) = self.0.take().expect("the body has not ended");
+        let (responses, record, _permit) = self.0.take().expect("the body has not ended");
         let mut trailers = HeaderMap::new();
         let written = match responses.rest {
             Source::Failed(status) => {
-                rpc.fail(&status);
+                record.end_rpc(Some(&status));
                 status.add_header(&mut trailers)
             }
             _ => {
-                rpc.succeed();
+                record.end_rpc(None);
                 trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
                 Ok(())
             }

@@ -2,19 +2,19 @@
 
 use crate::{
     api_error::ApiError,
-    audit::AuditEntry,
     backend::Source,
+    call_record::CallRecord,
     grpc::{
         requests::Requests,
         responses::{ResponseBody, Responses},
-        running_rpc::{RpcPermit, RunningRpc, admit},
+        rpc_permit::{RpcPermit, admit},
     },
     limits::{UNCOUNTED_BYTES, connection::Connection, timeout},
     metrics::rpcs::RpcId,
     options::METADATA_BYTES,
     server_context::ServerContext,
     service::Call,
-    spans::RequestSpan,
+    spans::Spans,
 };
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -41,6 +41,8 @@ pub(super) enum Method {
 }
 
 pub(super) type Responding = BoxFuture<'static, Result<Responses, ApiError>>;
+
+type Begun = (RpcId, RpcPermit, CallRecord, Result<Call, ApiError>, Requests);
 
 /// The response to a request that is not served.
 type Rejection = Box<Response<ResponseBody>>;
@@ -75,21 +77,19 @@ impl Routes {
         permit: Result<RpcPermit, RequestError>,
     ) -> Response<ResponseBody> {
         let server = &self.0.server;
-        let (running, call, requests) = match self.begin(request, connection.as_ref(), permit) {
+        let (rpc, permit, record, call, requests) = match self.begin(request, connection.as_ref(), permit) {
             Ok(begun) => begun,
             Err(rejection) => return *rejection,
         };
-        let audit_entry = call.as_ref().map(|call| call.audit_entry.clone()).unwrap_or_default();
         let responses = match call {
-            Ok(call) => self.respond(running.id(), call, requests).await,
+            Ok(call) => self.respond(rpc, call, requests).await,
             Err(error) => Err(error),
         };
-        audit_entry.finish(&responses);
         match responses {
-            Ok(responses) => responses.into_http(running),
+            Ok(responses) => responses.into_http(record, permit),
             Err(error) => {
                 let status = Status::from(server.counted(error, connection.as_ref()));
-                running.fail(&status);
+                record.end_rpc(Some(&status));
                 status.into_http()
             }
         }
@@ -102,7 +102,7 @@ impl Routes {
         request: Request<Body>,
         connection: Option<&Connection>,
         permit: Result<RpcPermit, RequestError>,
-    ) -> Result<(RunningRpc, Result<Call, ApiError>, Requests), Rejection> {
+    ) -> Result<Begun, Rejection> {
         let server = &self.0.server;
         let reject = |status: StatusCode, error: ApiError| {
             let mut rejection = Status::from(server.counted(error, connection)).into_http();
@@ -122,13 +122,13 @@ impl Routes {
         let permit = permit.map_err(|error| reject(StatusCode::OK, error.into()))?;
 
         let client = connection.and_then(Connection::address);
-        let span = RequestSpan::of_rpc(server.spans(), rpc.name(), header, client);
-        let running =
-            RunningRpc::begin(server.metrics(), rpc, header("client-api-version"), permit, span.clone());
-        let audit_entry = AuditEntry::begin(server.audit(), connection);
+        let mut record = CallRecord::begin(server.audit(), connection);
+        record.trace(Spans::of_rpc(server.spans(), rpc.name(), header, client));
+        record.count(&server.metrics().rpcs, rpc, header("client-api-version"));
         let requests = Requests::new(body, server.clone(), connection.cloned(), rpc, is_gzip);
         let call = Call::new(header, timeout, Source::Grpc, connection.cloned());
-        Ok((running, call.map(|call| Call { audit_entry, span, ..call }), requests))
+        let call = call.map(|call| Call { record: record.clone(), ..call });
+        Ok((rpc, permit, record, call, requests))
     }
 
     /// Calls the method. The client's deadline applies until the response begins.

@@ -2,11 +2,11 @@
 
 use crate::{
     api_error::ApiError,
-    audit::AuditEntry,
     backend::{
         Backend,
         watch_stream::{WatchReceiver, WatchSender, WatchStreamRequest},
     },
+    call_record::CallRecord,
     grpc::convert,
     limits::{client::ClientId, connection::Connection},
     metrics::counters::GaugeShare,
@@ -16,7 +16,6 @@ use crate::{
     },
     server_context::Stopping,
     service::{Call, Service},
-    spans::RequestSpan,
 };
 use futures::{
     Stream, StreamExt as _, pin_mut,
@@ -51,13 +50,13 @@ pub(crate) fn watch_responses<B: Backend>(
     let (sender, receiver) = service.backend.watch(call.context);
     let (failed, invalid_request) = oneshot::channel();
     // Bounded by the number of watches without a response, which the hub limits.
-    let (audit_sender, audit_entries) = mpsc::unbounded_channel();
+    let (record_sender, records) = mpsc::unbounded_channel();
     let reader = tokio::spawn(read_requests(
         service.clone(),
         call.clone(),
         requests,
         sender.0.clone(),
-        audit_sender,
+        record_sender,
         failed,
     ));
     let stream = WatchStream {
@@ -68,7 +67,7 @@ pub(crate) fn watch_responses<B: Backend>(
         invalid_request: Some(invalid_request),
         failed: None,
         created: 0,
-        audit_entries,
+        records,
         _reader: AbortOnDropHandle::new(reader),
         leaderless: Leaderless::of(service, call),
         taken_bytes: 0,
@@ -91,8 +90,8 @@ struct WatchStream<B: Backend> {
     failed: Option<InvalidRequest>,
     /// Number of requests to create a watch that have a response, including rejected ones.
     created: u64,
-    /// Entries of the audit log and spans for the watches without a response, in order.
-    audit_entries: mpsc::UnboundedReceiver<(AuditEntry, RequestSpan)>,
+    /// Records of the watches without a response, in order.
+    records: mpsc::UnboundedReceiver<CallRecord>,
     _reader: AbortOnDropHandle<()>,
     leaderless: Leaderless<B>,
     /// Size of the latest response. The transport has sent it when it asks for the next one.
@@ -148,14 +147,14 @@ impl<B: Backend> WatchStream<B> {
                         self.service.server.limits().rejections.add(limit.limit(), self.client);
                     }
                     let message = convert::watch_response(&self.service.backend.status(), &response);
-                    if response.created && let Ok((audit_entry, _span)) = self.audit_entries.try_recv() {
-                        audit_entry.set_revision(response.revision);
+                    if response.created && let Ok(record) = self.records.try_recv() {
+                        record.set_revision(response.revision);
                         match &response.canceled {
                             Some(Canceled::Forbidden(error)) => {
-                                audit_entry.finish::<()>(&Err(RequestError::Auth(*error).into()));
+                                record.finish::<()>(&Err(RequestError::Auth(*error).into()));
                             }
-                            Some(_) => audit_entry.failed(&message.cancel_reason, false),
-                            None => audit_entry.succeeded(),
+                            Some(_) => record.failed(&message.cancel_reason, false),
+                            None => record.succeeded(),
                         }
                     }
                     return Ok(Some((message, self)));
@@ -200,7 +199,7 @@ async fn read_requests<B: Backend>(
     call: Call,
     requests: impl Stream<Item = Result<pb::WatchRequest, Status>>,
     sender: mpsc::Sender<WatchStreamRequest>,
-    audit_sender: mpsc::UnboundedSender<(AuditEntry, RequestSpan)>,
+    record_sender: mpsc::UnboundedSender<CallRecord>,
     failed: oneshot::Sender<InvalidRequest>,
 ) {
     let mut creates_before = 0;
@@ -221,10 +220,8 @@ async fn read_requests<B: Backend>(
         let request = match request {
             Some(RequestUnion::CreateRequest(create)) => {
                 creates_before += 1;
-                if service.server.audit().is_some() || call.span.is_sampled() {
-                    let watch = call.audit_entry.next_request();
-                    watch.set_request(&create);
-                    let _ = audit_sender.send((watch, call.span.operation(&create)));
+                if let Some(record) = call.record.of_request(&create) {
+                    let _ = record_sender.send(record);
                 }
                 WatchStreamRequest::Create(WatchRequest {
                     caller: service.caller(&call),

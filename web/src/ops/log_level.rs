@@ -1,13 +1,12 @@
 //! `/config/local/log` reads and changes the log level of the running process, as in etcd up to 3.4.
 
 use crate::{
-    api_error::{ApiError, http_status},
-    audit::AuditEntry,
+    api_error::http_status,
     backend::{Backend, Source},
+    call_record::CallRecord,
     events::LogControl,
     http::plain_text::method_not_allowed,
-    limits::connection::Connection,
-    service::{Call, Service},
+    service::{Call, Service, token},
 };
 use actix_web::{
     HttpRequest, HttpResponse, Resource,
@@ -55,11 +54,14 @@ fn respond<B: Backend>(
     request: &HttpRequest,
     serve: impl FnOnce(LogControl) -> Result<HttpResponse, String>,
 ) -> HttpResponse {
-    let connection = request.conn_data::<Connection>().cloned();
-    let audit_entry = AuditEntry::begin(service.server.audit(), connection.as_ref());
-    audit_entry
+    let mut call = Call::anonymous(Source::Gateway, request.conn_data());
+    call.record = CallRecord::begin(service.server.audit(), request.conn_data());
+    call.token = request.headers().get(AUTHORIZATION).map(|given| token(given.as_bytes()));
+    let call = service.authenticated(call);
+    call.record
         .set_method(format_args!("{} {}", request.method(), request.path()), request.method() != "GET");
-    let outcome = root(service, request, connection, &audit_entry)
+    let outcome = service
+        .require_root(&call)
         .map_err(|error| {
             let reply = error.reply();
             (http_status(reply.code), reply.text.into_owned())
@@ -71,25 +73,12 @@ fn respond<B: Backend>(
         .and_then(|control| serve(control).map_err(|error| (StatusCode::BAD_REQUEST, error)));
     match outcome {
         Ok(response) => {
-            audit_entry.succeeded();
+            call.record.succeeded();
             response
         }
         Err((status, text)) => {
-            audit_entry.failed(&text, [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&status));
+            call.record.failed(&text, [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&status));
             HttpResponse::build(status).json(json!({ "message": text }))
         }
     }
-}
-
-fn root<B: Backend>(
-    service: &Service<B>,
-    request: &HttpRequest,
-    connection: Option<Connection>,
-    audit_entry: &AuditEntry,
-) -> Result<(), ApiError> {
-    let token = request.headers().get(AUTHORIZATION).map(|token| token.as_bytes());
-    let metadata = |name: &'static str| token.filter(|_| name == AUTHORIZATION.as_str());
-    let call = Call::new(metadata, None, Source::Gateway, connection)?;
-    let call = service.authenticated(Call { audit_entry: audit_entry.clone(), ..call });
-    service.require_root(&call)
 }

@@ -3,7 +3,7 @@
 use crate::{
     api_error::ApiError,
     auth::passwords::PASSWORD_BYTES_MAX,
-    backend::{Backend, Source},
+    backend::Backend,
     events::WRONG_LOGIN,
     http::plain_text::{method_not_allowed, text},
     http::request_body::Body,
@@ -11,7 +11,7 @@ use crate::{
     options::v2_access::V2Access,
     service::{Call, Service},
     v2::{
-        audit,
+        calls,
         error_message::{ErrorMessage, respond, respond_audited},
         form::percent_decoded,
         response::{from_api_error, json},
@@ -19,10 +19,7 @@ use crate::{
 };
 use actix_web::{
     HttpRequest, HttpResponse,
-    http::{
-        Method, StatusCode,
-        header::{AUTHORIZATION, ContentType},
-    },
+    http::{Method, StatusCode, header::ContentType},
     web::{self, Payload, ServiceConfig},
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -65,33 +62,26 @@ pub(super) fn is_guarded<B: Backend>(service: &Service<B>, view: &View<B::Reader
 async fn is_admitted<B: Backend>(
     service: &Service<B>,
     view: &View<B::Reader>,
-    request: &HttpRequest,
+    call: &Call,
 ) -> Result<bool, RequestError> {
     if !is_guarded(service, view) {
         return Ok(true);
     }
-    let credentials = request.headers().get(AUTHORIZATION).and_then(|given| basic(given.as_bytes()));
-    let Some((name, password)) = credentials else { return Ok(false) };
+    let Some((name, password)) = call.token.as_deref().and_then(basic) else { return Ok(false) };
     let user = view.auth().user(&name).filter(|user| user.roles.contains(ROOT));
     let hash = user.and_then(|user| user.password_hash.clone());
-    let is_right = service.server.passwords().verify(password, hash, request.conn_data()).await?;
+    let is_right = service.server.passwords().verify(password, hash, call.connection.as_ref()).await?;
     if is_right && user.is_some() {
-        audit::entry_of(request).set_user(|| Some(name));
+        call.record.set_user(|| Some(name));
         return Ok(true);
     }
-    let address = request.conn_data().and_then(Connection::address);
-    service.server.events().failed_login(address, Some(&name), WRONG_LOGIN);
+    service.server.events().failed_login(call.address(), Some(&name), WRONG_LOGIN);
     Ok(false)
 }
 
 /// The v3 user of a request that [`root`] has accepted in the same state. Users of v2 do not exist in v3.
-pub(super) fn v3_caller<B: Backend>(
-    service: &Service<B>,
-    view: &View<B::Reader>,
-    request: &HttpRequest,
-) -> v3::Caller {
-    let credentials = request.headers().get(AUTHORIZATION).filter(|_| is_guarded(service, view));
-    match credentials.and_then(|given| basic(given.as_bytes())) {
+pub(super) fn v3_caller<B: Backend>(service: &Service<B>, view: &View<B::Reader>, call: &Call) -> v3::Caller {
+    match call.token.as_deref().filter(|_| is_guarded(service, view)).and_then(basic) {
         Some((name, _)) => view.auth().caller(&name, view.auth().revision()),
         None => v3::Caller::Anonymous,
     }
@@ -103,36 +93,32 @@ pub(super) fn v3_caller<B: Backend>(
 pub(super) async fn caller<B: Backend>(
     service: &Service<B>,
     auth: Auth<'_>,
-    request: &HttpRequest,
+    call: &Call,
 ) -> Result<Option<Caller>, RequestError> {
-    let credentials = request
-        .headers()
-        .get(AUTHORIZATION)
-        .filter(|credentials| !credentials.is_empty() && auth.is_enabled());
+    let credentials =
+        call.token.as_deref().filter(|credentials| !credentials.is_empty() && auth.is_enabled());
     let Some(credentials) = credentials else {
-        let certificate_user = certificate_user(auth, request);
+        let certificate_user = certificate_user(auth, call);
         if let Some(Caller::User { name, .. }) = &certificate_user {
-            audit::entry_of(request).set_user(|| Some(name.clone()));
+            call.record.set_user(|| Some(name.clone()));
         }
         return Ok(Some(certificate_user.unwrap_or(Caller::Guest)));
     };
-    let Some((name, password)) = basic(credentials.as_bytes()) else { return Ok(None) };
-    let audit_entry = audit::entry_of(request);
+    let Some((name, password)) = basic(credentials) else { return Ok(None) };
     let user = auth.user(&name);
     let hash = user.as_ref().map(|user| user.password.clone());
-    let is_right = service.server.passwords().verify(password, hash, request.conn_data()).await?;
+    let is_right = service.server.passwords().verify(password, hash, call.connection.as_ref()).await?;
     let Some(user) = user.filter(|_| is_right) else {
-        audit_entry.describe(|subject| subject.about("user", &name));
-        let address = request.conn_data().and_then(Connection::address);
-        service.server.events().failed_login(address, Some(&name), WRONG_LOGIN);
+        call.record.describe(|subject| subject.about("user", &name));
+        service.server.events().failed_login(call.address(), Some(&name), WRONG_LOGIN);
         return Ok(None);
     };
-    audit_entry.set_user(|| Some(name.clone()));
+    call.record.set_user(|| Some(name.clone()));
     Ok(Some(Caller::User { name, password_set: user.password_set }))
 }
 
-fn certificate_user(auth: Auth<'_>, request: &HttpRequest) -> Option<Caller> {
-    let name = request.conn_data::<Connection>()?.user().filter(|_| auth.is_enabled())?;
+fn certificate_user(auth: Auth<'_>, call: &Call) -> Option<Caller> {
+    let name = call.connection.as_ref()?.user().filter(|_| auth.is_enabled())?;
     auth.user(name).map(|user| Caller::User { name: name.to_owned(), password_set: user.password_set })
 }
 
@@ -140,17 +126,17 @@ fn certificate_user(auth: Auth<'_>, request: &HttpRequest) -> Option<Caller> {
 pub(super) async fn permitted<B: Backend>(
     service: &Service<B>,
     view: &View<B::Reader>,
-    request: &HttpRequest,
+    call: &Call,
     path: &NodePath,
     access: Access,
 ) -> Result<Caller, Error> {
     let failed =
-        |rejection: RequestError| from_api_error(service.server.counted(rejection, request.conn_data()));
-    if !is_admitted(service, view, request).await.map_err(failed)? {
+        |rejection: RequestError| from_api_error(service.server.counted(rejection, call.connection.as_ref()));
+    if !is_admitted(service, view, call).await.map_err(failed)? {
         return Err(Error::of_request(ErrorCode::Unauthorized, GUARDED.into()));
     }
     let auth = view.v2_auth();
-    let caller = caller(service, auth, request).await.map_err(failed)?;
+    let caller = caller(service, auth, call).await.map_err(failed)?;
     caller.filter(|caller| auth.permits(caller, path, access)).ok_or_else(Error::unauthorized)
 }
 
@@ -158,14 +144,14 @@ pub(super) async fn permitted<B: Backend>(
 pub(super) async fn root<B: Backend>(
     service: &Service<B>,
     view: &View<B::Reader>,
-    request: &HttpRequest,
+    call: &Call,
 ) -> Result<Caller, ErrorMessage> {
-    let counted = |error| service.server.counted(error, request.conn_data());
-    if !is_admitted(service, view, request).await.map_err(counted)? {
+    let counted = |error| service.server.counted(error, call.connection.as_ref());
+    if !is_admitted(service, view, call).await.map_err(counted)? {
         return Err(ErrorMessage(StatusCode::UNAUTHORIZED, GUARDED.into()));
     }
     let auth = view.v2_auth();
-    let caller = caller(service, auth, request).await.map_err(counted)?;
+    let caller = caller(service, auth, call).await.map_err(counted)?;
     caller.filter(|caller| auth.is_root(caller)).ok_or_else(|| AuthError::Unauthorized.into())
 }
 
@@ -210,10 +196,10 @@ async fn handle<B: Backend>(service: &Service<B>, request: &HttpRequest, payload
     if !methods.split(',').any(|method| method == request.method().as_str()) {
         return method_not_allowed(methods);
     }
-    let audit_entry = audit::begin(service, request);
-    audit_entry.describe(|subject| subject.about("path", path.as_str()));
-    let served = serve(service, request, payload, target).await;
-    respond_audited(service, &audit_entry, served)
+    let call = calls::begin(service, request);
+    call.record.describe(|subject| subject.about("path", path.as_str()));
+    let served = serve(service, request, payload, target, &call).await;
+    respond_audited(service, &call, served)
 }
 
 async fn serve<B: Backend>(
@@ -221,14 +207,14 @@ async fn serve<B: Backend>(
     request: &HttpRequest,
     payload: Payload,
     target: Target<'_>,
+    call: &Call,
 ) -> Result<HttpResponse, ErrorMessage> {
-    let call = Call::anonymous(Source::Gateway, request.conn_data());
     let view = service.backend.current();
     let auth = view.v2_auth();
     if let (&Method::GET, Target::Enable) = (request.method(), target) {
         return read_auth(auth, target);
     }
-    let caller = root(service, &view, request).await?;
+    let caller = root(service, &view, call).await?;
     if request.method() == Method::GET {
         return read_auth(auth, target);
     }
@@ -248,7 +234,7 @@ async fn serve<B: Backend>(
     if is_put && let Target::User(name) | Target::Role(name) = target {
         SizeLimit::V2_USERS.check(auth.user_bytes(name) + auth.role_bytes(name)).map_err(ApiError::from)?;
     }
-    let changed = service.propose(V2AuthChange(change, caller), bytes, &call).await;
+    let changed = service.propose(V2AuthChange(change, caller), bytes, call).await;
     let changed = changed.map_err(|error| service.server.counted(error, request.conn_data()))??;
     let status = |is_new| if is_new { StatusCode::CREATED } else { StatusCode::OK };
     Ok(match (changed, target) {

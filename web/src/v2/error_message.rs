@@ -1,6 +1,11 @@
 //! Responses of `/v2/auth` and `/v2/members`. Their errors are a status with a message.
 
-use crate::{api_error::ApiError, audit::AuditEntry, backend::Backend, service::Service, v2::audit};
+use crate::{
+    api_error::ApiError,
+    backend::Backend,
+    service::{Call, Service},
+    v2::calls,
+};
 use actix_web::{
     HttpResponse,
     http::{StatusCode, header::ContentType},
@@ -37,16 +42,13 @@ impl From<AuthError> for ErrorMessage {
     }
 }
 
-/// As [`respond`], after completing the request's entry in the audit log.
+/// As [`respond`], after noting the outcome in the record of the call.
 pub(super) fn respond_audited<B: Backend>(
     service: &Service<B>,
-    audit_entry: &AuditEntry,
+    call: &Call,
     served: Result<HttpResponse, ErrorMessage>,
 ) -> HttpResponse {
-    audit::end(
-        audit_entry,
-        served.as_ref().map_err(|ErrorMessage(status, text)| (status.as_u16(), &text[..])),
-    );
+    calls::end(call, served.as_ref().map_err(|ErrorMessage(status, text)| (status.as_u16(), &text[..])));
     respond(service, served)
 }
 

@@ -2,13 +2,13 @@
 
 use crate::{
     api_error::ApiError,
-    backend::{Backend, Source},
+    backend::Backend,
     http::plain_text::{method_not_allowed, text},
     http::request_body::Body,
     proto::etcdserverpb as pb,
     service::{Call, Service},
     v2::{
-        audit, auth,
+        auth, calls,
         error_message::{ErrorMessage, respond_audited},
         response::json,
     },
@@ -73,30 +73,31 @@ struct MemberRequest {
 }
 
 async fn handle<B: Backend>(service: &Service<B>, request: &HttpRequest, payload: Payload) -> HttpResponse {
-    let audit_entry = audit::begin(service, request);
-    audit_entry.describe(|subject| subject.about("path", request.path()));
-    respond_audited(service, &audit_entry, serve(service, request, payload).await)
+    let mut call = calls::begin(service, request);
+    call.record.describe(|subject| subject.about("path", request.path()));
+    let served = serve(service, request, payload, &mut call).await;
+    respond_audited(service, &call, served)
 }
 
 async fn serve<B: Backend>(
     service: &Service<B>,
     request: &HttpRequest,
     payload: Payload,
+    call: &mut Call,
 ) -> Result<HttpResponse, ErrorMessage> {
-    let mut call = Call::anonymous(Source::Gateway, request.conn_data());
     let counted = |error: ApiError| service.server.counted(error, request.conn_data());
     let name = request.match_info().get("id").unwrap_or_default();
     if [Method::POST, Method::PUT, Method::DELETE].contains(request.method()) {
         let view = service.backend.current();
-        auth::root(service, &view, request).await?;
-        call.context.caller = auth::v3_caller(service, &view, request);
+        auth::root(service, &view, call).await?;
+        call.context.caller = auth::v3_caller(service, &view, call);
     }
     match *request.method() {
         Method::GET => list(service, name),
         Method::POST => {
             let peer_ur_ls = read(service, request, payload).await?.peer_urls;
             let added =
-                service.member_add(pb::MemberAddRequest { peer_ur_ls, is_learner: false }, &call).await;
+                service.member_add(pb::MemberAddRequest { peer_ur_ls, is_learner: false }, call).await;
             let pb::Member { id, name, peer_ur_ls: peer_urls, client_ur_ls: client_urls, .. } =
                 added.map_err(counted)?.member.unwrap_or_default();
             let shown = MemberJson { id: MemberId(id).to_string(), name, peer_urls, client_urls };
@@ -109,13 +110,13 @@ async fn serve<B: Backend>(
         Method::PUT => {
             let id = id(name)?;
             let peer_ur_ls = read(service, request, payload).await?.peer_urls;
-            let result = service.member_update(pb::MemberUpdateRequest { id: id.0, peer_ur_ls }, &call).await;
+            let result = service.member_update(pb::MemberUpdateRequest { id: id.0, peer_ur_ls }, call).await;
             result.map_err(|error| member_error(service, id, name, counted(error)))?;
             Ok(HttpResponse::NoContent().finish())
         }
         Method::DELETE => {
             let id = id(name)?;
-            let result = service.member_remove(pb::MemberRemoveRequest { id: id.0 }, &call).await;
+            let result = service.member_remove(pb::MemberRemoveRequest { id: id.0 }, call).await;
             result.map_err(|error| member_error(service, id, name, counted(error)))?;
             Ok(HttpResponse::NoContent().finish())
         }

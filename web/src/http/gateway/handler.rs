@@ -2,15 +2,16 @@
 
 use crate::{
     api_error::{ApiError, http_status},
-    audit::{Audit, AuditEntry},
+    audit::Audit,
     backend::{Backend, Source},
+    call_record::CallRecord,
     grpc::{convert, kv::slices::Slices},
     http::{plain_text::text, request_body::Body, response_body::ResponseBody, websocket},
     limits::{connection::Connection, permit::WithPermit, timeout},
     proto::{etcdserverpb::TxnRequest, json::Json},
     server_context::ServerContext,
     service::{Call, INLINE_FIELDS, Service},
-    spans::RequestSpan,
+    spans::Spans,
 };
 use actix_web::{
     HttpRequest, HttpResponse, guard,
@@ -27,7 +28,6 @@ use quorate_core::command::{OpReply, RequestError};
 use serde::{Deserialize as _, Serialize};
 use serde_json::{Deserializer, json};
 use std::{future::Future, rc::Rc, time::Instant};
-use tonic::Code;
 
 /// A resource for an RPC with one request. `show` converts its result into a response.
 pub(super) fn rpc<B, Q, A, Serving>(
@@ -48,18 +48,17 @@ where
         let (service, server, serve) = (service.clone(), service.server.clone(), serve.clone());
         async move {
             let responding = async {
-                let call = call(&service, &request)?;
+                let mut call = call(&service, &request)?;
                 let reading = Body::read_all(&request, payload, server.limits());
                 let (body, checker) =
                     (Call::within_deadline(call.context.deadline, reading).await?, service.clone());
-                let (deadline, audit_entry) = (call.context.deadline, call.audit_entry.clone());
                 let header = |name: &'static str| request.headers().get(name).map(HeaderValue::as_bytes);
-                let span = RequestSpan::of_rpc(server.spans(), Q::METHOD, header, call.address());
-                let (text, call) = (body.clone(), Call { span: span.clone(), ..call });
-                let serve = |mut call: Call| {
+                call.record.trace(Spans::of_rpc(server.spans(), Q::METHOD, header, call.address()));
+                let (text, deadline, record) = (body.clone(), call.context.deadline, call.record.clone());
+                let serve = |call: Call| {
                     async move {
                         let message: Q = parse(&text, service.server.options().receive_bytes())?;
-                        call.set_request(&message);
+                        call.record.set_request(&message);
                         serve(service, message, call).await
                     }
                     .boxed()
@@ -79,8 +78,7 @@ where
                     ) if deadline.is_some_and(|at| at <= Instant::now()) => ApiError::DeadlineExceeded,
                     other => other,
                 });
-                audit_entry.finish(&response);
-                span.end_rpc(response.as_ref().map_or_else(|error| error.reply().code, |_| Code::Ok));
+                record.finish(&response);
                 response
             };
             responding
@@ -198,13 +196,12 @@ pub(crate) fn call<B: Backend>(service: &Service<B>, request: &HttpRequest) -> R
         header(&format!("grpc-metadata-{name}")).or_else(own)
     };
     let is_named = connection.as_ref().and_then(Connection::user).is_some_and(|name| !name.is_empty());
-    let audit_entry = AuditEntry::begin(service.server.audit(), connection.as_ref());
+    let record = CallRecord::begin(service.server.audit(), connection.as_ref());
     if is_named && service.backend.current().auth().is_enabled() {
-        audit_entry.reject_unparsed(request.path(), &ApiError::CertificateAtGateway);
+        record.reject_unparsed(request.path(), &ApiError::CertificateAtGateway);
         return Err(ApiError::CertificateAtGateway);
     }
-    Ok(service
-        .authenticated(Call { audit_entry, ..Call::new(metadata, timeout, Source::Gateway, connection)? }))
+    Ok(service.authenticated(Call { record, ..Call::new(metadata, timeout, Source::Gateway, connection)? }))
 }
 
 /// Parses the first JSON value of the body. An empty body means a message with default values.
