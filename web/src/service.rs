@@ -339,7 +339,14 @@ impl<B: Backend> Service<B> {
         let is_large = written > LARGE_WRITE_BYTES;
         let must_wait = (is_large || !pending.try_resize(counted)) && is_allowed();
         let _place = match must_wait {
-            true => Box::pin(self.wait_to_propose(is_large, pending, counted, call)).await?,
+            true => match Box::pin(self.wait_to_propose(is_large, pending, counted, call)).await {
+                Ok(place) => place,
+                // The client has abandoned the write.
+                Err(error) if call.connection.as_ref().is_some_and(Connection::is_disconnected) => {
+                    return Err(error);
+                }
+                Err(error) => return record.end(Err(error)),
+            },
             false => (None, pending),
         };
         let (context, mut timeline) = (Context { request_bytes: bytes, ..call.context }, Timeline::default());

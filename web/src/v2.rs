@@ -31,7 +31,7 @@ use form::{Form, Operation, Read};
 use quorate_core::{
     command::V2Change,
     machine::View,
-    types::{Revision, timeline::Timeline},
+    types::Revision,
     v2::{Access, Error, ErrorCode, NodePath},
 };
 use response::{EventJson, Headers, from_api_error, wall_ms};
@@ -136,10 +136,9 @@ async fn get<B: Backend>(
     let call = record.call;
     let consistency = if read.quorum { Consistency::Linearizable } else { Consistency::Serializable };
     let failed = |error: ApiError| from_api_error(service.server.counted(error, call.connection.as_ref()));
-    let mut timeline = Timeline::default();
-    let view = service.backend.view(consistency, call.context, &mut timeline).await;
-    record.timeline = read.quorum.then_some(timeline);
-    let view = view.map_err(|error| failed(error.into()))?;
+    let view = service.recorded_view(consistency, record).await.map_err(failed)?;
+    // The revision of the v3 keys says nothing about the tree.
+    record.revision = None;
     auth::permitted(service, &view, call, path, access).await?;
     let bytes = view.v2_listing_bytes(path, read.recursive);
     let head = Headers::new(&service.backend.status(), view.v2_index());

@@ -46,6 +46,7 @@ pub struct Local {
     host: Arc<Mutex<Host>>,
     hub: mpsc::Sender<HubRequest>,
     watches: WatchMetrics,
+    is_stalled: bool,
 }
 
 #[derive(Debug)]
@@ -132,6 +133,11 @@ impl Local {
         Self::of(Host::open(&[OTHER], &[MEMBER], settings()))
     }
 
+    /// A member without a leader that never responds to a write.
+    pub fn stalled() -> Self {
+        Self { is_stalled: true, ..Self::without_leader() }
+    }
+
     fn leading(limits: MemberLimits) -> Self {
         let mut host = Host::open(&[MEMBER], &[], MemberSettings { limits, ..settings() });
         while host.log.status().leader != Some(MEMBER) {
@@ -142,7 +148,12 @@ impl Local {
 
     fn of(host: Host) -> Self {
         let (hub, mut requests) = mpsc::channel(HUB_REQUESTS);
-        let local = Self { host: Arc::new(Mutex::new(host)), hub, watches: WatchMetrics::default() };
+        let local = Self {
+            host: Arc::new(Mutex::new(host)),
+            hub,
+            watches: WatchMetrics::default(),
+            is_stalled: false,
+        };
         let host = Arc::clone(&local.host);
         tokio::spawn(async move {
             while let Some(request) = requests.recv().await {
@@ -414,6 +425,9 @@ impl Backend for Local {
         context: Context,
         _: &mut Timeline,
     ) -> Result<Reply, RequestError> {
+        if self.is_stalled {
+            return std::future::pending().await;
+        }
         let mut host = self.host();
         let prepared = check_and_prepare(
             &host.view,

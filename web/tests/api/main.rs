@@ -12,6 +12,7 @@ mod locks;
 mod long_range;
 mod members;
 mod range_stream;
+mod records;
 mod snapshot;
 mod transport;
 mod v2;
