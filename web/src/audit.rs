@@ -202,7 +202,7 @@ const fn is_zero(number: &usize) -> bool {
 pub(crate) struct Entry {
     pub connection: Option<Connection>,
     pub user: Option<String>,
-    /// `None` if the request was never parsed.
+    /// `None` if the request was never parsed, or if its line is written.
     pub subject: Option<Subject>,
     pub revision: Option<Revision>,
     /// `None` if the client disconnected first.

@@ -169,8 +169,8 @@ impl CallRecord {
         });
     }
 
-    /// The response of an RPC begins without an error. A unary RPC has succeeded then, even if the client does
-    /// not read all of the response. The call is audited now, because the client decides when it ends.
+    /// The response of an RPC begins without an error. A unary RPC has succeeded then, even if the client
+    /// does not read all of the response. The call is audited now, because the client decides when it ends.
     pub fn responded(&mut self) {
         self.succeeded();
         self.note(Facts::audit);

@@ -16,33 +16,31 @@ use actix_web::{
 };
 use health::{LIVE, READY, health, run_checks};
 use serde_json::json;
+use std::future::ready;
 
 pub(crate) fn configure<B: Backend>(config: &mut ServiceConfig, service: &Service<B>) {
-    config.service(get("/version", service, |service, _| Box::pin(async move { version(&service) })));
-    config.service(get("/debug/vars", service, |service, _| Box::pin(async move { variables(&service) })));
+    config.service(get("/version", service, |service, _| ready(version(&service))));
+    config.service(get("/debug/vars", service, |service, _| ready(variables(&service))));
     config.service(log_level::resource("/config/local/log", service));
     configure_probes(config, service);
 }
 
 /// Metrics and health checks, which can also have a port of their own.
 pub(crate) fn configure_probes<B: Backend>(config: &mut ServiceConfig, service: &Service<B>) {
-    config.service(get("/health", service, |service, request| Box::pin(health(service, request))));
+    config.service(get("/health", service, health));
     for (path, checks) in [("/livez", LIVE), ("/readyz", READY)] {
         config.service(get(path, service, move |service, request| {
-            Box::pin(run_checks(service, request, &path[1..], checks))
+            run_checks(service, request, &path[1..], checks)
         }));
         for check in checks {
             config.service(get(&format!("{path}/{}", check.name()), service, move |service, request| {
-                Box::pin(run_checks(service, request, &path[1..], std::slice::from_ref(check)))
+                run_checks(service, request, &path[1..], std::slice::from_ref(check))
             }));
         }
     }
     let scraped = service.clone();
-    let head =
-        web::head().to(move |request: HttpRequest| std::future::ready(metrics::response(&scraped, &request)));
-    let metrics = get("/metrics", service, |service, request| {
-        Box::pin(async move { metrics::response(&service, &request) })
-    });
+    let head = web::head().to(move |request: HttpRequest| ready(metrics::response(&scraped, &request)));
+    let metrics = get("/metrics", service, |service, request| ready(metrics::response(&service, &request)));
     config.service(metrics.route(head));
     config.default_service(web::to(|| async { text(StatusCode::NOT_FOUND, "404 page not found\n") }));
 }

@@ -1,7 +1,7 @@
 //! The record of one read or write of a call. At its end, the durations and the log of slow requests read it,
 //! and its facts go to the [record of the call](crate::call_record).
 //!
-//! Most calls have one read or write. A call that waits for a lock has several, and its wait is not slow work.
+//! Most calls have one read or write. A call that waits for a lock has several, and its wait is not timed.
 
 use crate::{
     events::ServerEvent,
@@ -12,7 +12,7 @@ use crate::{
     server_context::ServerContext,
     service::Call,
 };
-use quorate_core::types::{LeaseId, Revision, timeline::Timeline};
+use quorate_core::types::{Revision, timeline::Timeline};
 use std::time::Instant;
 
 /// Ends when it is dropped, so a cancelled request is observed, too. The client has abandoned the request
@@ -29,7 +29,6 @@ pub(crate) struct Record<'a> {
     pub timeline: Option<Timeline>,
     /// See [`SlowRequest::revision`].
     pub revision: Option<Revision>,
-    pub granted: Option<LeaseId>,
     outcome: RequestOutcome,
 }
 
@@ -43,7 +42,6 @@ impl<'a> Record<'a> {
             range_begun: None,
             timeline: None,
             revision: None,
-            granted: None,
             outcome: RequestOutcome::Abandoned,
         }
     }
@@ -57,9 +55,6 @@ impl<'a> Record<'a> {
 impl Drop for Record<'_> {
     fn drop(&mut self) {
         let Self { server, call, timeline, revision, outcome, .. } = *self;
-        if let Some(lease) = self.granted {
-            call.record.describe(|subject| subject.lease(lease.0));
-        }
         if let Some(revision) = revision {
             call.record.set_revision(revision);
         }

@@ -357,9 +357,6 @@ impl<B: Backend> Service<B> {
         }
         record.timeline = Some(timeline);
         record.revision = result.as_ref().ok().and_then(Reply::revision);
-        if let Ok(Reply::LeaseGranted { lease, .. }) = &result {
-            record.granted = Some(*lease);
-        }
         record.end(result)
     }
 

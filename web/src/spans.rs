@@ -29,9 +29,6 @@ use std::{
 };
 use tonic::Code;
 
-const PARENT: &str = "traceparent";
-const STATE: &str = "tracestate";
-
 /// Makes the spans of a process. The host decides which requests are sampled, and sends the spans to a
 /// collector.
 #[derive(Clone)]
@@ -67,23 +64,16 @@ pub(crate) struct Spans {
 }
 
 /// The metadata in which a client names its span (W3C Trace Context).
-struct TraceHeaders<'a> {
-    parent: Option<&'a [u8]>,
-    state: Option<&'a [u8]>,
-}
+struct TraceHeaders<'a>([(&'static str, Option<&'a [u8]>); 2]);
 
 impl Extractor for TraceHeaders<'_> {
     fn get(&self, key: &str) -> Option<&str> {
-        let value = match key {
-            PARENT => self.parent,
-            STATE => self.state,
-            _ => None,
-        };
-        value.and_then(|value| str::from_utf8(value).ok())
+        let (_, value) = *self.0.iter().find(|(name, _)| *name == key)?;
+        str::from_utf8(value?).ok()
     }
 
     fn keys(&self) -> Vec<&str> {
-        vec![PARENT, STATE]
+        self.0.iter().map(|(name, _)| *name).collect()
     }
 }
 
@@ -97,7 +87,7 @@ impl Spans {
         client: Option<SocketAddr>,
     ) -> Option<Self> {
         let source = source?;
-        let headers = TraceHeaders { parent: header(PARENT), state: header(STATE) };
+        let headers = TraceHeaders(["traceparent", "tracestate"].map(|name| (name, header(name))));
         let parent = TraceContextPropagator::new().extract_with_context(&Context::new(), &headers);
         let builder = SpanBuilder::from_name(method).with_kind(SpanKind::Server);
         let mut span = source.tracer.build_with_context(builder, &parent);

@@ -135,7 +135,7 @@ impl Subject {
     }
 }
 
-/// A request of the v3 API that the audit log can describe.
+/// A request that the audit log can describe.
 pub(crate) trait Audit {
     /// Full name of the gRPC method.
     const METHOD: &'static str;
@@ -143,23 +143,27 @@ pub(crate) trait Audit {
     fn describe(&self, _: &mut Subject) {}
 }
 
-const READS: bool = false;
-const CHANGES: bool = true;
+pub(crate) const READS: bool = false;
+pub(crate) const CHANGES: bool = true;
 
-macro_rules! describe_requests {
-    ($($method:literal $request:ty: $changes:expr $(, |$value:ident, $subject:ident| $describe:expr)?;)+) => {
-        $(impl Audit for $request {
+/// Declares the method of each request, whether it changes something, and its keys and names.
+macro_rules! audited {
+    ($(
+        $method:literal $request:ty: $changes:ident $(, |$value:ident, $subject:ident| $describe:expr)?
+    );+ $(;)?) => {
+        $(impl $crate::audit::Audit for $request {
             const METHOD: &'static str = $method;
-            const CHANGES: bool = $changes;
-            $(fn describe(&self, $subject: &mut Subject) {
+            const CHANGES: bool = $crate::audit::subject::$changes;
+            $(fn describe(&self, $subject: &mut $crate::audit::Subject) {
                 let $value = self;
                 $describe;
             })?
         })+
     };
 }
+pub(crate) use audited;
 
-describe_requests! {
+audited! {
     // Also used for `RangeStream`.
     "etcdserverpb.KV/Range" pb::RangeRequest: READS, |request, subject| {
         subject.range(&request.key, &request.range_end);

@@ -1,12 +1,9 @@
 //! The members with their status and their recent events, alarms, and the transfer of leadership.
 
-use super::{
-    endpoint::{Served, request},
-    reports,
-    stopping::Health,
-};
+use super::{endpoint::Served, reports, stopping::Health};
 use crate::{
     api_error::ApiError,
+    audit::subject::audited,
     backend::Backend,
     limits::permit::WithPermit,
     observations::json::{HexId, now_ms},
@@ -20,7 +17,7 @@ use serde_json::{Value, json};
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ClusterRequest {}
-request!(ClusterRequest, "cluster", changes: false);
+audited!("console/cluster" ClusterRequest: READS);
 
 pub(super) async fn status<B: Backend>(service: Service<B>, _: ClusterRequest, call: Call) -> Served {
     service.require_user(&call)?;
@@ -91,7 +88,7 @@ fn alarm(alarm: &Alarm) -> Value {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TimelineRequest {}
-request!(TimelineRequest, "timeline", changes: false);
+audited!("console/timeline" TimelineRequest: READS);
 
 pub(super) async fn timeline<B: Backend>(service: Service<B>, _: TimelineRequest, call: Call) -> Served {
     service.require_user(&call)?;
@@ -108,7 +105,7 @@ pub(super) async fn timeline<B: Backend>(service: Service<B>, _: TimelineRequest
 pub(super) struct MoveLeaderRequest {
     target: HexId,
 }
-request!(MoveLeaderRequest, "move-leader", changes: true, |request, subject| {
+audited!("console/move-leader" MoveLeaderRequest: CHANGES, |request, subject| {
     subject.member(request.target.0.0)
 });
 

@@ -31,25 +31,7 @@ pub(super) type Served = Result<WithPermit<Value>, ApiError>;
 /// Parses a body, and serves the request in it.
 type Serve = Rc<dyn Fn(&[u8], Call) -> Result<LocalBoxFuture<'static, Served>, ApiError>>;
 
-/// Declares the path of a request, whether it changes something, and its keys and names for the audit log.
-macro_rules! request {
-    (
-        $request:ty, $path:literal, changes: $changes:literal
-        $(, |$value:ident, $subject:ident| $describe:expr)?
-    ) => {
-        impl $crate::audit::Audit for $request {
-            const METHOD: &'static str = concat!("console/", $path);
-            const CHANGES: bool = $changes;
-            $(fn describe(&self, $subject: &mut $crate::audit::Subject) {
-                let $value = self;
-                $describe;
-            })?
-        }
-    };
-}
-pub(super) use request;
-
-/// The resource for requests of the type `Q`, which [`request`] has declared.
+/// The resource for requests of the type `Q`, at the path that follows `console` in [`Audit::METHOD`].
 pub(super) fn endpoint<B, Q, Serving>(
     service: &Service<B>,
     serve: fn(Service<B>, Q, Call) -> Serving,

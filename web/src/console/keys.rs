@@ -1,10 +1,11 @@
 //! Folders of keys, and the history of a key.
 
 use super::{
-    endpoint::{Served, page_view, request},
+    endpoint::{Served, page_view},
     json::{Base64, DecimalId},
 };
 use crate::{
+    audit::subject::audited,
     backend::Backend,
     limits::permit::WithPermit,
     service::{Call, Service},
@@ -23,7 +24,7 @@ pub(super) struct FolderRequest {
     flat: bool,
     from: Base64,
 }
-request!(FolderRequest, "keys", changes: false, |request, subject| subject.prefix(&request.prefix.0));
+audited!("console/keys" FolderRequest: READS, |request, subject| subject.prefix(&request.prefix.0));
 
 pub(super) async fn folder<B: Backend>(service: Service<B>, request: FolderRequest, call: Call) -> Served {
     let (view, permit) = page_view(&service, &call).await?;
@@ -57,7 +58,7 @@ pub(super) struct HistoryRequest {
     key: Base64,
     from: Option<Revision>,
 }
-request!(HistoryRequest, "history", changes: false, |request, subject| subject.key(&request.key.0));
+audited!("console/history" HistoryRequest: READS, |request, subject| subject.key(&request.key.0));
 
 pub(super) async fn history<B: Backend>(service: Service<B>, request: HistoryRequest, call: Call) -> Served {
     let (view, permit) = page_view(&service, &call).await?;

@@ -1,10 +1,11 @@
 //! Leases, locks and elections.
 
 use super::{
-    endpoint::{Served, page_view, request},
+    endpoint::{Served, page_view},
     json::{Base64, DecimalId},
 };
 use crate::{
+    audit::subject::audited,
     backend::{Backend, Context},
     limits::permit::WithPermit,
     service::{Call, Service},
@@ -23,7 +24,7 @@ const LEADER_WAIT: Duration = Duration::from_secs(1);
 pub(super) struct LeasesRequest {
     from: Option<DecimalId>,
 }
-request!(LeasesRequest, "leases", changes: false);
+audited!("console/leases" LeasesRequest: READS);
 
 pub(super) async fn list<B: Backend>(service: Service<B>, request: LeasesRequest, call: Call) -> Served {
     let (view, permit) = page_view(&service, &call).await?;
@@ -48,7 +49,7 @@ pub(super) async fn list<B: Backend>(service: Service<B>, request: LeasesRequest
 pub(super) struct LocksRequest {
     prefix: Base64,
 }
-request!(LocksRequest, "locks", changes: false, |request, subject| subject.prefix(&request.prefix.0));
+audited!("console/locks" LocksRequest: READS, |request, subject| subject.prefix(&request.prefix.0));
 
 pub(super) async fn locks<B: Backend>(service: Service<B>, request: LocksRequest, call: Call) -> Served {
     let (view, permit) = page_view(&service, &call).await?;

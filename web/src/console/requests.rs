@@ -1,8 +1,9 @@
 //! Slow requests, rejections and connected clients of this member. Only root sees them, because they name the
 //! keys and addresses of all users.
 
-use super::endpoint::{Served, request};
+use super::endpoint::Served;
 use crate::{
+    audit::subject::audited,
     backend::Backend,
     limits::{client::ClientId, permit::WithPermit},
     observations::json::{milliseconds, unix_ms},
@@ -19,7 +20,7 @@ const CLIENTS_SHOWN_MAX: usize = 200;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RequestsRequest {}
-request!(RequestsRequest, "requests", changes: false);
+audited!("console/requests" RequestsRequest: READS);
 
 pub(super) async fn list<B: Backend>(service: Service<B>, _: RequestsRequest, call: Call) -> Served {
     service.require_root(&call)?;

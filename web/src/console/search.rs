@@ -2,11 +2,12 @@
 //! nothing between requests, and a client cancels a search by not asking again.
 
 use super::{
-    endpoint::{Served, page_view, request},
+    endpoint::{Served, page_view},
     json::Base64,
 };
 use crate::{
     api_error::ApiError,
+    audit::subject::audited,
     backend::{Backend, Consistency},
     limits::permit::WithPermit,
     service::{Call, Service},
@@ -44,7 +45,7 @@ pub(super) struct SearchRequest {
     cursor: Option<Base64>,
 }
 // The text is not logged, because it may be a value.
-request!(SearchRequest, "search", changes: false, |request, subject| subject.prefix(&request.prefix.0));
+audited!("console/search" SearchRequest: READS, |request, subject| subject.prefix(&request.prefix.0));
 
 pub(super) async fn slice<B: Backend>(service: Service<B>, request: SearchRequest, call: Call) -> Served {
     let SearchRequest { text, prefix, in_values, cursor } = request;

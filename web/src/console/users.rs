@@ -1,10 +1,11 @@
 //! The caller's own session, users and roles, and the rule that decides about an access.
 
 use super::{
-    endpoint::{Served, page_view, request},
+    endpoint::{Served, page_view},
     json::Base64,
 };
 use crate::{
+    audit::subject::audited,
     backend::Backend,
     limits::permit::WithPermit,
     observations::json::HexId,
@@ -19,7 +20,7 @@ use serde_json::{Value, json};
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SessionRequest {}
-request!(SessionRequest, "session", changes: false);
+audited!("console/session" SessionRequest: READS);
 
 /// Reads only this member's own state, so it also answers without a leader.
 pub(super) async fn session<B: Backend>(service: Service<B>, _: SessionRequest, call: Call) -> Served {
@@ -52,7 +53,7 @@ pub(super) async fn session<B: Backend>(service: Service<B>, _: SessionRequest, 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct UsersRequest {}
-request!(UsersRequest, "users", changes: false);
+audited!("console/users" UsersRequest: READS);
 
 /// Root sees all users and roles. Other users see themselves and their own roles.
 pub(super) async fn list<B: Backend>(service: Service<B>, _: UsersRequest, call: Call) -> Served {
@@ -91,7 +92,7 @@ pub(super) struct AccessRequest {
     user: String,
     key: Base64,
 }
-request!(AccessRequest, "access", changes: false, |request, subject| subject.about("user", &request.user));
+audited!("console/access" AccessRequest: READS, |request, subject| subject.about("user", &request.user));
 
 /// Returns whether a user may read and write a key while authentication is enabled, and by which rule.
 pub(super) async fn explain<B: Backend>(service: Service<B>, request: AccessRequest, call: Call) -> Served {

@@ -42,6 +42,7 @@ impl<B: Backend> Service<B> {
         let ttl_s = request.ttl.max(self.server.options().lease_ttl_min_s);
         let (revision, LeaseGrant { lease, ttl_s }) =
             self.validate_and_propose(LeaseGrant { lease, ttl_s }, bytes, call).await?;
+        call.record.describe(|subject| subject.lease(lease.0));
         Ok(pb::LeaseGrantResponse {
             header: self.header(revision),
             id: lease.0,

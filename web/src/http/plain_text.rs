@@ -9,13 +9,12 @@ use actix_web::{
     },
     web,
 };
-use futures::future::LocalBoxFuture;
 
 /// A resource that accepts only GET.
-pub(crate) fn get<B: Backend>(
+pub(crate) fn get<B: Backend, Responding: Future<Output = HttpResponse> + 'static>(
     path: &str,
     service: &Service<B>,
-    handler: impl Fn(Service<B>, HttpRequest) -> LocalBoxFuture<'static, HttpResponse> + Clone + 'static,
+    handler: impl Fn(Service<B>, HttpRequest) -> Responding + Clone + 'static,
 ) -> Resource {
     let service = service.clone();
     let route = web::get().to(move |request: HttpRequest| handler(service.clone(), request));

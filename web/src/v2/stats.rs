@@ -9,20 +9,12 @@ use crate::{
 use actix_web::{HttpResponse, http::header::ContentType, web::ServiceConfig};
 use quorate_core::{types::MemberId, v2::Action};
 use serde_json::{Value, json};
-use std::{collections::BTreeMap, time::Duration};
-
-const STATS: &str = "/v2/stats";
+use std::{collections::BTreeMap, future::ready, time::Duration};
 
 pub(super) fn configure<B: Backend>(config: &mut ServiceConfig, service: &Service<B>) {
-    for (name, handler) in [
-        ("self", self_stats as fn(&Service<B>) -> HttpResponse),
-        ("leader", leader_stats),
-        ("store", store_stats),
-    ] {
-        config.service(get(&format!("{STATS}/{name}"), service, move |service, _| {
-            Box::pin(async move { handler(&service) })
-        }));
-    }
+    config.service(get("/v2/stats/self", service, |service, _| ready(self_stats(&service))));
+    config.service(get("/v2/stats/leader", service, |service, _| ready(leader_stats(&service))));
+    config.service(get("/v2/stats/store", service, |service, _| ready(store_stats(&service))));
 }
 
 fn self_stats<B: Backend>(service: &Service<B>) -> HttpResponse {
