@@ -124,6 +124,15 @@ impl Account {
     }
 }
 
+/// The hash of the state contains only the permissions.
+#[derive(Debug, Serialize)]
+#[serde(transparent)]
+struct Role {
+    permissions: Vec<Permission>,
+    #[serde(skip)]
+    grants: Grants,
+}
+
 fn role_bytes(name: &str, permissions: &[Permission]) -> usize {
     let permissions =
         permissions.iter().map(|Permission { range, .. }| ENTRY_BYTES + range.key.len() + range.end.len());
@@ -141,7 +150,7 @@ pub struct Auth {
     names: BTreeMap<String, UserId>,
     accounts: BTreeMap<UserId, Arc<Account>>,
     /// Invariant: the permissions of a role are sorted by range, with one per range.
-    roles: BTreeMap<String, Arc<Vec<Permission>>>,
+    roles: BTreeMap<String, Arc<Role>>,
     /// Quota bytes of all users and roles.
     bytes: usize,
 }
@@ -208,12 +217,12 @@ impl Auth {
     /// Sorted by range.
     #[must_use]
     pub fn role(&self, name: &str) -> Option<&[Permission]> {
-        self.roles.get(name).map(|permissions| permissions.as_slice())
+        self.roles.get(name).map(|role| role.permissions.as_slice())
     }
 
     /// Ordered by name.
     pub fn roles(&self) -> impl Iterator<Item = (&str, &[Permission])> {
-        self.roles.iter().map(|(name, permissions)| (name.as_str(), permissions.as_slice()))
+        self.roles.iter().map(|(name, role)| (name.as_str(), role.permissions.as_slice()))
     }
 
     /// Creates users and roles from a snapshot or from etcd's database.
@@ -290,7 +299,8 @@ impl Auth {
     }
 
     fn grants_of(&self, user: &User) -> Grants {
-        let permissions = user.roles.iter().filter_map(|role| self.role(role)).flatten();
-        Grants::new(user.roles.contains(ROOT), permissions)
+        let roles: Vec<_> =
+            user.roles.iter().filter_map(|name| Some(&self.roles.get(name)?.grants)).collect();
+        Grants::of_user(user.roles.contains(ROOT), &roles)
     }
 }

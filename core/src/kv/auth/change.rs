@@ -1,6 +1,8 @@
 //! Changes to users and roles, as log entries contain them.
 
-use super::{Account, Auth, AuthError, AuthRevision, Permission, ROOT, User, UserId, role_bytes};
+use super::{
+    Account, Auth, AuthError, AuthRevision, Grants, Permission, ROOT, Role, User, UserId, role_bytes,
+};
 use crate::types::KeyRange;
 use alloc::{collections::BTreeSet, string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;
@@ -196,8 +198,8 @@ impl Auth {
         if self.is_enabled && name == ROOT {
             return Err(AuthError::InvalidManagement);
         }
-        let permissions = self.roles.remove(name).ok_or(AuthError::RoleNotFound)?;
-        self.bytes -= role_bytes(name, &permissions);
+        let role = self.roles.remove(name).ok_or(AuthError::RoleNotFound)?;
+        self.bytes -= role_bytes(name, &role.permissions);
         for (user, _) in self.holders(name) {
             self.edit(&user, |user| Ok(user.roles.remove(name)))?;
         }
@@ -233,8 +235,9 @@ impl Auth {
     /// Adds or replaces a role, and updates the permissions of its users.
     pub(super) fn set_role(&mut self, name: &str, permissions: Vec<Permission>) {
         self.bytes += role_bytes(name, &permissions);
-        let before = self.roles.insert(name.into(), Arc::new(permissions));
-        self.bytes -= before.map_or(0, |before| role_bytes(name, &before));
+        let role = Role { grants: Grants::of_role(&permissions), permissions };
+        let before = self.roles.insert(name.into(), Arc::new(role));
+        self.bytes -= before.map_or(0, |before| role_bytes(name, &before.permissions));
         for (holder, id) in self.holders(name) {
             let user = self.accounts[&id].user.clone();
             self.set_account(holder, user);

@@ -1,7 +1,7 @@
 //! The keys that a user may read and write, as disjoint ranges.
 
-use super::Permission;
 use super::interval::{Interval, is_before};
+use super::{Permission, PermissionKind};
 use crate::types::KeyRange;
 use alloc::vec::Vec;
 
@@ -10,8 +10,8 @@ use alloc::vec::Vec;
 struct Intervals(Vec<Interval>);
 
 impl Intervals {
-    fn new<'a>(ranges: impl Iterator<Item = &'a KeyRange>) -> Self {
-        let mut all: Vec<_> = ranges.map(Interval::of).collect();
+    fn new(intervals: impl Iterator<Item = Interval>) -> Self {
+        let mut all: Vec<_> = intervals.collect();
         all.sort_unstable();
         let mut merged: Vec<Interval> = Vec::new();
         for next in all {
@@ -39,7 +39,7 @@ impl Intervals {
     }
 }
 
-/// The merged permissions of a user's roles.
+/// The merged permissions of a role, or of all roles of a user.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Grants {
     pub is_root: bool,
@@ -48,14 +48,19 @@ pub(super) struct Grants {
 }
 
 impl Grants {
-    pub fn new<'a>(is_root: bool, permissions: impl Iterator<Item = &'a Permission> + Clone) -> Self {
-        let read = permissions
-            .clone()
-            .filter(|permission| permission.kind.reads())
-            .map(|permission| &permission.range);
-        let write =
-            permissions.filter(|permission| permission.kind.writes()).map(|permission| &permission.range);
-        Self { is_root, read: Intervals::new(read), write: Intervals::new(write) }
+    pub fn of_role(permissions: &[Permission]) -> Self {
+        let merged = |allows: fn(PermissionKind) -> bool| {
+            let allowing = permissions.iter().filter(|permission| allows(permission.kind));
+            Intervals::new(allowing.map(|permission| Interval::of(&permission.range)))
+        };
+        Self { is_root: false, read: merged(PermissionKind::reads), write: merged(PermissionKind::writes) }
+    }
+
+    /// Shares the keys with `roles`, so that a long key is not copied for each user.
+    pub fn of_user(is_root: bool, roles: &[&Self]) -> Self {
+        let read = Intervals::new(roles.iter().flat_map(|role| &role.read.0).cloned());
+        let write = Intervals::new(roles.iter().flat_map(|role| &role.write.0).cloned());
+        Self { is_root, read, write }
     }
 
     pub fn may_read(&self, range: &KeyRange) -> bool {
@@ -84,7 +89,6 @@ impl Grants {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kv::auth::PermissionKind;
     use bytes::Bytes;
 
     fn range(key: &str, end: &str) -> KeyRange {
@@ -96,7 +100,16 @@ mod tests {
             .iter()
             .map(|(key, end)| Permission { kind: PermissionKind::Read, range: range(key, end) })
             .collect();
-        Grants::new(false, permissions.iter())
+        Grants::of_role(&permissions)
+    }
+
+    #[test]
+    fn a_user_merges_its_roles_and_shares_their_keys() {
+        let (first, second) = (reader(&[("a", "c")]), reader(&[("c", "")]));
+        let user = Grants::of_user(false, &[&second, &first]);
+        assert!(user.may_read(&range("a", "c\0")));
+        let end = |grants: &Grants| grants.read.0[0].end.as_deref().map(<[u8]>::as_ptr);
+        assert_eq!(end(&user), end(&second));
     }
 
     #[test]
