@@ -79,6 +79,9 @@ pub struct HubLimits {
     /// Bytes of key-values that one step or flush reads from history for all watches. Previous key-values are
     /// counted separately. It reads more only to complete a revision.
     pub slice_bytes: usize,
+    /// Pairs of an event and a watched range with its key, after which a slice ends with the current revision.
+    /// Each pair takes memory, and many different ranges may overlap.
+    pub slice_matches: usize,
     /// Responses above this size are split for watches that asked for fragments.
     pub fragment_bytes: usize,
     /// Interval of progress notifications. Zero disables them; clients can still request progress.
@@ -99,6 +102,7 @@ impl Default for HubLimits {
             unmerged_events: 256,
             slice_events: 1_000,
             slice_bytes: 4 << 20,
+            slice_matches: 100_000,
             fragment_bytes: 2 << 20,
             progress_interval: Duration::from_secs(600),
         }

@@ -550,7 +550,7 @@ impl<H: History> WatchHub<H> {
     }
 
     /// Sends a slice to the watches of a group that want some of its events. `through` is the end of a slice
-    /// of history. If the previous key-values exceed the limit of a slice, only a part of the events is sent.
+    /// of history. If the matches or the previous key-values exceed their limit, only the first events are sent.
     /// If the store cannot be read, nothing is sent.
     fn deliver(
         &mut self,
@@ -559,15 +559,15 @@ impl<H: History> WatchHub<H> {
         mut through: Option<Revision>,
         out: &mut Outlet<'_>,
     ) -> Result<Delivered, RequestError> {
-        let mut matched = group.matched(events);
+        let (mut matched, matched_end) = group.matched(events, self.limits.slice_matches);
         let Previous { versions: previous, bytes: previous_bytes, end } =
-            self.read_previous(&matched, events)?;
+            self.read_previous(&matched, &events[..matched_end])?;
         let mut delivered = Delivered { through: None, previous_bytes };
         if end < events.len() {
             events = &events[..end];
             delivered.through = events.last().map(|event| event.id.main);
             through = through.and(delivered.through);
-            matched = group.matched(events);
+            (matched, _) = group.matched(events, usize::MAX);
         }
         let current = decompress(&matched, events)?;
         let store_revision = through.map(|_| self.view.revision());

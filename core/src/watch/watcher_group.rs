@@ -242,15 +242,23 @@ impl WatcherGroup {
     }
 
     /// Matches events with the members that want them. Watches on other keys cost nothing.
-    pub fn matched(&self, events: &[Event]) -> Vec<Matched<'_>> {
+    /// Also returns the number of events that were processed, see [`super::HubLimits::slice_matches`].
+    pub fn matched(&self, events: &[Event], matches_max: usize) -> (Vec<Matched<'_>>, usize) {
         let mut found: BTreeMap<(u64, Needs), Matched<'_>> = BTreeMap::new();
+        let mut matches = 0;
         for (place, event) in events.iter().enumerate() {
+            if matches > matches_max && event.id.main != events[place - 1].id.main {
+                return (found.into_values().collect(), place);
+            }
             if let Some(set) = self.exact.get(&event.key) {
                 add_match(&mut found, set, event.kind, place);
             }
-            self.ranges.visit(&event.key, |set| add_match(&mut found, set, event.kind, place));
+            self.ranges.visit(&event.key, |set| {
+                matches += set.by_needs.len();
+                add_match(&mut found, set, event.kind, place);
+            });
         }
-        found.into_values().collect()
+        (found.into_values().collect(), events.len())
     }
 }
 

@@ -122,6 +122,17 @@ fn watches_with_long_keys_are_limited_in_bytes() {
 }
 
 #[test]
+fn overlapping_ranges_end_a_slice_between_revisions() {
+    let mut world = World::new(HubLimits { slice_matches: 1, ..roomy() });
+    world.create(range("a", "y"));
+    world.create(range("a", "z"));
+    world.log.txn(&[("a", Some("1")), ("b", Some("2"))]);
+    world.log.put("a", "3");
+    assert_eq!(lines(&world.publish()), ["0@2 [a=1@2, b=2@2]", "1@2 [a=1@2, b=2@2]"]);
+    assert_eq!(lines(&world.settle()), ["0@3 [a=3@3]", "1@3 [a=3@3]"]);
+}
+
+#[test]
 fn a_slice_never_splits_a_revision() {
     let mut log = Log::new();
     log.txn(&[("a", Some("1")), ("b", Some("2")), ("c", Some("3"))]);

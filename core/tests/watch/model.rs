@@ -81,6 +81,7 @@ impl Run {
             stalled_responses: 5,
             slice_events: up_to(8),
             slice_bytes: up_to(60),
+            slice_matches: 6,
             fragment_bytes: up_to(120),
             progress_interval: INTERVAL,
         };

@@ -245,6 +245,7 @@ fn hub_limits(rng: &mut Rng) -> HubLimits {
         stalled_responses: roomy.stalled_responses,
         slice_events: roomy.slice_events,
         slice_bytes: roomy.slice_bytes,
+        slice_matches: roomy.slice_matches,
         fragment_bytes: roomy.fragment_bytes,
         progress_interval: Duration::from_millis(rng.between(1_000, 8_000)),
     }

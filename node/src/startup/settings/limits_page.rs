@@ -51,7 +51,7 @@ fn limits(budget_bytes: u64) -> Vec<(&'static str, String)> {
     let fields = fields! {
         AgreementLimits in halves.agreement => scrub_pause scrub_versions;
         HubLimits in hub => catch_up_revisions fragment_bytes hub_bytes hub_watches slice_bytes slice_events
-            response_bytes stalled_responses stream_bytes stream_watches unmerged_events;
+            response_bytes slice_matches stalled_responses stream_bytes stream_watches unmerged_events;
         LeaseLimits in halves.leases => calls checkpoint_leases loaded_at_once pending_expiries;
         Limits in raft.limits => absent_after append_bytes forward_window inflight_appends inflight_bytes
             kept_bytes kept_bytes_max pending_proposals pending_reads retained_bytes tail_bytes
