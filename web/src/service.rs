@@ -86,10 +86,11 @@ const COPIES: u64 = 4;
 pub(crate) const WHOLE_RESPONSE_BYTES: usize = 2 << 20;
 /// A linearizable read that takes longer counts as slow. etcd asks the leader again after this time.
 const SLOW_READ: Duration = Duration::from_millis(500);
-/// A request is paced during 1/N of its time, where N is this number. Without a deadline, a write has etcd's
-/// default timeout for that, and a read the second time.
+/// A request is paced during 1/N of its time, where N is this number.
 const PACED_PART: u32 = 3;
+/// The time of a write without a deadline: etcd's default timeout.
 const WRITE_TIME: Duration = Duration::from_secs(7);
+/// The time of a gRPC read without a deadline.
 const READ_TIME: Duration = Duration::from_secs(60);
 
 impl Call {
@@ -136,8 +137,10 @@ impl Call {
         }
     }
 
-    /// `default`: the time of a call without a deadline.
+    /// `default`: the time of a gRPC call without a deadline.
     fn paced_until(&self, default: Duration) -> tokio::time::Instant {
+        // An HTTP client does not send its timeout, which may be short.
+        let default = if matches!(self.context.source, Source::Gateway) { WRITE_TIME } else { default };
         let time = self.context.deadline.map_or(default, |deadline| deadline - self.begun);
         (self.begun + time / PACED_PART).into()
     }
@@ -481,6 +484,15 @@ mod tests {
         };
         assert!(call(b"true").context.require_leader);
         assert!(!call(b"1").context.require_leader);
+    }
+
+    #[test]
+    fn http_reads_without_a_deadline_are_paced_briefly() {
+        let paced_s = |source| {
+            let call = Call::anonymous(source, None);
+            (call.paced_until(READ_TIME).into_std() - call.begun).as_secs()
+        };
+        assert_eq!([Source::Gateway, Source::Grpc].map(paced_s), [2, 20]);
     }
 
     #[test]
