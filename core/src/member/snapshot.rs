@@ -8,7 +8,8 @@ mod outgoing;
 pub(super) use incoming::{Incoming, Received};
 pub(super) use outgoing::Outgoing;
 
-use crate::consensus::{Chunk, Position, Snapshot, SnapshotId};
+use super::io::{StateEffect, ToLogHalf};
+use crate::consensus::{Chunk, Position, Snapshot, SnapshotId, SnapshotMessage};
 use crate::kv::mvcc::store::successor;
 use crate::storage::{ReadFailed, StateReader, Table};
 use crate::types::{LogId, MemberId, StateNumber};
@@ -228,4 +229,8 @@ impl Snapshot {
     fn is_like(&self, received: Self) -> bool {
         *self == Self { id: self.id, bytes: self.bytes, ..received }
     }
+}
+
+fn send_message<R: StateReader>(to: MemberId, message: SnapshotMessage, out: &mut Vec<StateEffect<R>>) {
+    out.push(StateEffect::Log(ToLogHalf::Send { to, message }));
 }

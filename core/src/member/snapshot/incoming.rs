@@ -12,9 +12,8 @@
 //!          Idle        Awaiting ─ the log confirms it durably ─> the state half swaps
 //! ```
 
-use super::super::io::ToLogHalf;
-use super::super::io::{StateEffect, StoreWork};
-use super::{Rows, SnapshotEvent, SnapshotLimits, Window};
+use super::super::io::{StateEffect, StoreWork, ToLogHalf};
+use super::{Rows, SnapshotEvent, SnapshotLimits, Window, send_message};
 use crate::consensus::{Chunk, Installable, Position, Snapshot, SnapshotId, SnapshotMessage};
 use crate::machine::{self, Machine};
 use crate::storage::{ReadFailed, StateReader, WriteBatch};
@@ -442,10 +441,6 @@ impl<R: StateReader> Incoming<R> {
             Some(_) | None => {}
         }
     }
-}
-
-fn send_message<R: StateReader>(to: MemberId, message: SnapshotMessage, out: &mut Vec<StateEffect<R>>) {
-    out.push(StateEffect::Log(ToLogHalf::Send { to, message }));
 }
 
 #[cfg(test)]

@@ -7,9 +7,8 @@
 //! that it has sent. This reply arrives after all chunks that were sent before it, so the receiver also
 //! learns whether the last chunks were lost.
 
-use super::super::io::StateEffect;
-use super::super::io::ToLogHalf;
-use super::{ChunkRead, Part, ReadChunk, Rows, SnapshotEvent, SnapshotLimits, Window};
+use super::super::io::{StateEffect, ToLogHalf};
+use super::{ChunkRead, Part, ReadChunk, Rows, SnapshotEvent, SnapshotLimits, Window, send_message};
 use crate::consensus::{Position, Snapshot, SnapshotId, SnapshotMessage};
 use crate::machine::Machine;
 use crate::storage::{ReadFailed, StateReader};
@@ -296,10 +295,6 @@ fn send<R: StateReader>(
         let nothing = Rows { after: sending.sent.clone(), rows: Vec::new(), last: sending.is_whole };
         send_message(to, SnapshotMessage::Chunk { snapshot, run, chunk: nothing.encode() }, out);
     }
-}
-
-fn send_message<R: StateReader>(to: MemberId, message: SnapshotMessage, out: &mut Vec<StateEffect<R>>) {
-    out.push(StateEffect::Log(ToLogHalf::Send { to, message }));
 }
 
 #[cfg(test)]
