@@ -506,7 +506,7 @@ impl OpReply {
 /// Why a request failed. One table in `web` maps each variant to its gRPC code and text.
 ///
 /// An error means that the request had no effect, with one exception: [`RequestError::OutcomeUnknown`].
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, derive_more::From)]
 #[expect(missing_docs, reason = "mirrors etcd's API")]
 pub enum RequestError {
     // Errors in the request itself.
@@ -561,6 +561,7 @@ pub enum RequestError {
     /// This member's state differs from a quorum's and is being replaced.
     Diverged,
     /// The caller lacks permission, or a change to users and roles is invalid.
+    #[from]
     Auth(AuthError),
 }
 

@@ -5,6 +5,7 @@ pub mod timeline;
 
 use bytes::Bytes;
 use core::{fmt, time::Duration};
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 macro_rules! number {
@@ -55,7 +56,10 @@ number!(/// The id of a WAL segment file. Ids only grow, even if a file is recyc
     SegmentId(u64), "{}");
 
 /// The id of a log entry. The order of the fields makes `Ord` the "more up-to-date" rule of Raft §5.4.1.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize, Display,
+)]
+#[display("{term}/{index}")]
 pub struct LogId {
     /// The term of the leader that created the entry.
     pub term: Term,
@@ -64,7 +68,10 @@ pub struct LogId {
 }
 
 /// A single change within a revision. `sub` numbers the keys that one txn changed, from 0.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize, Display,
+)]
+#[display("{main}.{sub}")]
 #[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct RevisionId {
     pub main: Revision,
@@ -83,11 +90,13 @@ pub struct KeyRange {
 
 /// Identifies a client's request on the member that received it, while its process runs. The host assigns
 /// each number once.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Display)]
+#[display("t{_0}")]
 pub struct LocalRequestId(pub u64);
 
 /// Identifies a proposal for ever: the member that received it, that member's incarnation, and a number.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize, Display)]
+#[display("{member}:{incarnation}:{sequence}")]
 #[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct RequestId {
     pub member: MemberId,
@@ -111,7 +120,8 @@ impl RequestId {
 
 /// Identifies one attempt at a linearizable read. Retries get a new id.
 /// The fields are those of a [`RequestId`].
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize, Display)]
+#[display("{member}:{incarnation}:{sequence}")]
 #[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct ReadId {
     pub member: MemberId,
@@ -161,31 +171,5 @@ impl LogIndex {
     #[must_use]
     pub const fn previous(self) -> Self {
         Self(self.0.saturating_sub(1))
-    }
-}
-
-impl fmt::Display for LogId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.term, self.index)
-    }
-}
-impl fmt::Display for RevisionId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.main, self.sub)
-    }
-}
-impl fmt::Display for LocalRequestId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "t{}", self.0)
-    }
-}
-impl fmt::Display for RequestId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}:{}", self.member, self.incarnation, self.sequence)
-    }
-}
-impl fmt::Display for ReadId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}:{}", self.member, self.incarnation, self.sequence)
     }
 }

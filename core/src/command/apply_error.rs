@@ -7,7 +7,7 @@ use crate::kv::auth::AuthError;
 /// failed read from disk is not an error of this kind, because it is local: the other members may have
 /// applied the command successfully.
 /// Each variant becomes the [`RequestError`] of the same name.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, derive_more::From)]
 #[expect(missing_docs, reason = "the description of the type explains its variants")]
 pub enum ApplyError {
     EmptyKey,
@@ -20,13 +20,8 @@ pub enum ApplyError {
     MemberNotFound,
     NoSpace,
     Corrupt,
+    #[from]
     Auth(AuthError),
-}
-
-impl From<AuthError> for ApplyError {
-    fn from(error: AuthError) -> Self {
-        Self::Auth(error)
-    }
 }
 
 impl From<ApplyError> for RequestError {
@@ -44,11 +39,5 @@ impl From<ApplyError> for RequestError {
             ApplyError::Corrupt => Self::Corrupt,
             ApplyError::Auth(error) => Self::Auth(error),
         }
-    }
-}
-
-impl From<AuthError> for RequestError {
-    fn from(error: AuthError) -> Self {
-        Self::Auth(error)
     }
 }

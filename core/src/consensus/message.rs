@@ -19,7 +19,7 @@ pub struct Envelope {
 }
 
 /// All concerns. A new concern gets a new variant.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, derive_more::From)]
 #[expect(missing_docs, reason = "each part is documented at its type")]
 pub enum Message {
     Raft(RaftMessage),
@@ -213,36 +213,5 @@ impl RaftMessage {
             | Self::HeartbeatReply { .. }
             | Self::TimeoutNow => LogIndex(0),
         }
-    }
-}
-
-impl From<RaftMessage> for Message {
-    fn from(message: RaftMessage) -> Self {
-        Self::Raft(message)
-    }
-}
-impl From<SnapshotMessage> for Message {
-    fn from(message: SnapshotMessage) -> Self {
-        Self::Snapshot(message)
-    }
-}
-impl From<DigestMessage> for Message {
-    fn from(message: DigestMessage) -> Self {
-        Self::Digest(message)
-    }
-}
-impl From<ReadMessage> for Message {
-    fn from(message: ReadMessage) -> Self {
-        Self::Read(message)
-    }
-}
-impl From<ForwardMessage> for Message {
-    fn from(message: ForwardMessage) -> Self {
-        Self::Forward(message)
-    }
-}
-impl From<LeaseMessage> for Message {
-    fn from(message: LeaseMessage) -> Self {
-        Self::Lease(message)
     }
 }

@@ -40,35 +40,23 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 /// A request that only the leader's clock can answer. Sent between members, so variants are append-only.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, derive_more::Display)]
 pub enum LeaseCall {
     /// Renew the lease for its full TTL.
+    #[display("keep lease {_0} alive")]
     KeepAlive(LeaseId),
     /// Read the remaining time, rounded down to seconds, without a renewal.
+    #[display("time of lease {_0}")]
     TimeToLive(LeaseId),
 }
 
 /// The granted and the remaining seconds of a lease. Sent between members, so fields are append-only.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, derive_more::Display)]
+#[display("{remaining_s} of {ttl_s} s")]
 #[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct LeaseTime {
     pub ttl_s: i64,
     pub remaining_s: i64,
-}
-
-impl fmt::Display for LeaseCall {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::KeepAlive(lease) => write!(f, "keep lease {lease} alive"),
-            Self::TimeToLive(lease) => write!(f, "time of lease {lease}"),
-        }
-    }
-}
-
-impl fmt::Display for LeaseTime {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} of {} s", self.remaining_s, self.ttl_s)
-    }
 }
 
 impl fmt::Display for LeaseChange {

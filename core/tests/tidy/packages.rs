@@ -4,10 +4,11 @@ use crate::{assert_none, root};
 use std::process::Command;
 
 /// Dependencies allowed in `core`: data structures and arithmetic, no I/O.
-const CORE_DEPENDENCIES: [&str; 10] = [
+const CORE_DEPENDENCIES: [&str; 11] = [
     "arrayvec",
     "bytes",
     "crc32c",
+    "derive_more",
     "lz4_flex",
     "postcard",
     "rand_chacha",

@@ -7,19 +7,8 @@ use crate::storage::ReadFailed;
 ///
 /// The two must not be confused: after an [`ApplyError`], apply replies with the error and continues; after a
 /// [`ReadFailed`], it must stop. A client that reads gets an error in both cases.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, derive_more::From)]
 pub(crate) enum Stop {
     Rejected(ApplyError),
     Failed(ReadFailed),
-}
-
-impl From<ApplyError> for Stop {
-    fn from(error: ApplyError) -> Self {
-        Self::Rejected(error)
-    }
-}
-impl From<ReadFailed> for Stop {
-    fn from(failed: ReadFailed) -> Self {
-        Self::Failed(failed)
-    }
 }
