@@ -53,6 +53,7 @@ use tokio::{
     sync::mpsc,
     time::timeout,
 };
+use tokio_util::either::Either;
 
 /// Time to receive the first bytes of a connection.
 pub(crate) const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(30);
@@ -332,20 +333,25 @@ pub(crate) fn serve(
         }
         builder = match socket {
             Bound::Tcp(listener) => builder.listen("clients", listener, move || {
-                Worker::<TcpStream>::factory(context.clone(), options.clone(), |tcp| tcp.peer_addr().ok())
+                let accept = |tcp: TcpStream| (tcp.peer_addr().ok(), Accepted::Left(tcp));
+                Worker::<Accepted>::factory::<TcpStream>(context.clone(), options.clone(), accept)
             })?,
             Bound::Unix(listener) => builder.listen_uds("clients", listener, move || {
-                Worker::<UnixStream>::factory(context.clone(), options.clone(), |_| None)
+                let accept = |unix: UnixStream| (None, Accepted::Right(unix));
+                Worker::<Accepted>::factory::<UnixStream>(context.clone(), options.clone(), accept)
             })?,
         };
     }
     Ok(builder.run())
 }
 
+/// One type for both kinds of sockets, so that the servers for HTTP/1.1, HTTP/2 and TLS are compiled only once.
+type Accepted = Either<TcpStream, UnixStream>;
+
 /// Serves an HTTP/1.1 connection.
 type Http1<T> = Rc<dyn Fn(ClientIo<T>) -> futures::future::LocalBoxFuture<'static, ()>>;
 
-/// The HTTP/1.1 and gRPC servers of a worker, for one kind of socket.
+/// The HTTP/1.1 and gRPC servers of a worker, for one listening socket.
 struct Worker<T> {
     http1: Http1<T>,
     grpc: GrpcServer,
@@ -357,15 +363,16 @@ struct Worker<T> {
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Worker<T> {
     /// Lets actix-server start a worker, and pass connections to it.
-    fn factory(
+    fn factory<S: 'static>(
         context: WorkerContext,
         options: ListenerOptions,
-        address_of: fn(&T) -> Option<SocketAddr>,
-    ) -> impl ServiceFactory<T, Config = (), Response = (), Error = (), InitError = ()> {
+        accept: fn(S) -> (Option<SocketAddr>, T),
+    ) -> impl ServiceFactory<S, Config = (), Response = (), Error = (), InitError = ()> {
         fn_factory(move || {
             Self::start(context.clone(), options.clone()).map_ok(Rc::new).map_ok(move |worker| {
-                fn_service(move |stream: T| {
-                    let (worker, address) = (Rc::clone(&worker), address_of(&stream));
+                fn_service(move |socket: S| {
+                    let worker = Rc::clone(&worker);
+                    let (address, stream) = accept(socket);
                     async move {
                         worker.connection(stream, address).await;
                         Ok(())
