@@ -333,49 +333,63 @@ impl Client {
     /// # Errors
     /// As [`Self::ask`].
     pub async fn wait<T>(&self, request: impl AsyncFn(Channel) -> Result<T, Status>) -> Result<T, Status> {
-        let Members { all, next, last_answer, last_warning, .. } = &*self.0;
-        let Settings { patience, warn, .. } = self.settings();
+        let Members { all, next, .. } = &*self.0;
         let began = Instant::now();
         loop {
             let (number, asked) = (next.get(), Instant::now());
-            let (address, channel) = &all[number % all.len()];
-            let status = match self.ask_member(channel, &request).await {
+            let (_, channel) = &all[number % all.len()];
+            match self.ask_member(channel, &request).await {
                 Ok(answer) => {
                     self.heard();
                     return Ok(answer);
                 }
-                Err(status) => status,
-            };
-            // A member that answered during the request was reachable until now.
-            if last_answer.get() > asked {
-                self.heard();
-            }
-            if !is_temporary(&status) {
-                return Err(status);
-            }
-            if last_answer.get().max(began).elapsed() >= *patience {
-                return Err(Status::unavailable(format!(
-                    "no member answered for {} s (--patience); last error from {address}: {}",
-                    patience.as_secs(),
-                    cause(&status)
-                )));
-            }
-            // If several requests to one member fail, only the first one selects the next member.
-            if next.get() == number {
-                next.set(number + 1);
-                // One message until a member answers again.
-                if last_warning.get().is_none_or(|warned| warned < last_answer.get()) {
-                    last_warning.set(Some(Instant::now()));
-                    let next_step = if all.len() == 1 {
-                        "trying again"
-                    } else {
-                        &format!("trying {}", all[(number + 1) % all.len()].0)
-                    };
-                    warn(address, &cause(&status), next_step);
-                }
+                Err(status) => self.prepare_retry(status, number, began, asked)?,
             }
             sleep(PAUSE).await;
         }
+    }
+
+    /// Selects the next member after the member `number` has failed, or returns the final error. `began` and
+    /// `asked` are the times of the first and of the last attempt.
+    fn prepare_retry(
+        &self,
+        status: Status,
+        number: usize,
+        began: Instant,
+        asked: Instant,
+    ) -> Result<(), Status> {
+        let Members { all, next, last_answer, last_warning, .. } = &*self.0;
+        let Settings { patience, warn, .. } = self.settings();
+        let (address, _) = &all[number % all.len()];
+        // A member that answered during the request was reachable until now.
+        if last_answer.get() > asked {
+            self.heard();
+        }
+        if !is_temporary(&status) {
+            return Err(status);
+        }
+        if last_answer.get().max(began).elapsed() >= *patience {
+            return Err(Status::unavailable(format!(
+                "no member answered for {} s (--patience); last error from {address}: {}",
+                patience.as_secs(),
+                cause(&status)
+            )));
+        }
+        // If several requests to one member fail, only the first one selects the next member.
+        if next.get() == number {
+            next.set(number + 1);
+            // One message until a member answers again.
+            if last_warning.get().is_none_or(|warned| warned < last_answer.get()) {
+                last_warning.set(Some(Instant::now()));
+                let next_step = if all.len() == 1 {
+                    "trying again"
+                } else {
+                    &format!("trying {}", all[(number + 1) % all.len()].0)
+                };
+                warn(address, &cause(&status), next_step);
+            }
+        }
+        Ok(())
     }
 
     /// Reads keys from any member.

@@ -17,7 +17,7 @@ use quorate_core::{
 use quorate_web::{Event, HexId, Observations};
 use std::{collections::BTreeMap, time::Instant};
 
-type Labels = Vec<(&'static str, String)>;
+type Labels = [(&'static str, String); 1];
 
 /// Durations of whole snapshots.
 #[derive(Clone, Debug)]
@@ -62,11 +62,11 @@ pub struct SnapshotMetrics {
 }
 
 fn to(member: MemberId) -> Labels {
-    vec![("To", member.to_string())]
+    [("To", member.to_string())]
 }
 
 fn from(member: MemberId) -> Labels {
-    vec![("From", member.to_string())]
+    [("From", member.to_string())]
 }
 
 fn milliseconds(since: Option<Instant>) -> u64 {

@@ -7,15 +7,18 @@ use super::{
         Channel, ClusterReply, Hello, HelloReply, MAGIC, MEMBERS_REQUEST, PROTOCOL, PeerIdentity,
         PeerRejection, QUESTION, Question,
     },
-    peer_tls::{PeerTls, Stream},
+    peer_tls::PeerTls,
     queue::Queue,
 };
-use crate::net::tls::CertificateRejection;
 use crate::{
     clock::Clock,
     limits::byte_budget::ByteBudget,
     limits::descriptors::Descriptors,
-    net::{slots::Slots, tls::REVOKED},
+    net::{
+        Stream,
+        slots::Slots,
+        tls::{CertificateRejection, REVOKED},
+    },
     url::Url,
 };
 use prometheus_client::metrics::counter::Counter;

@@ -4,9 +4,13 @@ use super::{
     connection::{SILENCES_MAX, prepare},
     reach::{NEXT_ADDRESS_AFTER, reach},
 };
-use crate::net::tls::{CertificateRejection, TlsError};
 use crate::{
-    net::tls::{Acceptor, Connector, KnownAddresses, Revocations, TlsSettings},
+    net::{
+        Stream,
+        tls::{
+            Acceptor, CertificateRejection, Connector, KnownAddresses, Revocations, TlsError, TlsSettings,
+        },
+    },
     url::{Address, Url},
 };
 use std::{
@@ -19,11 +23,7 @@ use tokio::{
     net::TcpStream,
     runtime::{Builder, Handle},
 };
-use tokio_rustls::TlsStream;
-use tokio_util::{either::Either, task::AbortOnDropHandle};
-
-/// A connection between members, without or with TLS.
-pub(super) type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+use tokio_util::task::AbortOnDropHandle;
 
 /// Opens and accepts connections between members, with TLS if their URLs are `https`. Clones share their
 /// state.

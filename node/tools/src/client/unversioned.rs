@@ -8,7 +8,7 @@ use quorate_core::{kv::auth::AuthRevision, types::LeaseId};
 use quorate_node::{
     client::{AUTH_NOT_ENABLED, Settings},
     net::{
-        page,
+        Stream, page,
         tls::{Connector, KeyPair, TlsSettings},
     },
 };
@@ -105,7 +105,7 @@ async fn get_page(settings: &Settings, address: &str, path: &str) -> Result<(Sta
     let stream =
         TcpStream::connect((name, url.port_u16().unwrap_or(if is_secure { 443 } else { 80 }))).await?;
     if !is_secure {
-        return Ok(page::get(stream, host, path, String::new()).await?);
+        return Ok(page::get(Stream::Left(stream), host, path, String::new()).await?);
     }
     let file = |path: &String| (!path.is_empty()).then(|| path.into());
     let tls = TlsSettings {
@@ -119,5 +119,6 @@ async fn get_page(settings: &Settings, address: &str, path: &str) -> Result<(Sta
     };
     // Callers show only the root cause, which must name the file.
     let connector = Connector::new(&tls).map_err(|error| anyhow!(quorate_node::full_text(&error)))?;
-    Ok(page::get(connector.connect(name, stream).await?, host, path, String::new()).await?)
+    let stream = Stream::Right(Box::new(connector.connect(name, stream).await?.into()));
+    Ok(page::get(stream, host, path, String::new()).await?)
 }
