@@ -8,6 +8,7 @@ pub mod etcd_data;
 
 use crate::{
     limits::memory::MemoryBudget,
+    random,
     storage::{
         data_dir::DataDir,
         durable::{self, parent},
@@ -26,8 +27,6 @@ use quorate_core::{
 use quorate_etcd::{
     BLOCK_BYTES, DIGEST_BYTES, Database, Destination, EtcdState, FileBytes, ImportedKeys, Importer,
 };
-use rand_chacha::ChaCha20Rng;
-use rand_core::{RngCore, SeedableRng};
 use ring::digest::{self, SHA256};
 use std::{
     collections::BTreeSet,
@@ -389,10 +388,9 @@ fn write_log(
     LogToContinue { identity, term, vote, after, entries }: LogToContinue,
     to: &Destination,
 ) -> Result<()> {
-    let mut seed = [0; 32];
-    ChaCha20Rng::from_os_rng().fill_bytes(&mut seed);
     let cipher = directory.data_key().map(|key| key as Arc<dyn Cipher>);
-    let mut log = Planner::bootstrap_encrypted(identity, Vec::new(), WalSettings::default(), seed, cipher);
+    let mut log =
+        Planner::bootstrap_encrypted(identity, Vec::new(), WalSettings::default(), random(), cipher);
     log.planner.install(after.unwrap_or(to.applied), IMPORTED_STATE);
     let last = entries.last().map_or(to.applied, |entry| entry.id);
     log.planner

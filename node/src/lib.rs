@@ -19,12 +19,23 @@ pub mod storage;
 pub mod telemetry;
 
 pub use quorate_web::url;
+use ring::rand::{SecureRandom as _, SystemRandom};
 
 /// Logs the reason and ends the process, for errors after which the member can no longer guarantee durability
 /// or consistency.
 pub fn fatal(reason: &str) -> ! {
     tracing::error!(target: "quorate", error = reason, "this member stops");
     std::process::exit(1)
+}
+
+/// Cryptographically random bytes.
+///
+/// # Panics
+/// If the system provides none, because no secret can be kept then.
+fn random<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    SystemRandom::new().fill(&mut bytes).expect("the system's random numbers");
+    bytes
 }
 
 /// Returns the text of an error, followed by those of its sources, as `{:#}` does for [`anyhow::Error`].

@@ -4,6 +4,7 @@
 use crate::{
     config::identity::{self, Founding},
     limits::memory::{MEMTABLE, MemoryBudget, RECENT_ROWS, UNPERSISTED, VALUE_MEMTABLE},
+    random,
     storage::{
         data_dir::DataDir,
         durable, owner,
@@ -29,8 +30,6 @@ use quorate_core::{
         is_blank, segment_file_name,
     },
 };
-use rand_chacha::ChaCha20Rng;
-use rand_core::SeedableRng;
 use std::{
     fmt, fs,
     io::{self, Read as _},
@@ -128,7 +127,7 @@ pub fn recover(directory: &DataDir, flags: &Flags<'_>, memory: MemoryBudget) -> 
     tidy_log(directory, &files, founded)?;
     owner::record(directory.root(), identity.member)?;
     let log = log.unwrap_or_else(|_| {
-        Planner::bootstrap_encrypted(identity, entries, WalSettings::default(), seed(), cipher(directory))
+        Planner::bootstrap_encrypted(identity, entries, WalSettings::default(), random(), cipher(directory))
     });
     log_repairs(directory, &log, &store);
     let mut machine = match machine {
@@ -484,10 +483,6 @@ impl Phases {
     }
 }
 
-fn seed() -> [u8; 32] {
-    ChaCha20Rng::from_os_rng().get_seed()
-}
-
 /// A file of the log, as far as it was read.
 enum Content {
     Whole(Bytes),
@@ -567,7 +562,7 @@ fn read_log(
         return Err(LogError::Missing);
     }
     let mut recovery =
-        quorate_core::wal::Recovery::new(applied, WalSettings::default(), seed()).decrypted_by(cipher);
+        quorate_core::wal::Recovery::new(applied, WalSettings::default(), random()).decrypted_by(cipher);
     for (segment, path) in segments {
         let unreadable = |error| LogError::Unreadable(format!("cannot read {}: {error}", path.display()));
         let content = contents.recv().unwrap_or_else(|error| Err(io::Error::other(error)));

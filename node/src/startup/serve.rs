@@ -20,6 +20,7 @@ use crate::{
         tls::Acceptor,
         transport::Transport,
     },
+    random,
     storage::{data_dir::DataDir, space, state::Persister, wal::Wal},
     telemetry::{
         audit_file::AuditFile, client_events, logging, process_metrics::ProcessMetrics,
@@ -43,8 +44,6 @@ use quorate_web::{
     FindSync, LogControl, Observations, SpanSource, TOKEN_KEY_BYTES,
     backend::{Backend, Consistency, Context},
 };
-use rand_chacha::ChaCha20Rng;
-use rand_core::{RngCore, SeedableRng};
 use std::{
     sync::{
         Arc, Mutex,
@@ -134,7 +133,6 @@ impl RunningMember {
     fn start(config: Config, directory: DataDir, recovered: RecoveredMember, tls: Tls) -> Result<Self> {
         let RecoveredMember { identity, incarnation, announced, log, store, mut machine, bootstrap, .. } =
             recovered;
-        let mut random = ChaCha20Rng::from_os_rng();
         let (log_queue, log_inputs) = mpsc::unbounded_channel();
         let (state_queue, state_inputs) = mpsc::unbounded_channel();
         let (inbox, inbox_inputs) = Inbound::queue();
@@ -169,8 +167,13 @@ impl RunningMember {
             config.audit.as_ref().map(|settings| AuditFile::start(settings, &mut metrics)).transpose()?;
         let audit_log = audit.as_ref().map(|audit| audit.log.clone());
         let spans = config.spans.as_ref().map(|settings| Spans::start(settings, &mut metrics)).transpose()?;
-        let server_context =
-            settings::server_context(&config, metrics, audit_log, observations.clone(), random.next_u64());
+        let server_context = settings::server_context(
+            &config,
+            metrics,
+            audit_log,
+            observations.clone(),
+            u64::from_le_bytes(random()),
+        );
         client_events::log(&server_context, Arc::clone(&slow_syncs));
         server_context.control_log(LogControl { level: logging::level, set_level: logging::set_level });
         if let Some(spans) = &spans {
@@ -189,14 +192,19 @@ impl RunningMember {
         let fresh = Arc::new(AtomicBool::new(log.holds_only_bootstrap()));
         let own_log =
             Arc::new(Mutex::new(OwnLog::new(identity.member, log.planner.end(), Clock.now().monotonic)));
-        let peers =
-            peers::settings(&config, &context, &fresh, &own_log, announced, tls.peers, random.next_u64());
+        let peers = peers::settings(
+            &config,
+            &context,
+            &fresh,
+            &own_log,
+            announced,
+            tls.peers,
+            u64::from_le_bytes(random()),
+        );
         let transport = Transport::new(peers);
         context.server_context.reach_members(peers::ask_member(transport.clone()));
-        let mut seed = [0; 32];
-        random.fill_bytes(&mut seed);
         let (log_half, state_half) = member::open(
-            settings::consensus(&config, &identity, incarnation, seed),
+            settings::consensus(&config, &identity, incarnation, random()),
             settings::halves(&config),
             log,
             bootstrap,
@@ -286,8 +294,7 @@ impl RunningMember {
                 warned = differing;
             }
             if !check.has_reported(member) || proposed.elapsed() >= REPORT_INTERVAL {
-                let mut token_key = [0; TOKEN_KEY_BYTES];
-                ChaCha20Rng::from_os_rng().fill_bytes(&mut token_key);
+                let token_key: [u8; TOKEN_KEY_BYTES] = random();
                 let command = check.next_command(member, token_key.to_vec().into());
                 proposed = Instant::now();
                 if self

@@ -1,6 +1,6 @@
 //! Asks the name servers of resolv.conf(5) for SRV records. They do the recursion, and follow aliases.
 
-use rand_core::{OsRng, TryRngCore as _};
+use crate::random;
 use simple_dns::{
     CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE, header_buffer,
     rdata::{RData, SRV},
@@ -79,7 +79,7 @@ impl Resolver {
 
 async fn ask(server: SocketAddr, name: &Name<'_>) -> io::Result<Vec<SRV<'static>>> {
     // A forged response must guess this id and the port (RFC 5452).
-    let mut query = Packet::new_query(OsRng.try_next_u32().map_err(io::Error::other)? as u16);
+    let mut query = Packet::new_query(u16::from_le_bytes(random()));
     query.set_flags(PacketFlag::RECURSION_DESIRED);
     query.questions.push(Question::new(name.clone(), TYPE::SRV.into(), CLASS::IN.into(), false));
     let request = query.build_bytes_vec().map_err(io::Error::other)?;

@@ -7,11 +7,11 @@
 //! writes before a crash may be missing, and a copy of the directory may be in use. So each process derives
 //! its own key from the data key and a random salt (HKDF-SHA256), and counts its nonces from 0.
 
+use crate::random;
 use quorate_core::wal::Cipher;
 use ring::{
     aead::{AES_256_GCM, Aad, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, UnboundKey},
     hkdf::{HKDF_SHA256, Prk},
-    rand::{SecureRandom, SystemRandom},
 };
 use std::{
     collections::HashMap,
@@ -48,16 +48,6 @@ impl fmt::Debug for DataKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DataKey").finish_non_exhaustive()
     }
-}
-
-/// Cryptographically random bytes.
-///
-/// # Panics
-/// If the system provides none, because no secret can be kept then.
-pub(super) fn random<const N: usize>() -> [u8; N] {
-    let mut bytes = [0; N];
-    SystemRandom::new().fill(&mut bytes).expect("the system's random numbers");
-    bytes
 }
 
 fn derive(key: &Prk, salt: &Salt) -> Arc<LessSafeKey> {

@@ -1,11 +1,11 @@
 //! Stores the data key encrypted with the first master key, and follows changes of the master keys.
 
 use super::{
-    data_key::{DataKey, KEY_BYTES, random},
+    data_key::{DataKey, KEY_BYTES},
     master_keys::{self, MasterKey},
 };
-use crate::storage::durable;
 use crate::storage::error::{Result, StorageError, failed};
+use crate::{random, storage::durable};
 use quorate_core::storage::codec;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use serde::{Deserialize, Serialize};
