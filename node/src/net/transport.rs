@@ -35,7 +35,6 @@ use quorate_core::{
 };
 use quorate_web::Observations;
 use std::{
-    fmt,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -97,23 +96,13 @@ pub(crate) struct PeerSettings {
     pub tls: PeerTls,
 }
 
-impl fmt::Debug for PeerSettings {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PeerSettings")
-            .field("member", &self.member)
-            .field("incarnation", &self.incarnation)
-            .finish_non_exhaustive()
-    }
-}
-
 /// Forwarded proposals are split so that no frame is much larger than this.
 const FORWARD_BYTES: usize = 1 << 20;
 
 /// Connections to all other members.
-#[derive(Clone, Debug)]
-pub struct Transport(Arc<Inner>);
+#[derive(Clone)]
+pub(crate) struct Transport(Arc<Inner>);
 
-#[derive(Debug)]
 struct Inner {
     settings: PeerSettings,
     admission: Mutex<Admission>,

@@ -31,7 +31,7 @@ use quorate_core::{
     },
 };
 use std::{
-    fmt, fs,
+    fs,
     io::{self, Read as _},
     path::{Path, PathBuf},
     sync::{Arc, mpsc},
@@ -47,6 +47,7 @@ pub type Join<'a> = &'a dyn Fn(Option<Identity>) -> Result<identity::Place>;
 pub type Discover<'a> = &'a dyn Fn() -> Result<Founding>;
 
 /// The flags that describe the cluster. They count only as long as the member has no data.
+#[expect(missing_debug_implementations, reason = "holds closures")]
 pub struct Flags<'a> {
     /// The members of `--initial-cluster`, or the reason why the flag cannot be used.
     pub founding: Result<Founding>,
@@ -54,16 +55,6 @@ pub struct Flags<'a> {
     pub discover: Option<Discover<'a>>,
     /// Only with `--initial-cluster-state=existing`.
     pub join: Option<Join<'a>>,
-}
-
-impl fmt::Debug for Flags<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Flags")
-            .field("founding", &self.founding)
-            .field("discovers", &self.discover.is_some())
-            .field("joins", &self.join.is_some())
-            .finish()
-    }
 }
 
 impl Flags<'_> {
