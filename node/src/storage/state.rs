@@ -481,10 +481,16 @@ fn explain(path: &Path, error: &StateError, free_bytes: Option<u64>) -> String {
     }
 }
 
-/// fjall prints errors of the disk as Rust code.
+/// fjall prints its errors as Rust code.
 fn describe(error: &fjall::Error) -> String {
     match error {
         fjall::Error::Io(error) | fjall::Error::Storage(fjall::LsmError::Io(error)) => error.to_string(),
+        fjall::Error::Storage(fjall::LsmError::ChecksumMismatch { .. }) => {
+            "a block is damaged (checksum mismatch)".to_owned()
+        }
+        fjall::Error::Storage(fjall::LsmError::InvalidHeader(_) | fjall::LsmError::InvalidTag(_)) => {
+            "a block is damaged (invalid format)".to_owned()
+        }
         error => error.to_string(),
     }
 }

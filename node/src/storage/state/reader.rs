@@ -4,7 +4,7 @@
 //! snapshot also keeps every later memtable in memory.
 
 use super::{
-    Keyspaces, StateStore, is_damage,
+    Keyspaces, StateStore, describe, is_damage,
     parts::{Files, row_key, stored_key},
 };
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use quorate_core::storage::{ReadFailed, StateReader, Table, parse_revision_key, 
 use std::{
     fmt,
     ops::{Bound, ControlFlow},
+    path::Path,
     sync::{Arc, mpsc},
     thread,
     time::{Duration, Instant},
@@ -77,12 +78,12 @@ impl fmt::Debug for FjallReader {
     }
 }
 
-/// Logs an error with its directory, and returns the text. Clients receive only a general error, because the
-/// text may contain stored data.
-fn report(keyspace: &Keyspace, error: &dyn fmt::Display) -> String {
-    let directory = keyspace.path().display();
-    tracing::error!(target: "quorate", %directory, %error, "cannot read the state store");
-    format!("{directory}: {error}")
+/// Logs an error with its file or directory, and returns the text. Clients receive only a general error,
+/// because the text may contain stored data.
+fn report(path: &Path, error: &str) -> String {
+    let path = path.display();
+    tracing::error!(target: "quorate", %path, %error, "cannot read the state store");
+    format!("{path}: {error}")
 }
 
 impl FjallReader {
@@ -96,23 +97,23 @@ impl FjallReader {
         Self(Arc::new(Inner { pinned, seqno, files, keyspaces, _reads: Arc::clone(&store.readers) }))
     }
 
-    /// Visits rows of a table that were read from `keyspace`. Breaks if the visitor does.
+    /// Visits rows of a table that were read from the file or directory `path`. Breaks if the visitor does.
     fn visit(
         &self,
-        (table, keyspace): (Table, &Keyspace),
+        (table, path): (Table, &Path),
         rows: impl IntoIterator<Item = lsm_tree::Result<InternalValue>>,
         visit: Visit<'_>,
     ) -> Result<ControlFlow<()>, ReadFailed> {
         for row in rows {
             let InternalValue { key, value } = row.map_err(fjall::Error::from).map_err(|error| {
-                let reason = report(keyspace, &error);
+                let reason = report(path, &describe(&error));
                 if is_damage(&error) { ReadFailed::Damaged(reason) } else { ReadFailed::Rejected(reason) }
             })?;
             let key = if table == Table::Revisions { row_key(&key.user_key) } else { &key.user_key };
             let value = self.0.keyspaces.unseal(table, key, value.into()).ok_or_else(|| {
                 ReadFailed::Damaged(report(
-                    keyspace,
-                    &"cannot decrypt a value: the value is damaged, or the file member/key belongs to another \
+                    path,
+                    "cannot decrypt a value: the value is damaged, or the file member/key belongs to another \
                       data directory",
                 ))
             })?;
@@ -125,7 +126,7 @@ impl FjallReader {
 
     fn scan_pinned(&self, table: Table, keys: &Keys, visit: Visit<'_>) -> Result<(), ReadFailed> {
         let rows = (self.0.pinned[table as usize].rows)(keys);
-        self.visit((table, self.0.keyspaces.of(table)), rows, visit).map(drop)
+        self.visit((table, self.0.keyspaces.of(table).path()), rows, visit).map(drop)
     }
 
     /// As [`Self::scan_pinned`] for the index log. After its first rows, another thread reads ahead, because a
@@ -146,7 +147,9 @@ impl FjallReader {
                 rows.try_for_each(|row| sender.send(row).ok())
             };
             match thread::Builder::new().name("index-read".into()).spawn_scoped(scope, read) {
-                Ok(_) => self.visit((Table::IndexLog, &self.0.keyspaces.index_log), rows, visit).map(drop),
+                Ok(_) => {
+                    self.visit((Table::IndexLog, self.0.keyspaces.index_log.path()), rows, visit).map(drop)
+                }
                 Err(_) => self.scan_pinned(Table::IndexLog, rest, visit),
             }
         })
@@ -167,9 +170,9 @@ impl StateReader for FjallReader {
         {
             // The hash is only for filters, which these files lack.
             let row = file.table.get(&stored_key(file.number, key), SeqNo::MAX, 0).transpose();
-            let _ = self.visit((table, file.keyspace(keyspaces)), row, keep)?;
+            let _ = self.visit((table, file.table.path.as_path()), row, keep)?;
         } else if let Some(row) = id.and_then(|_| pinned[table as usize].newest.get(key, *seqno)) {
-            let _ = self.visit((table, &keyspaces.revisions), [Ok(row)], keep)?;
+            let _ = self.visit((table, keyspaces.revisions.path()), [Ok(row)], keep)?;
         } else {
             self.scan_pinned(table, &(Bound::Included(key.into()), Bound::Included(key.into())), keep)?;
         }
@@ -202,7 +205,7 @@ impl StateReader for FjallReader {
                 .table
                 .range((Bound::Included(stored_key(file.number, start).into()), bound(file.number)));
             let last = revision_key(file.part.last);
-            if self.visit((table, file.keyspace(&self.0.keyspaces)), rows, visit)?.is_break()
+            if self.visit((table, file.table.path.as_path()), rows, visit)?.is_break()
                 || !is_before_end(&last)
             {
                 return Ok(());

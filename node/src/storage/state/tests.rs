@@ -607,7 +607,8 @@ fn a_damaged_block_is_an_error_that_names_its_directory() {
     assert_eq!(reader.get(Table::Meta, &[0]).unwrap().unwrap(), rows[0].1, "other blocks are valid");
     let reader = reader_of(part, &revisions);
     let error = reader.get(Table::Revisions, &revisions).unwrap_err();
-    assert!(error.reason().contains(&part.path().display().to_string()), "{error}");
+    let file = fs::read_dir(part.path().join("tables")).unwrap().next().unwrap().unwrap().path();
+    assert_eq!(error.reason(), format!("{}: a block is damaged (checksum mismatch)", file.display()));
 }
 
 impl Host {
