@@ -290,17 +290,16 @@ fn resume_file(history: &History, first: Revision) -> Result<Option<ChangeWriter
         return history.writer(first).map(Some);
     }
     let mut reader = history.reader(&path)?;
-    loop {
+    let reason = loop {
         match reader.read() {
             Ok(Some(HistoryRecord::Current(_))) => {}
-            Ok(Some(_)) => return Ok(None),
             Ok(None) => return reader.into_writer().map(Some),
-            Err(error) => {
-                report(format_args!("{error:#}; beginning a new history with a snapshot"));
-                return Ok(None);
-            }
+            Ok(Some(_)) => break format!("{} has an unexpected record", path.display()),
+            Err(error) => break format!("{error:#}"),
         }
-    }
+    };
+    report(format_args!("{reason}; beginning a new history with a snapshot"));
+    Ok(None)
 }
 
 #[cfg(test)]
@@ -327,7 +326,10 @@ mod tests {
         let (path, mut record) = (history.changes_from(Revision(5)), Vec::new());
         HistoryRecord::Current(Confirmation::default()).encode(&mut record);
         let damaged = [&record[..], &[0; 64], &record].concat();
-        for (content, is_resumed) in [(record, true), (damaged, false)] {
+        let mut unexpected = Vec::new();
+        HistoryRecord::Changes { revision: Revision(9), time: WallMs(0), rows: Vec::new() }
+            .encode(&mut unexpected);
+        for (content, is_resumed) in [(record, true), (damaged, false), (unexpected, false)] {
             fs::write(&path, &content).unwrap();
             assert_eq!(resume_file(&history, Revision(5)).unwrap().is_some(), is_resumed);
             assert_eq!(fs::read(&path).unwrap(), content);
