@@ -10,6 +10,9 @@ use quorate_core::member::{ChunkRead, WalDone};
 pub(super) struct Wake;
 
 /// The process is about to end, so the log half must reject further requests.
+///
+/// This message may overtake queued requests. They are rejected before they have any effect, so their clients
+/// can repeat them at another member.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Stop;
