@@ -167,13 +167,9 @@ impl RunningMember {
             config.audit.as_ref().map(|settings| AuditFile::start(settings, &mut metrics)).transpose()?;
         let audit_log = audit.as_ref().map(|audit| audit.log.clone());
         let spans = config.spans.as_ref().map(|settings| Spans::start(settings, &mut metrics)).transpose()?;
-        let server_context = settings::server_context(
-            &config,
-            metrics,
-            audit_log,
-            observations.clone(),
-            u64::from_le_bytes(random()),
-        );
+        let lease_seed = u64::from_le_bytes(random());
+        let server_context =
+            settings::server_context(&config, metrics, audit_log, observations.clone(), lease_seed);
         client_events::log(&server_context, Arc::clone(&slow_syncs));
         server_context.control_log(LogControl { level: logging::level, set_level: logging::set_level });
         if let Some(spans) = &spans {
@@ -192,15 +188,8 @@ impl RunningMember {
         let fresh = Arc::new(AtomicBool::new(log.holds_only_bootstrap()));
         let own_log =
             Arc::new(Mutex::new(OwnLog::new(identity.member, log.planner.end(), Clock.now().monotonic)));
-        let peers = peers::settings(
-            &config,
-            &context,
-            &fresh,
-            &own_log,
-            announced,
-            tls.peers,
-            u64::from_le_bytes(random()),
-        );
+        let process = u64::from_le_bytes(random());
+        let peers = peers::settings(&config, &context, &fresh, &own_log, announced, tls.peers, process);
         let transport = Transport::new(peers);
         context.server_context.reach_members(peers::ask_member(transport.clone()));
         let (log_half, state_half) = member::open(

@@ -263,7 +263,7 @@ pub async fn request_members(urls: &[Url], tls: &PeerTls) -> Result<ClusterReply
 ///
 /// # Errors
 /// The reason why there is no answer.
-pub async fn ask(transport: &Transport, urls: &[Url], body: Vec<u8>) -> Result<Vec<u8>, String> {
+pub(crate) async fn ask(transport: &Transport, urls: &[Url], body: Vec<u8>) -> Result<Vec<u8>, String> {
     let (mut request, peer_urls) = (QUESTION.to_vec(), transport.peers().addresses.own_urls());
     codec::encode(PROTOCOL, &Question { peer_urls, body }, &mut request);
     exchange(urls, &transport.0.settings.tls, &request, QUESTION_STALL).await.map_err(|end| end.to_string())
