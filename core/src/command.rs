@@ -8,10 +8,9 @@ pub mod limit;
 use crate::cluster::feature_level::LevelAnnouncement;
 use crate::command::limit::Limit;
 use crate::kv::auth::{AuthChange, AuthError};
-use crate::kv::lease::LeaseClockCounts;
 use crate::kv::mvcc::{EncodedKeyValue, Unread};
 use crate::types::entry::ChangeError;
-use crate::types::{KeyRange, LeaseId, LogId, LogIndex, MemberId, Revision};
+use crate::types::{KeyRange, LeaseId, LogId, MemberId, Revision};
 use crate::v2;
 use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;
@@ -316,7 +315,8 @@ pub use encoding::{Header, decode_command, decode_with_header, encode_command, e
 pub(crate) use encoding::{ValueForm, decode_stored, stamp, time_of};
 pub use flat_txn::TXN_DEPTH_MAX;
 pub use lease::{Checkpointed, LEASE_TTL_MAX_S, LeaseCheckpoint, LeaseExpire, LeaseGrant, LeaseRevoke};
-pub use prepare::{COMMAND_BYTES, Prepared, check_and_prepare, growth_bytes, prepare, validate};
+pub(crate) use prepare::raft_request_bytes;
+pub use prepare::{COMMAND_BYTES, Prepared, growth_bytes, prepare, validate};
 pub use proposable::{Proposable, V2AuthChange, V2Change};
 pub use size_limit::SizeLimit;
 
@@ -596,46 +596,3 @@ impl From<ChangeError> for RequestError {
         }
     }
 }
-
-/// The Raft status of this member, for `Maintenance.Status` and metrics.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[expect(missing_docs, reason = "mirrors etcd's API")]
-pub struct RaftStatus {
-    pub member: MemberId,
-    /// `None` while this member knows no leader.
-    pub leader: Option<MemberId>,
-    pub term: crate::types::Term,
-    pub committed: LogIndex,
-    /// The applied index that the log half knows of. The published state may be ahead of it.
-    pub applied: LogIndex,
-    /// This member's WAL is synced through this entry.
-    pub durable: LogIndex,
-    /// The first index that is still in the WAL.
-    pub first: LogIndex,
-    pub is_learner: bool,
-    pub leader_changes: u64,
-    pub proposals_pending: u64,
-    /// Counted only while this member led.
-    pub led: LeaderCounts,
-    /// Counted by this leader's lease clock.
-    pub leases: LeaseClockCounts,
-}
-
-/// Events on this member while it led, since its process started. For metrics.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct LeaderCounts {
-    /// Heartbeats that were sent more than an interval late.
-    pub late_heartbeats: u64,
-    /// Learners that became voters.
-    pub promoted: u64,
-    /// Rejected promotions, indexed like [`PROMOTION_ERRORS`].
-    pub rejected_promotions: [u64; PROMOTION_ERRORS.len()],
-}
-
-/// Reasons to reject the promotion of a learner.
-pub const PROMOTION_ERRORS: [ChangeError; 4] = [
-    ChangeError::MemberNotFound,
-    ChangeError::NotLearner,
-    ChangeError::LearnerNotReady,
-    ChangeError::NotEnoughStarted,
-];

@@ -81,14 +81,15 @@ mod snapshot;
 pub use crate::types::entry::{ChangeError, Configuration, Entry, MemberHistory, MembershipChange, Payload};
 pub use digest::{DigestMessage, DigestOf};
 pub use io::{
-    ConsensusEffect, ConsensusInput, PendingReply, Proposal, Reconfiguration, ToStateHalf, Waiter, WalWork,
+    ConsensusEffect, ConsensusInput, Installable, LeaderCounts, PROMOTION_ERRORS, PendingReply, Proposal,
+    RaftStatus, Reconfiguration, ToStateHalf, Waiter, WalWork,
 };
 pub use message::{
-    Envelope, ForwardError, ForwardMessage, LeaseMessage, Message, RaftMessage, ReadMessage, Role,
+    Chunk, Envelope, ForwardError, ForwardMessage, LeaseMessage, Message, RaftMessage, ReadMessage, Role,
+    Snapshot, SnapshotMessage,
 };
 pub(crate) use quorum::reached;
 pub use settings::{Limits, Settings};
-pub use snapshot::{Chunk, Installable, Position, Snapshot, SnapshotId, SnapshotMessage};
 
 use self::{
     cluster_clock::ClusterClock,
@@ -102,7 +103,6 @@ use self::{
     read_index::Reads,
     shared::Shared,
 };
-use crate::command::{LeaderCounts, RaftStatus};
 use crate::kv::lease::LeaseClockCounts;
 use crate::types::{
     LocalRequestId, LogId, LogIndex, MemberId, Monotonic, Now, RequestId, SegmentId, Term, WallMs,

@@ -27,7 +27,7 @@ pub use imported::{ImportWriter, Imported, ImportedVersion};
 pub(crate) use transfer::note_receiving;
 pub use transfer::{Receiving, receiving};
 pub use verify::{StoreSummary, verify};
-pub use view::View;
+pub use view::{View, check_and_prepare};
 
 use crate::cluster::feature_level::{FeatureLevel, LevelAnnouncement};
 use crate::command::{AlarmKind, ApplyError, Command};

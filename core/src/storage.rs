@@ -50,6 +50,14 @@ pub(crate) enum Direction {
     Backward,
 }
 
+/// The position of a row. Snapshots are ordered by table, then by key.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the text above explains the fields")]
+pub struct Position {
+    pub table: Table,
+    pub key: Bytes,
+}
+
 /// A change of one row.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[expect(missing_docs, reason = "the description of each variant explains its fields")]

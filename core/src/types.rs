@@ -129,6 +129,17 @@ pub struct ReadId {
     pub sequence: u64,
 }
 
+/// Identifies a pinned state. States of two members have the same content but different row positions.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct SnapshotId {
+    /// The member that has pinned the state.
+    pub sender: MemberId,
+    /// A restart of the sender ends all its snapshots.
+    pub incarnation: Incarnation,
+    /// Distinguishes the snapshots of one incarnation.
+    pub number: u64,
+}
+
 /// This member's monotonic clock, including suspended time. Clocks of other members may run at a different
 /// rate.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]

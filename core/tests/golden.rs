@@ -12,16 +12,16 @@ use quorate_core::command::{
 };
 use quorate_core::consensus::{
     ChangeError, Configuration, DigestMessage, DigestOf, Entry, Envelope, ForwardError, ForwardMessage,
-    LeaseMessage, MembershipChange, Message, Payload, Position, Proposal, RaftMessage, ReadMessage,
-    Reconfiguration, Snapshot, SnapshotId, SnapshotMessage,
+    LeaseMessage, MembershipChange, Message, Payload, Proposal, RaftMessage, ReadMessage, Reconfiguration,
+    Snapshot, SnapshotMessage,
 };
 use quorate_core::kv::auth::{AuthChange, Permission, PermissionKind};
 use quorate_core::kv::lease::{LeaseCall, LeaseTime};
 use quorate_core::member::Rows;
-use quorate_core::storage::Table;
 use quorate_core::storage::codec::{self, FRAME_HEADER, FrameError};
+use quorate_core::storage::{Position, Table};
 use quorate_core::types::{
-    Incarnation, KeyRange, LeaseId, LogId, LogIndex, MemberId, ReadId, RequestId, Revision, Term,
+    Incarnation, KeyRange, LeaseId, LogId, LogIndex, MemberId, ReadId, RequestId, Revision, SnapshotId, Term,
 };
 use quorate_core::v2;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};

@@ -4,7 +4,8 @@
 pub mod watch_stream;
 
 use quorate_core::{
-    command::{Command, Member, RaftStatus, Reply, RequestError},
+    command::{Command, Member, Reply, RequestError},
+    consensus::RaftStatus,
     kv::{
         auth::Caller,
         lease::{LeaseCall, LeaseTime},

@@ -1,15 +1,11 @@
-//! Prepares a command for the log: validates it, checks it on the newest published state, measures it, and
-//! encodes it. The member that receives the request does this before the request reaches the log half,
-//! because the work grows with the command.
+//! Prepares a command for the log: validates it, measures it, and encodes it. The member that receives the
+//! request does this before the request reaches the log half, because the work grows with the command.
 
 use super::duplicate_keys::Duplicates;
 use super::walk::{Branches, Visitor, walk};
 use super::{Command, LEASE_TTL_MAX_S, Op, Put, RequestError, TXN_DEPTH_MAX, Txn, encode_for};
-use crate::kv::auth::{AuthError, Caller};
+use crate::kv::auth::Caller;
 use crate::kv::lease::LEASE_BYTES;
-use crate::kv::mvcc::cost::{self, Older};
-use crate::machine::View;
-use crate::storage::StateReader;
 use crate::storage::codec::varint_bytes;
 use crate::types::{KeyRange, MemberId};
 use crate::v2;
@@ -80,61 +76,6 @@ fn validate_put(put: &Put) -> Result<(), RequestError> {
         Err(RequestError::LeaseProvided)
     } else {
         Ok(())
-    }
-}
-
-/// Prepares a valid command, unless the caller may not send it, it is too large, or it would visit too many
-/// keys.
-///
-/// `request_bytes` is the size of the protobuf request. The limit `request_bytes_max` applies to it as in
-/// etcd, see [`raft_request_bytes`].
-///
-/// # Errors
-/// [`RequestError::RequestTooLarge`], or an error of [`View::check_may`], [`View::check_cost`] or
-/// [`View::check_sizes`].
-pub fn check_and_prepare<R: StateReader>(
-    view: &View<R>,
-    member: MemberId,
-    caller: Caller,
-    command: &Command,
-    request_bytes: usize,
-    request_bytes_max: usize,
-) -> Result<Prepared, RequestError> {
-    let permission = view.check_may(caller, command);
-    // As in etcd, errors are reported in this order: an invalid token, a request that is too large, any other
-    // problem with the caller.
-    if permission != Err(RequestError::Auth(AuthError::InvalidToken))
-        && raft_request_bytes(member, request_bytes) > request_bytes_max
-    {
-        return Err(RequestError::RequestTooLarge);
-    }
-    permission?;
-    view.check_cost(command)?;
-    let kept_bytes = view.check_sizes(command)?;
-    let mut prepared = prepare(caller, command);
-    prepared.growth_bytes += kept_bytes;
-    if prepared.command.len() > COMMAND_BYTES { Err(RequestError::RequestTooLarge) } else { Ok(prepared) }
-}
-
-impl<R: StateReader> View<R> {
-    /// Returns an error if the caller lacks permission for a command. Call it before proposing. The command
-    /// is checked again when it is applied, on the state that all members share.
-    ///
-    /// # Errors
-    /// [`RequestError::Auth`]
-    pub fn check_may(&self, caller: Caller, command: &Command) -> Result<(), RequestError> {
-        Ok(self.auth().check_command(caller, command, self.store.lease_keys())?)
-    }
-
-    /// Returns an error for a command that would visit more keys than allowed (see
-    /// [`crate::command::COMMAND_KEYS_MAX`]). Call it before proposing. The command is checked again when it
-    /// is applied, on the state that all members share.
-    ///
-    /// # Errors
-    /// [`RequestError::TooManyKeys`], or [`RequestError::Diverged`].
-    pub fn check_cost(&self, command: &Command) -> Result<(), RequestError> {
-        self.check_not_diverged()?;
-        cost::check(&self.store, command, Older::AllIndexed).map_err(RequestError::from)
     }
 }
 

@@ -1,12 +1,7 @@
 //! Bounds on what a request within `--max-request-bytes` may cause. They are checked before it is proposed,
 //! because every member must apply an entry that is in the log, again at each start.
 
-use super::{Command, CompareTarget, Op, RequestError, SortTarget, Txn};
-use crate::kv::auth::AuthChange;
-use crate::kv::mvcc::store::KeyBounds;
-use crate::machine::View;
-use crate::storage::StateReader;
-use crate::types::KeyRange;
+use super::{Command, Op, RequestError, Txn};
 
 /// A bound with the texts for its error.
 #[derive(PartialEq, Eq, Debug)]
@@ -31,13 +26,14 @@ impl SizeLimit {
     pub const PEER_URLS: Self =
         Self { what: "the peer URLs of a member", bytes: 16 << 10, advice: "use fewer or shorter URLs" };
     /// A client may raise an alarm for any ID, and all alarms are one row.
-    const ALARMS: Self = Self { what: "the alarms", bytes: 16 << 10, advice: "run `etcdctl alarm disarm`" };
-    const KEPT_VALUES: Self = Self {
+    pub(crate) const ALARMS: Self =
+        Self { what: "the alarms", bytes: 16 << 10, advice: "run `etcdctl alarm disarm`" };
+    pub(crate) const KEPT_VALUES: Self = Self {
         what: "the values that a txn keeps with ignore_value",
         bytes: 64 << 20,
         advice: "split the txn",
     };
-    const COMPARED_VALUES: Self = Self {
+    pub(crate) const COMPARED_VALUES: Self = Self {
         what: "the values that a txn compares or sorts more than once",
         bytes: 4 << 30,
         advice: "split the txn",
@@ -61,56 +57,5 @@ impl Command {
             txn.success.iter().chain(&txn.failure).any(keeps)
         }
         matches!(self, Self::Put(put) if put.ignore_value) || matches!(self, Self::Txn(txn) if in_txn(txn))
-    }
-}
-
-impl<R: StateReader> View<R> {
-    /// Returns the bytes of stored values that a valid command writes again.
-    ///
-    /// # Errors
-    /// [`RequestError::TooLarge`] with the first bound that the command exceeds.
-    pub fn check_sizes(&self, command: &Command) -> Result<u64, RequestError> {
-        let (mut kept, mut compared) = (0, 0);
-        match command {
-            Command::Auth(AuthChange::AddUser { name, .. } | AuthChange::AddRole { name }) => {
-                SizeLimit::NAME.check(name.len() as u64)?;
-                SizeLimit::USERS.check(self.auth().bytes())?;
-            }
-            Command::Auth(AuthChange::GrantRole { .. } | AuthChange::GrantPermission { .. }) => {
-                SizeLimit::USERS.check(self.auth().bytes())?;
-            }
-            Command::Alarm(change)
-                if change.active && !self.configuration().contains(change.alarm.member) =>
-            {
-                SizeLimit::ALARMS.check(size_of_val(self.alarms()) as u64)?;
-            }
-            Command::Put(put) if put.ignore_value => return Ok(self.value_bytes(&put.key)),
-            Command::Txn(txn) => self.add_sizes(txn, &mut kept, &mut compared),
-            _ => {}
-        }
-        SizeLimit::KEPT_VALUES.check(kept)?;
-        SizeLimit::COMPARED_VALUES.check(compared.saturating_sub(self.live_bytes()))?;
-        Ok(kept)
-    }
-
-    fn add_sizes(&self, txn: &Txn, kept: &mut u64, compared: &mut u64) {
-        let bytes = |range: &KeyRange| self.store.measure(&KeyBounds::of(range)).bytes;
-        let of_values =
-            txn.compare.iter().filter(|compare| matches!(compare.target, CompareTarget::Value(_)));
-        *compared += of_values.map(|compare| bytes(&compare.range)).sum::<u64>();
-        for op in txn.success.iter().chain(&txn.failure) {
-            match op {
-                Op::Put(put) if put.ignore_value => *kept += self.value_bytes(&put.key),
-                Op::Range(range) if range.sort_target == SortTarget::Value => {
-                    *compared += bytes(&range.range)
-                }
-                Op::Txn(nested) => self.add_sizes(nested, kept, compared),
-                _ => {}
-            }
-        }
-    }
-
-    fn value_bytes(&self, key: &[u8]) -> u64 {
-        self.store.index.get(key).and_then(|record| record.live()).map_or(0, |version| version.length.into())
     }
 }

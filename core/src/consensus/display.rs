@@ -2,9 +2,10 @@
 
 use super::{
     ConsensusEffect, ConsensusInput, DigestMessage, DigestOf, Envelope, ForwardError, ForwardMessage,
-    Installable, LeaseMessage, Message, Position, Proposal, RaftMessage, ReadMessage, Reconfiguration, Role,
+    Installable, LeaseMessage, Message, Proposal, RaftMessage, ReadMessage, Reconfiguration, Role,
     SnapshotMessage, ToStateHalf, WalWork,
 };
+use crate::storage::Position;
 use crate::types::Term;
 use core::fmt::{self, Display, Formatter};
 

@@ -1,12 +1,14 @@
-//! The inputs and effects of the consensus actor.
+//! The inputs, the effects and the status of the consensus actor.
 
-use super::{DigestMessage, Envelope, Installable, LeaseMessage, Role, SnapshotMessage};
+use super::{DigestMessage, Envelope, LeaseMessage, Role, SnapshotMessage};
 use crate::command::RequestError;
+use crate::kv::lease::LeaseClockCounts;
 use crate::storage::WalOp;
-use crate::types::entry::{Entry, MemberHistory, MembershipChange};
+use crate::types::entry::{ChangeError, Configuration, Entry, MemberHistory, MembershipChange};
 use crate::types::timeline::Timeline;
 use crate::types::{
-    LocalRequestId, LogId, LogIndex, MemberId, Monotonic, ReadId, RequestId, SegmentId, Term, WriteNumber,
+    LocalRequestId, LogId, LogIndex, MemberId, Monotonic, ReadId, RequestId, SegmentId, StateNumber, Term,
+    WallMs, WriteNumber,
 };
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
@@ -170,3 +172,62 @@ pub struct PendingReply {
     pub deadline: Monotonic,
     pub timeline: Timeline,
 }
+
+/// A received state that is ready to replace this member's.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Installable {
+    /// The last entry applied to the state.
+    pub last: LogId,
+    /// The configuration at `last`.
+    pub configuration: Configuration,
+    /// The cluster's time according to the entries through `last`.
+    pub time: WallMs,
+    /// The number of the directory that holds the state.
+    pub state: StateNumber,
+    /// This member's state has diverged. So the received state replaces it even if the log has reached `last`
+    /// by itself.
+    pub replaces: bool,
+}
+
+/// The Raft status of this member, for `Maintenance.Status` and metrics.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[expect(missing_docs, reason = "mirrors etcd's API")]
+pub struct RaftStatus {
+    pub member: MemberId,
+    /// `None` while this member knows no leader.
+    pub leader: Option<MemberId>,
+    pub term: Term,
+    pub committed: LogIndex,
+    /// The applied index that the log half knows of. The published state may be ahead of it.
+    pub applied: LogIndex,
+    /// This member's WAL is synced through this entry.
+    pub durable: LogIndex,
+    /// The first index that is still in the WAL.
+    pub first: LogIndex,
+    pub is_learner: bool,
+    pub leader_changes: u64,
+    pub proposals_pending: u64,
+    /// Counted only while this member led.
+    pub led: LeaderCounts,
+    /// Counted by this leader's lease clock.
+    pub leases: LeaseClockCounts,
+}
+
+/// Events on this member while it led, since its process started. For metrics.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct LeaderCounts {
+    /// Heartbeats that were sent more than an interval late.
+    pub late_heartbeats: u64,
+    /// Learners that became voters.
+    pub promoted: u64,
+    /// Rejected promotions, indexed like [`PROMOTION_ERRORS`].
+    pub rejected_promotions: [u64; PROMOTION_ERRORS.len()],
+}
+
+/// Reasons to reject the promotion of a learner.
+pub const PROMOTION_ERRORS: [ChangeError; 4] = [
+    ChangeError::MemberNotFound,
+    ChangeError::NotLearner,
+    ChangeError::LearnerNotReady,
+    ChangeError::NotEnoughStarted,
+];

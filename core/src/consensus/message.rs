@@ -1,11 +1,13 @@
 //! Messages between members, one enum per concern. All enums are append-only: variant numbers are on the
 //! wire.
 
-use super::{DigestMessage, Proposal, Reconfiguration, SnapshotMessage};
+use super::{DigestMessage, Proposal, Reconfiguration};
 use crate::kv::lease::{LeaseCall, LeaseTime};
-use crate::types::entry::{ChangeError, ENTRY_OVERHEAD_BYTES, Entry};
-use crate::types::{LogId, LogIndex, MemberId, ReadId, RequestId, Term};
-use alloc::vec::Vec;
+use crate::storage::Position;
+use crate::types::entry::{ChangeError, Configuration, ENTRY_OVERHEAD_BYTES, Entry};
+use crate::types::{LogId, LogIndex, MemberId, ReadId, RequestId, Revision, SnapshotId, Term};
+use alloc::{boxed::Box, vec::Vec};
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// An addressed message. `term` is the sender's, except in pre-votes, where it is the term asked about.
@@ -102,6 +104,59 @@ pub enum ForwardError {
     TooMany,
     /// The membership change is not allowed.
     Change(ChangeError),
+}
+
+/// Messages about a snapshot. Each names its snapshot and is ignored for any other.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "each variant explains its fields")]
+pub enum SnapshotMessage {
+    /// The state that the receiver needs. Repeated until the transfer ends, as a sign of life.
+    Offer(Box<Snapshot>),
+    /// All rows through `after` are stored; `None`: no rows. With a new `run`, all later rows are sent from
+    /// there on. With the current one, sending continues.
+    Fetch { snapshot: SnapshotId, run: u64, after: Option<Position> },
+    /// The chunks of a run arrive in order on one connection, so a gap shows that some were lost. Nothing is
+    /// sent again before that. A chunk without rows tells a waiting receiver how far the sender is.
+    Chunk { snapshot: SnapshotId, run: u64, chunk: Chunk },
+    /// The snapshot is installed or not needed. Ends the transfer.
+    Over { snapshot: SnapshotId },
+    /// The sender no longer has the snapshot.
+    Gone { snapshot: SnapshotId },
+    /// The sender's own state has diverged. It asks for a state to which a log from `first` on can be
+    /// applied.
+    Want { first: LogIndex },
+    /// The sender has lost its state and knows no leader. It asks for a state that has applied `released`,
+    /// the entry after which its log continues. This entry is committed.
+    Lost { released: LogId },
+}
+
+/// Describes a snapshot. The receiver compares this with the received state before installing it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Snapshot {
+    /// Named by every later message of the transfer.
+    pub id: SnapshotId,
+    /// The last entry applied to the state.
+    pub last: LogId,
+    /// The divergence chain at that entry.
+    pub digest: u128,
+    /// The revision of the keys at `last`.
+    pub revision: Revision,
+    /// The oldest readable revision at `last`.
+    pub compact_revision: Revision,
+    /// The configuration at `last`, with both halves if it is joint.
+    pub configuration: Configuration,
+    /// Approximate size of the sender's store. Used to show progress only.
+    pub bytes: u64,
+}
+
+/// Consecutive rows, see [`crate::member::Rows`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Chunk {
+    /// The encoded rows.
+    pub body: Bytes,
+    /// CRC-32C of the body, made when it was read from the sender's store. It is checked before the rows
+    /// enter the receiver's.
+    pub checksum: u32,
 }
 
 /// A member's role in its term.
@@ -212,6 +267,18 @@ impl RaftMessage {
             | Self::Vote { .. }
             | Self::HeartbeatReply { .. }
             | Self::TimeoutNow => LogIndex(0),
+        }
+    }
+}
+
+impl SnapshotMessage {
+    /// The last entry that the message refers to.
+    fn highest_index(&self) -> LogIndex {
+        match self {
+            Self::Offer(snapshot) => snapshot.last.index,
+            Self::Want { first } => *first,
+            Self::Lost { released } => released.index,
+            Self::Fetch { .. } | Self::Chunk { .. } | Self::Over { .. } | Self::Gone { .. } => LogIndex(0),
         }
     }
 }

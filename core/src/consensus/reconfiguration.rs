@@ -21,10 +21,12 @@
 //! committed. Removed members get entries until they know of their removal. A member that misses its removal
 //! learns of it when it next connects, see [`crate::member::LogInput::Removed`].
 
-use super::{ConsensusEffect, ForwardError, ForwardMessage, Payload, Reconfiguration, ToStateHalf};
+use super::{
+    ConsensusEffect, ForwardError, ForwardMessage, PROMOTION_ERRORS, Payload, Reconfiguration, ToStateHalf,
+};
 use super::{leader::Leader, quorum, replication::Progress, shared::Shared};
+use crate::command::RequestError;
 use crate::command::limit::Limit;
-use crate::command::{PROMOTION_ERRORS, RequestError};
 use crate::types::MemberId;
 use crate::types::entry::{ChangeError, Configuration, MembershipChange};
 use alloc::vec::Vec;

@@ -2,10 +2,10 @@
 //! them.
 
 use super::{
-    ConsensusEffect, Envelope, Message, Role, Settings, cluster_clock::ClusterClock, durability::Durability,
-    log_check::LogCheck, log_tail::Log, membership::Membership, proposal::Proposals, read_index::Reads,
+    ConsensusEffect, Envelope, LeaderCounts, Message, Role, Settings, cluster_clock::ClusterClock,
+    durability::Durability, log_check::LogCheck, log_tail::Log, membership::Membership, proposal::Proposals,
+    read_index::Reads,
 };
-use crate::command::LeaderCounts;
 use crate::types::entry::{Configuration, MemberHistory};
 use crate::types::{LogId, LogIndex, MemberId, Monotonic, Term, WallMs};
 use crate::wal::Record;

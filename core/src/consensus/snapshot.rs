@@ -22,115 +22,12 @@
 //! a state contains only committed entries.
 
 use super::{
-    Consensus, ConsensusEffect, ToStateHalf, leader::Leader, log_tail::Log, membership::Membership,
-    replication::Progress, shared::Shared,
+    Consensus, ConsensusEffect, Installable, SnapshotMessage, ToStateHalf, leader::Leader, log_tail::Log,
+    membership::Membership, replication::Progress, shared::Shared,
 };
-use crate::storage::Table;
 use crate::types::entry::{Configuration, Payload};
-use crate::types::{Incarnation, LogId, LogIndex, MemberId, Revision, StateNumber, WallMs};
-use alloc::{boxed::Box, vec::Vec};
-use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-
-/// Messages about a snapshot. Each names its snapshot and is ignored for any other.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "each variant explains its fields")]
-pub enum SnapshotMessage {
-    /// The state that the receiver needs. Repeated until the transfer ends, as a sign of life.
-    Offer(Box<Snapshot>),
-    /// All rows through `after` are stored; `None`: no rows. With a new `run`, all later rows are sent from
-    /// there on. With the current one, sending continues.
-    Fetch { snapshot: SnapshotId, run: u64, after: Option<Position> },
-    /// The chunks of a run arrive in order on one connection, so a gap shows that some were lost. Nothing is
-    /// sent again before that. A chunk without rows tells a waiting receiver how far the sender is.
-    Chunk { snapshot: SnapshotId, run: u64, chunk: Chunk },
-    /// The snapshot is installed or not needed. Ends the transfer.
-    Over { snapshot: SnapshotId },
-    /// The sender no longer has the snapshot.
-    Gone { snapshot: SnapshotId },
-    /// The sender's own state has diverged. It asks for a state to which a log from `first` on can be
-    /// applied.
-    Want { first: LogIndex },
-    /// The sender has lost its state and knows no leader. It asks for a state that has applied `released`,
-    /// the entry after which its log continues. This entry is committed.
-    Lost { released: LogId },
-}
-
-/// Identifies a pinned state. States of two members have the same content but different row positions.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-pub struct SnapshotId {
-    /// The member that has pinned the state.
-    pub sender: MemberId,
-    /// A restart of the sender ends all its snapshots.
-    pub incarnation: Incarnation,
-    /// Distinguishes the snapshots of one incarnation.
-    pub number: u64,
-}
-
-/// Describes a snapshot. The receiver compares this with the received state before installing it.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Snapshot {
-    /// Named by every later message of the transfer.
-    pub id: SnapshotId,
-    /// The last entry applied to the state.
-    pub last: LogId,
-    /// The divergence chain at that entry.
-    pub digest: u128,
-    /// The revision of the keys at `last`.
-    pub revision: Revision,
-    /// The oldest readable revision at `last`.
-    pub compact_revision: Revision,
-    /// The configuration at `last`, with both halves if it is joint.
-    pub configuration: Configuration,
-    /// Approximate size of the sender's store. Used to show progress only.
-    pub bytes: u64,
-}
-
-/// The position of a row. Snapshots are ordered by table, then by key.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the text above explains the fields")]
-pub struct Position {
-    pub table: Table,
-    pub key: Bytes,
-}
-
-/// Consecutive rows, see [`crate::member::Rows`].
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Chunk {
-    /// The encoded rows.
-    pub body: Bytes,
-    /// CRC-32C of the body, made when it was read from the sender's store. It is checked before the rows
-    /// enter the receiver's.
-    pub checksum: u32,
-}
-
-impl SnapshotMessage {
-    /// The last entry that the message refers to.
-    pub(super) fn highest_index(&self) -> LogIndex {
-        match self {
-            Self::Offer(snapshot) => snapshot.last.index,
-            Self::Want { first } => *first,
-            Self::Lost { released } => released.index,
-            Self::Fetch { .. } | Self::Chunk { .. } | Self::Over { .. } | Self::Gone { .. } => LogIndex(0),
-        }
-    }
-}
-
-/// A received state that is ready to replace this member's.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Installable {
-    /// The last entry applied to the state.
-    pub last: LogId,
-    /// The configuration at `last`.
-    pub configuration: Configuration,
-    /// The cluster's time according to the entries through `last`.
-    pub time: WallMs,
-    /// The number of the directory that holds the state.
-    pub state: StateNumber,
-    /// This member's state has diverged. So the received state replaces it even if the log has reached `last`
-    /// by itself.
-    pub replaces: bool,
-}
+use crate::types::{LogId, LogIndex, MemberId, StateNumber};
+use alloc::vec::Vec;
 
 impl Leader {
     /// Starts a snapshot for a member whose next entry was released. A silent member gets none: by the time

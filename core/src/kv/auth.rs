@@ -5,6 +5,7 @@
 //! on the state that it is applied to. So a revoked permission never works again, and changes to other users
 //! never fail a request.
 
+mod caller;
 mod change;
 mod error;
 mod grants;
@@ -12,11 +13,11 @@ mod interval;
 mod rows;
 mod rules;
 
+pub use caller::{Caller, UserId};
 pub use change::AuthChange;
 pub use error::AuthError;
 pub use interval::Interval;
 pub(crate) use rows::{read, write_changed};
-pub use rules::Caller;
 
 use crate::command::Command;
 use crate::kv::mvcc::hash::RunningHash;
@@ -38,11 +39,6 @@ pub const ROOT: &str = "root";
 /// Counts the changes to users and roles; 1 before the first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct AuthRevision(pub u64);
-
-/// Identifies a user by the auth revision that added it. A user that is deleted and added again gets a new
-/// id.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
-pub struct UserId(pub u64);
 
 impl UserId {
     /// The id of a user of a snapshot or of etcd, which know only names. It is above all auth revisions.

@@ -4,14 +4,13 @@
 use super::ImportCheck;
 use crate::cluster::feature_level::FeatureLevels;
 use crate::command::{Alarm, MemberAttributes};
-use crate::consensus::{Position, SnapshotId};
 use crate::kv::auth::{self, Auth};
 use crate::kv::lease::Lease;
 use crate::kv::mvcc::hash::RunningHash;
 use crate::kv::mvcc::index_log::Checkpoint;
-use crate::storage::{ReadFailed, StateReader, WriteBatch, rows};
+use crate::storage::{Position, ReadFailed, StateReader, WriteBatch, rows};
 use crate::types::entry::Configuration;
-use crate::types::{LeaseId, LogId, MemberId, Revision};
+use crate::types::{LeaseId, LogId, MemberId, Revision, SnapshotId};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     format,

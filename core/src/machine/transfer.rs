@@ -2,9 +2,9 @@
 
 use super::tables::{self, Tables};
 use super::{Machine, MachineSettings};
-use crate::consensus::{Position, Snapshot, SnapshotId};
-use crate::storage::{ReadFailed, StateReader, WriteBatch, rows};
-use crate::types::{Incarnation, LogId, RequestId};
+use crate::consensus::Snapshot;
+use crate::storage::{Position, ReadFailed, StateReader, WriteBatch, rows};
+use crate::types::{Incarnation, LogId, RequestId, SnapshotId};
 
 /// The content of a state directory that a snapshot is being received into.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -3,20 +3,21 @@
 use super::ImportCheck;
 use crate::cluster::feature_level::FeatureLevels;
 use crate::command::{
-    Alarm, Command, Member, MemberAttributes, Op, OpReply, Range, RangeReply, RequestError, Txn, TxnReply,
+    Alarm, COMMAND_BYTES, Command, CompareTarget, Member, MemberAttributes, Op, OpReply, Prepared, Range,
+    RangeReply, RequestError, SizeLimit, SortTarget, Txn, TxnReply, prepare, raft_request_bytes,
 };
-use crate::kv::auth::{Auth, Caller};
+use crate::kv::auth::{Auth, AuthChange, AuthError, Caller};
 use crate::kv::lease::{Lease, LeaseCounts};
 use crate::kv::mvcc::cost::{self, Older};
 use crate::kv::mvcc::hash::RunningHash;
 use crate::kv::mvcc::index::Version;
 use crate::kv::mvcc::scrub::hash_kv;
 use crate::kv::mvcc::stop::Stop;
-use crate::kv::mvcc::store::Store;
+use crate::kv::mvcc::store::{KeyBounds, Store};
 use crate::kv::mvcc::{EncodedKeyValue, Event, KvHash, Meter, OpCounts, Unread, at_once, read, sort, txn};
 use crate::storage::{ReadFailed, StateReader};
 use crate::types::entry::Configuration;
-use crate::types::{LeaseId, LogId, MemberId, Revision};
+use crate::types::{KeyRange, LeaseId, LogId, MemberId, Revision};
 use crate::v2::{self, Listing, NodePath, Space, WatchPoint};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -507,5 +508,109 @@ impl<R: StateReader> View<R> {
             return Ok(*hash);
         }
         hash_kv(&self.store, revision, &mut meter).await.map_err(request_error)
+    }
+}
+
+/// Prepares a valid command, unless the caller may not send it, it is too large, or it would visit too many
+/// keys.
+///
+/// `request_bytes` is the size of the protobuf request. The limit `request_bytes_max` applies to it as in
+/// etcd, see [`raft_request_bytes`].
+///
+/// # Errors
+/// [`RequestError::RequestTooLarge`], or an error of [`View::check_may`], [`View::check_cost`] or
+/// [`View::check_sizes`].
+pub fn check_and_prepare<R: StateReader>(
+    view: &View<R>,
+    member: MemberId,
+    caller: Caller,
+    command: &Command,
+    request_bytes: usize,
+    request_bytes_max: usize,
+) -> Result<Prepared, RequestError> {
+    let permission = view.check_may(caller, command);
+    // As in etcd, errors are reported in this order: an invalid token, a request that is too large, any other
+    // problem with the caller.
+    if permission != Err(RequestError::Auth(AuthError::InvalidToken))
+        && raft_request_bytes(member, request_bytes) > request_bytes_max
+    {
+        return Err(RequestError::RequestTooLarge);
+    }
+    permission?;
+    view.check_cost(command)?;
+    let kept_bytes = view.check_sizes(command)?;
+    let mut prepared = prepare(caller, command);
+    prepared.growth_bytes += kept_bytes;
+    if prepared.command.len() > COMMAND_BYTES { Err(RequestError::RequestTooLarge) } else { Ok(prepared) }
+}
+
+impl<R: StateReader> View<R> {
+    /// Returns an error if the caller lacks permission for a command. Call it before proposing. The command
+    /// is checked again when it is applied, on the state that all members share.
+    ///
+    /// # Errors
+    /// [`RequestError::Auth`]
+    pub fn check_may(&self, caller: Caller, command: &Command) -> Result<(), RequestError> {
+        Ok(self.auth().check_command(caller, command, self.store.lease_keys())?)
+    }
+
+    /// Returns an error for a command that would visit more keys than allowed (see
+    /// [`crate::command::COMMAND_KEYS_MAX`]). Call it before proposing. The command is checked again when it
+    /// is applied, on the state that all members share.
+    ///
+    /// # Errors
+    /// [`RequestError::TooManyKeys`], or [`RequestError::Diverged`].
+    pub fn check_cost(&self, command: &Command) -> Result<(), RequestError> {
+        self.check_not_diverged()?;
+        cost::check(&self.store, command, Older::AllIndexed).map_err(RequestError::from)
+    }
+
+    /// Returns the bytes of stored values that a valid command writes again.
+    ///
+    /// # Errors
+    /// [`RequestError::TooLarge`] with the first bound that the command exceeds.
+    pub fn check_sizes(&self, command: &Command) -> Result<u64, RequestError> {
+        let (mut kept, mut compared) = (0, 0);
+        match command {
+            Command::Auth(AuthChange::AddUser { name, .. } | AuthChange::AddRole { name }) => {
+                SizeLimit::NAME.check(name.len() as u64)?;
+                SizeLimit::USERS.check(self.auth().bytes())?;
+            }
+            Command::Auth(AuthChange::GrantRole { .. } | AuthChange::GrantPermission { .. }) => {
+                SizeLimit::USERS.check(self.auth().bytes())?;
+            }
+            Command::Alarm(change)
+                if change.active && !self.configuration().contains(change.alarm.member) =>
+            {
+                SizeLimit::ALARMS.check(size_of_val(self.alarms()) as u64)?;
+            }
+            Command::Put(put) if put.ignore_value => return Ok(self.value_bytes(&put.key)),
+            Command::Txn(txn) => self.add_sizes(txn, &mut kept, &mut compared),
+            _ => {}
+        }
+        SizeLimit::KEPT_VALUES.check(kept)?;
+        SizeLimit::COMPARED_VALUES.check(compared.saturating_sub(self.live_bytes()))?;
+        Ok(kept)
+    }
+
+    fn add_sizes(&self, txn: &Txn, kept: &mut u64, compared: &mut u64) {
+        let bytes = |range: &KeyRange| self.store.measure(&KeyBounds::of(range)).bytes;
+        let of_values =
+            txn.compare.iter().filter(|compare| matches!(compare.target, CompareTarget::Value(_)));
+        *compared += of_values.map(|compare| bytes(&compare.range)).sum::<u64>();
+        for op in txn.success.iter().chain(&txn.failure) {
+            match op {
+                Op::Put(put) if put.ignore_value => *kept += self.value_bytes(&put.key),
+                Op::Range(range) if range.sort_target == SortTarget::Value => {
+                    *compared += bytes(&range.range)
+                }
+                Op::Txn(nested) => self.add_sizes(nested, kept, compared),
+                _ => {}
+            }
+        }
+    }
+
+    fn value_bytes(&self, key: &[u8]) -> u64 {
+        self.store.index.get(key).and_then(|record| record.live()).map_or(0, |version| version.length.into())
     }
 }

@@ -9,10 +9,10 @@ pub(super) use incoming::{Incoming, Received};
 pub(super) use outgoing::Outgoing;
 
 use super::io::{StateEffect, ToLogHalf};
-use crate::consensus::{Chunk, Position, Snapshot, SnapshotId, SnapshotMessage};
+use crate::consensus::{Chunk, Snapshot, SnapshotMessage};
 use crate::kv::mvcc::store::successor;
-use crate::storage::{ReadFailed, StateReader, Table};
-use crate::types::{LogId, MemberId, StateNumber};
+use crate::storage::{Position, ReadFailed, StateReader, Table};
+use crate::types::{LogId, MemberId, SnapshotId, StateNumber};
 use alloc::{collections::VecDeque, string::String, vec::Vec};
 use bytes::Bytes;
 use core::{ops::ControlFlow, time::Duration};

@@ -4,10 +4,10 @@ use crate::member::{Member, all, delete, get, key, member_with_keys, put, then};
 use bytes::Bytes;
 use quorate_core::command::{
     COMMAND_KEYS_MAX, Command, Compare, CompareResult, CompareTarget, DeleteRange, Op, Put, Range,
-    RequestError, SortTarget, TXN_DEPTH_MAX, Txn, check_and_prepare, decode_command, encode_command,
-    validate,
+    RequestError, SortTarget, TXN_DEPTH_MAX, Txn, decode_command, encode_command, validate,
 };
 use quorate_core::kv::auth::Caller;
+use quorate_core::machine::check_and_prepare;
 use quorate_core::types::{Incarnation, KeyRange, LeaseId, MemberId, RequestId, Revision};
 
 #[test]

@@ -2,11 +2,13 @@
 
 use crate::member::{Member, errors, forwards, put};
 use quorate_core::command::{Command, DeleteRange, Put, RequestError, encode_command};
-use quorate_core::consensus::{Chunk, Entry, Message, Payload, RaftMessage, SnapshotId, SnapshotMessage};
+use quorate_core::consensus::{Chunk, Entry, Message, Payload, RaftMessage, SnapshotMessage};
 use quorate_core::member::{
     DiskSpace, FileSystem, LogEffect, LogInput, MemberSettings, SpaceAlarms, ToLogHalf, ToStateHalf,
 };
-use quorate_core::types::{Incarnation, KeyRange, LogId, LogIndex, MemberId, RequestId, Revision, Term};
+use quorate_core::types::{
+    Incarnation, KeyRange, LogId, LogIndex, MemberId, RequestId, Revision, SnapshotId, Term,
+};
 use std::time::Duration;
 
 /// Lets seconds pass with this free space on a disk of 600 MiB with a reserve of 200 MiB.

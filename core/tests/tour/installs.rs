@@ -4,7 +4,7 @@
 use crate::member::consensus_settings;
 use bytes::Bytes;
 use quorate_core::command::{Command, LeaseGrant, Put, RequestError, encode_command};
-use quorate_core::consensus::{Chunk, Entry, Installable, Payload, SnapshotId, SnapshotMessage};
+use quorate_core::consensus::{Chunk, Entry, Installable, Payload, SnapshotMessage};
 use quorate_core::kv::lease::LeaseChange;
 use quorate_core::machine::{Machine, MachineLimits, MachineSettings};
 use quorate_core::member::{
@@ -13,8 +13,8 @@ use quorate_core::member::{
 };
 use quorate_core::types::timeline::Timeline;
 use quorate_core::types::{
-    ClusterId, Incarnation, LeaseId, LogId, LogIndex, MemberId, Monotonic, Now, RequestId, Revision, Term,
-    WallMs, WriteNumber,
+    ClusterId, Incarnation, LeaseId, LogId, LogIndex, MemberId, Monotonic, Now, RequestId, Revision,
+    SnapshotId, Term, WallMs, WriteNumber,
 };
 use quorate_core::wal::{Identity, Planner, WalSettings, bootstrap_entries};
 use quorate_testkit::MemoryStore;

@@ -13,9 +13,9 @@ use super::{
 };
 use crate::{clock::Clock, config::identity::added_member_id, storage::state::FjallReader};
 use quorate_core::{
-    command::{Command, Member, Proposable as _, Reply, RequestError, check_and_prepare},
+    command::{Command, Member, Proposable as _, Reply, RequestError},
     kv::lease::{LeaseCall, LeaseTime},
-    machine::View,
+    machine::{View, check_and_prepare},
     member::{Body, INPUTS_PER_FLUSH, LocalRequestId, LogInput, MemberReply, Request},
     types::{MemberId, Revision, StreamId, WallMs, entry::MembershipChange, timeline::Timeline},
 };

@@ -8,8 +8,7 @@ use crate::{
 };
 use prometheus_client::metrics::counter::Counter;
 use quorate_core::{
-    command::RaftStatus,
-    consensus::Configuration,
+    consensus::{Configuration, RaftStatus},
     machine::View,
     member::DiskSpace,
     types::{ClusterId, Incarnation, MemberId, Revision, Term},

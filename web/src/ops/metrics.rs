@@ -17,10 +17,7 @@ use prometheus_client::{
     },
     registry::Registry,
 };
-use quorate_core::{
-    command::{Member, PROMOTION_ERRORS},
-    v2::Action,
-};
+use quorate_core::{command::Member, consensus::PROMOTION_ERRORS, v2::Action};
 use std::{fmt::Write as _, io::Write as _};
 
 /// etcd's only format. OpenMetrics would add suffixes to some names.

@@ -2,10 +2,10 @@
 //! are in memory, and time passes only while a test waits for a reply.
 
 use quorate_core::{
-    command::{Command, Member, MemberAttributes, Reply, RequestError, check_and_prepare},
+    command::{Command, Member, MemberAttributes, Reply, RequestError},
     consensus::{Configuration, Entry, Envelope, Limits, Message, Payload, RaftMessage, Settings},
     kv::lease::{LeaseCall, LeaseTime},
-    machine::{Machine, MachineLimits, MachineSettings, View},
+    machine::{Machine, MachineLimits, MachineSettings, View, check_and_prepare},
     member::{
         self, Body, LocalRequestId, LogEffect, LogHalf, LogInput, MemberLimits, MemberReply, MemberSettings,
         Request, StateEffect, StateHalf, StateInput, StoreDone, StoreWork, WalDone, WalWork,

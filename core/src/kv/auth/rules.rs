@@ -1,27 +1,12 @@
 //! Checks whether a caller may make a request.
 
-use super::{Account, Auth, AuthError, AuthRevision, Interval, UserId};
+use super::{Account, Auth, AuthError, AuthRevision, Caller, Interval, UserId};
 use crate::command::walk::{Branches, Visitor, walk};
 use crate::command::{Command, DeleteRange, Op, Put, Txn};
 use crate::kv::lease::table::LeaseKeys;
 use crate::types::{KeyRange, LeaseId};
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;
-
-/// The authenticated identity of a request.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Caller {
-    /// The request has no credentials.
-    #[default]
-    Anonymous,
-    /// The credentials are valid. The user may have been deleted since.
-    User(UserId),
-    /// A user whose token has an old auth revision. Such a token is still valid for requests that concern no
-    /// keys.
-    OldToken(UserId),
-    /// The token is invalid or has expired.
-    InvalidToken,
-}
 
 /// An id that no user has: ids are auth revisions, and the first user gets a later one.
 const NOBODY: UserId = UserId(0);

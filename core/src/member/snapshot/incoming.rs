@@ -14,10 +14,10 @@
 
 use super::super::io::{StateEffect, StoreWork, ToLogHalf};
 use super::{Rows, SnapshotEvent, SnapshotLimits, Window, send_message};
-use crate::consensus::{Chunk, Installable, Position, Snapshot, SnapshotId, SnapshotMessage};
+use crate::consensus::{Chunk, Installable, Snapshot, SnapshotMessage};
 use crate::machine::{self, Machine};
-use crate::storage::{ReadFailed, StateReader, WriteBatch};
-use crate::types::{LogId, LogIndex, MemberId, Monotonic, StateNumber, WriteNumber};
+use crate::storage::{Position, ReadFailed, StateReader, WriteBatch};
+use crate::types::{LogId, LogIndex, MemberId, Monotonic, SnapshotId, StateNumber, WriteNumber};
 use alloc::{
     boxed::Box,
     format,

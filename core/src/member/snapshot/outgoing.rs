@@ -9,10 +9,10 @@
 
 use super::super::io::{StateEffect, ToLogHalf};
 use super::{ChunkRead, Part, ReadChunk, Rows, SnapshotEvent, SnapshotLimits, Window, send_message};
-use crate::consensus::{Position, Snapshot, SnapshotId, SnapshotMessage};
+use crate::consensus::{Snapshot, SnapshotMessage};
 use crate::machine::Machine;
-use crate::storage::{ReadFailed, StateReader};
-use crate::types::{LogIndex, MemberId, Monotonic};
+use crate::storage::{Position, ReadFailed, StateReader};
+use crate::types::{LogIndex, MemberId, Monotonic, SnapshotId};
 use alloc::{boxed::Box, collections::BTreeMap, format, vec::Vec};
 
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 //! if `commitIndex > lastApplied`).
 
 use super::{CheckResult, Checker};
-use quorate_core::command::RaftStatus;
+use quorate_core::consensus::RaftStatus;
 
 pub(super) fn check(member: usize, status: &RaftStatus) -> CheckResult {
     if status.applied <= status.committed {

@@ -3,8 +3,7 @@
 //! soon as they are committed.
 
 use super::{CheckResult, Checker, Facts};
-use quorate_core::command::RaftStatus;
-use quorate_core::consensus::{Consensus, Payload};
+use quorate_core::consensus::{Consensus, Payload, RaftStatus};
 use quorate_core::types::{LogId, LogIndex};
 
 pub(super) fn advance(
