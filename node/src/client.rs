@@ -4,8 +4,9 @@
 pub mod requests;
 pub mod watch;
 
-use crate::{config::discovery::Registry, net::tls::server_verifier};
+use crate::net::tls::server_verifier;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use quorate_config::discovery::Registry;
 use quorate_web::proto::etcdserverpb::{
     AuthenticateRequest, RangeRequest, RangeResponse, TxnRequest, TxnResponse, auth_client::AuthClient,
     kv_client::KvClient,

@@ -7,7 +7,6 @@
 pub mod etcd_data;
 
 use crate::{
-    limits::memory::MemoryBudget,
     random,
     storage::{
         data_dir::DataDir,
@@ -18,6 +17,7 @@ use crate::{
         wal::{self, Wal, WalError, WalListener},
     },
 };
+use quorate_config::memory::MemoryBudget;
 use quorate_core::{
     consensus::Entry,
     storage::WriteBatch,

@@ -1,5 +1,5 @@
-//! One member of a cluster on a real machine: its configuration, files, sockets and threads. `quorate-core`
-//! makes the decisions.
+//! One member of a cluster on a real machine: its files, sockets and threads. `quorate-core` makes the
+//! decisions.
 
 #![warn(missing_docs, clippy::missing_errors_doc)]
 // `println!` and `eprintln!` panic if the reader has closed the pipe.
@@ -10,7 +10,6 @@
 pub mod actors;
 pub mod client;
 pub mod clock;
-pub mod config;
 pub mod import;
 pub mod limits;
 pub mod net;

@@ -2,4 +2,3 @@
 
 pub(crate) mod byte_budget;
 pub(crate) mod descriptors;
-pub mod memory;

@@ -2,7 +2,6 @@
 
 pub mod listen;
 pub mod page;
-pub(crate) mod resolve;
 pub(crate) mod slots;
 pub mod srv;
 pub mod tls;

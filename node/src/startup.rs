@@ -9,14 +9,14 @@ mod serve;
 mod service_manager;
 mod settings;
 mod signals;
+mod token_keys;
 
 use crate::{
-    config::{ClusterState, Config, identity::Founding},
     import::{self, etcd_data},
     limits::descriptors,
     net::{
         listen::{self, Endpoint},
-        tls::{Acceptor, TlsSettings, self_signed},
+        tls::{Acceptor, check_files, self_signed},
         transport::PeerTls,
     },
     storage::{data_dir::DataDir, keep_files_private},
@@ -26,6 +26,7 @@ use crate::{
 use anyhow::{Context as _, Result, anyhow};
 use discovery::FirstMembers;
 use nix::sys::mman::{MlockAllFlags, mlockall};
+use quorate_config::{ClusterState, Config, identity::Founding, tls::TlsSettings};
 use quorate_core::{
     cluster::{admission::REMOVED, survivors},
     types::MemberId,
@@ -145,6 +146,18 @@ fn no_thread(error: std::io::Error) -> anyhow::Error {
     anyhow!("cannot start a thread: {error}; check the limit of processes (ulimit -u)")
 }
 
+/// The reasons why the certificates and keys in the flags cannot be used.
+#[must_use]
+pub fn unusable_files(config: &Config) -> Vec<String> {
+    let token_error = config.token_settings.as_ref().and_then(|tokens| token_keys::check(tokens).err());
+    let problems = [
+        check_files(&config.client_tls).err().map(|error| format!("cannot serve clients over TLS: {error}")),
+        check_files(&config.peer_tls).err().map(|error| format!("cannot use TLS between members: {error}")),
+        token_error.map(|error| error.to_string()),
+    ];
+    problems.into_iter().flatten().collect()
+}
+
 struct Tls {
     /// `None`: no client URL uses TLS.
     clients: Option<Acceptor>,
@@ -236,7 +249,7 @@ fn log_start(config: &Config, directory: &DataDir, clients: &[Endpoint]) {
         target: "quorate",
         name = config.name,
         version = env!("CARGO_PKG_VERSION"),
-        etcd_version = crate::config::flags::ETCD_VERSION,
+        etcd_version = quorate_config::flags::ETCD_VERSION,
         "starting; the data directory is {}. To write a key, run: etcdctl --endpoints={endpoint} put \
          greeting hello",
         data.display()

@@ -1,7 +1,8 @@
 //! A table must never contain a batch that is not in the synced journal. That holds only while fjall has a
 //! single worker thread; see `WORKERS` in `node/src/storage/state.rs`.
 
-use quorate_node::{limits::memory::MemoryBudget, storage::state::StateStore};
+use quorate_config::memory::MemoryBudget;
+use quorate_node::storage::state::StateStore;
 use std::fs;
 
 fn threads() -> usize {

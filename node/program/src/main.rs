@@ -4,7 +4,8 @@
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 use nix::sys::signal::{SigSet, Signal};
-use quorate_node::{config::Config, startup, telemetry::logging};
+use quorate_config::Config;
+use quorate_node::{startup, telemetry::logging};
 use quorate_tools::output;
 use std::process::ExitCode;
 use tikv_jemallocator::Jemalloc;

@@ -11,7 +11,8 @@ use super::{
     shared::Shared,
     watch::HubHandle,
 };
-use crate::{clock::Clock, config::identity::added_member_id, storage::state::FjallReader};
+use crate::{clock::Clock, storage::state::FjallReader};
+use quorate_config::identity::added_member_id;
 use quorate_core::{
     command::{Command, Member, Proposable as _, Reply, RequestError},
     kv::lease::{LeaseCall, LeaseTime},

@@ -135,7 +135,7 @@ impl Shared {
         use quorate_core::machine::{Machine, MachineLimits, MachineSettings};
         let store = crate::storage::state::StateStore::open(
             &directory.join("state"),
-            crate::limits::memory::MemoryBudget::default(),
+            quorate_config::memory::MemoryBudget::default(),
             None,
         )
         .unwrap();

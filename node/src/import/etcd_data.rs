@@ -16,9 +16,10 @@ pub use members::MemberReport;
 pub use places::{Found, Places};
 
 use super::Import;
-use crate::{config::Config, storage::data_dir};
+use crate::{startup::unusable_files, storage::data_dir};
 use anyhow::{Result, bail};
 use nix::fcntl::FlockArg;
+use quorate_config::Config;
 
 /// Imports the data of etcd, if the directory has such data.
 ///
@@ -34,7 +35,7 @@ pub(crate) fn take_over(config: &Config) -> Result<()> {
         Found::Whole => data_dir::separate_wal(root, config.wal_dir.as_deref())?,
     };
     // After the import, etcd would no longer start on this directory.
-    if let Some(problem) = config.unusable_files().first() {
+    if let Some(problem) = unusable_files(config).first() {
         bail!("the data of etcd was not imported, and is unchanged: {problem}");
     }
     tracing::info!(target: "quorate", data_dir = %root.display(), "importing the data of etcd");

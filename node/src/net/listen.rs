@@ -17,7 +17,6 @@ use self::{
 };
 use crate::{
     actors::{HubActor, Inbound, MemberHandle, Shared},
-    config::Keepalive,
     net::{
         tls::{Acceptor, REVOKED, common_name},
         transport::hello::MAGIC,
@@ -31,6 +30,7 @@ use actix_service::{IntoServiceFactory, Service, ServiceFactory, fn_factory, fn_
 use actix_web::{App, dev::AppConfig, web::ServiceConfig};
 use bytes::{Bytes, BytesMut};
 use futures::TryFutureExt as _;
+use quorate_config::Keepalive;
 use quorate_core::{command::limit::Limit, watch::HubLimits};
 use quorate_web::{
     Connection, Origin, ServerContext, configure_http, configure_probes, grpc_routes, handle_http,

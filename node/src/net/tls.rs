@@ -19,11 +19,10 @@ pub(crate) mod trust;
 use crate::net::slots::Slots;
 pub(crate) use address::KnownAddresses;
 pub use error::{CertificateRejection, TlsError};
-pub use files::KeyPair;
-pub(crate) use files::read as read_file;
+use quorate_config::tls::TlsSettings;
 use reload::Reloaded;
 pub(crate) use revocations::{REVOKED, Revocations};
-pub use settings::{Protocol, TlsSettings, TlsVersion, cipher_suite, server_verifier};
+pub use settings::{check_authorities, check_client, check_files, server_verifier};
 use std::{cell::RefCell, io, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -38,7 +37,7 @@ use tokio_rustls::{
     server,
 };
 use trust::REJECTED_CERTIFICATE;
-pub use trust::{Allowed, common_name};
+pub use trust::common_name;
 
 /// Time for a whole TLS handshake, as in etcd.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -64,7 +63,7 @@ impl Acceptor {
     }
 
     fn with_limit(handshakes: usize, settings: &TlsSettings) -> Result<Self, TlsError> {
-        let config = Reloaded::new(settings.clone(), TlsSettings::server_config)?;
+        let config = Reloaded::new(settings.clone(), settings::server_config)?;
         let revocations = Revocations::follow(settings.crl_file.as_ref())?;
         Ok(Self(Arc::new(AcceptorState { config, handshakes: Slots::new(handshakes), revocations })))
     }
@@ -96,7 +95,7 @@ impl Acceptor {
     /// # Errors
     /// The reason for the rejection.
     pub fn check_allowed(&self, chain: Option<&[CertificateDer<'_>]>) -> Result<(), CertificateRejection> {
-        self.0.config.settings.allowed.check(chain)
+        trust::check_allowed(&self.0.config.settings.allowed, chain)
     }
 
     /// As [`Acceptor::accept`], without the check of the flags. The caller must call
@@ -126,7 +125,7 @@ impl Connector {
     /// # Errors
     /// A file that cannot be used, with the reason.
     pub fn new(settings: &TlsSettings) -> Result<Self, TlsError> {
-        Reloaded::new(settings.clone(), TlsSettings::client_config).map(|config| Self(Arc::new(config)))
+        Reloaded::new(settings.clone(), settings::client_config).map(|config| Self(Arc::new(config)))
     }
 
     /// Performs the handshake with the server at `host` on the calling thread.
@@ -141,7 +140,8 @@ impl Connector {
         let name = self.0.settings.server_name.as_deref().unwrap_or(host);
         let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
         let stream = within_timeout(TlsConnector::from(self.0.current()).connect(name, io)).await?;
-        self.0.settings.allowed.check(stream.get_ref().1.peer_certificates()).map_err(io::Error::other)?;
+        trust::check_allowed(&self.0.settings.allowed, stream.get_ref().1.peer_certificates())
+            .map_err(io::Error::other)?;
         Ok(stream)
     }
 }

@@ -3,12 +3,9 @@
 mod registry;
 
 use super::signals::Signals;
-use crate::{
-    config::{self, ClusterState, Config, discovery::Discovery, identity::member_id},
-    net::{resolve::reach_same, srv},
-    url::Url,
-};
+use crate::{net::srv, url::Url};
 use anyhow::{Result, anyhow, bail, ensure};
+use quorate_config::{ClusterState, Config, discovery::Discovery, identity::member_id, resolve::reach_same};
 use std::collections::BTreeMap;
 use tokio::sync::watch;
 
@@ -60,7 +57,7 @@ pub async fn first_members(config: &Config) -> Result<FirstMembers> {
         }
     };
     tracing::info!(target: "quorate", members = text, source, "discovered the members of the cluster");
-    let members = config::initial_cluster(&text, name, own)
+    let members = quorate_config::initial_cluster(&text, name, own)
         .map_err(|error| anyhow!("{source} gives --initial-cluster={text}: {error}"))?;
     Ok(FirstMembers { members, token })
 }

@@ -1,14 +1,12 @@
 //! Asks the members of a running cluster for the id of a new member. [`Joining`] evaluates the answers.
 
 use crate::{
-    net::{
-        resolve::lead_to_same,
-        transport::{self, PeerTls, hello::ClusterReply},
-    },
+    net::transport::{self, PeerTls, hello::ClusterReply},
     url::Url,
 };
 use anyhow::{Result, bail};
 use futures::{StreamExt, stream::FuturesUnordered};
+use quorate_config::resolve::lead_to_same;
 use quorate_core::cluster::admission::ClusterMembers;
 use quorate_core::cluster::joining::{ASK_AGAIN_AFTER, JOIN_TIMEOUT, Joining, Place};
 use quorate_core::wal::Identity;

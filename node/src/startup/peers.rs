@@ -3,8 +3,6 @@
 use crate::{
     actors::{MemberHandle, PeerInbox},
     clock::Clock,
-    config::Config,
-    limits::memory::PEER_INBOX,
     net::{
         listen::{Bound, Endpoint, WorkerContext},
         transport::{ANSWER_TIMEOUT, PeerEvent, PeerSettings, PeerTls, Transport, ask},
@@ -13,6 +11,7 @@ use crate::{
 };
 use actix::Arbiter;
 use anyhow::{Context as _, Result};
+use quorate_config::{Config, memory::PEER_INBOX};
 use quorate_core::{
     cluster::{
         admission::{Announced, OwnLog, Roster},

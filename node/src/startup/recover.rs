@@ -2,8 +2,6 @@
 //! module reads the files and carries out the decision.
 
 use crate::{
-    config::identity::{self, Founding},
-    limits::memory::{MEMTABLE, MemoryBudget, RECENT_ROWS, UNPERSISTED, VALUE_MEMTABLE},
     random,
     storage::{
         data_dir::DataDir,
@@ -14,6 +12,10 @@ use crate::{
 };
 use anyhow::{Context as _, Result, anyhow, bail};
 use bytes::Bytes;
+use quorate_config::{
+    identity::{self, Founding},
+    memory::{MEMTABLE, MemoryBudget, RECENT_ROWS, UNPERSISTED, VALUE_MEMTABLE},
+};
 use quorate_core::{
     cluster::{
         admission::Announced,

@@ -6,6 +6,7 @@ use super::{
     service_manager::ServiceManager,
     settings,
     signals::{Signals, StopReason},
+    token_keys,
 };
 use crate::{
     actors::{
@@ -13,7 +14,6 @@ use crate::{
         StateActor, StateParts, Stop, WalReporter,
     },
     clock::Clock,
-    config::{Config, FeatureGates},
     limits::descriptors::Descriptors,
     net::{
         listen::{self, Endpoint, HttpVersion, ListenerOptions, WORKER_CONNECTIONS, WorkerContext},
@@ -34,6 +34,7 @@ use prometheus_client::{
     metrics::{family::Family, gauge::Gauge},
     registry::Registry,
 };
+use quorate_config::{Config, FeatureGates};
 use quorate_core::{
     cluster::admission::OwnLog,
     command::{Command, MemberAttributes},
@@ -180,7 +181,7 @@ impl RunningMember {
             });
         }
         if let Some(tokens) = config.token_settings.clone() {
-            actix_rt::spawn(tokens.follow(server_context.clone())?);
+            actix_rt::spawn(token_keys::follow(tokens, server_context.clone())?);
         }
         machine.observe(Box::new(server_context.apply_timer()));
         let context = settings::worker_context(&config, Arc::clone(&shared), inbox, server_context, stopped);

@@ -3,13 +3,13 @@
 
 use crate::{
     actors::{Inbound, Member, Shared},
-    config::Config,
-    limits::memory::{
-        ANSWERS, LOG_TAIL, PROPOSALS, RECEIVED, RESULTS, STREAMS, UNAPPLIED_LOG, WATCH_RESPONSES,
-    },
     net::listen::WorkerContext,
 };
 use prometheus_client::registry::Registry;
+use quorate_config::{
+    Config,
+    memory::{ANSWERS, LOG_TAIL, PROPOSALS, RECEIVED, RESULTS, STREAMS, UNAPPLIED_LOG, WATCH_RESPONSES},
+};
 use quorate_core::{
     consensus::{Limits, Settings},
     member::{AgreementLimits, MemberSettings, SyncLimits},

@@ -27,10 +27,7 @@ pub(crate) use receiving::Receiver;
 pub use tables::check as check_files;
 
 use crate::{
-    limits::{
-        descriptors::Descriptors,
-        memory::{BLOCK_CACHE, MEMTABLE, MemoryBudget, Share, VALUE_MEMTABLE},
-    },
+    limits::descriptors::Descriptors,
     storage::{
         durable,
         encryption::{FileKey, OVERHEAD_BYTES},
@@ -46,6 +43,7 @@ use journal::JournalCheck;
 use lsm_tree::compaction::MoveDown;
 use mark::{Mark, MarkFile};
 use parts::FileLists;
+use quorate_config::memory::{BLOCK_CACHE, MEMTABLE, MemoryBudget, Share, VALUE_MEMTABLE};
 use quorate_core::{
     storage::{ReadFailed, Table},
     wal::Cipher,

@@ -1,8 +1,9 @@
 //! The file of the audit log (`--audit-log`). A thread writes it, so that requests do not wait.
 
 use crate::telemetry::TelemetryError;
-use crate::{config::AuditSettings, telemetry::log_file::LogFile};
+use crate::telemetry::log_file::LogFile;
 use prometheus_client::registry::Registry;
+use quorate_config::AuditSettings;
 use quorate_web::AuditLog;
 use std::{
     io,

@@ -1,8 +1,9 @@
 //! A log file with rotation (`--enable-log-rotation`). Old files are in the same folder and have the names of
 //! etcd: `name-TIME.log`, with `.gz` if they are compressed.
 
-use crate::{clock::local_time, config::LogRotation, storage::durable};
+use crate::{clock::local_time, storage::durable};
 use flate2::{Compression, write::GzEncoder};
+use quorate_config::LogRotation;
 use std::{
     cmp::Reverse,
     collections::BTreeSet,

@@ -3,9 +3,9 @@
 
 use crate::{
     clock::local_time,
-    config::{LogFormat, LogOutput, LogSettings},
     telemetry::{TelemetryError, log_file::LogFile},
 };
+use quorate_config::{LogFormat, LogOutput, LogSettings, parse_level};
 use serde_json::{Map, Value};
 use std::{
     fmt, fs, io,
@@ -38,7 +38,7 @@ pub fn start(settings: &LogSettings) -> Result<(), TelemetryError> {
     let _ = LEVEL.set((Mutex::new(settings.level), Box::new(set)));
     let registry = tracing_subscriber::registry().with(filter);
     let layer = tracing_subscriber::fmt::layer().with_writer(sink).with_ansi(to_terminal);
-    registry.with(layer.event_format(settings.format)).try_init().map_err(TelemetryError::Subscriber)
+    registry.with(layer.event_format(Lines(settings.format))).try_init().map_err(TelemetryError::Subscriber)
 }
 
 /// The current level, and the function that changes the filter. Like the log itself, there is one for the
@@ -83,24 +83,6 @@ pub fn set_level(name: &str) -> Result<(), String> {
     }
     *current = level;
     Ok(())
-}
-
-/// Accepts the values of `--log-level`, in any case, and the names that etcd 3.4 had for levels.
-///
-/// # Errors
-/// Another name. The text lists the levels.
-pub fn parse_level(name: &str) -> Result<Level, String> {
-    Ok(match name.to_ascii_lowercase().as_str() {
-        "debug" | "trace" => Level::DEBUG,
-        "info" | "notice" => Level::INFO,
-        "warn" | "warning" => Level::WARN,
-        "error" | "dpanic" | "panic" | "fatal" | "critical" => Level::ERROR,
-        _ => {
-            return Err(format!(
-                "unrecognized level: {name:?} (--log-level takes debug, info, warn, error, panic, fatal)"
-            ));
-        }
-    })
 }
 
 /// The outputs of the log. Each line is written with one call.
@@ -246,16 +228,19 @@ fn key(field: &Field) -> String {
     field.name().replace('_', "-")
 }
 
+/// Writes each event as one line in this format.
+struct Lines(LogFormat);
+
 impl<S: Subscriber + for<'a> LookupSpan<'a>, N: for<'a> FormatFields<'a> + 'static> FormatEvent<S, N>
-    for LogFormat
+    for Lines
 {
     fn format_event(&self, _: &FmtContext<'_, S, N>, out: Writer<'_>, event: &Event<'_>) -> fmt::Result {
         let mut fields = Fields::default();
         event.record(&mut fields);
         let (level, time) = (level_name(*event.metadata().level()), timestamp(local_time()));
-        match self {
-            Self::Json => write_json(out, level, &time, &caller(event, &fields), &fields),
-            Self::Console => write_console(out, level, &time, &fields),
+        match self.0 {
+            LogFormat::Json => write_json(out, level, &time, &caller(event, &fields), &fields),
+            LogFormat::Console => write_console(out, level, &time, &fields),
         }
     }
 }
@@ -304,7 +289,7 @@ mod tests {
         let layer =
             tracing_subscriber::fmt::layer().with_writer(Sink::open(settings).unwrap()).with_ansi(false);
         let registry = tracing_subscriber::registry();
-        tracing::subscriber::with_default(registry.with(layer.event_format(settings.format)), log);
+        tracing::subscriber::with_default(registry.with(layer.event_format(Lines(settings.format))), log);
         let LogOutput::File(path) = &settings.outputs[0] else { panic!("the test logs to a file") };
         fs::read_to_string(path).unwrap()
     }

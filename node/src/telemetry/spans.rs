@@ -4,7 +4,6 @@
 //! No request waits for the collector. Spans that have ended wait in a queue; those that do not fit are
 //! dropped and counted.
 
-use crate::config::{MILLION, SpanSettings};
 use crate::telemetry::TelemetryError;
 use opentelemetry::{Context, KeyValue, trace::TracerProvider as _};
 use opentelemetry_otlp::{SpanExporter, WithExportConfig as _};
@@ -14,6 +13,7 @@ use opentelemetry_sdk::{
     trace::{Sampler, SdkTracer, SdkTracerProvider, Span, SpanData, SpanExporter as _, SpanProcessor},
 };
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
+use quorate_config::{MILLION, SpanSettings};
 use std::{mem, time::Duration};
 use tokio::{
     sync::{mpsc, oneshot},

@@ -32,9 +32,10 @@ use crate::{
 use anyhow::{Context as _, Result};
 use clap::Args;
 use metrics::{Progress, Task};
+use quorate_config::flags::parse_duration;
 use quorate_core::types::{ClusterId, Revision, WallMs};
 use quorate_etcd::Confirmation;
-use quorate_node::{clock::Clock, config::flags::parse_duration, storage::keep_files_private};
+use quorate_node::{clock::Clock, storage::keep_files_private};
 use quorate_web::proto::{etcdserverpb::RangeRequest, mvccpb::Event};
 use recorder::{Recorder, Stop};
 use std::{

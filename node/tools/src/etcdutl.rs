@@ -15,10 +15,8 @@ use clap::{
     CommandFactory as _, Parser, Subcommand, ValueEnum as _,
     error::{ContextKind, ContextValue, ErrorKind},
 };
-use quorate_node::{
-    config::flags::ETCD_VERSION,
-    storage::{data_dir, keep_files_private},
-};
+use quorate_config::flags::ETCD_VERSION;
+use quorate_node::storage::{data_dir, keep_files_private};
 use std::{ffi::OsString, path::PathBuf, process::ExitCode};
 
 /// Exit codes of etcd's tools.

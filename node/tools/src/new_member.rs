@@ -3,6 +3,7 @@
 
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
+use quorate_config::identity::Founding;
 use quorate_core::{
     command::MemberAttributes,
     types::{LogId, LogIndex},
@@ -10,7 +11,6 @@ use quorate_core::{
 };
 use quorate_etcd::Destination;
 use quorate_node::{
-    config::{self, identity::Founding},
     import::{LogToContinue, RESTORING, Unfinished},
     storage::{
         data_dir::{self, DataDir},
@@ -68,7 +68,7 @@ impl NewMember {
     /// The text names the flag.
     pub fn new(options: &Flags) -> Result<Self> {
         let advertised = peer_urls(&options.initial_advertise_peer_urls)?;
-        let members = config::initial_cluster(&options.initial_cluster, &options.name, &advertised)?;
+        let members = quorate_config::initial_cluster(&options.initial_cluster, &options.name, &advertised)?;
         let founding = Founding::new(&members, &options.name, &options.initial_cluster_token)?;
         let data_dir = options.data_dir.clone().unwrap_or_else(|| format!("{}.etcd", options.name).into());
         require_absent(&data_dir, "--data-dir")?;

@@ -6,10 +6,10 @@ pub mod inspect;
 pub mod report;
 
 use anyhow::{Result, anyhow};
+use quorate_config::memory::MemoryBudget;
 use quorate_core::wal::Identity;
 use quorate_node::{
     import,
-    limits::memory::MemoryBudget,
     startup::{
         leave_others,
         recover::{self, Flags},

@@ -1,6 +1,6 @@
 //! Parsers of operators' input.
 
-use quorate_node::config::{Config, file::FileSettings};
+use quorate_config::{Config, file::FileSettings};
 use std::{ffi::OsString, str};
 
 /// Command-line flags, one per line. Lines of the form `NAME=value` in capitals are environment variables.

@@ -20,11 +20,11 @@ use super::{
     v2_store::{V2Store, member_id},
 };
 use crate::{
-    config::Config,
     import::{DatabaseFile, LogToContinue},
     storage::data_dir,
 };
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use quorate_config::Config;
 #[expect(clippy::disallowed_types, reason = "entries of etcd have no request id")]
 use quorate_core::types::RequestId;
 use quorate_core::{

@@ -1,10 +1,11 @@
 //! Serves gRPC on the HTTP/2 connections of one worker.
 
 use super::{client_io::ClientIo, joined_frames::JoinedFrames};
-use crate::{config::Keepalive, telemetry::throttle::Throttle};
+use crate::telemetry::throttle::Throttle;
 use futures::FutureExt as _;
 use hyper::{body::Incoming, server::conn::http2::Builder, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use quorate_config::Keepalive;
 use quorate_core::command::limit::Limit;
 use quorate_web::{Options, Routes, STREAM_BYTES, remote_addr};
 use std::{convert::Infallible, pin::pin, sync::Arc, time::Instant};

@@ -1,6 +1,7 @@
 //! Reads the files with certificates, keys and revocation lists.
 
 use super::error::{TlsError, in_file};
+use quorate_config::tls::KeyPair;
 use std::{
     collections::BTreeMap,
     fs::File,
@@ -17,14 +18,6 @@ pub(crate) const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// All formats of encrypted keys have this word in their first lines.
 const ENCRYPTED: &[u8] = b"ENCRYPTED";
-
-/// A certificate chain, and the private key of its first certificate.
-#[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the docstring explains both fields")]
-pub struct KeyPair {
-    pub cert_file: PathBuf,
-    pub key_file: PathBuf,
-}
 
 /// The content of files. It must not be logged, because it includes private keys.
 #[derive(PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! A configuration of rustls that is built from files, and built again when they change.
 
-use super::error::TlsError;
-use super::{files::Files, settings::TlsSettings};
+use super::{error::TlsError, files::Files};
 use crate::full_text;
+use quorate_config::tls::TlsSettings;
 use std::{
     fmt,
     sync::{Arc, Mutex, PoisonError},

@@ -3,10 +3,10 @@
 use super::{
     authorities::unsupported_key,
     error::{Cause, TlsError},
-    files::{self, KeyPair},
-    settings::TlsSettings,
+    files,
 };
 use crate::url::{Address, Url};
+use quorate_config::tls::{KeyPair, TlsSettings};
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose};
 use std::{
     fs::{self, DirBuilder, File},

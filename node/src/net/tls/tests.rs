@@ -1,4 +1,5 @@
 use super::{settings::cryptography, *};
+use quorate_config::tls::KeyPair;
 use std::{
     fs,
     path::{Path, PathBuf},

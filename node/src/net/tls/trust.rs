@@ -2,7 +2,8 @@
 
 use super::authorities::{Authorities, Purpose, unsupported_key};
 use super::error::CertificateRejection;
-use std::{cell::RefCell, fmt, sync::Arc};
+use quorate_config::tls::Allowed;
+use std::{cell::RefCell, sync::Arc};
 use tokio_rustls::rustls::{
     DigitallySignedStruct, DistinguishedName, Error, SignatureScheme,
     client::{
@@ -151,41 +152,20 @@ impl ServerCertVerifier for ServerVerifier {
     }
 }
 
-/// The certificates that may connect, out of those that a trusted authority has signed.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub enum Allowed {
-    /// Names are not checked.
-    #[default]
-    All,
-    /// Certificates with one of these common names.
-    Names(Vec<String>),
-    /// Certificates that are valid for one of these hosts.
-    Hosts(Vec<String>),
-}
-
-impl Allowed {
-    /// Checks the certificate chain of the other side, which begins with its own certificate.
-    pub(super) fn check(&self, presented: Option<&[CertificateDer<'_>]>) -> Result<(), CertificateRejection> {
-        match (self, presented.and_then(<[_]>::first)) {
-            (Self::All, _) => Ok(()),
-            (_, None) => Err(CertificateRejection::Missing { allowed: self.to_string() }),
-            (Self::Names(names), Some(own)) if common_name(own).is_some_and(|cn| names.contains(&cn)) => {
-                Ok(())
-            }
-            (Self::Hosts(hosts), Some(own)) if hosts.iter().any(|host| is_for(own, host)) => Ok(()),
-            (_, Some(own)) => {
-                Err(CertificateRejection::Name { certificate: describe(own), allowed: self.to_string() })
-            }
+/// Checks the certificate chain of the other side, which begins with its own certificate.
+pub(super) fn check_allowed(
+    allowed: &Allowed,
+    presented: Option<&[CertificateDer<'_>]>,
+) -> Result<(), CertificateRejection> {
+    match (allowed, presented.and_then(<[_]>::first)) {
+        (Allowed::All, _) => Ok(()),
+        (_, None) => Err(CertificateRejection::Missing { allowed: allowed.to_string() }),
+        (Allowed::Names(names), Some(own)) if common_name(own).is_some_and(|cn| names.contains(&cn)) => {
+            Ok(())
         }
-    }
-}
-
-impl fmt::Display for Allowed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::All => write!(f, "all certificates are allowed"),
-            Self::Names(names) => write!(f, "allowed are the common names {names:?}"),
-            Self::Hosts(hosts) => write!(f, "allowed are the hosts {hosts:?}"),
+        (Allowed::Hosts(hosts), Some(own)) if hosts.iter().any(|host| is_for(own, host)) => Ok(()),
+        (_, Some(own)) => {
+            Err(CertificateRejection::Name { certificate: describe(own), allowed: allowed.to_string() })
         }
     }
 }

@@ -7,12 +7,11 @@ use super::{
 use crate::{
     net::{
         Stream,
-        tls::{
-            Acceptor, CertificateRejection, Connector, KnownAddresses, Revocations, TlsError, TlsSettings,
-        },
+        tls::{Acceptor, CertificateRejection, Connector, KnownAddresses, Revocations, TlsError},
     },
     url::{Address, Url},
 };
+use quorate_config::tls::TlsSettings;
 use std::{
     future, io,
     net::{IpAddr, SocketAddr},

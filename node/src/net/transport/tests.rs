@@ -3,10 +3,8 @@ use super::{
     hello::{Channel, ClusterReply, Hello, HelloReply, MAGIC, PROTOCOL},
     *,
 };
-use crate::{
-    net::tls::{Allowed, TlsSettings, self_signed},
-    url::Url,
-};
+use crate::{net::tls::self_signed, url::Url};
+use quorate_config::tls::{Allowed, TlsSettings};
 use quorate_core::{
     cluster::admission::Announced,
     command::COMMAND_BYTES,

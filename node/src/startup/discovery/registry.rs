@@ -6,15 +6,13 @@
 //! member adds `/_etcd/registry/TOKEN/members/ID` with its name and URLs. The first members to register form
 //! the cluster.
 
-use crate::{
-    client::{
-        Client, Settings, is_temporary,
-        requests::{below, only, put, when},
-        watch::changed,
-    },
-    config::discovery::Registry,
+use crate::client::{
+    Client, Settings, is_temporary,
+    requests::{below, only, put, when},
+    watch::changed,
 };
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use quorate_config::discovery::Registry;
 use quorate_core::types::MemberId;
 use quorate_web::proto::mvccpb::KeyValue;
 use std::{collections::BTreeSet, time::Duration};

@@ -3,19 +3,15 @@
 //! brackets.
 
 use super::*;
-use crate::{
-    limits::memory::{MemoryBudget, PEER_INBOX, SHARES},
-    startup::recover::machine_limits,
-};
+use crate::startup::recover::machine_limits;
+use quorate_config::memory::{MemoryBudget, PEER_INBOX, SHARES};
 use quorate_core::types::{ClusterId, MemberId};
 use std::{collections::BTreeSet, fmt::Debug, fs};
 
 const CONSTANTS: &[(&str, &dyn Debug)] = quorate_core::named_constants! {
     crate::actors => INBOX_INPUTS;
     crate::actors::watch => HUB_REQUESTS;
-    crate::config => MAX_REQUEST_BYTES_CEILING;
     crate::limits::descriptors => UNIDENTIFIED_PEERS_MAX UNIDENTIFIED_PEERS_MIN;
-    crate::limits::memory => BUDGET_LEAST_BYTES DEFAULT_MOST_BYTES;
     crate::net::listen => FIRST_BYTES_TIMEOUT WORKER_CONNECTIONS;
     crate::net::listen::client_io => HEADERS_TIMEOUT;
     crate::net::listen::grpc_server => HTTP2_HEADER_BYTES;
@@ -31,6 +27,8 @@ const CONSTANTS: &[(&str, &dyn Debug)] = quorate_core::named_constants! {
     crate::storage::wal => KEPT_LOG_ALARM_BYTES QUEUED_WRITES;
     crate::telemetry::spans => QUEUED_MAX;
     crate::telemetry::throttle => REJECTIONS_BURST REJECTIONS_INTERVAL;
+    quorate_config => MAX_REQUEST_BYTES_CEILING;
+    quorate_config::memory => BUDGET_LEAST_BYTES DEFAULT_MOST_BYTES;
 };
 
 /// Lists fields with their values: `Type in settings => field field;`.

@@ -2,13 +2,11 @@
 //! one.
 
 use super::{FjallReader, StateError, StateStore, failed, sync_name, writer::StateWriter};
-use crate::{
-    limits::memory::MemoryBudget,
-    storage::{
-        data_dir::{DELETED_EXTENSION, StateDirectories, is_being_deleted},
-        durable,
-    },
+use crate::storage::{
+    data_dir::{DELETED_EXTENSION, StateDirectories, is_being_deleted},
+    durable,
 };
+use quorate_config::memory::MemoryBudget;
 use quorate_core::{
     storage::WriteBatch,
     types::{BatchNumber, StateNumber},

@@ -196,10 +196,8 @@ fn number<const N: usize>(fields: &mut &[u8]) -> Option<u128> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        limits::memory::MemoryBudget,
-        storage::state::{StateError, StateStore},
-    };
+    use crate::storage::state::{StateError, StateStore};
+    use quorate_config::memory::MemoryBudget;
     use std::collections::BTreeSet;
 
     #[test]

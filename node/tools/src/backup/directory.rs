@@ -25,11 +25,11 @@ pub use source::{ENDED_LEASE_TTL_S, RestoredFrom, Source};
 use anyhow::{Context as _, Result, anyhow, bail};
 use bytes::Bytes;
 use nix::fcntl::{Flock, FlockArg};
+use quorate_config::flags::parse_duration;
 use quorate_core::types::{Revision, WallMs};
 use quorate_etcd::{Base, Confirmation, HistoryRecord, first_kept};
 use quorate_node::{
     clock::Clock,
-    config::flags::parse_duration,
     import,
     storage::{
         durable,

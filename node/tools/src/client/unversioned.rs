@@ -4,13 +4,11 @@ use crate::client::{ANSWER_LIMIT, Channel, Client, newest_revision, root_cause};
 use anyhow::{Context as _, Result, anyhow, bail};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::{StatusCode, Uri};
+use quorate_config::tls::{KeyPair, TlsSettings};
 use quorate_core::{kv::auth::AuthRevision, types::LeaseId};
 use quorate_node::{
     client::{AUTH_NOT_ENABLED, Settings},
-    net::{
-        Stream, page,
-        tls::{Connector, KeyPair, TlsSettings},
-    },
+    net::{Stream, page, tls::Connector},
 };
 use quorate_web::proto::etcdserverpb::{
     AuthStatusRequest, AuthenticateRequest, LeaseLeasesRequest, LeaseTimeToLiveRequest,

@@ -8,7 +8,7 @@ use crate::{
 };
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
-use quorate_node::config::Config;
+use quorate_config::Config;
 use std::{
     env,
     ffi::{OsStr, OsString},

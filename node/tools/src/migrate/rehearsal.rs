@@ -4,10 +4,14 @@ use crate::{client::root_cause, offline::etcd_data};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures::future::try_join_all;
 use indicatif::HumanBytes;
+use quorate_config::Config;
 use quorate_node::{
-    config::Config,
     import::etcd_data::MemberReport,
-    net::{tls::files, transport::PeerTls},
+    net::{
+        tls::{check_authorities, check_client, check_files, files},
+        transport::PeerTls,
+    },
+    startup::unusable_files,
     storage::{encryption::master_keys, space::file_system},
     url::Url,
 };
@@ -39,7 +43,7 @@ pub struct Findings {
 pub type Shown = (Vec<CertificateDer<'static>>, PathBuf);
 
 pub async fn rehearse(config: &Config, clients: &[Shown]) -> Findings {
-    let mut findings = Findings { problems: config.unusable_files(), notes: config.warnings.clone() };
+    let mut findings = Findings { problems: unusable_files(config), notes: config.warnings.clone() };
     if config.force_new_cluster.is_some() {
         findings.problems.push("--force-new-cluster would remove all other members: remove this flag".into());
     }
@@ -66,11 +70,11 @@ impl Findings {
         if !settings.client_cert_auth {
             return;
         }
-        self.require("the clients of an authority would be rejected", settings.check_authorities());
+        self.require("the clients of an authority would be rejected", check_authorities(settings));
         for (chain, file) in clients {
             self.require(
                 &format!("the client with {} would be rejected", file.display()),
-                settings.check_client(chain),
+                check_client(settings, chain),
             );
         }
         if clients.is_empty() {
@@ -116,7 +120,7 @@ impl Findings {
         let settings = &config.peer_tls;
         // Quorate does not support the keys that etcd generates, and will replace them.
         let is_generated = settings.own.is_none() && config.peer_auto_tls;
-        if settings.check().is_err() {
+        if check_files(settings).is_err() {
             return self.notes.push("the connections to the other members were not checked".into());
         }
         let mut tls = Ok(PeerTls::default());
@@ -128,7 +132,7 @@ impl Findings {
         if let Some(shown) = shown
             .filter(|_| others.iter().flat_map(|other| &other.peer_urls).any(|url| url.starts_with("https:")))
         {
-            let checked = files::chain(&shown.cert_file).and_then(|chain| settings.check_client(&chain));
+            let checked = files::chain(&shown.cert_file).and_then(|chain| check_client(settings, &chain));
             self.require(&format!("the other members would reject {}", shown.cert_file.display()), checked);
         }
         let tls = tls.from_address(config.local_peer_address);

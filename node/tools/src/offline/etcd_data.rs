@@ -6,9 +6,9 @@ use super::{
 };
 use anyhow::{Context as _, Result, bail};
 use nix::fcntl::FlockArg;
+use quorate_config::Config;
 use quorate_core::cluster::start::Severity;
 use quorate_node::{
-    config::Config,
     import::etcd_data::{Converted, Flags, Found, Places, convert},
     storage::{data_dir, disk_bytes},
 };

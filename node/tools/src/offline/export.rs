@@ -3,13 +3,13 @@
 
 use super::Source;
 use anyhow::{Result, anyhow};
+use quorate_config::memory::MemoryBudget;
 use quorate_core::{
     machine::{Machine, MachineInput, MachineSettings},
     types::{Incarnation, LogIndex, MemberId, Revision},
 };
 use quorate_etcd::{BackupWalk, Versions};
 use quorate_node::{
-    limits::memory::MemoryBudget,
     startup::recover::{Found, Phases, machine_limits},
     storage::{data_dir::DataDir, wal},
 };

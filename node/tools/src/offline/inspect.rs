@@ -6,6 +6,7 @@ use super::{
     report::{LogReport, Report, StateReport},
 };
 use anyhow::{Context as _, Result};
+use quorate_config::memory::MemoryBudget;
 use quorate_core::{
     cluster::{
         start::{self, LogFound, Place, Severity, StateFound, outlook},
@@ -18,7 +19,6 @@ use quorate_core::{
 };
 use quorate_node::{
     import::{self, etcd_data::MemberReport},
-    limits::memory::MemoryBudget,
     startup::recover::{Found, LogError, Phases},
     storage::{
         data_dir::{DataDir, KEY},

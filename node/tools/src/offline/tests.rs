@@ -1,14 +1,12 @@
 use super::{inspect::inspect, *};
+use quorate_config::identity::Founding;
 use quorate_core::{
     kv::mvcc::KeyValue,
     types::{LeaseId, LogId, LogIndex, Revision, RevisionId, StateNumber, Term},
     wal::bootstrap_entries,
 };
 use quorate_etcd::{Destination, EtcdState, Versions, change_row};
-use quorate_node::{
-    config::identity::Founding,
-    import::{DatabaseFile, Import, LogToContinue},
-};
+use quorate_node::import::{DatabaseFile, Import, LogToContinue};
 use quorate_web::url::Url;
 use std::{collections::BTreeMap, fs, path::PathBuf};
 

@@ -8,9 +8,9 @@ use crate::{
 use anyhow::{Context as _, Result, bail};
 use clap::{ArgAction, Args};
 use indicatif::{ProgressBar, ProgressStyle};
+use quorate_config::identity::restored_cluster_id;
 use quorate_core::types::Revision;
 use quorate_etcd::Destination;
-use quorate_node::config::identity::restored_cluster_id;
 use std::path::PathBuf;
 
 #[derive(Args, Debug)]

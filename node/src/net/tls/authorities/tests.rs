@@ -1,9 +1,7 @@
 use super::*;
-use crate::net::tls::{
-    Acceptor, Connector, KeyPair, Protocol, TlsSettings, TlsVersion, settings::cryptography,
-    trust::ServerVerifier,
-};
+use crate::net::tls::{Acceptor, Connector, settings::cryptography, trust::ServerVerifier};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use quorate_config::tls::{KeyPair, Protocol, TlsSettings, TlsVersion};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, PublicKeyData,
     SigningKey, date_time_ymd,

@@ -1,6 +1,6 @@
 //! Compares URLs by the addresses of their hosts.
 
-use crate::url::{Address, Url};
+use quorate_web::url::{Address, Url};
 use std::{
     collections::BTreeSet,
     net::{IpAddr, ToSocketAddrs},

@@ -4,9 +4,9 @@ use super::{
     given::Given,
     notation::{Urls, ValueError, duration, listen_urls, one_of},
 };
-use crate::{telemetry::logging::parse_level, url::Url};
 use anyhow::{Result, ensure};
 use clap::Args;
+use quorate_web::url::Url;
 use serde_json::Value;
 use std::{path::PathBuf, time::Duration};
 use tracing::Level;
@@ -178,6 +178,24 @@ impl LogFlags {
 fn level(text: &str) -> Result<Level, ValueError> {
     let name = if text.is_empty() { "info" } else { text };
     parse_level(name).map_err(ValueError::Verbatim)
+}
+
+/// Accepts the values of `--log-level`, in any case, and the names that etcd 3.4 had for levels.
+///
+/// # Errors
+/// Another name. The text lists the levels.
+pub fn parse_level(name: &str) -> Result<Level, String> {
+    Ok(match name.to_ascii_lowercase().as_str() {
+        "debug" | "trace" => Level::DEBUG,
+        "info" | "notice" => Level::INFO,
+        "warn" | "warning" => Level::WARN,
+        "error" | "dpanic" | "panic" | "fatal" | "critical" => Level::ERROR,
+        _ => {
+            return Err(format!(
+                "unrecognized level: {name:?} (--log-level takes debug, info, warn, error, panic, fatal)"
+            ));
+        }
+    })
 }
 
 fn format(text: &str) -> Result<LogFormat, ValueError> {

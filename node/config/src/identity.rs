@@ -1,9 +1,9 @@
 //! Ids of members and clusters. As in etcd, they are hashes of the configuration.
 
 use super::cluster::InitialClusterError;
-use crate::url::Url;
 pub use quorate_core::cluster::joining::Place;
 use quorate_core::types::{ClusterId, MemberId, Revision};
+use quorate_web::url::Url;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use std::{collections::BTreeMap, time::Duration};
 

@@ -3,6 +3,11 @@
 //!
 //! `sources` collects the values as text, [`flags`] parses them into one struct for each group of flags, and
 //! [`Config`] combines the groups.
+//!
+//! The profile `release` does not optimise this package, so it must not have code that runs for each request.
+
+#![warn(missing_docs, clippy::missing_errors_doc)]
+#![deny(clippy::print_stdout, clippy::print_stderr)]
 
 mod api;
 mod auth_token;
@@ -14,31 +19,35 @@ pub mod flags;
 mod given;
 pub mod identity;
 mod logs;
+pub mod memory;
 mod notation;
+pub mod resolve;
 mod security;
 mod sources;
 mod storage;
-pub(crate) mod token_keys;
+pub mod tls;
 
 pub use api::{Keepalive, MAX_REQUEST_BYTES_CEILING};
+pub use auth_token::TokenSettings;
 pub use cluster::{ClusterState, InitialClusterError, initial_cluster};
 pub use feature_gates::FeatureGates;
-pub use logs::{AuditSettings, LogFormat, LogOutput, LogRotation, LogSettings, MILLION, SpanSettings};
+pub use logs::{
+    AuditSettings, LogFormat, LogOutput, LogRotation, LogSettings, MILLION, SpanSettings, parse_level,
+};
 
-use crate::limits::memory::MemoryBudget;
-use crate::net::tls::TlsSettings;
-use crate::url::{NO_UNIX_PEERS, Url};
 use anyhow::{Result, bail, ensure};
 use discovery::Discovery;
 use flags::Flags;
 use given::{Given, UsageError};
+use memory::MemoryBudget;
 use quorate_core::member::Retention;
+use quorate_web::url::{NO_UNIX_PEERS, Url};
 use quorate_web::{Cors, Hosts, V2Access};
 use std::{
     collections::BTreeMap, env, ffi::OsString, net::IpAddr, ops::RangeBounds, path::PathBuf, str::FromStr,
     time::Duration,
 };
-use token_keys::TokenSettings;
+use tls::TlsSettings;
 
 /// The interval if `--corrupt-check-time` is 0.
 const CORRUPT_CHECK_TIME: Duration = Duration::from_secs(3_600);
@@ -177,20 +186,6 @@ impl Config {
         let has_flags =
             self.peer_tls.own.is_some() || self.peer_tls.trusted_ca_file.is_some() || self.peer_auto_tls;
         has_flags || self.initial_cluster.iter().flat_map(BTreeMap::values).flatten().any(Url::is_secure)
-    }
-
-    /// The reasons why the certificates and keys in the flags cannot be used.
-    #[must_use]
-    pub fn unusable_files(&self) -> Vec<String> {
-        let problems = [
-            self.client_tls.check().err().map(|error| format!("cannot serve clients over TLS: {error}")),
-            self.peer_tls.check().err().map(|error| format!("cannot use TLS between members: {error}")),
-            self.token_settings
-                .as_ref()
-                .and_then(|tokens| tokens.check().err())
-                .map(|error| error.to_string()),
-        ];
-        problems.into_iter().flatten().collect()
     }
 
     fn from_given(mut given: Given) -> Result<Self> {

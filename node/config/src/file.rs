@@ -1,6 +1,6 @@
 //! `--config-file`: the flags of a member as YAML or JSON, in the structure of etcd's configuration file.
 
-use crate::config::flags::{self, Kind};
+use crate::flags::{self, Kind};
 use anyhow::{Context, Result, ensure};
 use serde_json::{Map, Value};
 use std::{collections::BTreeMap, fs::File, io::Read, path::Path};

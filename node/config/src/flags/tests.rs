@@ -1,5 +1,5 @@
 use super::*;
-use crate::config::Config;
+use crate::Config;
 use std::ffi::OsString;
 
 /// All flags of etcd 3.5 to 3.7.
@@ -289,16 +289,13 @@ fn reference_tables() -> String {
 #[test]
 fn reference_page_lists_every_flag() {
     const MARKER: &str = "generated from the definitions of the flags. -->\n";
-    let node = std::env::var("CARGO_MANIFEST_DIR").expect("run by cargo");
-    let path = format!("{node}/../docs/reference/flags.md");
+    let package = std::env::var("CARGO_MANIFEST_DIR").expect("run by cargo");
+    let path = format!("{package}/../../docs/reference/flags.md");
     let page = std::fs::read_to_string(&path).unwrap();
     let (written_by_hand, _) = page.split_once(MARKER).expect("the marker above the tables");
     let expected = format!("{written_by_hand}{MARKER}{}", reference_tables());
     if std::env::var_os("UPDATE_DOCS").is_some() {
         return std::fs::write(&path, &expected).unwrap();
     }
-    assert!(
-        page == expected,
-        "docs/reference/flags.md is out of date: UPDATE_DOCS=1 cargo test -p quorate-node --lib reference_page"
-    );
+    assert!(page == expected, "docs/reference/flags.md is out of date: UPDATE_DOCS=1 cargo test page");
 }

@@ -1,10 +1,8 @@
 //! The flags for authentication.
 
-use super::{
-    notation::{ValueError, parse_duration, seconds},
-    token_keys::TokenSettings,
-};
+use super::notation::{ValueError, parse_duration, seconds};
 use clap::Args;
+use quorate_web::SignMethod;
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 /// The validity of a JSON web token without the option `ttl`.
@@ -28,6 +26,16 @@ pub(super) struct AuthToken {
     /// `None`: tokens of type "simple".
     pub settings: Option<TokenSettings>,
     pub warning: Option<String>,
+}
+
+/// The options of `--auth-token=jwt`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(missing_docs, reason = "the fields are sign-method, ttl, priv-key and pub-key")]
+pub struct TokenSettings {
+    pub method: SignMethod,
+    pub ttl: Duration,
+    pub private: Option<PathBuf>,
+    pub public: Option<PathBuf>,
 }
 
 /// Parses the token type, followed by options as `name=value`. Unknown options cause a warning.

@@ -1,12 +1,10 @@
 //! The flags for the APIs of clients and their limits.
 
 use super::notation::{ValueError, duration, size};
-use crate::{
-    limits::memory::BUDGET_LEAST_BYTES,
-    url::{Address, Url},
-};
+use crate::memory::BUDGET_LEAST_BYTES;
 use clap::Args;
 use quorate_core::command::COMMAND_BYTES;
+use quorate_web::url::{Address, Url};
 use quorate_web::{Cors, Hosts};
 use std::{collections::BTreeSet, time::Duration};
 

@@ -3,11 +3,12 @@
 use super::{
     Config,
     notation::{List, ValueError, list},
+    tls::{Allowed, KeyPair, Protocol, TlsSettings, TlsVersion},
 };
-use crate::net::tls::{Allowed, KeyPair, Protocol, TlsSettings, TlsVersion, cipher_suite};
 use anyhow::{Result, bail};
 use clap::Args;
 use std::path::PathBuf;
+use tokio_rustls::rustls::{CipherSuite, SupportedCipherSuite, crypto::ring};
 
 #[derive(Args)]
 pub(super) struct ClientTlsFlags {
@@ -241,6 +242,12 @@ fn protocol(flags: &TlsFlags) -> Result<Protocol> {
         bail!("--cipher-suites has no supported cipher suite: {}", names.join(", "));
     }
     Ok(Protocol { versions: least..=most, cipher_suites: Some(suites) })
+}
+
+/// The supported TLS 1.2 suite of this name. The names are those of Go.
+fn cipher_suite(name: &str) -> Option<CipherSuite> {
+    let of_tls12 = ring::ALL_CIPHER_SUITES.iter().filter(|suite| suite.tls13().is_none());
+    of_tls12.map(SupportedCipherSuite::suite).find(|suite| suite.as_str() == Some(name))
 }
 
 /// Checks that URLs and certificates fit each other, and adds warnings about flags without effect.

@@ -4,10 +4,12 @@
 //! and caches. It does not include the code and the index. The size of the index depends on the number of
 //! keys and versions.
 
+#![expect(missing_docs, reason = "each share has its description in its value")]
+
 use std::{fmt, fs, path::Path};
 
 /// Upper bound of the default budget.
-pub(crate) const DEFAULT_MOST_BYTES: u64 = 2 << 30;
+pub const DEFAULT_MOST_BYTES: u64 = 2 << 30;
 /// The default budget is at most 1/N of the available memory, where N is this number. The rest is for the
 /// index and for other processes.
 const DEFAULT_PART: u64 = 2;
@@ -18,7 +20,6 @@ const WHOLE: u64 = 256;
 
 /// A part of the budget: its size in 256ths, and its use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(missing_docs, reason = "the docstring explains both fields")]
 pub struct Share {
     pub parts: u64,
     pub what: &'static str,
@@ -28,29 +29,25 @@ const fn share(parts: u64, what: &'static str) -> Share {
     Share { parts, what }
 }
 
-pub(crate) const ANSWERS: Share = share(32, "responses being sent to clients");
-pub(crate) const RECEIVED: Share = share(24, "large requests");
-pub(crate) const RESULTS: Share =
-    share(12, "sorting, responses that have no slices, and txns with very many ops");
-pub(crate) const PROPOSALS: Share = share(16, "pending proposals");
-pub(crate) const WATCH_RESPONSES: Share =
-    share(32, "watch responses not yet read by clients, over all workers");
-pub(crate) const STREAMS: Share =
-    share(72, "open RPCs of clients, and the first bytes of requests that wait");
-pub(crate) const UNAPPLIED_LOG: Share = share(32, "log entries not yet applied");
-pub(crate) const PEER_INBOX: Share = share(16, "received messages of other members, not yet processed");
-pub(crate) const UNPERSISTED: Share = share(8, "rows not yet written to the state store");
-pub(crate) const BLOCK_CACHE: Share = share(4, "cached blocks of the state store's tables");
-pub(crate) const VALUE_MEMTABLE: Share =
+pub const ANSWERS: Share = share(32, "responses being sent to clients");
+pub const RECEIVED: Share = share(24, "large requests");
+pub const RESULTS: Share = share(12, "sorting, responses that have no slices, and txns with very many ops");
+pub const PROPOSALS: Share = share(16, "pending proposals");
+pub const WATCH_RESPONSES: Share = share(32, "watch responses not yet read by clients, over all workers");
+pub const STREAMS: Share = share(72, "open RPCs of clients, and the first bytes of requests that wait");
+pub const UNAPPLIED_LOG: Share = share(32, "log entries not yet applied");
+pub const PEER_INBOX: Share = share(16, "received messages of other members, not yet processed");
+pub const UNPERSISTED: Share = share(8, "rows not yet written to the state store");
+pub const BLOCK_CACHE: Share = share(4, "cached blocks of the state store's tables");
+pub const VALUE_MEMTABLE: Share =
     share(4, "newest values of the state store, not yet in a file; at most 8 MiB");
-pub(crate) const MEMTABLE: Share =
-    share(1, "newest rows of another keyspace of the state store; at most 8 MiB");
-pub(crate) const RECENT_ROWS: Share = share(1, "newest rows, for readers and watchers");
-pub(crate) const LOG_TAIL: Share = share(1, "newest log entries, for followers that are slightly behind");
+pub const MEMTABLE: Share = share(1, "newest rows of another keyspace of the state store; at most 8 MiB");
+pub const RECENT_ROWS: Share = share(1, "newest rows, for readers and watchers");
+pub const LOG_TAIL: Share = share(1, "newest log entries, for followers that are slightly behind");
 
 /// All shares, with their paths. Their sum is below the whole budget.
 pub const SHARES: &[(&str, &Share)] = quorate_core::named_constants! {
-    crate::limits::memory => ANSWERS RECEIVED RESULTS PROPOSALS WATCH_RESPONSES STREAMS UNAPPLIED_LOG
+    crate::memory => ANSWERS RECEIVED RESULTS PROPOSALS WATCH_RESPONSES STREAMS UNAPPLIED_LOG
         PEER_INBOX UNPERSISTED BLOCK_CACHE VALUE_MEMTABLE MEMTABLE RECENT_ROWS LOG_TAIL;
 };
 

@@ -1,6 +1,6 @@
 //! Flags of etcd 3.4 to 3.7 without effect in Quorate. No code reads their values, so they have no fields.
 
-use crate::config::notation::one_of;
+use crate::notation::one_of;
 use clap::{Arg, value_parser};
 
 /// These flags are rejected unless they have their default: with another value, etcd would not run as a

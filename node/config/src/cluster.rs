@@ -4,12 +4,10 @@ use super::{
     feature_gates::FeatureGates,
     notation::{Urls, ValueError, listen_urls, milliseconds, urls},
 };
-use crate::{
-    net::resolve::lead_to_same,
-    url::{NO_UNIX_PEERS, Url},
-};
+use crate::resolve::lead_to_same;
 use anyhow::{Result, ensure};
 use clap::Args;
+use quorate_web::url::{NO_UNIX_PEERS, Url};
 use std::{collections::BTreeMap, path::PathBuf};
 
 /// Upper bound of `--election-timeout`, as in etcd.

@@ -1,5 +1,5 @@
 use super::*;
-use crate::config::flags::parse_duration;
+use crate::flags::parse_duration;
 
 pub(super) fn read(arguments: &[&str]) -> Result<Config, UsageError> {
     read_with(arguments, &[])
