@@ -8,7 +8,7 @@ use crate::{
     grpc::{
         requests::{Requests, decode, txn_fields},
         responses::Responses,
-        routes::{Method, Routes},
+        routes::{Method, Responding, Routes},
         watch::watch_responses,
     },
     limits::permit::{ResponsePermit, WithPermit},
@@ -16,6 +16,7 @@ use crate::{
     proto::etcdserverpb as pb,
     service::{Call, INLINE_FIELDS, Service},
 };
+use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _};
 use prost::Message;
 use std::{pin::Pin, sync::Arc};
@@ -175,10 +176,23 @@ where
         if fields <= INLINE_FIELDS {
             return begin(service, message, call);
         }
-        let (size, serving) = ((message.len(), fields), Arc::clone(&service));
-        let serve = move |call| async move { begin(serving, message, call)?.await }.boxed();
-        Ok(Box::pin(async move { service.serve_long(call, size, serve).await }))
+        Ok(long_txn(service, message, fields, call, Box::new(begin)))
     }))
+}
+
+type Begin<B> = Box<dyn FnOnce(Arc<Service<B>>, Bytes, Call) -> Result<Responding, ApiError> + Send>;
+
+/// Knows no type of a message, so that it is compiled once instead of for each RPC.
+fn long_txn<B: Backend>(
+    service: Arc<Service<B>>,
+    message: Bytes,
+    fields: usize,
+    call: Call,
+    begin: Begin<B>,
+) -> Responding {
+    let (size, serving) = ((message.len(), fields), Arc::clone(&service));
+    let serve = move |call| async move { begin(serving, message, call)?.await }.boxed();
+    Box::pin(async move { service.serve_long(call, size, serve).await })
 }
 
 /// Authenticates the caller. The method adds each request to the audit log.

@@ -22,7 +22,11 @@ use actix_web::{
     web::{self, Payload},
 };
 use bytes::Bytes;
-use futures::{FutureExt as _, TryStreamExt as _, future::LocalBoxFuture, stream::BoxStream};
+use futures::{
+    FutureExt as _, TryStreamExt as _,
+    future::{BoxFuture, LocalBoxFuture},
+    stream::BoxStream,
+};
 use prost::Name;
 use quorate_core::command::{OpReply, RequestError};
 use serde::{Deserialize as _, Serialize};
@@ -42,50 +46,74 @@ where
     A: Send + 'static,
     Serving: Future<Output = Result<A, ApiError>> + Send + 'static,
 {
-    let service = service.clone();
-    let server = service.server.clone();
-    resource(path, &server, true, move |request: HttpRequest, payload: Payload| {
-        let (service, server, serve) = (service.clone(), service.server.clone(), serve.clone());
+    let begin = move |service: Service<B>, body: Bytes, call: Call| {
+        let serve = serve.clone();
         async move {
-            let responding = async {
-                let mut call = call(&service, &request)?;
-                let reading = Body::read_all(&request, payload, server.limits());
-                let (body, checker) =
-                    (Call::within_deadline(call.context.deadline, reading).await?, service.clone());
-                let header = |name: &'static str| request.headers().get(name).map(HeaderValue::as_bytes);
-                call.record.trace(Spans::of_rpc(server.spans(), Q::METHOD, header, call.address()));
-                let (text, deadline, record) = (body.clone(), call.context.deadline, call.record.clone());
-                let serve = |call: Call| {
-                    async move {
-                        let message: Q = parse(&text, service.server.options().receive_bytes())?;
-                        call.record.set_request(&message);
-                        serve(service, message, call).await
-                    }
-                    .boxed()
-                };
-                let is_txn = Q::METHOD == TxnRequest::METHOD;
-                // As in protobuf, an op has two fields.
-                let serving = match is_txn.then(|| memchr::memchr_iter(b'{', &body).count()) {
-                    Some(fields) if fields > INLINE_FIELDS => {
-                        checker.serve_long(call, (body.len(), fields), serve).boxed()
-                    }
-                    _ => serve(call),
-                };
-                let response = Call::within_deadline(deadline, serving).await.map_err(|error| match error {
-                    // The request timed out at the client's own deadline.
-                    ApiError::Request(
-                        RequestError::TimedOut { .. } | RequestError::OutcomeUnknown { .. },
-                    ) if deadline.is_some_and(|at| at <= Instant::now()) => ApiError::DeadlineExceeded,
-                    other => other,
-                });
-                record.finish(&response);
-                response
-            };
-            responding
-                .await
-                .map_or_else(|error| error_response(&server.counted(error, request.conn_data())), show)
+            let message: Q = parse(&body, service.server.options().receive_bytes())?;
+            call.record.set_request(&message);
+            let result = serve(service, message, call).await?;
+            Ok(Box::new(move || show(result)) as Show)
+        }
+        .boxed()
+    };
+    rpc_of(path, Q::METHOD, service.clone(), Rc::new(begin))
+}
+
+/// Builds the response on the worker, because a response cannot move between threads.
+type Show = Box<dyn FnOnce() -> HttpResponse + Send>;
+/// Parses a body, and serves the request in it.
+type Begin<B> = Rc<dyn Fn(Service<B>, Bytes, Call) -> BoxFuture<'static, Result<Show, ApiError>>>;
+
+/// Knows no type of a message, so that it is compiled once instead of for each RPC.
+fn rpc_of<B: Backend>(
+    path: &str,
+    method: &'static str,
+    service: Service<B>,
+    begin: Begin<B>,
+) -> actix_web::Resource {
+    resource(path, &service.server.clone(), true, move |request: HttpRequest, payload: Payload| {
+        let (service, begin) = (service.clone(), Rc::clone(&begin));
+        async move {
+            match respond(&service, method, &begin, &request, payload).await {
+                Ok(show) => show(),
+                Err(error) => error_response(&service.server.counted(error, request.conn_data())),
+            }
         }
     })
+}
+
+async fn respond<B: Backend>(
+    service: &Service<B>,
+    method: &'static str,
+    begin: &Begin<B>,
+    request: &HttpRequest,
+    payload: Payload,
+) -> Result<Show, ApiError> {
+    let mut call = call(service, request)?;
+    let (server, deadline) = (&service.server, call.context.deadline);
+    let body = Call::within_deadline(deadline, Body::read_all(request, payload, server.limits())).await?;
+    let header = |name: &'static str| request.headers().get(name).map(HeaderValue::as_bytes);
+    call.record.trace(Spans::of_rpc(server.spans(), method, header, call.address()));
+    let record = call.record.clone();
+    let serve = |call| begin(service.clone(), body.clone(), call);
+    // As in protobuf, an op has two fields.
+    let serving = match (method == TxnRequest::METHOD).then(|| memchr::memchr_iter(b'{', &body).count()) {
+        Some(fields) if fields > INLINE_FIELDS => {
+            service.serve_long(call, (body.len(), fields), serve).boxed_local()
+        }
+        _ => serve(call),
+    };
+    let response = Call::within_deadline(deadline, serving).await.map_err(|error| match error {
+        // The request timed out at the client's own deadline.
+        ApiError::Request(RequestError::TimedOut { .. } | RequestError::OutcomeUnknown { .. })
+            if deadline.is_some_and(|at| at <= Instant::now()) =>
+        {
+            ApiError::DeadlineExceeded
+        }
+        other => other,
+    });
+    record.finish(&response);
+    response
 }
 
 /// A resource for POST and WebSocket. `has_one_request`: whether the RPC has one request.
