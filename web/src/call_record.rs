@@ -174,6 +174,7 @@ impl CallRecord {
     pub fn responded(&mut self) {
         self.succeeded();
         self.note(Facts::audit);
+        self.add_spans(Spans::end_operation);
         if self.rpc.as_ref().is_some_and(|rpc| rpc.id.is_unary()) {
             self.set_code(Code::Ok);
         } else {

@@ -115,6 +115,11 @@ impl Spans {
         self.operation = Some(self.rpc.with_span(self.source.tracer.build_with_context(builder, &self.rpc)));
     }
 
+    /// Ends the span of the operation, so that a slow reader does not look like a slow operation.
+    pub fn end_operation(&mut self) {
+        self.operation = None;
+    }
+
     /// Adds a span for each phase of a request that ends now.
     pub fn add_phases(&self, took: Duration, timeline: Timeline, is_read: bool) {
         let (source, context) = (&self.source, self.operation.as_ref().unwrap_or(&self.rpc));
