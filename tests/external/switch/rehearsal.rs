@@ -26,7 +26,13 @@ async fn a_member_with_refused_connections_is_found() -> Result<()> {
         &mut cluster.members[2],
         &authority.issue_with("server", |params| params.extended_key_usages = only_server)?,
     );
-    cluster.start_all().await?;
+    // m2 and m3 cannot reach each other, so both become ready only if m1 leads.
+    cluster.members.iter_mut().try_for_each(Member::spawn)?;
+    eventually("all members are ready", async || {
+        cluster.move_leader(0).await?;
+        Ok(cluster.members[1].is_ready().await && cluster.members[2].is_ready().await)
+    })
+    .await?;
     rehearse(&cluster.members[0], &[])?;
     assert_contains(&problems(&cluster.members[1], &[]), &["cannot connect to the member m1", "member m3"]);
     assert_contains(&problems(&cluster.members[2], &[]), &["would reject", "server.pem"]);
