@@ -24,7 +24,7 @@ use actix_web::{
 use endpoint::endpoint;
 
 /// The number of endpoints. The test of their permissions has a table of this length, so it cannot omit one.
-pub const CONSOLE_ENDPOINTS: usize = 12;
+pub const CONSOLE_ENDPOINTS: usize = 13;
 
 pub(crate) fn configure<B: Backend>(config: &mut ServiceConfig, service: &Service<B>) {
     let options = service.server.options();
@@ -41,6 +41,7 @@ pub(crate) fn configure<B: Backend>(config: &mut ServiceConfig, service: &Servic
         endpoint(service, cluster::move_leader),
         endpoint(service, keys::folder),
         endpoint(service, keys::history),
+        endpoint(service, keys::past),
         endpoint(service, search::slice),
         endpoint(service, leases::list),
         endpoint(service, leases::locks),

@@ -3,14 +3,16 @@
 
 pub(crate) mod json;
 pub(crate) mod reports;
+pub(crate) mod revision_times;
 
 use self::json::{HexId, milliseconds, now_ms};
+use self::revision_times::{Period, RevisionTimes};
 use crate::{limits::connection::remote_addr, metrics::slow_request::SlowRequest};
 use quorate_core::{
     command::Alarm,
     machine::View,
     storage::StateReader,
-    types::{LogIndex, MemberId, entry::Configuration, timeline::Phases},
+    types::{LogIndex, MemberId, Revision, entry::Configuration, timeline::Phases},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -105,6 +107,7 @@ pub struct Observations(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     recent: Mutex<Recent>,
+    revision_times: Mutex<RevisionTimes>,
     /// Whether the member has applied the entries from before its start.
     is_current: AtomicBool,
     agreed: AtomicU64,
@@ -132,6 +135,7 @@ impl Default for Observations {
     fn default() -> Self {
         let observations = Self(Arc::new(Shared {
             recent: Mutex::default(),
+            revision_times: Mutex::default(),
             is_current: AtomicBool::new(false),
             agreed: AtomicU64::new(0),
             syncs_us: std::array::from_fn(|_| AtomicU64::new(0)),
@@ -157,6 +161,17 @@ impl Observations {
     /// Starts recording state changes as events. Earlier changes may be replayed from the log.
     pub fn mark_current(&self) {
         self.0.is_current.store(true, Relaxed);
+    }
+
+    /// Notes the member's revision at this time. `is_current`: the member has a leader and does not lag.
+    pub fn sample_revision(&self, revision: Revision, is_current: bool) {
+        let mut times = self.0.revision_times.lock().unwrap_or_else(PoisonError::into_inner);
+        times.sample(revision, is_current, now_ms());
+    }
+
+    /// The period in which this member has applied a revision.
+    pub(crate) fn time_of(&self, revision: Revision) -> Period {
+        self.0.revision_times.lock().unwrap_or_else(PoisonError::into_inner).of(revision, now_ms())
     }
 
     /// Adds the changes of members and alarms between two published states.

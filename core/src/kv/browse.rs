@@ -7,12 +7,14 @@
 mod folder;
 mod history;
 mod leases;
+mod past;
 mod scope;
 pub(crate) mod search;
 
 pub use folder::{Child, Folder, Size};
 pub use history::{Change, History};
 pub use leases::{LeasePage, LeaseSummary, LockQueue, LockQueues, QueuedKey};
+pub use past::{Past, PastChild, PastSlice};
 pub use scope::Scope;
 pub use search::{Match, SearchCursor, SearchSlice};
 

@@ -5,7 +5,7 @@ use crate::member::{Member, delete, put, then};
 use bytes::Bytes;
 use quorate_core::command::{Command, Compact, LeaseGrant, Op, Put, Range, RequestError};
 use quorate_core::kv::auth::{AuthError, Caller};
-use quorate_core::kv::browse::{Child, PAGE_ENTRIES_MAX, PAGE_KEY_BYTES, SearchCursor, Size};
+use quorate_core::kv::browse::{Child, PAGE_ENTRIES_MAX, PAGE_KEY_BYTES, Past, SearchCursor, Size};
 use quorate_core::types::{KeyRange, LeaseId, Revision};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore as _, SeedableRng as _};
@@ -91,6 +91,27 @@ fn a_folder_lists_one_level_without_deleted_keys() {
     let view = member.machine.view();
     let all = view.folder(&view.scope(ANYONE, Bytes::new()).unwrap(), None, Bytes::new());
     assert_eq!(all.size, Size { keys: view.key_count(), bytes: view.live_bytes() });
+}
+
+#[test]
+fn slices_of_an_earlier_folder_are_bounded_and_miss_nothing() {
+    let mut member = Member::new(10);
+    write(&mut member, ANYONE, (0..250).map(|number| (format!("{number:03}/key"), String::new())));
+    for number in 0..45 {
+        write(&mut member, ANYONE, [(format!("z/{number}{}", "k".repeat(100_000)), String::new())]);
+    }
+    let past = Past::At(member.machine.view().revision());
+    member.apply(&Command::DeleteRange(delete("000/key"))).unwrap();
+    write(&mut member, ANYONE, named(&["later"]));
+    let view = member.machine.view();
+    let scope = view.scope(ANYONE, Bytes::new()).unwrap();
+    let (mut next, mut slices) = (Some(Bytes::new()), Vec::new());
+    while let Some(from) = next {
+        let slice = view.past(&scope, past, Some(b'/'), from).unwrap();
+        slices.push((slice.children.len(), slice.children.iter().map(|child| child.size.keys).sum::<u64>()));
+        next = slice.next;
+    }
+    assert_eq!(slices, [(PAGE_ENTRIES_MAX, 200), (51, 92), (1, 3)]);
 }
 
 #[test]

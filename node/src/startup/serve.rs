@@ -70,6 +70,8 @@ const PUBLISH_PAUSE: Duration = Duration::from_millis(100);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// A proposal is lost if it is forwarded before the connection to the leader is open.
 const PROPOSAL_LIMIT: Duration = Duration::from_secs(1);
+/// The precision of the times that the console shows for recent revisions.
+const REVISION_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Connections to `--listen-metrics-urls`.
 const PROBE_CONNECTIONS: usize = 64;
 
@@ -99,12 +101,27 @@ pub(super) async fn serve(
     let (server, reason) = match early_stop {
         Some(reason) => (None, reason),
         None => {
-            member.context.server_context.observations().mark_current();
+            let observations = member.context.server_context.observations();
+            observations.mark_current();
+            actix_rt::spawn(sample_revisions(member.backend.clone(), observations.clone()));
             actix_rt::spawn(peers::confirm_log(member.backend.clone(), Arc::clone(&member.own_log)));
             (Some(member.serve_clients(sockets.clients, sockets.http_clients)?), signals.next().await)
         }
     };
     member.stop(server, reason).await
+}
+
+/// Notes the revision at intervals, so that no write has to read the clock for the console.
+async fn sample_revisions(backend: MemberHandle, observations: Observations) {
+    let mut committed = backend.status().raft.committed;
+    loop {
+        let raft = backend.status().raft;
+        // A member lags if it has not applied the entries that were committed at the sample before.
+        let is_current = raft.leader.is_some() && backend.current().applied().index >= committed;
+        observations.sample_revision(backend.current().revision(), is_current);
+        committed = raft.committed;
+        sleep(REVISION_SAMPLE_INTERVAL).await;
+    }
 }
 
 /// A member after the start of its threads for the log half and the state half.

@@ -8,6 +8,7 @@ use crate::{
     audit::subject::audited,
     backend::{Backend, Context},
     limits::permit::WithPermit,
+    observations::json::now_ms,
     service::{Call, Service},
 };
 use futures::future::join_all;
@@ -64,6 +65,7 @@ pub(super) async fn locks<B: Backend>(service: Service<B>, request: LocksRequest
                 "key": Base64(queued.key),
                 "lease": DecimalId(queued.lease),
                 "create_revision": queued.created,
+                "time": service.server.observations().time_of(queued.created),
                 "has_value": queued.has_value,
             })
         });
@@ -74,7 +76,8 @@ pub(super) async fn locks<B: Backend>(service: Service<B>, request: LocksRequest
             "keys": keys.collect::<Value>(),
         })
     });
-    Ok(WithPermit { response: json!({ "locks": locks.collect::<Value>(), "is_cut": found.is_cut }), permit })
+    let response = json!({ "locks": locks.collect::<Value>(), "is_cut": found.is_cut, "now_ms": now_ms() });
+    Ok(WithPermit { response, permit })
 }
 
 /// `None` for a lease that has just ended, and for all leases if there is no leader.

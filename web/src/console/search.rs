@@ -71,7 +71,9 @@ pub(super) async fn slice<B: Backend>(service: Service<B>, request: SearchReques
     let matches = slice
         .matches
         .into_iter()
-        .map(|found| json!({ "key": Base64(found.key), "excerpt": Base64(found.excerpt) }));
+        .map(|found| {
+json!({ "key": Base64(found.key), "excerpt": Base64(found.excerpt), "head": Base64(found.head) })
+});
     let response = json!({
         "revision": slice.revision,
         "matches": matches.collect::<Value>(),

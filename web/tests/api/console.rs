@@ -19,6 +19,7 @@ const ENDPOINTS: [(&str, &str, bool); quorate_web::CONSOLE_ENDPOINTS] = [
     ("move-leader", r#"{"target":"8e9e05c52164694d"}"#, true),
     ("keys", "", false),
     ("history", r#"{"key":"YQ=="}"#, false),
+    ("past", "", false),
     ("search", r#"{"text":"a"}"#, false),
     ("leases", "", false),
     ("locks", "", false),
@@ -135,6 +136,32 @@ async fn a_user_learns_only_its_own_rules() {
     ] {
         assert_eq!(call(&secured, &secured.alice, "access", request).await, expected);
     }
+}
+
+#[actix_rt::test]
+async fn a_user_finds_its_deleted_folder_until_the_compaction() {
+    let secured = Secured::new(Duration::from_secs(300)).await;
+    let write = async |path: &str, body: &str| {
+        let request = post(path, body).insert_header(("Authorization", secured.root.as_str()));
+        assert_eq!(send(&secured.local, &secured.server_context, request).await.0, 200);
+    };
+    // The keys a/1, a/2 and b/1 get the revisions 2 to 4. Alice may not read b/1.
+    for key in ["YS8x", "YS8y", "Yi8x"] {
+        write("/v3/kv/put", &json!({ "key": key }).to_string()).await;
+    }
+    secured.server_context.observations().sample_revision(quorate_core::types::Revision(4), true);
+    write("/v3/kv/deleterange", r#"{"key":"AA==","range_end":"AA=="}"#).await;
+    for (request, keys, revision) in [("", 2, 5), (r#"{"revision":4}"#, 2, 3), (r#"{"revision":2}"#, 1, 2)] {
+        let (_, found) = call(&secured, &secured.alice, "past", request).await;
+        let [child] = &found["children"].as_array().unwrap()[..] else { panic!("{found}") };
+        let shown = json!([child["path"], child["keys"], child["newest"]["revision"]]);
+        assert_eq!(shown, json!(["YS8=", keys, revision]));
+        assert_eq!(child["newest"]["time"]["after_ms"].is_null(), revision <= 4);
+    }
+    write("/v3/kv/compaction", r#"{"revision":5}"#).await;
+    assert_eq!(call(&secured, &secured.alice, "past", "").await.1["children"], json!([]));
+    let (_, error) = call(&secured, &secured.alice, "past", r#"{"revision":4}"#).await;
+    assert!(error["message"].as_str().unwrap().ends_with("has been compacted"), "{error}");
 }
 
 #[actix_rt::test]

@@ -41,7 +41,7 @@ pub struct QueuedKey {
     pub key: Bytes,
     pub lease: LeaseId,
     pub created: Revision,
-    /// The candidates of an election have values; the clients of a lock have none.
+    /// The candidates of an election have values; etcd's clients of a lock have none.
     pub has_value: bool,
 }
 

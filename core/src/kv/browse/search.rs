@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 /// A slice ends with the key or row at which its work reaches this number of bytes.
 pub(crate) const SLICE_BYTES: usize = 4 << 20;
 /// The work of visiting a key in the index, or of reading a row, in addition to its bytes.
-const KEY_WORK_BYTES: usize = 32;
+pub(super) const KEY_WORK_BYTES: usize = 32;
 const ROW_WORK_BYTES: usize = 256;
 /// Reading one row by its key costs about as much as scanning this many.
 const SCANNED_ROWS_PER_READ: u64 = 4;
@@ -29,6 +29,8 @@ const SCANNED_ROWS_PER_READ: u64 = 4;
 const VALUES_AT_ONCE: usize = 64;
 /// Bytes of a value that are returned, of which a quarter lies before the match.
 const EXCERPT_BYTES: usize = 160;
+/// Bytes at the start of a value that are returned.
+const HEAD_BYTES: usize = 64;
 
 /// The place at which a search continues. A forged cursor is harmless, so clients may hold it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -51,6 +53,8 @@ pub struct Match {
     pub key: Bytes,
     /// The part of the value around the match; empty if only the key matches.
     pub excerpt: Bytes,
+    /// The start of the value, which shows its format; empty if the search has not read the value.
+    pub head: Bytes,
 }
 
 /// The result of one call of [`View::search`].
@@ -138,7 +142,7 @@ impl<R: StateReader> Search<'_, R> {
                     self.work += ROW_WORK_BYTES * SCANNED_ROWS_PER_READ as usize + version.length as usize;
                     unread.push((record, version));
                 } else {
-                    self.add(key, &[]);
+                    self.add(key, &[], &[]);
                 }
                 if unread.len() == VALUES_AT_ONCE {
                     self.visit_all(&core::mem::take(&mut unread))?;
@@ -188,14 +192,18 @@ impl<R: StateReader> Search<'_, R> {
         let seen = self.store.index.get(row.key).and_then(|record| record.live_at(self.revision));
         if seen.is_some_and(|version| version.id.main == row.modified) {
             let rest = at.map_or(&[][..], |at| &row.value[at.saturating_sub(EXCERPT_BYTES / 4)..]);
-            self.add(row.key, &rest[..rest.len().min(EXCERPT_BYTES)]);
+            self.add(row.key, &rest[..rest.len().min(EXCERPT_BYTES)], row.value);
         }
     }
 
-    fn add(&mut self, key: &[u8], excerpt: &[u8]) {
+    fn add(&mut self, key: &[u8], excerpt: &[u8], value: &[u8]) {
         self.key_bytes += key.len();
-        self.matches
-            .push(Match { key: Bytes::copy_from_slice(key), excerpt: Bytes::copy_from_slice(excerpt) });
+        let head = Bytes::copy_from_slice(&value[..value.len().min(HEAD_BYTES)]);
+        self.matches.push(Match {
+            key: Bytes::copy_from_slice(key),
+            excerpt: Bytes::copy_from_slice(excerpt),
+            head,
+        });
     }
 
     /// `unread`: keys that may still become matches.
