@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { dialog, follow, go, inspect, open, press, sees } from './browser.js';
 import { config } from './data.js';
-import { base64, call, get, put, until } from './members.js';
+import { base64, call, get, put, putAll, until } from './members.js';
 
 const value = (page) => page.getByRole('group', { name: 'Value', exact: true }).innerText();
 const changed = (place) => place.locator('del, ins').allTextContents();
@@ -89,12 +89,73 @@ export const claims = {
       'image: nginx:1.29',
       'containerPort: 8080',
       'memory: "256Mi"',
-      'field 36:\n    field 1: linux',
+      'os:\n    name: linux',
       'phase: Running',
     ]) {
       assert.ok((await value(page)).includes(line), line);
     }
     await inspect(page, 'kubernetes');
+  },
+
+  async 'a search and a watch decode Kubernetes objects, and a Secret is hidden until a click'() {
+    const key = '/registry/secrets/shop/db';
+    const start = 'k8s\0\n\x0c\n\x02v1\x12\x06Secret\x12\x1b\n\n\n\x02db\x1a\x04shop\x12\r\n\x02pw\x12\x07';
+    const { header } = await put(key, `${start}sesame1`);
+    await put(key, `${start}sesame2`);
+    const page = await open('keys?prefix=/registry/&find=nginx:&values=1');
+    await sees(page, 'Pod shop/web-0 · image: nginx:1.29');
+    for (const [path, text] of [
+      ['keys?prefix=/registry/&find=sesa&values=1', 'Secret (hidden)'],
+      [`key?key=${key}`, 'From revision'],
+      [`watch?prefix=/registry/&from=${Number(header.revision) + 1}`, 'Secret shop/db (hidden)'],
+    ]) {
+      await go(page, path);
+      await sees(page, text);
+      assert.doesNotMatch(await page.content(), /sesame/, path);
+    }
+    await press(page, 'View');
+    await press(dialog(page), 'Show the Secret');
+    await sees(dialog(page), 'sesame2');
+    assert.deepEqual(await changed(dialog(page)), ['-   pw: sesame1', '+   pw: sesame2']);
+    await call('v3/kv/deleterange', { key: base64(key) });
+  },
+
+  async 'a deleted folder is found and restored, and newer values only with consent'() {
+    const range = { key: base64('/lost/'), range_end: base64('/lost0') };
+    await putAll(Array.from({ length: 150 }, (_, at) => [`/lost/shop/${at}`, 'old']));
+    const { ID } = await call('v3/lease/grant', { TTL: 3600 });
+    await put('/lost/shop/session', 'old', ID);
+    await call('v3/kv/deleterange', range);
+    await call('v3/lease/revoke', { ID });
+    const page = await open('keys?prefix=/lost/');
+    await follow(page, 'Deleted');
+    await sees(page, '151 keys');
+    await sees(page, /(about|between) \d/);
+    await follow(page, 'Before the deletion');
+    await sees(page, 'This is the folder at revision');
+    const past = new URL(page.url()).hash.slice(2);
+    await press(page, 'Restore');
+    await sees(dialog(page), '150 keys will be written');
+    await put('/lost/shop/0', 'newer');
+    await press(dialog(page), 'Restore');
+    await sees(dialog(page), 'A key was written after this preview');
+    await press(dialog(page), 'Cancel');
+    await press(page, 'Restore');
+    await sees(dialog(page), '150 deleted, 1 changed');
+    await inspect(page, 'restore');
+    await press(dialog(page), 'Restore');
+    await sees(page, /^150 keys, /);
+    const values = () => Promise.all(['0', '99', 'session'].map((name) => get(`/lost/shop/${name}`)));
+    assert.deepEqual(await values(), ['newer', 'old', undefined]);
+
+    await go(page, past);
+    await press(page, 'Restore');
+    for (const label of ['Also overwrite 1 newer value', 'Also restore 1 key'])
+      await page.getByLabel(label).check();
+    await press(dialog(page), 'Restore');
+    await sees(page, /^151 keys, /);
+    assert.deepEqual(await values(), ['old', 'old', 'old']);
+    await call('v3/kv/deleterange', range);
   },
 
   async 'an edit shows its difference, and a conflict saves nothing until the user overwrites'() {

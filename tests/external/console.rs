@@ -25,6 +25,13 @@ fn the_scripts_for_browsers_are_typed_and_formatted() -> Result<()> {
         .map(drop)
 }
 
+#[test]
+fn every_kind_of_kubernetes_is_decoded_to_its_json() -> Result<()> {
+    let mut node = Command::new("node");
+    programs::output(node.arg("kubernetes-fixtures.js").arg(programs::workspace()).current_dir(install()?))
+        .map(drop)
+}
+
 /// The claims run in one browser and in order, because later ones use the keys and users of earlier ones.
 #[tokio::test]
 async fn every_page_works_in_a_browser() -> Result<()> {

@@ -2,6 +2,7 @@
 
 import { h } from './dom.js';
 import { count } from './format.js';
+import { reveal } from './reveal.js';
 import { comparable } from './value.js';
 import { empty } from './widgets.js';
 
@@ -41,6 +42,11 @@ function compare(before, after) {
 /** `null` is a key that does not exist. @param {Bytes | null} before @param {Bytes | null} after */
 export function diff(before, after) {
   if (before === after) return empty('No difference', 'The two values are equal.');
+  return reveal([before, after], () => changedLines(before, after));
+}
+
+/** @param {Bytes | null} before @param {Bytes | null} after */
+function changedLines(before, after) {
   const [a, b] = comparable(before, after).map((text) => (text === null ? [] : text.split('\n')));
   const lines = compare(a, b);
   const isNear = (/** @type {number} */ at) =>

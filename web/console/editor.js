@@ -5,6 +5,7 @@ import { isUnchanged, post } from './api.js';
 import { diff } from './diff.js';
 import { h } from './dom.js';
 import { fromText, hexByte, number, printable, toText } from './format.js';
+import { reveal } from './reveal.js';
 import { ask, attempt, button, callout, code, field, notify } from './widgets.js';
 
 /** `null` if the key does not exist. @param {KeyValue | undefined} stored */
@@ -100,7 +101,7 @@ export function editor(key, stored, close) {
   return h(
     'div',
     { class: 'stack' },
-    field(text === null ? 'Value in hexadecimal' : 'Value', area),
+    reveal([before], () => field(text === null ? 'Value in hexadecimal' : 'Value', area)),
     h('div', { class: 'actions' }, button('Review and save', review, 'primary'), button('Discard', close)),
   );
 }

@@ -7,6 +7,8 @@ export const NO_MEMBER = '0';
 /** Bytes that become a string with one call; a call with millions of arguments would fail. */
 const PIECE_BYTES = 8192;
 const PREVIEW_BYTES = 120;
+/** A period up to this length is shown as one time. */
+const ROUGH_MS = 5000;
 
 /** @param {Bytes} bytes */
 export function toArray(bytes) {
@@ -108,6 +110,22 @@ export function clock(ms) {
   const date = new Date(ms);
   const isToday = date.toDateString() === new Date().toDateString();
   return isToday ? date.toLocaleTimeString('sv') : date.toLocaleString('sv');
+}
+
+/** @param {Period} period */
+export function roughTime({ after_ms, before_ms }) {
+  if (after_ms === null) return `before ${clock(before_ms + 999)}`;
+  if (before_ms - after_ms <= ROUGH_MS) return `about ${clock((after_ms + before_ms) / 2)}`;
+  return `between ${clock(after_ms)} and ${clock(before_ms + 999)}`;
+}
+
+/** @param {Period} period @param {number} nowMs On the clock of the member. */
+export function roughAge({ after_ms, before_ms }, nowMs) {
+  const since = (/** @type {number} */ ms) =>
+    nowMs - ms < 1000 ? '0 s' : duration(Math.floor((nowMs - ms) / 1000) * 1000);
+  if (after_ms === null) return `more than ${since(before_ms)}`;
+  const [least, most] = [since(before_ms), since(after_ms)];
+  return before_ms - after_ms <= ROUGH_MS || least === most ? `about ${least}` : `${least} to ${most}`;
 }
 
 /** A lease ID in hexadecimal, as etcdctl prints it. @param {string} decimal */

@@ -1,18 +1,43 @@
 // The search on the server. It asks for one slice after the other, until the user cancels or enough is found.
 
-import { post } from './api.js';
+import { post, read } from './api.js';
 import { fill, h } from './dom.js';
 import { excerpt, number, printable } from './format.js';
+import { isKubernetes, isSecret, oneLine } from './kubernetes.js';
+import { loadSchema, objectOf } from './reveal.js';
+import { yaml } from './value.js';
 import { button, empty, keyLink, problem } from './widgets.js';
 
 /** The search pauses after this many new matches. */
 const MATCHES_AT_ONCE = 200;
+/** Characters of a decoded line that are shown on each side of a match. */
+const CONTEXT_CHARACTERS = 80;
+
+/** Finds the text as the server does. @param {string} shown @param {string} text */
+const position = (shown, text) =>
+  (/[A-Z]/.test(text) ? shown : shown.replace(/[A-Z]/g, (letter) => letter.toLowerCase())).indexOf(text);
+
+/**
+ * The name of a Kubernetes object, and its first field that has the text.
+ * @param {{key: string, revision: number}} range
+ * @param {string} text
+ * @param {AbortSignal} signal
+ */
+async function decodedExcerpt(range, text, signal) {
+  const bytes = atob((await read(range, signal)).kvs?.[0].value ?? '');
+  await loadSchema();
+  const line = yaml(objectOf(bytes) ?? '')
+    .find((line) => position(line, text) >= 0)
+    ?.trim();
+  if (!line) return oneLine(bytes);
+  const at = position(line, text);
+  const part = line.slice(Math.max(0, at - CONTEXT_CHARACTERS), at + text.length + CONTEXT_CHARACTERS);
+  return [oneLine(bytes), ' · ', marked(part, text)];
+}
 
 /** Marks the first place that has the text. @param {string} shown @param {string} text */
 function marked(shown, text) {
-  const at = shown
-    .replace(/[A-Z]/g, (letter) => (/[A-Z]/.test(text) ? letter : letter.toLowerCase()))
-    .indexOf(text);
+  const at = position(shown, text);
   const end = at + text.length;
   return at < 0 ? shown : [shown.slice(0, at), h('mark', {}, shown.slice(at, end)), shown.slice(end)];
 }
@@ -31,16 +56,25 @@ export function search(page, prefix, text, inValues) {
   /** @type {Set<string>} The server may return a key twice. */ const found = new Set();
   /** @type {string | null} */ let cursor = null;
   let [running, total] = [new AbortController(), 0];
+  /** Objects are read one at a time, because each may be large. */
+  let decoding = Promise.resolve();
 
-  /** @param {{key: string, excerpt: string}} match */
-  const add = (match) => {
+  /** @param {Match} match @param {number} revision */
+  const add = (match, revision) => {
     const { key } = match;
     if (found.has(key)) return;
     found.add(key);
     const name = keyLink(atob(key));
     fill(name, marked(printable(atob(key)), text));
-    const value = excerpt(atob(match.excerpt));
-    list.append(h('li', {}, name, value && h('div', { class: 'mono muted' }, marked(value, text))));
+    const [head, value] = [atob(match.head), h('div', { class: 'mono muted' })];
+    list.append(h('li', {}, name, match.excerpt && value));
+    if (!match.excerpt) return;
+    if (isSecret(head)) return fill(value, 'Secret (hidden)');
+    if (!isKubernetes(head)) return fill(value, marked(excerpt(atob(match.excerpt)), text));
+    fill(value, 'Kubernetes object');
+    decoding = decoding
+      .then(async () => fill(value, await decodedExcerpt({ key, revision }, text, page.signal)))
+      .catch((error) => fill(value, `This Kubernetes object could not be read: ${error.message}`));
   };
 
   const run = async () => {
@@ -54,7 +88,7 @@ export function search(page, prefix, text, inValues) {
       while (found.size < wanted) {
         const request = { text, prefix: btoa(prefix), in_values: inValues, cursor };
         const slice = await post('console/api/search', request, signal);
-        slice.matches.forEach(add);
+        slice.matches.forEach((match) => add(match, slice.revision));
         total = Math.max(total, slice.remaining + 1);
         progress.value = Math.max(progress.value, 1 - slice.remaining / total);
         cursor = slice.cursor;

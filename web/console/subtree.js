@@ -1,8 +1,8 @@
-// Export, import and deletion of all keys with a prefix. Each shows a preview first, and changes only keys
-// that are still as the preview has shown them.
+// Export, import, deletion and restoration of all keys with a prefix. Each shows a preview first, and changes
+// only keys that are still as the preview has shown them.
 
 import { isUnchanged, post, read } from './api.js';
-import { h } from './dom.js';
+import { fill, h } from './dom.js';
 import { count, number, printable, size, withPrefix } from './format.js';
 import { ask, badge, callout, code, notify } from './widgets.js';
 
@@ -43,6 +43,23 @@ async function survey(prefix) {
   return { ...found, preview: [summary, keyList(names, found.keys)] };
 }
 
+/**
+ * The keys with a prefix at one revision, in pages of about `PAGE_BYTES`.
+ * @param {Bytes} prefix
+ * @param {number} revision
+ * @param {AbortSignal} [signal]
+ */
+async function* pagesAt(prefix, revision, signal) {
+  for (const range = { ...withPrefix(prefix), revision, limit: 4 }; ;) {
+    const { kvs = [], more } = await read(range, signal);
+    const bytes = kvs.reduce((sum, { key, value = '' }) => sum + ((key.length + value.length) * 3) / 4, 0);
+    yield { kvs, bytes };
+    if (!more) return;
+    range.key = btoa(`${atob(kvs.at(-1)?.key ?? '')}\0`);
+    range.limit = Math.min(PAGE_KEYS_MAX, 4 * range.limit, Math.ceil((PAGE_BYTES * kvs.length) / bytes));
+  }
+}
+
 /** Saves the keys of one revision in the format of `etcdctl get --write-out json`. @param {Bytes} prefix */
 export async function exportKeys(prefix) {
   const { revision, keys, bytes, preview } = await survey(prefix);
@@ -58,13 +75,10 @@ export async function exportKeys(prefix) {
   }
   const progress = h('progress', { 'aria-label': 'Exported', max: keys, value: 0 });
   const act = async () => {
-    const limit = Math.min(PAGE_KEYS_MAX, Math.ceil((PAGE_BYTES * keys) / bytes) || 1);
-    const [range, pages] = [{ ...withPrefix(prefix), revision, limit }, /** @type {string[]} */ ([])];
-    for (let more = true; more;) {
-      const { kvs = [], more: hasMore = false } = await read(range);
+    const pages = [];
+    for await (const { kvs } of pagesAt(prefix, revision)) {
       pages.push(...kvs.map(({ key, value }) => JSON.stringify({ key, value })));
-      range.key = btoa(`${atob(kvs.at(-1)?.key ?? '')}\0`);
-      [more, progress.value] = [hasMore, pages.length];
+      progress.value = pages.length;
     }
     const file = new Blob([`{"header":{"revision":${revision}},"kvs":[\n`, pages.join(',\n'), '\n]}\n']);
     const href = URL.createObjectURL(file);
@@ -131,6 +145,124 @@ function batches(keys, { max_txn_ops, max_request_bytes }) {
 }
 
 /**
+ * Writes keys that are still as in `stored`. A second call continues after the keys that `progress` counts.
+ * @param {Imported[]} keys
+ * @param {Session} session
+ * @param {HTMLProgressElement} progress
+ * @param {'Imported' | 'Restored'} verb
+ * @param {string} nextStep
+ */
+async function write(keys, session, progress, verb, nextStep) {
+  const stop = (/** @type {string} */ reason) => {
+    const done = `At least ${number(progress.value)} of ${count(keys.length, 'key')} were ${verb.toLowerCase()}`;
+    throw new Error(`${reason}. ${done}. ${nextStep} to add the remaining keys.`);
+  };
+  for (const batch of batches(keys.slice(progress.value), session)) {
+    const compare = batch.map(({ key, stored }) => isUnchanged(key, stored?.mod_revision ?? '0'));
+    const success = batch.map(({ key, value, stored }) => ({
+      request_put: { key, value, ignore_lease: Boolean(stored) },
+    }));
+    const { succeeded } = await post('v3/kv/txn', { compare, success }).catch((error) => stop(error.message));
+    if (!succeeded) stop('A key was written after this preview');
+    progress.value += batch.length;
+  }
+  notify(`${verb} ${count(keys.length, 'key')}.`);
+}
+
+/**
+ * The keys of a revision that are deleted or different now. All values are read before the first write, so a
+ * compaction cannot stop a restoration halfway.
+ * @param {Bytes} prefix
+ * @param {number} revision
+ * @param {AbortSignal} signal
+ */
+async function lostSince(prefix, revision, signal) {
+  /** @type {Map<string, Imported & {lease?: string}>} */
+  const lost = new Map();
+  let total = 0;
+  for await (const { kvs, bytes } of pagesAt(prefix, revision, signal)) {
+    if ((total += bytes) > FILE_BYTES_MAX) {
+      throw new Error(
+        `This folder had more than ${size(FILE_BYTES_MAX)}, the limit for a browser. ` +
+          'Restore its subfolders one by one.',
+      );
+    }
+    kvs.forEach(({ key, value = '', lease }) => lost.set(key, { key, value, lease }));
+    notify(`Comparing ${count(lost.size, 'key')} with the store…`);
+  }
+  const all = lost.size;
+  const { header } = await post('v3/kv/range', { ...withPrefix(prefix), count_only: true }, signal);
+  for await (const { kvs } of pagesAt(prefix, Number(header.revision), signal)) {
+    for (const { key, value = '', mod_revision } of kvs) {
+      const old = lost.get(key);
+      if (old?.value === value) lost.delete(key);
+      else if (old) old.stored = { key, mod_revision };
+    }
+  }
+  return { lost: [...lost.values()], equal: all - lost.size };
+}
+
+/**
+ * Restores deleted keys. Keys with a newer value, and keys that had a lease, need the user's consent.
+ * @param {Page} page
+ * @param {Bytes} prefix
+ * @param {number} revision
+ */
+export async function restoreKeys({ session, signal }, prefix, revision) {
+  const { lost, equal } = await lostSince(prefix, revision, signal);
+  const changed = lost.filter(({ stored }) => stored).length;
+  const leased = lost.filter(({ stored, lease }) => !stored && lease).length;
+  const [overwrites, revives] = [0, 1].map(() => h('input', { type: 'checkbox', onchange: () => show() }));
+  const chosen = () =>
+    lost.filter(({ stored, lease }) => (stored ? overwrites.checked : !lease || revives.checked));
+  const [list, progress] = [
+    h('div', { class: 'stack' }),
+    h('progress', { 'aria-label': 'Restored', value: 0 }),
+  ];
+  const show = () => {
+    const keys = chosen().sort((a, b) => Number(!a.stored) - Number(!b.stored));
+    const named = keys
+      .slice(0, KEYS_NAMED_MAX)
+      .map(({ key, stored }) => [
+        stored ? badge('warn', 'overwrite') : badge('good', 'restore'),
+        ' ',
+        printable(atob(key)),
+      ]);
+    progress.max = keys.length || 1;
+    fill(
+      list,
+      h('p', { role: 'status' }, `${count(keys.length, 'key')} will be written.`),
+      keys.length > 0 && keyList(named, keys.length),
+    );
+  };
+  show();
+  const act = () => {
+    overwrites.disabled = revives.disabled = true;
+    return write(chosen(), session, progress, 'Restored', 'Open a new preview');
+  };
+  const body = [
+    h(
+      'p',
+      {},
+      h('strong', {}, `${number(lost.length - changed)} deleted, ${number(changed)} changed`),
+      `, ${number(equal)} equal. Keys that were added later are kept.`,
+    ),
+    changed > 0 &&
+      h('label', { class: 'check' }, overwrites, `Also overwrite ${count(changed, 'newer value')}`),
+    leased > 0 &&
+      h(
+        'label',
+        { class: 'check' },
+        revives,
+        `Also restore ${count(leased, 'key')} that had a lease. Such keys will never expire, and may block a lock.`,
+      ),
+    lost.length > 0 && [list, progress],
+  ];
+  const confirm = lost.length > 0 ? 'Restore' : undefined;
+  return ask({ title: `Restore the keys of revision ${number(revision)}`, body, confirm, act });
+}
+
+/**
  * Imports the keys of a file that have the prefix.
  * @param {Bytes} prefix
  * @param {File} file
@@ -152,24 +284,7 @@ export async function importKeys(prefix, file, session) {
   const added = changed.filter(({ stored }) => !stored).length;
   const emptied = changed.filter(({ value, stored }) => stored && !value).length;
   const progress = h('progress', { 'aria-label': 'Imported', max: changed.length || 1, value: 0 });
-  const pending = batches(changed, session);
-  const act = async () => {
-    for (; pending.length > 0; progress.value += pending.shift()?.length ?? 0) {
-      const compare = pending[0].map(({ key, stored }) => isUnchanged(key, stored?.mod_revision ?? '0'));
-      const success = pending[0].map(({ key, value, stored }) => ({
-        request_put: { key, value, ignore_lease: Boolean(stored) },
-      }));
-      const stop = (/** @type {string} */ reason) => {
-        const done = `At least ${number(progress.value)} of ${count(changed.length, 'key')} were imported`;
-        throw new Error(`${reason}. ${done}. Import the file again to add the remaining keys.`);
-      };
-      const { succeeded } = await post('v3/kv/txn', { compare, success }).catch((error) =>
-        stop(error.message),
-      );
-      if (!succeeded) stop('A key was written after this preview');
-    }
-    notify(`Imported ${count(changed.length, 'key')}.`);
-  };
+  const act = () => write(changed, session, progress, 'Imported', 'Import the file again');
   const named = changed
     .slice(0, KEYS_NAMED_MAX)
     .map(({ key, stored }) => [

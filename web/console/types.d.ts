@@ -76,8 +76,29 @@ type Child =
   | { prefix: string; keys: number; bytes: number }
   | { key: string; bytes: number; mod_revision: number; lease: string };
 
-interface Change {
+interface Period {
+  after_ms: number | null;
+  before_ms: number;
+}
+interface Moment {
   revision: number;
+  time: Period;
+}
+interface PastChild {
+  path: string;
+  is_folder: boolean;
+  keys: number;
+  bytes: number;
+  oldest: Moment;
+  newest: Moment;
+}
+interface Match {
+  key: string;
+  excerpt: string;
+  head: string;
+}
+
+interface Change extends Moment {
   version: number;
   bytes: number;
   lease: string;
@@ -93,6 +114,7 @@ interface QueuedKey {
   key: string;
   lease: string;
   create_revision: number;
+  time: Period;
   has_value: boolean;
 }
 interface LockQueue {
@@ -181,15 +203,17 @@ interface Responses {
     children: Child[];
     next: string | null;
   };
-  'console/api/history': { compact_revision: number; changes: Change[]; next: number | null };
-  'console/api/search': {
-    revision: number;
-    matches: { key: string; excerpt: string }[];
-    remaining: number;
-    cursor: string | null;
+  'console/api/past': {
+    time: Period;
+    compact_revision: number;
+    is_complete: boolean;
+    children: PastChild[];
+    next: string | null;
   };
+  'console/api/history': { compact_revision: number; changes: Change[]; next: number | null };
+  'console/api/search': { revision: number; matches: Match[]; remaining: number; cursor: string | null };
   'console/api/leases': { leases: Lease[]; next: string | null };
-  'console/api/locks': { locks: LockQueue[]; is_cut: boolean };
+  'console/api/locks': { now_ms: number; locks: LockQueue[]; is_cut: boolean };
   'console/api/users': {
     users: { name: string; roles: string[]; has_password: boolean }[];
     roles: { name: string; permissions: Permission[] }[];

@@ -2,7 +2,7 @@
 
 import { fill, h } from './dom.js';
 import { hexByte, size, toText } from './format.js';
-import { decodeKubernetes } from './kubernetes.js';
+import { objectOf, reveal } from './reveal.js';
 import { button, muted } from './widgets.js';
 
 /** Above this size, text is not coloured and the hexadecimal view is truncated. */
@@ -67,7 +67,7 @@ const isNested = (value) =>
   typeof value === 'object' && value !== null && !(value instanceof Literal) && Object.keys(value).length > 0;
 
 /** @param {unknown} value @returns {string[]} */
-function yaml(value) {
+export function yaml(value) {
   if (!isNested(value)) return [scalar(value)];
   if (Array.isArray(value))
     return value.flatMap((item) => yaml(item).map((line, at) => (at ? '  ' : '- ') + line));
@@ -101,7 +101,7 @@ function coloured(text) {
 
 /** The forms in which a value can be read, the best one first. @param {Bytes} bytes */
 function forms(bytes) {
-  const [text, object] = [toText(bytes), decodeKubernetes(bytes)];
+  const [text, object] = [toText(bytes), objectOf(bytes)];
   const tokens = jsonTokens(text);
   /** @type {Map<string, () => string>} */
   const found = new Map();
@@ -130,7 +130,10 @@ export function comparable(before, after) {
 }
 
 /** @param {Bytes} bytes */
-export function viewer(bytes) {
+export const viewer = (bytes) => reveal([bytes], () => formTabs(bytes));
+
+/** @param {Bytes} bytes */
+function formTabs(bytes) {
   if (!bytes) return h('p', { class: 'muted' }, 'The value is empty.');
   const content = h('pre', { tabindex: 0, role: 'group', 'aria-label': 'Value' });
   const buttons = [...forms(bytes)].map(([name, text]) =>

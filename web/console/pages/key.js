@@ -4,7 +4,7 @@ import { post, read } from '../api.js';
 import { diff } from '../diff.js';
 import { fill, h } from '../dom.js';
 import { change, editor, valueOf } from '../editor.js';
-import { leaseId, link, number, parseKey, printable, size } from '../format.js';
+import { leaseId, link, number, parseKey, printable, roughTime, size } from '../format.js';
 import { breadcrumbs } from '../tree.js';
 import { viewer } from '../value.js';
 import {
@@ -27,6 +27,7 @@ import { remaining, remainingOf } from './leases.js';
 export function key(page) {
   const key = parseKey(page.params.get('key'));
   const address = link('key', { key: printable(key) });
+  const revision = Number(page.params.get('revision'));
   const actions = h('div', { class: 'actions' });
   const name = h(
     'span',
@@ -53,6 +54,11 @@ export function key(page) {
       const deleteButton = stored && button('Delete', remove, 'risky');
       fill(actions, editButton, bookmarkButton(printable(key), address), deleteButton);
       if (page.params.has('edit')) edit();
+      else if (revision > 0)
+        fill(
+          content,
+          page.load(() => earlierValue(page, key, revision, close)),
+        );
       else if (value !== null) fill(content, viewer(value));
       else fill(content, empty('This key does not exist', 'Create it with the button above.'));
       const changes = section(
@@ -61,6 +67,16 @@ export function key(page) {
       );
       return [page.live(() => summary(page, key, stored)), content, changes];
     }),
+  ];
+}
+
+/** @param {Page} page @param {Bytes} key @param {number} revision @param {() => void} close */
+async function earlierValue(page, key, revision, close) {
+  const value = valueOf((await read({ key: btoa(key), revision }, page.signal)).kvs?.[0]);
+  const title = `${value === null ? 'This key did not exist' : 'This is the value'} at revision ${number(revision)}`;
+  return [
+    callout('warn', title, h('div', { class: 'actions' }, button('Show the newest state', close))),
+    value !== null && viewer(value),
   ];
 }
 
@@ -155,7 +171,7 @@ async function historyOf(page, key, stored) {
       table(
         ['Revision', 'Change', 'From', 'To', 'Value'],
         changes.map((old) => [
-          number(old.revision),
+          [number(old.revision), h('div', { class: 'muted' }, roughTime(old.time))],
           old.version === 0
             ? badge('bad', 'deleted')
             : old.version === 1

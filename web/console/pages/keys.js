@@ -3,8 +3,9 @@
 import { post } from '../api.js';
 import { fill, h } from '../dom.js';
 import { count, link, number, parseKey, printable, size } from '../format.js';
+import { deletedKeys, folderAt } from '../past.js';
 import { search } from '../search.js';
-import { deleteKeys, exportKeys, importKeys } from '../subtree.js';
+import { deleteKeys, exportKeys, importKeys, restoreKeys } from '../subtree.js';
 import { breadcrumbs, tree } from '../tree.js';
 import {
   ask,
@@ -57,6 +58,14 @@ export function keys(page) {
     page.params.get('find'),
   ];
   const shown = printable(prefix);
+  const [revision, deleted] = [Number(page.params.get('revision')), page.params.has('deleted')];
+  const at = revision > 0 && `${revision}`;
+  const sameView = (/** @type {Bytes} */ path) =>
+    link('keys', { prefix: printable(path), revision: at, deleted: deleted && '1' });
+  const content = () => {
+    if (deleted) return deletedKeys(page, prefix);
+    return at ? folderAt(page, prefix, flat, revision) : folder(page, prefix, flat);
+  };
   const marks = h('div', { class: 'chips' });
   const showMarks = () =>
     fill(
@@ -72,30 +81,54 @@ export function keys(page) {
     else location.hash = address;
   };
   return [
-    heading('Keys', '', actions(page, prefix)),
-    form(
-      find,
-      field(prefix ? 'Search in this folder' : 'Search in all keys', wanted),
-      h('label', { class: 'check' }, inValues, 'Also in values'),
-      h('button', {}, 'Search'),
-    ),
+    heading('Keys', '', at ? pastActions(page, prefix, revision) : actions(page, prefix)),
+    !at &&
+      !deleted &&
+      form(
+        find,
+        field(prefix ? 'Search in this folder' : 'Search in all keys', wanted),
+        h('label', { class: 'check' }, inValues, 'Also in values'),
+        h('button', {}, 'Search'),
+      ),
     marks,
     h(
       'div',
       { class: 'spread' },
-      breadcrumbs(prefix, folderLink, printable),
+      breadcrumbs(prefix, sameView, printable),
       h(
         'div',
         { class: 'actions' },
         prefix && bookmarkButton(shown, folderLink(prefix), showMarks),
+        button('At revision…', () => chooseRevision(prefix, at || '')),
         tabs('View', [
-          ['Tree', folderLink(prefix), !flat && !text],
-          ['Flat', link('keys', { prefix: shown, flat: '1' }), flat && !text],
+          ['Tree', link('keys', { prefix: shown, revision: at }), !flat && !text && !deleted],
+          ['Flat', link('keys', { prefix: shown, flat: '1', revision: at }), flat && !text],
+          ['Deleted', link('keys', { prefix: shown, deleted: '1' }), deleted],
         ]),
       ),
     ),
-    text ? search(page, prefix, text, inValues.checked) : page.load(() => folder(page, prefix, flat)),
+    text ? search(page, prefix, text, inValues.checked) : page.load(content),
   ];
+}
+
+/** @param {Bytes} prefix @param {string} value */
+function chooseRevision(prefix, value) {
+  const revision = input({ inputmode: 'numeric', pattern: '[0-9,]*', placeholder: 'newest', value });
+  const act = () => {
+    location.hash = link('keys', { prefix: printable(prefix), revision: revision.value.replaceAll(',', '') });
+  };
+  ask({ title: 'View this folder as it was', body: field('Revision', revision), confirm: 'View', act });
+}
+
+/** @param {Page} page @param {Bytes} prefix @param {number} revision */
+function pastActions(page, prefix, revision) {
+  const restore = attempt(async () => {
+    control.disabled = true;
+    const isDone = await restoreKeys(page, prefix, revision).finally(() => (control.disabled = false));
+    if (isDone) location.hash = folderLink(prefix);
+  });
+  const control = button('Restore', restore, 'primary');
+  return [control, h('a', { class: 'button', href: folderLink(prefix) }, 'Show the newest state')];
 }
 
 /** @param {Page} page @param {Bytes} prefix */

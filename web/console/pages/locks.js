@@ -1,8 +1,10 @@
 // Locks and elections. Both are queues of keys; the candidates of an election have values.
+// The key of a lock has no value, or the description that `quorate lock` gives of itself.
 
 import { post } from '../api.js';
 import { h } from '../dom.js';
-import { leaseId, link, number, parseKey, preview, printable } from '../format.js';
+import { leaseId, link, number, parseKey, printable, roughAge, toText } from '../format.js';
+import { oneLine } from '../kubernetes.js';
 import {
   badge,
   callout,
@@ -53,9 +55,15 @@ function queuesOf(page, kind) {
     location.hash = link(kind.name, { prefix: prefix.value });
   };
   const list = page.live(async () => {
-    const { locks, is_cut } = await post('console/api/locks', request, page.signal);
-    const queues = locks.filter(({ keys }) => Boolean(keys[0]?.has_value) === kind.hasValues);
-    const values = await valuesOf(kind.hasValues ? queues : [], page);
+    const { locks, is_cut, now_ms } = await post('console/api/locks', request, page.signal);
+    const values = await valuesOf(locks, page);
+    const valueOf = (/** @type {QueuedKey} */ { key }) => values.get(key) ?? '';
+    const isCandidate = (/** @type {QueuedKey} */ key) => valueOf(key) !== '' && !processOf(valueOf(key));
+    // A key with a value may have been deleted between the two requests.
+    const isKnown = (/** @type {QueuedKey} */ key) => !key.has_value || values.has(key.key);
+    const queues = locks.filter(
+      ({ keys }) => keys.some(isKnown) && keys.some(isCandidate) === kind.hasValues,
+    );
     return [
       is_cut && callout('warn', 'The list is incomplete', 'Enter the start of a name to narrow the list.'),
       queues.length === 0 &&
@@ -68,12 +76,13 @@ function queuesOf(page, kind) {
       queues.map((queue) =>
         section(h('span', { class: 'mono' }, printable(atob(queue.name))), [
           table(
-            ['Place', kind.hasValues ? 'Value' : 'Fencing token', 'Lease', 'Action'],
+            ['Place', kind.hasValues ? 'Value' : 'Client', 'Age', 'Fencing token', 'Lease', 'Action'],
             queue.keys.map((key, at) => [
               at ? muted(`waits as no. ${at}`) : badge('good', kind.first),
-              kind.hasValues
-                ? h('span', { class: 'mono' }, values.get(key.key))
-                : number(key.create_revision),
+              processOf(valueOf(key)) ??
+                (valueOf(key) ? h('span', { class: 'mono' }, oneLine(valueOf(key))) : muted('unknown')),
+              roughAge(key.time, now_ms),
+              number(key.create_revision),
               [
                 keyLink(atob(key.key), leaseId(key.lease)),
                 at === 0 && muted(' · ', remaining(queue.remaining_s), ' left'),
@@ -94,9 +103,20 @@ function queuesOf(page, kind) {
   ];
 }
 
+/** The process in a value that `quorate lock` has written, or `null`. @param {Bytes} value */
+function processOf(value) {
+  if (!value.startsWith('{"quorate_lock":')) return null;
+  try {
+    const { host, pid, command } = JSON.parse(toText(value) ?? '').quorate_lock;
+    return [code(`${command ?? 'quorate lock'}`), ` on ${host}`, muted(` · PID ${pid}`)];
+  } catch {
+    return null;
+  }
+}
+
 /** @param {LockQueue[]} queues @param {Page} page */
 async function valuesOf(queues, { session, signal }) {
-  const keys = queues.flatMap((queue) => queue.keys.map(({ key }) => key));
+  const keys = queues.flatMap((queue) => queue.keys.filter((key) => key.has_value).map(({ key }) => key));
   /** @type {Map<string, string>} */
   const values = new Map();
   while (keys.length > 0) {
@@ -106,7 +126,7 @@ async function valuesOf(queues, { session, signal }) {
     const { responses = [] } = await post('v3/kv/txn', { success }, signal);
     responses
       .flatMap(({ response_range }) => response_range?.kvs ?? [])
-      .forEach(({ key, value = '' }) => values.set(key, preview(atob(value))));
+      .forEach(({ key, value = '' }) => values.set(key, atob(value)));
   }
   return values;
 }

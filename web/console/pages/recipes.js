@@ -2,7 +2,8 @@
 
 import { post, read } from '../api.js';
 import { h } from '../dom.js';
-import { count, link, number, parseKey, preview, printable, withPrefix } from '../format.js';
+import { count, link, number, parseKey, printable, withPrefix } from '../format.js';
+import { oneLine } from '../kubernetes.js';
 import { badge, code, empty, heading, keyLink, muted, section, table } from '../widgets.js';
 import { remaining, remainingOf, revokeButton } from './leases.js';
 
@@ -59,7 +60,7 @@ export function queues(page) {
         const place = atob(key).slice(`${folder}jobs/`.length);
         const lease = claims.kvs?.find((claim) => atob(claim.key) === `${folder}claims/${place}`)?.lease;
         return [
-          keyLink(atob(key), preview(atob(value)) || 'empty job'),
+          keyLink(atob(key), oneLine(atob(value)) || 'empty job'),
           number(parseInt(place, 10) || 0),
           lease
             ? [badge('good', 'claimed'), muted(' ', remaining(await remainingOf(lease, signal)), ' left')]
@@ -76,7 +77,7 @@ export function queues(page) {
         `${count(all, 'job')}, ${number(claims.count ?? 0)} claimed.`,
         condition.kvs && [
           ' Consumers wait for the condition ',
-          code(preview(atob(condition.kvs[0].value ?? ''))),
+          code(oneLine(atob(condition.kvs[0].value ?? ''))),
         ],
       ),
       all > 0 && table(['Job', 'Priority', 'State', 'Action'], rows),

@@ -1,9 +1,14 @@
 // The changes below a prefix as they happen.
 
-import { ApiError, open, post } from '../api.js';
+import { ApiError, open, post, read } from '../api.js';
+import { diff } from '../diff.js';
 import { fill, h, update } from '../dom.js';
-import { clock, link, number, parseKey, preview, printable, withPrefix } from '../format.js';
+import { valueOf } from '../editor.js';
+import { clock, link, number, parseKey, printable, withPrefix } from '../format.js';
+import { isKubernetes, isSecret, oneLine } from '../kubernetes.js';
+import { viewer } from '../value.js';
 import {
+  ask,
   badge,
   button,
   callout,
@@ -183,5 +188,25 @@ const row = ({ at, revision, isDelete, key, value }) => [
   number(revision),
   isDelete ? badge('bad', 'delete') : badge('good', 'put'),
   keyLink(key),
-  !isDelete && h('span', { class: 'mono muted' }, preview(value)),
+  !isDelete && [
+    h('span', { class: 'mono muted' }, oneLine(value)),
+    (isKubernetes(value) || isSecret(value)) && [' ', button('View', () => view(key, revision))],
+  ],
 ];
+
+/** Shows a change and the whole value, of which the page keeps only the start. @param {Bytes} key @param {number} revision */
+async function view(key, revision) {
+  const valueAt = async (/** @type {number} */ revision) =>
+    valueOf((await read({ key: btoa(key), revision })).kvs?.[0]);
+  // The revision before may be compacted.
+  const before = await valueAt(revision - 1).catch(() => null);
+  const body = await valueAt(revision).then(
+    (after) => [before !== null && diff(before, after), viewer(after ?? '')],
+    problem,
+  );
+  ask({
+    title: `Revision ${number(revision)}`,
+    body: [h('p', {}, code(printable(key))), body],
+    isWide: true,
+  });
+}

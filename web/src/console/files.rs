@@ -26,6 +26,7 @@ const FILES: &[(&str, &str)] = &files![
     "format.js",
     "icon.svg",
     "kubernetes.js",
+    "kubernetes.json",
     "pages/cluster.js",
     "pages/events.js",
     "pages/key.js",
@@ -37,6 +38,8 @@ const FILES: &[(&str, &str)] = &files![
     "pages/users.js",
     "pages/v2.js",
     "pages/watch.js",
+    "past.js",
+    "reveal.js",
     "search.js",
     "style.css",
     "subtree.js",
@@ -82,6 +85,7 @@ fn file(request: &HttpRequest, name: &str, text: &'static str) -> HttpResponse {
         .content_type(match name.rsplit('.').next() {
             Some("html") => "text/html; charset=utf-8",
             Some("css") => "text/css; charset=utf-8",
+            Some("json") => "application/json",
             Some("svg") => "image/svg+xml",
             _ => "text/javascript; charset=utf-8",
         })
