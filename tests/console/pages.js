@@ -154,7 +154,7 @@ export const claims = {
     await coordinate();
     const page = await open('locks');
     for (const [name, rows] of Object.entries({
-      locks: [/holder.* left/s, /waits as no\. 1/],
+      locks: [/holder.*sleep on \S+ · PID \d+\s+(about|.* to) \d.* left/s, /waits as no\. 1/],
       elections: [/leader.*10\.0\.0\.1/s, /waits as no\. 1.*10\.0\.0\.2/s],
       queues: [/invoice 4711.*claimed/s, /invoice 4712.*waits/s],
       services: [/10\.0\.0\.1:80\s+1\s+\d+ s/, /10\.0\.0\.2:80\s+2\s+\d+ s/],

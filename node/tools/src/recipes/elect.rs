@@ -35,7 +35,11 @@ pub struct Options {
 pub async fn run(client: &Client, Options { name, value, ttl, command }: Options) -> Outcome {
     match value {
         Some(value) => {
-            hold(client, &LockRequest { name: &name, value: &value, ttl_s: ttl, command: &command }).await
+            hold(
+                client,
+                &LockRequest { name: &name, value: &value, prints_key: false, ttl_s: ttl, command: &command },
+            )
+            .await
         }
         None => observe(client, &name).await,
     }

@@ -3,7 +3,8 @@
 use super::lock_queue::{LockRequest, hold};
 use crate::{client::Client, output::Outcome};
 use clap::Args;
-use std::ffi::OsString;
+use serde_json::json;
+use std::{ffi::OsString, path::Path};
 
 const HELP: &str = "Locks are shared with `etcdctl lock`: both commands wait in the same queue. If this \
      process is killed, its command continues without the lock: reject outdated fencing tokens where the \
@@ -25,5 +26,40 @@ pub struct Options {
 }
 
 pub async fn run(client: &Client, Options { name, ttl, command }: Options) -> Outcome {
-    hold(client, &LockRequest { name: &name, value: "", ttl_s: ttl, command: &command }).await
+    hold(
+        client,
+        &LockRequest {
+            name: &name,
+            value: &describe(&command),
+            prints_key: true,
+            ttl_s: ttl,
+            command: &command,
+        },
+    )
+    .await
+}
+
+/// The value of the queue key, for the console. etcd's clients of a lock ignore it. The arguments of the command
+/// are left out, because they may hold secrets.
+fn describe(command: &[OsString]) -> String {
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname");
+    let host = host.as_deref().map_or("an unknown host", str::trim);
+    // By mistake, the first word may be a whole command line, or an assignment such as `TOKEN=x`.
+    let first = command.first().map(|word| word.to_string_lossy()).unwrap_or_default();
+    let program =
+        first.split([' ', '\t', '\n', '=']).next().and_then(|path| Path::new(path).file_name()?.to_str());
+    json!({ "quorate_lock": { "host": host, "pid": std::process::id(), "command": program } }).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lock_names_its_program_without_arguments() {
+        for first in ["/usr/bin/dump", "dump --password a/hunter2", "dump=hunter2"] {
+            let value = describe(&[first.into(), "hunter2".into()]);
+            assert!(value.contains(r#""command":"dump""#) && !value.contains("hunter2"), "{value}");
+        }
+    }
 }

@@ -26,6 +26,8 @@ pub struct LockRequest<'a> {
     pub name: &'a str,
     /// The value of the queue key, which other clients can read.
     pub value: &'a str,
+    /// Whether an owner without a command prints its key instead of its value.
+    pub prints_key: bool,
     pub ttl_s: u32,
     /// The command to run as the owner. The variable `QUORATE_FENCING_TOKEN` has a number that increases with
     /// each owner.
@@ -51,7 +53,7 @@ async fn hold_in(client: &Client, request: &LockRequest<'_>, session: &Session) 
         code = child_process::interrupted() => return Ok(Some(ExitCode::from(code?))),
     };
     if request.command.is_empty() {
-        print_line(if request.value.is_empty() { &key } else { request.value })?;
+        print_line(if request.prints_key || request.value.is_empty() { &key } else { request.value })?;
     }
     let lost = async {
         tokio::select! {
