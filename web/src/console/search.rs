@@ -68,12 +68,10 @@ pub(super) async fn slice<B: Backend>(service: Service<B>, request: SearchReques
     if std::mem::replace(&mut turn.applied, applied) != applied {
         turn.paused_until = Some(begun + period(cpu, *PROCESSORS));
     }
-    let matches = slice
-        .matches
-        .into_iter()
-        .map(|found| {
-json!({ "key": Base64(found.key), "excerpt": Base64(found.excerpt), "head": Base64(found.head) })
-});
+    let matches = slice.matches.into_iter().map(|found| {
+        let [key, excerpt, head] = [found.key, found.excerpt, found.head].map(Base64);
+        json!({ "key": key, "excerpt": excerpt, "head": head })
+    });
     let response = json!({
         "revision": slice.revision,
         "matches": matches.collect::<Value>(),
