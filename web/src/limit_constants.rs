@@ -25,6 +25,6 @@ pub const LIMIT_CONSTANTS: &[(&str, &dyn Debug)] = quorate_core::named_constants
     crate::limits::rejections => REJECTED_CLIENTS_MAX;
     crate::observations => EVENTS_MAX;
     crate::observations::revision_times => PERIODS_MAX;
-    crate::options => METADATA_BYTES RECEIVE_OVERHEAD_BYTES SNAPSHOTS_MAX;
+    crate::options => CALLS_MIN METADATA_BYTES RECEIVE_OVERHEAD_BYTES SNAPSHOTS_MAX;
     crate::service => INLINE_BYTES INLINE_FIELDS LARGE_WRITE_BYTES PROPOSALS_MAX SLICE_BYTES UNPACED_SLICES;
 };

@@ -11,8 +11,10 @@ use v2_access::V2Access;
 
 /// Bytes by which a received message may exceed [`Options::max_request_bytes`].
 pub const RECEIVE_OVERHEAD_BYTES: usize = 512 << 10;
-/// Memory of an open RPC that is idle.
+/// Memory of an idle watch stream. Other open RPCs need less.
 pub const STREAM_BYTES: usize = 12 << 10;
+/// With any budget, a member has room for this many RPCs other than watch streams.
+pub(crate) const CALLS_MIN: usize = 4_096;
 /// A connection may open 1/N of [`Options::streams`], where N is this number.
 const CONNECTION_PART: usize = 4;
 /// Snapshots that clients may download from a member at once. Each one keeps a whole state alive, including
@@ -141,6 +143,12 @@ impl Options {
     #[must_use]
     pub fn stream_window_bytes(&self) -> usize {
         (self.streams * STREAM_BYTES / 1_024).clamp(64 << 10, 1 << 20)
+    }
+
+    /// The bytes that an RPC other than a watch stream counts for. With a small budget, a part of its memory is
+    /// outside the budget, so that [`CALLS_MIN`] of them fit.
+    pub(crate) fn call_bytes(&self) -> usize {
+        self.streams.min(CALLS_MIN) * STREAM_BYTES / CALLS_MIN
     }
 
     /// Maximum number of open RPCs on one connection.

@@ -66,7 +66,7 @@ impl Routes {
         connection: Option<Connection>,
     ) -> impl Future<Output = Response<ResponseBody>> {
         // The call is open before the first poll, so that the host sees the right number of them.
-        let permit = admit(self.0.server.limits(), connection.as_ref());
+        let permit = admit(self.0.server.limits(), connection.as_ref(), request.uri().path());
         self.serve_admitted(request, connection, permit)
     }
 
