@@ -62,7 +62,7 @@ fn method<B: Backend>(service: &Arc<Service<B>>, rpc: RpcId) -> Method {
         "etcdserverpb.KV/Compact" => unary!(compact),
 
         "etcdserverpb.Watch/Watch" => many_requests(service, |service, requests, call| async move {
-            Ok(Responses::many(watch_responses(&service, requests.decoded(), &call)?))
+            Ok(Responses::of_watch(watch_responses(&service, requests.decoded(), &call)?))
         }),
 
         "etcdserverpb.Lease/LeaseGrant" => unary!(lease_grant),

@@ -8,6 +8,7 @@ use crate::{
         rpc_permit::{RpcPermit, reserve_window},
     },
     limits::{Limits, connection::Connection, permit::ResponsePermit, pool::Reservation},
+    proto::encoded::{Event, WatchResponse},
 };
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream::BoxStream};
@@ -28,6 +29,8 @@ pub(crate) const RESPONSE_BYTES_MAX: u64 = i32::MAX as u64;
 const FRAME_BYTES: usize = 64 << 10;
 /// Waiting messages of a stream are joined into one buffer until it has this size.
 const BATCH_BYTES: usize = 32 << 10;
+/// The number of the field `events` in a watch response.
+const EVENTS_FIELD: u32 = 11;
 
 /// The messages that an RPC sends.
 #[derive(Default)]
@@ -59,9 +62,9 @@ enum Source {
     Failed(Status),
 }
 
-/// Appends the next message of a stream to a buffer.
+/// Appends the next message of a stream to a buffer, or a part of it. Only the first part has a permit.
 type NextMessage =
-    dyn FnMut(&mut Context<'_>, &mut Vec<u8>) -> Poll<Option<Result<ResponsePermit, Status>>> + Send;
+    dyn FnMut(&mut Context<'_>, &mut Vec<u8>) -> Poll<Option<Result<Option<ResponsePermit>, Status>>> + Send;
 
 impl Responses {
     /// `permit` gets the size of the message.
@@ -96,7 +99,35 @@ impl Responses {
             Poll::Ready(message.map(|message| {
                 let (message, permit) = message?;
                 append(&message, buffer)?;
-                Ok(permit)
+                Ok(Some(permit))
+            }))
+        };
+        Self { rest: Source::Messages(Box::new(next)), ..Self::default() }
+    }
+
+    /// As [`Self::many`]. A revision may have any size, and watchers share its events. So the events of a large
+    /// message are encoded only when the transport asks for them.
+    pub fn of_watch(mut messages: BoxStream<'static, Result<WatchResponse, Status>>) -> Self {
+        let mut unsent = Vec::<Event>::new().into_iter();
+        let next = move |context: &mut Context<'_>, buffer: &mut Vec<u8>| {
+            if let Some(event) = unsent.next() {
+                prost::encoding::message::encode(EVENTS_FIELD, &event, buffer);
+                return Poll::Ready(Some(Ok::<_, Status>(None)));
+            }
+            // An exhausted iterator still has its allocation.
+            unsent = Vec::new().into_iter();
+            let message = ready!(messages.poll_next_unpin(context));
+            Poll::Ready(message.map(|message| {
+                let mut message = message?;
+                let length = message.encoded_len();
+                let prefix = prefix(length as u64)?;
+                if length > FRAME_BYTES {
+                    unsent = std::mem::take(&mut message.events).into_iter();
+                }
+                buffer.reserve(PREFIX_BYTES + length.min(FRAME_BYTES));
+                buffer.extend_from_slice(&prefix);
+                message.encode_raw(buffer);
+                Ok(Some(ResponsePermit::default()))
             }))
         };
         Self { rest: Source::Messages(Box::new(next)), ..Self::default() }
@@ -132,7 +163,8 @@ impl Responses {
                     let mut batch = Vec::new();
                     while batch.len() < BATCH_BYTES {
                         match next(context, &mut batch) {
-                            Poll::Ready(Some(Ok(permit))) => {
+                            Poll::Ready(Some(Ok(None))) => {}
+                            Poll::Ready(Some(Ok(Some(permit)))) => {
                                 self.permit = permit;
                                 record.sent();
                             }
@@ -229,5 +261,30 @@ impl http_body::Body for ResponseBody {
 
     fn is_end_stream(&self) -> bool {
         self.0.is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_watch_response_is_encoded_while_it_is_sent() {
+        let kv = Bytes::from(vec![7; 1_000]);
+        let response = |events: usize| WatchResponse {
+            watch_id: 3,
+            events: vec![Event { r#type: 1, kv: None, prev_kv: Some(kv.clone()) }; events],
+            ..WatchResponse::default()
+        };
+        let (messages, mut expected, mut sent) =
+            ([1, 200, 0, 200].map(response), Vec::new(), Vec::<u8>::new());
+        messages.iter().for_each(|message| append(message, &mut expected).unwrap());
+        let mut responses = Responses::of_watch(futures::stream::iter(messages).map(Ok).boxed());
+        let mut context = Context::from_waker(std::task::Waker::noop());
+        while let Poll::Ready(Some(frame)) = responses.poll_bytes(&mut context, &CallRecord::default()) {
+            assert!(responses.first.is_empty(), "more than one frame is encoded");
+            sent.extend_from_slice(&frame);
+        }
+        assert!(sent == expected && kv.is_unique());
     }
 }

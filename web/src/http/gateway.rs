@@ -4,21 +4,18 @@ mod handler;
 pub(crate) mod stream;
 
 use crate::{
-    api_error::ApiError,
-    backend::Backend,
-    grpc::watch::watch_responses,
-    limits::permit::WithPermit,
-    proto::{encoded::decoded, etcdserverpb as pb},
-    service::Service,
+    api_error::ApiError, backend::Backend, grpc::watch::watch_responses, limits::permit::WithPermit,
+    proto::etcdserverpb as pb, service::Service,
 };
 use actix_web::{
     Resource,
     web::{self, ServiceConfig},
 };
-use futures::StreamExt as _;
+use futures::{StreamExt as _, TryStreamExt as _};
 use handler::{KeysJson, rpc};
 pub(crate) use handler::{call, error_response, json_response};
-use stream::{lines, stream_rpc};
+use stream::{WHOLE_LINE_BYTES, line, lines, stream_rpc, watch_line};
+use tonic::Status;
 
 /// Prefixes of all paths; `/v3beta` is an older name.
 const PREFIXES: [&str; 2] = ["/v3", "/v3beta"];
@@ -116,13 +113,17 @@ fn resources<B: Backend>(service: &Service<B>) -> Vec<Resource> {
         unary!("/auth/role/grant" => role_grant_permission),
         unary!("/auth/role/revoke" => role_revoke_permission),
         watch(service),
-        stream_rpc("/lease/keepalive", service, Service::lease_keep_alive),
+        stream_rpc("/lease/keepalive", service, |service, requests, call| {
+            Ok(service.lease_keep_alive(requests, call)?.map_ok(line).boxed())
+        }),
     ]
 }
 
 fn watch<B: Backend>(service: &Service<B>) -> Resource {
     stream_rpc("/watch", service, |service, requests, call| {
         let responses = watch_responses(service, requests, call)?;
-        Ok(responses.map(|response| response.map(|response| decoded::<pb::WatchResponse>(&response))).boxed())
+        let pieces =
+            |response| futures::stream::iter(watch_line(response, WHOLE_LINE_BYTES).map(Ok::<_, Status>));
+        Ok(responses.map_ok(pieces).try_flatten().boxed())
     })
 }

@@ -9,13 +9,18 @@ use crate::{
         request_body::Body,
     },
     limits::{Limits, connection::Connection},
-    proto::json::Json,
+    proto::{
+        encoded::{WatchResponse, decoded},
+        etcdserverpb as pb,
+        json::Json,
+        mvccpb,
+    },
     service::{Call, Service},
 };
 use actix_web::{HttpRequest, HttpResponse, http::header::ContentType, web::Payload};
 use bytes::{Buf as _, Bytes, BytesMut};
-use futures::{StreamExt as _, stream::BoxStream};
-use prost::Name;
+use futures::{StreamExt as _, TryStreamExt as _, stream::BoxStream};
+use prost::{Message as _, Name};
 use serde::Serialize;
 use serde_json::{Deserializer, json};
 use std::{pin::Pin, sync::Arc};
@@ -25,41 +30,47 @@ use tonic::Status;
 
 /// Requests of one stream that are parsed before the service takes them.
 pub(crate) const REQUESTS_AHEAD: usize = 16;
+/// A watch response up to this size is one chunk of HTTP, because some clients parse each chunk as a line.
+pub(crate) const WHOLE_LINE_BYTES: usize = 8 << 20;
 
 /// Responses of a stream, which ends after the first error.
 pub(super) type Responses<A> = BoxStream<'static, Result<A, Status>>;
 
 /// A response with one line for each message.
 pub(super) fn lines<A: Serialize + 'static>(responses: Responses<A>) -> HttpResponse {
-    HttpResponse::Ok()
-        .content_type(ContentType::json())
-        .streaming(responses.map(|response| Ok::<_, actix_web::Error>(line(response))))
+    streaming(responses.map_ok(line).boxed())
 }
 
-/// As [`lines`]. As in etcd, the headers are sent with the first line, and have the status of its error.
-async fn lines_with_status<A: Serialize + Send + 'static>(responses: Responses<A>) -> HttpResponse {
+/// A response from lines, or pieces of lines.
+fn streaming(pieces: Responses<Bytes>) -> HttpResponse {
+    HttpResponse::Ok()
+        .content_type(ContentType::json())
+        .streaming(pieces.map(|piece| Ok::<_, actix_web::Error>(piece.unwrap_or_else(error_line))))
+}
+
+/// As [`streaming`]. As in etcd, the headers are sent with the first line, and have the status of its error.
+async fn lines_with_status(responses: Responses<Bytes>) -> HttpResponse {
     let mut responses = responses.peekable();
     let first = Pin::new(&mut responses).peek().await;
     let error = first.and_then(|first| first.as_ref().err()).map(|status| http_status(status.code()));
-    let mut response = lines(responses.boxed());
+    let mut response = streaming(responses.boxed());
     if let Some(error) = error {
         *response.status_mut() = error;
     }
     response
 }
 
-/// A resource for an RPC with a stream of requests and a stream of responses.
-pub(super) fn stream_rpc<B, Q, A>(
+/// A resource for an RPC with a stream of requests and a stream of responses. `serve` returns their lines.
+pub(super) fn stream_rpc<B, Q>(
     path: &str,
     service: &Service<B>,
-    serve: impl Fn(&Service<B>, ReceiverStream<Result<Q, Status>>, &Call) -> Result<Responses<A>, ApiError>
+    serve: impl Fn(&Service<B>, ReceiverStream<Result<Q, Status>>, &Call) -> Result<Responses<Bytes>, ApiError>
     + Clone
     + 'static,
 ) -> actix_web::Resource
 where
     B: Backend,
     Q: Name + Default + 'static,
-    A: Serialize + Send + 'static,
 {
     let service = service.clone();
     let server = service.server.clone();
@@ -88,28 +99,39 @@ where
     })
 }
 
-/// A line with a response or an error. Clients read the code of an error from different fields, so it has all
-/// of them.
-fn line<A: Serialize>(response: Result<A, Status>) -> Bytes {
-    let value = match response {
-        Ok(response) => {
-            let mut line = br#"{"result":"#.to_vec();
-            serde_json::to_writer(&mut line, &response).expect("the member sends only known values of enums");
-            line.extend_from_slice(b"}\n");
-            return line.into();
-        }
-        Err(status) => {
-            let http = http_status(status.code());
-            let name = http.canonical_reason().unwrap_or_default();
-            let code = i32::from(status.code());
-            let error = json!({
-                "code": code, "grpc_code": code, "http_code": http.as_u16(), "http_status": name,
-                "message": status.message()
-            });
-            json!({ "error": error })
-        }
-    };
-    format!("{value}\n").into()
+pub(super) fn line<A: Serialize>(response: A) -> Bytes {
+    json_between(br#"{"result":"#, &response, b"}\n")
+}
+
+fn json_between(before: &[u8], message: &impl Serialize, after: &[u8]) -> Bytes {
+    let mut text = before.to_vec();
+    serde_json::to_writer(&mut text, message).expect("the member sends only known values of enums");
+    text.extend_from_slice(after);
+    text.into()
+}
+
+/// The line of a watch response. Above `whole_bytes`, each further event is a piece that is encoded on demand.
+pub(super) fn watch_line(mut response: WatchResponse, whole_bytes: usize) -> impl Iterator<Item = Bytes> {
+    /// The events are the last field.
+    const END: &[u8] = b"]}}\n";
+    let is_large = response.events.len() > 1 && response.encoded_len() > whole_bytes;
+    let rest = if is_large { response.events.split_off(1) } else { Vec::new() };
+    let mut first = line(decoded::<pb::WatchResponse>(&response));
+    let end = is_large.then(|| first.split_off(first.len() - END.len()));
+    let rest = rest.into_iter().map(|event| json_between(b",", &decoded::<mvccpb::Event>(&event), b""));
+    std::iter::once(first).chain(rest).chain(end)
+}
+
+/// Clients read the code of an error from different fields, so the line has all of them.
+fn error_line(status: Status) -> Bytes {
+    let http = http_status(status.code());
+    let name = http.canonical_reason().unwrap_or_default();
+    let code = i32::from(status.code());
+    let error = json!({
+        "code": code, "grpc_code": code, "http_code": http.as_u16(), "http_status": name,
+        "message": status.message()
+    });
+    json_between(br#"{"error":"#, &error, b"}\n")
 }
 
 async fn read_requests<Q: Name + Default>(
@@ -215,7 +237,16 @@ fn take_requests<Q: Name + Default>(body: &mut BytesMut, has_ended: bool) -> Vec
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::etcdserverpb as pb;
+    use crate::proto::encoded::Event;
+
+    #[test]
+    fn the_pieces_of_a_large_watch_response_form_its_line() {
+        let events = vec![Event { r#type: 1, kv: Some(Bytes::new()), prev_kv: None }; 3];
+        let response = WatchResponse { watch_id: 3, fragment: true, events, ..WatchResponse::default() };
+        let [pieces, whole] = [0, 100].map(|bytes| watch_line(response.clone(), bytes).collect::<Vec<_>>());
+        assert_eq!((pieces.len(), whole.len()), (4, 1));
+        assert_eq!(pieces.concat(), whole.concat());
+    }
 
     #[test]
     fn small_requests_are_parsed_a_few_at_a_time() {
