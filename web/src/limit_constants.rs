@@ -18,7 +18,8 @@ pub const LIMIT_CONSTANTS: &[(&str, &dyn Debug)] = quorate_core::named_constants
     crate::grpc::responses => RESPONSE_BYTES_MAX;
     crate::http::gateway::stream => REQUESTS_AHEAD WHOLE_LINE_BYTES;
     crate::http::websocket => PARTS_AHEAD;
-    crate::limits => HASHED_AT_ONCE LARGE_WRITES_BYTES PASSWORDS_WAITING_MAX PROGRESS_BYTES UNCOUNTED_BYTES;
+    crate::limits => HASHED_AT_ONCE LARGE_WRITES_BYTES PASSWORDS_WAITING_MAX PROGRESS_BYTES
+        SPARE_BYTES UNCOUNTED_BYTES;
     crate::limits::pace => PAUSE_MAX PAUSE_TURNS_MAX;
     crate::limits::permit => CONNECTION_RESPONSE_BYTES;
     crate::limits::pool => STUCK_AFTER;

@@ -33,6 +33,8 @@ pub(crate) const PROGRESS_BYTES: usize = 16 << 10;
 pub(crate) const UNCOUNTED_BYTES: usize = 16 << 10;
 /// Total size of the large writes that are proposed at once.
 pub(crate) const LARGE_WRITES_BYTES: usize = 4 << 20;
+/// Spare memory for responses of up to this size, so that they need not wait behind stalled readers.
+pub(crate) const SPARE_BYTES: usize = 2 << 20;
 /// Passwords hashed at once, so that many logins leave processors to other requests.
 pub(crate) const HASHED_AT_ONCE: usize = 1;
 /// Passwords that may wait to be hashed; logins above this number are rejected.
@@ -77,6 +79,7 @@ impl Limits {
             Pool::LargeWrites => LARGE_WRITES_BYTES.min(self.options.proposal_bytes / 2),
             Pool::Proposals => self.options.proposal_bytes,
             Pool::Responses => self.options.response_bytes,
+            Pool::Spare => SPARE_BYTES,
             // With two, a slice that waits for the disk does not stop all others.
             Pool::Turns => self.processors.max(2),
         }

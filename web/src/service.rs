@@ -297,7 +297,7 @@ impl<B: Backend> Service<B> {
         let reserved = match usize::try_from(bytes.saturating_mul(COPIES)).unwrap_or(usize::MAX) {
             _ if bytes <= UNCOUNTED_BYTES as u64 => return Ok(ResponsePermit::default()),
             bytes @ ..=WHOLE_RESPONSE_BYTES => {
-                call.unless_left(limits.reserve_response(connection, bytes)).await?
+                call.unless_left(limits.reserve_response(connection, bytes, bytes as u64)).await?
             }
             bytes => call.unless_left(limits.claim(Pool::Results, connection).wait_for(bytes)).await?,
         };

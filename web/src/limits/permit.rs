@@ -1,7 +1,7 @@
 //! Ties the memory of a response to its bytes, until the transport has released them.
 
 use super::{
-    Limits, PROGRESS_BYTES, UNCOUNTED_BYTES,
+    Limits, PROGRESS_BYTES, SPARE_BYTES, UNCOUNTED_BYTES,
     connection::Connection,
     pool::{Pool, Reservation},
 };
@@ -36,16 +36,22 @@ struct Held {
 }
 
 impl Limits {
-    /// Waits for memory for a response.
+    /// Waits for `bytes` of memory for a response of `whole_bytes`.
     pub async fn reserve_response(
         self: &Arc<Self>,
         connection: Option<&Connection>,
         bytes: usize,
+        whole_bytes: u64,
     ) -> Reservation {
         let mut reserved = self.claim(Pool::Responses, connection);
         let held = connection.map_or(0, |of| of.accounts()[Pool::Responses as usize].held.load(Relaxed));
         if held + bytes > CONNECTION_RESPONSE_BYTES {
-            return reserved.wait_for(bytes).await;
+            let spare = self.claim(Pool::Spare, connection).wait_as_newest(bytes);
+            return tokio::select! {
+                biased;
+                granted = reserved.wait_for(bytes) => granted,
+                granted = spare, if whole_bytes <= SPARE_BYTES as u64 => granted,
+            };
         }
         reserved.resize(bytes);
         reserved

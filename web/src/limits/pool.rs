@@ -43,6 +43,8 @@ pub(crate) enum Pool {
     Results,
     /// Bytes of responses that the transport has not sent.
     Responses,
+    /// Bytes of short responses that pass the line for [`Self::Responses`].
+    Spare,
     /// Threads for slices of long work.
     Turns,
 }
@@ -60,7 +62,7 @@ impl Pool {
             Self::LargeWrites => Limit::LargeWrites,
             Self::Proposals => Limit::PendingProposals,
             Self::Results => Limit::ResultMemory,
-            Self::Responses => Limit::ResponseMemory,
+            Self::Responses | Self::Spare => Limit::ResponseMemory,
             Self::Turns => Limit::LongWork,
         }
     }
@@ -134,7 +136,8 @@ impl Reservation {
             account.held.fetch_add(amount.wrapping_sub(self.amount), SeqCst);
         }
         if amount < std::mem::replace(&mut self.amount, amount) && self.has_waiters() {
-            self.limits.waiters[self.pool as usize].freed.notify_waiters();
+            let freed = &self.limits.waiters[self.pool as usize].freed;
+            if self.pool == Pool::Spare { freed.notify_last() } else { freed.notify_waiters() }
         }
     }
 
@@ -190,13 +193,24 @@ impl Reservation {
         granted
     }
 
+    /// Waits for [`Pool::Spare`]. The newest waiter is first, because the older ones may all be stalled readers.
+    pub(super) async fn wait_as_newest(mut self, amount: usize) -> Self {
+        let _counted = Arc::clone(&self.limits.waiters[self.pool as usize].count);
+        while self.limits.accounts[self.pool as usize].held.load(SeqCst) >= self.limits.capacity(self.pool) {
+            self.limits.waiters[self.pool as usize].freed.notified().await;
+        }
+        self.resize(amount);
+        self
+    }
+
     fn empty(&self) -> Self {
         Self { limits: Arc::clone(&self.limits), pool: self.pool, owner: self.owner.clone(), amount: 0 }
     }
 
     /// The time that the owner has to make progress: `longest`, or less if other connections are stuck.
     pub fn patience(&self, longest: Duration) -> impl Future<Output = ()> + Send + use<> {
-        let (this, end) = (self.empty(), Instant::now() + longest);
+        let (mut this, end) = (self.empty(), Instant::now() + longest);
+        this.pool = if self.pool == Pool::Spare { Pool::Responses } else { self.pool };
         let is_stuck = |account: &Account| account.is_stuck.load(SeqCst) && account.line.try_lock().is_err();
         async move {
             loop {

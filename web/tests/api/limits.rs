@@ -204,6 +204,25 @@ async fn unread_responses_delay_only_their_own_connection() {
     waiting.await.expect("there is room again");
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_newest_short_response_passes_stalled_readers() {
+    let (local, _) = with_little_memory().await;
+    let server = ServerContext::new(Options { response_bytes: 1, ..Options::default() }, Registry::default());
+    let read = async |range: pb::RangeRequest| {
+        begin_to_read(grpc_routes(local.clone(), &server), &server.connect(Origin::default()), "Range", range)
+            .await
+    };
+    let get = || pb::RangeRequest { key: "a".into(), ..Default::default() };
+    let _stalled_list = read(prefix_range()).await;
+    let (_stalled_get, closed_get) = (read(get()).await, read(get()).await);
+    let mut waiting = [get(), get(), prefix_range()].map(|range| Box::pin(read(range)));
+    for reader in &mut waiting {
+        assert!(tokio::time::timeout(Duration::from_secs(1), reader).await.is_err());
+    }
+    drop(closed_get);
+    assert_eq!(futures::future::select_all(waiting).await.1, 1);
+}
+
 #[tokio::test]
 async fn a_response_that_has_begun_survives_a_compaction() {
     let (local, server_context) = with_little_memory().await;

@@ -174,7 +174,7 @@ impl Slices {
         let room = limits.claim(Pool::Responses, connection).room();
         let (bytes, whole_bytes) = ((room / SLICE_PART).clamp(SLICE_BYTES_MIN, bytes_max), self.bytes);
         let most = whole_bytes.min(bytes as u64 + self.largest_bytes) as usize;
-        let mut reserved = limits.reserve_response(connection, most).await;
+        let mut reserved = limits.reserve_response(connection, most, whole_bytes).await;
         // A read that is too far behind to meet its deadline gains nothing by an end of its pacing.
         let rate = (self.read_bytes + most as u64) as f64
             / self.begun.get_or_insert_with(Instant::now).elapsed().as_secs_f64();
