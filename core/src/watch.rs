@@ -125,6 +125,8 @@ pub struct WatchRequest {
     pub fragment: bool,
     /// The user that must be allowed to read the whole range for as long as the watch exists.
     pub caller: Caller,
+    /// The host has no memory for the watch. The hub rejects it, so that responses keep the order of requests.
+    pub lacks_memory: bool,
 }
 
 /// A state of the store with its history, from which a hub reads. Usually a [`View`]; tests use a plain log.
@@ -263,6 +265,8 @@ pub enum WatchLimit {
     Stream(usize),
     /// On all streams of a hub.
     Hub(usize),
+    /// See [`WatchRequest::lacks_memory`].
+    Memory,
 }
 
 impl WatchLimit {
@@ -272,6 +276,7 @@ impl WatchLimit {
         match self {
             Self::Stream(_) => Limit::StreamWatches,
             Self::Hub(_) => Limit::HubWatches,
+            Self::Memory => Limit::OpenCalls,
         }
     }
 }

@@ -20,6 +20,7 @@ pub(crate) mod responses;
 mod routes;
 pub(crate) mod rpc_permit;
 pub(crate) mod watch;
+pub(crate) mod watch_memory;
 
 pub(crate) use methods::routes;
 pub use responses::ResponseBody;

@@ -16,6 +16,7 @@ pub const LIMIT_CONSTANTS: &[(&str, &dyn Debug)] = quorate_core::named_constants
     crate::grpc::maintenance::snapshot => PIECE_BYTES;
     crate::grpc::rpc_permit => UNCOUNTED_STREAMS;
     crate::grpc::responses => RESPONSE_BYTES_MAX;
+    crate::grpc::watch_memory => WATCHES_PER_CALL;
     crate::http::gateway::stream => REQUESTS_AHEAD WHOLE_LINE_BYTES;
     crate::http::websocket => PARTS_AHEAD;
     crate::limits => HASHED_AT_ONCE LARGE_WRITES_BYTES PASSWORDS_WAITING_MAX PROGRESS_BYTES

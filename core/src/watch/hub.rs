@@ -727,6 +727,10 @@ fn check_request(
     limit: Option<WatchLimit>,
     auth: &Auth,
 ) -> Result<(WatchId, Interest), Canceled> {
+    // This is first, so that the host can tell from the response whether it has counted the watch.
+    if request.lacks_memory {
+        return Err(Canceled::TooManyWatches(WatchLimit::Memory));
+    }
     if request.start_revision < Revision(0) {
         return Err(Canceled::NegativeStart);
     }

@@ -228,6 +228,7 @@ pub(crate) fn watch_request(request: pb::WatchCreateRequest) -> WatchRequest {
         watch: WatchId(request.watch_id),
         fragment: request.fragment,
         caller: Caller::Anonymous,
+        lacks_memory: false,
     }
 }
 
@@ -243,6 +244,10 @@ pub(crate) fn watch_response(status: &Status, response: &WatchResponse) -> encod
         }
         Some(Canceled::TooManyWatches(WatchLimit::Hub(most))) => {
             (0, format!("etcdserver: too many watches on this member, of which a worker may have {most}"))
+        }
+        Some(Canceled::TooManyWatches(WatchLimit::Memory)) => {
+            let next_step = "watch prefixes instead of single keys, or raise --memory-budget-bytes";
+            (0, format!("etcdserver: too many watches for the memory budget: {next_step}"))
         }
         // Clients compare the whole text to decide whether to log in again.
         Some(Canceled::Forbidden(error)) => {

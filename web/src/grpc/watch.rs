@@ -7,7 +7,7 @@ use crate::{
         watch_stream::{WatchReceiver, WatchSender, WatchStreamRequest},
     },
     call_record::CallRecord,
-    grpc::convert,
+    grpc::{convert, watch_memory::WatchMemory},
     limits::{client::ClientId, connection::Connection},
     metrics::counters::GaugeShare,
     proto::{
@@ -24,8 +24,9 @@ use futures::{
 use quorate_core::{
     command::RequestError,
     types::WatchId,
-    watch::{Canceled, WatchRequest},
+    watch::{Canceled, WatchLimit, WatchRequest},
 };
+use std::sync::Arc;
 use tokio::{
     sync::{mpsc, oneshot},
     time::{self, Interval, MissedTickBehavior},
@@ -51,6 +52,7 @@ pub(crate) fn watch_responses<B: Backend>(
     let (failed, invalid_request) = oneshot::channel();
     // Bounded by the number of watches without a response, which the hub limits.
     let (record_sender, records) = mpsc::unbounded_channel();
+    let memory = Arc::new(WatchMemory::new(service.server.limits(), call.connection.as_ref()));
     let reader = tokio::spawn(read_requests(
         service.clone(),
         call.clone(),
@@ -58,6 +60,7 @@ pub(crate) fn watch_responses<B: Backend>(
         sender.0.clone(),
         record_sender,
         failed,
+        Arc::clone(&memory),
     ));
     let stream = WatchStream {
         service: service.clone(),
@@ -68,6 +71,7 @@ pub(crate) fn watch_responses<B: Backend>(
         failed: None,
         created: 0,
         records,
+        memory,
         _reader: AbortOnDropHandle::new(reader),
         leaderless: Leaderless::of(service, call),
         taken_bytes: 0,
@@ -92,6 +96,7 @@ struct WatchStream<B: Backend> {
     created: u64,
     /// Records of the watches without a response, in order.
     records: mpsc::UnboundedReceiver<CallRecord>,
+    memory: Arc<WatchMemory>,
     _reader: AbortOnDropHandle<()>,
     leaderless: Leaderless<B>,
     /// Size of the latest response. The transport has sent it when it asks for the next one.
@@ -142,6 +147,10 @@ impl<B: Backend> WatchStream<B> {
                     self.created += u64::from(response.created);
                     if response.created != response.canceled.is_some() {
                         self.open_watches.add(if response.created { 1 } else { -1 });
+                    }
+                    match response.canceled {
+                        None | Some(Canceled::TooManyWatches(WatchLimit::Memory)) => {}
+                        Some(_) => self.memory.remove(),
                     }
                     if let Some(Canceled::TooManyWatches(limit)) = response.canceled {
                         self.service.server.limits().rejections.add(limit.limit(), self.client);
@@ -201,6 +210,7 @@ async fn read_requests<B: Backend>(
     sender: mpsc::Sender<WatchStreamRequest>,
     record_sender: mpsc::UnboundedSender<CallRecord>,
     failed: oneshot::Sender<InvalidRequest>,
+    memory: Arc<WatchMemory>,
 ) {
     let mut creates_before = 0;
     pin_mut!(requests);
@@ -225,6 +235,7 @@ async fn read_requests<B: Backend>(
                 }
                 WatchStreamRequest::Create(WatchRequest {
                     caller: service.caller(&call),
+                    lacks_memory: !memory.try_add(),
                     ..convert::watch_request(create)
                 })
             }

@@ -122,6 +122,10 @@ impl Reservation {
         self.accounts().map(|account| self.room_in(account)).min().unwrap_or(0)
     }
 
+    pub fn client_has_room(&self, more_than: usize) -> bool {
+        self.accounts().rev().take(2).all(|account| self.room_in(account) > more_than)
+    }
+
     pub fn connection(&self) -> Option<&Connection> {
         self.owner.as_ref().map(|(connection, _)| connection)
     }
@@ -147,7 +151,7 @@ impl Reservation {
 
     /// For what takes its memory even while it waits. One connection may use the whole share of its client.
     pub fn or_reject(mut self, amount: usize) -> Result<Self, RequestError> {
-        if self.accounts().rev().take(2).any(|account| self.room_in(account) == 0) {
+        if !self.client_has_room(0) {
             return Err(RequestError::TooManyRequests(self.pool.limit()));
         }
         self.resize(amount);

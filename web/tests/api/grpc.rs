@@ -664,6 +664,23 @@ async fn stopping_a_member_ends_its_watches_with_an_error() {
 }
 
 #[tokio::test]
+async fn a_watch_without_memory_is_rejected_until_another_ends() {
+    let server = ServerContext::new(Options { streams: 0, ..Options::default() }, Registry::default());
+    let (sender, requests) = mpsc::channel(1);
+    let mut client = WatchClient::new(grpc_routes(Local::new(), &server));
+    let mut responses = client.watch(ReceiverStream::new(requests)).await.expect("opened").into_inner();
+    let create = || RequestUnion::CreateRequest(watch_everything());
+    let cancel = RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 0 });
+    let mut rejected = Vec::new();
+    for request in [create(), create(), create(), cancel, create()] {
+        sender.send(pb::WatchRequest { request_union: Some(request) }).await.expect("open");
+        let response = responses.next().await.expect("open").expect("served");
+        rejected.push(response.cancel_reason.contains("--memory-budget-bytes"));
+    }
+    assert_eq!(rejected, [false, true, true, false, false]);
+}
+
+#[tokio::test]
 async fn invalid_watches_are_canceled_without_ending_the_stream() {
     let local = Local::new();
     fill(&local, 3).await;
