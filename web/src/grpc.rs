@@ -19,6 +19,7 @@ pub(crate) mod requests;
 pub(crate) mod responses;
 mod routes;
 pub(crate) mod rpc_permit;
+pub(crate) mod timeout;
 pub(crate) mod watch;
 pub(crate) mod watch_memory;
 

@@ -9,7 +9,6 @@ pub(crate) mod rejections;
 mod search_turn;
 #[cfg(test)]
 mod tests;
-pub(crate) mod timeout;
 mod turns;
 
 use crate::options::{Options, SNAPSHOTS_MAX, STREAM_BYTES};
