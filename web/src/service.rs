@@ -22,6 +22,10 @@ use crate::{
     record::Record,
     server_context::ServerContext,
 };
+use actix_web::{
+    HttpRequest,
+    http::{Method, header::AUTHORIZATION},
+};
 use bytes::Bytes;
 use futures::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use quorate_core::{
@@ -31,6 +35,7 @@ use quorate_core::{
     types::{Revision, timeline::Timeline},
 };
 use std::{
+    fmt::Display,
     net::SocketAddr,
     str,
     sync::Arc,
@@ -48,8 +53,8 @@ pub(crate) struct Service<B> {
     pub server: ServerContext,
 }
 
-/// Everything about a request except its message.
-#[derive(Clone, Debug)]
+/// Everything about a request except its message. It has no `Debug`, because it holds tokens and passwords.
+#[derive(Clone)]
 pub(crate) struct Call {
     pub context: Context,
     /// The connection of the request, if the host has set it.
@@ -121,6 +126,15 @@ impl Call {
     /// A call without metadata and without a deadline.
     pub(crate) fn anonymous(source: Source, connection: Option<&Connection>) -> Self {
         Self::new(|_| None, None, source, connection.cloned()).expect("only metadata and timeouts can fail")
+    }
+
+    /// An HTTP call that is no RPC. `method`: its name in the audit log.
+    pub(crate) fn of_http(server: &ServerContext, request: &HttpRequest, method: impl Display) -> Self {
+        let record = CallRecord::begin(server.audit(), request.conn_data());
+        record.set_method(method, ![Method::GET, Method::HEAD].contains(request.method()));
+        let token =
+            request.headers().get(AUTHORIZATION).map(|given| Bytes::copy_from_slice(given.as_bytes()));
+        Self { record, token, ..Self::anonymous(Source::Gateway, request.conn_data()) }
     }
 
     /// `None` for a Unix socket.
@@ -503,6 +517,6 @@ mod tests {
             Source::Grpc,
             None,
         );
-        assert_eq!(result.expect_err("refused"), ApiError::InvalidClientApiVersion);
+        assert_eq!(result.err(), Some(ApiError::InvalidClientApiVersion));
     }
 }

@@ -2,15 +2,14 @@
 
 use crate::{
     api_error::http_status,
-    backend::{Backend, Source},
-    call_record::CallRecord,
+    backend::Backend,
     events::LogControl,
     http::plain_text::method_not_allowed,
     service::{Call, Service, token},
 };
 use actix_web::{
     HttpRequest, HttpResponse, Resource,
-    http::{StatusCode, header::AUTHORIZATION},
+    http::StatusCode,
     web::{self, Bytes, PayloadConfig},
 };
 use serde::{Deserialize, Serialize};
@@ -54,12 +53,9 @@ fn respond<B: Backend>(
     request: &HttpRequest,
     serve: impl FnOnce(LogControl) -> Result<HttpResponse, String>,
 ) -> HttpResponse {
-    let mut call = Call::anonymous(Source::Gateway, request.conn_data());
-    call.record = CallRecord::begin(service.server.audit(), request.conn_data());
-    call.token = request.headers().get(AUTHORIZATION).map(|given| token(given.as_bytes()));
-    let call = service.authenticated(call);
-    call.record
-        .set_method(format_args!("{} {}", request.method(), request.path()), request.method() != "GET");
+    let call =
+        Call::of_http(&service.server, request, format_args!("{} {}", request.method(), request.path()));
+    let call = service.authenticated(Call { token: call.token.as_deref().map(token), ..call });
     let outcome = service
         .require_root(&call)
         .map_err(|error| {

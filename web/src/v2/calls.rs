@@ -1,22 +1,13 @@
 //! The beginning and the end of a v2 call.
 
 use crate::{
-    backend::{Backend, Source},
-    call_record::CallRecord,
+    backend::Backend,
     service::{Call, Service},
 };
-use actix_web::{
-    HttpRequest, HttpResponse,
-    http::{Method, StatusCode, header::AUTHORIZATION},
-};
-use bytes::Bytes;
+use actix_web::{HttpRequest, HttpResponse, http::StatusCode};
 
 pub(super) fn begin<B: Backend>(service: &Service<B>, request: &HttpRequest) -> Call {
-    let record = CallRecord::begin(service.server.audit(), request.conn_data());
-    let changes = ![Method::GET, Method::HEAD].contains(request.method());
-    record.set_method(format_args!("v2 {}", request.method()), changes);
-    let token = request.headers().get(AUTHORIZATION).map(|given| Bytes::copy_from_slice(given.as_bytes()));
-    Call { record, token, ..Call::anonymous(Source::Gateway, request.conn_data()) }
+    Call::of_http(&service.server, request, format_args!("v2 {}", request.method()))
 }
 
 /// Notes the status of the response, or the status and the text of the error.
