@@ -169,13 +169,13 @@ impl CallRecord {
         });
     }
 
-    /// The response of an RPC begins without an error. A unary RPC has succeeded then, even if the client
+    /// The response begins without an error. A unary RPC or an HTTP call has succeeded then, even if the client
     /// does not read all of the response. The call is audited now, because the client decides when it ends.
     pub fn responded(&mut self) {
         self.succeeded();
         self.note(Facts::audit);
         self.add_spans(Spans::end_operation);
-        if self.rpc.as_ref().is_some_and(|rpc| rpc.id.is_unary()) {
+        if self.rpc.as_ref().is_none_or(|rpc| rpc.id.is_unary()) {
             self.set_code(Code::Ok);
         } else {
             self.note(|facts| facts.entry.outcome = None);

@@ -13,7 +13,7 @@ pub(super) fn begin<B: Backend>(service: &Service<B>, request: &HttpRequest) -> 
 /// Notes the status of the response, or the status and the text of the error.
 pub(super) fn end(call: &Call, outcome: Result<&HttpResponse, (u16, &str)>) {
     match outcome.map(HttpResponse::status) {
-        Ok(status) if status.is_success() => call.record.succeeded(),
+        Ok(status) if status.is_success() => call.record.clone().responded(),
         Ok(status) => call.record.failed(status.canonical_reason().unwrap_or_default(), false),
         Err((status, text)) => call.record.failed(text, status == StatusCode::UNAUTHORIZED.as_u16()),
     }

@@ -78,6 +78,17 @@ fn put(key: &'static [u8]) -> pb::PutRequest {
 }
 
 #[actix_rt::test]
+async fn http_streams_are_logged_when_they_begin() {
+    let server = AuditedServer::new(true);
+    let routes = configure_http(server.local.clone(), &server.server_context);
+    let app = test::init_service(App::new().configure(routes)).await;
+    let observe = TestRequest::post().uri("/v3/election/observe").set_payload(r#"{"name":"YQ=="}"#);
+    let _v3 = test::call_service(&app, observe.to_request()).await;
+    let _v2 = test::call_service(&app, TestRequest::get().uri("/v2/keys/a?wait=true").to_request()).await;
+    assert_eq!(server.end().iter().filter(|line| line["outcome"] == "ok").count(), 2);
+}
+
+#[actix_rt::test]
 async fn changes_over_every_api_are_logged_and_reads_are_not() {
     let server = AuditedServer::new(false);
     let mut kv = KvClient::new(server.grpc());

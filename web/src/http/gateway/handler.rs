@@ -94,7 +94,7 @@ async fn respond<B: Backend>(
     let body = Call::within_deadline(deadline, Body::read_all(request, payload, server.limits())).await?;
     let header = |name: &'static str| request.headers().get(name).map(HeaderValue::as_bytes);
     call.record.trace(Spans::of_rpc(server.spans(), method, header, call.address()));
-    let record = call.record.clone();
+    let mut record = call.record.clone();
     let serve = |call| begin(service.clone(), body.clone(), call);
     // As in protobuf, an op has two fields.
     let serving = match (method == TxnRequest::METHOD).then(|| memchr::memchr_iter(b'{', &body).count()) {
@@ -112,7 +112,10 @@ async fn respond<B: Backend>(
         }
         other => other,
     });
-    record.finish(&response);
+    match response {
+        Ok(_) => record.responded(),
+        Err(_) => record.finish(&response),
+    }
     response
 }
 
