@@ -14,8 +14,8 @@ use std::sync::Arc;
 /// Open RPCs of each connection that are not counted, because the number of connections is limited.
 pub(crate) const UNCOUNTED_STREAMS: usize = 16;
 
-/// The place of an RPC among those of its connection and its client, and its memory.
-pub(super) type RpcPermit = Option<([Arc<()>; 2], Option<Reservation>)>;
+/// The place of an RPC among those of its connection, and its memory.
+pub(super) type RpcPermit = Option<(Arc<()>, Option<Reservation>)>;
 
 /// An RPC cannot wait for its memory, because it takes as much while it waits.
 pub(super) fn admit(
@@ -50,7 +50,7 @@ mod tests {
         let connection = Connection::new(&limits, &Traffic::default(), Origin::default());
         for (path, most) in [("/etcdserverpb.KV/Put", 3_072), ("/etcdserverpb.Watch/Watch", 1_152)] {
             let open: Vec<_> = std::iter::from_fn(|| admit(&limits, Some(&connection), path).ok()).collect();
-            assert_eq!([open.len(), limits.clients.connected()[0].rpcs], [UNCOUNTED_STREAMS + most; 2]);
+            assert_eq!(open.len(), UNCOUNTED_STREAMS + most);
         }
     }
 }

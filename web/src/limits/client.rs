@@ -1,12 +1,13 @@
 //! The clients of a member. All connections of a client count together, so that more connections give it no
 //! larger share.
 
-use super::pool::{Account, POOLS};
+use super::pool::{Account, POOLS, Pool};
+use crate::options::STREAM_BYTES;
 use quorate_core::kv::auth::UserId;
 use std::{
     collections::HashMap,
     net::IpAddr,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Mutex, PoisonError, Weak, atomic::Ordering},
 };
 
 /// A user or, before a login, an address.
@@ -23,8 +24,6 @@ pub(crate) struct Client {
     pub id: ClientId,
     /// Each open connection that counts for this client has a clone.
     connections: Arc<()>,
-    /// Each open call has a clone.
-    pub(super) calls: Arc<()>,
     pub(super) accounts: [Account; POOLS],
 }
 
@@ -64,8 +63,7 @@ impl Clients {
             known.clients.retain(|_, client| client.strong_count() > 0);
             known.tidied_at = 2 * known.clients.len() + 1;
         }
-        let (connections, calls, accounts) = Default::default();
-        let client = Arc::new(Client { id, connections, calls, accounts });
+        let client = Arc::new(Client { id, connections: Arc::default(), accounts: Default::default() });
         known.clients.insert(id, Arc::downgrade(&client));
         client
     }
@@ -75,7 +73,7 @@ impl Clients {
         let clients = known.clients.values().filter_map(Weak::upgrade).map(|client| ConnectedClient {
             id: client.id,
             connections: Arc::strong_count(&client.connections) - 1,
-            rpcs: Arc::strong_count(&client.calls) - 1,
+            rpcs: client.accounts[Pool::Calls as usize].held.load(Ordering::Relaxed) / STREAM_BYTES,
         });
         clients.filter(|client| client.connections > 0).collect()
     }

@@ -165,8 +165,8 @@ impl Connection {
     }
 
     /// Counts a call until the result is dropped.
-    pub(crate) fn open_call(&self) -> [Arc<()>; 2] {
-        [Arc::clone(&self.0.calls), Arc::clone(&self.client().calls)]
+    pub(crate) fn open_call(&self) -> Arc<()> {
+        Arc::clone(&self.0.calls)
     }
 
     /// For the host: the number of open calls, including quiet watches.
