@@ -8,12 +8,14 @@ pub(crate) mod grpc_server;
 mod joined_frames;
 mod limiter;
 pub(crate) mod ping_limit;
+pub(crate) mod readiness;
 
 use self::{
     client_io::{ClientIo, Rewound, Stream},
     grpc_server::GrpcServer,
     limiter::{Activity, ConnectionLimiter, IDLE_LONGEST},
     ping_limit::PingLimit,
+    readiness::Readiness,
 };
 use crate::{
     actors::{HubActor, Inbound, MemberHandle, Shared},
@@ -278,6 +280,7 @@ pub(crate) struct ListenerOptions {
     pub only: Option<HttpVersion>,
     /// Serve only metrics and health checks, from this backend, even before the member is ready.
     pub probes: Option<MemberHandle>,
+    pub readiness: Readiness,
     /// All sockets of a server share one limiter.
     pub limiter: Arc<ConnectionLimiter>,
 }
@@ -289,6 +292,7 @@ impl Default for ListenerOptions {
             tls: None,
             only: None,
             probes: None,
+            readiness: Readiness::default(),
             limiter: Arc::new(ConnectionLimiter::new(WORKER_CONNECTIONS)),
         }
     }
@@ -435,7 +439,16 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Worker<T> {
             Ok((speaks, ..)) if self.options.only.is_some_and(|only| only != speaks) => {
                 self.reject(address, &Rejected::WrongEndpoint(speaks))
             }
-            Ok((speaks, seen, io)) => {
+            Ok((speaks, mut seen, mut io)) => {
+                let readiness = &self.options.readiness;
+                if !readiness.is_ready() {
+                    let admitted = tokio::select! {
+                        admitted = Box::pin(readiness.admit(seen, &mut io)) => admitted,
+                        () = counted.must_close() => None,
+                    };
+                    let Some(admitted) = admitted else { return };
+                    seen = admitted;
+                }
                 // The Host header is not checked with TLS, where DNS rebinding fails, and for metrics, which
                 // need no protection from it.
                 let is_safe = matches!(io, Stream::Right(_)) || self.options.probes.is_some();
@@ -455,6 +468,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Worker<T> {
                     certificate_name,
                     names_user,
                     skips_host_check: is_safe,
+                    is_early: !readiness.is_ready(),
                 });
                 let activity = Arc::clone(&counted.activity);
                 let _ = activity.connection.set(connection.clone());

@@ -16,7 +16,10 @@ use crate::{
     clock::Clock,
     limits::descriptors::Descriptors,
     net::{
-        listen::{self, Endpoint, HttpVersion, ListenerOptions, WORKER_CONNECTIONS, WorkerContext},
+        listen::{
+            self, Endpoint, HttpVersion, ListenerOptions, WORKER_CONNECTIONS, WorkerContext,
+            readiness::Readiness,
+        },
         tls::Acceptor,
         transport::Transport,
     },
@@ -70,6 +73,8 @@ const PUBLISH_PAUSE: Duration = Duration::from_millis(100);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// A proposal is lost if it is forwarded before the connection to the leader is open.
 const PROPOSAL_LIMIT: Duration = Duration::from_secs(1);
+/// A member that is not ready after this time serves the console for diagnosis.
+const DIAGNOSIS_AFTER: Duration = Duration::from_secs(2);
 /// Connections to `--listen-metrics-urls`.
 const PROBE_CONNECTIONS: usize = 64;
 
@@ -92,16 +97,37 @@ pub(super) async fn serve(
     let mut signals = Signals::new(member.context.shared.removed.subscribe())?;
     // Clients are served after the announcement: before, a member list could lack the name and the addresses
     // of this member.
+    let addresses: Vec<String> =
+        sockets.clients.iter().chain(&sockets.http_clients).flat_map(Endpoint::urls).collect();
+    let (ready, readiness) = watch::channel(false);
+    let mut server = None;
+    let announce = async {
+        member.compare_import().await;
+        member.announce().await;
+        member.context.server_context.observations().mark_current();
+        actix_rt::spawn(peers::confirm_log(member.backend.clone(), Arc::clone(&member.own_log)));
+        ready.send_replace(true);
+        anyhow::Ok(())
+    };
+    let listen = async {
+        let mut announced = readiness.clone();
+        tokio::select! {
+            _ = announced.wait_for(|ready| *ready) => {}
+            () = member.until_diagnosis() => {}
+        }
+        server =
+            Some(member.serve_clients(sockets.clients, sockets.http_clients, &Readiness(Some(readiness)))?);
+        anyhow::Ok(())
+    };
     let early_stop = tokio::select! {
-        () = async { member.compare_import().await; member.announce().await } => None,
+        started = Box::pin(futures::future::try_join(announce, listen)) => started.map(|_| None)?,
         reason = signals.next() => Some(reason),
     };
-    let (server, reason) = match early_stop {
-        Some(reason) => (None, reason),
+    let reason = match early_stop {
+        Some(reason) => reason,
         None => {
-            member.context.server_context.observations().mark_current();
-            actix_rt::spawn(peers::confirm_log(member.backend.clone(), Arc::clone(&member.own_log)));
-            (Some(member.serve_clients(sockets.clients, sockets.http_clients)?), signals.next().await)
+            member.report_ready(addresses);
+            signals.next().await
         }
     };
     member.stop(server, reason).await
@@ -355,11 +381,35 @@ impl RunningMember {
         );
     }
 
-    fn serve_clients(&self, clients: Vec<Endpoint>, http_clients: Vec<Endpoint>) -> Result<ServerHandle> {
-        let addresses: Vec<String> = clients.iter().chain(&http_clients).flat_map(Endpoint::urls).collect();
+    /// Returns when the console may be served although this member is not ready. A new or lost state has no
+    /// users, and would admit every client. So the state must name this member, and have the log applied.
+    async fn until_diagnosis(&self) {
+        let options = self.context.server_context.options();
+        loop {
+            sleep(DIAGNOSIS_AFTER).await;
+            let (raft, view) = (self.backend.status().raft, self.backend.current());
+            let is_named =
+                view.members().iter().any(|known| known.id == raft.member && !known.name.is_empty());
+            if options.console && options.gateway && is_named && view.applied().index >= raft.committed {
+                tracing::info!(target: "quorate", "this member is not ready; run `quorate status` for the cause");
+                return;
+            }
+        }
+    }
+
+    fn serve_clients(
+        &self,
+        clients: Vec<Endpoint>,
+        http_clients: Vec<Endpoint>,
+        readiness: &Readiness,
+    ) -> Result<ServerHandle> {
         let only_grpc = (!http_clients.is_empty()).then_some(HttpVersion::Http2);
-        let options =
-            |only| ListenerOptions { tls: self.client_tls.clone(), only, ..ListenerOptions::default() };
+        let options = |only| ListenerOptions {
+            tls: self.client_tls.clone(),
+            only,
+            readiness: readiness.clone(),
+            ..ListenerOptions::default()
+        };
         let clients = clients.into_iter().map(|endpoint| endpoint.with_options(&options(only_grpc)));
         let http_clients = http_clients
             .into_iter()
@@ -371,10 +421,13 @@ impl RunningMember {
                 .context("cannot serve clients")?;
         let handle = server.handle();
         actix_rt::spawn(listen::run(server));
+        Ok(handle)
+    }
+
+    fn report_ready(&self, addresses: Vec<String>) {
         log_ready(&addresses);
         self.service_manager.notify("READY=1");
         actix_rt::spawn(self.service_manager.clone().watch(self.backend.clone()));
-        Ok(handle)
     }
 
     /// Transfers leadership, finishes open requests and ends the process.

@@ -21,6 +21,7 @@ use actix_web::{
     },
 };
 use bytes::Bytes;
+use quorate_core::command::RequestError;
 use std::{
     pin::Pin,
     sync::Arc,
@@ -66,12 +67,15 @@ where
     let open_call = request.conn_data::<Connection>().map(Connection::open_call);
     let host = host_name(&request);
     let skips_host_check = request.conn_data::<Connection>().is_some_and(|of| of.origin().skips_host_check);
+    let is_early = request.conn_data::<Connection>().is_some_and(|of| of.origin().is_early);
     let (allowed, result) = if skips_host_check || allows_host(options, &request, host) {
         let allowed = options.cors.allowed(request.headers());
         let result = if request.method() == Method::OPTIONS {
             Err((request, HttpResponse::Ok().finish()))
         } else if is_forged(options, &request) {
             Err((request, error_response(&ApiError::CrossOrigin)))
+        } else if is_early && request.path() != "/" && !request.path().starts_with("/console/") {
+            Err((request, error_response(&ApiError::from(RequestError::NoLeader))))
         } else {
             Ok(service.call(request))
         };
@@ -101,7 +105,7 @@ where
         if is_bare {
             head.no_chunking(true);
         }
-        if is_bare || offers_upgrade {
+        if is_bare || offers_upgrade || is_early {
             head.set_connection_type(ConnectionType::Close);
         }
         Ok(response.map_body(|_, body| OpenBody { body, _open_call: open_call }))

@@ -40,6 +40,9 @@ pub struct Origin {
     pub names_user: bool,
     /// Whether its requests skip the check of host names, see [`crate::Hosts`].
     pub skips_host_check: bool,
+    /// Whether the member was not ready when it accepted the connection. Its state may be older than before
+    /// its restart, so the connection is only for diagnosis in the console.
+    pub is_early: bool,
 }
 
 /// The address of a client or member as logs show it; `None` is a Unix socket.
