@@ -47,6 +47,28 @@ export async function send(path, request) {
 }
 
 /**
+ * Logs in. Without a leader, the token is only for diagnosis. Returns `null` if no token is needed.
+ * @param {string} name
+ * @param {string} password
+ * @returns {Promise<string | null>}
+ */
+export async function requestToken(name, password) {
+  const request = { method: 'POST', body: JSON.stringify({ name, password }) };
+  let local;
+  try {
+    local = await (await send('console/api/login', request)).json();
+    if (!local.serves_logins) return local.token;
+    return (await (await send('v3/auth/authenticate', request)).json()).token;
+  } catch (error) {
+    if (!(error instanceof ApiError)) throw error;
+    if (error.message.endsWith('authentication is not enabled')) return null;
+    // The leader was lost a moment ago.
+    if (local && error.status >= 503) return local.token;
+    throw error;
+  }
+}
+
+/**
  * Sends a request as the user. If the user must log in first, it is sent again after the login: a request
  * that is rejected for its token has had no effect.
  * @param {string} path

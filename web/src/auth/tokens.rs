@@ -9,7 +9,7 @@ pub use keys::SignMethod;
 
 use crate::{api_error::ApiError, auth::passwords::Passwords, limits::connection::Connection};
 use quorate_core::{
-    kv::auth::{Auth, Caller, User},
+    kv::auth::{Auth, Caller, User, UserId},
     types::{MemberId, WallMs},
 };
 use simple::SimpleTokens;
@@ -20,11 +20,15 @@ use std::{
 
 /// Size of the key that signs simple tokens.
 pub const TOKEN_KEY_BYTES: usize = 32;
+/// The beginning of a token for diagnosis.
+pub(crate) const DIAGNOSIS_PREFIX: &str = "diagnosis.";
 
 /// Issues and checks tokens for the whole process.
 #[derive(Debug)]
 pub(crate) struct Tokens {
     simple: SimpleTokens,
+    /// These have another key, so [`Self::caller`] never accepts them.
+    diagnosis: SimpleTokens,
     /// If set, these replace the simple tokens.
     json: RwLock<Option<Arc<JsonTokens>>>,
 }
@@ -32,7 +36,11 @@ pub(crate) struct Tokens {
 impl Tokens {
     /// `ttl`: a simple token expires when it was not used for this long.
     pub fn new(ttl: Duration) -> Self {
-        Self { simple: SimpleTokens::new(ttl), json: RwLock::default() }
+        Self {
+            simple: SimpleTokens::new(ttl),
+            diagnosis: SimpleTokens::with_own_key(ttl),
+            json: RwLock::default(),
+        }
     }
 
     /// From now on, issues and accepts only JSON web tokens with these keys.
@@ -54,11 +62,26 @@ impl Tokens {
         connection: Option<&Connection>,
     ) -> Result<String, ApiError> {
         let Some(json) = self.json() else {
-            return Ok(SimpleTokens::issue(auth, user, issuer.0, issuer.1));
+            return Ok(self.simple.issue(auth, user, issuer.0, issuer.1));
         };
         let (name, revision) = (name.to_owned(), auth.revision());
         // A signature can take some milliseconds of processor time.
         passwords.run_queued(connection, move || json.issue(&name, revision)).await?
+    }
+
+    /// Issues a token that only [`Self::diagnosis_user`] of this process accepts.
+    pub fn issue_for_diagnosis(&self, auth: &Auth, user: &User, issuer: (MemberId, WallMs)) -> String {
+        format!("{DIAGNOSIS_PREFIX}{}", self.diagnosis.issue(auth, user, issuer.0, issuer.1))
+    }
+
+    /// `token` is the part after [`DIAGNOSIS_PREFIX`].
+    pub fn diagnosis_user(
+        &self,
+        auth: &Auth,
+        token: &[u8],
+        time_of: impl FnOnce(MemberId) -> WallMs,
+    ) -> Option<UserId> {
+        self.diagnosis.user(auth, token, time_of)
     }
 
     /// Returns the caller that a token authenticates. `time_of` returns the current time of a member's clock.

@@ -1,13 +1,14 @@
 //! The steps that all endpoints of the console share: from a JSON body to a JSON response, with the caller,
 //! the limits and the audit log of the gateway.
 
+use super::login;
 use crate::{
     api_error::ApiError,
     audit::Audit,
     backend::{Backend, Consistency},
     http::{
         cross_origin,
-        gateway::{call, error_response, json_response},
+        gateway::{error_response, json_response},
         request_body::Body,
     },
     limits::permit::{ResponsePermit, WithPermit},
@@ -52,11 +53,11 @@ where
     resource(Q::METHOD.trim_start_matches("console"), service.clone(), Rc::new(parse))
 }
 
-fn resource<B: Backend>(path: &str, service: Service<B>, serve: Serve) -> Resource {
+fn resource<B: Backend>(path: &'static str, service: Service<B>, serve: Serve) -> Resource {
     let post = move |request: HttpRequest, payload: Payload| {
         let (service, serve) = (service.clone(), Rc::clone(&serve));
         async move {
-            let mut response = match respond(&service, &request, payload, &serve).await {
+            let mut response = match respond(&service, path, &request, payload, &serve).await {
                 Ok(response) => json_response(response),
                 Err(error) => error_response(&service.server.counted(error, request.conn_data())),
             };
@@ -71,6 +72,7 @@ fn resource<B: Backend>(path: &str, service: Service<B>, serve: Serve) -> Resour
 
 async fn respond<B: Backend>(
     service: &Service<B>,
+    path: &str,
     request: &HttpRequest,
     payload: Payload,
     serve: &Serve,
@@ -78,7 +80,7 @@ async fn respond<B: Backend>(
     if cross_origin::is_unlisted(request.headers(), &service.server.options().cors) {
         return Err(ApiError::CrossOrigin);
     }
-    let call = call(service, request)?;
+    let call = login::call(service, path, request)?;
     let body = Body::read_all(request, payload, service.server.limits()).await?;
     let served = serve(&body, call.clone())?.await;
     call.record.finish(&served);

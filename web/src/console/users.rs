@@ -3,6 +3,7 @@
 use super::{
     endpoint::{Served, page_view},
     json::Base64,
+    login::is_diagnosis_only,
 };
 use crate::{
     audit::subject::audited,
@@ -39,6 +40,7 @@ pub(super) async fn session<B: Backend>(service: Service<B>, _: SessionRequest, 
     Ok(WithPermit::free(json!({
         "user": user,
         "is_root": auth.check_root(call.context.caller).is_ok(),
+        "is_diagnosis_only": is_diagnosis_only(&call),
         "is_auth_enabled": auth.is_enabled(),
         "is_open_to_any_site": !auth.is_enabled() && is_reachable,
         "serves_v2": options.v2 != V2Access::Off,

@@ -13,7 +13,7 @@ use crate::{
 };
 use quorate_core::{
     command::encode_command,
-    kv::auth::{AuthChange, AuthError, Caller, Permission, PermissionKind, ROOT},
+    kv::auth::{Auth, AuthChange, AuthError, Caller, Permission, PermissionKind, ROOT, User},
     machine::View,
     types::KeyRange,
 };
@@ -55,25 +55,38 @@ impl<B: Backend> Service<B> {
         self.admit(call, false)?;
         let view = self.view(Consistency::Linearizable, call).await?;
         let auth = view.auth();
-        if !auth.is_enabled() {
-            return Err(ApiError::AuthNotEnabled);
-        }
-        let user = auth.user(&request.name);
-        if user.is_some_and(|user| user.password_hash.is_none()) {
-            return Err(ApiError::PasswordForNoPasswordUser);
-        }
-        let hash = user.and_then(|user| user.password_hash.clone());
+        let user = self.check_password(auth, &request.name, request.password, call).await?;
         let (passwords, connection) = (self.server.passwords(), call.connection.as_ref());
-        let is_right = passwords.verify(request.password.into_bytes(), hash, connection).await?;
-        let Some(user) = user.filter(|_| is_right) else {
-            self.server.events().failed_login(call.address(), Some(&request.name), WRONG_LOGIN);
-            return Err(ApiError::LoginFailed);
-        };
         let member = self.backend.status().raft.member;
         let issuer = (member, self.backend.time_of(member));
         let token =
             self.server.tokens().issue(passwords, auth, (&request.name, user), issuer, connection).await?;
         Ok(pb::AuthenticateResponse { header: self.header(view.revision()), token })
+    }
+
+    /// Returns the user with this name and password. All kinds of login share its queue and its log.
+    pub(crate) async fn check_password<'a>(
+        &self,
+        auth: &'a Auth,
+        name: &str,
+        password: String,
+        call: &Call,
+    ) -> Result<&'a User, ApiError> {
+        if !auth.is_enabled() {
+            return Err(ApiError::AuthNotEnabled);
+        }
+        let user = auth.user(name);
+        if user.is_some_and(|user| user.password_hash.is_none()) {
+            return Err(ApiError::PasswordForNoPasswordUser);
+        }
+        let hash = user.and_then(|user| user.password_hash.clone());
+        let (passwords, connection) = (self.server.passwords(), call.connection.as_ref());
+        let is_right = passwords.verify(password.into_bytes(), hash, connection).await?;
+        let Some(user) = user.filter(|_| is_right) else {
+            self.server.events().failed_login(call.address(), Some(name), WRONG_LOGIN);
+            return Err(ApiError::LoginFailed);
+        };
+        Ok(user)
     }
 
     pub(crate) async fn user_add(

@@ -17,7 +17,7 @@ use actix_web::{
 };
 use futures::StreamExt as _;
 use handler::{KeysJson, rpc};
-pub(crate) use handler::{call, error_response, json_response};
+pub(crate) use handler::{anonymous_call, authenticate, error_response, json_response};
 use stream::{lines, stream_rpc};
 
 /// Prefixes of all paths; `/v3beta` is an older name.

@@ -9,7 +9,7 @@ use quorate_core::{
     kv::auth::{Auth, AuthRevision, User, UserId},
     types::{MemberId, WallMs},
 };
-use ring::hmac;
+use ring::{hmac, rand::SystemRandom};
 use std::{
     collections::HashMap,
     sync::{Mutex, PoisonError},
@@ -31,17 +31,25 @@ pub(super) struct SimpleTokens {
     /// `--auth-token-ttl`.
     ttl: Duration,
     used: Mutex<HashMap<Tag, Instant>>,
+    /// Replaces the key that the members share.
+    own_key: Option<hmac::Key>,
 }
 
 impl SimpleTokens {
     pub fn new(ttl: Duration) -> Self {
-        Self { ttl, used: Mutex::default() }
+        Self { ttl, used: Mutex::default(), own_key: None }
+    }
+
+    /// Tokens with a random key, which only the returned value accepts.
+    pub fn with_own_key(ttl: Duration) -> Self {
+        let key = hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new());
+        Self { own_key: Some(key.expect("the system has random numbers")), ..Self::new(ttl) }
     }
 
     /// Issues a token for a user of the given state. `time` is that of `issuer`.
-    pub fn issue(auth: &Auth, user: &User, issuer: MemberId, time: WallMs) -> String {
+    pub fn issue(&self, auth: &Auth, user: &User, issuer: MemberId, time: WallMs) -> String {
         let body = [user.id.0, auth.revision().0, issuer.0, time.0].map(u64::to_le_bytes).concat();
-        BASE64_URL_SAFE_NO_PAD.encode([&body[..], hmac::sign(&key(auth), &body).as_ref()].concat())
+        BASE64_URL_SAFE_NO_PAD.encode([&body[..], hmac::sign(&self.key(auth), &body).as_ref()].concat())
     }
 
     /// Returns the user of a token, or `None` if it is invalid or expired. `time_of` returns the current time
@@ -53,12 +61,12 @@ impl SimpleTokens {
         time_of: impl FnOnce(MemberId) -> WallMs,
     ) -> Option<UserId> {
         // After an import, the key is empty until the cluster has drawn one.
-        let is_usable =
-            |token: &Vec<u8>| token.len() == BODY_BYTES + TAG_BYTES && !auth.token_key().is_empty();
+        let has_key = self.own_key.is_some() || !auth.token_key().is_empty();
+        let is_usable = |token: &Vec<u8>| token.len() == BODY_BYTES + TAG_BYTES && has_key;
         let token = BASE64_URL_SAFE_NO_PAD.decode(token).ok().filter(is_usable)?;
         let (body, tag) = token.split_at(BODY_BYTES);
         // This comparison takes constant time.
-        hmac::verify(&key(auth), body, tag).ok()?;
+        hmac::verify(&self.key(auth), body, tag).ok()?;
         let [user, revision, issuer, since_ms] =
             [0, 8, 16, 24].map(|at| u64::from_le_bytes(body[at..at + 8].try_into().expect("eight bytes")));
         let known =
@@ -81,8 +89,8 @@ impl SimpleTokens {
         }
         is_fresh
     }
-}
 
-fn key(auth: &Auth) -> hmac::Key {
-    hmac::Key::new(hmac::HMAC_SHA256, auth.token_key())
+    fn key(&self, auth: &Auth) -> hmac::Key {
+        self.own_key.clone().unwrap_or_else(|| hmac::Key::new(hmac::HMAC_SHA256, auth.token_key()))
+    }
 }

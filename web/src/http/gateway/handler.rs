@@ -206,6 +206,14 @@ pub(crate) fn error_response(error: &ApiError) -> HttpResponse {
 
 /// Metadata and authenticated caller of a request. The header `Grpc-Metadata-X` contains the metadata `x`.
 pub(crate) fn call<B: Backend>(service: &Service<B>, request: &HttpRequest) -> Result<Call, ApiError> {
+    authenticate(service, request, anonymous_call(service, request)?)
+}
+
+/// As [`call`], without the caller.
+pub(crate) fn anonymous_call<B: Backend>(
+    service: &Service<B>,
+    request: &HttpRequest,
+) -> Result<Call, ApiError> {
     let header = |name: &str| request.headers().get(name).map(|value| value.as_bytes());
     let connection = request.conn_data::<Connection>().cloned();
     let timeout = header(timeout::HEADER)
@@ -223,13 +231,22 @@ pub(crate) fn call<B: Backend>(service: &Service<B>, request: &HttpRequest) -> R
             || if name == AUTHORIZATION.as_str() { from_browser.or_else(|| header(name)) } else { None };
         header(&format!("grpc-metadata-{name}")).or_else(own)
     };
-    let is_named = connection.as_ref().and_then(Connection::user).is_some_and(|name| !name.is_empty());
     let record = CallRecord::begin(service.server.audit(), connection.as_ref());
+    Ok(Call { record, ..Call::new(metadata, timeout, Source::Gateway, connection)? })
+}
+
+/// Adds the caller to the result of [`anonymous_call`].
+pub(crate) fn authenticate<B: Backend>(
+    service: &Service<B>,
+    request: &HttpRequest,
+    call: Call,
+) -> Result<Call, ApiError> {
+    let is_named = call.connection.as_ref().and_then(Connection::user).is_some_and(|name| !name.is_empty());
     if is_named && service.backend.current().auth().is_enabled() {
-        record.reject_unparsed(request.path(), &ApiError::CertificateAtGateway);
+        call.record.reject_unparsed(request.path(), &ApiError::CertificateAtGateway);
         return Err(ApiError::CertificateAtGateway);
     }
-    Ok(service.authenticated(Call { record, ..Call::new(metadata, timeout, Source::Gateway, connection)? }))
+    Ok(service.authenticated(call))
 }
 
 /// Parses the first JSON value of the body. An empty body means a message with default values.
