@@ -10,10 +10,12 @@ mod files;
 mod json;
 mod keys;
 mod leases;
+mod login;
 pub(crate) mod reports;
 mod requests;
 pub(crate) mod search;
 mod stopping;
+mod top;
 mod users;
 
 use crate::{api_error::ApiError, backend::Backend, http::gateway::error_response, service::Service};
@@ -24,7 +26,7 @@ use actix_web::{
 use endpoint::endpoint;
 
 /// The number of endpoints. The test of their permissions has a table of this length, so it cannot omit one.
-pub const CONSOLE_ENDPOINTS: usize = 12;
+pub const CONSOLE_ENDPOINTS: usize = 14;
 
 pub(crate) fn configure<B: Backend>(config: &mut ServiceConfig, service: &Service<B>) {
     let options = service.server.options();
@@ -33,6 +35,7 @@ pub(crate) fn configure<B: Backend>(config: &mut ServiceConfig, service: &Servic
         return;
     }
     let endpoints: [Resource; CONSOLE_ENDPOINTS] = [
+        endpoint(service, login::log_in),
         endpoint(service, users::session),
         endpoint(service, users::list),
         endpoint(service, users::explain),
@@ -45,6 +48,7 @@ pub(crate) fn configure<B: Backend>(config: &mut ServiceConfig, service: &Servic
         endpoint(service, leases::list),
         endpoint(service, leases::locks),
         endpoint(service, requests::list),
+        endpoint(service, top::list),
     ];
     config.service(
         web::scope("/console/api")

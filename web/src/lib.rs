@@ -19,6 +19,7 @@ pub mod grpc;
 mod http;
 mod limit_constants;
 mod limits;
+mod load;
 mod metrics;
 mod observations;
 mod ops;

@@ -12,6 +12,7 @@ use crate::{
         Limits,
         connection::{Connection, Origin},
     },
+    load::Load,
     metrics::{Metrics, durations::ApplyTimer},
     observations::{
         Observations,
@@ -43,6 +44,7 @@ pub struct ServerContext(Arc<Parts>);
 struct Parts {
     options: Arc<Options>,
     limits: Arc<Limits>,
+    load: Load,
     metrics: Metrics,
     events: Events,
     audit: Option<AuditLog>,
@@ -80,6 +82,7 @@ impl ServerContext {
         Self(Arc::new(Parts {
             passwords: Passwords::new(Arc::clone(&limits)),
             limits,
+            load: Load::default(),
             metrics: Metrics::register(registry, &options),
             events: Events::default(),
             audit,
@@ -169,6 +172,10 @@ impl ServerContext {
 
     pub(crate) fn limits(&self) -> &Arc<Limits> {
         &self.0.limits
+    }
+
+    pub(crate) fn load(&self) -> &Load {
+        &self.0.load
     }
 
     pub(crate) fn metrics(&self) -> &Metrics {

@@ -17,6 +17,10 @@ use crate::{
         permit::{ResponsePermit, WithPermit},
         pool::{Pool, Reservation},
     },
+    load::{
+        Counting, Sender,
+        keys::{Keys, Outcome},
+    },
     metrics::{request_kind::RequestKind, slow_request::KeyPrefix},
     proto::etcdserverpb::{ResponseHeader, TxnRequest},
     record::Record,
@@ -329,6 +333,7 @@ impl<B: Backend> Service<B> {
     async fn replicate(&self, command: Command, bytes: usize, call: &Call) -> Result<Reply, RequestError> {
         let limits = self.server.limits();
         let mut record = self.record(RequestKind::of(&command), KeyPrefix::of_command(&command), call);
+        let mut counting = self.count(Keys::of_command(&command), call);
         // The backend rejects a forbidden write at once, so that needs no work and no place.
         let is_allowed = || self.backend.current().check_may(call.context.caller, &command).is_ok();
         let kept_bytes = if command.keeps_values() && is_allowed() {
@@ -359,6 +364,7 @@ impl<B: Backend> Service<B> {
             limits.observe_small(true, begun.elapsed());
         }
         record.timeline = Some(timeline);
+        counting.end(result.as_ref().map_or(Outcome::Failed, Outcome::of_reply));
         record.revision = result.as_ref().ok().and_then(Reply::revision);
         record.end(result)
     }
@@ -392,6 +398,11 @@ impl<B: Backend> Service<B> {
     /// Begins the record of a request that is timed.
     pub(crate) fn record<'a>(&'a self, kind: RequestKind, key: KeyPrefix, call: &'a Call) -> Record<'a> {
         Record::begin(&self.server, call, Some((kind, key)))
+    }
+
+    /// Begins to count a request for the busiest prefixes and clients.
+    pub(crate) fn count(&self, keys: Keys, call: &Call) -> Counting<'_> {
+        self.server.load().begin(Sender::new(call.context.caller, call.address()), keys)
     }
 
     /// Returns a state to read from.

@@ -17,6 +17,10 @@ use crate::{
     http::request_body::Body,
     http::response_body::ResponseBody,
     limits::permit::{ResponsePermit, WithPermit},
+    load::{
+        keys::{Keys, Outcome},
+        prefix::Prefix,
+    },
     metrics::{request_kind::RequestKind, slow_request::KeyPrefix},
     record::Record,
     service::{Call, Service},
@@ -134,6 +138,7 @@ async fn get<B: Backend>(
     record: &mut Record<'_>,
 ) -> Result<HttpResponse, Error> {
     let call = record.call;
+    let mut counting = service.count(Keys::One(Prefix::of_v2(path.or_slash()), 0), call);
     let consistency = if read.quorum { Consistency::Linearizable } else { Consistency::Serializable };
     let failed = |error: ApiError| from_api_error(service.server.counted(error, call.connection.as_ref()));
     let view = service.recorded_view(consistency, record).await.map_err(failed)?;
@@ -149,7 +154,9 @@ async fn get<B: Backend>(
     let list = move |view: &View<B::Reader>| Ok(view.v2_get(&path, recursive, bytes_max as u64).map(show));
     let WithPermit { response, permit } =
         service.read_whole(view, bytes, call, list).await.map_err(failed)?;
-    Ok(head.response(StatusCode::OK).body(ResponseBody::new(response?, permit)))
+    let response = response?;
+    counting.end(Outcome::Read(response.len() as u64));
+    Ok(head.response(StatusCode::OK).body(ResponseBody::new(response, permit)))
 }
 
 async fn change<B: Backend>(

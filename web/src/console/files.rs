@@ -34,6 +34,7 @@ const FILES: &[(&str, &str)] = &files![
     "pages/locks.js",
     "pages/recipes.js",
     "pages/requests.js",
+    "pages/top.js",
     "pages/users.js",
     "pages/v2.js",
     "pages/watch.js",

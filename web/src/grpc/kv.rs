@@ -7,6 +7,7 @@ use crate::{
     backend::{Backend, Consistency},
     grpc::{convert, responses::Responses},
     limits::{UNCOUNTED_BYTES, pool::Pool},
+    load::keys::{Keys, Outcome},
     metrics::{request_kind::RequestKind, slow_request::KeyPrefix},
     proto::{
         encoded::{self, Response},
@@ -34,6 +35,7 @@ impl<B: Backend> Service<B> {
     pub(crate) async fn range(&self, request: pb::RangeRequest, call: &Call) -> Result<OpReply, ApiError> {
         let range = self.validate_range(request, call)?;
         let mut record = self.record(RequestKind::Range, KeyPrefix::new(&range.range.key), call);
+        let mut counting = self.count(Keys::at(&range.range.key), call);
         let reply = async {
             let view = self.range_view(&range, &mut record).await?;
             let range_begun = *record.range_begun.insert(Instant::now());
@@ -46,6 +48,7 @@ impl<B: Backend> Service<B> {
             Ok(reply)
         };
         let reply = reply.await;
+        counting.end(reply.as_ref().map_or(Outcome::Failed, Outcome::of_op));
         record.end(reply)
     }
 
@@ -104,10 +107,12 @@ impl<B: Backend> Service<B> {
         if range.is_filtered() {
             return Err(ApiError::StreamFiltered);
         }
+        let mut counting = self.count(Keys::at(&range.range.key), call);
         let view = self.range_view(&range, &mut Record::begin(&self.server, call, None)).await?;
         let revision = if range.revision.0 > 0 { range.revision } else { view.revision() };
         let (backend, caller, keys) = (self.backend.clone(), call.context.caller, range.range.clone());
         let reply = self.evaluate(view, Op::Range(range), 0, call).await?;
+        counting.end(Outcome::of_op(&reply));
         let slices = Slices::protobuf(self.header(reply.revision()), reply).stream(self, call, CHUNK_BYTES);
         let chunks = slices.map(move |slice| {
             let view = backend.current();
@@ -190,12 +195,14 @@ impl<B: Backend> Service<B> {
 
     async fn read_txn(&self, txn: Txn, consistency: Consistency, call: &Call) -> Result<OpReply, ApiError> {
         let mut record = self.record(RequestKind::ReadonlyTxn, KeyPrefix::of_txn(&txn), call);
+        let mut counting = self.count(Keys::of_txn(&txn), call);
         let reply = async {
             let view = self.recorded_view(consistency, &mut record).await?;
             view.check_may_read(call.context.caller, &txn)?;
             self.evaluate(view, Op::Txn(txn), UNCOUNTED_BYTES as u64, call).await
         };
         let reply = reply.await;
+        counting.end(reply.as_ref().map_or(Outcome::Failed, Outcome::of_op));
         if let Ok(OpReply::Txn(reply)) = &reply {
             self.server.metrics().counters.ranges.inc_by(reply.responses.len() as u64);
         }

@@ -11,8 +11,8 @@ use quorate_web::{Cors, Hosts, Options, ServerContext, answer_member, configure_
 use serde_json::{Value, json};
 use std::{path::Path, time::Duration};
 
-/// Each endpoint with a valid request, and whether only root may use it.
-const ENDPOINTS: [(&str, &str, bool); quorate_web::CONSOLE_ENDPOINTS] = [
+/// Each endpoint except for `login`, with a valid request, and whether only root may use it.
+const ENDPOINTS: [(&str, &str, bool); quorate_web::CONSOLE_ENDPOINTS - 1] = [
     ("session", "", false),
     ("cluster", "", false),
     ("timeline", "", false),
@@ -25,6 +25,7 @@ const ENDPOINTS: [(&str, &str, bool); quorate_web::CONSOLE_ENDPOINTS] = [
     ("users", "", false),
     ("access", r#"{"user":"alice","key":"YQ=="}"#, false),
     ("requests", "", true),
+    ("top", "", true),
 ];
 
 async fn send(local: &Local, server: &ServerContext, request: TestRequest) -> (u16, HeaderMap, String) {
@@ -113,6 +114,57 @@ async fn every_endpoint_is_documented_and_checks_its_caller() {
         }
         assert_eq!(statuses, [400, 401, if is_for_root { 403 } else { 200 }, 200], "{endpoint}");
     }
+}
+
+#[actix_rt::test]
+async fn a_token_for_diagnosis_opens_no_keys() {
+    let secured = Secured::new(Duration::from_secs(300)).await;
+    for wrong in ["", r#"{"name":"root"}"#, r#"{"name":"root","password":"alice's"}"#] {
+        assert_eq!(call(&secured, "", "login", wrong).await.0, 400);
+    }
+    for name in ["root", "alice"] {
+        let login = json!({ "name": name, "password": format!("{name}'s") }).to_string();
+        let granted = call(&secured, "", "login", &login).await.1;
+        let token = granted["token"].as_str().unwrap();
+        for (endpoint, body, is_for_root) in ENDPOINTS {
+            let is_open = ["session", "cluster", "charts", "timeline", "requests", "top"].contains(&endpoint);
+            let if_open = if is_for_root && name != "root" { 403 } else { 200 };
+            let status = call(&secured, token, endpoint, body).await.0;
+            assert_eq!(status, if is_open { if_open } else { 401 }, "{endpoint}");
+        }
+        for token in [token, token.strip_prefix("diagnosis.").unwrap()] {
+            let range = post("/v3/kv/range", r#"{"key":"YQ=="}"#).insert_header(("Authorization", token));
+            assert_eq!(send(&secured.local, &secured.server_context, range).await.0, 401);
+        }
+    }
+}
+
+#[actix_rt::test]
+async fn top_counts_a_known_load() {
+    let (local, server) = (Local::new(), server(Options::default()));
+    // The keys are a/1, b/1, b/2 and c/1. The value has 6 bytes.
+    let put = |key: &str| json!({ "key": key, "value": "AAAAAAAA" });
+    let txn = json!({
+        "compare": [{ "key": "YS8x", "target": "VERSION", "version": "0" }],
+        "success": [{ "request_put": put("Yy8x") }],
+        "failure": [{ "request_put": put("Yi8x") }, { "request_put": put("Yi8y") }],
+    });
+    for (request, status) in [
+        (post("/v3/kv/put", &put("YS8x").to_string()), 200),
+        (post("/v3/kv/put", r#"{"key":"YS8x","lease":"7"}"#), 404),
+        (post("/v3/kv/range", r#"{"key":"YS8x"}"#), 200),
+        (post("/v3/kv/txn", &txn.to_string()), 200),
+        (TestRequest::put().uri("/v2/keys/d/1?value=x"), 201),
+        (TestRequest::get().uri("/v2/keys/d/2"), 404),
+    ] {
+        assert_eq!(send(&local, &server, request).await.0, status);
+    }
+    let top = send(&local, &server, post("/console/api/top", r#"{"by":"written"}"#)).await.2;
+    let top: Value = serde_json::from_str(&top).unwrap();
+    let counts = |row: &Value| json!([row["name"], row["requests"], row["written_bytes"], row["read_bytes"]]);
+    let prefixes: Value = top["prefixes"].as_array().unwrap().iter().map(counts).collect();
+    assert_eq!(prefixes, json!([["b/", 1, 18, 0], ["a/", 3, 9, 19], ["/d/", 2, 5, 0]]));
+    assert_eq!(counts(&top["clients"][0]), json!(["unix", 6, 32, 19]));
 }
 
 #[actix_rt::test]

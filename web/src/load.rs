@@ -1,0 +1,268 @@
+//! The recent load of this member, by key prefix and by client.
+//!
+//! Each thread counts in a shard of its own, so workers do not wait for each other. A shard has a
+//! [`Sketch`] of prefixes and one of clients for each of the last periods. Readers add up the shards.
+
+pub(crate) mod keys;
+pub(crate) mod prefix;
+pub(crate) mod ranking;
+pub(crate) mod sketch;
+
+use keys::{Keys, Outcome};
+use prefix::Prefix;
+use quorate_core::kv::auth::{Auth, Caller, UserId};
+use ranking::{Measure, Ranking, Row, busiest};
+use serde::{Deserialize, Serialize};
+use sketch::{Counts, Sketch};
+use std::{
+    collections::HashMap,
+    hash::{BuildHasher as _, Hash, RandomState},
+    net::{IpAddr, SocketAddr},
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::{Duration, Instant},
+};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+const PERIOD_S: u64 = 10;
+/// The newest period is incomplete, so the load is that of the last 30 to 40 s.
+const PERIODS: usize = 4;
+/// More threads share shards. An unused shard needs no memory.
+const SHARDS: usize = 64;
+/// Over a shorter time, a few requests would have a high rate.
+const SPAN_MIN: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(crate) struct Load {
+    started: Instant,
+    /// Random, so that a client cannot choose prefixes that displace a certain other one.
+    seed: u64,
+    shards: Vec<Shard>,
+}
+
+/// Aligned, so that two threads share no cache line.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct Shard(Mutex<Option<Box<[Period; PERIODS]>>>);
+
+#[derive(Debug, Default)]
+struct Period {
+    number: u64,
+    /// The time of its first request, since the start. `None` if it has none.
+    first: Option<Duration>,
+    total: Counts,
+    prefixes: Sketch<Prefix>,
+    clients: Sketch<Sender>,
+}
+
+/// A user at an address. Many programs share one user, so the user alone would not identify a program.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub(crate) struct Sender {
+    user: Option<UserId>,
+    /// `None` for a Unix socket.
+    address: Option<IpAddr>,
+}
+
+/// The client with the most requests, or the most written bytes.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct BusiestClient {
+    pub name: String,
+    pub requests_per_second: f64,
+    pub written_bytes_per_second: f64,
+    /// Its part of this member's load, from 0 to 1.
+    pub share: f64,
+}
+
+/// A running request. If it is dropped before [`Self::end`], the request is counted without bytes.
+pub(crate) struct Counting<'a> {
+    load: Option<&'a Load>,
+    sender: Sender,
+    keys: Keys,
+}
+
+impl Counting<'_> {
+    pub fn end(&mut self, outcome: Outcome<'_>) {
+        if let Some(load) = self.load.take() {
+            load.count(load.started.elapsed(), self.sender, &self.keys, outcome);
+        }
+    }
+}
+
+impl Drop for Counting<'_> {
+    fn drop(&mut self) {
+        self.end(Outcome::Failed);
+    }
+}
+
+impl Default for Load {
+    fn default() -> Self {
+        let shards = (0..SHARDS).map(|_| Shard::default()).collect();
+        Self { started: Instant::now(), seed: RandomState::new().hash_one(0_u8), shards }
+    }
+}
+
+impl Load {
+    pub fn begin(&self, sender: Sender, keys: Keys) -> Counting<'_> {
+        Counting { load: Some(self), sender, keys }
+    }
+
+    /// Not inlined, so that a profile shows its cost.
+    #[inline(never)]
+    fn count(&self, now: Duration, sender: Sender, keys: &Keys, outcome: Outcome<'_>) {
+        static THREADS: AtomicUsize = AtomicUsize::new(0);
+        thread_local! {
+            static SHARD: usize = THREADS.fetch_add(1, Ordering::Relaxed) % SHARDS;
+        }
+        let mut shard = self.shards[SHARD.with(|own| *own)].0.lock().unwrap_or_else(PoisonError::into_inner);
+        let number = now.as_secs() / PERIOD_S;
+        let period = &mut shard.get_or_insert_default()[number as usize % PERIODS];
+        if period.first.is_none() || period.number < number {
+            (period.number, period.first, period.total) = (number, Some(now), Counts::default());
+            period.prefixes.clear();
+            period.clients.clear();
+        }
+        let mut whole = Counts::default();
+        keys.visit(outcome, &mut |_, counts| whole += counts);
+        whole.requests = 1;
+        period.total += whole;
+        let (request, writes) = (period.total.requests, whole.written_bytes > 0);
+        period.clients.add(&sender, sender.digest(self.seed), request, writes, whole);
+        keys.visit(outcome, &mut |prefix, counts| {
+            period.prefixes.add(prefix, prefix.digest(self.seed), request, writes, counts);
+        });
+    }
+
+    pub fn ranking(&self, by: Measure, auth: &Auth) -> Ranking {
+        self.ranking_at(self.started.elapsed(), by, auth)
+    }
+
+    fn ranking_at(&self, now: Duration, by: Measure, auth: &Auth) -> Ranking {
+        let (_, prefixes) = self.rows(now, by, |period| &period.prefixes, |of| (of.text(), of.is_v2));
+        let (total, clients) = self.clients(now, by, auth);
+        Ranking { total, prefixes, clients }
+    }
+
+    pub fn busiest_client(&self, auth: &Auth) -> Option<BusiestClient> {
+        self.first_client(Measure::Requests, auth)
+    }
+
+    pub fn busiest_writer(&self, auth: &Auth) -> Option<BusiestClient> {
+        self.first_client(Measure::Written, auth)
+    }
+
+    fn first_client(&self, by: Measure, auth: &Auth) -> Option<BusiestClient> {
+        let (total, clients) = self.clients(self.started.elapsed(), by, auth);
+        clients.into_iter().next().map(|row| BusiestClient {
+            share: row.rate(by) / total.rate(by),
+            requests_per_second: row.requests_per_s,
+            written_bytes_per_second: row.written_bytes_per_s,
+            name: row.name,
+        })
+    }
+
+    fn clients(&self, now: Duration, by: Measure, auth: &Auth) -> (Row, Vec<Row>) {
+        self.rows(now, by, |period| &period.clients, |sender| (sender.name(auth), false))
+    }
+
+    /// The total, and the busiest labels of one kind of sketch. `name` also returns [`Row::is_v2`].
+    fn rows<L: Copy + Eq + Hash>(
+        &self,
+        now: Duration,
+        by: Measure,
+        sketch: impl Fn(&Period) -> &Sketch<L>,
+        name: impl Fn(&L) -> (String, bool),
+    ) -> (Row, Vec<Row>) {
+        let (mut total, mut first, mut sums) = (Counts::default(), now, HashMap::<L, Counts>::new());
+        for shard in &self.shards {
+            // A worker may wait for this lock, so the entries are only copied under it.
+            let mut entries = Vec::new();
+            let periods = shard.0.lock().unwrap_or_else(PoisonError::into_inner);
+            for period in periods.iter().flat_map(|periods| periods.iter()) {
+                if period.number + PERIODS as u64 > now.as_secs() / PERIOD_S {
+                    total += period.total;
+                    first = first.min(period.first.unwrap_or(now));
+                    entries.extend(sketch(period).entries());
+                }
+            }
+            drop(periods);
+            for (label, counts) in entries {
+                *sums.entry(label).or_default() += counts;
+            }
+        }
+        let span = now.saturating_sub(first).max(SPAN_MIN);
+        let rows = sums.into_iter().map(|(label, counts)| {
+            let (name, is_v2) = name(&label);
+            Row { name, is_v2, ..Row::new(counts, span) }
+        });
+        (Row::new(total, span), busiest(rows.collect(), by))
+    }
+}
+
+impl Sender {
+    pub fn new(caller: Caller, address: Option<SocketAddr>) -> Self {
+        let user = match caller {
+            Caller::User(id) | Caller::OldToken(id) => Some(id),
+            Caller::Anonymous | Caller::InvalidToken => None,
+        };
+        Self { user, address: address.map(|address| address.ip().to_canonical()) }
+    }
+
+    fn digest(self, seed: u64) -> u64 {
+        let address = match self.address {
+            Some(IpAddr::V4(address)) => address.to_ipv6_mapped().octets(),
+            Some(IpAddr::V6(address)) => address.octets(),
+            None => [0; 16],
+        };
+        xxh3_64_with_seed(&address, seed) ^ self.user.map_or(0, |user| user.0)
+    }
+
+    fn name(self, auth: &Auth) -> String {
+        let address = self.address.map_or_else(|| "unix".to_owned(), |address| address.to_string());
+        match self.user.and_then(|id| auth.name_of(id)) {
+            Some(name) => format!("user {} at {address}", Prefix::cut(name.as_bytes()).text()),
+            None => address,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn count(load: &Load, at_ms: u64, key: &str, written_bytes: usize) {
+        let keys = Keys::One(Prefix::of(key.as_bytes()), written_bytes);
+        load.count(Duration::from_millis(at_ms), Sender::default(), &keys, Outcome::Read(0));
+    }
+
+    #[test]
+    fn the_load_of_all_threads_is_added_up_and_expires() {
+        let load = Load::default();
+        let steady = || (0..1_050).for_each(|tick| count(&load, tick * 100, "/a/b", 7));
+        steady();
+        std::thread::scope(|scope| drop(scope.spawn(|| count(&load, 104_000, "/c/d", 7))));
+        let at = |s| load.ranking_at(Duration::from_secs(s), Measure::Requests, &Auth::default());
+        let Ranking { total, prefixes, clients } = at(105);
+        assert_eq!((prefixes[0].requests_per_s, prefixes[0].written_bytes_per_s), (10.0, 70.0));
+        assert_eq!((total.requests, clients[0].requests, prefixes.len()), (351, 351, 2));
+        assert!(at(140).prefixes.is_empty());
+    }
+
+    #[test]
+    fn many_rare_prefixes_hide_no_busy_one_and_no_writer() {
+        let load = Load::default();
+        count(&load, 0, "/writer/a", 1);
+        for number in 0..10_000 {
+            count(&load, 0, &format!("/a{}/b{}/c", number / 100, number % 100), 0);
+            if number >= 5_000 {
+                count(&load, 0, "/busy/a", 0);
+            }
+        }
+        let by = |by| load.ranking_at(Duration::ZERO, by, &Auth::default()).prefixes;
+        let (asked, written) = (by(Measure::Requests), by(Measure::Written));
+        assert_eq!((asked[0].name.as_str(), asked.len()), ("/busy/", ranking::RANKED_MAX));
+        assert!((4_900..=5_000).contains(&asked[0].requests), "{:?}", asked[0]);
+        assert_eq!((written[0].name.as_str(), written.len()), ("/writer/", 1));
+    }
+}
