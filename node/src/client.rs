@@ -297,6 +297,11 @@ impl Client {
         members.iter().cycle().skip(self.0.next.get() % members.len()).take(members.len())
     }
 
+    /// The name and the password of the user, if there is one.
+    pub fn credentials(&self) -> Option<&AuthenticateRequest> {
+        self.0.login.as_ref()
+    }
+
     /// The argument of [`Self::new`].
     pub fn settings(&self) -> &Settings {
         &self.0.settings

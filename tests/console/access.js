@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { browser, dialog, follow, go, inspect, open, press, sees } from './browser.js';
-import { base64, call, get, settings } from './members.js';
+import { base64, call, get, order, settings, until } from './members.js';
 
 const origin = `http://${settings.members[0]}`;
 
@@ -174,5 +174,27 @@ export const claims = {
     await sees(page, 'version 2');
     const { token } = await call('v3/auth/authenticate', { name: 'alice', password: "alice's" });
     assert.equal(await get('/app/flags/search', { token }), 'on');
+  },
+
+  async 'without a leader, root sees the busiest prefixes but no keys'() {
+    const authenticate = () => call('v3/auth/authenticate', { name: 'root', password: "root's" });
+    const { token } = await authenticate();
+    for (const member of [1, 2]) await order('kill', member);
+    await until(async () => !(await call('console/api/session', {}, { token })).leader);
+    const page = await open('top');
+    await logIn(page, 'root');
+    await sees(page, 'The load of m2 is missing');
+    await call('v3/kv/range', { key: base64('/app/flags/search'), serializable: true }, { token });
+    await sees(page, '/app/flags/');
+    await sees(page, 'user root at 127.0.0.1');
+    await inspect(page, 'top');
+    await go(page, 'keys');
+    await sees(page, 'This page needs a leader');
+    await inspect(page, 'diagnosis');
+    for (const member of [1, 2]) await order('start', member);
+    await until(authenticate);
+    await press(page, 'Log in again');
+    await logIn(page, 'root');
+    await sees(page, 'at revision');
   },
 };

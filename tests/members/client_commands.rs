@@ -5,6 +5,7 @@ mod lock;
 mod message;
 mod queue;
 mod shell;
+mod top;
 
 use harness::{prelude::*, wait::assert_within};
 use quorate_web::proto::authpb::{Permission, permission::Type};

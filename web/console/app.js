@@ -1,6 +1,6 @@
 // The frame of the console: navigation, the login, and the state of the member that serves the page.
 
-import { ApiError, login, post, send, setToken } from './api.js';
+import { ApiError, login, post, requestToken, setToken } from './api.js';
 import { fill, h, update } from './dom.js';
 import { link, memberName } from './format.js';
 import { cluster } from './pages/cluster.js';
@@ -11,17 +11,21 @@ import { leases } from './pages/leases.js';
 import { elections, locks } from './pages/locks.js';
 import { queues, services } from './pages/recipes.js';
 import { requests } from './pages/requests.js';
+import { top } from './pages/top.js';
 import { users } from './pages/users.js';
 import { v2 } from './pages/v2.js';
 import { watch } from './pages/watch.js';
-import { ask, button, callout, field, input, logOut, muted, problem } from './widgets.js';
+import { ask, button, callout, field, heading, input, logOut, muted, problem } from './widgets.js';
 
 const REFRESH_MS = 3000;
+/** The pages that a login without a leader opens. */
+const DIAGNOSIS = ['cluster', 'timeline', 'top', 'requests'];
 
 /** @type {Record<string, {title: string, show: (page: Page) => Content, group?: string, under?: string}>} */
 const PAGES = {
   cluster: { title: 'Cluster', show: cluster },
   timeline: { title: 'Timeline', show: events },
+  top: { title: 'Top', show: top },
   requests: { title: 'Requests', show: requests },
   keys: { title: 'Keys', show: keys, group: 'Data' },
   key: { title: 'Key', show: key, under: 'keys' },
@@ -55,14 +59,7 @@ async function logIn(reason) {
     autocomplete: 'current-password',
     autofocus: Boolean(name.value),
   });
-  const act = async () => {
-    const body = JSON.stringify({ name: name.value, password: password.value });
-    const response = await send('v3/auth/authenticate', { method: 'POST', body }).catch((error) => {
-      if (error.message.endsWith('authentication is not enabled')) return null;
-      throw error;
-    });
-    setToken(response && (await response.json()).token);
-  };
+  const act = async () => setToken(await requestToken(name.value, password.value));
   const body = [h('p', {}, reason), field('User', name), field('Password', password)];
   await ask({ title: 'Log in', body, confirm: 'Log in', act, isRequired: true });
 }
@@ -101,11 +98,22 @@ function loader(render, signal, isLive) {
   return element;
 }
 
+/** @param {Page} page */
+function locked({ session }) {
+  const reason = session.user
+    ? 'Without a leader, this member could not confirm your permissions. Log in again once there is one.'
+    : 'This member has restarted, and must catch up with a leader first.';
+  const cause = h('a', { class: 'button', href: link('cluster') }, 'Show the cluster');
+  const actions = h('div', { class: 'actions' }, cause, session.user && button('Log in again', logOut));
+  return [heading('Only diagnosis', null), callout('warn', 'This page needs a leader', reason, actions)];
+}
+
 function route(movesFocus = true) {
   if (!session) return;
   const [, asked, query] = /^(?:#\/)?([^?]*)\??(.*)$/.exec(location.hash) ?? [];
   const name = Object.hasOwn(PAGES, asked) ? asked : 'cluster';
-  const { title, show, under } = PAGES[name];
+  const { title, under } = PAGES[name];
+  const show = session.is_diagnosis_only && !DIAGNOSIS.includes(name) ? locked : PAGES[name].show;
   visit?.abort();
   const { signal } = (visit = new AbortController());
   document.title = `${title} · ${memberName(session, session.member)} · Quorate`;
@@ -149,7 +157,7 @@ function otherMembers({ members, member }) {
 
 /** @param {Session} next */
 function showSession(next) {
-  const isNewUser = !session || session.user !== next.user;
+  const isNewUser = session?.user !== next.user || session?.is_diagnosis_only !== next.is_diagnosis_only;
   // Pages keep this object, so they see new members.
   session = Object.assign(session ?? next, next);
   update(find('#session'), [

@@ -4,6 +4,7 @@
 interface Session {
   user: string | null;
   is_root: boolean;
+  is_diagnosis_only: boolean;
   is_auth_enabled: boolean;
   is_open_to_any_site: boolean;
   serves_v2: boolean;
@@ -12,6 +13,14 @@ interface Session {
   member: string;
   leader: string | null;
   members: { id: string; name: string; client_urls: string[] }[];
+}
+
+interface LoadRow {
+  name: string;
+  is_v2: boolean;
+  requests_per_s: number;
+  written_bytes_per_s: number;
+  read_bytes_per_s: number;
 }
 
 interface MemberStatus {
@@ -202,6 +211,12 @@ interface Responses {
     refused_by_client: { client: string; limit: string; count: number; last_ms: number }[];
     client_count: number;
     clients: { client: string; connections: number; rpcs: number }[];
+  };
+  'console/api/top': {
+    total: LoadRow;
+    prefixes: LoadRow[];
+    clients: LoadRow[];
+    missing: { name: string; error: string }[];
   };
   'v3/auth/authenticate': { token: string };
   'v3/kv/range': RangeResponse;

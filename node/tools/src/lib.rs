@@ -21,6 +21,7 @@ pub mod output;
 mod recipes;
 mod recover;
 mod snapshot;
+mod top;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 use client::{Client, Connection};
@@ -68,6 +69,8 @@ enum ClientCommand {
     Backup(backup::Options),
     /// Verify the data directory of a stopped member
     Check(check::Options),
+    /// Show the busiest key prefixes and clients
+    Top(top::Options),
     /// Continue with one member after a majority of the members is lost for good
     Recover(recover::Options),
     /// Show the members and the registered services, updated continuously
@@ -135,6 +138,7 @@ async fn perform(Arguments { mut connection, command }: Arguments) -> Outcome {
         ClientCommand::Subscribe(request) => message::subscribe(&client, request).await,
         ClientCommand::Barrier(request) => barrier::run(&client, request).await,
         ClientCommand::Snapshot(request) => snapshot::run(&client, request).await,
+        ClientCommand::Top(options) => top::run(&client, options).await,
         ClientCommand::Migrate(options) => migrate::run(&connection, options).await,
         ClientCommand::Backup(options) => backup::run(&client, options).await,
         ClientCommand::Monitor(options) => monitor::run(&client, options).await,

@@ -84,7 +84,8 @@ impl Client {
         for (address, member) in self.members_in_turn() {
             let ask = async {
                 self.ask_member(member, newest_revision).await?;
-                get_page(self.settings(), address, path).await
+                let (stream, host) = connect(self.settings(), address).await?;
+                anyhow::Ok(page::get(stream, &host, path, String::new()).await?)
             };
             match timeout(ANSWER_LIMIT, Box::pin(ask)).await.unwrap_or_else(|late| Err(late.into())) {
                 Ok(page) => return Ok(page),
@@ -95,15 +96,15 @@ impl Client {
     }
 }
 
-/// As [`page::get`], on a new connection to a member.
-async fn get_page(settings: &Settings, address: &str, path: &str) -> Result<(StatusCode, String)> {
+/// Opens a connection to a member for HTTP/1.1, and returns it with the name of its host.
+pub(super) async fn connect(settings: &Settings, address: &str) -> Result<(Stream, String)> {
     let url: Uri = settings.url(address).parse()?;
     let (host, is_secure) = (url.host().unwrap_or_default(), url.scheme_str() == Some("https"));
     let name = host.trim_matches(['[', ']']);
     let stream =
         TcpStream::connect((name, url.port_u16().unwrap_or(if is_secure { 443 } else { 80 }))).await?;
     if !is_secure {
-        return Ok(page::get(Stream::Left(stream), host, path, String::new()).await?);
+        return Ok((Stream::Left(stream), host.to_owned()));
     }
     let file = |path: &String| (!path.is_empty()).then(|| path.into());
     let tls = TlsSettings {
@@ -118,5 +119,5 @@ async fn get_page(settings: &Settings, address: &str, path: &str) -> Result<(Sta
     // Callers show only the root cause, which must name the file.
     let connector = Connector::new(&tls).map_err(|error| anyhow!(quorate_node::full_text(&error)))?;
     let stream = Stream::Right(Box::new(connector.connect(name, stream).await?.into()));
-    Ok(page::get(stream, host, path, String::new()).await?)
+    Ok((stream, host.to_owned()))
 }
