@@ -162,6 +162,8 @@ struct Tls {
     /// `None`: no client URL uses TLS.
     clients: Option<Acceptor>,
     peers: PeerTls,
+    /// The settings of the sides that use TLS, with generated certificates.
+    in_use: Vec<TlsSettings>,
 }
 
 impl Tls {
@@ -177,15 +179,17 @@ impl Tls {
         };
         let client_urls = [&config.listen_client_urls[..], &config.listen_client_http_urls].concat();
         let clients = own(&config.client_tls, config.client_auto_tls, "client", &client_urls)?;
+        let mut in_use = Vec::from_iter(clients.own.is_some().then(|| clients.clone()));
         let clients = clients.own.is_some().then(|| Acceptor::new(&clients)).transpose();
         let clients = clients.context("cannot serve clients over TLS")?;
         let peers = if config.uses_tls_with_peers() {
             let peers = own(&config.peer_tls, config.peer_auto_tls, "peer", &config.listen_peer_urls)?;
+            in_use.push(peers.clone());
             PeerTls::new(&peers, config.checks_peer_addresses).context("cannot use TLS between members")?
         } else {
             PeerTls::default()
         };
-        Ok(Self { clients, peers: peers.from_address(config.local_peer_address) })
+        Ok(Self { clients, peers: peers.from_address(config.local_peer_address), in_use })
     }
 }
 

@@ -109,7 +109,7 @@ export const claims = {
     await call('v3/maintenance/alarm', { ...alarm, action: 'ACTIVATE' });
     try {
       await sees(page, 'Alarm NOSPACE, raised for m1');
-      await sees(page, 'etcdctl alarm disarm');
+      await sees(page, 'alarm disarm');
       await inspect(page, 'alarm');
     } finally {
       await call('v3/maintenance/alarm', { ...alarm, action: 'DEACTIVATE' });

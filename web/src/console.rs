@@ -4,6 +4,7 @@
 //! The page itself is in `web/console`. It has no privileges: it sends the token of its user with each
 //! request, and each endpoint checks that user as the gateway does.
 
+mod charts;
 mod cluster;
 mod endpoint;
 mod files;
@@ -12,9 +13,11 @@ mod keys;
 mod leases;
 pub(crate) mod reports;
 mod requests;
+pub(crate) mod sampler;
 pub(crate) mod search;
 mod stopping;
 mod users;
+mod verdict;
 
 use crate::{api_error::ApiError, backend::Backend, http::gateway::error_response, service::Service};
 use actix_web::{
@@ -24,7 +27,7 @@ use actix_web::{
 use endpoint::endpoint;
 
 /// The number of endpoints. The test of their permissions has a table of this length, so it cannot omit one.
-pub const CONSOLE_ENDPOINTS: usize = 12;
+pub const CONSOLE_ENDPOINTS: usize = 13;
 
 pub(crate) fn configure<B: Backend>(config: &mut ServiceConfig, service: &Service<B>) {
     let options = service.server.options();
@@ -38,6 +41,7 @@ pub(crate) fn configure<B: Backend>(config: &mut ServiceConfig, service: &Servic
         endpoint(service, users::explain),
         endpoint(service, cluster::status),
         endpoint(service, cluster::timeline),
+        endpoint(service, charts::list),
         endpoint(service, cluster::move_leader),
         endpoint(service, keys::folder),
         endpoint(service, keys::history),

@@ -33,7 +33,7 @@ mod v2;
 
 pub use audit::AuditLog;
 pub use auth::tokens::{JsonTokens, SignMethod, TOKEN_KEY_BYTES};
-pub use console::CONSOLE_ENDPOINTS;
+pub use console::{CONSOLE_ENDPOINTS, sampler::keep_samples};
 pub use events::{FailedLogin, LogControl, ServerEvent};
 pub use grpc::{ResponseBody, Routes};
 pub use http::middleware::handle_http;
@@ -44,7 +44,7 @@ pub use metrics::{
     request_kind::RequestKind,
     slow_request::{RequestOutcome, SlowRequest},
 };
-pub use observations::{Event, Observations, json::HexId, reports::AskMember};
+pub use observations::{Event, Observations, json::HexId, reports::AskMember, symptoms::ExpiringCertificate};
 pub use ops::metrics::prometheus_text;
 pub use options::{
     METADATA_BYTES, Options, SNAPSHOTS_MAX, STREAM_BYTES, Versions, cors::Cors, hosts::Hosts,

@@ -24,6 +24,7 @@ pub const LIMIT_CONSTANTS: &[(&str, &dyn Debug)] = quorate_core::named_constants
     crate::limits::pool => STUCK_AFTER;
     crate::limits::rejections => REJECTED_CLIENTS_MAX;
     crate::observations => EVENTS_MAX;
+    crate::observations::samples => COARSE_STEPS_MAX FINE_STEPS_MAX;
     crate::options => METADATA_BYTES RECEIVE_OVERHEAD_BYTES SNAPSHOTS_MAX;
     crate::service => INLINE_BYTES INLINE_FIELDS LARGE_WRITE_BYTES PROPOSALS_MAX SLICE_BYTES UNPACED_SLICES;
 };

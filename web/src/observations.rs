@@ -3,8 +3,14 @@
 
 pub(crate) mod json;
 pub(crate) mod reports;
+pub(crate) mod samples;
+pub(crate) mod symptoms;
 
-use self::json::{HexId, milliseconds, now_ms};
+use self::{
+    json::{HexId, milliseconds, now_ms},
+    samples::{Samples, Timed, push},
+    symptoms::{ExpiringCertificate, Symptoms},
+};
 use crate::{limits::connection::remote_addr, metrics::slow_request::SlowRequest};
 use quorate_core::{
     command::Alarm,
@@ -111,6 +117,10 @@ struct Shared {
     /// A ring without a lock, because the WAL thread must never wait for a reader.
     syncs_us: [AtomicU64; SYNCS_MAX],
     sync_count: AtomicUsize,
+    sync_sum_us: AtomicU64,
+    /// See [`samples::Reading::wal_progress`].
+    wal_progress: AtomicU64,
+    samples: Mutex<Samples>,
 }
 
 #[derive(Debug, Default)]
@@ -119,13 +129,7 @@ struct Recent {
     slow_periods: VecDeque<TimedEvent>,
     slow_requests: VecDeque<Value>,
     peers: BTreeSet<HexId>,
-}
-
-fn push<T>(queue: &mut VecDeque<T>, item: T, most: usize) {
-    if queue.len() == most {
-        queue.pop_front();
-    }
-    queue.push_back(item);
+    certificate: Option<ExpiringCertificate>,
 }
 
 impl Default for Observations {
@@ -136,6 +140,9 @@ impl Default for Observations {
             agreed: AtomicU64::new(0),
             syncs_us: std::array::from_fn(|_| AtomicU64::new(0)),
             sync_count: AtomicUsize::new(0),
+            sync_sum_us: AtomicU64::new(0),
+            wal_progress: AtomicU64::new(0),
+            samples: Mutex::default(),
         }));
         observations.add(Event::Started);
         observations
@@ -188,7 +195,19 @@ impl Observations {
     /// Notes the duration of a sync of the WAL. Takes no lock.
     pub fn synced(&self, took: Duration) {
         let place = self.0.sync_count.fetch_add(1, Relaxed) % SYNCS_MAX;
-        self.0.syncs_us[place].store(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Relaxed);
+        let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        self.0.syncs_us[place].store(took_us, Relaxed);
+        self.0.sync_sum_us.fetch_add(took_us, Relaxed);
+    }
+
+    /// Must be called before and after each batch of writes to the WAL, to detect a disk that hangs.
+    pub fn wal_progressed(&self) {
+        self.0.wal_progress.fetch_add(1, Relaxed);
+    }
+
+    /// Sets the certificate that expires first, if any expires soon.
+    pub fn set_expiring(&self, certificate: Option<ExpiringCertificate>) {
+        self.recent().certificate = certificate;
     }
 
     /// Counts slow requests for the timeline.
@@ -256,6 +275,21 @@ impl Observations {
         let mut syncs: Vec<u64> = kept.map(|took| took.load(Relaxed)).collect();
         syncs.sort_unstable();
         Some((*syncs.get(syncs.len() / 2)?, *syncs.last()?))
+    }
+
+    /// All syncs so far, and the number of calls of [`Self::wal_progressed`].
+    pub(crate) fn wal_totals(&self) -> (Timed, u64) {
+        let (count, sum_us) = (self.0.sync_count.load(Relaxed), self.0.sync_sum_us.load(Relaxed));
+        (Timed { count: count as u64, sum_ms: sum_us as f64 / 1e3 }, self.0.wal_progress.load(Relaxed))
+    }
+
+    pub(crate) fn symptoms(&self, quota_bytes: i64) -> Symptoms {
+        let certificate = self.recent().certificate.clone();
+        Symptoms { certificate, ..Symptoms::of(&self.samples(), quota_bytes) }
+    }
+
+    pub(crate) fn samples(&self) -> MutexGuard<'_, Samples> {
+        self.0.samples.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn recent(&self) -> MutexGuard<'_, Recent> {

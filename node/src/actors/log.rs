@@ -316,10 +316,15 @@ pub struct WalReporter {
 }
 
 impl WalListener for WalReporter {
+    fn writing(&mut self) {
+        self.observations.wal_progressed();
+    }
+
     fn durable(&mut self, number: WriteNumber) {
         self.durable.fetch_max(number.0, Ordering::AcqRel);
         // While the process ends, the receiver may be gone.
         let _ = self.log.send(LogInput::Wal(WalDone::Durable(number)));
+        self.observations.wal_progressed();
     }
 
     fn synced(&mut self, took: Duration) {

@@ -7,6 +7,7 @@
 mod address;
 mod authorities;
 mod error;
+pub(crate) mod expiry;
 pub mod files;
 mod reload;
 mod revocations;

@@ -17,7 +17,7 @@ use crate::{
     limits::descriptors::Descriptors,
     net::{
         listen::{self, Endpoint, HttpVersion, ListenerOptions, WORKER_CONNECTIONS, WorkerContext},
-        tls::Acceptor,
+        tls::{Acceptor, expiry},
         transport::Transport,
     },
     random,
@@ -44,6 +44,7 @@ use quorate_core::{
 use quorate_web::{
     FindSync, LogControl, Observations, SpanSource, TOKEN_KEY_BYTES,
     backend::{Backend, Consistency, Context},
+    keep_samples,
 };
 use std::{
     sync::{
@@ -224,6 +225,9 @@ impl RunningMember {
         let log_thread = threads::arbiter("log-half");
         let log_actor = LogActor::start_on(&log_thread, log_parts, log_inputs, inbox_inputs);
         let backend = context.backend();
+        let server = context.server_context.clone();
+        actix_rt::spawn(expiry::follow(tls.in_use, server.observations().clone()));
+        actix_rt::spawn(keep_samples(backend.clone(), server, ProcessMetrics::resident_bytes));
         Ok(Self {
             config,
             directory,

@@ -110,6 +110,8 @@ impl WalMetrics {
 
 /// Receives the results of writes, on the WAL thread.
 pub trait WalListener: Send + 'static {
+    /// A batch of writes begins. It ends with [`Self::durable`] or [`Self::failed`].
+    fn writing(&mut self) {}
     /// This write and all before it are on stable storage.
     fn durable(&mut self, number: WriteNumber);
     /// No further write will become durable.
@@ -386,6 +388,7 @@ impl<L: WalListener> WalWriter<L> {
                 newest = number;
                 ops.extend(more);
             }
+            self.listener.writing();
             match self.carry_out(&group(ops)) {
                 Ok(()) => self.listener.durable(newest),
                 Err(error) => return self.listener.failed(error),

@@ -27,6 +27,12 @@ impl ProcessMetrics {
     pub fn starting() -> Self {
         Self { started: SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() }
     }
+
+    /// The resident memory of this process.
+    #[must_use]
+    pub fn resident_bytes() -> Option<u64> {
+        status_bytes(&fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
+    }
 }
 
 impl Collector for ProcessMetrics {

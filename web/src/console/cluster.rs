@@ -1,16 +1,24 @@
 //! The members with their status and their recent events, alarms, and the transfer of leadership.
 
-use super::{endpoint::Served, reports, stopping::Health};
+use super::{
+    endpoint::Served,
+    reports::{self, Detail},
+    stopping::Health,
+    verdict::{Evidence, explain_alarm, judge},
+};
 use crate::{
     api_error::ApiError,
     audit::subject::audited,
     backend::Backend,
     limits::permit::WithPermit,
-    observations::json::{HexId, now_ms},
+    observations::{
+        json::{HexId, now_ms},
+        reports::Report,
+    },
     service::{Call, Service},
 };
 use bytes::Bytes;
-use quorate_core::command::{Alarm, AlarmKind, RequestError};
+use quorate_core::command::{Alarm, RequestError};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -21,7 +29,7 @@ audited!("console/cluster" ClusterRequest: READS);
 
 pub(super) async fn status<B: Backend>(service: Service<B>, _: ClusterRequest, call: Call) -> Served {
     service.require_user(&call)?;
-    let reports = reports::gather(&service, false).await;
+    let reports = reports::gather(&service, Detail::Symptoms).await;
     let view = service.backend.current();
     let members = view.members();
     let name = |id| {
@@ -37,6 +45,8 @@ pub(super) async fn status<B: Backend>(service: Service<B>, _: ClusterRequest, c
         name: &name,
     };
     let leader = health.leader();
+    let is_root = service.require_root(&call).is_ok();
+    let verdict = judge(&Evidence { health: &health, alarms: view.alarms().to_vec(), is_root });
     let members = members.iter().filter_map(|member| Some((member, reports.get(&member.id)?)));
     let members = members.map(|(member, report)| {
         let lag = report.as_ref().ok().zip(leader);
@@ -46,13 +56,14 @@ pub(super) async fn status<B: Backend>(service: Service<B>, _: ClusterRequest, c
             "is_learner": member.is_learner,
             "client_urls": member.client_urls,
             "peer_urls": member.peer_urls,
-            "status": report.as_ref().ok(),
+            "status": report.as_ref().ok().map(Report::public),
             "error": report.as_ref().err(),
             "lag": lag.map(|(report, (_, commit_index))| commit_index.saturating_sub(report.applied_index)),
             "may_stop": health.may_stop(member.id),
         })
     });
     Ok(WithPermit::free(json!({
+        "verdict": verdict,
         "cluster": status.cluster.to_string(),
         "leader": leader.map(|(id, _)| HexId(id)),
         "revision": view.revision(),
@@ -64,23 +75,7 @@ pub(super) async fn status<B: Backend>(service: Service<B>, _: ClusterRequest, c
 }
 
 fn alarm(alarm: &Alarm) -> Value {
-    let (reason, next_step) = match alarm.kind {
-        AlarmKind::NoSpace => (
-            "The data has reached its quota. The cluster serves reads and deletes, but no puts.",
-            "Delete keys, run `etcdctl compact` with the newest revision, and then `etcdctl alarm disarm`. \
-             Or restart the members with a higher `--quota-backend-bytes`, and then disarm the alarm.",
-        ),
-        AlarmKind::DiskFull => (
-            "The disk of this member is nearly full. The cluster serves reads and deletes, but no puts.",
-            "Enlarge the disk, or delete keys and run `etcdctl compact` with the newest revision. The member \
-             clears the alarm once its disk has room.",
-        ),
-        AlarmKind::Corrupt => (
-            "The states of the members differ, and no majority agrees on one. The cluster serves no writes.",
-            "Compare the members with `etcdctl endpoint hashkv --cluster`. Replace each damaged member, or \
-             restore a backup, and then run `etcdctl alarm disarm`.",
-        ),
-    };
+    let (reason, next_step) = explain_alarm(alarm.kind);
     let (alarm, member) = (alarm.kind.etcd_name(), HexId(alarm.member));
     json!({ "alarm": alarm, "member": member, "reason": reason, "next_step": next_step })
 }
@@ -92,7 +87,7 @@ audited!("console/timeline" TimelineRequest: READS);
 
 pub(super) async fn timeline<B: Backend>(service: Service<B>, _: TimelineRequest, call: Call) -> Served {
     service.require_user(&call)?;
-    let reports = reports::gather(&service, true).await;
+    let reports = reports::gather(&service, Detail::Events).await;
     let members = reports.iter().map(|(id, report)| {
         let events = report.as_ref().map_or(&[][..], |report| &report.events);
         json!({ "id": HexId(*id), "events": events, "error": report.as_ref().err() })

@@ -2,7 +2,7 @@
 //! member asks the others for their status, and asks the leader to hand over.
 //!
 //! The host carries questions and answers over the peer port without reading them. They are JSON, so that
-//! members of different releases understand each other. They contain no key and no address of a client.
+//! members of different releases understand each other. They name clients, which only root may see.
 
 use crate::{
     api_error::ApiError,
@@ -10,6 +10,7 @@ use crate::{
     observations::{
         json::{HexId, now_ms, unix_ms},
         reports::{Gathered, Report},
+        symptoms::Symptoms,
     },
     service::Service,
 };
@@ -29,6 +30,16 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Reports are reused for this time, so the traffic between members does not grow with the open pages.
 const REPORTS_FRESH: Duration = Duration::from_millis(500);
 
+/// The optional part of a report.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Detail {
+    Symptoms,
+    Events,
+    FineSamples,
+    CoarseSamples,
+}
+
 #[derive(Serialize, Deserialize)]
 struct Question {
     /// Another cluster may have taken over the address.
@@ -40,19 +51,19 @@ struct Question {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Topic {
-    Report { with_events: bool },
+    Report { detail: Detail },
     TransferTo(HexId),
 }
 
 /// The reports of all members. The times of their events are on this member's clock.
-pub(super) async fn gather<B: Backend>(service: &Service<B>, with_events: bool) -> Arc<Gathered> {
-    let mut last = service.server.reports().last[usize::from(with_events)].lock().await;
+pub(super) async fn gather<B: Backend>(service: &Service<B>, detail: Detail) -> Arc<Gathered> {
+    let mut last = service.server.reports().last[detail as usize].lock().await;
     if let Some((_, gathered)) = last.as_ref().filter(|(at, _)| at.elapsed() < REPORTS_FRESH) {
         return Arc::clone(gathered);
     }
     let report = async |member: Member| {
         let asked_ms = now_ms();
-        let report = ask::<_, Report>(service, &member, Topic::Report { with_events }, REPORT_TIMEOUT).await;
+        let report = ask::<_, Report>(service, &member, Topic::Report { detail }, REPORT_TIMEOUT).await;
         (member.id, report.map(|report| on_own_clock(report, asked_ms, now_ms())))
     };
     let members = service.backend.current().members();
@@ -113,10 +124,10 @@ pub(crate) async fn answer<B: Backend>(service: &Service<B>, question: &[u8]) ->
         return reject("another member answers at this peer URL".into());
     }
     match topic {
-        Topic::Report { with_events } => {
+        Topic::Report { detail } => {
             let service = service.clone();
             // The host's thread for peers also sends heartbeats, and there may be thousands of events.
-            let encoded = move || encode(&Ok::<_, ()>(report(&service, with_events)));
+            let encoded = move || encode(&Ok::<_, ()>(report(&service, detail)));
             tokio::task::spawn_blocking(encoded).await.unwrap_or_else(|error| reject(error.to_string()))
         }
         Topic::TransferTo(target) => {
@@ -130,7 +141,7 @@ fn encode(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("strings and numbers can always be encoded")
 }
 
-fn report<B: Backend>(service: &Service<B>, with_events: bool) -> Report {
+fn report<B: Backend>(service: &Service<B>, detail: Detail) -> Report {
     let (status, view, now_ms) = (service.backend.status(), service.backend.current(), now_ms());
     let observations = service.server.observations();
     let (fsync_median_us, fsync_longest_us) = observations.syncs_us().unzip();
@@ -150,7 +161,31 @@ fn report<B: Backend>(service: &Service<B>, with_events: bool) -> Report {
         connected_peers: observations.connected_peers(),
         agreed_index: observations.agreed(),
         is_diverged: view.check_not_diverged().is_err(),
-        events: if with_events { observations.events() } else { Vec::new() },
+        events: if detail == Detail::Events { observations.events() } else { Vec::new() },
+        samples: match detail {
+            Detail::FineSamples | Detail::CoarseSamples => {
+                observations.samples().chart(detail == Detail::CoarseSamples)
+            }
+            Detail::Symptoms | Detail::Events => Vec::new(),
+        },
+        symptoms: if detail == Detail::Symptoms {
+            symptoms(service, status.quota_bytes)
+        } else {
+            Symptoms::default()
+        },
+    }
+}
+
+fn symptoms<B: Backend>(service: &Service<B>, quota_bytes: i64) -> Symptoms {
+    let (view, load) = (service.backend.current(), service.server.load());
+    Symptoms {
+        busiest_client: load
+            .busiest_client(view.auth())
+            .map(|client| (client.name, client.requests_per_second)),
+        busiest_writer: load
+            .busiest_writer(view.auth())
+            .map(|client| (client.name, client.written_bytes_per_second)),
+        ..service.server.observations().symptoms(quota_bytes)
     }
 }
 

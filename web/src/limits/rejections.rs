@@ -65,6 +65,10 @@ impl Rejections {
         counter(&self.delayed, limit).inc();
     }
 
+    pub fn delays(&self, limit: Limit) -> u64 {
+        counter(&self.delayed, limit).get()
+    }
+
     pub fn by_limit(&self) -> impl Iterator<Item = (Limit, u64)> {
         Limit::ALL.iter().map(|limit| (*limit, counter(&self.rejected, *limit).get()))
     }

@@ -42,7 +42,8 @@ impl Outcomes {
 /// Durations of the whole process.
 #[derive(Debug)]
 pub(crate) struct Durations {
-    requests: [Outcomes; RequestKind::ALL.len()],
+    /// The last two are of the v2 API. Only [`Self::totals`] reads them.
+    requests: [Outcomes; RequestKind::ALL.len() + 2],
     applies: [Outcomes; RequestKind::ALL.len()],
     ranges: Outcomes,
     /// Commands and ranges that took longer than `slow_apply`.
@@ -73,6 +74,19 @@ impl Durations {
             defragmentations: Histogram::new(exponential_buckets(0.1, 2.0, 13)),
             ttls: Histogram::new(exponential_buckets(1.0, 2.0, 24)),
         }
+    }
+
+    /// The number of all writes and the sum of their seconds, and the same for reads.
+    pub fn totals(&self) -> [(u64, f64); 2] {
+        let mut totals = [(0, 0.0); 2];
+        let kinds = RequestKind::ALL.into_iter().chain([RequestKind::V2Read, RequestKind::V2Write]);
+        for (kind, outcomes) in kinds.zip(&self.requests) {
+            let total = &mut totals[usize::from(kind.is_read())];
+            for (_, seconds) in outcomes.seen() {
+                *total = (total.0 + seconds.count(), total.1 + seconds.sum());
+            }
+        }
+        totals
     }
 
     pub fn observe_range(&self, has_succeeded: bool, took: Duration) {

@@ -1,9 +1,10 @@
 //! The status that members report to each other, and the reports that this member has gathered last.
 
-use super::{TimedEvent, json::HexId};
+use super::{TimedEvent, json::HexId, samples::Sample, symptoms::Symptoms};
 use futures::future::BoxFuture;
 use quorate_core::types::MemberId;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use std::{
     collections::BTreeMap,
     fmt,
@@ -39,6 +40,20 @@ pub(crate) struct Report {
     pub is_diverged: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<TimedEvent>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub samples: Vec<Sample>,
+    pub symptoms: Symptoms,
+}
+
+impl Report {
+    /// The fields that every user may see: the symptoms name clients.
+    pub fn public(&self) -> Value {
+        let mut report = json!(self);
+        if let Some(fields) = report.as_object_mut() {
+            fields.remove("symptoms");
+        }
+        report
+    }
 }
 
 /// The report of each member, or the reason why it is missing.
@@ -50,8 +65,8 @@ type Dated = (Instant, Arc<Gathered>);
 #[derive(Default)]
 pub(crate) struct Reports {
     pub ask: OnceLock<AskMember>,
-    /// The last reports without and with events. The lock is held while they are gathered.
-    pub last: [Mutex<Option<Dated>>; 2],
+    /// The last reports with each kind of detail. The lock is held while they are gathered.
+    pub last: [Mutex<Option<Dated>>; 4],
 }
 
 impl fmt::Debug for Reports {

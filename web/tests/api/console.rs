@@ -16,6 +16,7 @@ const ENDPOINTS: [(&str, &str, bool); quorate_web::CONSOLE_ENDPOINTS] = [
     ("session", "", false),
     ("cluster", "", false),
     ("timeline", "", false),
+    ("charts", "", false),
     ("move-leader", r#"{"target":"8e9e05c52164694d"}"#, true),
     ("keys", "", false),
     ("history", r#"{"key":"YQ=="}"#, false),
@@ -206,7 +207,7 @@ async fn a_page_cannot_reach_a_member_under_the_name_of_its_site() {
 
 #[actix_rt::test]
 async fn a_member_answers_no_question_that_is_meant_for_another() {
-    let question = br#"{"cluster":1,"to":"8e9e05c52164694d","topic":{"report":{"with_events":false}}}"#;
+    let question = br#"{"cluster":1,"to":"8e9e05c52164694d","topic":{"report":{"detail":"symptoms"}}}"#;
     let answer = answer_member(Local::new(), server(Options::default()), question.into()).await;
     assert_eq!(answer, br#"{"Err":"another member answers at this peer URL"}"#);
 }

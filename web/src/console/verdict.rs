@@ -1,0 +1,64 @@
+//! The verdict on the health of the cluster: a pure function of the members' reports. The console and
+//! `quorate status` only show it. docs/guides/operations.md lists the findings with their thresholds.
+
+mod availability;
+mod capacity;
+mod evidence;
+mod finding;
+mod speed;
+#[cfg(test)]
+mod tests;
+
+pub(super) use availability::explain_alarm;
+pub(super) use evidence::Evidence;
+use finding::{Finding, Kind, Level};
+use serde::Serialize;
+use std::cmp::Reverse;
+
+#[derive(Debug, Serialize)]
+pub(super) struct Verdict {
+    level: Level,
+    title: String,
+    summary: String,
+    /// The most important is first.
+    findings: Vec<Finding>,
+}
+
+pub(super) fn judge(evidence: &Evidence<'_>) -> Verdict {
+    // Within a level, causes come before their effects.
+    let checks = [
+        availability::no_leader(evidence),
+        availability::members_down(evidence),
+        availability::diverged(evidence),
+        speed::slow_disks(evidence),
+        availability::disconnected(evidence),
+        speed::slow_links(evidence),
+    ];
+    let mut findings: Vec<Finding> = checks.into_iter().flatten().collect();
+    let explains_waits =
+        findings.iter().any(|found| matches!(found.kind, Kind::NoLeader | Kind::SlowDisk | Kind::SlowLink));
+    findings.extend(availability::alarms(evidence));
+    findings.extend(speed::overload(evidence, explains_waits));
+    findings.extend(speed::lag(evidence));
+    findings.extend(availability::elections(evidence));
+    if findings.is_empty() {
+        findings.extend(speed::slow_requests(evidence));
+    }
+    findings.extend(capacity::quota(evidence));
+    findings.extend(capacity::certificates(evidence));
+    findings.sort_by_key(|found| Reverse(found.level));
+
+    let leader = evidence.list(evidence.leader().as_slice());
+    let (level, title, summary) = match (findings.first(), evidence.health.reports.len()) {
+        (Some(first), _) => (first.level, first.title.clone(), first.cause.clone()),
+        (None, 1) => {
+            (Level::Healthy, "Healthy".into(), format!("{leader} is the only member, and the leader."))
+        }
+        (None, all) => (
+            Level::Healthy,
+            "Healthy".into(),
+            format!("All {all} members answer, and {leader} is the leader."),
+        ),
+    };
+    Verdict { level, title, summary, findings }
+}

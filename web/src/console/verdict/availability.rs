@@ -1,0 +1,121 @@
+//! Findings about members that do not take part in the cluster, and about alarms.
+
+use super::{
+    evidence::Evidence,
+    finding::{Finding, Kind, plural},
+};
+use crate::observations::json::HexId;
+use quorate_core::{command::AlarmKind, types::MemberId};
+use std::collections::BTreeSet;
+
+/// Changes of the leader in five minutes that are normal: a rolling restart of three members can need three.
+const LEADER_CHANGES_MAX: u64 = 3;
+
+pub(super) fn no_leader(evidence: &Evidence<'_>) -> Option<Finding> {
+    let (down, voters) = (evidence.down(), evidence.health.configuration.voters.len());
+    // A leader without a majority has only not noticed yet.
+    let (reason, next_step) = if evidence.spare_voters(&[]).is_none() {
+        (
+            format!("{}, and a leader needs {} of {voters} voters", silent(evidence, &down), voters / 2 + 1),
+            "Start the missing members. If they run, ask one of them, and check the network between the peer \
+             URLs. If they are lost for good, see `quorate recover --help`.",
+        )
+    } else if evidence.leader().is_none() {
+        (
+            "A majority answers, but has not elected a leader".to_owned(),
+            "Wait a few seconds for the election. If it fails, read the logs of the members, and check their \
+             disks and the network between the peer URLs.",
+        )
+    } else {
+        return None;
+    };
+    let cause = format!("{reason}. Writes and linearizable reads fail.");
+    Some(Finding::new(Kind::NoLeader, evidence.names(&down), cause, next_step))
+}
+
+fn silent(evidence: &Evidence<'_>, members: &[MemberId]) -> String {
+    format!("{} {} not answer", evidence.list(members), plural(members, "does", "do"))
+}
+
+pub(super) fn members_down(evidence: &Evidence<'_>) -> Option<Finding> {
+    let down = Some(evidence.down()).filter(|down| !down.is_empty())?;
+    let margin = match evidence.spare_voters(&[])? {
+        0 => "The cluster stops if one more voter fails.".to_owned(),
+        spare => format!("The cluster stops if {} more voters fail.", spare + 1),
+    };
+    let next_step = "Start each missing member, or read its log and check its network. Replace a member that is \
+                     lost for good: `quorate member remove`, then `quorate member add`.";
+    let cause = format!("{}. {margin}", silent(evidence, &down));
+    Some(Finding::new(Kind::MemberDown, evidence.names(&down), cause, next_step))
+}
+
+pub(super) fn diverged(evidence: &Evidence<'_>) -> Option<Finding> {
+    let members = evidence.those(|report| report.is_diverged);
+    let cause = format!("The data of {} differs from that of the majority.", evidence.list(&members));
+    let next_step = "A diverged member serves no client until it has received correct data. Wait for this \
+                     repair, then check the disk and the memory of its machine.";
+    (!members.is_empty()).then(|| Finding::new(Kind::Diverged, evidence.names(&members), cause, next_step))
+}
+
+pub(super) fn disconnected(evidence: &Evidence<'_>) -> Option<Finding> {
+    let links = evidence.links(|from, to| evidence.misses(from, to));
+    let (members, cause) = if links.is_empty() {
+        let leader = evidence.leader()?;
+        let members = evidence.those(|report| report.leader != Some(HexId(leader)));
+        let (names, verb) = (evidence.list(&members), plural(&members, "does", "do"));
+        (members, format!("{names} {verb} not follow the leader {}.", evidence.list(&[leader])))
+    } else {
+        (links.concat(), format!("There is no connection {}.", evidence.between(&links)))
+    };
+    let next_step = "Check the network, the firewalls and the peer certificates of these members. Their logs \
+                     have the reason for each failed connection.";
+    (!members.is_empty())
+        .then(|| Finding::new(Kind::Disconnected, evidence.names(&members), cause, next_step))
+}
+
+pub(super) fn elections(evidence: &Evidence<'_>) -> Option<Finding> {
+    let changes = evidence.answers().map(|(_, report)| report.symptoms.leader_changes).max()?;
+    let cause =
+        format!("The leader has changed {changes} times in five minutes. Writes wait during each change.");
+    let next_step = "Look for restarts and lost connections in the events of the console. If the network or the \
+                     machines pause often, raise `--election-timeout`.";
+    (changes > LEADER_CHANGES_MAX).then(|| Finding::new(Kind::Elections, Vec::new(), cause, next_step))
+}
+
+pub(super) fn alarms(evidence: &Evidence<'_>) -> Vec<Finding> {
+    let kinds: BTreeSet<AlarmKind> = evidence.alarms.iter().map(|alarm| alarm.kind).collect();
+    let finding = |kind: AlarmKind| {
+        // An alarm for the whole cluster has the member 0.
+        let raised = evidence.alarms.iter().filter(|alarm| alarm.kind == kind && alarm.member != MemberId(0));
+        let members: Vec<MemberId> = raised.map(|alarm| alarm.member).collect();
+        let (reason, next_step) = explain_alarm(kind);
+        let mut finding = Finding::new(Kind::Alarm, evidence.names(&members), reason.into(), next_step);
+        finding.title += &format!(" {}", kind.etcd_name());
+        if !members.is_empty() {
+            finding.cause += &format!(" The alarm was raised for {}.", evidence.list(&members));
+        }
+        finding
+    };
+    kinds.into_iter().map(finding).collect()
+}
+
+/// The reason for an alarm, and the next step.
+pub(in crate::console) fn explain_alarm(kind: AlarmKind) -> (&'static str, &'static str) {
+    match kind {
+        AlarmKind::NoSpace => (
+            "The data has reached its quota. The cluster serves reads and deletes, but no puts.",
+            "Delete keys, run `quorate compaction` with the newest revision, and then `quorate alarm disarm`. \
+             Or restart the members with a higher `--quota-backend-bytes`, and then disarm the alarm.",
+        ),
+        AlarmKind::DiskFull => (
+            "The disk of a member is nearly full. The cluster serves reads and deletes, but no puts.",
+            "Enlarge the disk, or delete keys and run `quorate compaction` with the newest revision. The member \
+             clears the alarm once its disk has room.",
+        ),
+        AlarmKind::Corrupt => (
+            "The states of the members differ, and no majority agrees on one. The cluster serves no writes.",
+            "Compare the members with `quorate endpoint hashkv --cluster`. Replace each damaged member, or \
+             restore a backup, and then run `quorate alarm disarm`.",
+        ),
+    }
+}

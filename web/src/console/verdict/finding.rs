@@ -1,0 +1,95 @@
+//! One problem of a cluster, in words for operators.
+
+use serde::Serialize;
+
+#[derive(Debug, Serialize)]
+pub(super) struct Finding {
+    pub kind: Kind,
+    pub level: Level,
+    pub title: String,
+    pub cause: String,
+    /// Commands are in backticks.
+    pub next_step: &'static str,
+    /// Sorted names.
+    pub members: Vec<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Level {
+    Healthy,
+    Warning,
+    /// Requests fail, or will fail very soon.
+    Critical,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Kind {
+    NoLeader,
+    Alarm,
+    MemberDown,
+    Diverged,
+    SlowDisk,
+    Disconnected,
+    SlowLink,
+    Lag,
+    Elections,
+    Quota,
+    Overload,
+    SlowRequests,
+    Certificate,
+}
+
+impl Finding {
+    pub fn new(kind: Kind, members: Vec<String>, cause: String, next_step: &'static str) -> Self {
+        let title = match kind {
+            Kind::NoLeader => "No leader",
+            Kind::Alarm => "Alarm",
+            Kind::MemberDown => "Member down",
+            Kind::Diverged => "Diverged member",
+            Kind::SlowDisk => "Slow disk",
+            Kind::Disconnected => "Broken link",
+            Kind::SlowLink => "Slow link",
+            Kind::Lag => "Lagging member",
+            Kind::Elections => "Frequent elections",
+            Kind::Quota => "Quota fills",
+            Kind::Overload => "Overload",
+            Kind::SlowRequests => "Slow requests",
+            Kind::Certificate => "Certificate expires",
+        };
+        let level =
+            if matches!(kind, Kind::NoLeader | Kind::Alarm) { Level::Critical } else { Level::Warning };
+        Self { kind, level, title: title.into(), cause, next_step, members }
+    }
+
+    pub fn critical_if(self, is_critical: bool) -> Self {
+        if is_critical { Self { level: Level::Critical, ..self } } else { self }
+    }
+}
+
+/// Such as "a, b and c".
+pub(super) fn list(words: &[String]) -> String {
+    match words {
+        [first @ .., last] if !first.is_empty() => format!("{} and {last}", first.join(", ")),
+        _ => words.concat(),
+    }
+}
+
+pub(super) fn plural<T>(items: &[T], one: &'static str, several: &'static str) -> &'static str {
+    if items.len() == 1 { one } else { several }
+}
+
+pub(super) fn duration(ms: f64) -> String {
+    scaled(ms, &[(86_400e3, "days"), (3_600e3, "hours"), (60e3, "minutes"), (1e3, "s")], "ms")
+}
+
+pub(super) fn size(bytes: f64) -> String {
+    scaled(bytes, &[(1_073_741_824.0, "GiB"), (1_048_576.0, "MiB"), (1_024.0, "KiB")], "bytes")
+}
+
+fn scaled(value: f64, units: &[(f64, &'static str)], smallest: &'static str) -> String {
+    let (factor, unit) =
+        units.iter().copied().find(|(factor, _)| value >= 2.0 * factor).unwrap_or((1.0, smallest));
+    format!("{:.0} {unit}", value / factor)
+}
