@@ -97,7 +97,8 @@ async fn a_secured_etcd_is_backed_up_and_migrated() -> Result<()> {
 #[tokio::test]
 async fn a_secured_cluster_is_monitored_backed_up_and_recovered() -> Result<()> {
     let mut site = Site::start(Server::Quorate, 3).await?;
-    assert_contains(&site.run(&format!("monitor --once --endpoints {}", site.urls.join(",")))?, &["leader"]);
+    let status = eventually("the cluster is healthy", async || site.run("status").map(Some)).await?;
+    assert_contains(&status, &["All 3 members answer"]);
     site.check_backups().await?;
     site.cluster.members[0].stop().await?;
     site.run("check m1")?;

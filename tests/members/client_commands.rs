@@ -82,16 +82,16 @@ async fn clients_wait_at_a_barrier_until_it_is_released() -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_monitor_shows_leader_unreachable_members_and_services() -> Result<()> {
+async fn status_lists_all_members_and_fails_if_one_is_dead() -> Result<()> {
     let (mut cluster, shell) = start(3).await?;
-    let _service = shell.spawn("service register db 10.0.0.3:5432")?;
-    cluster.kill_leader().await?;
-    eventually("the monitor shows each member and the service once", async || {
-        let page = shell.run("monitor --once >page").await.map(|_| shell.read("page"))?;
-        for word in ["leader", "follower", "unreachable", "10.0.0.3:5432"] {
-            let has_word =
-                |line: &&str| line.split_whitespace().any(|found| found.trim_end_matches(':') == word);
-            ensure!(page.lines().filter(has_word).count() == 1, "{page}");
+    let dead = cluster.kill_leader().await?;
+    let cause = format!("{} does not answer", cluster.members[dead].name);
+    eventually("the status shows each role once", async || {
+        let code = shell.spawn("status >page")?.wait_end().await?.code();
+        let page = shell.read("page");
+        ensure!(code == Some(1) && page.contains(&cause), "{code:?}: {page}");
+        for role in ["  leader ", "  follower ", "  no answer "] {
+            ensure!(page.matches(role).count() == 1, "{page}");
         }
         Ok(())
     })
@@ -115,8 +115,8 @@ async fn commands_with_name_and_password_follow_the_permissions_of_the_user() ->
     ] {
         shell.spawn(line)?.wait_failure(&[error]).await?;
     }
-    let monitor = async || Ok(shell.run("--user root:secret monitor --once").await?.contains("leader"));
-    eventually("the monitor shows a leader", monitor).await?;
+    let status = async || Ok(shell.run("--user root:secret status").await?.contains("leader"));
+    eventually("the status shows a leader", status).await?;
     let mut subscriber = shell.subscribe("desk", "--user clerk:word --count 1").await?;
     cluster.members[leader].kill()?;
     shell.run("--user clerk --password word publish desk heard").await?;

@@ -22,7 +22,7 @@ fn help_and_version_end_quietly_when_the_pipe_is_closed() {
         "publish",
         "subscribe",
         "barrier",
-        "monitor",
+        "status",
         "completions",
         "snapshot",
     ];

@@ -14,13 +14,13 @@ mod check;
 mod client;
 pub mod etcdutl;
 mod migrate;
-mod monitor;
 mod new_member;
 mod offline;
 pub mod output;
 mod recipes;
 mod recover;
 mod snapshot;
+mod status;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 use client::{Client, Connection};
@@ -70,8 +70,8 @@ enum ClientCommand {
     Check(check::Options),
     /// Continue with one member after a majority of the members is lost for good
     Recover(recover::Options),
-    /// Show the members and the registered services, updated continuously
-    Monitor(monitor::Options),
+    /// Show all members and the health of the cluster, with cause and next step
+    Status(status::Options),
     /// Print the completion script for a shell
     Completions {
         /// Name of the shell
@@ -137,7 +137,7 @@ async fn perform(Arguments { mut connection, command }: Arguments) -> Outcome {
         ClientCommand::Snapshot(request) => snapshot::run(&client, request).await,
         ClientCommand::Migrate(options) => migrate::run(&connection, options).await,
         ClientCommand::Backup(options) => backup::run(&client, options).await,
-        ClientCommand::Monitor(options) => monitor::run(&client, options).await,
+        ClientCommand::Status(options) => status::run(&connection, options).await,
         ClientCommand::Check(_) | ClientCommand::Recover(_) => unreachable!("they need no client"),
         ClientCommand::Completions { shell } => {
             output::print_completions(shell, Arguments::command())?;

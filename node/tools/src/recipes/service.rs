@@ -26,7 +26,7 @@ use tokio::{process::Command, time::sleep};
 use tonic::{Code, Status};
 
 /// The prefix of all services.
-pub const FOLDER: &str = "services/";
+const FOLDER: &str = "services/";
 /// The maximum weight that all supported load balancers accept.
 const WEIGHT_MAX: u32 = 256;
 /// Pause between two attempts to register or to read the registry.

@@ -1,0 +1,85 @@
+//! `quorate status`: all members of a cluster, and the verdict on its health. A member computes the verdict,
+//! so the command and the console agree.
+
+mod overview;
+mod survey;
+
+use crate::{
+    client::{
+        Client, Connection,
+        console::{Console, ConsoleError},
+    },
+    output::{self, Format, Outcome, print},
+};
+use clap::Args;
+use futures::future::join_all;
+use overview::{Level, Overview, Verdict};
+use serde_json::json;
+use std::{io::IsTerminal as _, process::ExitCode, time::Duration};
+use tokio::time::sleep;
+
+/// Moves the cursor to the first line and clears the screen.
+const HOME: &str = "\x1b[H\x1b[J";
+
+#[derive(Args, Debug)]
+#[command(after_help = "Exit code: 0 healthy, 1 warning, 2 critical, 3 unknown")]
+pub struct Options {
+    /// Output format
+    #[arg(short = 'w', long, value_name = "FORMAT", value_enum, default_value_t = Format::Table)]
+    write_out: Format,
+    /// Update the status until Ctrl-C. JSON has one line for each update
+    #[arg(long)]
+    watch: bool,
+    /// Seconds between the updates of --watch
+    #[arg(long, value_name = "SECONDS", default_value_t = 2)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=3_600))]
+    interval: u64,
+}
+
+pub async fn run(connection: &Connection, options: Options) -> Outcome {
+    let client = Client::new(connection)?;
+    let console = Console::new(&client);
+    loop {
+        let mut overview = look(connection, &client, &console).await;
+        overview.members.sort_by(|one, other| one.name.cmp(&other.name));
+        print(&match (options.write_out, options.watch) {
+            (Format::Json, false) => output::json(&overview)?,
+            (Format::Json, true) => serde_json::to_string(&overview)? + "\n",
+            (Format::Yaml, _) => format!("---\n{}", output::yaml(&overview)?),
+            (Format::Table, false) => overview.text(),
+            (Format::Table, true) if std::io::stdout().is_terminal() => format!("{HOME}{}", overview.text()),
+            (Format::Table, true) => overview.text() + "\n",
+        })?;
+        if !options.watch {
+            return Ok(ExitCode::from(overview.verdict.level as u8));
+        }
+        sleep(Duration::from_secs(options.interval)).await;
+    }
+}
+
+async fn look(connection: &Connection, client: &Client, console: &Console) -> Overview {
+    let request = json!({});
+    let unknown = |kind: &str, title: &str, cause: String, next_step: &str| Overview {
+        verdict: Verdict::of(Level::Unknown, kind, title, cause, next_step, Vec::new()),
+        leader: None,
+        members: Vec::new(),
+    };
+    match console.ask::<Overview>("cluster", &request).await {
+        Ok(first) if first.leader.is_some() || client.members().len() == 1 => first,
+        // The first member may be cut off from a working majority.
+        Ok(first) => {
+            let asked = client.members().iter().map(|(address, _)| console.ask_member::<Overview>(address, "cluster", &request));
+            join_all(asked).await.into_iter().flatten().find(|other| other.leader.is_some()).unwrap_or(first)
+        }
+        Err(ConsoleError::Rejected(cause)) => {
+            unknown("rejected", "Request rejected", cause, "Check --user and its password, or --cert and --key.")
+        }
+        // A port may also serve only gRPC.
+        Err(error) => survey::ask(connection, client).await.unwrap_or_else(|reasons| {
+            let cause = if let ConsoleError::Unreachable(cause) = error { cause } else { reasons };
+            let next_step = "Check --endpoints, the certificates, the login, and that the members run. A member \
+                             that has just started serves no client until a majority runs.";
+            unknown("no_answer", "No member answers", cause, next_step)
+        }),
+    }
+}
