@@ -12,6 +12,7 @@ mod discovery;
 mod earlier_data;
 mod examples;
 mod hostile;
+mod incidents;
 mod launchers;
 mod migrate;
 mod mixed_load;
