@@ -12,7 +12,6 @@ use keys::{Keys, Outcome};
 use prefix::Prefix;
 use quorate_core::kv::auth::{Auth, Caller, UserId};
 use ranking::{Measure, Ranking, Row, busiest};
-use serde::{Deserialize, Serialize};
 use sketch::{Counts, Sketch};
 use std::{
     collections::HashMap,
@@ -63,16 +62,6 @@ pub(crate) struct Sender {
     user: Option<UserId>,
     /// `None` for a Unix socket.
     address: Option<IpAddr>,
-}
-
-/// The client with the most requests, or the most written bytes.
-#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct BusiestClient {
-    pub name: String,
-    pub requests_per_second: f64,
-    pub written_bytes_per_second: f64,
-    /// Its part of this member's load, from 0 to 1.
-    pub share: f64,
 }
 
 /// A running request. If it is dropped before [`Self::end`], the request is counted without bytes.
@@ -141,25 +130,13 @@ impl Load {
     fn ranking_at(&self, now: Duration, by: Measure, auth: &Auth) -> Ranking {
         let (_, prefixes) = self.rows(now, by, |period| &period.prefixes, |of| (of.text(), of.is_v2));
         let (total, clients) = self.clients(now, by, auth);
-        Ranking { total, prefixes, clients }
+        Ranking { total, prefixes, clients, auth_version: Ranking::auth_version(auth) }
     }
 
-    pub fn busiest_client(&self, auth: &Auth) -> Option<BusiestClient> {
-        self.first_client(Measure::Requests, auth)
-    }
-
-    pub fn busiest_writer(&self, auth: &Auth) -> Option<BusiestClient> {
-        self.first_client(Measure::Written, auth)
-    }
-
-    fn first_client(&self, by: Measure, auth: &Auth) -> Option<BusiestClient> {
-        let (total, clients) = self.clients(self.started.elapsed(), by, auth);
-        clients.into_iter().next().map(|row| BusiestClient {
-            share: row.rate(by) / total.rate(by),
-            requests_per_second: row.requests_per_s,
-            written_bytes_per_second: row.written_bytes_per_s,
-            name: row.name,
-        })
+    /// The name of the client, and its rate.
+    pub fn busiest_client(&self, by: Measure, auth: &Auth) -> Option<(String, f64)> {
+        let (_, clients) = self.clients(self.started.elapsed(), by, auth);
+        clients.first().map(|row| (row.name.clone(), row.rate(by)))
     }
 
     fn clients(&self, now: Duration, by: Measure, auth: &Auth) -> (Row, Vec<Row>) {
@@ -243,7 +220,7 @@ mod tests {
         steady();
         std::thread::scope(|scope| drop(scope.spawn(|| count(&load, 104_000, "/c/d", 7))));
         let at = |s| load.ranking_at(Duration::from_secs(s), Measure::Requests, &Auth::default());
-        let Ranking { total, prefixes, clients } = at(105);
+        let Ranking { total, prefixes, clients, .. } = at(105);
         assert_eq!((prefixes[0].requests_per_s, prefixes[0].written_bytes_per_s), (10.0, 70.0));
         assert_eq!((total.requests, clients[0].requests, prefixes.len()), (351, 351, 2));
         assert!(at(140).prefixes.is_empty());

@@ -19,7 +19,7 @@ use std::{io::IsTerminal as _, process::ExitCode, time::Duration};
 use tokio::time::sleep;
 
 /// Moves the cursor to the first line and clears the screen.
-const HOME: &str = "\x1b[H\x1b[J";
+pub const HOME: &str = "\x1b[H\x1b[J";
 
 #[derive(Args, Debug)]
 #[command(after_help = "Exit code: 0 healthy, 1 warning, 2 critical, 3 unknown")]

@@ -5,17 +5,15 @@ use crate::{
         Client,
         console::{Console, ConsoleError},
     },
-    output::{Outcome, print, print_line, report, table},
+    output::{self, Format, Outcome, print, report, table},
     snapshot::status::human,
+    status::HOME,
 };
 use clap::{Args, ValueEnum};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::{io::IsTerminal as _, process::ExitCode, time::Duration};
 use tokio::time::sleep;
-
-/// Moves the cursor to the first line and clears the screen.
-const HOME: &str = "\x1b[H\x1b[J";
 
 #[derive(Args, Debug)]
 pub struct Options {
@@ -32,9 +30,9 @@ pub struct Options {
     #[arg(long, value_name = "SECONDS", default_value_t = 2)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=3_600))]
     interval: u64,
-    /// Output format. JSON is printed once, with all rows
-    #[arg(long, short, value_name = "FORMAT", default_value = "table", value_parser = ["table", "json"])]
-    write_out: String,
+    /// Output format. JSON and YAML are printed once, with all rows
+    #[arg(long, short, value_name = "FORMAT", default_value = "table", value_enum)]
+    write_out: Format,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum, Serialize)]
@@ -73,8 +71,9 @@ struct Missing {
 
 pub async fn run(client: &Client, options: Options) -> Outcome {
     let (console, request) = (Console::new(client), json!({ "by": options.by }));
-    if options.write_out == "json" {
-        print_line(console.ask::<Value>("top", &request).await?)?;
+    if options.write_out != Format::Table {
+        let all: Value = console.ask("top", &request).await?;
+        print(&if options.write_out == Format::Json { output::json(&all)? } else { output::yaml(&all)? })?;
         return Ok(ExitCode::SUCCESS);
     }
     let is_live = !options.once && std::io::stdout().is_terminal();

@@ -2,11 +2,13 @@
 //! member asks the others for their status, and asks the leader to hand over.
 //!
 //! The host carries questions and answers over the peer port without reading them. They are JSON, so that
-//! members of different releases understand each other. They name clients, which only root may see.
+//! members of different releases understand each other. They name clients and key prefixes, which
+//! only root may see.
 
 use crate::{
     api_error::ApiError,
     backend::{Backend, Context},
+    load::ranking::Measure,
     observations::{
         json::{HexId, now_ms, unix_ms},
         reports::{Gathered, Report},
@@ -38,6 +40,9 @@ pub(super) enum Detail {
     Events,
     FineSamples,
     CoarseSamples,
+    MostRequests,
+    MostWritten,
+    MostRead,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -145,6 +150,12 @@ fn report<B: Backend>(service: &Service<B>, detail: Detail) -> Report {
     let (status, view, now_ms) = (service.backend.status(), service.backend.current(), now_ms());
     let observations = service.server.observations();
     let (fsync_median_us, fsync_longest_us) = observations.syncs_us().unzip();
+    let ranked_by = match detail {
+        Detail::MostRequests => Some(Measure::Requests),
+        Detail::MostWritten => Some(Measure::Written),
+        Detail::MostRead => Some(Measure::Read),
+        _ => None,
+    };
     Report {
         version: env!("CARGO_PKG_VERSION").into(),
         now_ms,
@@ -166,8 +177,9 @@ fn report<B: Backend>(service: &Service<B>, detail: Detail) -> Report {
             Detail::FineSamples | Detail::CoarseSamples => {
                 observations.samples().chart(detail == Detail::CoarseSamples)
             }
-            Detail::Symptoms | Detail::Events => Vec::new(),
+            _ => Vec::new(),
         },
+        ranking: ranked_by.map(|by| service.server.load().ranking(by, view.auth())),
         symptoms: if detail == Detail::Symptoms {
             symptoms(service, status.quota_bytes)
         } else {
@@ -179,12 +191,8 @@ fn report<B: Backend>(service: &Service<B>, detail: Detail) -> Report {
 fn symptoms<B: Backend>(service: &Service<B>, quota_bytes: i64) -> Symptoms {
     let (view, load) = (service.backend.current(), service.server.load());
     Symptoms {
-        busiest_client: load
-            .busiest_client(view.auth())
-            .map(|client| (client.name, client.requests_per_second)),
-        busiest_writer: load
-            .busiest_writer(view.auth())
-            .map(|client| (client.name, client.written_bytes_per_second)),
+        busiest_client: load.busiest_client(Measure::Requests, view.auth()),
+        busiest_writer: load.busiest_client(Measure::Written, view.auth()),
         ..service.server.observations().symptoms(quota_bytes)
     }
 }

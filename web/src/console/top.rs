@@ -1,7 +1,10 @@
 //! The busiest prefixes and clients of the whole cluster. Only root sees them, because they name the keys and
 //! addresses of all users.
 
-use super::{endpoint::Served, reports};
+use super::{
+    endpoint::Served,
+    reports::{self, Detail},
+};
 use crate::{
     audit::subject::audited,
     backend::Backend,
@@ -11,7 +14,7 @@ use crate::{
     service::{Call, Service},
 };
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -22,15 +25,31 @@ audited!("console/top" TopRequest: READS);
 
 pub(super) async fn list<B: Backend>(service: Service<B>, request: TopRequest, call: Call) -> Served {
     service.require_root(&call)?;
-    let rankings = reports::gather_rankings(&service, request.by).await;
-    let parts: Vec<&Ranking> = rankings.values().flatten().collect();
-    let Ranking { total, prefixes, clients } = Ranking::sum(&parts, request.by);
-    let missing = service.backend.current().members().into_iter().filter_map(|member| {
-        let error = rankings.get(&member.id)?.as_ref().err()?;
+    let detail = match request.by {
+        Measure::Requests => Detail::MostRequests,
+        Measure::Written => Detail::MostWritten,
+        Measure::Read => Detail::MostRead,
+    };
+    let reports = reports::gather(&service, detail).await;
+    let view = service.backend.current();
+    // The users may have changed in the meantime.
+    view.auth().check_root(call.context.caller)?;
+    let (mut parts, mut missing) = (Vec::new(), Vec::new());
+    for member in view.members() {
+        let Some(report) = reports.get(&member.id) else { continue };
+        let error = match report.as_ref().map(|report| report.ranking.as_ref()) {
+            Ok(Some(ranking)) if ranking.auth_version <= Ranking::auth_version(view.auth()) => {
+                parts.push(ranking);
+                continue;
+            }
+            Ok(Some(_)) => "the asked member lacks the newest users and roles; ask another member",
+            Ok(None) => "the member reports no load",
+            Err(error) => error.as_str(),
+        };
         let name = if member.name.is_empty() { member.id.to_string() } else { member.name };
-        Some(json!({ "id": HexId(member.id), "name": name, "error": error }))
-    });
-    let missing: Value = missing.collect();
+        missing.push(json!({ "id": HexId(member.id), "name": name, "error": error }));
+    }
+    let Ranking { total, prefixes, clients, .. } = Ranking::sum(&parts, request.by);
     Ok(WithPermit::free(
         json!({ "total": total, "prefixes": prefixes, "clients": clients, "missing": missing }),
     ))

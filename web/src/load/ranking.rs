@@ -1,6 +1,7 @@
 //! The busiest prefixes and clients of one member, or of several.
 
 use super::sketch::Counts;
+use quorate_core::kv::auth::Auth;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -23,6 +24,8 @@ pub(crate) struct Ranking {
     pub total: Row,
     pub prefixes: Vec<Row>,
     pub clients: Vec<Row>,
+    /// A member with older users must not show this ranking, because its caller may no longer be root.
+    pub auth_version: (u64, bool),
 }
 
 /// Members count over different spans, so each computes its own rates.
@@ -41,6 +44,11 @@ pub(crate) struct Row {
 }
 
 impl Ranking {
+    /// Enabling authentication does not raise its revision.
+    pub fn auth_version(auth: &Auth) -> (u64, bool) {
+        (auth.revision().0, auth.is_enabled())
+    }
+
     pub fn sum(parts: &[&Self], by: Measure) -> Self {
         let mut total = Row::default();
         parts.iter().for_each(|part| total.include(&part.total));
@@ -48,6 +56,7 @@ impl Ranking {
             total,
             prefixes: busiest(parts.iter().flat_map(|part| &part.prefixes).cloned().collect(), by),
             clients: busiest(parts.iter().flat_map(|part| &part.clients).cloned().collect(), by),
+            ..Self::default()
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The status that members report to each other, and the reports that this member has gathered last.
 
 use super::{TimedEvent, json::HexId, samples::Sample, symptoms::Symptoms};
+use crate::load::ranking::Ranking;
 use futures::future::BoxFuture;
 use quorate_core::types::MemberId;
 use serde::{Deserialize, Serialize};
@@ -42,6 +43,8 @@ pub(crate) struct Report {
     pub events: Vec<TimedEvent>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub samples: Vec<Sample>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ranking: Option<Ranking>,
     pub symptoms: Symptoms,
 }
 
@@ -66,7 +69,7 @@ type Dated = (Instant, Arc<Gathered>);
 pub(crate) struct Reports {
     pub ask: OnceLock<AskMember>,
     /// The last reports with each kind of detail. The lock is held while they are gathered.
-    pub last: [Mutex<Option<Dated>>; 4],
+    pub last: [Mutex<Option<Dated>>; 7],
 }
 
 impl fmt::Debug for Reports {
