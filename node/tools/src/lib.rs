@@ -14,13 +14,14 @@ mod check;
 mod client;
 pub mod etcdutl;
 mod migrate;
-mod monitor;
 mod new_member;
 mod offline;
 pub mod output;
 mod recipes;
 mod recover;
 mod snapshot;
+mod status;
+mod top;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 use client::{Client, Connection};
@@ -68,10 +69,12 @@ enum ClientCommand {
     Backup(backup::Options),
     /// Verify the data directory of a stopped member
     Check(check::Options),
+    /// Show the busiest key prefixes and clients
+    Top(top::Options),
     /// Continue with one member after a majority of the members is lost for good
     Recover(recover::Options),
-    /// Show the members and the registered services, updated continuously
-    Monitor(monitor::Options),
+    /// Show all members and the health of the cluster, with cause and next step
+    Status(status::Options),
     /// Print the completion script for a shell
     Completions {
         /// Name of the shell
@@ -135,9 +138,10 @@ async fn perform(Arguments { mut connection, command }: Arguments) -> Outcome {
         ClientCommand::Subscribe(request) => message::subscribe(&client, request).await,
         ClientCommand::Barrier(request) => barrier::run(&client, request).await,
         ClientCommand::Snapshot(request) => snapshot::run(&client, request).await,
+        ClientCommand::Top(options) => top::run(&client, options).await,
         ClientCommand::Migrate(options) => migrate::run(&connection, options).await,
         ClientCommand::Backup(options) => backup::run(&client, options).await,
-        ClientCommand::Monitor(options) => monitor::run(&client, options).await,
+        ClientCommand::Status(options) => status::run(&connection, options).await,
         ClientCommand::Check(_) | ClientCommand::Recover(_) => unreachable!("they need no client"),
         ClientCommand::Completions { shell } => {
             output::print_completions(shell, Arguments::command())?;

@@ -35,6 +35,7 @@ const FILES: &[(&str, &str)] = &files![
     "pages/locks.js",
     "pages/recipes.js",
     "pages/requests.js",
+    "pages/top.js",
     "pages/users.js",
     "pages/v2.js",
     "pages/watch.js",

@@ -13,7 +13,7 @@ use actix_web::{
 };
 use futures::{StreamExt as _, TryStreamExt as _};
 use handler::{KeysJson, rpc};
-pub(crate) use handler::{call, error_response, json_response};
+pub(crate) use handler::{anonymous_call, authenticate, error_response, json_response};
 use stream::{WHOLE_LINE_BYTES, line, lines, stream_rpc, watch_line};
 use tonic::Status;
 
