@@ -97,7 +97,7 @@ export function requests(page) {
         section(
           'Connected clients',
           table(
-            ['Client', '>Connections', '>gRPC calls'],
+            ['Client', '>Connections', '>Open calls'],
             clients.map(({ client, connections, rpcs }) => [client, number(connections), number(rpcs)]),
           ),
           client_count > clients.length &&

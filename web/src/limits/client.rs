@@ -1,13 +1,12 @@
 //! The clients of a member. All connections of a client count together, so that more connections give it no
 //! larger share.
 
-use super::pool::{Account, POOLS, Pool};
-use crate::options::STREAM_BYTES;
+use super::pool::{Account, POOLS};
 use quorate_core::kv::auth::UserId;
 use std::{
     collections::HashMap,
     net::IpAddr,
-    sync::{Arc, Mutex, PoisonError, Weak, atomic::Ordering},
+    sync::{Arc, Mutex, PoisonError, Weak},
 };
 
 /// A user or, before a login, an address.
@@ -22,9 +21,22 @@ pub(crate) enum ClientId {
 #[derive(Debug)]
 pub(crate) struct Client {
     pub id: ClientId,
-    /// Each open connection that counts for this client has a clone.
-    connections: Arc<()>,
+    /// The call counter of each connection that counts for this client, by the counter's address.
+    connections: Mutex<HashMap<usize, Weak<()>>>,
     pub(super) accounts: [Account; POOLS],
+}
+
+/// Counts a connection for a client until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Attachment {
+    pub client: Arc<Client>,
+    key: usize,
+}
+
+impl Drop for Attachment {
+    fn drop(&mut self) {
+        self.client.connections.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.key);
+    }
 }
 
 /// A client with at least one connection.
@@ -32,7 +44,7 @@ pub(crate) struct Client {
 pub(crate) struct ConnectedClient {
     pub id: ClientId,
     pub connections: usize,
-    /// Open gRPC calls, such as watches.
+    /// Open calls over gRPC and HTTP, such as watches.
     pub rpcs: usize,
 }
 
@@ -48,10 +60,11 @@ struct Known {
 }
 
 impl Clients {
-    /// Counts a connection until the second part of the result is dropped.
-    pub fn connect(&self, id: ClientId) -> (Arc<Client>, Arc<()>) {
-        let client = self.get(id);
-        (Arc::clone(&client), Arc::clone(&client.connections))
+    /// Counts a connection. The connection owns `calls`, and each of its open calls has a clone.
+    pub fn connect(&self, id: ClientId, calls: &Arc<()>) -> Attachment {
+        let (client, key) = (self.get(id), Arc::as_ptr(calls).addr());
+        client.connections.lock().unwrap_or_else(PoisonError::into_inner).insert(key, Arc::downgrade(calls));
+        Attachment { client, key }
     }
 
     fn get(&self, id: ClientId) -> Arc<Client> {
@@ -63,17 +76,17 @@ impl Clients {
             known.clients.retain(|_, client| client.strong_count() > 0);
             known.tidied_at = 2 * known.clients.len() + 1;
         }
-        let client = Arc::new(Client { id, connections: Arc::default(), accounts: Default::default() });
+        let client = Arc::new(Client { id, connections: Mutex::default(), accounts: Default::default() });
         known.clients.insert(id, Arc::downgrade(&client));
         client
     }
 
     pub fn connected(&self) -> Vec<ConnectedClient> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let clients = known.clients.values().filter_map(Weak::upgrade).map(|client| ConnectedClient {
-            id: client.id,
-            connections: Arc::strong_count(&client.connections) - 1,
-            rpcs: client.accounts[Pool::Calls as usize].held.load(Ordering::Relaxed) / STREAM_BYTES,
+        let clients = known.clients.values().filter_map(Weak::upgrade).map(|client| {
+            let connections = client.connections.lock().unwrap_or_else(PoisonError::into_inner);
+            let rpcs = connections.values().map(|calls| calls.strong_count().saturating_sub(1)).sum();
+            ConnectedClient { id: client.id, connections: connections.len(), rpcs }
         });
         clients.filter(|client| client.connections > 0).collect()
     }
@@ -82,6 +95,20 @@ impl Clients {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_client_has_the_open_calls_of_all_its_connections() {
+        let (clients, id) = (Clients::default(), ClientId::Address(None));
+        let counts = || Vec::from_iter(clients.connected().iter().map(|of| (of.connections, of.rpcs)));
+        let (one, other) = (Arc::new(()), Arc::new(()));
+        let (first, second) = (clients.connect(id, &one), clients.connect(id, &other));
+        let _calls = [&one, &one, &other].map(Arc::clone);
+        assert_eq!(counts(), [(2, 3)]);
+        drop(first);
+        assert_eq!(counts(), [(1, 1)]);
+        drop(second);
+        assert!(counts().is_empty());
+    }
 
     #[test]
     fn disconnected_clients_are_removed_and_connected_ones_reused() {

@@ -4,7 +4,7 @@
 use crate::{
     limits::{
         Limits,
-        client::{Client, ClientId},
+        client::{Attachment, Client, ClientId},
         pool::{Account, POOLS},
     },
     metrics::counters::Traffic,
@@ -53,7 +53,7 @@ struct State {
     origin: Origin,
     /// The client that new requests count for: first the address, then the user of the latest authenticated
     /// request.
-    client: Mutex<(Arc<Client>, Arc<()>)>,
+    client: Mutex<Attachment>,
     accounts: [Account; POOLS],
     written_bytes: AtomicU64,
     /// Each open call has a clone.
@@ -68,12 +68,13 @@ struct State {
 impl Connection {
     pub(crate) fn new(limits: &Arc<Limits>, traffic: &Traffic, origin: Origin) -> Self {
         let address = origin.address.map(|address| address.ip().to_canonical());
+        let calls = Arc::new(());
         Self(Arc::new(State {
             origin,
-            client: Mutex::new(limits.clients.connect(ClientId::Address(address))),
+            client: Mutex::new(limits.clients.connect(ClientId::Address(address), &calls)),
             accounts: Default::default(),
             written_bytes: AtomicU64::new(0),
-            calls: Arc::default(),
+            calls,
             limits: Arc::clone(limits),
             traffic: traffic.clone(),
             close_reason: OnceLock::new(),
@@ -182,14 +183,14 @@ impl Connection {
     /// Counts later requests of the connection against the limits of this user, after a request was
     /// authenticated as this user.
     pub(crate) fn serve(&self, user: UserId) {
-        let mut client = self.0.client.lock().unwrap_or_else(PoisonError::into_inner);
-        if client.0.id != ClientId::User(user) {
-            *client = self.0.limits.clients.connect(ClientId::User(user));
+        let mut attachment = self.0.client.lock().unwrap_or_else(PoisonError::into_inner);
+        if attachment.client.id != ClientId::User(user) {
+            *attachment = self.0.limits.clients.connect(ClientId::User(user), &self.0.calls);
         }
     }
 
     pub(crate) fn client(&self) -> Arc<Client> {
-        Arc::clone(&self.0.client.lock().unwrap_or_else(PoisonError::into_inner).0)
+        Arc::clone(&self.0.client.lock().unwrap_or_else(PoisonError::into_inner).client)
     }
 
     pub(crate) fn client_id(&self) -> ClientId {
