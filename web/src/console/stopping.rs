@@ -34,6 +34,10 @@ impl Health<'_> {
     pub fn may_stop(&self, member: MemberId) -> Verdict {
         let Configuration { voters, outgoing, .. } = self.configuration;
         let verdict = |is_safe, reason: &str| Verdict { is_safe, reason: reason.into() };
+        // The member may be alive, and only cut off from the member that asks.
+        if !self.reports.get(&member).is_some_and(Result::is_ok) {
+            return verdict(false, "This member does not answer, so its state is unknown.");
+        }
         if !outgoing.is_empty() {
             return verdict(false, "The voters are changing. Wait until the change has ended.");
         }
@@ -127,8 +131,12 @@ mod tests {
             (true, "Without it, 2 of 3 voters are ready; the cluster needs 2.".into())
         );
         assert!(verdict(1, Ok).1.ends_with("The leader hands over before it stops."));
-        assert!(verdict(3, |_| Err("refused".into())).0, "it is down already");
         assert!(verdict(4, |_| Err("refused".into())).0, "a learner");
+    }
+
+    #[test]
+    fn a_member_that_does_not_answer_is_never_safe_to_stop() {
+        assert!(!verdict(3, |_| Err("refused".into())).0);
     }
 
     #[test]
