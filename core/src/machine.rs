@@ -91,7 +91,7 @@ impl Default for MachineLimits {
             checked_bytes: 4 << 20,
             reply_bytes: 16 << 10,
             cleaning: CleaningLimits::default(),
-            digest_entries: 4_096,
+            digest_entries: 512,
             feature_level: FeatureLevel::NEWEST,
         }
     }
