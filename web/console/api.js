@@ -4,6 +4,8 @@
 const TOKEN = 'quorate-token';
 /** A request fails after this time. Members answer within 7 s, also without a leader. */
 const TIMEOUT_MS = 30_000;
+/** The session needs no other member. Its timeout ends the last verdict of a member that hangs. */
+const SESSION_TIMEOUT_MS = 8000;
 
 export class ApiError extends Error {
   /** @param {number} status HTTP status; 0 without a response. @param {string} message */
@@ -55,6 +57,7 @@ export async function send(path, request) {
  * @returns {Promise<Response>}
  */
 export async function open(path, body, signal, hasTimeout = true) {
+  const limit = path.endsWith('/session') ? SESSION_TIMEOUT_MS : TIMEOUT_MS;
   for (;;) {
     const token = sessionStorage.getItem(TOKEN);
     try {
@@ -62,7 +65,7 @@ export async function open(path, body, signal, hasTimeout = true) {
         method: 'POST',
         body: JSON.stringify(body),
         headers: token ? { Authorization: token } : {},
-        signal: hasTimeout ? AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]) : signal,
+        signal: hasTimeout ? AbortSignal.any([signal, AbortSignal.timeout(limit)]) : signal,
       });
     } catch (error) {
       const reason = error instanceof ApiError && loginReason(path, error);

@@ -1,10 +1,10 @@
 // Builds and updates elements. Text is never parsed as markup.
 
-const SVG = ['svg', 'rect'];
+const SVG = ['svg', 'rect', 'line', 'path', 'text', 'circle'];
 
 /**
  * An element. Attributes that begin with `on` are handlers; `false` and `undefined` leave an attribute out.
- * @template {keyof HTMLElementTagNameMap | 'svg' | 'rect'} Tag
+ * @template {keyof HTMLElementTagNameMap | 'svg' | 'rect' | 'line' | 'path' | 'text' | 'circle'} Tag
  * @param {Tag} tag
  * @param {Record<string, string | number | boolean | undefined | ((event: Event) => unknown)>} attributes
  * @param {Content[]} children

@@ -91,7 +91,7 @@ export function size(bytes) {
 
 /** @param {number} ms */
 export function duration(ms) {
-  if (ms < 1000) return `${Number(ms.toFixed(ms < 10 ? 1 : 0))} ms`;
+  if (ms < 1000) return `${Number(ms.toFixed(ms < 1 ? 3 : ms < 10 ? 1 : 0))} ms`;
   const s = Math.floor(ms / 1000);
   if (s < 60) return `${s < 10 ? Number((ms / 1000).toFixed(1)) : s} s`;
   const [minutes, hours, days] = [s / 60, s / 3600, s / 86400].map(Math.floor);

@@ -7,6 +7,7 @@ interface Session {
   is_auth_enabled: boolean;
   is_open_to_any_site: boolean;
   serves_v2: boolean;
+  digest_entries: number;
   max_txn_ops: number;
   max_request_bytes: number;
   member: string;
@@ -21,7 +22,6 @@ interface MemberStatus {
   leader: string | null;
   applied_index: number;
   db_bytes: number;
-  db_bytes_in_use: number;
   quota_bytes: number;
   fsync_median_us: number | null;
   fsync_longest_us: number | null;
@@ -49,7 +49,44 @@ interface Cluster {
   compact_revision: number;
   keys: number;
   members: ClusterMember[];
-  alarms: { alarm: string; member: string; reason: string; next_step: string }[];
+  verdict: Verdict;
+}
+
+interface Verdict {
+  level: 'healthy' | 'warning' | 'critical';
+  title: string;
+  summary: string;
+  findings: Finding[];
+}
+
+interface Finding {
+  kind: string;
+  level: 'warning' | 'critical';
+  title: string;
+  cause: string;
+  next_step: string;
+  /** Names, not IDs. */
+  members: string[];
+}
+
+interface Charts {
+  now_ms: number;
+  step_ms: number;
+  members: { id: string; name: string; error: string | null; samples: Sample[] }[];
+}
+
+interface Sample {
+  at_ms: number;
+  reads_per_s: number;
+  writes_per_s: number;
+  rejected_per_s: number;
+  read_ms: number | null;
+  write_ms: number | null;
+  fsync_ms: number | null;
+  round_trip_ms: number | null;
+  db_bytes: number;
+  memory_bytes: number | null;
+  watchers: number;
 }
 
 /** Each kind has only some of the fields. */
@@ -171,6 +208,7 @@ interface V2Node {
 interface Responses {
   'console/api/session': Session;
   'console/api/cluster': Cluster;
+  'console/api/charts': Charts;
   'console/api/timeline': Events;
   'console/api/move-leader': {};
   'console/api/keys': {

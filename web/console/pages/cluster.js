@@ -1,15 +1,13 @@
-// The members and the alarms.
+// The member's verdict on the cluster, the members, and the charts.
 
 import { post } from '../api.js';
+import { swatch } from '../chart.js';
+import { dashboard } from '../dashboard.js';
 import { h } from '../dom.js';
-import { count, duration, memberName, NO_MEMBER, number, size } from '../format.js';
+import { count, duration, memberName, number, size } from '../format.js';
 import { ask, badge, bar, button, callout, code, facts, heading, muted, notify } from '../widgets.js';
 
-/** Shares of the quota from which the size is shown as a warning and as a danger. */
-const QUOTA_WARN = 0.8,
-  QUOTA_BAD = 0.95;
-/** The median of the syncs is shown as a warning above this time. */
-const SLOW_SYNC_US = 25_000;
+const TONES = /** @type {const} */ ({ healthy: 'good', warning: 'warn', critical: 'bad' });
 
 /** @param {Page} page */
 export function cluster(page) {
@@ -20,25 +18,12 @@ export function cluster(page) {
       const cluster = await post('console/api/cluster', {}, page.signal);
       const answering = cluster.members.filter(({ status }) => status).length;
       return [
-        cluster.alarms.map(({ alarm, member, reason, next_step }) =>
-          callout(
-            'bad',
-            member === NO_MEMBER
-              ? `Alarm ${alarm}`
-              : `Alarm ${alarm}, raised for ${memberName(session, member)}`,
-            h('p', {}, reason),
-            h(
-              'p',
-              {},
-              next_step.split('`').map((part, at) => (at % 2 ? code(part) : part)),
-            ),
-          ),
-        ),
+        verdict(cluster.verdict),
         facts(
           [
-            ['State', state(cluster, answering)],
+            ['Leader', cluster.leader ? memberName(session, cluster.leader) : 'none answers'],
             ['Members that answer', `${answering} of ${cluster.members.length}`],
-            ['Keys', number(cluster.keys)],
+            [session.is_root ? 'Keys' : 'Keys that you may read', number(cluster.keys)],
             ['Revision', number(cluster.revision)],
           ],
           'tiles',
@@ -66,22 +51,27 @@ export function cluster(page) {
           ]),
       ];
     }),
+    dashboard(page),
   ];
 }
 
-/** @param {Cluster} cluster @param {number} answering */
-function state({ leader, alarms, members }, answering) {
-  const isDegraded =
-    answering < members.length ||
-    members.some(({ status }) => status?.is_diverged || status?.leader !== leader);
-  const [tone, text] = !leader
-    ? ['bad', 'No leader']
-    : alarms.length > 0
-      ? ['bad', 'Alarm']
-      : isDegraded
-        ? ['warn', 'Degraded']
-        : ['good', 'Healthy'];
-  return h('span', { class: `verdict ${tone}` }, text);
+/** @param {Verdict} verdict */
+function verdict({ level, title, summary, findings }) {
+  const prose = (/** @type {string} */ text) =>
+    text.split('`').map((part, at) => (at % 2 ? code(part) : part));
+  return h(
+    'section',
+    { class: 'verdict findings', 'aria-label': 'Verdict' },
+    findings.length === 0 && callout(TONES[level], title, prose(summary)),
+    findings.map(({ level, title, cause, next_step }) =>
+      callout(
+        TONES[level],
+        title,
+        h('p', { class: 'cause' }, prose(cause)),
+        h('p', {}, h('b', {}, 'Next step: '), prose(next_step)),
+      ),
+    ),
+  );
 }
 
 /** @param {ClusterMember} member @param {Cluster} cluster @param {Session} session */
@@ -93,7 +83,7 @@ function card(member, cluster, session) {
       ? badge('accent', 'leader')
       : member.is_learner
         ? badge('muted', 'learner')
-        : status.leader
+        : status.leader && status.leader !== id
           ? badge('muted', 'follower')
           : badge('warn', 'no leader');
   const mayLead = session.is_root && status && cluster.leader && id !== cluster.leader && !member.is_learner;
@@ -103,6 +93,7 @@ function card(member, cluster, session) {
     h(
       'div',
       { class: 'title' },
+      swatch(id, cluster.members),
       h('h2', {}, name),
       role,
       mayLead && button('Make leader', () => moveLeader(member)),
@@ -116,13 +107,14 @@ function card(member, cluster, session) {
           `${memberName(session, session.member)} cannot reach this member: `,
           muted(member.error),
         ),
-    h(
-      'div',
-      { class: 'verdict' },
-      may_stop.is_safe
-        ? callout('good', 'Safe to stop', may_stop.reason)
-        : callout('warn', 'Not safe to stop', may_stop.reason),
-    ),
+    status &&
+      h(
+        'div',
+        { class: 'verdict' },
+        may_stop.is_safe
+          ? callout('good', 'Safe to stop', may_stop.reason)
+          : callout('warn', 'Not safe to stop', may_stop.reason),
+      ),
   );
 }
 
@@ -132,9 +124,13 @@ function card(member, cluster, session) {
  * @param {Cluster} cluster
  * @param {Session} session
  */
-function details({ id, lag }, status, { members }, session) {
-  const { db_bytes, db_bytes_in_use, quota_bytes, fsync_median_us, fsync_longest_us, agreed_index } = status;
-  const share = quota_bytes && db_bytes / quota_bytes;
+function details({ id, name, lag }, status, { members, verdict }, session) {
+  const { db_bytes, quota_bytes, fsync_median_us, fsync_longest_us } = status;
+  /** The tone of a figure that the verdict blames. @param {string} kind */
+  const tone = (kind) => {
+    const found = verdict.findings.find((finding) => finding.kind === kind && finding.members.includes(name));
+    return found && TONES[found.level];
+  };
   const missing = members.filter((peer) => peer.id !== id && !status.connected_peers.includes(peer.id));
   const names = (/** @type {string[]} */ ids) =>
     ids
@@ -144,26 +140,27 @@ function details({ id, lag }, status, { members }, session) {
   return facts(
     [
       ['Term', number(status.term)],
-      ['Applied index', [number(status.applied_index), lag !== null && muted(` · lag ${number(lag)}`)]],
+      [
+        'Applied index',
+        [
+          number(status.applied_index),
+          lag !== null && h('span', { class: tone('lag') ?? 'muted' }, ` · lag ${number(lag)}`),
+        ],
+      ],
       [
         'Database',
         [
           size(db_bytes),
           muted(quota_bytes ? ` of ${size(quota_bytes)}` : ', no quota'),
-          quota_bytes > 0 && bar([share > QUOTA_BAD ? 'bad' : share > QUOTA_WARN ? 'warn' : 'accent', share]),
+          quota_bytes > 0 && bar([tone('quota') ?? tone('alarm') ?? 'accent', db_bytes / quota_bytes]),
         ],
       ],
-      ['In use', size(db_bytes_in_use)],
       [
-        'fsync',
+        'Median fsync',
         fsync_median_us === null
           ? muted('none yet')
           : [
-              h(
-                'span',
-                { class: fsync_median_us > SLOW_SYNC_US && 'warn' },
-                duration(fsync_median_us / 1000),
-              ),
+              h('span', { class: tone('slow_disk') }, duration(fsync_median_us / 1000)),
               muted(` · longest ${duration((fsync_longest_us ?? 0) / 1000)}`),
             ],
       ],
@@ -175,19 +172,20 @@ function details({ id, lag }, status, { members }, session) {
             ? `connected to ${count(members.length - 1, 'peer')}`
             : muted('none'),
       ],
-      [
-        'Digest',
-        status.is_diverged
-          ? h('span', { class: 'bad' }, 'diverged; being repaired')
-          : agreed_index
-            ? ['agrees', muted(` · at index ${number(agreed_index)}`)]
-            : muted('not compared yet'),
-      ],
+      members.length > 1 && ['Digest', digest(status, session)],
       ['Version', status.version],
       ['Uptime', duration(Math.max(1, Math.floor(status.uptime_ms / 1000)) * 1000)],
     ],
     'facts grow',
   );
+}
+
+/** @param {MemberStatus} status @param {Session} session */
+function digest({ is_diverged, agreed_index, applied_index }, { digest_entries }) {
+  if (is_diverged) return h('span', { class: 'bad' }, 'diverged; being repaired');
+  if (agreed_index) return ['agrees', muted(` · at index ${number(agreed_index)}`)];
+  const next = applied_index - (applied_index % digest_entries) + digest_entries;
+  return muted(`due at index ${number(next)}, or when writes pause`);
 }
 
 /** @param {ClusterMember} member */

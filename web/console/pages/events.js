@@ -5,7 +5,7 @@ import { post } from '../api.js';
 import { h } from '../dom.js';
 import { clock, count, duration, memberName, NO_MEMBER } from '../format.js';
 import { Timeline } from '../timeline.js';
-import { badge, heading, section, table } from '../widgets.js';
+import { badge, callout, heading, section, table } from '../widgets.js';
 
 /**
  * @typedef {import('../timeline.js').Span} Span
@@ -46,6 +46,11 @@ export function events(page) {
     );
     return section(
       'Latest events',
+      members.map(
+        ({ id, error }) =>
+          error &&
+          callout('warn', `The events of ${name(id)} are missing`, `The member does not answer: ${error}`),
+      ),
       table(
         ['Time', 'Member', 'Event', 'Details'],
         listed

@@ -168,7 +168,7 @@ async function folder(page, root, flat) {
     );
   }
   return [
-    tree(['Name', 'Keys', 'Size'], level(root, first)),
+    tree(['Name', 'Keys', 'Stored'], level(root, first)),
     h(
       'p',
       {},

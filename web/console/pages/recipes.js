@@ -19,7 +19,7 @@ function folders(page, { name, root, none, show }) {
   const from = page.params.get('from');
   return page.live(async () => {
     const request = { prefix: btoa(root), from: btoa(parseKey(from)) };
-    const { children } = await post('console/api/keys', request, page.signal);
+    const { children, next: rest } = await post('console/api/keys', request, page.signal);
     const all = children.flatMap((child) => ('prefix' in child ? [atob(child.prefix)] : []));
     const sections = await Promise.all(
       all
@@ -28,9 +28,9 @@ function folders(page, { name, root, none, show }) {
           section(h('span', { class: 'mono' }, printable(folder.slice(root.length, -1))), await show(folder)),
         ),
     );
-    const next = all[NAMES_MAX];
+    const next = all[NAMES_MAX] ?? (rest && atob(rest));
     return [
-      all.length > 0 ? sections : none,
+      all.length > 0 || next ? sections : none,
       h(
         'div',
         { class: 'actions' },

@@ -18,7 +18,7 @@ function phases({ phases, took_ms, kind }) {
   if (!phases) return muted('The client left before the response.');
   // A read waits for the leader's confirmation instead of replication.
   /** @type {Record<string, string>} */
-  const names = /Range|Readonly|Get/.test(kind) ? { replicate: 'confirm', apply: 'read' } : {};
+  const names = /^Range|Read/.test(kind) ? { replicate: 'confirm', apply: 'read' } : {};
   const spent = PHASES.filter(([phase]) => phases[phase] > 0);
   return [
     spent.map(([phase, name, tone]) =>
@@ -69,6 +69,7 @@ export function requests(page) {
                   phases(request),
                 ]),
               ),
+          slow.length > 0 && muted('These are the latest that were logged. The timeline counts all.'),
         ),
         section(
           'Refused because of a limit',

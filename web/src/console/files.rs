@@ -20,6 +20,8 @@ const FILES: &[(&str, &str)] = &files![
     "index.html",
     "api.js",
     "app.js",
+    "chart.js",
+    "dashboard.js",
     "diff.js",
     "dom.js",
     "editor.js",
