@@ -3,16 +3,10 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
-import { browser, dialog, follow, go, inspect, open, press, sees } from './browser.js';
+import { browser, dialog, follow, go, inspect, logIn, open, press, sees } from './browser.js';
 import { base64, call, get, settings } from './members.js';
 
 const origin = `http://${settings.members[0]}`;
-
-async function logIn(page, name, password = `${name}'s`) {
-  await dialog(page).getByLabel('User').fill(name);
-  await dialog(page).getByLabel('Password').fill(password);
-  await press(dialog(page), 'Log in');
-}
 
 /** Runs `check` with a page of another origin. */
 async function fromAnotherSite(check) {
@@ -28,6 +22,24 @@ async function fromAnotherSite(check) {
     await page.close();
     site.close();
   }
+}
+
+/** Runs in a page: tries to change the member, with and without a preflight, and to open a WebSocket. */
+async function forge(member) {
+  for (const [method, path, body] of [
+    ['POST', 'v3/kv/put', JSON.stringify({ key: btoa('/forged'), value: btoa('forged') })],
+    ['POST', 'v2/keys/forged', new URLSearchParams({ value: 'forged' })],
+    ['POST', 'config/local/log', '{"Level":"error"}'],
+    ['PUT', 'config/local/log', '{"Level":"error"}'],
+  ]) {
+    for (const mode of ['cors', 'no-cors'])
+      await fetch(`${member}/${path}`, { method, body, mode }).catch(() => {});
+  }
+  const socket = new WebSocket(`${member.replace('http', 'ws')}/v3/watch`);
+  return new Promise((resolve) => {
+    socket.onopen = () => resolve('open');
+    socket.onerror = () => resolve('refused');
+  });
 }
 
 export const claims = {
@@ -80,18 +92,35 @@ export const claims = {
       assert.match(page.frames()[1].url(), /^chrome-error:/);
     }),
 
-  'another site cannot use the endpoints of the console': () =>
+  'another site cannot write a key, set the log level or move the leader': () =>
     fromAnotherSite(async (page) => {
-      const { leader, members } = await call('console/api/cluster');
-      const request = {
-        method: 'POST',
-        body: JSON.stringify({ target: members.find(({ id }) => id !== leader).id }),
-      };
-      const status = await page.evaluate(
-        async ([url, request]) => (await fetch(url, request)).status,
-        [`${origin}/console/api/move-leader`, request],
-      );
-      assert.equal(status, 403);
+      const level = `${origin}/config/local/log`;
+      const before = await (await fetch(level)).json();
+      const effects = async () => ({
+        key: await get('/forged'),
+        v2: (await fetch(`${origin}/v2/keys/forged?quorum=true`)).status,
+        ...(await (await fetch(level)).json()),
+      });
+      assert.equal(await page.evaluate(forge, origin), 'refused');
+      assert.deepEqual(await effects(), { key: undefined, v2: 404, ...before });
+
+      // A form needs no permission of the browser, so the refusal is the member's.
+      const action = `${origin}/console/api/move-leader`;
+      const [response] = await Promise.all([
+        page.waitForResponse(action),
+        page.waitForURL(action),
+        page.evaluate((action) => {
+          const form = Object.assign(document.createElement('form'), { action, method: 'POST' });
+          setTimeout(() => document.body.appendChild(form).submit());
+        }, action),
+      ]);
+      assert.equal(response.status(), 403);
+
+      // The same requests succeed from the member's own origin.
+      await page.goto(`${origin}/version`);
+      assert.equal(await page.evaluate(forge, origin), 'open');
+      assert.deepEqual(await effects(), { key: 'forged', v2: 200, Level: 'error' });
+      await fetch(level, { method: 'PUT', body: JSON.stringify(before) });
     }),
 
   async 'root logs in, and learns which rule lets a user read a key'() {
@@ -142,7 +171,7 @@ export const claims = {
     await sees(page, 'Nothing found');
     for (const path of ['keys?prefix=/secret/', 'watch?prefix=/', 'requests', 'key?key=/secret/password']) {
       await go(page, 'cluster');
-      await sees(page, 'Members that answer');
+      await sees(page, /^Keys that you may read$/);
       await go(page, path);
       await sees(page, 'Permission denied');
     }

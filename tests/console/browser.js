@@ -53,10 +53,18 @@ export const press = (place, name) => place.getByRole('button', { name, exact: t
 export const follow = (place, name) => place.getByRole('link', { name, exact: true }).first().click();
 export const dialog = (page) => page.getByRole('dialog').last();
 
+export const verdict = (page) => page.getByRole('region', { name: 'Verdict' });
+
+export async function logIn(page, name, password = `${name}'s`) {
+  await dialog(page).getByLabel('User').fill(name);
+  await dialog(page).getByLabel('Password').fill(password);
+  await press(dialog(page), 'Log in');
+}
+
 /**
  * Checks the page as it is now with axe-core, and that it fits a phone. Saves pictures if they are wanted.
  */
-export async function inspect(page, name) {
+export async function inspect(page, name, { fullPage = false } = {}) {
   if (!(await page.evaluate(() => 'axe' in window))) await page.evaluate(axe.source);
   const checked = [
     ['light', 'desktop'],
@@ -75,7 +83,10 @@ export async function inspect(page, name) {
       axe.run({ resultTypes: ['violations'], preload: false }),
     );
     if (settings.screenshots) {
-      await page.screenshot({ path: `${settings.screenshots}/${name}-${colorScheme}-${screen}.png` });
+      await page.screenshot({
+        path: `${settings.screenshots}/${name}-${colorScheme}-${screen}.png`,
+        fullPage,
+      });
     }
     const serious = violations.filter(({ impact }) => ['serious', 'critical'].includes(impact));
     const found = serious.map(({ id, nodes }) => `${id}: ${nodes[0].html} ${nodes[0].failureSummary}`);

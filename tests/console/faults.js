@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { setTimeout } from 'node:timers/promises';
-import { dialog, follow, inspect, open, press, sees } from './browser.js';
+import { dialog, follow, inspect, open, press, sees, verdict } from './browser.js';
 import { base64, call, get, order, put, until } from './members.js';
 
 /** Longer than `--warning-unary-request-duration`, and shorter than an election timeout. */
@@ -24,6 +24,11 @@ export const claims = {
     const success = Array.from({ length: 200 }, () => ({ request_range: { key: base64('a') } }));
     await assert.rejects(call('v3/kv/txn', { success }), /too many operations/);
     await sees(page.getByRole('row', { name: /Put \/app\/slow/ }), /replicate \d+/);
+    const { took_ms, phases } = (await call('console/api/requests')).slow.find(
+      ({ key }) => key === '/app/slow',
+    );
+    assert.ok(Object.values(phases).reduce((sum, ms) => sum + ms) <= took_ms, 'the phases exceed the whole');
+    await page.getByRole('row', { name: '--max-txn-ops 1', exact: true }).waitFor();
     await page.getByRole('row', { name: '127.0.0.1 --max-txn-ops 1' }).waitFor();
     await inspect(page, 'requests');
   },
@@ -39,11 +44,16 @@ export const claims = {
       await open('cluster', { member: 1 }),
       await open('watch?prefix=/app/', { member: 1 }),
     ];
-    await Promise.all([sees(served, 'Healthy'), sees(watch, /^live$/)]);
+    await Promise.all([sees(served, /^3 of 3$/), sees(watch, /^live$/)]);
     await sees(cluster, 'agrees');
-    await inspect(cluster, 'cluster');
     await order('kill', 1);
     await sees(cluster.getByRole('region', { name: 'Member m2' }), 'no answer');
+    assert.doesNotMatch(
+      await cluster.getByRole('region', { name: 'Member m2' }).innerText(),
+      /safe to stop/i,
+    );
+    for (const text of [/^2 of 3$/, 'not connected to m2', 'm2 no answer']) await sees(cluster, text);
+    await sees(timeline, 'The events of m2 are missing');
     await sees(cluster.getByRole('region', { name: 'Member m1' }), /Not safe to stop/);
     await until(() => put('/app/missed', 'while m2 was down'));
     await sees(cluster, '2. m2 does not answer.');
@@ -51,6 +61,7 @@ export const claims = {
     await sees(served, 'Member m2 does not answer');
     await served.getByRole('link', { name: 'Open on m1' }).waitFor();
     assert.equal(await served.getByText('Safe to stop').first().isVisible(), false);
+    assert.equal(await verdict(served).isVisible(), false);
     await inspect(served, 'lost');
 
     await order('kill', 2);
@@ -66,7 +77,7 @@ export const claims = {
     await sees(key, 'Saved at revision');
     assert.equal(await get('/app/config'), 'written after the outage');
 
-    await Promise.all([sees(cluster, 'Healthy'), sees(watch, '/app/missed')]);
+    await Promise.all([sees(cluster, /^3 of 3$/), sees(watch, '/app/missed')]);
     await served.getByText('does not answer').first().waitFor({ state: 'detached' });
     await timeline
       .getByRole('row', { name: /m2 unreachable No connection from m1.*It lasted/ })

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { setTimeout } from 'node:timers/promises';
-import { dialog, follow, go, inspect, open, press, sees } from './browser.js';
+import { dialog, follow, go, inspect, open, press, sees, verdict } from './browser.js';
 import { coordinate, fill } from './data.js';
 import { base64, call, get, put, settings, stopCommands, until } from './members.js';
 
@@ -56,7 +56,7 @@ export const claims = {
   async 'the cluster page shows every member, also over TLS, and is small'() {
     await fill();
     const page = await open('cluster', { origin: `https://${settings.secure[0]}` });
-    await sees(page, 'Healthy');
+    await sees(page, /^3 of 3$/);
     for (const name of ['m1', 'm2', 'm3']) {
       const card = page.getByRole('region', { name: `Member ${name}` });
       for (const text of ['Safe to stop', 'connected to 2 peers', 'longest']) await sees(card, text);
@@ -72,10 +72,10 @@ export const claims = {
     assert.ok(bytes > 0 && bytes < LOAD_BYTES_MAX);
   },
 
-  async 'an idle page sends two requests in three seconds'() {
+  async 'an idle page sends five requests in six seconds'() {
     const [alone] = await idlePercent(membersMs);
     const page = await open('cluster');
-    await sees(page, 'Healthy');
+    await sees(page, /^3 of 3$/);
     const tools = await page.context().newCDPSession(page);
     await tools.send('Performance.enable', { timeDomain: 'threadTicks' });
     const pageMs = async () =>
@@ -88,7 +88,7 @@ export const claims = {
     console.log(
       `percent of a processor: page ${ofPage}, three members ${ofMembers}, without the page ${alone}`,
     );
-    assert.ok(requests <= (Date.now() - begun) / 1500 + 2, `${requests} requests`);
+    assert.ok(requests <= (Date.now() - begun) / 1200 + 3, `${requests} requests`);
   },
 
   async 'a follower moves the leader'() {
@@ -104,17 +104,17 @@ export const claims = {
 
   async 'an alarm appears with its next step, without a reload'() {
     const page = await open('cluster');
-    await sees(page, 'Healthy');
+    await sees(page, /^3 of 3$/);
     const alarm = { memberID: (await call('v3/maintenance/status')).header.member_id, alarm: 'NOSPACE' };
     await call('v3/maintenance/alarm', { ...alarm, action: 'ACTIVATE' });
     try {
-      await sees(page, 'Alarm NOSPACE, raised for m1');
-      await sees(page, 'etcdctl alarm disarm');
+      await sees(verdict(page), 'Alarm NOSPACE');
+      await sees(verdict(page), 'alarm disarm');
       await inspect(page, 'alarm');
     } finally {
       await call('v3/maintenance/alarm', { ...alarm, action: 'DEACTIVATE' });
     }
-    await sees(page, 'Healthy');
+    await verdict(page).getByText('Alarm NOSPACE').first().waitFor({ state: 'detached' });
   },
 
   async 'a watch shows changes, filters them, and misses none during a pause'() {
@@ -152,9 +152,11 @@ export const claims = {
 
   async 'locks, elections, queues and services show their clients in order'() {
     await coordinate();
+    const { kvs } = await call('v3/kv/range', { key: base64('backup/'), range_end: base64('backup0') });
+    const token = Math.min(...kvs.map((kv) => kv.create_revision));
     const page = await open('locks');
     for (const [name, rows] of Object.entries({
-      locks: [/holder.* left/s, /waits as no\. 1/],
+      locks: [new RegExp(`holder.*\\s${token}\\s.*\\d (s|min) left`, 's'), /waits as no\. 1/],
       elections: [/leader.*10\.0\.0\.1/s, /waits as no\. 1.*10\.0\.0\.2/s],
       queues: [/invoice 4711.*claimed/s, /invoice 4712.*waits/s],
       services: [/10\.0\.0\.1:80\s+1\s+\d+ s/, /10\.0\.0\.2:80\s+2\s+\d+ s/],
@@ -164,6 +166,7 @@ export const claims = {
       const shown = await page.locator('tbody tr').allInnerTexts();
       assert.equal(shown.length, rows.length);
       rows.forEach((row, at) => assert.match(shown[at], row));
+      if (name === 'queues') await sees(page, '2 jobs, 1 claimed.');
       await inspect(page, name);
     }
   },

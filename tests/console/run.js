@@ -3,13 +3,19 @@
 
 import { claims as access } from './access.js';
 import { browser, closePages } from './browser.js';
+import { claims as charts } from './charts.js';
 import { claims as faults } from './faults.js';
+import { claims as figures } from './figures.js';
+import { claims as incident } from './incident.js';
 import { claims as keys } from './keys.js';
-import { stopCommands } from './members.js';
+import { settings, stopCommands } from './members.js';
 import { claims as pages } from './pages.js';
 
+const claims = settings.incident
+  ? incident
+  : { ...pages, ...keys, ...figures, ...charts, ...faults, ...access };
 let [passed, failed] = [0, 0];
-for (const [claim, check] of Object.entries({ ...pages, ...keys, ...faults, ...access })) {
+for (const [claim, check] of Object.entries(claims)) {
   const errors = [];
   await check().catch((error) => errors.push(error));
   await closePages(errors.length > 0).catch((error) => errors.push(error));

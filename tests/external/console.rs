@@ -2,8 +2,10 @@
 //! They ask this test to kill, pause and start members, with lines such as `> kill 2`.
 //!
 //! To save a picture of every page, light and dark, on a desktop and on a phone, name a folder:
-//! `QUORATE_SCREENSHOTS=target/pictures cargo test --test external console`.
+//! `QUORATE_SCREENSHOTS=target/pictures cargo test --test external console`. With `incidents` in place of
+//! `console`, the pictures show the first page in each incident.
 
+use crate::incidents::Incident;
 use harness::prelude::*;
 use serde_json::json;
 use std::{path::PathBuf, process::Command};
@@ -17,6 +19,24 @@ fn install() -> Result<PathBuf> {
         "console",
         "cmp -s package-lock.json installed || { npm ci --ignore-scripts; cp package-lock.json installed; }",
     )
+}
+
+fn screenshots() -> Option<PathBuf> {
+    std::env::var_os("QUORATE_SCREENSHOTS").map(|name| programs::workspace().join(name))
+}
+
+/// Waits until the first page of the console names the cause of the incident.
+pub async fn assert_first_page(incident: &Incident) -> Result<()> {
+    let settings = json!({
+        "members": [incident.cluster.members[incident.asked].client.address],
+        "incident": { "kind": incident.kind, "words": incident.words, "login": incident.login },
+        "screenshots": screenshots(),
+    });
+    // Tasks on this thread keep the incident going.
+    let browse = move || -> Result<String> {
+        programs::output(Command::new("node").args(["run.js", &settings.to_string()]).current_dir(install()?))
+    };
+    tokio::task::spawn_blocking(browse).await?.map(drop)
 }
 
 #[test]
@@ -38,7 +58,7 @@ async fn every_page_works_in_a_browser() -> Result<()> {
         "members": cluster.addresses(),
         "pids": cluster.members.iter().map(|member| Ok(member.pid()?.as_raw())).collect::<Result<Vec<_>>>()?,
         "quorate": programs::quorate()?,
-        "screenshots": std::env::var_os("QUORATE_SCREENSHOTS").map(|name| programs::workspace().join(name)),
+        "screenshots": screenshots(),
     });
     let mut claims = Process::spawn_with_input(
         Command::new("node").args(["run.js", &settings.to_string()]).current_dir(folder),
