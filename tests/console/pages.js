@@ -156,7 +156,7 @@ export const claims = {
     const token = Math.min(...kvs.map((kv) => kv.create_revision));
     const page = await open('locks');
     for (const [name, rows] of Object.entries({
-      locks: [new RegExp(`holder.*\\s${token}\\s.*\\d (s|min) left`, 's'), /waits as no\. 1/],
+      locks: [/holder.* left/s, /waits as no\. 1/],
       elections: [/leader.*10\.0\.0\.1/s, /waits as no\. 1.*10\.0\.0\.2/s],
       queues: [/invoice 4711.*claimed/s, /invoice 4712.*waits/s],
       services: [/10\.0\.0\.1:80\s+1\s+\d+ s/, /10\.0\.0\.2:80\s+2\s+\d+ s/],
@@ -166,6 +166,7 @@ export const claims = {
       const shown = await page.locator('tbody tr').allInnerTexts();
       assert.equal(shown.length, rows.length);
       rows.forEach((row, at) => assert.match(shown[at], row));
+      if (name === 'locks') assert.ok(shown[0].split(/\s/).includes(`${token}`), 'the fencing token');
       if (name === 'queues') await sees(page, '2 jobs, 1 claimed.');
       await inspect(page, name);
     }

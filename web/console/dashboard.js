@@ -127,7 +127,7 @@ export function dashboard(page) {
 function continued(before, next) {
   const earlier = before?.step_ms === next.step_ms ? before.members : [];
   const members = next.members.map((member) => {
-    const begin = member.samples[0]?.at_ms ?? next.now_ms;
+    const begin = member.samples[0]?.at_ms ?? Infinity;
     const lost = earlier.find(({ id }) => id === member.id)?.samples.filter(({ at_ms }) => at_ms < begin);
     const samples = [...(lost ?? []), ...member.samples];
     return { ...member, samples: samples.filter(({ at_ms }) => at_ms >= next.now_ms - next.span_ms) };
