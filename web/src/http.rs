@@ -3,6 +3,7 @@
 
 pub(crate) mod cross_origin;
 pub(crate) mod gateway;
+pub(crate) mod gzip;
 pub(crate) mod middleware;
 pub(crate) mod plain_text;
 pub(crate) mod query;

@@ -1,13 +1,14 @@
 //! The files of the page, which are part of the program.
 
+use crate::http::gzip;
 use actix_web::{
     HttpRequest, HttpResponse,
     guard::{self, GuardContext},
-    http::header::{ACCEPT, ETAG, IF_NONE_MATCH},
+    http::header::{ACCEPT, ContentEncoding, ETAG, IF_NONE_MATCH},
     web::{self, ServiceConfig},
 };
 use ring::digest::{self, SHA256};
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 macro_rules! files {
     ($($name:literal),+ $(,)?) => {
@@ -57,17 +58,20 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 /// Changes with any file, so that a browser never mixes the files of two releases.
 static VERSION: LazyLock<String> = LazyLock::new(|| {
     let hash = digest::digest(&SHA256, FILES.iter().map(|(_, text)| *text).collect::<String>().as_bytes());
-    format!("\"{:016x}\"", bytes::Buf::get_u64(&mut hash.as_ref()))
+    format!("W/\"{:016x}\"", bytes::Buf::get_u64(&mut hash.as_ref()))
 });
 
+/// Each file is compressed at its first request.
+static COMPRESSED: [OnceLock<Vec<u8>>; FILES.len()] = [const { OnceLock::new() }; FILES.len()];
+
 pub(super) fn configure(config: &mut ServiceConfig) {
-    for &(name, text) in FILES {
+    for (index, &(name, _)) in FILES.iter().enumerate() {
         let resource = match name {
             // Other clients get etcd's 404.
             PAGE => web::resource("/").guard(guard::fn_guard(wants_html)),
             _ => web::resource(format!("/console/{name}")),
         };
-        let serve = move |request: HttpRequest| std::future::ready(file(&request, name, text));
+        let serve = move |request: HttpRequest| std::future::ready(file(&request, index));
         config.service(resource.guard(guard::Get()).to(serve));
     }
 }
@@ -77,7 +81,8 @@ fn wants_html(context: &GuardContext<'_>) -> bool {
     accepted.is_some_and(|accepted| accepted.contains("text/html"))
 }
 
-fn file(request: &HttpRequest, name: &str, text: &'static str) -> HttpResponse {
+fn file(request: &HttpRequest, index: usize) -> HttpResponse {
+    let (name, text) = FILES[index];
     let is_cached = request.headers().get(IF_NONE_MATCH).is_some_and(|version| version == VERSION.as_str());
     let mut response = if is_cached { HttpResponse::NotModified() } else { HttpResponse::Ok() };
     response
@@ -89,11 +94,18 @@ fn file(request: &HttpRequest, name: &str, text: &'static str) -> HttpResponse {
         })
         .insert_header((ETAG, VERSION.as_str()))
         .insert_header(("Cache-Control", "no-cache"))
-        .insert_header(("Vary", "Accept"))
+        .insert_header(("Vary", "Accept, Accept-Encoding"))
         .insert_header(("Content-Security-Policy", POLICY))
         .insert_header(("Cross-Origin-Opener-Policy", "same-origin"))
         .insert_header(("Referrer-Policy", "no-referrer"))
         .insert_header(("X-Content-Type-Options", "nosniff"))
         .insert_header(("X-Frame-Options", "DENY"));
-    if is_cached { response.finish() } else { response.body(text) }
+    if is_cached {
+        response.finish()
+    } else if gzip::is_accepted(request) {
+        let compressed = COMPRESSED[index].get_or_init(|| gzip::compressed(text));
+        response.insert_header(ContentEncoding::Gzip).body(compressed.as_slice())
+    } else {
+        response.body(text)
+    }
 }

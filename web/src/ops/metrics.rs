@@ -2,12 +2,8 @@
 //! and state for each request. Names and meanings are etcd's; metrics of etcd that have no exact counterpart
 //! in Quorate are not exported.
 
-use crate::{backend::Backend, service::Service};
-use actix_web::{
-    HttpRequest, HttpResponse,
-    http::header::{ACCEPT_ENCODING, ContentEncoding},
-};
-use flate2::{Compression, write::GzEncoder};
+use crate::{backend::Backend, http::gzip, service::Service};
+use actix_web::{HttpRequest, HttpResponse, http::header::ContentEncoding};
 use prometheus_client::{
     encoding::text::encode_registry,
     metrics::{
@@ -18,7 +14,7 @@ use prometheus_client::{
     registry::Registry,
 };
 use quorate_core::{command::Member, consensus::PROMOTION_ERRORS, v2::Action};
-use std::{fmt::Write as _, io::Write as _};
+use std::fmt::Write as _;
 
 /// etcd's only format. OpenMetrics would add suffixes to some names.
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -33,23 +29,10 @@ pub(super) fn response<B: Backend>(service: &Service<B>, request: &HttpRequest) 
     let text = prometheus_text(&text);
     let mut response = HttpResponse::Ok();
     response.content_type(PROMETHEUS);
-    let accepted = request
-        .headers()
-        .get(ACCEPT_ENCODING)
-        .and_then(|accepted| accepted.to_str().ok())
-        .unwrap_or_default();
-    if accepted.split(',').any(|encoding| encoding.trim() == "gzip") {
-        return response.insert_header(ContentEncoding::Gzip).body(compressed(&text));
+    if gzip::is_accepted(request) {
+        return response.insert_header(ContentEncoding::Gzip).body(gzip::compressed(&text));
     }
     response.body(text)
-}
-
-fn compressed(text: &str) -> Vec<u8> {
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    encoder
-        .write_all(text.as_bytes())
-        .and_then(|()| encoder.finish())
-        .expect("writing to a vector cannot fail")
 }
 
 type Labels = Vec<(&'static str, String)>;
