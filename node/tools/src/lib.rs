@@ -12,6 +12,7 @@
 mod backup;
 mod check;
 mod client;
+mod demo;
 pub mod etcdutl;
 mod migrate;
 mod monitor;
@@ -66,6 +67,8 @@ enum ClientCommand {
     Migrate(migrate::Options),
     /// Back up a cluster continuously, so that any moment can be restored
     Backup(backup::Options),
+    /// Start three members with sample data, and kill or pause them with single keys
+    Demo(demo::Options),
     /// Verify the data directory of a stopped member
     Check(check::Options),
     /// Continue with one member after a majority of the members is lost for good
@@ -122,6 +125,7 @@ async fn perform(Arguments { mut connection, command }: Arguments) -> Outcome {
     let command = match command {
         ClientCommand::Check(options) => return check::run(&options),
         ClientCommand::Recover(options) => return recover::run(&connection, options).await,
+        ClientCommand::Demo(options) => return Box::pin(demo::run(options)).await,
         command => command,
     };
     connection.discover().await?;
@@ -138,7 +142,9 @@ async fn perform(Arguments { mut connection, command }: Arguments) -> Outcome {
         ClientCommand::Migrate(options) => migrate::run(&connection, options).await,
         ClientCommand::Backup(options) => backup::run(&client, options).await,
         ClientCommand::Monitor(options) => monitor::run(&client, options).await,
-        ClientCommand::Check(_) | ClientCommand::Recover(_) => unreachable!("they need no client"),
+        ClientCommand::Check(_) | ClientCommand::Recover(_) | ClientCommand::Demo(_) => {
+            unreachable!("they need no client")
+        }
         ClientCommand::Completions { shell } => {
             output::print_completions(shell, Arguments::command())?;
             Ok(ExitCode::SUCCESS)

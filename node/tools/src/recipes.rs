@@ -1,7 +1,7 @@
 //! The commands that coordinate programs: locks, elections, queues, services, messages and barriers.
 
 pub mod barrier;
-mod child_process;
+pub mod child_process;
 pub mod elect;
 pub mod lock;
 mod lock_queue;

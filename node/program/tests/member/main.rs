@@ -1,5 +1,6 @@
 //! Tests of the process of one member.
 
+mod demo;
 mod file_size_limit;
 mod metrics_page;
 #[path = "../../../../tests/src/ports.rs"]
