@@ -12,6 +12,7 @@
 mod backup;
 mod check;
 mod client;
+mod demo;
 pub mod etcdutl;
 mod migrate;
 mod new_member;
@@ -67,6 +68,8 @@ enum ClientCommand {
     Migrate(migrate::Options),
     /// Back up a cluster continuously, so that any moment can be restored
     Backup(backup::Options),
+    /// Start three members with sample data, and kill or pause them with single keys
+    Demo(demo::Options),
     /// Verify the data directory of a stopped member
     Check(check::Options),
     /// Show the busiest key prefixes and clients
@@ -125,6 +128,7 @@ async fn perform(Arguments { mut connection, command }: Arguments) -> Outcome {
     let command = match command {
         ClientCommand::Check(options) => return check::run(&options),
         ClientCommand::Recover(options) => return recover::run(&connection, options).await,
+        ClientCommand::Demo(options) => return Box::pin(demo::run(options)).await,
         command => command,
     };
     connection.discover().await?;
@@ -142,7 +146,9 @@ async fn perform(Arguments { mut connection, command }: Arguments) -> Outcome {
         ClientCommand::Migrate(options) => migrate::run(&connection, options).await,
         ClientCommand::Backup(options) => backup::run(&client, options).await,
         ClientCommand::Status(options) => status::run(&connection, options).await,
-        ClientCommand::Check(_) | ClientCommand::Recover(_) => unreachable!("they need no client"),
+        ClientCommand::Check(_) | ClientCommand::Recover(_) | ClientCommand::Demo(_) => {
+            unreachable!("they need no client")
+        }
         ClientCommand::Completions { shell } => {
             output::print_completions(shell, Arguments::command())?;
             Ok(ExitCode::SUCCESS)
