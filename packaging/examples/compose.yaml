@@ -7,7 +7,7 @@ x-member: &member
   restart: on-failure
   stop_grace_period: 10s
   healthcheck:
-    test: [CMD, quorate, monitor, --once]
+    test: [CMD, quorate, endpoint, health]
     interval: 5s
     timeout: 5s
     start_period: 30s

@@ -45,7 +45,7 @@ metadata:
   name: quorate
   labels: {app: quorate}
 spec:
-  # To add or remove members later, use `etcdctl member` as well: replicas alone do not change the cluster.
+  # To add or remove members later, use `quorate member` as well: replicas alone do not change the cluster.
   replicas: 3
   serviceName: quorate-members
   # A member becomes ready only with a majority, so all must start at the same time.
