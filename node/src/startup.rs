@@ -1,6 +1,7 @@
 //! The life of a member's process: open sockets and files, recover the state, serve, hand over leadership,
 //! exit.
 
+mod banner;
 mod discovery;
 pub(crate) mod join;
 mod peers;
@@ -20,13 +21,17 @@ use crate::{
         transport::PeerTls,
     },
     storage::{data_dir::DataDir, keep_files_private},
-    telemetry::threads,
+    telemetry::{member_names::MEMBER_NAMES, threads},
     url::Url,
 };
 use anyhow::{Context as _, Result, anyhow};
 use discovery::FirstMembers;
 use nix::sys::mman::{MlockAllFlags, mlockall};
-use quorate_config::{ClusterState, Config, identity::Founding, tls::TlsSettings};
+use quorate_config::{
+    ClusterState, Config,
+    identity::{Founding, member_id},
+    tls::TlsSettings,
+};
 use quorate_core::{
     cluster::{admission::REMOVED, survivors},
     types::MemberId,
@@ -52,6 +57,8 @@ pub fn run(config: Config) -> Result<()> {
         |known| system.block_on(join::join(&members()?.members, &config.name, known, &tls.peers));
     let found = || {
         let FirstMembers { members, token } = members()?;
+        // A member that never starts publishes no name, but the log must name it.
+        MEMBER_NAMES.learn(members.iter().map(|(name, urls)| (member_id(urls, &token), name.clone())));
         anyhow::Ok(Founding::new(&members, &config.name, &token)?)
     };
     let is_discovered = config.discovery.is_some();
@@ -250,7 +257,7 @@ fn log_start(config: &Config, directory: &DataDir, clients: &[Endpoint]) {
         name = config.name,
         version = env!("CARGO_PKG_VERSION"),
         etcd_version = quorate_config::flags::ETCD_VERSION,
-        "starting; the data directory is {}. To write a key, run: etcdctl --endpoints={endpoint} put \
+        "starting; the data directory is {}. To write a key, run: quorate put --endpoints={endpoint} \
          greeting hello",
         data.display()
     );

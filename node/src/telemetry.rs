@@ -5,6 +5,7 @@ pub(crate) mod client_events;
 pub(crate) mod durations;
 pub(crate) mod log_file;
 pub mod logging;
+pub(crate) mod member_names;
 pub(crate) mod process_metrics;
 pub(crate) mod slow_syncs;
 pub(crate) mod spans;

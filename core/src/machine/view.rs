@@ -133,6 +133,12 @@ impl<R: StateReader> View<R> {
         members(&self.configuration, &self.attributes)
     }
 
+    /// The names and client URLs that members have published. Views share the map until it changes.
+    #[must_use]
+    pub fn attributes(&self) -> &BTreeMap<MemberId, MemberAttributes> {
+        &self.attributes
+    }
+
     /// Ids of removed members. They are never used again.
     #[must_use]
     pub fn removed(&self) -> &BTreeSet<MemberId> {

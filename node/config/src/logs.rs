@@ -23,7 +23,8 @@ pub(super) struct LogFlags {
     /// Lowest level to log: debug, info, warn, error, panic or fatal
     #[arg(long, default_value = "info", value_parser = level)]
     pub log_level: Level,
-    /// Format of the log: json, or console for people
+    /// Format of the log: json, or console for people. On a terminal, a member without any flag or ETCD_
+    /// variable logs for people
     #[arg(long, default_value = "json", value_parser = format)]
     pub log_format: LogFormat,
     /// Destinations of the log, comma separated: default (stderr), stderr, stdout or paths of files
@@ -90,13 +91,16 @@ pub struct SpanSettings {
     pub sampling_rate: u32,
 }
 
-/// `--log-format`. Both formats have one line for each event.
+/// `--log-format`. All formats have one line for each event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LogFormat {
     /// The default, even on a terminal, because programs may read the log through a terminal.
     Json,
     /// For people, with colours on a terminal.
     Console,
+    /// As `Console`, with short times and a banner. No flag selects it: it is the format of a member on a
+    /// terminal without any flag or `ETCD_` variable.
+    Terminal,
 }
 
 /// One item of `--log-outputs`.

@@ -12,6 +12,7 @@ use crate::{
     clock::Clock,
     fatal,
     storage::state::{FjallReader, Persister},
+    telemetry::member_names::MEMBER_NAMES,
 };
 use actix::{Actor, Arbiter, AsyncContext, Context, Handler, StreamHandler};
 use quorate_core::{
@@ -88,7 +89,12 @@ impl StateActor {
     fn carry_out(&mut self, effect: StateEffect<FjallReader>, ctx: &Context<Self>) {
         match effect {
             StateEffect::Publish(view) => {
-                self.parts.observations.published(&self.parts.shared.view.borrow(), &view);
+                let before = self.parts.shared.view.borrow();
+                if !std::ptr::eq(before.attributes(), view.attributes()) {
+                    MEMBER_NAMES.learn(view.members().into_iter().map(|member| (member.id, member.name)));
+                }
+                self.parts.observations.published(&before, &view);
+                drop(before);
                 self.parts.shared.publish(view);
             }
             StateEffect::Reply(local_id, answer, timeline) => {

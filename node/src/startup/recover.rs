@@ -9,6 +9,7 @@ use crate::{
         state::{FjallReader, StateStore, memtable_bytes},
         wal,
     },
+    telemetry::member_names::MEMBER_NAMES,
 };
 use anyhow::{Context as _, Result, anyhow, bail};
 use bytes::Bytes;
@@ -136,6 +137,7 @@ pub fn recover(directory: &DataDir, flags: &Flags<'_>, memory: MemoryBudget) -> 
         machine.mark_diverged();
     }
     let (identity, incarnation) = (log.identity.clone(), log.incarnation);
+    MEMBER_NAMES.learn(machine.view().members().into_iter().map(|member| (member.id, member.name)));
     let Phases { state_ms, log_ms, index_ms, .. } = phases;
     tracing::info!(
         target: "quorate",

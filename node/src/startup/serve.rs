@@ -1,7 +1,7 @@
 //! A running member: its threads, its servers, and their orderly end.
 
 use super::{
-    Sockets, Tls, log_removed, peers,
+    Sockets, Tls, banner, log_removed, peers,
     recover::RecoveredMember,
     service_manager::ServiceManager,
     settings,
@@ -372,6 +372,7 @@ impl RunningMember {
         let handle = server.handle();
         actix_rt::spawn(listen::run(server));
         log_ready(&addresses);
+        banner::print(&self.config);
         self.service_manager.notify("READY=1");
         actix_rt::spawn(self.service_manager.clone().watch(self.backend.clone()));
         Ok(handle)

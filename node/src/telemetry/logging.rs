@@ -1,9 +1,9 @@
 //! The process log: one JSON object per line with the keys of etcd, or lines for people with
-//! `--log-format=console`.
+//! `--log-format=console` and for a member without settings on a terminal.
 
 use crate::{
     clock::local_time,
-    telemetry::{TelemetryError, log_file::LogFile},
+    telemetry::{TelemetryError, log_file::LogFile, member_names::MEMBER_NAMES},
 };
 use quorate_config::{LogFormat, LogOutput, LogSettings, parse_level};
 use serde_json::{Map, Value};
@@ -33,11 +33,12 @@ use tracing_subscriber::{
 pub fn start(settings: &LogSettings) -> Result<(), TelemetryError> {
     let sink = Sink::open(settings)?;
     let to_terminal = settings.outputs == [LogOutput::Stderr] && io::stderr().is_terminal();
+    let has_colours = to_terminal && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     let (filter, handle) = reload::Layer::new(filter_of(settings.level));
     let set = move |level| handle.reload(filter_of(level));
     let _ = LEVEL.set((Mutex::new(settings.level), Box::new(set)));
     let registry = tracing_subscriber::registry().with(filter);
-    let layer = tracing_subscriber::fmt::layer().with_writer(sink).with_ansi(to_terminal);
+    let layer = tracing_subscriber::fmt::layer().with_writer(sink).with_ansi(has_colours);
     registry.with(layer.event_format(Lines(settings.format))).try_init().map_err(TelemetryError::Subscriber)
 }
 
@@ -237,10 +238,15 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>, N: for<'a> FormatFields<'a> + 'stat
     fn format_event(&self, _: &FmtContext<'_, S, N>, out: Writer<'_>, event: &Event<'_>) -> fmt::Result {
         let mut fields = Fields::default();
         event.record(&mut fields);
-        let (level, time) = (level_name(*event.metadata().level()), timestamp(local_time()));
+        fields.others = MEMBER_NAMES.add_to(&fields.message, fields.others);
+        let (level, now) = (level_name(*event.metadata().level()), local_time());
         match self.0 {
-            LogFormat::Json => write_json(out, level, &time, &caller(event, &fields), &fields),
-            LogFormat::Console => write_console(out, level, &time, &fields),
+            LogFormat::Json => write_json(out, level, &timestamp(now), &caller(event, &fields), &fields),
+            LogFormat::Console => write_console(out, level, &timestamp(now), &fields),
+            LogFormat::Terminal => {
+                let (hour, minute, second) = now.to_hms();
+                write_console(out, level, &format!("{hour:02}:{minute:02}:{second:02}"), &fields)
+            }
         }
     }
 }

@@ -25,6 +25,7 @@ const CONSTANTS: &[(&str, &dyn Debug)] = quorate_core::named_constants! {
     crate::storage::encryption::data_key => OPENING_MAX;
     crate::storage::encryption::master_keys => FILE_BYTES_MAX;
     crate::storage::wal => KEPT_LOG_ALARM_BYTES QUEUED_WRITES;
+    crate::telemetry::member_names => MEMBER_NAMES_MAX;
     crate::telemetry::spans => QUEUED_MAX;
     crate::telemetry::throttle => REJECTIONS_BURST REJECTIONS_INTERVAL;
     quorate_config => MAX_REQUEST_BYTES_CEILING;
