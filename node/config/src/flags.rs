@@ -119,7 +119,7 @@ pub(super) struct Flag<'a> {
     pub kind: Kind,
     pub default: &'a str,
     pub support: Support,
-    arg: &'a Arg,
+    pub arg: &'a Arg,
 }
 
 impl<'a> Flag<'a> {
@@ -161,55 +161,6 @@ pub(super) fn all() -> impl Iterator<Item = Flag<'static>> {
 pub(super) fn find(name: &str) -> Option<Flag<'static>> {
     let named = |name: &str| all().find(|flag| flag.name == name);
     named(name).or_else(|| named(name.strip_prefix("experimental-")?))
-}
-
-/// The template of `--help`. The notes are here and not in the usage text, because the usage text is also
-/// printed with every error.
-const HELP: &str = "\
-     {about}
-
-{usage-heading} {usage}
-
-Without flags, quorate starts a cluster of one member, which serves clients at http://localhost:2379.
-Every flag can also be set in the environment: --data-dir is ETCD_DATA_DIR.
-Durations have units, such as 100ms, 10s or 1h30m. Sizes may have units, such as 8GiB.{after-help}
-{all-args}";
-
-/// The output for `arguments`, which are `--help`, `--version` or unknown flags. The help lists `commands`.
-pub(super) fn usage(arguments: Vec<String>, commands: String) -> UsageError {
-    // clap would print empty defaults, and escape the quotation marks of JSON.
-    let with_default = |arg: Arg| {
-        let flag = Flag::of(&arg);
-        let help = match flag.default {
-            "" => flag.help(),
-            default => format!("{} [default: {default}]", flag.help()),
-        };
-        arg.help(help).hide_default_value(true)
-    };
-    let version = "Print the version of Quorate, and the etcd version that it is compatible with";
-    let command = COMMAND
-        .clone()
-        .mut_args(with_default)
-        .about("A distributed, strongly consistent key-value store, compatible with etcd 3.7")
-        .override_usage("quorate [FLAGS]\n       quorate COMMAND [OPTIONS]")
-        .help_template(HELP)
-        .after_help(commands)
-        .next_help_heading(None)
-        .arg(Arg::new("help").long("help").action(ArgAction::Help).help("Print this help"))
-        .arg(Arg::new("version").long("version").action(ArgAction::SetTrue).help(version));
-    if let Err(error) = command.try_get_matches_from(arguments) {
-        return UsageError::new(
-            error.render().to_string().trim_end(),
-            if error.use_stderr() { 2 } else { 0 },
-        );
-    }
-    let message = format!(
-        "etcd Version: {ETCD_VERSION}\nQuorate Version: {}\nOS/Arch: {}/{}",
-        env!("CARGO_PKG_VERSION"),
-        std::env::consts::OS,
-        std::env::consts::ARCH
-    );
-    UsageError::new(message, 0)
 }
 
 #[cfg(test)]

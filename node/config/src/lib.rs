@@ -17,6 +17,7 @@ mod feature_gates;
 pub mod file;
 pub mod flags;
 mod given;
+pub mod help;
 pub mod identity;
 mod logs;
 pub mod memory;
@@ -39,12 +40,20 @@ use anyhow::{Result, bail, ensure};
 use discovery::Discovery;
 use flags::Flags;
 use given::{Given, UsageError};
+use help::Commands;
 use memory::MemoryBudget;
 use quorate_core::member::Retention;
 use quorate_web::url::{NO_UNIX_PEERS, Url};
 use quorate_web::{Cors, Hosts, V2Access};
 use std::{
-    collections::BTreeMap, env, ffi::OsString, net::IpAddr, ops::RangeBounds, path::PathBuf, str::FromStr,
+    collections::BTreeMap,
+    env,
+    ffi::OsString,
+    io::{self, IsTerminal as _},
+    net::IpAddr,
+    ops::RangeBounds,
+    path::PathBuf,
+    str::FromStr,
     time::Duration,
 };
 use tls::TlsSettings;
@@ -155,10 +164,16 @@ impl Config {
     ///
     /// # Errors
     /// The text to print and the exit code, also for `--help` and `--version`.
-    pub fn from_process(help_of_commands: String) -> Result<Self, UsageError> {
-        let given =
-            sources::read(env::args_os().skip(1).collect(), env::vars_os().collect(), help_of_commands);
-        given.and_then(Self::from_given).map_err(usage_error)
+    pub fn from_process(commands: fn() -> Commands) -> Result<Self, UsageError> {
+        let given = sources::read(env::args_os().skip(1).collect(), env::vars_os().collect(), commands);
+        let mut config = given.and_then(Self::from_given).map_err(usage_error)?;
+        // Programs that read the log through a terminal, such as the tests of etcd, give settings.
+        let has_settings = env::args_os().len() > 1
+            || env::vars_os().any(|(name, _)| name.as_encoded_bytes().starts_with(b"ETCD_"));
+        if !has_settings && io::stderr().is_terminal() {
+            config.log.format = LogFormat::Terminal;
+        }
+        Ok(config)
     }
 
     /// # Errors
@@ -167,7 +182,7 @@ impl Config {
         arguments: impl IntoIterator<Item = OsString>,
         environment: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Self, UsageError> {
-        let given = sources::read(Vec::from_iter(arguments), Vec::from_iter(environment), String::new());
+        let given = sources::read(Vec::from_iter(arguments), Vec::from_iter(environment), Commands::default);
         given.and_then(Self::from_given).map_err(usage_error)
     }
 

@@ -2,8 +2,9 @@
 
 use super::{
     file::FileSettings,
-    flags::{self, Kind, Support, find},
+    flags::{Kind, Support, find},
     given::{Given, UsageError},
+    help::{self, Commands},
 };
 use anyhow::{Result, bail, ensure};
 use std::{ffi::OsString, path::PathBuf};
@@ -12,7 +13,7 @@ use std::{ffi::OsString, path::PathBuf};
 pub(super) fn read(
     arguments: Vec<OsString>,
     environment: Vec<(OsString, OsString)>,
-    commands: String,
+    commands: fn() -> Commands,
 ) -> Result<Given> {
     let mut given = read_arguments(arguments, commands)?;
     let variable = environment.iter().find(|(name, value)| name == "ETCD_CONFIG_FILE" && !value.is_empty());
@@ -34,7 +35,7 @@ pub(super) fn read(
 }
 
 /// Accepts the forms of Go, which clap does not: one dash or two, and booleans with or without `=value`.
-fn read_arguments(arguments: Vec<OsString>, commands: String) -> Result<Given, UsageError> {
+fn read_arguments(arguments: Vec<OsString>, commands: fn() -> Commands) -> Result<Given, UsageError> {
     let (mut given, mut others) = (Given::default(), Vec::new());
     let not_text = |raw| UsageError::new(format!("{raw:?} is not valid UTF-8"), 2);
     let mut arguments = arguments.into_iter().map(|argument| argument.into_string().map_err(not_text));
@@ -42,12 +43,20 @@ fn read_arguments(arguments: Vec<OsString>, commands: String) -> Result<Given, U
         let body = text.strip_prefix("--").or_else(|| text.strip_prefix('-')).unwrap_or_default();
         let (name, value) = body.split_once('=').map_or((body, None), |(name, value)| (name, Some(value)));
         match (name, find(name)) {
-            ("", _) => return Err(UsageError::new(unknown_command(&text), 1)),
+            ("", _) if text == "help" => others.push("--help".to_owned()),
+            ("", _) => return Err(UsageError::new(help::unknown_word(&text, commands()), 1)),
             ("h" | "help" | "version", _) if value == Some("false") => {}
-            ("h" | "help", _) => others.push("--help".to_owned()),
+            ("h", _) => others.push("-h".to_owned()),
+            ("help", _) => others.push("--help".to_owned()),
             ("version", _) => others.push("--version".to_owned()),
             (_, None) => {
-                others.push(format!("--{name}"));
+                // Before a command, the flag may be a mistyped option of this command.
+                let (unknown, known) = (format!("--{name}"), commands());
+                let is_command = |word: String| !word.starts_with('-') && known.words.contains(&word);
+                if arguments.by_ref().flatten().any(is_command) {
+                    return Err(UsageError::new(help::unknown_word(&unknown, known), 2));
+                }
+                others.push(unknown);
                 break;
             }
             (_, Some(flag)) => {
@@ -61,20 +70,7 @@ fn read_arguments(arguments: Vec<OsString>, commands: String) -> Result<Given, U
             }
         }
     }
-    if others.is_empty() { Ok(given) } else { Err(flags::usage(others, commands)) }
-}
-
-/// The error for an argument that is no flag. For a command that only etcd has, it names a replacement.
-fn unknown_command(name: &str) -> String {
-    let instead = match name {
-        "gateway" => "put a TCP load balancer, such as HAProxy, in front of the members",
-        "grpc-proxy" => "run `etcd grpc-proxy` with the program of etcd in front of the members",
-        _ => return format!("{name:?} is not a valid flag or command; see `quorate --help`"),
-    };
-    format!(
-        "Quorate does not support etcd's command {name:?}: give clients the client URLs of all members, or \
-         {instead}"
-    )
+    if others.is_empty() { Ok(given) } else { Err(help::usage(others, commands())) }
 }
 
 /// As in etcd, a file replaces all other settings. Flags on the command line then cause a warning.

@@ -20,7 +20,7 @@ fn main() -> ExitCode {
     if let Some(exit) = quorate_tools::etcdutl::run(&arguments).or_else(|| quorate_tools::run(&arguments)) {
         return exit;
     }
-    let config = match Config::from_process(quorate_tools::overview()) {
+    let config = match Config::from_process(quorate_tools::manual::commands) {
         Ok(config) => config,
         Err(usage) => {
             if usage.is_requested {

@@ -1,6 +1,8 @@
 //! Tests of the process of one member.
 
 mod file_size_limit;
+mod help;
+mod member_names;
 mod metrics_page;
 #[path = "../../../../tests/src/ports.rs"]
 mod ports;
@@ -31,6 +33,8 @@ fn add_flags(command: &mut Command, folder: &Path) -> String {
 struct Member {
     process: Child,
     address: String,
+    /// The log until the member was ready.
+    log: String,
 }
 
 impl Member {
@@ -39,12 +43,13 @@ impl Member {
         let mut command = Command::new(QUORATE);
         let address = add_flags(&mut command, folder);
         let process = command.args(flags).current_dir(folder).stderr(Stdio::piped()).spawn().unwrap();
-        let mut member = Self { process, address };
+        let mut member = Self { process, address, log: String::new() };
         let mut lines = BufReader::new(member.process.stderr.take().unwrap()).lines().map_while(Result::ok);
         let mut log = String::new();
         while !log.contains("ready to serve client requests") {
             log += &lines.next().unwrap_or_else(|| panic!("the member has exited: {log}"));
         }
+        member.log = log;
         // A full pipe would block the member.
         std::thread::spawn(move || lines.count());
         member
