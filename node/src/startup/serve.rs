@@ -1,7 +1,7 @@
 //! A running member: its threads, its servers, and their orderly end.
 
 use super::{
-    Sockets, Tls, log_removed, peers,
+    Sockets, Tls, banner, log_removed, peers,
     recover::RecoveredMember,
     service_manager::ServiceManager,
     settings,
@@ -445,6 +445,7 @@ impl RunningMember {
 
     fn report_ready(&self, addresses: Vec<String>) {
         log_ready(&addresses);
+        banner::print(&self.config);
         self.service_manager.notify("READY=1");
         actix_rt::spawn(self.service_manager.clone().watch(self.backend.clone()));
     }
