@@ -173,7 +173,7 @@ impl Observations {
     /// Notes the member's revision at this time. `is_current`: the member has a leader and does not lag.
     pub fn sample_revision(&self, revision: Revision, is_current: bool) {
         let mut times = self.0.revision_times.lock().unwrap_or_else(PoisonError::into_inner);
-        times.sample(revision, is_current, now_ms());
+        times.sample(revision, is_current && self.0.is_current.load(Relaxed), now_ms());
     }
 
     /// The period in which this member has applied a revision.

@@ -74,8 +74,6 @@ const PUBLISH_PAUSE: Duration = Duration::from_millis(100);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// A proposal is lost if it is forwarded before the connection to the leader is open.
 const PROPOSAL_LIMIT: Duration = Duration::from_secs(1);
-/// The precision of the times that the console shows for recent revisions.
-const REVISION_SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// A member that is not ready after this time serves the console for diagnosis.
 const DIAGNOSIS_AFTER: Duration = Duration::from_secs(2);
 /// Connections to `--listen-metrics-urls`.
@@ -134,19 +132,6 @@ pub(super) async fn serve(
         }
     };
     member.stop(server, reason).await
-}
-
-/// Notes the revision at intervals, so that no write has to read the clock for the console.
-async fn sample_revisions(backend: MemberHandle, observations: Observations) {
-    let mut committed = backend.status().raft.committed;
-    loop {
-        let raft = backend.status().raft;
-        // A member lags if it has not applied the entries that were committed at the sample before.
-        let is_current = raft.leader.is_some() && backend.current().applied().index >= committed;
-        observations.sample_revision(backend.current().revision(), is_current);
-        committed = raft.committed;
-        sleep(REVISION_SAMPLE_INTERVAL).await;
-    }
 }
 
 /// A member after the start of its threads for the log half and the state half.

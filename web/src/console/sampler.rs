@@ -1,4 +1,4 @@
-//! Reads the counters of this member at intervals, for the charts and the verdict.
+//! Reads the counters of this member at intervals, for the charts, the verdict and the times of revisions.
 
 use crate::{
     backend::Backend,
@@ -32,7 +32,13 @@ const OVERLOAD: [Limit; 12] = [
 pub async fn keep_samples<B: Backend>(backend: B, server: ServerContext, memory_bytes: fn() -> Option<u64>) {
     // Steps follow the wall clock of the start, so that all members read their counters at the same times.
     let (started_ms, started) = (now_ms(), Instant::now());
+    let mut committed = backend.status().raft.committed;
     loop {
+        let raft = backend.status().raft;
+        // A member lags if it has not applied the entries that were committed at the sample before.
+        let is_current = raft.leader.is_some() && backend.current().applied().index >= committed;
+        server.observations().sample_revision(backend.current().revision(), is_current);
+        committed = raft.committed;
         let at_ms = started_ms + milliseconds(started.elapsed());
         let (reading, pings) = (read(&backend, &server, at_ms, memory_bytes()), pings(&backend));
         server.observations().samples().add(reading, pings);

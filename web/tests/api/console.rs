@@ -202,6 +202,7 @@ async fn a_user_finds_its_deleted_folder_until_the_compaction() {
     for key in ["YS8x", "YS8y", "Yi8x"] {
         write("/v3/kv/put", &json!({ "key": key }).to_string()).await;
     }
+    secured.server_context.observations().mark_current();
     secured.server_context.observations().sample_revision(quorate_core::types::Revision(4), true);
     write("/v3/kv/deleterange", r#"{"key":"AA==","range_end":"AA=="}"#).await;
     for (request, keys, revision) in [("", 2, 5), (r#"{"revision":4}"#, 2, 3), (r#"{"revision":2}"#, 1, 2)] {
