@@ -21,7 +21,7 @@ quiet() { ref "$@" >/dev/null; }
 learner() { ref member list | grep unstarted | cut -d, -f1; }
 first() {
   n=$1; shift; rm -f pipe; mkfifo pipe
-  timeout 60 "$PROGRAM" "$@" <&0 >pipe & head -n $n pipe; kill $!; wait
+  timeout 60 "$PROGRAM" "$@" <&0 >pipe & head -n $n pipe; kill $!; wait $!; true
 }
 "#;
 
@@ -36,7 +36,7 @@ ctl get k/ --prefix --stream --limit 2 -w json
 ETCDCTL_HEX=1 ETCDCTL_DIAL_TIMEOUT= ctl --keepalive-time 1m30s --debug=false get k/1
 * ctl watch k/1 --rev 2 --prev-kv -- sh -c 'env | grep ^ETCD_WATCH | sort; false'
 ETCDCTL_WATCH_KEY=k/1 ctl watch --rev 2 -- false
-first 3 watch -i < <(echo 'watch "k/1" --rev 2'; while echo; do sleep 0.1; done)
+first 3 watch -i < <(echo 'watch "k/1" --rev 2'; for _ in {1..600}; do echo || break; sleep 0.1; done)
 *~ quiet put a old; ctl put a new --prev-kv
 printf 'two\nlines' | ctl put a; ctl put a --ignore-value; ref get a
 ctl put -- $'\xff' -1; ctl del $'\xff' --prev-kv

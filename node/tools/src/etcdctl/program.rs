@@ -91,6 +91,6 @@ pub async fn run(mut connection: Connection, options: &ArgMatches, program: Prog
         page.flush()
     };
     let Some(value) = value else { return Box::pin(observe(&client, &name, Some(&show))).await };
-    let request = LockRequest { name: &name, value: &value, ttl_s, command: &command };
+    let request = LockRequest { name: &name, value: &value, ttl_s, command: &command, prints_key: false };
     Box::pin(hold_and_show(&client, &request, Some(&show))).await
 }
