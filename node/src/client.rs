@@ -34,7 +34,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Interval of HTTP/2 pings. etcd disconnects clients that ping more often than every 5 s.
 pub const KEEPALIVE: Duration = Duration::from_secs(6);
 /// The errors for a token that is missing, unknown or expired.
-const TOKEN_ERRORS: [&str; 3] = [
+pub const TOKEN_ERRORS: [&str; 3] = [
     "etcdserver: invalid auth token",
     "etcdserver: revision of auth store is old",
     "etcdserver: user name is empty",
@@ -174,7 +174,8 @@ pub fn root_cause(error: &dyn Error) -> String {
     last.to_string()
 }
 
-fn cause(status: &Status) -> String {
+/// The message of a member, or the root cause of an error of the transport.
+pub fn cause(status: &Status) -> String {
     status.source().map_or_else(|| status.message().to_owned(), root_cause)
 }
 
@@ -240,6 +241,12 @@ impl Client {
             last_answer: Cell::new(Instant::now()),
             last_warning: Cell::new(None),
         })))
+    }
+
+    /// Uses an auth token from elsewhere instead of a login.
+    pub fn use_token(&self, token: AsciiMetadataValue) {
+        self.0.token.set(token);
+        self.0.has_token.set(true);
     }
 
     /// Requests an auth token, unless there is one. Returns whether it is new.

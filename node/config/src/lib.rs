@@ -34,6 +34,7 @@ pub use feature_gates::FeatureGates;
 pub use logs::{
     AuditSettings, LogFormat, LogOutput, LogRotation, LogSettings, MILLION, SpanSettings, parse_level,
 };
+pub use notation::parse_boolean;
 
 use anyhow::{Result, bail, ensure};
 use discovery::Discovery;

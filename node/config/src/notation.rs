@@ -90,6 +90,11 @@ pub(super) fn duration(text: &str) -> Result<Duration, ValueError> {
 }
 
 /// Go's `strconv.ParseBool`.
+#[must_use]
+pub fn parse_boolean(text: &str) -> Option<bool> {
+    boolean(text).ok()
+}
+
 pub(super) fn boolean(text: &str) -> Result<bool, ValueError> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),

@@ -6,7 +6,11 @@ use quorate_web::proto::etcdserverpb::{
 
 /// All keys that begin with a prefix.
 pub fn below(prefix: &str) -> RangeRequest {
-    RangeRequest { key: prefix.to_owned().into(), range_end: end(prefix).into(), ..RangeRequest::default() }
+    RangeRequest {
+        key: prefix.to_owned().into(),
+        range_end: prefix_end(prefix.as_bytes()).into(),
+        ..RangeRequest::default()
+    }
 }
 
 /// A linearizable read of one key.
@@ -14,8 +18,9 @@ pub fn only(key: &str) -> RangeRequest {
     RangeRequest { key: key.to_owned().into(), ..RangeRequest::default() }
 }
 
-fn end(prefix: &str) -> Vec<u8> {
-    let mut end = prefix.as_bytes().to_vec();
+/// The first key after all keys with this prefix.
+pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
+    let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
         if last < u8::MAX {
             end.push(last + 1);
@@ -52,7 +57,7 @@ mod tests {
 
     #[test]
     fn the_end_of_a_prefix_is_its_successor() {
-        assert_eq!(end("a/"), b"a0");
-        assert_eq!(end(""), [0]);
+        assert_eq!(prefix_end(b"a/"), b"a0");
+        assert_eq!(prefix_end(b""), [0]);
     }
 }

@@ -1,7 +1,10 @@
-//! `quorate`, started by the name `etcdutl` or `etcdctl`: the commands with which deployment tools check and
+//! `quorate`, started by the name `etcdutl`: the commands with which deployment tools check and
 //! restore snapshots. Flags, output and exit codes are those of etcd's tools.
 
 use crate::{
+    command_line::{commands_first, plain_switches},
+    etcdctl::version,
+    failure::{BAD_ARGUMENTS, FAILED, UNSUPPORTED, usage_code},
     output::{print_completions, print_line, report},
     snapshot::{
         format::Format,
@@ -11,20 +14,9 @@ use crate::{
     },
 };
 use anyhow::{Result, bail, ensure};
-use clap::{
-    CommandFactory as _, Parser, Subcommand, ValueEnum as _,
-    error::{ContextKind, ContextValue, ErrorKind},
-};
-use quorate_config::flags::ETCD_VERSION;
+use clap::{CommandFactory as _, Parser, Subcommand, ValueEnum as _};
 use quorate_node::storage::{data_dir, keep_files_private};
 use std::{ffi::OsString, path::PathBuf, process::ExitCode};
-
-/// Exit codes of etcd's tools.
-const FAILED: u8 = 1;
-const BAD_FORMAT: u8 = 4;
-const BAD_ARGUMENTS: u8 = 128;
-/// The commands, to find the first of them among flags.
-const COMMANDS: [&str; 7] = ["snapshot", "hashkv", "defrag", "migrate", "version", "completion", "help"];
 
 /// Checks and restores snapshots without a running member
 #[derive(Parser, Debug)]
@@ -88,25 +80,15 @@ enum Snapshot {
     },
 }
 
-/// Runs a command if the program was started by the name of one of etcd's tools.
+/// Runs a command if the program was started by the name `etcdutl`.
 #[must_use]
 pub fn run(arguments: &[OsString]) -> Option<ExitCode> {
-    let name = std::path::Path::new(arguments.first()?).file_name()?.to_str()?;
-    let ordered = commands_first(arguments);
-    let command = ordered.get(1).and_then(|command| command.to_str());
-    match (name, command, ordered.get(2).and_then(|command| command.to_str())) {
-        ("etcdutl", ..) | ("etcdctl", Some("version"), _) => {}
-        // `quorate snapshot` has the same connection flags as etcdctl.
-        ("etcdctl", Some("snapshot"), _) => return super::run(&ordered),
-        ("etcdctl", ..) => {
-            report(
-                "Error: Quorate has only the commands `snapshot` and `version` of etcdctl; install etcd's \
-                 etcdctl for all others",
-            );
-            return Some(ExitCode::from(FAILED));
-        }
-        _ => return None,
+    if !std::path::Path::new(arguments.first()?).ends_with("etcdutl") {
+        return None;
     }
+    let tree = Arguments::command();
+    let ordered = plain_switches(&tree, commands_first(&tree, arguments, true));
+    let command = ordered.get(1).and_then(|command| command.to_str());
     let parsed = match Arguments::try_parse_from(&ordered) {
         Ok(parsed) => parsed,
         Err(usage) if !usage.use_stderr() => {
@@ -124,37 +106,16 @@ pub fn run(arguments: &[OsString]) -> Option<ExitCode> {
             report(format_args!("Error: {error:#}"));
             ExitCode::from(match (error.is::<BadFlags>(), error.is::<BadFormat>()) {
                 (true, _) => BAD_ARGUMENTS,
-                (_, true) => BAD_FORMAT,
+                (_, true) => UNSUPPORTED,
                 _ => FAILED,
             })
         }
     })
 }
 
-/// Moves flags from before the command to the end of the arguments, because etcd's tools also accept the
-/// flags of a command before its name. All such flags take a value.
-fn commands_first(arguments: &[OsString]) -> Vec<OsString> {
-    let is_value = |at: usize| {
-        arguments[at - 1].to_str().is_some_and(|flag| flag.starts_with('-') && !flag.contains('='))
-    };
-    let is_command = |at: &usize| {
-        arguments[*at].to_str().is_some_and(|name| COMMANDS.contains(&name)) && (*at == 1 || !is_value(*at))
-    };
-    let mut ordered = arguments.to_vec();
-    if let Some(command) = (1..arguments.len()).find(is_command) {
-        ordered[1..].rotate_left(command - 1);
-    }
-    ordered
-}
-
 /// A missing or superfluous file name has its own exit code.
 fn exit_code(usage: &clap::Error, is_snapshot: bool) -> u8 {
-    let is_flag = matches!(
-        usage.get(ContextKind::InvalidArg),
-        Some(ContextValue::String(argument)) if argument.starts_with('-')
-    );
-    let is_count = matches!(usage.kind(), ErrorKind::MissingRequiredArgument | ErrorKind::UnknownArgument);
-    if is_snapshot && is_count && !is_flag { BAD_ARGUMENTS } else { FAILED }
+    if is_snapshot { usage_code(usage) } else { FAILED }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -185,13 +146,11 @@ fn perform(Arguments { write_out, command, .. }: Arguments) -> Result<()> {
             require_own(&data_dir)?;
             migrate(&target_version)
         }
-        Command::Version => {
-            let api = ETCD_VERSION.rsplit_once('.').map_or(ETCD_VERSION, |(api, _)| api);
-            Ok(print_line(format_args!(
-                "etcdutl version: {ETCD_VERSION}\nAPI version: {api}\nQuorate version: {}",
-                env!("CARGO_PKG_VERSION")
-            ))?)
-        }
+        Command::Version => Ok(print_line(format_args!(
+            "{}\nQuorate version: {}",
+            version("etcdutl"),
+            env!("CARGO_PKG_VERSION")
+        ))?),
         Command::Completion { shell } => print_completions(shell, Arguments::command()),
     }
 }
@@ -239,25 +198,6 @@ mod tests {
     #[test]
     fn the_command_line_definition_is_valid() {
         Arguments::command().debug_assert();
-    }
-
-    #[test]
-    fn flags_may_precede_the_command() {
-        let ordered = |line: &str| {
-            let words: Vec<OsString> = line.split(' ').map(Into::into).collect();
-            commands_first(&words).join(" ".as_ref()).into_string().expect("text")
-        };
-        for (given, expected) in [
-            (
-                "etcdutl --data-dir version snapshot restore f",
-                "etcdutl snapshot restore f --data-dir version",
-            ),
-            ("etcdutl --write-out=table snapshot status f", "etcdutl snapshot status f --write-out=table"),
-            ("etcdutl snapshot status f -w json", "etcdutl snapshot status f -w json"),
-            ("etcdutl --help", "etcdutl --help"),
-        ] {
-            assert_eq!(ordered(given), expected);
-        }
     }
 
     #[test]

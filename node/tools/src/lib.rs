@@ -1,6 +1,6 @@
-//! The commands of `quorate` beside the server: for clients (locks, elections, queues, services, messages,
-//! barriers) and for operators (snapshots, backups, migration, checks, recovery). Those that use a running
-//! cluster work with Quorate and with etcd.
+//! The commands of `quorate` beside the server: those of etcdctl, recipes (locks, elections, queues,
+//! services, messages, barriers), and tools for operators (snapshots, backups, migration, checks, recovery).
+//! Those that use a running cluster work with Quorate and with etcd.
 //!
 //! A client command continues when a member or the leader fails, and reports that on standard error. Standard
 //! output is for programs.
@@ -12,36 +12,46 @@
 mod backup;
 mod check;
 mod client;
+mod command_line;
+mod etcdctl;
 pub mod etcdutl;
+mod failure;
 mod migrate;
 mod monitor;
 mod new_member;
 mod offline;
 pub mod output;
+mod password;
 mod recipes;
 mod recover;
 mod snapshot;
 
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use client::{Client, Connection};
+use command_line::{commands_first, help, plain_switches};
+use etcdctl::{page::Style, program::Program};
 use output::Outcome;
 use recipes::{barrier, elect, lock, message, queue, service};
-use std::{ffi::OsString, io, process::ExitCode};
+use std::{
+    ffi::OsString,
+    io::{self, IsTerminal as _},
+    path::Path,
+    process::ExitCode,
+};
 use tokio::task::LocalSet;
-use tonic::Status;
 
 /// Commands that use a running cluster of Quorate or etcd
 #[derive(Parser, Debug)]
 #[command(name = "quorate")]
 struct Arguments {
-    #[command(flatten)]
-    connection: Connection,
     #[command(subcommand)]
     command: ClientCommand,
 }
 
 #[derive(Subcommand, Debug)]
 enum ClientCommand {
+    #[command(flatten)]
+    Etcdctl(etcdctl::Command),
     /// Run a command while holding a distributed lock
     Lock(lock::Options),
     /// Run a command when elected leader, or print the current leader
@@ -79,23 +89,36 @@ enum ClientCommand {
     },
 }
 
-/// Runs a client command if the arguments begin with one, or with a flag that only these commands have. The
-/// first argument is the name of the program.
+/// All commands, each with the options that it uses.
+#[must_use]
+pub fn command() -> clap::Command {
+    help::complete(Arguments::command(), None)
+}
+
+/// Runs a client command if the arguments have one or begin with a flag that only these commands have, or if
+/// the first argument, the name of the program, is `etcdctl`.
 #[must_use]
 pub fn run(arguments: &[OsString]) -> Option<ExitCode> {
-    let first = arguments.get(1)?.to_str()?;
-    let is_ours =
-        ["help", "--endpoints", "--patience", "--cacert", "--cert", "--key", "--user", "--password"]
-            .contains(&first.split('=').next()?);
-    if !is_ours && Arguments::command().find_subcommand(first).is_none() {
+    let is_etcdctl = Path::new(arguments.first()?).ends_with("etcdctl");
+    let tree = if is_etcdctl { Program::command() } else { Arguments::command() };
+    let words = commands_first(&tree, arguments, is_etcdctl);
+    let name = words.get(1).and_then(|name| name.to_str()).unwrap_or_default();
+    let is_ours = is_etcdctl
+        || ["help", "--endpoints", "--patience", "--cacert", "--cert", "--key", "--user", "--password", "-w"]
+            .contains(&arguments.get(1)?.to_str()?.split('=').next()?);
+    if !is_ours && tree.find_subcommand(name).is_none() {
         return None;
     }
-    let parsed = match Arguments::try_parse_from(arguments) {
+    let has_etcd_errors = is_etcdctl || etcdctl::Command::has_subcommand(name);
+    let tree = help::complete(tree, Some(words.as_slice()));
+    let words = plain_switches(&tree, words);
+    let parsed = match tree.try_get_matches_from(words) {
         Ok(parsed) => parsed,
         Err(usage) => {
             // If the text cannot be printed, there is no other way to report it.
             let _ = usage.print();
-            return Some(ExitCode::from(if usage.use_stderr() { 2 } else { 0 }));
+            let code = if has_etcd_errors { failure::usage_code(&usage) } else { 2 };
+            return Some(ExitCode::from(if usage.use_stderr() { code } else { 0 }));
         }
     };
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
@@ -105,21 +128,30 @@ pub fn run(arguments: &[OsString]) -> Option<ExitCode> {
             return Some(ExitCode::FAILURE);
         }
     };
-    Some(LocalSet::new().block_on(&runtime, perform(parsed)).unwrap_or_else(|error| {
-        // Only the outermost error counts: a broken pipe with a context is not standard output.
-        let outermost: &dyn std::error::Error = &*error;
-        match (outermost.downcast_ref::<Status>(), outermost.downcast_ref::<io::Error>()) {
-            // The reader has closed the pipe, as `head` does.
-            (_, Some(error)) if error.kind() == io::ErrorKind::BrokenPipe => {}
-            (Some(status), _) => output::report(status.message()),
-            _ => output::report(format_args!("{error:#}")),
-        }
-        ExitCode::FAILURE
-    }))
+    let outcome = LocalSet::new().block_on(&runtime, perform(&parsed, is_etcdctl));
+    Some(outcome.unwrap_or_else(|error| failure::exit(if has_etcd_errors { "Error: " } else { "" }, &error)))
 }
 
-async fn perform(Arguments { mut connection, command }: Arguments) -> Outcome {
-    let command = match command {
+async fn perform(parsed: &ArgMatches, is_etcdctl: bool) -> Outcome {
+    let (mut names, mut innermost) = (Vec::new(), parsed);
+    while let Some((name, inner)) = innermost.subcommand() {
+        names.push(name);
+        innermost = inner;
+    }
+    let mut connection = Connection::from_arg_matches(innermost)?;
+    if is_etcdctl {
+        return Box::pin(etcdctl::program::run(connection, innermost, Program::from_arg_matches(parsed)?))
+            .await;
+    }
+    // Input from a pipe belongs to the command that a recipe runs.
+    if help::uses(&names, "user") && io::stdin().is_terminal() {
+        connection.ask_password()?;
+    }
+    let command = match Arguments::from_arg_matches(parsed)?.command {
+        ClientCommand::Etcdctl(command) => {
+            return etcdctl::run(connection, Style::from_arg_matches(innermost)?, command).await;
+        }
+        ClientCommand::Snapshot(request) => return Box::pin(snapshot::run(&connection, request)).await,
         ClientCommand::Check(options) => return check::run(&options),
         ClientCommand::Recover(options) => return recover::run(&connection, options).await,
         command => command,
@@ -134,13 +166,13 @@ async fn perform(Arguments { mut connection, command }: Arguments) -> Outcome {
         ClientCommand::Publish(request) => message::publish(&client, request).await,
         ClientCommand::Subscribe(request) => message::subscribe(&client, request).await,
         ClientCommand::Barrier(request) => barrier::run(&client, request).await,
-        ClientCommand::Snapshot(request) => snapshot::run(&client, request).await,
+        ClientCommand::Etcdctl(_) | ClientCommand::Snapshot(_) => unreachable!("they build their own client"),
         ClientCommand::Migrate(options) => migrate::run(&connection, options).await,
         ClientCommand::Backup(options) => backup::run(&client, options).await,
         ClientCommand::Monitor(options) => monitor::run(&client, options).await,
         ClientCommand::Check(_) | ClientCommand::Recover(_) => unreachable!("they need no client"),
         ClientCommand::Completions { shell } => {
-            output::print_completions(shell, Arguments::command())?;
+            output::print_completions(shell, crate::command())?;
             Ok(ExitCode::SUCCESS)
         }
     }
@@ -163,7 +195,8 @@ mod tests {
 
     #[test]
     fn the_command_line_definition_is_valid() {
-        Arguments::command().debug_assert();
+        command().debug_assert();
+        help::complete(Program::command(), None).debug_assert();
         assert!(overview().lines().count() > 8);
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     client::{Channel, Client, member_status, requests::below},
-    output::{Outcome, print, titled_table},
+    output::{Outcome, print, table},
     recipes::service,
 };
 use clap::Args;
@@ -32,7 +32,7 @@ pub async fn run(client: &Client, options: Options) -> Outcome {
         let members = futures::future::join_all(looks).await;
         let head = ["MEMBER", "ID", "ROLE", "VERSION", "TERM", "APPLIED", "DB SIZE", "LATENCY", "ERRORS"];
         let answers = members.iter().any(|row| row.len() == head.len());
-        let mut page = titled_table(&head, members);
+        let mut page = table(&head, members);
         if answers {
             page += &match timeout(ANSWER_LIMIT, registered(client)).await {
                 Ok(Ok(table)) => format!("\n{table}"),
@@ -85,5 +85,5 @@ async fn registered(client: &Client) -> Result<String, tonic::Status> {
             std::str::from_utf8(&kv.key).ok()?.strip_prefix(service::FOLDER)?.split_once('/')?;
         Some(vec![name.to_owned(), address.to_owned()])
     });
-    Ok(titled_table(&["SERVICE", "ADDRESS"], rows))
+    Ok(table(&["SERVICE", "ADDRESS"], rows))
 }

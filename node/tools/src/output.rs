@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, Result};
 use clap::ValueEnum;
+use comfy_table::{CellAlignment, Table, presets::NOTHING};
 use serde::Serialize;
 use std::{
     fmt::Display,
@@ -68,24 +69,31 @@ pub(crate) fn replace(file: &Path, text: &str, mode: Option<u32>) -> Result<()> 
         .with_context(|| format!("cannot write {}", file.display()))
 }
 
-/// Formats rows as text. Each column is as wide as its longest cell.
-pub(crate) fn table(rows: &[Vec<String>]) -> String {
-    let columns = rows.iter().map(Vec::len).max().unwrap_or_default();
-    let width = |column: usize| {
-        rows.iter().filter_map(|row| Some(row.get(column)?.chars().count())).max().unwrap_or_default()
-    };
-    let widths: Vec<_> = (0..columns).map(width).collect();
-    let line = |row: &Vec<String>| {
-        let cells = row.iter().zip(&widths).map(|(text, width)| format!("{text:width$}  "));
-        format!("{}\n", cells.collect::<String>().trim_end())
-    };
-    rows.iter().map(line).collect()
+/// Aligned columns below a `header`, which may be empty.
+pub(crate) fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    let mut table = Table::new();
+    if !header.is_empty() {
+        table.add_row(header.to_vec());
+    }
+    table.load_preset(NOTHING).add_rows(rows);
+    for column in table.column_iter_mut() {
+        column.set_padding((0, 2));
+    }
+    table.trim_fmt() + "\n"
 }
 
-/// As [`table`], below a row of titles.
-pub(crate) fn titled_table(titles: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
-    let titles = titles.iter().map(ToString::to_string).collect();
-    table(&std::iter::once(titles).chain(rows).collect::<Vec<_>>())
+/// A table as etcd's tools print it.
+pub(crate) fn framed_table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    let mut table = Table::new();
+    table.load_preset("││──├─┼┤│    ┬┴┌┐└┘").set_header(header.to_vec()).add_rows(rows);
+    // The library would put an odd space before a centred title, and etcd's tools put it behind.
+    let widths = table.column_max_content_widths().into_iter().map(usize::from);
+    table.set_header(
+        header.iter().zip(widths).map(|(title, width)| format!("{title:^width$}")).collect::<Vec<_>>(),
+    );
+    table.column_iter_mut().for_each(|column| column.set_cell_alignment(CellAlignment::Right));
+    let has_rows = !table.is_empty();
+    table.lines().filter(|line| has_rows || !line.starts_with('├')).map(|line| line + "\n").collect()
 }
 
 pub(crate) fn print_completions(shell: clap_complete::Shell, mut command: clap::Command) -> Result<()> {
@@ -101,6 +109,6 @@ mod tests {
     #[test]
     fn the_columns_of_a_table_are_aligned() {
         let rows = [["ADDRESS", "WEIGHT"], ["127.0.0.1:80", "1"]].map(|row| row.map(str::to_owned).to_vec());
-        assert_eq!(table(&rows), "ADDRESS       WEIGHT\n127.0.0.1:80  1\n");
+        assert_eq!(table(&[], rows), "ADDRESS       WEIGHT\n127.0.0.1:80  1\n");
     }
 }

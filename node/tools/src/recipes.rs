@@ -4,7 +4,7 @@ pub mod barrier;
 mod child_process;
 pub mod elect;
 pub mod lock;
-mod lock_queue;
+pub mod lock_queue;
 pub mod message;
 pub mod queue;
 pub mod service;

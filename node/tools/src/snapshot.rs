@@ -10,7 +10,7 @@ pub mod save;
 mod spans;
 pub(super) mod status;
 
-use crate::{client::Client, output::Outcome};
+use crate::{client::Connection, output::Outcome};
 use clap::Subcommand;
 use format::Format;
 use quorate_node::storage::keep_files_private;
@@ -45,10 +45,10 @@ pub struct Output {
     write_out: Format,
 }
 
-pub async fn run(client: &Client, request: Request) -> Outcome {
+pub async fn run(connection: &Connection, request: Request) -> Outcome {
     keep_files_private();
     match request {
-        Request::Save(options) => save::run(client, &options).await?,
+        Request::Save(options) => save::run(connection, &options).await?,
         Request::Status { options, output } => status::run(&options, output.write_out)?,
         Request::Hashkv { options, output } => hashkv::run(&options, output.write_out)?,
         // A restore blocks while it waits for the WAL thread, and the current thread must not block.

@@ -112,6 +112,6 @@ impl fmt::Display for Inspection {
             )),
         }
         let rows: Vec<_> = rows.into_iter().map(|(name, value)| vec![name.to_owned(), value]).collect();
-        f.write_str(&table(&rows))
+        f.write_str(&table(&[], rows))
     }
 }

@@ -1,13 +1,13 @@
 //! `quorate elect`: runs a command on one of several candidates.
 
-use super::lock_queue::{LockRequest, hold};
+use super::lock_queue::{LockRequest, Show, hold};
 use crate::{
     client::{Client, requests::below, watch::changed},
     output::{Outcome, print_line},
 };
 use clap::Args;
 use quorate_web::proto::etcdserverpb::{
-    RangeRequest,
+    RangeRequest, RangeResponse,
     range_request::{SortOrder, SortTarget},
 };
 use std::ffi::OsString;
@@ -37,12 +37,12 @@ pub async fn run(client: &Client, Options { name, value, ttl, command }: Options
         Some(value) => {
             hold(client, &LockRequest { name: &name, value: &value, ttl_s: ttl, command: &command }).await
         }
-        None => observe(client, &name).await,
+        None => observe(client, &name, None).await,
     }
 }
 
 /// Prints each leader. A leader that was elected only briefly may be missing.
-async fn observe(client: &Client, name: &str) -> Outcome {
+pub async fn observe(client: &Client, name: &str, show: Show<'_>) -> Outcome {
     let all = below(&format!("{name}/"));
     let first = RangeRequest {
         sort_order: SortOrder::Ascend.into(),
@@ -56,7 +56,10 @@ async fn observe(client: &Client, name: &str) -> Outcome {
         if let Some(leader) = found.kvs.first()
             && std::mem::replace(&mut last_revision, leader.mod_revision) != leader.mod_revision
         {
-            print_line(String::from_utf8_lossy(&leader.value))?;
+            match show {
+                Some(show) => show(&RangeResponse { more: false, count: 0, ..found.clone() })?,
+                None => print_line(String::from_utf8_lossy(&leader.value))?,
+            }
         }
         match changed(client, &all, found.header.unwrap_or_default().revision + 1).await {
             Err(status) if status.code() != Code::Aborted => return Err(status.into()),

@@ -15,7 +15,7 @@ use crate::{
 };
 use anyhow::{Result, ensure};
 use quorate_web::proto::etcdserverpb::{
-    RangeRequest,
+    RangeRequest, RangeResponse,
     range_request::{SortOrder, SortTarget},
 };
 use std::{ffi::OsString, process::ExitCode};
@@ -32,14 +32,26 @@ pub struct LockRequest<'a> {
     pub command: &'a [OsString],
 }
 
+/// Prints the queue key of an owner instead of the default output.
+pub type Show<'a> = Option<&'a dyn Fn(&RangeResponse) -> Result<()>>;
+
 /// Waits for the lock, and holds it while the command runs. Without a command, holds it until this process
 /// ends.
 pub async fn hold(client: &Client, request: &LockRequest<'_>) -> Outcome {
-    in_session(client, request.ttl_s, async |session| hold_in(client, request, session).await).await
+    Box::pin(hold_and_show(client, request, None)).await
+}
+
+pub async fn hold_and_show(client: &Client, request: &LockRequest<'_>, show: Show<'_>) -> Outcome {
+    in_session(client, request.ttl_s, async |session| hold_in(client, request, session, show).await).await
 }
 
 /// `None`: the session was lost before this process became the owner.
-async fn hold_in(client: &Client, request: &LockRequest<'_>, session: &Session) -> Result<Option<ExitCode>> {
+async fn hold_in(
+    client: &Client,
+    request: &LockRequest<'_>,
+    session: &Session,
+    show: Show<'_>,
+) -> Result<Option<ExitCode>> {
     let key = format!("{}/{:x}", request.name, session.lease);
     let token = tokio::select! {
         token = wait(client, request, session.lease, &key) => token?,
@@ -50,7 +62,9 @@ async fn hold_in(client: &Client, request: &LockRequest<'_>, session: &Session) 
         }
         code = child_process::interrupted() => return Ok(Some(ExitCode::from(code?))),
     };
-    if request.command.is_empty() {
+    if let (Some(show), []) = (show, request.command) {
+        show(&client.range(&only(&key)).await?)?;
+    } else if request.command.is_empty() {
         print_line(if request.value.is_empty() { &key } else { request.value })?;
     }
     let lost = async {

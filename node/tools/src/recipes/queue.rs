@@ -19,7 +19,7 @@ use crate::{
         },
         watch::changed,
     },
-    output::{Format, Outcome, json, print, print_line, report, titled_table, yaml},
+    output::{Format, Outcome, json, print, print_line, report, table, yaml},
 };
 use anyhow::{Result, anyhow, ensure};
 use bytes::Bytes;
@@ -267,7 +267,7 @@ async fn list(client: &Client, name: &str, output: Format) -> Outcome {
             let rows = shown.into_iter().map(|ListedJob { job, taken }| {
                 vec![if taken { "taken" } else { "waiting" }.to_owned(), job]
             });
-            print(&titled_table(&["STATE", "JOB"], rows))?;
+            print(&table(&["STATE", "JOB"], rows))?;
         }
     }
     Ok(ExitCode::SUCCESS)

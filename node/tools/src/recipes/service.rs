@@ -7,7 +7,7 @@ use crate::{
         requests::{below, put, when},
         watch::{changed, gone},
     },
-    output::{Outcome, json, print, replace, report, titled_table, yaml},
+    output::{Outcome, json, print, replace, report, table, yaml},
 };
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand, ValueEnum};
@@ -251,7 +251,7 @@ fn render(name: &str, instances: &[Instance], format: Format) -> Result<String> 
         Format::Table => {
             let rows =
                 instances.iter().map(|instance| vec![instance.address.clone(), instance.weight.to_string()]);
-            text = titled_table(&["ADDRESS", "WEIGHT"], rows);
+            text = table(&["ADDRESS", "WEIGHT"], rows);
         }
         Format::Nginx => {
             writeln!(text, "upstream {name} {{")?;

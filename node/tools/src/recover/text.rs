@@ -5,7 +5,7 @@ use super::{
     Options, SUGGESTED_BUMP,
     survey::{Origin, Stopped, Survey},
 };
-use crate::output::titled_table;
+use crate::output::table;
 use quorate_core::{
     cluster::survivors::{Choice, Objection, Survivor},
     types::{LogId, MemberId},
@@ -54,7 +54,7 @@ impl Survey {
         let running = running.map(|(member, (url, _))| {
             self.row(&MemberReport { id: member.to_string(), name: url.clone(), ..MemberReport::default() })
         });
-        titled_table(&HEAD, known.chain(others).chain(running))
+        table(&HEAD, known.chain(others).chain(running))
     }
 
     fn row(&self, member: &MemberReport) -> Vec<String> {

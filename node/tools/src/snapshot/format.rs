@@ -1,8 +1,8 @@
 //! Prints named values in the output formats of `etcdutl`.
 
+use crate::output::framed_table;
 use clap::ValueEnum;
 use serde_json::Value;
-use std::fmt::Write as _;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Format {
@@ -58,24 +58,11 @@ pub fn show(cells: &[Cell], format: Format) -> String {
         Format::Json => {
             format!("{{{}}}\n", join(&|Cell { key, value, .. }| format!("\"{key}\":{value}"), ","))
         }
-        Format::Table => table(cells),
+        Format::Table => {
+            let titles: Vec<_> = cells.iter().map(|cell| cell.title).collect();
+            framed_table(&titles, [cells.iter().map(|cell| cell.text.clone()).collect::<Vec<_>>()])
+        }
     }
-}
-
-/// One row below its titles, in a frame.
-fn table(cells: &[Cell]) -> String {
-    let width = |cell: &Cell| cell.title.len().max(cell.text.len());
-    let rule = |left, middle, right| {
-        let parts: Vec<String> = cells.iter().map(|cell| "─".repeat(width(cell) + 2)).collect();
-        format!("{left}{}{right}\n", parts.join(middle))
-    };
-    let mut titles = String::from("│");
-    let mut values = String::from("│");
-    for cell in cells {
-        let _ = write!(titles, " {:^width$} │", cell.title, width = width(cell));
-        let _ = write!(values, " {:>width$} │", cell.text, width = width(cell));
-    }
-    [rule("┌", "┬", "┐"), titles + "\n", rule("├", "┼", "┤"), values + "\n", rule("└", "┴", "┘")].concat()
 }
 
 #[cfg(test)]

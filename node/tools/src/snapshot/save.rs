@@ -1,7 +1,7 @@
 //! Saves the snapshot that a member sends. The file gets its final name after a check.
 
 use crate::{
-    client::{Channel, Client},
+    client::{Channel, Client, Connection},
     offline::{Source, export::export},
     output::{print_line, report},
 };
@@ -24,8 +24,9 @@ use std::{
     fs,
     io::Write,
     path::{Path, PathBuf},
+    time::Duration,
 };
-use tokio::task::spawn_blocking;
+use tokio::{task::spawn_blocking, time::timeout};
 use tonic::{Request, Status};
 
 /// The releases of etcd for which a snapshot can be written. The last one is the default.
@@ -51,11 +52,11 @@ pub struct Options {
     encryption_key_file: Option<PathBuf>,
 }
 
-pub async fn run(client: &Client, options: &Options) -> Result<()> {
+pub async fn run(connection: &Connection, options: &Options) -> Result<()> {
     let mut unfinished = options.file.as_os_str().to_owned();
     unfinished.push(".part");
     let unfinished = Path::new(&unfinished);
-    let result = write(client, options, unfinished).await;
+    let result = write(connection, options, unfinished).await;
     if result.is_err() {
         // An incomplete file is useless.
         let _ = fs::remove_file(unfinished);
@@ -70,7 +71,7 @@ pub async fn run(client: &Client, options: &Options) -> Result<()> {
 }
 
 /// Returns the version of the server's storage, if there is one.
-async fn write(client: &Client, options: &Options, path: &Path) -> Result<String> {
+async fn write(connection: &Connection, options: &Options, path: &Path) -> Result<String> {
     let (release, [.., newest]) = (options.etcd_version.as_deref(), RELEASES);
     let versions = Versions::of_release(release.unwrap_or(newest)).context("unknown release of etcd")?;
     if let Some(root) = &options.data_dir {
@@ -85,10 +86,14 @@ async fn write(client: &Client, options: &Options, path: &Path) -> Result<String
         }
         return Ok(String::new());
     }
+    let client = connection.clone().open().await.map_err(|error| anyhow!("{error:#}"))?;
     let [(_, member)] = client.members() else {
         bail!("a snapshot is the state of one member: give only one address in --endpoints");
     };
-    let version = receive(client, member, release, path, None, &|_, _| {}).await?;
+    let limit = connection.command_timeout.unwrap_or(Duration::MAX);
+    let version = timeout(limit, receive(&client, member, release, path, None, &|_, _| {}))
+        .await
+        .map_err(|_| anyhow!("the snapshot is not complete after {limit:?}: raise --command-timeout"))??;
     if release.is_some() {
         let found = EtcdState::read(&DatabaseFile::database(path, None)?)?.cluster_version;
         ensure!(

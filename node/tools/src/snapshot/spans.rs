@@ -2,7 +2,7 @@
 
 use crate::{
     backup::directory::{History, Source, show_time},
-    output::titled_table,
+    output::table,
 };
 use anyhow::Result;
 use quorate_core::types::{Revision, WallMs};
@@ -109,7 +109,7 @@ impl Contents {
                 span.verified.map_or_else(|| "never".into(), show_time),
             ]
         });
-        titled_table(&head, rows)
+        table(&head, rows)
     }
 
     pub fn json(&self) -> serde_json::Value {

@@ -57,7 +57,7 @@ fn cells(Summary { hash, revision, keys, bytes, version }: Summary) -> [Cell; 5]
 }
 
 /// Bytes with a decimal unit, as etcd's tools print them: two digits at least.
-fn human(bytes: u64) -> String {
+pub fn human(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["B", "kB", "MB", "GB", "TB", "PB"];
     if bytes < 10 {
         return format!("{bytes} B");

@@ -1,0 +1,124 @@
+//! One request within `--command-timeout`. Unlike the writes of recipes, an arbitrary write cannot detect its
+//! own earlier execution, so it is sent only once, to a member that has just responded.
+
+use super::{Channel, Client, is_temporary};
+use crate::failure::{BAD_CONNECTION, FAILED, Failure};
+use prost::Message;
+use quorate_node::client::cause;
+use quorate_web::proto::health::{HealthCheckRequest, health_client::HealthClient};
+use std::{cell::Cell, error::Error as _, time::Duration};
+use tokio::time::{sleep, timeout};
+use tonic::Status;
+
+/// The defaults of etcdctl.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Pause after all endpoints have failed.
+const PAUSE: Duration = Duration::from_millis(100);
+/// The beginning of the error after `--command-timeout`. Scripts search for these words of etcdctl.
+pub const TIMED_OUT: &str = "context deadline exceeded";
+/// A learner returns this error before it executes anything.
+const IS_LEARNER: &str = "etcdserver: rpc not supported for learner";
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Effect {
+    /// The request may be repeated.
+    Read,
+    Write,
+}
+
+/// Calls a unary RPC and waits for the response: `rpc!(client, Write, KvClient::put, request)`.
+macro_rules! rpc {
+    ($client:expr, $effect:ident, $service:ident::$method:ident, $request:expr) => {{
+        let limit = $client.response_bytes_max();
+        Box::pin($client.call(
+            $crate::client::call::Effect::$effect,
+            $request,
+            async move |channel, request| {
+                let mut service = $service::new(channel).max_decoding_message_size(limit);
+                service.$method(request).await.map(tonic::Response::into_inner)
+            },
+        ))
+        .await
+    }};
+}
+pub(crate) use rpc;
+
+impl Client {
+    pub fn response_bytes_max(&self) -> usize {
+        self.connection.max_recv_bytes.filter(|bytes| *bytes > 0).unwrap_or(usize::MAX)
+    }
+
+    /// Passes the request to `send`, with the first member that responds.
+    pub async fn call<Q: Message + Clone, T>(
+        &self,
+        effect: Effect,
+        request: Q,
+        send: impl AsyncFn(Channel, Q) -> Result<T, Status>,
+    ) -> Result<T, Failure> {
+        let bytes = request.encoded_len();
+        if let Some(limit) = self.connection.max_request_bytes.filter(|limit| (1..bytes).contains(limit)) {
+            let text = format!("the request has {bytes} bytes: raise --max-request-bytes={limit}");
+            return Err(Failure::new(FAILED, text));
+        }
+        let limit = self.connection.command_timeout.unwrap_or(COMMAND_TIMEOUT);
+        let (members, is_sent, mut last_error) = (self.members(), Cell::new(false), String::new());
+        let attempt = async |channel: Channel| {
+            is_sent.set(true);
+            Box::pin(send(channel, request.clone())).await
+        };
+        let attempts = async {
+            loop {
+                let (address, channel) = &members[self.turn.get()];
+                let answer = match Box::pin(self.probe(channel, limit)).await {
+                    Ok(()) => Box::pin(self.ask_member(channel, &attempt)).await,
+                    Err(status) => Err(status),
+                };
+                let status = match answer {
+                    Ok(response) => return Ok(response),
+                    Err(status) => status,
+                };
+                let may_repeat = if status.message() == IS_LEARNER {
+                    members.len() > 1
+                } else {
+                    is_temporary(&status) && (effect == Effect::Read || !is_sent.get())
+                };
+                if !may_repeat {
+                    return Err(status);
+                }
+                is_sent.set(false);
+                last_error = format!("; last error from {address}: {}", cause(&status));
+                self.turn.set((self.turn.get() + 1) % members.len());
+                if self.turn.get() == 0 {
+                    sleep(PAUSE).await;
+                }
+            }
+        };
+        let ended = timeout(limit, attempts).await;
+        let (mut text, is_unknown) = match ended {
+            Ok(Ok(response)) => return Ok(response),
+            Ok(Err(status)) => (cause(&status), status.source().is_some()),
+            Err(_) => (format!("{TIMED_OUT} after {limit:?} (--command-timeout){last_error}"), true),
+        };
+        if is_unknown && is_sent.get() && effect == Effect::Write {
+            text += "; the change may have been applied, so check before you repeat it";
+        }
+        let is_login = !is_sent.get() && !self.settings().user.is_empty();
+        Err(Failure::new(if is_login { BAD_CONNECTION } else { FAILED }, text))
+    }
+
+    /// Fails if the member does not respond within its share of the time `limit`.
+    async fn probe(&self, channel: &Channel, limit: Duration) -> Result<(), Status> {
+        let share = match self.members().len() {
+            1 => Duration::MAX,
+            count => self.connection.dial_timeout.unwrap_or(DIAL_TIMEOUT).min(limit / count as u32),
+        };
+        let mut health = HealthClient::new(channel.clone());
+        match timeout(share, health.check(HealthCheckRequest::default())).await {
+            // Only errors of the transport have a source.
+            Ok(Err(status)) if status.source().is_some() => Err(Status::unavailable(cause(&status))),
+            Ok(_) => Ok(()),
+            Err(_) => Err(Status::unavailable(format!("no response within {share:?}"))),
+        }
+    }
+}

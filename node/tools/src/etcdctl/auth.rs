@@ -1,0 +1,59 @@
+//! `auth`: enables and disables authentication.
+
+use super::page::{Format, Page};
+use crate::{
+    client::{Client, call::rpc},
+    failure::Failure,
+};
+use anyhow::Result;
+use clap::Subcommand;
+use quorate_web::proto::etcdserverpb::{
+    AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthStatusRequest, AuthUserGrantRoleRequest,
+    auth_client::AuthClient,
+};
+
+#[derive(Subcommand, Debug)]
+pub enum Request {
+    /// Require a login from all clients. The user root must exist, and gets the role root
+    Enable,
+    /// Give all permissions to every client
+    Disable,
+    /// Print whether authentication is enabled
+    Status,
+}
+
+pub async fn run(client: &Client, page: &mut Page, request: Request) -> Result<()> {
+    match request {
+        Request::Enable => {
+            match enable(client).await {
+                Err(failure) if failure.message == "etcdserver: root user does not have root role" => {
+                    rpc!(client, Write, AuthClient::role_add, AuthRoleAddRequest { name: "root".into() })?;
+                    let grant = AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
+                    rpc!(client, Write, AuthClient::user_grant_role, grant)?;
+                    enable(client).await?;
+                }
+                result => result?,
+            }
+            page.line("Authentication Enabled");
+        }
+        Request::Disable => {
+            rpc!(client, Write, AuthClient::auth_disable, AuthDisableRequest {})?;
+            page.line("Authentication Disabled");
+        }
+        Request::Status => {
+            let status = rpc!(client, Read, AuthClient::auth_status, AuthStatusRequest {})?;
+            let (enabled, revision) = (status.enabled, status.auth_revision);
+            match page.format() {
+                Format::Simple => {
+                    page.line(format!("Authentication Status: {enabled}\nAuthRevision: {revision}"))
+                }
+                _ => page.encoded(&status),
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn enable(client: &Client) -> Result<(), Failure> {
+    rpc!(client, Write, AuthClient::auth_enable, AuthEnableRequest {}).map(drop)
+}

@@ -1,0 +1,96 @@
+//! `quorate`, started by the name `etcdctl`. `lock`, `elect` and `snapshot` then have etcdctl's arguments,
+//! output and exit codes, too.
+
+use super::{
+    keys::show_get,
+    page::{Page, Style},
+};
+use crate::{
+    client::Connection,
+    failure::{Failure, INTERRUPTED},
+    output::{Outcome, print_completions, print_line},
+    recipes::{
+        elect::observe,
+        lock_queue::{LockRequest, hold_and_show},
+    },
+    snapshot::{self, save::flatten_status},
+};
+use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser};
+use quorate_web::proto::etcdserverpb::RangeResponse;
+use std::{ffi::OsString, process::ExitCode};
+
+/// The default of etcd's client for Go.
+const ELECTION_TTL_S: u32 = 60;
+
+/// Client for a cluster of Quorate or etcd
+#[derive(Parser, Debug)]
+#[command(name = "etcdctl")]
+pub enum Program {
+    #[command(flatten)]
+    Shared(super::Command),
+    /// Save, inspect and restore snapshots of a member
+    #[command(subcommand)]
+    Snapshot(snapshot::Request),
+    /// Hold a lock, or run a command while holding it
+    Lock {
+        /// Name of the lock
+        name: String,
+        /// Command to run while holding the lock
+        command: Vec<OsString>,
+        /// Seconds until the lock is released if this process dies
+        #[arg(long, value_name = "SECONDS", default_value_t = 10)]
+        ttl: u32,
+    },
+    /// Take part in an election, or print its leaders
+    Elect {
+        /// Name of the election
+        name: String,
+        /// Value to publish while elected
+        #[arg(required_unless_present = "listen")]
+        proposal: Option<String>,
+        /// Print each leader
+        #[arg(short, long, conflicts_with = "proposal")]
+        listen: bool,
+    },
+    /// Print the completion script for a shell
+    Completion {
+        /// Name of the shell
+        shell: clap_complete::Shell,
+    },
+}
+
+/// `options` belong to the innermost command.
+pub async fn run(mut connection: Connection, options: &ArgMatches, program: Program) -> Outcome {
+    let (name, value, ttl_s, command) = match program {
+        Program::Shared(super::Command::Version) => {
+            print_line(super::version("etcdctl"))?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        Program::Shared(command) => {
+            return super::run(connection, Style::from_arg_matches(options)?, command).await;
+        }
+        Program::Snapshot(request @ snapshot::Request::Save(_)) => {
+            connection.ask_password()?;
+            let saved = Box::pin(snapshot::run(&connection, request)).await;
+            return Ok(
+                saved.map_err(|error| Failure::new(INTERRUPTED, format!("{:#}", flatten_status(error))))?
+            );
+        }
+        Program::Snapshot(request) => return Box::pin(snapshot::run(&connection, request)).await,
+        Program::Completion { shell } => {
+            return print_completions(shell, Program::command()).map(|()| ExitCode::SUCCESS);
+        }
+        Program::Lock { name, command, ttl } => (name, Some(String::new()), ttl, command),
+        Program::Elect { name, proposal, .. } => (name, proposal, ELECTION_TTL_S, Vec::new()),
+    };
+    connection.ask_password()?;
+    let (client, style) = (connection.open().await?, Style::from_arg_matches(options)?);
+    let show = move |owner: &RangeResponse| {
+        let mut page = Page::new(style);
+        show_get(&mut page, owner);
+        page.flush()
+    };
+    let Some(value) = value else { return Box::pin(observe(&client, &name, Some(&show))).await };
+    let request = LockRequest { name: &name, value: &value, ttl_s, command: &command };
+    Box::pin(hold_and_show(&client, &request, Some(&show))).await
+}
