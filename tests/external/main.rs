@@ -10,6 +10,7 @@ mod deployments;
 mod differential;
 mod discovery;
 mod earlier_data;
+mod etcdctl;
 mod examples;
 mod hostile;
 mod launchers;
