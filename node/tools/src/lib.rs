@@ -16,6 +16,7 @@ mod command_line;
 mod etcdctl;
 pub mod etcdutl;
 mod failure;
+pub mod manual;
 mod migrate;
 mod monitor;
 mod new_member;
@@ -35,7 +36,7 @@ use recipes::{barrier, elect, lock, message, queue, service};
 use std::{
     ffi::OsString,
     io::{self, IsTerminal as _},
-    path::Path,
+    path::{Path, PathBuf},
     process::ExitCode,
 };
 use tokio::task::LocalSet;
@@ -87,6 +88,12 @@ enum ClientCommand {
         /// Name of the shell
         shell: clap_complete::Shell,
     },
+    /// Write the man pages, for a package
+    #[command(hide = true)]
+    ManPages {
+        /// Directory for the pages. It is created if it does not exist
+        directory: PathBuf,
+    },
 }
 
 /// All commands, each with the options that it uses.
@@ -104,7 +111,9 @@ pub fn run(arguments: &[OsString]) -> Option<ExitCode> {
     let words = commands_first(&tree, arguments, is_etcdctl);
     let name = words.get(1).and_then(|name| name.to_str()).unwrap_or_default();
     let is_ours = is_etcdctl
-        || ["help", "--endpoints", "--patience", "--cacert", "--cert", "--key", "--user", "--password", "-w"]
+        // Without a command, `help` describes the whole program.
+        || name == "help" && arguments.len() > 2
+        || ["--endpoints", "--patience", "--cacert", "--cert", "--key", "--user", "--password", "-w"]
             .contains(&arguments.get(1)?.to_str()?.split('=').next()?);
     if !is_ours && tree.find_subcommand(name).is_none() {
         return None;
@@ -172,21 +181,11 @@ async fn perform(parsed: &ArgMatches, is_etcdctl: bool) -> Outcome {
         ClientCommand::Monitor(options) => monitor::run(&client, options).await,
         ClientCommand::Check(_) | ClientCommand::Recover(_) => unreachable!("they need no client"),
         ClientCommand::Completions { shell } => {
-            output::print_completions(shell, crate::command())?;
+            output::print_completions(shell, manual::program())?;
             Ok(ExitCode::SUCCESS)
         }
+        ClientCommand::ManPages { directory } => manual::write_pages(&directory),
     }
-}
-
-/// Lists the commands for the help of the server.
-#[must_use]
-pub fn overview() -> String {
-    let command = Arguments::command();
-    let lines = command.get_subcommands().map(|command| {
-        let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-        format!("  {:<11} {about}\n", command.get_name())
-    });
-    format!("Commands (quorate COMMAND --help):\n{}", lines.collect::<String>())
 }
 
 #[cfg(test)]
@@ -197,6 +196,5 @@ mod tests {
     fn the_command_line_definition_is_valid() {
         command().debug_assert();
         help::complete(Program::command(), None).debug_assert();
-        assert!(overview().lines().count() > 8);
     }
 }

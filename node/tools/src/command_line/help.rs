@@ -83,7 +83,7 @@ const SHORT_OPTIONS_MAX: usize = 6;
 pub fn uses(names: &[&str], id: &str) -> bool {
     let is_etcdctl = names.first().is_some_and(|name| etcdctl::Command::has_subcommand(name));
     match (names, id) {
-        (["check" | "completion" | "completions" | "demo" | "version"], _)
+        (["check" | "completion" | "completions" | "demo" | "man-pages" | "version"], _)
         | (["snapshot", "status" | "hashkv" | "restore"], _)
         | (
             ["migrate" | "recover"],
