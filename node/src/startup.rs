@@ -246,7 +246,7 @@ fn log_removed(directory: &DataDir, member: MemberId) {
     tracing::warn!(
         target: "quorate", member_id = %member, data_dir = %directory.root().display(),
         wal_dir = %directory.wal().display(),
-        "{REMOVED}; to add it again, run `etcdctl member add`, and start it with the flags that this prints \
+        "{REMOVED}; to add it again, run `quorate member add`, and start it with the flags that this prints \
          and with an empty data directory (and an empty --wal-dir)"
     );
 }

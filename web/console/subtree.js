@@ -121,7 +121,7 @@ async function parse(file) {
     return [...values].map(([key, value]) => ({ key, value }));
   } catch {
     throw new Error(
-      'The file is neither an export of this console nor output of etcdctl get --write-out json.',
+      'The file is neither an export of this console nor output of quorate get --write-out json.',
     );
   }
 }

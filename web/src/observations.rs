@@ -7,12 +7,12 @@ pub(crate) mod revision_times;
 pub(crate) mod samples;
 pub(crate) mod symptoms;
 
+use self::revision_times::{Period, RevisionTimes};
 use self::{
     json::{HexId, milliseconds, now_ms},
     samples::{Samples, Timed, push},
     symptoms::{ExpiringCertificate, Symptoms},
 };
-use self::revision_times::{Period, RevisionTimes};
 use crate::{limits::connection::remote_addr, metrics::slow_request::SlowRequest};
 use quorate_core::{
     command::Alarm,

@@ -89,8 +89,8 @@ pub enum AdmissionError {
     /// The member has run before, and this process has none of its data.
     #[error(
         "member {0} has run before, but its data directory is empty now, so its votes and \
-         acknowledged log entries are lost. Restore the data directory, or run `etcdctl member \
-         remove {0}` and `etcdctl member add`, and start the member with the flags that this \
+         acknowledged log entries are lost. Restore the data directory, or run `quorate member \
+         remove {0}` and `quorate member add`, and start the member with the flags that this \
          prints"
     )]
     Wiped(MemberId),
@@ -101,7 +101,7 @@ pub enum AdmissionError {
     #[error(
         "member {member} runs on an old copy of its data directory: its log ends at entry {}, and \
          entries that it has acknowledged are missing. Restore the newest data directory, or run \
-         `etcdctl member remove {member}` and `etcdctl member add`, and start the member with an \
+         `quorate member remove {member}` and `quorate member add`, and start the member with an \
          empty data directory (and an empty --wal-dir)",
         log_end.index
     )]

@@ -117,7 +117,7 @@ impl fmt::Display for JoinError {
                     }
                 }?;
                 f.write_str(
-                    ". Add this member with `etcdctl member add`, and start it with the value of \
+                    ". Add this member with `quorate member add`, and start it with the value of \
                      --initial-cluster that the command prints",
                 )
             }

@@ -27,7 +27,7 @@ impl SizeLimit {
         Self { what: "the peer URLs of a member", bytes: 16 << 10, advice: "use fewer or shorter URLs" };
     /// A client may raise an alarm for any ID, and all alarms are one row.
     pub(crate) const ALARMS: Self =
-        Self { what: "the alarms", bytes: 16 << 10, advice: "run `etcdctl alarm disarm`" };
+        Self { what: "the alarms", bytes: 16 << 10, advice: "run `quorate alarm disarm`" };
     pub(crate) const KEPT_VALUES: Self = Self {
         what: "the values that a txn keeps with ignore_value",
         bytes: 64 << 20,

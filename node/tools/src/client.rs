@@ -1,7 +1,7 @@
 //! The client of the commands: their connection flags, and the requests that a member never sends.
 
-pub mod console;
 pub mod call;
+pub mod console;
 pub mod requests;
 mod unversioned;
 pub mod watch;

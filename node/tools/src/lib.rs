@@ -12,8 +12,8 @@
 mod backup;
 mod check;
 mod client;
-mod demo;
 mod command_line;
+mod demo;
 mod etcdctl;
 pub mod etcdutl;
 mod failure;

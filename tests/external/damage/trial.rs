@@ -56,7 +56,7 @@ const REPAIRS: [&str; 7] = [
     "was written again",
 ];
 /// The error of a member that refuses to start must have one of these.
-const NEXT_STEPS: [&str; 3] = ["etcdctl member remove", "restore", "start the release that wrote"];
+const NEXT_STEPS: [&str; 3] = ["quorate member remove", "restore", "start the release that wrote"];
 /// The other members reject a process with this error.
 const OLD_COPY: &str = "runs on an old copy of its data directory";
 

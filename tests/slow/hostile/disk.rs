@@ -58,7 +58,7 @@ async fn damaged_synced_wal_records_are_reported_with_file_and_offset() -> Resul
     let (key, length) = (b"key 000005", segment.metadata()?.len());
     let at = content(&segment)?.windows(key.len()).position(|bytes| bytes == key).context("no fifth put")?;
     files::flip(&segment, at as u64, 4)?;
-    let log = fixture.member().start_failing(&[FIRST_SEGMENT, "etcdctl member remove"]).await?;
+    let log = fixture.member().start_failing(&[FIRST_SEGMENT, "quorate member remove"]).await?;
     let found = regex::Regex::new("corrupt at offset ([0-9]+)")?.captures(&log).context("no offset")?;
     let offset: usize = found[1].parse()?;
     assert!((offset..offset + 512).contains(&at), "the flipped byte is at {at}, the error has {offset}");

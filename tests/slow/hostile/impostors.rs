@@ -114,7 +114,7 @@ async fn a_member_with_an_old_copy_of_its_data_is_rejected_at_every_start() -> R
             fixture.restart_unharmed(restarted).await?;
         }
         old.spawn()?;
-        old.wait_logged(&["runs on an old copy of its data directory", "`etcdctl member remove"]).await?;
+        old.wait_logged(&["runs on an old copy of its data directory", "`quorate member remove"]).await?;
         fixture.check_unharmed(&[0, 1]).await?;
         old.kill()?;
     }

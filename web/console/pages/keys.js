@@ -195,7 +195,7 @@ async function folder(page, root, flat) {
       root ? 'No keys have this prefix' : 'There are no keys yet',
       partial || [
         'Add one with the button above, or with ',
-        code(`etcdctl put ${printable(root)}greeting hello`),
+        code(`quorate put ${printable(root)}greeting hello`),
         '.',
       ],
     );

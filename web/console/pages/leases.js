@@ -87,7 +87,7 @@ export function leases(page) {
         return empty(
           'There are no leases',
           page.session.is_root
-            ? ['A client gets one with ', code('etcdctl lease grant 60'), ', or by taking a lock.']
+            ? ['A client gets one with ', code('quorate lease grant 60'), ', or by taking a lock.']
             : 'You see only leases that have keys, and only if you may read all of these keys.',
         );
       }

@@ -88,11 +88,11 @@ export function users(page) {
           'warn',
           'Authentication is off',
           'Every client may do everything. The rules here apply after ',
-          code('etcdctl auth enable'),
+          code('quorate auth enable'),
           '.',
         );
       if (users.length + roles.length === 0) {
-        return [off, empty('There are no users', 'Begin with ', code('etcdctl user add root'), '.')];
+        return [off, empty('There are no users', 'Begin with ', code('quorate user add root'), '.')];
       }
       const permissions = (/** @type {typeof roles[0]} */ role) =>
         role.name === 'root'

@@ -131,7 +131,7 @@ fn old_copy_is_rejected_at_every_start() {
     for incarnation in 3..9 {
         let rejection = check(&roster, incarnation, entry(7)).unwrap_err();
         assert_eq!(rejection, AdmissionError::OldCopy { member: MemberId(2), log_end: entry(7) });
-        assert!(rejection.to_string().contains("`etcdctl member remove 2`"), "{rejection}");
+        assert!(rejection.to_string().contains("`quorate member remove 2`"), "{rejection}");
     }
     assert_eq!(check(&roster, 3, entry(8)), Ok(()), "the right data is back");
     let overruled = LogId { term: Term(3), index: LogIndex(5) };

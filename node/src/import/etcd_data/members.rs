@@ -114,14 +114,14 @@ impl Members {
         };
         for (id, member) in &self.current {
             if !possible.contains(id) {
-                return differs(*id, "as a member", "as none", &format!("run `etcdctl member remove {id}`"));
+                return differs(*id, "as a member", "as none", &format!("run `quorate member remove {id}`"));
             }
             if member.is_learner && voters.contains(id) {
                 return differs(
                     *id,
                     "as a learner",
                     "as a voter",
-                    &format!("run `etcdctl member promote {id}`"),
+                    &format!("run `quorate member promote {id}`"),
                 );
             }
         }
@@ -131,7 +131,7 @@ impl Members {
                 *id,
                 "nowhere",
                 "as a member",
-                "replace this member with `etcdctl member remove` and `add`",
+                "replace this member with `quorate member remove` and `add`",
             )
         })
     }

@@ -301,7 +301,7 @@ async fn handshake(
         transport.admit(&peer, &[])
     } else {
         Err(PeerRejection::Rejected(format!(
-            "member {} answered at a URL of member {member}; check the peer URLs with `etcdctl member list`",
+            "member {} answered at a URL of member {member}; check the peer URLs with `quorate member list`",
             peer.member
         )))
     };
@@ -460,7 +460,7 @@ async fn accept_hello(
         Err(PeerRejection::Rejected(AdmissionError::OtherCluster { member, ours, theirs }.to_string()))
     } else {
         Err(PeerRejection::Rejected(format!(
-            "this URL belongs to member {}, not to member {}; check the peer URLs with `etcdctl member list`",
+            "this URL belongs to member {}, not to member {}; check the peer URLs with `quorate member list`",
             settings.member, hello.to
         )))
     };

@@ -60,7 +60,7 @@ pub async fn join(registry: &Registry, member: MemberId, own: &str) -> Result<St
 }
 
 async fn size(client: &Client, key: &str) -> Result<usize> {
-    let next_step = format!("run `etcdctl put {key} NUMBER-OF-MEMBERS` in the cluster of the registry");
+    let next_step = format!("run `quorate put {key} NUMBER-OF-MEMBERS` in the cluster of the registry");
     let found = client.range(&only(key)).await.map_err(|status| anyhow!("{}", status.message()))?;
     let Some(size) = found.kvs.first() else {
         bail!("discovery: size key not found; {next_step}");

@@ -192,7 +192,7 @@ fn the_log_of_another_member_is_rejected() {
     owner::record(home.path(), MemberId(9)).unwrap();
     let start = || recover(&open(home.path()), &flags("one"), MemoryBudget::default()).map(drop);
     let error = start().unwrap_err().to_string();
-    assert!(error.contains("names member 9") && error.contains("etcdctl member remove"), "{error}");
+    assert!(error.contains("names member 9") && error.contains("quorate member remove"), "{error}");
     fs::write(home.path().join("member/owner"), "damaged").unwrap();
     start().unwrap();
     assert!(owner::conflict(home.path(), MemberId(9)).unwrap().is_some(), "the file was not written again");

@@ -148,7 +148,7 @@ fn try_restore(
         hash_of_etcd(&view, compacted, restored.keys.placeholder).map_err(read)? == expected.hash
             || view.hash_of_quorate(compacted).map_err(read)? == expected.hash,
         "the restored data differs from that of the cluster (HashKV at revision {revision}): compare the \
-         members with `etcdctl endpoint hashkv --cluster`"
+         members with `quorate endpoint hashkv --cluster`"
     );
     Ok(())
 }

@@ -69,8 +69,8 @@ impl LiveCopy<'_> {
         ensure!(
             copy == source.hash,
             "the copy differs from the source at revision {revision}: its hash is {copy} instead of {}. \
-             Check that all members of the source have the same hash: etcdctl endpoint hashkv --cluster. If \
-             the source is Quorate, move it with `etcdctl member add` or with a snapshot instead",
+             Check that all members of the source have the same hash: quorate endpoint hashkv --cluster. If \
+             the source is Quorate, move it with `quorate member add` or with a snapshot instead",
             source.hash
         );
         Ok(Some(source))

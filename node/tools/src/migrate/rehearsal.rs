@@ -93,8 +93,8 @@ impl Findings {
         self.notes.append(&mut converted.notes);
         if !converted.state.alarms.is_empty() {
             self.problems.push(
-                "etcd has an alarm, which would also stop the writes to Quorate: see `etcdctl alarm list`, remove \
-                 the cause, and run `etcdctl alarm disarm`"
+                "etcd has an alarm, which would also stop the writes to Quorate: see `quorate alarm list`, remove \
+                 the cause, and run `quorate alarm disarm`"
                     .into(),
             );
         }
@@ -151,7 +151,7 @@ impl Findings {
                 can_compare = false;
                 self.problems.push(format!(
                     "cannot connect to the member {name} at {}: {error:#}. If that member runs, search its log for \
-                     \"rejected connection\", and check firewalls. If it is lost, run `etcdctl member remove {id}`",
+                     \"rejected connection\", and check firewalls. If it is lost, run `quorate member remove {id}`",
                     peer_urls.join(",")
                 ));
             }
@@ -160,7 +160,7 @@ impl Findings {
             self.require("the members of etcd may have different keys", compare_keys(&tls, members).await);
         } else {
             self.notes.push(
-                "the keys of the members were not compared: run `etcdctl endpoint hashkv --cluster`".into(),
+                "the keys of the members were not compared: run `quorate endpoint hashkv --cluster`".into(),
             );
         }
     }
@@ -198,7 +198,7 @@ async fn compare_keys(tls: &PeerTls, members: &[MemberReport]) -> Result<()> {
     let answers =
         members.iter().zip(pages).map(|(member, page)| format!("{}: {:.200}; ", member.name, page.trim()));
     let answers: String = answers.collect();
-    bail!("{answers}see `etcdctl endpoint hashkv --cluster`, and replace each member with wrong keys")
+    bail!("{answers}see `quorate endpoint hashkv --cluster`, and replace each member with wrong keys")
 }
 
 /// The copy of the data must fit even if it does not compress, and must leave the reserve of a member.
@@ -211,7 +211,7 @@ fn check_space(config: &Config, data_bytes: u64) -> Result<()> {
         let needed = data_bytes + 2 * disk.least_reserve();
         ensure!(
             disk.free_bytes >= needed,
-            "{} has {} free, but needs {}. Free space, or run `etcdctl compact` and `etcdctl defrag`",
+            "{} has {} free, but needs {}. Free space, or run `quorate compaction` and `quorate defrag`",
             path.display(),
             HumanBytes(disk.free_bytes),
             HumanBytes(needed)

@@ -14,7 +14,7 @@ pub const FENCE: u64 = 0;
 /// The member id of the alarm that remains after a switch-over: `moved` in ASCII.
 pub const MOVED: u64 = u64::from_be_bytes(*b"\0\0\0moved");
 /// Makes a source accept writes again.
-pub const DISARM: &str = "etcdctl alarm disarm";
+pub const DISARM: &str = "quorate alarm disarm";
 
 /// Whether the source accepts writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

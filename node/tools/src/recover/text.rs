@@ -200,7 +200,7 @@ impl Survey {
         for other in self.others(member) {
             let _ = writeln!(
                 text,
-                "    etcdctl --endpoints {} member add {} --peer-urls {}{}",
+                "    quorate --endpoints {} member add {} --peer-urls {}{}",
                 word(endpoint),
                 word(name(&other)),
                 word(&other.peer_urls.join(",")),
