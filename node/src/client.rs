@@ -111,7 +111,10 @@ impl Settings {
         // As in etcdctl, certificates select https if the address has no scheme.
         let has_certificates = !self.cert.is_empty() || !self.cacert.is_empty();
         let scheme = if has_certificates || self.uses_tls { "https" } else { "http" };
-        if address.contains("://") { address.to_owned() } else { format!("{scheme}://{address}") }
+        let (scheme, rest) = address.split_once("://").unwrap_or((scheme, address));
+        // As in Go, a port without a host is a port of the local system.
+        let host = if rest.starts_with(':') { "localhost" } else { "" };
+        format!("{scheme}://{host}{rest}")
     }
 
     fn tls(&self) -> Result<ClientTlsConfig> {

@@ -7,7 +7,7 @@ use quorate_config::parse_boolean;
 use std::ffi::OsString;
 
 /// Words before the name of a command that no value follows. As in etcdctl, every other flag there has one.
-const SWITCHES: [&str; 13] = [
+const SWITCHES: [&str; 15] = [
     "--cluster",
     "--debug",
     "--help",
@@ -15,6 +15,8 @@ const SWITCHES: [&str; 13] = [
     "--insecure-discovery",
     "--insecure-skip-tls-verify",
     "--insecure-transport",
+    "--keys-only",
+    "--prefix",
     "-h",
     "-wfields",
     "-wjson",
@@ -90,6 +92,7 @@ mod tests {
         for (given, expected) in [
             ("q --data-dir version snapshot restore f", "q snapshot restore --data-dir version f"),
             ("q --hex -w json endpoint --cluster stat", "q endpoint status --hex -w json --cluster"),
+            ("q --prefix --keys-only get /", "q get --prefix --keys-only /"),
             ("q del k --prefix --prefix=false --prev-kv=T", "q del k --prev-kv"),
             ("q --user u watch k -- ls --prefix=false", "q watch --user u k -- ls --prefix=false"),
             ("q --enable-v2 --name get -data-dir backup", "q --enable-v2 --name get -data-dir backup"),
