@@ -170,6 +170,7 @@ async fn perform(parsed: &ArgMatches, is_etcdctl: bool) -> Outcome {
         ClientCommand::Check(options) => return check::run(&options),
         ClientCommand::Recover(options) => return recover::run(&connection, options).await,
         ClientCommand::Demo(options) => return Box::pin(demo::run(options)).await,
+        ClientCommand::Status(options) => return Box::pin(status::run(&connection, options)).await,
         command => command,
     };
     connection.discover().await?;
@@ -182,11 +183,12 @@ async fn perform(parsed: &ArgMatches, is_etcdctl: bool) -> Outcome {
         ClientCommand::Publish(request) => message::publish(&client, request).await,
         ClientCommand::Subscribe(request) => message::subscribe(&client, request).await,
         ClientCommand::Barrier(request) => barrier::run(&client, request).await,
-        ClientCommand::Etcdctl(_) | ClientCommand::Snapshot(_) => unreachable!("they build their own client"),
+        ClientCommand::Etcdctl(_) | ClientCommand::Snapshot(_) | ClientCommand::Status(_) => {
+            unreachable!("they build their own client")
+        }
         ClientCommand::Top(options) => top::run(&client, options).await,
         ClientCommand::Migrate(options) => migrate::run(&connection, options).await,
         ClientCommand::Backup(options) => backup::run(&client, options).await,
-        ClientCommand::Status(options) => status::run(&connection, options).await,
         ClientCommand::Check(_) | ClientCommand::Recover(_) | ClientCommand::Demo(_) => {
             unreachable!("they need no client")
         }

@@ -9,6 +9,7 @@ use crate::{
         Client, Connection,
         console::{Console, ConsoleError},
     },
+    failure::Failure,
     output::{self, Format, Outcome, print},
 };
 use clap::Args;
@@ -37,7 +38,9 @@ pub struct Options {
 }
 
 pub async fn run(connection: &Connection, options: Options) -> Outcome {
-    let client = Client::new(connection)?;
+    // The usual exit code of an error would mean a warning.
+    let opened = connection.clone().open().await;
+    let client = opened.map_err(|error| Failure::new(Level::Unknown as u8, format!("{error:#}")))?;
     let console = Console::new(&client);
     loop {
         let mut overview = look(connection, &client, &console).await;

@@ -87,6 +87,9 @@ fn judge(members: &[Member], has_leader: bool, alarms: &[&str]) -> Verdict {
         members.iter().filter(|member| member.status.as_ref().is_none_or(|status| status.leader.is_none()));
     let missing: Vec<String> = missing.map(|member| member.name.clone()).collect();
     let next_step = "Start the missing members, or read their logs and check their network.";
+    let voters = members.iter().filter(|member| !member.is_learner);
+    let follows = |member: &&Member| member.status.as_ref().is_some_and(|status| status.leader.is_some());
+    let has_majority = 2 * voters.clone().filter(follows).count() > voters.count();
     if !has_leader {
         let cause = "No member that answers has a leader. Writes and linearizable reads fail.".into();
         Verdict::of(Level::Critical, "no_leader", "No leader", cause, next_step, missing)
@@ -94,6 +97,11 @@ fn judge(members: &[Member], has_leader: bool, alarms: &[&str]) -> Verdict {
         let cause = format!("The cluster rejects puts because of {}.", alarms.join(", "));
         let next_step = "Remove the cause of the alarm, then run `quorate alarm disarm`.";
         Verdict::of(Level::Critical, "alarm", "Alarm", cause, next_step, Vec::new())
+    } else if !has_majority {
+        // A member still names its leader for some time after the majority is lost.
+        let cause = format!("Writes may fail, because {} did not confirm a leader.", missing.join(", "));
+        let next_step = "Start the missing members. If they run, add their addresses to --endpoints.";
+        Verdict::of(Level::Unknown, "no_answer", "No majority answers", cause, next_step, missing)
     } else if !missing.is_empty() {
         let cause = format!("These members do not answer or have no leader: {}.", missing.join(", "));
         Verdict::of(Level::Warning, "member_down", "Member down", cause, next_step, missing)
