@@ -62,7 +62,8 @@ pub enum Request {
         /// Name of the queue
         name: String,
         /// Output format
-        #[arg(short, long, value_enum, default_value = "table")]
+        #[arg(short = 'w', long = "write-out", visible_short_alias = 'o', visible_alias = "output")]
+        #[arg(value_name = "FORMAT", value_enum, default_value = "table")]
         output: Format,
     },
     /// Pause consumers until a condition holds. Without an option, resume them

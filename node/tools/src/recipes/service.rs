@@ -44,7 +44,8 @@ pub enum Request {
         #[arg(value_parser = name)]
         name: String,
         /// Output format
-        #[arg(short, long, value_enum, default_value = "table")]
+        #[arg(short = 'w', long = "write-out", visible_short_alias = 'o', visible_alias = "output")]
+        #[arg(value_name = "FORMAT", value_enum, default_value = "table")]
         output: Format,
     },
     /// List the addresses of a service now, and again whenever they change
@@ -79,7 +80,8 @@ pub struct Watch {
     #[arg(value_parser = name)]
     name: String,
     /// Output format
-    #[arg(short, long, value_enum, default_value = "table")]
+    #[arg(short = 'w', long = "write-out", visible_short_alias = 'o', visible_alias = "output")]
+    #[arg(value_name = "FORMAT", value_enum, default_value = "table")]
     output: Format,
     /// Write the list to this file instead of standard output. The file is replaced in one step
     #[arg(long)]
