@@ -1,7 +1,7 @@
 //! Asks for a password on standard input.
 
 use crate::output::print;
-use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use std::io::{self, BufRead as _, Read as _};
 
 const LINE_BYTES_MAX: u64 = 64 << 10;
@@ -10,12 +10,12 @@ const LINE_BYTES_MAX: u64 = 64 << 10;
 pub fn ask(prompt: &str) -> io::Result<String> {
     let terminal = tcgetattr(io::stdin()).ok();
     if let Some(mut silent) = terminal.clone() {
-        silent.local_flags.remove(LocalFlags::ECHO);
-        tcsetattr(io::stdin(), SetArg::TCSANOW, &silent)?;
+        silent.local_modes.remove(LocalModes::ECHO);
+        tcsetattr(io::stdin(), OptionalActions::Now, &silent)?;
     }
     let answer = print(prompt).and_then(|()| read());
     if let Some(terminal) = terminal {
-        tcsetattr(io::stdin(), SetArg::TCSANOW, &terminal)?;
+        tcsetattr(io::stdin(), OptionalActions::Now, &terminal)?;
     }
     print("\n").and(answer)
 }
