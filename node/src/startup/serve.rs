@@ -124,6 +124,8 @@ pub(super) async fn serve(
         started = Box::pin(futures::future::try_join(announce, listen)) => started.map(|_| None)?,
         reason = signals.next() => Some(reason),
     };
+    // This closes the connections that are still held back, so that an early stop does not wait for them.
+    drop(ready);
     let reason = match early_stop {
         Some(reason) => reason,
         None => {
