@@ -2,10 +2,9 @@
 //! They ask this test to kill, pause and start members, with lines such as `> kill 2`.
 //!
 //! To save a picture of every page, light and dark, on a desktop and on a phone, name a folder:
-//! `QUORATE_SCREENSHOTS=target/pictures cargo test --test external console`. With `incidents` in place of
-//! `console`, the pictures show the first page in each incident.
+//! `QUORATE_SCREENSHOTS=target/pictures cargo test --test external console`.
 
-use crate::incidents::Incident;
+use crate::incidents::{self, Incident};
 use harness::prelude::*;
 use serde_json::json;
 use std::{path::PathBuf, process::Command};
@@ -25,8 +24,18 @@ fn screenshots() -> Option<PathBuf> {
     std::env::var_os("QUORATE_SCREENSHOTS").map(|name| programs::workspace().join(name))
 }
 
+#[tokio::test]
+async fn the_first_page_names_the_cause_of_each_incident() -> Result<()> {
+    assert_first_page(&incidents::slow_disk().await?).await?;
+    assert_first_page(&incidents::slow_link().await?).await?;
+    assert_first_page(&incidents::dead_member().await?).await?;
+    assert_first_page(&incidents::no_leader().await?).await?;
+    assert_first_page(&incidents::flooding_client().await?).await?;
+    assert_first_page(&incidents::filling_quota().await?).await
+}
+
 /// Waits until the first page of the console names the cause of the incident.
-pub async fn assert_first_page(incident: &Incident) -> Result<()> {
+async fn assert_first_page(incident: &Incident) -> Result<()> {
     let settings = json!({
         "members": [incident.cluster.members[incident.asked].client.address],
         "incident": { "kind": incident.kind, "words": incident.words, "login": incident.login },

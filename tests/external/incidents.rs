@@ -45,7 +45,7 @@ pub struct Incident {
 #[tokio::test]
 async fn slow_and_hung_disks_are_named_until_they_recover() -> Result<()> {
     let mut incident = slow_disk().await?;
-    incident.assert_named().await?;
+    incident.assert_status().await?;
     fs::rename(incident.cluster.path("SLOW_DISK"), incident.cluster.path("HUNG_DISK"))?;
     incident.words = vec!["Writes are blocked".into(), "an fsync hangs".into()];
     incident.assert_status().await?;
@@ -59,27 +59,27 @@ async fn slow_and_hung_disks_are_named_until_they_recover() -> Result<()> {
 
 #[tokio::test]
 async fn a_slow_link_is_named() -> Result<()> {
-    slow_link().await?.assert_named().await
+    slow_link().await?.assert_status().await
 }
 
 #[tokio::test]
 async fn a_dead_member_is_named() -> Result<()> {
-    dead_member().await?.assert_named().await
+    dead_member().await?.assert_status().await
 }
 
 #[tokio::test]
 async fn a_lost_majority_is_named_after_a_login() -> Result<()> {
-    no_leader().await?.assert_named().await
+    no_leader().await?.assert_status().await
 }
 
 #[tokio::test]
 async fn a_flooding_client_is_named() -> Result<()> {
-    flooding_client().await?.assert_named().await
+    flooding_client().await?.assert_status().await
 }
 
 #[tokio::test]
 async fn a_filling_quota_is_named_with_the_time_left() -> Result<()> {
-    filling_quota().await?.assert_named().await
+    filling_quota().await?.assert_status().await
 }
 
 #[tokio::test]
@@ -201,11 +201,6 @@ impl Incident {
     fn new(cluster: Cluster, load: Option<Load>, kind: &'static str, words: &[&str]) -> Self {
         let words = words.iter().map(ToString::to_string).collect();
         Self { _load: load, cluster, asked: 0, login: None, kind, words }
-    }
-
-    async fn assert_named(&self) -> Result<()> {
-        self.assert_status().await?;
-        crate::console::assert_first_page(self).await
     }
 
     /// Waits until `quorate status` names the cause.

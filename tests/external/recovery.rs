@@ -1,5 +1,5 @@
 //! Loses a majority of the members for good under writes, and continues with the best survivor by exactly the
-//! steps that `quorate recover` prints. These steps use etcdctl.
+//! steps that `quorate recover` prints.
 
 use harness::{
     fixture::REMOVED,
@@ -34,11 +34,10 @@ async fn a_majority_of_5_members_is_lost_and_recovered_by_the_printed_steps() ->
     recover(5).await
 }
 
-/// Runs a command line in a shell that finds `quorate` and `etcdctl`. It must end with this exit code. Returns
+/// Runs a command line in a shell that finds only `quorate`. It must end with this exit code. Returns
 /// everything that it has printed.
 async fn shell(line: &str, code: i32) -> Result<String> {
-    let folders = [programs::quorate()?, programs::etcd_tool("etcdctl")?].map(|path| path.with_file_name(""));
-    let path = std::env::join_paths(folders)?;
+    let path = programs::quorate()?.with_file_name("");
     let mut shell =
         Process::spawn(process::Command::new("/bin/sh").args(["-c", line]).env_clear().env("PATH", path))?;
     let (status, text) = (shell.wait_end().await?, shell.log_text()?);
@@ -123,7 +122,7 @@ fn content_of_log(member: &Member) -> Result<Content> {
     Ok(content)
 }
 
-/// Runs `etcdctl member add`, and starts the member without data, with the variables that etcdctl prints.
+/// Runs `quorate member add`, and starts the member without data, with the variables that this prints.
 async fn add_again(member: &mut Member, step: &str) -> Result<()> {
     // The cluster rejects the step until the member added before is connected.
     let add = async || match shell(step, 0).await {

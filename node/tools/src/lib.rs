@@ -125,6 +125,8 @@ pub fn run(arguments: &[OsString]) -> Option<ExitCode> {
         return None;
     }
     let has_etcd_errors = is_etcdctl || etcdctl::Command::has_subcommand(name);
+    // For `status`, 2 means that the cluster is in a critical state.
+    let usage_code = if name == "status" { 3 } else { 2 };
     let tree = help::complete(tree, Some(words.as_slice()));
     let words = plain_switches(&tree, words);
     let parsed = match tree.try_get_matches_from(words) {
@@ -132,7 +134,7 @@ pub fn run(arguments: &[OsString]) -> Option<ExitCode> {
         Err(usage) => {
             // If the text cannot be printed, there is no other way to report it.
             let _ = usage.print();
-            let code = if has_etcd_errors { failure::usage_code(&usage) } else { 2 };
+            let code = if has_etcd_errors { failure::usage_code(&usage) } else { usage_code };
             return Some(ExitCode::from(if usage.use_stderr() { code } else { 0 }));
         }
     };

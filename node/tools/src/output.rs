@@ -19,6 +19,7 @@ pub(crate) type Outcome = Result<ExitCode>;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum Format {
     /// Aligned columns
+    #[value(alias = "simple")]
     Table,
     /// JSON
     Json,

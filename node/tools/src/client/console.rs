@@ -94,7 +94,9 @@ impl Console {
     ) -> Result<(StatusCode, String), ConsoleError> {
         let request = |host: &str| {
             let mut request = Request::post(format!("/console/api/{endpoint}")).header(header::HOST, host);
-            if let Some(token) = self.tokens.borrow().get(address) {
+            if let Some(token) =
+                self.tokens.borrow().get(address).or(self.client.connection.auth_jwt_token.as_ref())
+            {
                 request = request.header(header::AUTHORIZATION, token.as_str());
             }
             request.body(body.to_string())
@@ -114,10 +116,11 @@ impl Console {
             let (stream, _) = connect(self.client.settings(), address).await?;
             Ok(page::send(stream, request("localhost")?).await?)
         };
-        let failure = match timeout(ANSWER_LIMIT, Box::pin(exchange)).await {
+        let limit = self.client.connection.command_timeout.unwrap_or(ANSWER_LIMIT);
+        let failure = match timeout(limit, Box::pin(exchange)).await {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(error)) => root_cause(&*error),
-            Err(_) => format!("no answer within {} s", ANSWER_LIMIT.as_secs()),
+            Err(_) => format!("no answer within {limit:?}"),
         };
         Err(ConsoleError::Unreachable(format!("cannot reach {address}: {failure}")))
     }

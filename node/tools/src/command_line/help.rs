@@ -90,8 +90,8 @@ pub fn uses(names: &[&str], id: &str) -> bool {
             "endpoints" | "discovery_srv" | "discovery_srv_name" | "insecure_discovery",
         )
         | (["compaction" | "defrag"] | ["auth", "enable" | "disable"], "write_out" | "hex")
-        | (["snapshot", "save"] | ["recover"], "patience") => false,
-        (["snapshot", "save"], "command_timeout") => true,
+        | (["snapshot", "save"] | ["recover" | "status" | "top"], "patience") => false,
+        (["snapshot", "save"] | ["status" | "top"], "command_timeout") => true,
         (_, "write_out" | "hex" | "command_timeout" | "max_request_bytes" | "max_recv_bytes") => is_etcdctl,
         (_, "patience") => !is_etcdctl,
         _ => true,
