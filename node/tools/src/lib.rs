@@ -125,6 +125,8 @@ pub fn run(arguments: &[OsString]) -> Option<ExitCode> {
         return None;
     }
     let has_etcd_errors = is_etcdctl || etcdctl::Command::has_subcommand(name);
+    // For `status`, 2 means that the cluster is in a critical state.
+    let usage_code = if name == "status" { 3 } else { 2 };
     let tree = help::complete(tree, Some(words.as_slice()));
     let words = plain_switches(&tree, words);
     let parsed = match tree.try_get_matches_from(words) {
@@ -132,7 +134,7 @@ pub fn run(arguments: &[OsString]) -> Option<ExitCode> {
         Err(usage) => {
             // If the text cannot be printed, there is no other way to report it.
             let _ = usage.print();
-            let code = if has_etcd_errors { failure::usage_code(&usage) } else { 2 };
+            let code = if has_etcd_errors { failure::usage_code(&usage) } else { usage_code };
             return Some(ExitCode::from(if usage.use_stderr() { code } else { 0 }));
         }
     };
@@ -170,6 +172,7 @@ async fn perform(parsed: &ArgMatches, is_etcdctl: bool) -> Outcome {
         ClientCommand::Check(options) => return check::run(&options),
         ClientCommand::Recover(options) => return recover::run(&connection, options).await,
         ClientCommand::Demo(options) => return Box::pin(demo::run(options)).await,
+        ClientCommand::Status(options) => return Box::pin(status::run(&connection, options)).await,
         command => command,
     };
     connection.discover().await?;
@@ -182,11 +185,12 @@ async fn perform(parsed: &ArgMatches, is_etcdctl: bool) -> Outcome {
         ClientCommand::Publish(request) => message::publish(&client, request).await,
         ClientCommand::Subscribe(request) => message::subscribe(&client, request).await,
         ClientCommand::Barrier(request) => barrier::run(&client, request).await,
-        ClientCommand::Etcdctl(_) | ClientCommand::Snapshot(_) => unreachable!("they build their own client"),
+        ClientCommand::Etcdctl(_) | ClientCommand::Snapshot(_) | ClientCommand::Status(_) => {
+            unreachable!("they build their own client")
+        }
         ClientCommand::Top(options) => top::run(&client, options).await,
         ClientCommand::Migrate(options) => migrate::run(&connection, options).await,
         ClientCommand::Backup(options) => backup::run(&client, options).await,
-        ClientCommand::Status(options) => status::run(&connection, options).await,
         ClientCommand::Check(_) | ClientCommand::Recover(_) | ClientCommand::Demo(_) => {
             unreachable!("they need no client")
         }
