@@ -37,7 +37,7 @@ ETCDCTL_HEX=1 ETCDCTL_DIAL_TIMEOUT= ctl --keepalive-time 1m30s --debug=false get
 * ctl watch k/1 --rev 2 --prev-kv -- sh -c 'env | grep ^ETCD_WATCH | sort; false'
 ETCDCTL_WATCH_KEY=k/1 ctl watch --rev 2 -- false
 first 3 watch -i < <(echo 'watch "k/1" --rev 2'; for _ in {1..600}; do echo || break; sleep 0.1; done)
-*~ quiet put a old; ctl put a new --prev-kv
+*~ quiet del a; quiet put a old; ctl put a new --prev-kv
 printf 'two\nlines' | ctl put a; ctl put a --ignore-value; ref get a
 ctl put -- $'\xff' -1; ctl del $'\xff' --prev-kv
 *~ quiet put a old; ctl del a b --range --prev-kv
@@ -66,7 +66,7 @@ ctl compaction x
 ctl lease timetolive 8; ctl lease timetolive 8 -w json; ctl lease keep-alive 8
 ctl lease keep-alive 8 --once
 *~ ctl lease grant 600
-*~ ctl lease revoke $(ref lease grant 600 | cut -d' ' -f2)
+~ for FORMAT in simple json fields table; do ctl lease revoke $(ref lease grant 600 | cut -d' ' -f2); done
 ctl lease grant soon
 "#;
 

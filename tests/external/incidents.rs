@@ -46,6 +46,8 @@ pub struct Incident {
 async fn slow_and_hung_disks_are_named_until_they_recover() -> Result<()> {
     let mut incident = slow_disk().await?;
     incident.assert_status().await?;
+    incident.assert_charted("m1", "fsync_ms", 400.0).await?;
+    incident.assert_charted("m2", "write_ms", 400.0).await?;
     fs::rename(incident.cluster.path("SLOW_DISK"), incident.cluster.path("HUNG_DISK"))?;
     incident.words = vec!["Writes are blocked".into(), "an fsync hangs".into()];
     incident.assert_status().await?;
@@ -59,7 +61,9 @@ async fn slow_and_hung_disks_are_named_until_they_recover() -> Result<()> {
 
 #[tokio::test]
 async fn a_slow_link_is_named() -> Result<()> {
-    slow_link().await?.assert_status().await
+    let incident = slow_link().await?;
+    incident.assert_status().await?;
+    incident.assert_charted("m1", "round_trip_ms", 200.0).await
 }
 
 #[tokio::test]
@@ -74,7 +78,9 @@ async fn a_lost_majority_is_named_after_a_login() -> Result<()> {
 
 #[tokio::test]
 async fn a_flooding_client_is_named() -> Result<()> {
-    flooding_client().await?.assert_status().await
+    let incident = flooding_client().await?;
+    incident.assert_status().await?;
+    incident.assert_charted("m2", "rejected_per_s", 400.0).await
 }
 
 #[tokio::test]
@@ -208,6 +214,26 @@ impl Incident {
         eventually("the status names the cause", async || {
             let (code, verdict) = self.verdict().await?;
             ensure!(code != 0 && self.is_named_in(&verdict), "{verdict:#}");
+            Ok(())
+        })
+        .await
+    }
+
+    /// Waits for a point with the staged value in a member's chart. A busy machine distorts it, but a wrong unit
+    /// or a wrong member would differ by more.
+    async fn assert_charted(&self, name: &str, figure: &str, staged: f64) -> Result<()> {
+        eventually("the chart shows the incident", async || {
+            let token = match self.login {
+                Some((user, password)) => self.cluster.token(user, password).await?,
+                None => String::new(),
+            };
+            let (_, charts) =
+                self.cluster.post_with("/console/api/charts", ("Authorization", &token), "{}")?;
+            let mut members = charts["members"].as_array().into_iter().flatten();
+            let samples =
+                members.find(|member| member["name"] == name).and_then(|of| of["samples"].as_array());
+            let mut values = samples.into_iter().flatten().filter_map(|sample| sample[figure].as_f64());
+            ensure!(values.any(|value| (staged / 4.0..staged * 10.0).contains(&value)), "{charts}");
             Ok(())
         })
         .await

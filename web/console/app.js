@@ -105,7 +105,7 @@ function locked({ session }) {
     : 'This member has restarted, and must catch up with a leader first.';
   const cause = h('a', { class: 'button', href: link('cluster') }, 'Show the cluster');
   const actions = h('div', { class: 'actions' }, cause, session.user && button('Log in again', logOut));
-  return [heading('Only diagnosis', null), callout('warn', 'This page needs a leader', reason, actions)];
+  return [heading('Not available', null), callout('warn', 'This page needs a leader', reason, actions)];
 }
 
 function route(movesFocus = true) {

@@ -124,8 +124,10 @@ export function roughAge({ after_ms, before_ms }, nowMs) {
   const since = (/** @type {number} */ ms) =>
     nowMs - ms < 1000 ? '0 s' : duration(Math.floor((nowMs - ms) / 1000) * 1000);
   if (after_ms === null) return `more than ${since(before_ms)}`;
+  if (before_ms - after_ms <= ROUGH_MS)
+    return `about ${since(Math.min((after_ms + before_ms) / 2, nowMs - 1000))}`;
   const [least, most] = [since(before_ms), since(after_ms)];
-  return before_ms - after_ms <= ROUGH_MS || least === most ? `about ${least}` : `${least} to ${most}`;
+  return least === most ? `about ${least}` : `${least} to ${most}`;
 }
 
 /** A lease ID in hexadecimal, as etcdctl prints it. @param {string} decimal */

@@ -8,7 +8,8 @@ const MAGIC = 'k8s\0';
 const DEPTH_MAX = 128;
 const META = 'meta.k8s.io/v1';
 /** The start of a Secret in protobuf, and in JSON (`--storage-media-type=application/json`). */
-const SECRET = /^k8s\0\n\x0c\n\x02v1\x12\x06Secret|^{\s*("apiVersion":\s*"v1",\s*)?("data":\s*{[^}]*},\s*)?"kind":\s*"Secret"/;
+const SECRET =
+  /^k8s\0\n\x0c\n\x02v1\x12\x06Secret|^{\s*("apiVersion":\s*"v1",\s*)?("data":\s*{[^}]*},\s*)?"kind":\s*"Secret"/;
 /** The length of a value by its wire type. A varint, type 0, has no fixed part. */
 const FIXED_BYTES = new Map([
   [0, 0],

@@ -105,9 +105,9 @@ function queuesOf(page, kind) {
 
 /** The process in a value that `quorate lock` has written, or `null`. @param {Bytes} value */
 function processOf(value) {
-  if (!value.startsWith('{"quorate_lock":')) return null;
+  if (!value.startsWith('{"quorateLock":')) return null;
   try {
-    const { host, pid, command } = JSON.parse(toText(value) ?? '').quorate_lock;
+    const { host, pid, command } = JSON.parse(toText(value) ?? '').quorateLock;
     return [code(`${command ?? 'quorate lock'}`), ` on ${host}`, muted(` · PID ${pid}`)];
   } catch {
     return null;

@@ -84,6 +84,7 @@ impl Health<'_> {
         match self.reports.get(&member) {
             None | Some(Err(_)) => Some("does not answer"),
             Some(Ok(report)) if report.is_diverged => Some("is being repaired"),
+            Some(Ok(report)) if report.symptoms.disk_hangs() => Some("has a disk that hangs"),
             Some(Ok(report)) if report.leader != Some(HexId(leader)) => Some("does not follow the leader"),
             Some(Ok(report)) => (commit_index.saturating_sub(report.applied_index) > LAG_ENTRIES_MAX)
                 .then_some("is far behind"),
@@ -151,6 +152,11 @@ mod tests {
             (false, format!("Without it, 1 of 3 voters are ready; the cluster needs 2. m3 {problem}."))
         };
         assert_eq!(verdict(2, |_| Err("refused".into())), rejected("does not answer"));
+        let hang = |mut report: Report| {
+            report.symptoms.stalled_ms = 4_000;
+            Ok(report)
+        };
+        assert_eq!(verdict(2, hang), rejected("has a disk that hangs"));
         assert_eq!(
             verdict(2, |report| Ok(Report { applied_index: 3_999, ..report })),
             rejected("is far behind")

@@ -11,6 +11,8 @@ use std::collections::VecDeque;
 const RECENT_STEPS: usize = 10;
 /// A member lags if it has not applied the entries that were committed this many steps ago.
 const LAG_STEPS: usize = 2;
+/// A write to the WAL hangs after this time. A shorter stall may span just two readings in quick succession.
+const STALLED_MS: u64 = 1_500;
 /// Growth is extrapolated to at most this multiple of the time for which it has lasted.
 const FORECAST_FACTOR: f64 = 30.0;
 
@@ -52,6 +54,10 @@ pub(crate) struct Symptoms {
 }
 
 impl Symptoms {
+    pub fn disk_hangs(&self) -> bool {
+        self.stalled_ms >= STALLED_MS
+    }
+
     pub fn of(samples: &Samples, quota_bytes: i64) -> Self {
         let Samples { fine, pings, .. } = samples;
         let Some((oldest, newest)) = fine.front().zip(fine.back()) else { return Self::default() };

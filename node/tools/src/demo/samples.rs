@@ -85,7 +85,7 @@ async fn add_worker(member: &Member, number: usize, ttl_s: u8) -> Result<(), Sta
     let holder = json!({ "host": format!("worker-{number}"), "pid": 4100, "command": "count-stock" });
     let rollout = json!({ "service": "checkout", "release": number / 10 + 1, "percent": number % 10 * 10 });
     let mut keys = vec![
-        put(&format!("locks/inventory/{lease:x}"), json!({ "quorate_lock": holder }).to_string(), lease),
+        put(&format!("locks/inventory/{lease:x}"), json!({ "quorateLock": holder }).to_string(), lease),
         put(&format!("elections/scheduler/{lease:x}"), format!("worker-{number}"), lease),
         put(&format!("services/checkout/{address}"), instance.to_string(), lease),
         put(&format!("queues/invoices/jobs/{job}"), format!("send invoice {number}"), lease),

@@ -48,7 +48,7 @@ fn describe(command: &[OsString]) -> String {
     let first = command.first().map(|word| word.to_string_lossy()).unwrap_or_default();
     let program =
         first.split([' ', '\t', '\n', '=']).next().and_then(|path| Path::new(path).file_name()?.to_str());
-    json!({ "quorate_lock": { "host": host, "pid": std::process::id(), "command": program } }).to_string()
+    json!({ "quorateLock": { "host": host, "pid": std::process::id(), "command": program } }).to_string()
 }
 
 #[cfg(test)]

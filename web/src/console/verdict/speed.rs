@@ -9,8 +9,6 @@ use quorate_core::types::MemberId;
 
 /// A disk is slow from this mean of its syncs on.
 const SLOW_SYNC_MS: f64 = 100.0;
-/// A write to the WAL hangs after this time. A shorter stall may span just two readings in quick succession.
-const STALLED_MS: u64 = 1_500;
 /// Requests queue up if this many are in progress, and take this long.
 const QUEUE_REQUESTS: f64 = 16.0;
 const QUEUE_MS: f64 = 100.0;
@@ -23,16 +21,12 @@ const BULK_BYTES_PER_S: f64 = 1e6;
 /// From this mean on, requests are reported as slow even without a known cause.
 const SLOW_REQUEST_MS: f64 = 500.0;
 
-fn hangs(report: &Report) -> bool {
-    report.symptoms.stalled_ms >= STALLED_MS
-}
-
 fn has_slow_disk(report: &Report) -> bool {
-    hangs(report) || report.symptoms.fsync_ms >= SLOW_SYNC_MS
+    report.symptoms.disk_hangs() || report.symptoms.fsync_ms >= SLOW_SYNC_MS
 }
 
 pub(super) fn slow_disks(evidence: &Evidence<'_>) -> Option<Finding> {
-    let (slow, hung) = (evidence.those(has_slow_disk), evidence.those(hangs));
+    let (slow, hung) = (evidence.those(has_slow_disk), evidence.those(|report| report.symptoms.disk_hangs()));
     let measured = match evidence.worst(&hung, |report| report.symptoms.stalled_ms as f64) {
         Some(report) => {
             format!("an fsync hangs for at least {}", duration(report.symptoms.stalled_ms as f64))
