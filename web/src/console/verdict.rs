@@ -49,15 +49,16 @@ pub(super) fn judge(evidence: &Evidence<'_>) -> Verdict {
     findings.sort_by_key(|found| Reverse(found.level));
 
     let leader = evidence.list(evidence.leader().as_slice());
+    let load = speed::heavy_load(evidence);
     let (level, title, summary) = match (findings.first(), evidence.health.reports.len()) {
         (Some(first), _) => (first.level, first.title.clone(), first.cause.clone()),
         (None, 1) => {
-            (Level::Healthy, "Healthy".into(), format!("{leader} is the only member, and the leader."))
+            (Level::Healthy, "Healthy".into(), format!("{leader} is the only member, and the leader.{load}"))
         }
         (None, all) => (
             Level::Healthy,
             "Healthy".into(),
-            format!("All {all} members answer, and {leader} is the leader."),
+            format!("All {all} members answer, and {leader} is the leader.{load}"),
         ),
     };
     Verdict { level, title, summary, findings }

@@ -40,6 +40,9 @@ fn silent(evidence: &Evidence<'_>, members: &[MemberId]) -> String {
 pub(super) fn members_down(evidence: &Evidence<'_>) -> Option<Finding> {
     let down = Some(evidence.down()).filter(|down| !down.is_empty())?;
     let margin = match evidence.spare_voters(&[])? {
+        _ if !down.iter().any(|id| evidence.health.configuration.is_voter(*id)) => {
+            "All voters answer.".to_owned()
+        }
         0 => "The cluster stops if one more voter fails.".to_owned(),
         spare => format!("The cluster stops if {} more voters fail.", spare + 1),
     };

@@ -4,7 +4,7 @@ use super::{
     evidence::{Evidence, SLOW_LINK_MS},
     finding::{Finding, Kind, duration, plural},
 };
-use crate::observations::reports::Report;
+use crate::observations::{reports::Report, symptoms::Symptoms};
 use quorate_core::types::MemberId;
 
 /// A disk is slow from this mean of its syncs on.
@@ -12,8 +12,9 @@ const SLOW_SYNC_MS: f64 = 100.0;
 /// Requests queue up if this many are in progress, and take this long.
 const QUEUE_REQUESTS: f64 = 16.0;
 const QUEUE_MS: f64 = 100.0;
-/// This many requests in progress are a flood at any latency.
-const FLOOD_REQUESTS: f64 = 512.0;
+/// This many requests in progress are a flood if they take this multiple of the time for disk and network.
+const FLOOD_REQUESTS: f64 = 128.0;
+const FLOOD_FACTOR: f64 = 3.0;
 /// Bulk requests are a flood if this many per second are paced.
 const FLOOD_PACED_PER_S: f64 = 3.0;
 /// A client that writes less is not named as the source of bulk work.
@@ -77,7 +78,11 @@ pub(super) fn overload(evidence: &Evidence<'_>, explains_waits: bool) -> Option<
     evidence.leader()?;
     let members = evidence.those(|Report { symptoms, .. }| {
         let queues = symptoms.pending >= QUEUE_REQUESTS && symptoms.request_ms >= QUEUE_MS;
-        let is_flooded = symptoms.pending >= FLOOD_REQUESTS || symptoms.paced_per_s >= FLOOD_PACED_PER_S;
+        let round_trip_ms = symptoms.round_trips_ms.iter().map(|(_, ms)| *ms).reduce(f64::min);
+        let needed_ms = symptoms.fsync_ms + round_trip_ms.unwrap_or_default();
+        let is_flooded = (symptoms.pending >= FLOOD_REQUESTS
+            && symptoms.request_ms >= FLOOD_FACTOR * needed_ms)
+            || symptoms.paced_per_s >= FLOOD_PACED_PER_S;
         symptoms.rejected_per_s >= 1.0 || (!explains_waits && (queues || is_flooded))
     });
     let worst = &evidence
@@ -94,16 +99,32 @@ pub(super) fn overload(evidence: &Evidence<'_>, explains_waits: bool) -> Option<
     let mut cause =
         format!("{} {} overloaded: {measured}.", evidence.list(&members), plural(&members, "is", "are"));
     // During bulk work, the client with the most requests is usually a victim.
-    if is_bulk {
-        cause += &evidence.busiest_writer(BULK_BYTES_PER_S);
-    } else if let Some((name, rate)) = &worst.busiest_client {
-        cause +=
-            &format!(" The busiest client is {}, with {rate:.0} requests per second.", evidence.client(name));
-    }
+    cause +=
+        &if is_bulk { evidence.busiest_writer(BULK_BYTES_PER_S) } else { busiest_client(evidence, worst) };
     let next_step = "Find the client and its keys with `quorate top`, and slow it down. The page Requests of the \
                      console lists rejections by client and limit. If the load is intended, add processors or \
                      memory.";
     Some(Finding::new(Kind::Overload, evidence.names(&members), cause, next_step))
+}
+
+fn busiest_client(evidence: &Evidence<'_>, symptoms: &Symptoms) -> String {
+    let Some((name, rate)) = &symptoms.busiest_client else { return String::new() };
+    format!(" The busiest client is {}, with {rate:.0} requests per second.", evidence.client(name))
+}
+
+/// Sentences about a heavy load that does no harm yet; empty under a light load.
+pub(super) fn heavy_load(evidence: &Evidence<'_>) -> String {
+    let members = evidence.those(|report| report.symptoms.pending >= QUEUE_REQUESTS);
+    evidence.worst(&members, |report| report.symptoms.pending).map_or_else(
+        String::new,
+        |Report { symptoms, .. }| {
+            let (names, took) = (evidence.list(&members), duration(symptoms.request_ms));
+            format!(
+                " The load on {names} is high, and requests take {took}.{}",
+                busiest_client(evidence, symptoms)
+            )
+        },
+    )
 }
 
 /// Lag is measured in time, because a busy cluster commits thousands of entries between two reports.

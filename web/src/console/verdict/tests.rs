@@ -89,6 +89,16 @@ impl Case {
 #[test]
 fn a_busy_cluster_is_healthy() {
     busy().finds(Level::Healthy, &[], "All 3 members answer, and m2 is the leader.");
+    busy().finds(Level::Healthy, &[], "The busiest client is user bob");
+}
+
+#[test]
+fn many_requests_that_wait_mostly_for_each_other_are_a_flood() {
+    let fast_machines = busy().with(&[1], |report| {
+        report.symptoms.fsync_ms = 1.0;
+        report.symptoms.round_trips_ms[0].1 = 2.0;
+    });
+    fast_machines.finds(Level::Warning, &[Kind::Overload], "m1 is overloaded: 300 requests");
 }
 
 #[test]
