@@ -41,6 +41,8 @@ pub const TOKEN_ERRORS: [&str; 3] = [
 ];
 /// The error of a login at a cluster that needs none.
 pub const AUTH_NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
+/// A learner returns this error before it executes anything.
+pub const IS_LEARNER: &str = "etcdserver: rpc not supported for learner";
 
 /// How a client connects and logs in. An empty text means that the setting is not used.
 #[derive(Debug)]
@@ -381,7 +383,8 @@ impl Client {
         if last_answer.get() > asked {
             self.heard();
         }
-        if !is_temporary(&status) {
+        let needs_voter = status.message() == IS_LEARNER && all.len() > 1;
+        if !is_temporary(&status) && !needs_voter {
             return Err(status);
         }
         if last_answer.get().max(began).elapsed() >= *patience {

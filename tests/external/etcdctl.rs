@@ -208,6 +208,19 @@ async fn a_write_with_a_lost_response_is_not_repeated() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test]
+async fn commands_pass_over_a_learner() -> Result<()> {
+    let mut cluster = start().await?;
+    cluster.members.push(cluster.new_member("learner")?);
+    cluster.add(1, true).await?;
+    cluster.members[1].start().await?;
+    let endpoints = format!("--endpoints={},{}", cluster.members[1].client, cluster.members[0].client);
+    for line in ["put a b --command-timeout=1m", "queue push jobs one", "lock a -- true"] {
+        programs::output(Command::new(programs::quorate()?).arg(&endpoints).args(line.split(' ')))?;
+    }
+    Ok(())
+}
+
 async fn start() -> Result<Cluster> {
     let cluster = Cluster::start(Server::Quorate, 1, &["--strict-reconfig-check=false"]).await?;
     cluster.set("k/1", "one").await?;

@@ -81,7 +81,7 @@ async fn look(connection: &Connection, client: &Client, console: &Console) -> Ov
         Err(error) => survey::ask(connection, client).await.unwrap_or_else(|reasons| {
             let cause = if let ConsoleError::Unreachable(cause) = error { cause } else { reasons };
             let next_step = "Check --endpoints, the certificates, the login, and that the members run. A member \
-                             that has just started serves no client until a majority runs.";
+                             of etcd that has just started serves no client until a majority runs.";
             unknown("no_answer", "No member answers", cause, next_step)
         }),
     }

@@ -4,7 +4,7 @@
 use super::{Channel, Client, is_temporary};
 use crate::failure::{BAD_CONNECTION, FAILED, Failure};
 use prost::Message;
-use quorate_node::client::cause;
+use quorate_node::client::{IS_LEARNER, cause};
 use quorate_web::proto::health::{HealthCheckRequest, health_client::HealthClient};
 use std::{cell::Cell, error::Error as _, time::Duration};
 use tokio::time::{sleep, timeout};
@@ -17,8 +17,6 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(100);
 /// The beginning of the error after `--command-timeout`. Scripts search for these words of etcdctl.
 pub const TIMED_OUT: &str = "context deadline exceeded";
-/// A learner returns this error before it executes anything.
-const IS_LEARNER: &str = "etcdserver: rpc not supported for learner";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Effect {
