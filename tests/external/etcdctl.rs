@@ -213,7 +213,8 @@ async fn commands_pass_over_a_learner() -> Result<()> {
     let mut cluster = start().await?;
     cluster.members.push(cluster.new_member("learner")?);
     cluster.add(1, true).await?;
-    cluster.members[1].start().await?;
+    cluster.members[1].spawn()?;
+    cluster.members[1].wait_logged(&["ready to serve client requests"]).await?;
     let endpoints = format!("--endpoints={},{}", cluster.members[1].client, cluster.members[0].client);
     for line in ["put a b --command-timeout=1m", "queue push jobs one", "lock a -- true"] {
         programs::output(Command::new(programs::quorate()?).arg(&endpoints).args(line.split(' ')))?;
@@ -222,7 +223,9 @@ async fn commands_pass_over_a_learner() -> Result<()> {
 }
 
 async fn start() -> Result<Cluster> {
-    let cluster = Cluster::start(Server::Quorate, 1, &["--strict-reconfig-check=false"]).await?;
+    // The default quota would follow the free space of the disk.
+    let flags = ["--strict-reconfig-check=false", "--quota-backend-bytes=2GiB"];
+    let cluster = Cluster::start(Server::Quorate, 1, &flags).await?;
     cluster.set("k/1", "one").await?;
     cluster.set("k/2", "\"é\u{301}\"\n\0\x7f\u{a0}<'\\").await?;
     cluster.grant(7, 3_600).await?;
@@ -271,7 +274,8 @@ fn compare(cluster: &Cluster, name: &str, preamble: &str, lines: &str) -> Result
                 Ok((format!("{}: {}", output.status, text.escape_ascii()), errors))
             };
             let ((theirs, their_errors), (ours, our_errors)) = (run(&etcdctl)?, run(&own)?);
-            if theirs != ours {
+            // The member may append an entry of its own between two runs.
+            if theirs != ours && run(&etcdctl)?.0 != ours {
                 differences.push(format!(
                     "{line} ({format})\netcdctl: {theirs}\nquorate: {ours}\n{their_errors}{our_errors}"
                 ));
