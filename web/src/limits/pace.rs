@@ -32,6 +32,9 @@ const EARNED_US_MAX: u64 = 20 * EARNED_US;
 pub(crate) const PAUSE_TURNS_MAX: usize = 7;
 /// The longest pause. A piece can take long for other reasons than its work, such as an election.
 pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(250);
+/// After its pacing, a write counts this many times for as long again. Otherwise, a whole flood would enter the
+/// log at the same moment.
+const NARROWING: usize = 4;
 
 #[derive(Debug)]
 pub(super) struct Pace {
@@ -97,9 +100,13 @@ impl Limits {
         paced_until: Instant,
     ) -> Turn {
         let (pace, mut gate) = (&self.pace, None);
-        let mut reserved = self.claim(pool, connection).wait_for(amount).await;
-        if Instant::now() < paced_until && pace.earned_until_us.load(Relaxed) > pace.now_us() + EARNED_US_MIN
-        {
+        let yields_until =
+            |end| Instant::now() < end && pace.earned_until_us.load(Relaxed) > pace.now_us() + EARNED_US_MIN;
+        let narrow_until = paced_until + paced_until.saturating_duration_since(Instant::now());
+        let share =
+            || amount * if pool == Pool::LargeWrites && yields_until(narrow_until) { NARROWING } else { 1 };
+        let mut reserved = self.claim(pool, connection).wait_for(share()).await;
+        if yields_until(paced_until) {
             // Work that is not paced passes meanwhile.
             reserved.resize(0);
             self.rejections.add_delay(Limit::Pacing);
@@ -111,8 +118,9 @@ impl Limits {
                 gate
             };
             gate = timeout_at(paced_until, enter).await.ok();
-            reserved = reserved.wait_for(amount).await;
+            reserved = reserved.wait_for(share()).await;
         }
+        reserved.resize(share());
         Turn {
             gate,
             begun: Instant::now(),
