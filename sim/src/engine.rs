@@ -1,6 +1,7 @@
 //! The engine: virtual time, the queue of events, seeded randomness, and the phases of a run.
 
 pub mod clock;
+pub mod event;
 pub mod network;
 pub mod parameters;
 pub mod phases;

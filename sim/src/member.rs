@@ -5,6 +5,7 @@ pub mod disk;
 pub mod disk_thread;
 pub mod host;
 pub mod joining;
+pub mod members;
 pub mod messages;
 pub mod process;
 pub mod start;

@@ -10,8 +10,9 @@ use crate::clients::convert;
 use crate::clients::coverage::CallerKind;
 use crate::clients::requests::{KEYS, LONG_LEASES};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
+use crate::engine::event::{Event, Phase};
 use crate::engine::randomness::{Purpose, Rng};
-use crate::engine::world::{Event, Phase, World};
+use crate::engine::world::World;
 use quorate_checker::history::{Key, OpId, Range, Request, Response};
 use quorate_core::command::{ApplyError, Command, decode_with_header, prepare};
 use quorate_core::kv::auth::{
@@ -201,10 +202,10 @@ impl World {
             return;
         }
         self.auth.rng.seek(self.now);
-        let alive: Vec<usize> = self.alive().collect();
+        let alive: Vec<usize> = self.members.alive().collect();
         if !alive.is_empty() {
             let member = *self.auth.rng.pick(&alive);
-            let view = Arc::clone(&self.members[member].process.as_ref().expect("alive").view);
+            let view = Arc::clone(&self.members.process(member).view);
             let command = Command::Auth(some_change(view.auth(), &mut self.auth.rng));
             self.trace.log(self.now, || format!("the operator asks member {member} for {command:?}"));
             let prepared = prepare(self.auth.root(), &command);
@@ -344,8 +345,7 @@ impl World {
         if !self.schedule.authenticates {
             return;
         }
-        let (caller, applied) =
-            (self.caller_of(op), self.members[member].process.as_ref().expect("runs").view.applied().index);
+        let (caller, applied) = (self.caller_of(op), self.members.process(member).view.applied().index);
         let rules = self.auth.rules_at(applied);
         if let Some(key) = keys.iter().map(AsRef::as_ref).find(|key| !rules.allows(caller, key, false)) {
             let key = String::from_utf8_lossy(key).into_owned();

@@ -2,8 +2,10 @@
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{Nanos, SECOND};
-use crate::engine::world::{Phase, World};
+use crate::engine::event::Phase;
+use crate::engine::world::World;
 use crate::member::host::Half;
+use crate::member::members::index_of;
 use quorate_core::types::{LogId, LogIndex, MemberId, Monotonic, Term};
 
 /// The maximum number of turns of one half per second.
@@ -32,7 +34,7 @@ impl Turns {
 
 impl World {
     pub(crate) fn check_turn(&mut self, member: usize, half: Half, now: Monotonic) {
-        let process = self.members[member].process.as_mut().expect("runs");
+        let process = self.members.process_mut(member);
         let deadline = process.deadline(half);
         let turns = &mut process.turns[half as usize];
         if !turns.count(self.now, now, deadline) {
@@ -46,8 +48,9 @@ impl World {
     /// or until the operator begins the maintenance.
     pub(crate) fn check_step_down(&mut self, member: usize, term: Term) {
         let is_established = self.leases.promoted.1 + self.parameters.election <= self.now;
-        let running = self.voters().into_iter().filter(|voter| self.members[*voter].process.is_some());
-        let has_quorum = running.count() * 2 > self.voters().len();
+        let running =
+            self.members.voters().into_iter().filter(|voter| self.members[*voter].process.is_some());
+        let has_quorum = running.count() * 2 > self.members.voters().len();
         let has_reason = self.has_diverged_recently() || self.maintenance.has_begun;
         if self.phase >= Phase::Accepted && is_established && has_quorum && !has_reason {
             self.checks.report(Checker::Effort, || {
@@ -59,11 +62,11 @@ impl World {
     /// The target of a leadership transfer may campaign only once it has the committed entries durably.
     /// Otherwise it deposes the leader and loses the election.
     pub(crate) fn check_successor(&mut self, member: usize, to: MemberId) {
-        let process = self.members[member].process.as_ref().expect("runs");
+        let process = self.members.process(member);
         let has = process.acknowledged.get(&to).map_or(LogIndex(0), |newest| newest.index);
         let status = process.log.status();
         if status.leader == Some(status.member) && has < status.committed {
-            let successor = self.name(to);
+            let successor = index_of(to);
             self.checks.report(Checker::Effort, || {
                 format!(
                     "leader {member} has committed entry {}, but tells member {successor} to campaign, which \
@@ -76,8 +79,8 @@ impl World {
 
     /// A member that syncs its state store too rarely, so that its log can grow without limit.
     pub(crate) fn overdue_sync(&self) -> Option<String> {
-        self.alive().find_map(|member| {
-            let process = self.members[member].process.as_ref().expect("alive");
+        self.members.alive().find_map(|member| {
+            let process = self.members.process(member);
             let entries = process.view.applied().index.0.saturating_sub(process.sync_begun_at.0);
             (entries > self.parameters.member.sync.entries).then(|| {
                 format!("member {member} has applied {entries} entries since it last synced its state")
@@ -88,9 +91,9 @@ impl World {
     /// A member gets a snapshot only if it may need an entry before `first`, the oldest one that its leader
     /// can send. A removed member needs none.
     pub(crate) fn check_snapshot_need(&mut self, member: usize, to: MemberId, first: LogIndex) {
-        let process = self.members[member].process.as_ref().expect("runs");
+        let process = self.members.process(member);
         let LogId { term, index: has } = process.acknowledged.get(&to).copied().unwrap_or_default();
-        let receiver = self.name(to);
+        let receiver = index_of(to);
         if !process.log.consensus().configuration().contains(to) {
             self.checks.report(Checker::Effort, || {
                 format!("leader {member} sends a snapshot to member {receiver}, which it has removed")

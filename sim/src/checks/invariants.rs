@@ -144,7 +144,7 @@ pub struct Violation {
 }
 
 /// Facts that several invariants need: every member's log as seen from outside, and the committed log.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Facts {
     members: Vec<Mirror>,
     /// For each index, the term and chain hash of every entry that any member ever had there. The chain hash
@@ -200,18 +200,7 @@ impl Checks {
     #[must_use]
     pub fn new(members: usize, ignored: Option<Checker>) -> Self {
         Self {
-            facts: Facts {
-                members: vec![Mirror::default(); members],
-                known: Vec::new(),
-                committed: Vec::new(),
-                committed_in: Vec::new(),
-                commands: BTreeMap::new(),
-                configurations: BTreeMap::new(),
-                requests: BTreeMap::new(),
-                wiped: BTreeSet::new(),
-                leaders: BTreeMap::new(),
-                elections: 0,
-            },
+            facts: Facts { members: vec![Mirror::default(); members], ..Facts::default() },
             strangers: BTreeSet::new(),
             votes: vote_once::VoteOnce::new(members),
             revisions: revision_monotone::RevisionMonotone::new(members),

@@ -10,7 +10,8 @@
 use crate::checks::invariants::Checker;
 use crate::checks::situations::Situation;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
-use crate::engine::world::{Event, Phase, World};
+use crate::engine::event::{Event, Phase};
+use crate::engine::world::World;
 use quorate_checker::history::{OpId, Outcome};
 
 const ONE_WAY: Nanos = 25 * MILLISECOND;
@@ -73,7 +74,7 @@ impl World {
     }
 
     fn measure_write(&mut self, attempt: u32) {
-        let Some(leader) = self.leader() else { return self.end_measurement() };
+        let Some(leader) = self.members.leader() else { return self.end_measurement() };
         self.measurement = Measurement::Write { op: self.probe(leader), sent: self.now, attempt };
     }
 
@@ -104,10 +105,12 @@ impl World {
     }
 
     fn measure_failover(&mut self, attempt: u32) {
-        let voters = self.voters();
+        let voters = self.members.voters();
         let may_lead = |voter: &usize| self.members[*voter].is_intact();
         let can_spare_one = voters.len() >= 3 && voters.iter().all(may_lead);
-        let Some(leader) = self.leader().filter(|_| can_spare_one) else { return self.end_measurement() };
+        let Some(leader) = self.members.leader().filter(|_| can_spare_one) else {
+            return self.end_measurement();
+        };
         self.measurement = Measurement::Failover { killed: self.now, attempt, is_fast: false };
         self.kill(leader, Some(DOWN));
         self.after(KILL_PAUSE, Event::Phase(Phase::Measuring));

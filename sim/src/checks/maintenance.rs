@@ -6,14 +6,15 @@
 //! `--strict-reconfig-check`.
 
 use crate::checks::invariants::Checker;
+use crate::engine::event::{Event, Phase};
 use crate::engine::network::MEMBERS_MAX;
-use crate::engine::world::{Event, Phase, World};
-use crate::faults::operator::peer_urls;
+use crate::engine::world::World;
+use crate::member::members::peer_urls;
 use quorate_checker::history::OpId;
 use quorate_core::command::{AlarmKind, Command, Put, RequestError, prepare};
 use quorate_core::consensus::MembershipChange::{self, Promote, Remove};
 use quorate_core::kv::auth::Caller;
-use quorate_core::member::{Body, LogInput, MemberReply, Request};
+use quorate_core::member::{Body, MemberReply};
 use quorate_core::types::MemberId;
 use quorate_core::types::entry::ChangeError;
 use std::collections::VecDeque;
@@ -51,7 +52,7 @@ enum Step {
 impl World {
     /// Returns false if the run has no maintenance, has had it, or has members that are not healthy.
     pub(crate) fn begin_maintenance(&mut self) -> bool {
-        let voters = self.voters();
+        let voters = self.members.voters();
         let is_healthy = |member: &usize| {
             let host = &self.members[*member];
             host.is_intact() && host.process.is_some() && voters.contains(member)
@@ -60,8 +61,8 @@ impl World {
             && !self.maintenance.has_begun
             && voters.len() >= 3
             && self.members.len() + voters.len() < MEMBERS_MAX
-            && self.current().iter().all(is_healthy);
-        let Some(leader) = self.leader().filter(|_| is_due) else { return false };
+            && self.members.current().iter().all(is_healthy);
+        let Some(leader) = self.members.leader().filter(|_| is_due) else { return false };
         self.maintenance.has_begun = true;
         self.maintenance.steps.push_back(Step::Wait);
         self.plan_announcements(&voters);
@@ -87,7 +88,7 @@ impl World {
         for voter in voters {
             let member = self.members[*voter].id;
             let peer_urls = peer_urls(member, self.members[*voter].moves);
-            if self.operator.members.peer_urls[&member] != peer_urls {
+            if self.members.configuration.peer_urls[&member] != peer_urls {
                 self.plan_change(voters, MembershipChange::Update { member, peer_urls }, Ok(()));
             }
         }
@@ -172,15 +173,13 @@ impl World {
         match self.maintenance.steps.front() {
             None => return self.after(0, Event::Phase(Phase::Stopping)),
             Some(Step::Ask { member, text, body, .. }) => {
-                let (member, body, committed) = (*member, body.clone(), self.checks.committed());
+                let (member, body) = (*member, body.clone());
                 self.trace.log(self.now, || format!("the operator asks member {member} to {text}"));
                 let op = self.next_world_op(CLIENT);
-                let Some(process) = self.members[member].process.as_mut() else {
+                if self.members[member].process.is_none() {
                     return self.on_maintenance_answer(Err(RequestError::Stopped));
-                };
-                let local_id = process.open_ticket(Some(op), None, committed);
-                let request = Request { local_id, deadline: None, require_leader: false, body };
-                return self.send_to_log_half(member, LogInput::Client(request));
+                }
+                return self.submit(member, Some(op), None, body);
             }
             Some(&Step::Pause(member)) => self.members[member].paused += 1,
             Some(&Step::Resume(member)) => {
@@ -213,10 +212,10 @@ impl World {
     /// A write that exceeds the quota must raise the alarm NOSPACE.
     pub(crate) fn missing_alarm(&self) -> Option<String> {
         let lacks_alarm = |member: &usize| {
-            let view = &self.members[*member].process.as_ref().expect("alive").view;
+            let view = &self.members.process(*member).view;
             view.alarms().iter().all(|alarm| alarm.kind != AlarmKind::NoSpace)
         };
-        let member = self.alive().filter(|_| self.maintenance.expects_alarm).find(lacks_alarm)?;
+        let member = self.members.alive().filter(|_| self.maintenance.expects_alarm).find(lacks_alarm)?;
         Some(format!("member {member} lists no alarm, although a write has exceeded the quota"))
     }
 }

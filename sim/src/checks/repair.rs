@@ -2,7 +2,8 @@
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos};
-use crate::engine::world::{Phase, World};
+use crate::engine::event::Phase;
+use crate::engine::world::World;
 use quorate_core::types::LogIndex;
 
 /// A repair needs two syncs of the state store and a write to the log, and each of them needs new entries. So
@@ -30,7 +31,7 @@ impl Repair {
 impl World {
     /// A member has applied new entries.
     pub(crate) fn follow_repairs(&mut self, member: usize, applied: LogIndex) {
-        let process = self.members[member].process.as_mut().expect("runs");
+        let process = self.members.process_mut(member);
         let mut is_due = false;
         for repair in process.repairs.values_mut().filter(|_| self.phase != Phase::Chaos) {
             if applied > repair.end && repair.stepped + STEP_PAUSE <= self.now {

@@ -6,10 +6,11 @@ use crate::clients::sessions::PROBES;
 use crate::engine::clock::{Nanos, SECOND};
 use crate::engine::world::World;
 use crate::faults::schedule::Schedule;
+use crate::member::members::index_of;
 use quorate_checker::history::{Outcome, Record, Request};
 use quorate_core::member::Retention;
 use quorate_core::types::{RequestId, Revision};
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 const MILLION: Nanos = 1_000_000;
 /// The maximum delay until history that is due for compaction is removed. The time for which the state
@@ -21,13 +22,11 @@ const SLACK: Nanos = 2 * SECOND;
 pub(crate) struct RetentionChecks {
     seen: Vec<Nanos>,
     drift_ppm: u64,
-    /// Since when each member has run without interruption.
-    running_since: BTreeMap<usize, Nanos>,
 }
 
 impl RetentionChecks {
     pub(crate) fn new(schedule: &Schedule) -> Self {
-        Self { seen: Vec::new(), drift_ppm: schedule.drift_ppm(), running_since: BTreeMap::new() }
+        Self { seen: Vec::new(), drift_ppm: schedule.drift_ppm() }
     }
 
     /// The newest revision that any member has published.
@@ -58,15 +57,11 @@ impl RetentionChecks {
         self.seen.partition_point(|seen| *seen <= at) as i64
     }
 
-    pub(crate) fn on_resumed(&mut self, member: usize, now: Nanos) {
-        self.running_since.insert(member, now);
-    }
-
-    /// The revision before which all history must be gone, if this member has led since then and had enough
+    /// The revision before which all history must be gone, if the leader has run and led for enough
     /// time for a compaction.
     fn compacted_before(
         &self,
-        (leader, since): (usize, Nanos),
+        (running_since, since): (Option<Nanos>, Nanos),
         retention: Retention,
         now: Nanos,
         slack: Nanos,
@@ -80,8 +75,7 @@ impl RetentionChecks {
         let longest = |time: Duration| time.as_nanos() as Nanos * MILLION / (MILLION - self.drift_ppm);
         let late = longest(interval + 2 * check_interval) + slack;
         let Some(old) = now.checked_sub(late + longest(period)) else { return 0 };
-        let had_time =
-            since + late <= now && self.running_since.get(&leader).is_some_and(|since| *since <= old);
+        let had_time = since + late <= now && running_since.is_some_and(|since| since <= old);
         if had_time { self.newest_at(old) - count.cast_signed() } else { 0 }
     }
 }
@@ -89,18 +83,15 @@ impl RetentionChecks {
 impl World {
     /// After healing: the leader must have removed the history that is too old.
     pub(crate) fn check_retention(&mut self) {
-        let Some(leader) = self.alive().find(|member| self.members[*member].leads()) else { return };
+        let Some(leader) = self.members.alive().find(|member| self.members[*member].leads()) else { return };
         if self.recovery.alive_since.is_none() {
             return;
         }
         let slack = SLACK + 2 * self.parameters.apply_stall;
-        let compacted_before = self.retention.compacted_before(
-            (leader, self.leases.promoted.1),
-            self.parameters.member.retention,
-            self.now,
-            slack,
-        );
-        let compacted = self.members[leader].process.as_ref().expect("leads").view.compact_revision();
+        let since = (self.members[leader].running_since, self.leases.promoted.1);
+        let compacted_before =
+            self.retention.compacted_before(since, self.parameters.member.retention, self.now, slack);
+        let compacted = self.members.process(leader).view.compact_revision();
         // Before the first compaction, the compact revision is -1. Revision 0 is the empty store.
         if compacted.0.max(0) < compacted_before {
             self.checks.report(Checker::Retention, || {
@@ -127,14 +118,10 @@ impl World {
     }
 
     pub(crate) fn record_auto_compaction(&mut self, request: RequestId, revision: Revision) {
-        let client = PROBES + self.name(request.member) as u32;
+        let client = PROBES + index_of(request.member) as u32;
         let op = self.next_world_op(client);
-        self.sessions.history.push(Record::Invoke {
-            op,
-            client,
-            at: self.now,
-            request: Request::Compact { revision: revision.0 },
-        });
+        let compact = Request::Compact { revision: revision.0 };
+        self.sessions.history.push(Record::Invoke { op, client, at: self.now, request: compact });
         self.sessions.history.push(Record::Return { op, at: self.now, outcome: Outcome::Unknown });
         self.sessions.proposed.insert(request, op);
     }

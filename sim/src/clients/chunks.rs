@@ -6,7 +6,8 @@ use crate::checks::invariants::Checker;
 use crate::clients::convert;
 use crate::clients::sessions::may_read;
 use crate::engine::clock::MILLISECOND;
-use crate::engine::world::{Event, World};
+use crate::engine::event::Event;
+use crate::engine::world::World;
 use crate::faults::schedule::Fault;
 use quorate_checker::history::{KeyValue, OpId, Outcome, Response};
 use quorate_core::command::{Op, OpReply, Range, RangeReply, Reply, RequestError, SortTarget};
@@ -63,13 +64,13 @@ impl Chunked {
 
 impl World {
     pub(crate) fn begin_chunks(&mut self, member: usize, op: OpId, range: Range) {
-        let process = self.members[member].process.as_mut().expect("runs");
+        let process = self.members.process_mut(member);
         process.chunked.insert(op, Chunked { range, part: None, kvs: Vec::new(), revision: None });
         self.on_chunk(member, op);
     }
 
     pub(crate) fn on_chunk(&mut self, member: usize, op: OpId) {
-        let process = self.members[member].process.as_mut().expect("runs");
+        let process = self.members.process_mut(member);
         let Some(mut chunked) = process.chunked.remove(&op) else { return };
         let view = Arc::clone(&process.view);
         let bytes = self.rng.between(1, 500);
@@ -88,7 +89,7 @@ impl World {
         }
         let MemberPart { reply, before } = chunked.part.as_ref().expect("a chunk was sent");
         if reply.unread.as_ref().is_some_and(|unread| unread.bytes() > 0) {
-            self.members[member].process.as_mut().expect("runs").chunked.insert(op, chunked);
+            self.members.process_mut(member).chunked.insert(op, chunked);
             return self.plan_chunk(member, op);
         }
         let revision = chunked.revision.expect("a chunk was sent").0;
@@ -99,7 +100,7 @@ impl World {
 
     /// Reads the key-values that did not fit into the reply to a write.
     pub(crate) fn complete(&mut self, member: usize, reply: Reply) -> Result<Reply, RequestError> {
-        let view = Arc::clone(&self.members[member].process.as_ref().expect("runs").view);
+        let view = Arc::clone(&self.members.process(member).view);
         let complete = |reply| self.read_chunks(member, || view.complete(reply)).map(OpReply::into_reply);
         OpReply::try_from(reply).map_or_else(Ok, complete)
     }
@@ -135,7 +136,7 @@ impl World {
 
     /// The member that sent the range has ended, so the client continues with another one.
     pub(crate) fn continue_elsewhere(&mut self, op: OpId, chunked: &Chunked) {
-        let others: Vec<usize> = self.alive().collect();
+        let others: Vec<usize> = self.members.alive().collect();
         let other = others.get(self.rng.below(others.len() as u64) as usize).copied();
         let (Some(other), Some(rest)) = (other, chunked.rest()) else {
             return self.reply(op, Outcome::Unknown);
@@ -143,7 +144,7 @@ impl World {
         self.trace.log(self.now, || {
             format!("operation {op} goes on at member {other} from {:?}", rest.range.range.key)
         });
-        self.members[other].process.as_mut().expect("alive").chunked.insert(op, rest);
+        self.members.process_mut(other).chunked.insert(op, rest);
         self.plan_chunk(other, op);
     }
 }

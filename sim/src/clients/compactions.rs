@@ -3,16 +3,7 @@
 
 use crate::checks::invariants::Checker;
 use crate::engine::world::World;
-use quorate_checker::history::{OpId, Outcome};
-use quorate_core::types::Revision;
-
-/// A compaction that is applied, and the response that waits for its end.
-#[derive(Debug)]
-pub struct Compacting {
-    pub op: OpId,
-    pub revision: Revision,
-    pub outcome: Outcome,
-}
+use crate::member::host::Compacting;
 
 impl World {
     /// Sends the responses to finished compactions.
@@ -38,7 +29,7 @@ impl World {
 
     /// A physical compaction that a member neither answers nor works on.
     pub(crate) fn stuck_compaction(&self) -> Option<String> {
-        self.alive().find_map(|member| {
+        self.members.alive().find_map(|member| {
             let process = self.members[member].process.as_ref()?;
             let stuck = process.compacting.first().filter(|_| !process.state.has_background_work())?;
             Some(format!("member {member} does not finish the physical compaction at {}", stuck.revision))

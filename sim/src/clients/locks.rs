@@ -411,7 +411,7 @@ impl World {
             .waiting
             .iter()
             .map(|(key, (member, _))| (key, *member))
-            .find(|(_, member)| self.is_member(*member))
+            .find(|(_, member)| self.members.is_member(*member))
     }
 
     /// The first key in the queue at a revision. `None`: no running member can read that revision any more.
@@ -451,7 +451,7 @@ impl World {
         if is_slow {
             return self.fault_counters.reached(Situation::SlowReaderIsFirst);
         }
-        if !self.is_member(waits_at) {
+        if !self.members.is_member(waits_at) {
             return;
         }
         let delay = self.now.saturating_sub((*since).max(healed));

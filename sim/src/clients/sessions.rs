@@ -1,16 +1,16 @@
 //! Sessions of clients with members: requests, responses, watch streams, and the recorded history.
 
 use crate::checks::invariants::Checker;
-use crate::clients::compactions::Compacting;
 use crate::clients::convert::{self, Route};
 use crate::clients::coverage::Cells;
 use crate::clients::script::ScriptStep;
 use crate::clients::watches::Stream;
 use crate::clients::workload::{Action, ActionResult, Signal};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
-use crate::engine::world::{Event, Phase, World};
+use crate::engine::event::{Event, Phase};
+use crate::engine::world::World;
 use crate::faults::schedule::FaultClass;
-use crate::member::host::{PendingRequest, Process};
+use crate::member::host::{Compacting, PendingRequest, Process};
 use quorate_checker::history::{Keys, OpId, Outcome, Record, Refused, Request, Response};
 use quorate_core::command::{
     Alarm, AlarmChange, AlarmKind, Command, OpReply, RequestError, prepare, validate,
@@ -86,14 +86,10 @@ impl World {
         for claim in claims {
             self.check_claim(claim);
         }
+        let at_ns = self.now;
         let signals: Vec<Signal> = mailbox.borrow_mut().signals.drain(..).collect();
         for signal in signals {
-            self.trace.record_step(|| ScriptStep {
-                at_ns: self.now,
-                client,
-                action: None,
-                signal: Some(signal),
-            });
+            self.trace.record_step(|| ScriptStep { at_ns, client, action: None, signal: Some(signal) });
             self.on_signal(signal);
         }
         let action = mailbox.borrow_mut().action.take();
@@ -119,9 +115,10 @@ impl World {
     }
 
     fn on_action(&mut self, client: usize, action: Action) {
+        let at_ns = self.now;
         if !matches!(action, Action::Sleep(_) | Action::Until(_) | Action::Delivery { .. }) {
             self.trace.record_step(|| ScriptStep {
-                at_ns: self.now,
+                at_ns,
                 client,
                 action: Some(action.clone()),
                 signal: None,
@@ -159,26 +156,22 @@ impl World {
         }
     }
 
-    pub(crate) fn attach(&mut self, name: u32, member: usize) {
-        let incarnation = self.members[member].incarnation;
-        if self.sessions.attached.insert(name, (member, incarnation)) != Some((member, incarnation)) {
-            self.sessions.history.push(Record::Attached {
-                client: name,
-                at: self.now,
-                member: member as u64,
-            });
+    pub(crate) fn record_call(&mut self, client: u32, member: usize, op: OpId, request: Request) {
+        let (at, process) = (self.now, (member, self.members[member].incarnation));
+        if self.sessions.attached.insert(client, process) != Some(process) {
+            self.sessions.history.push(Record::Attached { client, at, member: member as u64 });
         }
+        self.sessions.history.push(Record::Invoke { op, client, at, request });
+    }
+
+    pub(crate) fn record_return(&mut self, op: OpId, outcome: &Outcome) {
+        self.trace.record(|recording| recording.add_return(self.now, op, outcome));
+        self.sessions.history.push(Record::Return { op, at: self.now, outcome: outcome.clone() });
     }
 
     fn invoke(&mut self, client: Option<usize>, name: u32, member: usize, op: OpId, request: Request) {
-        self.attach(name, member);
         self.trace.record(|recording| recording.add_call(self.now, member, op, &request));
-        self.sessions.history.push(Record::Invoke {
-            op,
-            client: name,
-            at: self.now,
-            request: request.clone(),
-        });
+        self.record_call(name, member, op, request.clone());
         self.sessions.invoked += 1;
         let incarnation = self.members[member].incarnation;
         // The simulator's own requests have no deadline: they test whether a member serves at all.
@@ -187,18 +180,9 @@ impl World {
         let leaves = client.is_some() && self.rng.permille(self.parameters.cancel_permille);
         let max_wait =
             if leaves { self.rng.long_tail(MILLISECOND, 2 * SECOND) } else { self.parameters.max_wait };
-        self.sessions.ops.insert(
-            op,
-            Operation {
-                client,
-                member,
-                incarnation,
-                request: Some(request),
-                invoked: self.now,
-                deadline,
-                local_id: None,
-            },
-        );
+        let (request, invoked) = (Some(request), self.now);
+        let operation = Operation { client, member, incarnation, request, invoked, deadline, local_id: None };
+        self.sessions.ops.insert(op, operation);
         let latency = self.client_latency();
         self.after(latency, Event::Request { op });
         self.after(max_wait, Event::GiveUp { op, leaves });
@@ -277,15 +261,8 @@ impl World {
         self.sessions.ops.get_mut(&op).expect("just seen").local_id = Some(local_id);
         let now = host.clock.now(self.now).monotonic;
         let deadline = deadline.map(|after| now + std::time::Duration::from_nanos(after));
-        self.send_to_log_half(
-            member,
-            LogInput::Client(MemberRequest {
-                local_id,
-                deadline,
-                require_leader: op.is_multiple_of(16),
-                body,
-            }),
-        );
+        let request = MemberRequest { local_id, deadline, require_leader: op.is_multiple_of(16), body };
+        self.send_to_log_half(member, LogInput::Client(request));
         if let Some((call, _)) = call {
             self.on_lease_call(call);
         }
@@ -306,14 +283,7 @@ impl World {
 
     /// Sends a request of the simulator itself and ignores the response.
     pub(crate) fn send_internal_request(&mut self, member: usize, body: Body) {
-        let committed = self.checks.committed();
-        if let Some(process) = self.members[member].process.as_mut() {
-            let local_id = process.open_ticket(None, None, committed);
-            self.send_to_log_half(
-                member,
-                LogInput::Client(MemberRequest { local_id, deadline: None, require_leader: false, body }),
-            );
-        }
+        self.submit(member, None, None, body);
     }
 
     /// Every request gets exactly one response.
@@ -323,7 +293,7 @@ impl World {
         local_id: LocalRequestId,
         answer: Result<MemberReply, RequestError>,
     ) {
-        let process = self.members[member].process.as_mut().expect("runs");
+        let process = self.members.process_mut(member);
         let Some(pending) = process.pending.remove(&local_id) else {
             return self.checks.report(Checker::Health, || {
                 format!("member {member} answers {local_id}, which is unknown or already answered")
@@ -383,7 +353,7 @@ impl World {
         };
         match pending.compacts.filter(|_| matches!(outcome, Outcome::Ok { .. })) {
             Some(revision) => {
-                let process = self.members[member].process.as_mut().expect("runs");
+                let process = self.members.process_mut(member);
                 process.compacting.push(Compacting { op, revision, outcome });
             }
             None => self.reply(op, outcome),
@@ -393,7 +363,7 @@ impl World {
     /// Serves a confirmed read from the newest published view.
     fn serve(&mut self, member: usize, op: OpId, pending: PendingRequest) {
         let caller = self.caller_of(op);
-        let view = &self.members[member].process.as_ref().expect("runs").view;
+        let view = &self.members.process(member).view;
         self.checks.on_read_answered(member, op, pending.committed, view.applied().index);
         let answer = match pending.route {
             Some(Route::Range(range)) if op.is_multiple_of(3) => {
@@ -433,7 +403,7 @@ impl World {
     /// The operator compacts, and disarms the alarms after the compaction had time to run.
     pub(crate) fn on_relief(&mut self) {
         self.sessions.relief_planned = false;
-        let Some(member) = self.alive().next() else { return self.on_quota_exceeded() };
+        let Some(member) = self.members.alive().next() else { return self.on_quota_exceeded() };
         let revision =
             self.clients.iter().map(|client| client.port.mailbox.borrow().revision).max().unwrap_or_default();
         let name = PROBES + member as u32;
@@ -448,7 +418,7 @@ impl World {
             return;
         }
         let alarmed: Vec<_> = self.members.iter().map(|host| host.id).collect();
-        let Some(member) = self.alive().next() else { return self.on_quota_exceeded() };
+        let Some(member) = self.members.alive().next() else { return self.on_quota_exceeded() };
         for id in alarmed {
             let alarm = Alarm { member: id, kind: AlarmKind::NoSpace };
             let command = Command::Alarm(AlarmChange { alarm, active: false });
@@ -469,8 +439,7 @@ impl World {
 
     pub(crate) fn on_reply(&mut self, op: OpId, outcome: Outcome) {
         let Some(operation) = self.sessions.ops.remove(&op) else { return };
-        self.trace.record(|recording| recording.add_return(self.now, op, &outcome));
-        self.sessions.history.push(Record::Return { op, at: self.now, outcome: outcome.clone() });
+        self.record_return(op, &outcome);
         match &outcome {
             Outcome::Ok { response, .. } => {
                 self.sessions.completed += 1;
@@ -514,7 +483,7 @@ impl World {
 
     /// A request without a response is a violation if it was sent after all faults were healed.
     pub(crate) fn check_silence(&mut self, op: OpId, member: usize, invoked: Nanos) {
-        if self.is_member(member)
+        if self.members.is_member(member)
             && !self.recovery.is_returning(member)
             && self.recovery.alive_since.is_some_and(|alive_since| invoked >= alive_since)
         {

@@ -6,8 +6,9 @@ use crate::checks::invariants::Checker;
 use crate::clients::convert::Route;
 use crate::clients::workload::{Action, ActionResult, Port};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
+use crate::engine::event::Event;
 use crate::engine::randomness::Rng;
-use crate::engine::world::{Event, World};
+use crate::engine::world::World;
 use crate::member::host::PendingRequest;
 use crate::recording::words;
 use quorate_checker::history::OpId;
@@ -203,25 +204,13 @@ impl World {
         let max_wait =
             if leaves { self.rng.long_tail(MILLISECOND, 4 * SECOND) } else { self.parameters.max_wait };
         let incarnation = self.members[member].incarnation;
-        let called = self.v2.next_moment();
-        let operation = Operation {
-            client,
-            member,
-            incarnation,
-            call,
-            invoked: self.now,
-            local_id: None,
-            called,
-            ended: None,
-        };
+        let (called, invoked) = (self.v2.next_moment(), self.now);
+        let operation =
+            Operation { client, member, incarnation, call, invoked, local_id: None, called, ended: None };
         self.v2.ops.insert(op, operation);
         let latency = self.client_latency();
         self.after(latency, Event::V2Request { op });
         self.after(max_wait, Event::V2GiveUp { op, leaves });
-    }
-
-    pub(crate) fn v2_member(&self, op: OpId) -> Option<usize> {
-        self.v2.ops.get(&op).map(|operation| operation.member)
     }
 
     pub(crate) fn on_v2_request(&mut self, op: OpId) {
@@ -267,10 +256,8 @@ impl World {
         };
         let local_id = process.open_ticket(Some(op), route, self.checks.committed());
         self.v2.ops.get_mut(&op).expect("just seen").local_id = Some(local_id);
-        self.send_to_log_half(
-            member,
-            LogInput::Client(MemberRequest { local_id, deadline: None, require_leader: false, body }),
-        );
+        let request = MemberRequest { local_id, deadline: None, require_leader: false, body };
+        self.send_to_log_half(member, LogInput::Client(request));
     }
 
     /// A member has published a new state: notifies the clients that waited for a change in it.
@@ -307,7 +294,7 @@ impl World {
                 Outcome::Changed(done.map(|event| (*event.expect("a client's change has an event")).clone()))
             }
             Ok(MemberReply::Ready) => {
-                let view = &self.members[member].process.as_ref().expect("runs").view;
+                let view = &self.members.process(member).view;
                 self.checks.on_read_answered(member, op, call.committed, view.applied().index);
                 let Some(Route::V2Get { path, recursive }) = call.route else {
                     unreachable!("only reads become ready")

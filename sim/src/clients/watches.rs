@@ -4,7 +4,8 @@ use crate::checks::invariants::Checker;
 use crate::clients::convert;
 use crate::clients::workload::{ActionResult, Signal};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
-use crate::engine::world::{Event, Phase, World};
+use crate::engine::event::{Event, Phase};
+use crate::engine::world::World;
 use crate::faults::schedule::FaultClass;
 use crate::member::host::Process;
 use quorate_checker::history::{
@@ -43,14 +44,8 @@ pub(crate) struct Stream {
 
 impl World {
     pub(crate) fn open_watch(&mut self, client: usize, member: usize, op: OpId, request: Watch) {
-        self.attach(client as u32, member);
         self.trace.record(|recording| recording.add_call(self.now, member, op, &request));
-        self.sessions.history.push(Record::Invoke {
-            op,
-            client: client as u32,
-            at: self.now,
-            request: Request::Watch(request.clone()),
-        });
+        self.record_call(client as u32, member, op, Request::Watch(request.clone()));
         self.sessions.next_stream += 1;
         let stream = Stream {
             client,
@@ -104,7 +99,7 @@ impl World {
         if !is_shared {
             self.step_hub(member, HubInput::<MemoryStore>::Open(stream));
         }
-        self.members[member].process.as_mut().expect("runs").watches.insert((stream, id), op);
+        self.members.process_mut(member).watches.insert((stream, id), op);
         self.step_hub(member, HubInput::<MemoryStore>::Create(stream, sent));
         self.sessions.watches.get_mut(&op).expect("just seen").request = None;
     }
@@ -112,7 +107,7 @@ impl World {
     /// Sometimes moves a new watch to the stream of another one, as etcd's client does for the watches of one
     /// process. Such a watch chooses its id; the first watch of a stream gets 0 from the hub.
     fn share_stream(&mut self, member: usize, op: OpId) -> bool {
-        let open = &self.members[member].process.as_ref().expect("runs").watches;
+        let open = &self.members.process(member).watches;
         let other = open.values().nth(self.rng.below(open.len() as u64) as usize);
         let Some(other) = other.filter(|_| self.rng.permille(SHARED_PERMILLE)) else { return false };
         let Stream { stream, drain_delay, .. } = self.sessions.watches[other];
@@ -123,7 +118,7 @@ impl World {
 
     /// The watches that the hub of a member has on a stream.
     fn watches_on(&self, member: usize, stream: StreamId) -> impl Iterator<Item = (WatchId, OpId)> {
-        let watches = &self.members[member].process.as_ref().expect("runs").watches;
+        let watches = &self.members.process(member).watches;
         watches.range((stream, NO_WATCH)..=(stream, WatchId(i64::MAX))).map(|((_, id), op)| (*id, *op))
     }
 
@@ -139,7 +134,7 @@ impl World {
         } else if self.watches_on(member, stream).any(|(other, _)| other != id) {
             HubInput::Cancel(stream, id)
         } else {
-            self.members[member].process.as_mut().expect("runs").watches.remove(&(stream, id));
+            self.members.process_mut(member).watches.remove(&(stream, id));
             HubInput::Close(stream)
         };
         self.step_hub(member, input);
@@ -232,7 +227,7 @@ impl World {
         for (id, op) in receivers {
             self.check_shown_keys(member, op, &keys);
             if response.canceled.is_some() {
-                self.members[member].process.as_mut().expect("runs").watches.remove(&(stream, id));
+                self.members.process_mut(member).watches.remove(&(stream, id));
             }
             let watch = self.sessions.watches.get_mut(&op).expect("streams are of watches");
             watch.in_order = (watch.in_order + 1).max(self.now + latency);
@@ -243,7 +238,7 @@ impl World {
 
     /// A watch is rejected as one too many only if it exceeds the limit of its stream or of the hub.
     fn check_watch_limits(&mut self, member: usize, stream: StreamId) {
-        let on_hub = self.members[member].process.as_ref().expect("runs").watches.len();
+        let on_hub = self.members.process(member).watches.len();
         let (on_stream, limits) = (self.watches_on(member, stream).count(), &self.parameters.hub);
         if on_stream <= limits.stream_watches && on_hub <= limits.hub_watches {
             self.checks.report(Checker::Watch, || {
@@ -291,8 +286,7 @@ impl World {
             } else {
                 Outcome::Ok { response: Response::Watch { revision }, rank: None }
             };
-            self.trace.record(|recording| recording.add_return(self.now, op, &outcome));
-            self.sessions.history.push(Record::Return { op, at: self.now, outcome: outcome.clone() });
+            self.record_return(op, &outcome);
             if matches!(outcome, Outcome::Refused(_)) {
                 self.sessions.watches.get_mut(&op).expect("just seen").ended = true;
             }
@@ -313,15 +307,8 @@ impl World {
         let stream = self.sessions.watches.get_mut(&op).expect("a watch");
         let client = stream.client;
         stream.deliveries.push_back(delivery);
-        self.offer(op, client);
-    }
-
-    /// Passes the oldest delivery of this watch to its client.
-    fn offer(&mut self, op: OpId, client: usize) {
         // A watching client waits for nothing else once its watch is open.
-        if let Some(delivery) =
-            self.sessions.watches.get_mut(&op).and_then(|stream| stream.deliveries.pop_front())
-        {
+        if let Some(delivery) = stream.deliveries.pop_front() {
             self.resume_client(client, ActionResult::Delivery(Some(delivery)));
         }
     }
@@ -348,8 +335,7 @@ impl World {
             stream.ended = true;
             let client = stream.client;
             let outcome = Outcome::Refused(Refused::Other("connection refused".into()));
-            self.trace.record(|recording| recording.add_return(self.now, op, &outcome));
-            self.sessions.history.push(Record::Return { op, at: self.now, outcome: outcome.clone() });
+            self.record_return(op, &outcome);
             self.resume_client(client, ActionResult::Outcome(outcome));
         }
     }

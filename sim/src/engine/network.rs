@@ -122,6 +122,11 @@ impl Network {
         self.disturbances.push(disturbance);
     }
 
+    /// Loses all messages on these links.
+    pub fn cut_links(&mut self, id: u64, class: FaultClass, links: Links) {
+        self.disturb(Disturbance { id, class, links, permille: 1_000, delay: 0 });
+    }
+
     pub fn remove_disturbance(&mut self, id: u64) {
         self.disturbances.retain(|disturbance| disturbance.id != id);
     }
@@ -296,13 +301,7 @@ mod tests {
     #[test]
     fn a_one_way_cut_stops_one_direction_only() {
         let mut network = Network::new(1);
-        network.disturb(Disturbance {
-            id: 1,
-            class: FaultClass::OneWay,
-            links: link(0, 1),
-            permille: 1_000,
-            delay: 0,
-        });
+        network.cut_links(1, FaultClass::OneWay, link(0, 1));
         assert_eq!(network.send(0, 0, 1, 100, false).cause, Some(FaultClass::OneWay));
         assert!(network.send(0, 1, 0, 100, false).arrivals[0].is_some());
         network.remove_disturbance(1);

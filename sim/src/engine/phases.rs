@@ -3,9 +3,10 @@
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
+use crate::engine::event::{Event, Phase};
 use crate::engine::network::SlowLink;
 use crate::engine::randomness::{Purpose, Rng};
-use crate::engine::world::{Event, Phase, World};
+use crate::engine::world::World;
 use crate::faults::schedule::{FaultClass, SlowReturn};
 use quorate_checker::history::{OpId, Outcome, Refused};
 use quorate_core::types::{LogIndex, Revision, Term};
@@ -28,6 +29,8 @@ const RETURN_CHECK_PAUSE: Nanos = SECOND;
 const FOREVER: Nanos = 1_000 * SECOND;
 /// The id of the standing cut among the disturbances.
 const CUT: u64 = u64::MAX;
+/// The minimum simulated duration of a run.
+const RUN_MIN: Nanos = 60 * SECOND;
 
 /// State of the phases after the faults.
 #[derive(Debug, Default)]
@@ -99,7 +102,7 @@ impl World {
             }
             Phase::Alive => self.require_service(),
             Phase::Accepted => {
-                self.recovery.term = self.max_term();
+                self.recovery.term = self.members.max_term();
                 self.after(STEADY_TIMEOUTS * timeout, Event::Phase(Phase::Steady));
             }
             Phase::Steady => self.check_steady(),
@@ -137,7 +140,7 @@ impl World {
         self.fault_counters.fired(fault.class());
         self.disturb(CUT, &fault);
         self.recovery.since = Some(self.now);
-        self.recovery.term = self.max_term();
+        self.recovery.term = self.members.max_term();
         for member in 0..self.members.len() {
             if self.members[member].process.is_some() {
                 self.probe(member);
@@ -148,7 +151,7 @@ impl World {
 
     /// From now on there must be a leader, and every running member must accept a write in time.
     fn require_service(&mut self) {
-        let led = self.alive().filter(|member| self.members[*member].leads()).count();
+        let led = self.members.alive().filter(|member| self.members[*member].leads()).count();
         if led == 0 {
             self.checks.report(Checker::Liveness, || {
                 format!("no leader within {TIMEOUTS_MAX} election timeouts after all faults were healed")
@@ -156,7 +159,7 @@ impl World {
         }
         self.recovery.alive_since = Some(self.now);
         self.leases.oracle.healed(self.now);
-        self.recovery.waiting = self.alive().collect();
+        self.recovery.waiting = self.members.alive().collect();
         for member in self.recovery.waiting.clone() {
             self.on_probe(member);
         }
@@ -164,10 +167,10 @@ impl World {
 
     /// The term must not have changed. Then a member catches up over a slow link, or clients stop.
     fn check_steady(&mut self) {
-        for member in self.alive().collect::<Vec<_>>() {
+        for member in self.members.alive().collect::<Vec<_>>() {
             self.check_could_start(member);
         }
-        let (before, after) = (self.recovery.term, self.max_term());
+        let (before, after) = (self.recovery.term, self.members.max_term());
         if before != after && !self.has_diverged_recently() {
             self.checks.report(Checker::Liveness, || {
                 format!(
@@ -201,8 +204,7 @@ impl World {
             return self.after(200 * MILLISECOND, Event::Phase(Phase::Converging));
         }
         if let Some(member) = self.recovery.late.take() {
-            let incarnation = self.members[member].incarnation;
-            self.after(QUIET, Event::Restart { member, incarnation });
+            self.restart_after(member, QUIET);
             self.recovery.converge_until =
                 self.now + QUIET + TIMEOUTS_MAX * timeout + self.parameters.max_wait;
             return self.after(QUIET + SECOND, Event::Phase(Phase::Converging));
@@ -211,7 +213,7 @@ impl World {
             if self.begin_measurement() || self.begin_maintenance() {
                 return;
             }
-            let at = (self.now + 2 * SECOND).max(self.run_min_end());
+            let at = (self.now + 2 * SECOND).max(RUN_MIN);
             return self.at(at, Event::Phase(Phase::Judged));
         };
         if self.now < self.recovery.converge_until {
@@ -224,7 +226,7 @@ impl World {
     }
 
     fn plan_stop(&mut self) {
-        let stop = (self.now + SECOND).max(self.run_min_end().saturating_sub(3 * SECOND));
+        let stop = (self.now + SECOND).max(RUN_MIN.saturating_sub(3 * SECOND));
         let stop = self.plan_late_return(stop);
         self.at(stop, Event::Phase(Phase::Stopping));
     }
@@ -232,8 +234,9 @@ impl World {
     /// See [`crate::faults::schedule::Schedule::slow_return`].
     fn begin_slow_return(&mut self) -> bool {
         let Some(SlowReturn { member, state_ms, delay_ms }) = self.schedule.slow_return else { return false };
-        let all_run = self.alive().count() >= self.current().len() && self.voters().len() >= 3;
-        if !all_run || !self.is_member(member) {
+        let all_run =
+            self.members.alive().count() >= self.members.current().len() && self.members.voters().len() >= 3;
+        if !all_run || !self.members.is_member(member) {
             return false;
         }
         self.fault_counters.fired(FaultClass::SlowReturn);
@@ -277,8 +280,10 @@ impl World {
     /// See [`crate::faults::schedule::Schedule::late_return`]. Returns the time at which clients stop.
     fn plan_late_return(&mut self, stop: Nanos) -> Nanos {
         // Needs three voters: if one of two voters is down, the other has no quorum.
-        let all_run = self.alive().count() >= self.current().len() && self.voters().len() >= 3;
-        let Some(member) = self.schedule.late_return.filter(|member| all_run && self.is_member(*member))
+        let all_run =
+            self.members.alive().count() >= self.members.current().len() && self.members.voters().len() >= 3;
+        let Some(member) =
+            self.schedule.late_return.filter(|member| all_run && self.members.is_member(*member))
         else {
             return stop;
         };
@@ -295,7 +300,7 @@ impl World {
     fn check_cut(&mut self) {
         let (since, before) = (self.recovery.since.expect("it was cut"), self.recovery.term);
         let reach = self.best_reach();
-        if reach * 2 <= self.current().len() {
+        if reach * 2 <= self.members.current().len() {
             // Nothing is guaranteed if the live members have no quorum.
             return;
         }
@@ -308,7 +313,7 @@ impl World {
                 )
             });
         }
-        let grown = self.max_term().0.saturating_sub(before.0);
+        let grown = self.members.max_term().0.saturating_sub(before.0);
         if grown > TERMS_MAX {
             self.checks.report(Checker::Liveness, || {
                 format!("the term grew by {grown} under a cut that leaves one member a quorum")
@@ -318,20 +323,11 @@ impl World {
 
     /// The number of live members that the best connected one reaches, itself included.
     fn best_reach(&self) -> usize {
-        let alive: Vec<usize> = self.alive().collect();
+        let alive: Vec<usize> = self.members.alive().collect();
         let reaches = |a: usize, b: usize| {
             a == b || (self.network.cut(a, b).is_none() && self.network.cut(b, a).is_none())
         };
         alive.iter().map(|a| alive.iter().filter(|b| reaches(*a, **b)).count()).max().unwrap_or(0)
-    }
-
-    fn max_term(&self) -> Term {
-        self.alive()
-            .filter_map(|member| {
-                self.members[member].process.as_ref().map(|process| process.log.status().term)
-            })
-            .max()
-            .unwrap_or_default()
     }
 
     pub(crate) fn on_probed(&mut self, op: OpId, outcome: &Outcome) {
@@ -399,8 +395,8 @@ impl World {
             ));
         }
         let committed = self.checks.committed();
-        for member in self.alive() {
-            let process = self.members[member].process.as_ref().expect("alive");
+        for member in self.members.alive() {
+            let process = self.members.process(member);
             let (status, applied) = (process.log.status(), process.view.applied().index);
             if applied != committed || status.committed != committed {
                 return Some(format!(
@@ -414,11 +410,11 @@ impl World {
         }
         let is_down = |member: &usize| self.members[*member].process.is_none() && !self.members[*member].lost;
         if let Some(member) =
-            self.current().into_iter().find(is_down).filter(|_| self.schedule.reconfigures())
+            self.members.current().into_iter().find(is_down).filter(|_| self.schedule.reconfigures())
         {
             return Some(format!("member {member} does not run"));
         }
-        if self.alive().count() * 2 <= self.current().len() {
+        if self.members.alive().count() * 2 <= self.members.current().len() {
             return Some("most members are down".into());
         }
         self.unfinished_upgrade()
@@ -430,7 +426,7 @@ impl World {
 
     /// Once all members run the same release, the cluster must use everything that this release supports.
     fn unfinished_upgrade(&self) -> Option<String> {
-        let members = self.current();
+        let members = self.members.current();
         let supported = members.iter().map(|member| self.feature_level(*member)).min()?;
         let lags = |member: usize| {
             let process = self.members[member].process.as_ref();
@@ -458,8 +454,8 @@ impl World {
             return Some(found);
         }
         let mut first: Option<(usize, u128, u32)> = None;
-        for member in self.alive() {
-            let process = self.members[member].process.as_ref().expect("alive");
+        for member in self.members.alive() {
+            let process = self.members.process(member);
             if self.is_comparable(member) {
                 process.state.check();
             }

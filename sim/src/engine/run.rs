@@ -1,10 +1,10 @@
 //! Runs one seed in a new thread inside a madsim runtime. Returns its outcome, or the assertion that ended
 //! it.
 
-use crate::checks::history::{CheckOptions, CheckOutcome, Recorded, check_history};
+use crate::checks::history::{CheckOptions, CheckOutcome, check_history};
 use crate::checks::invariants::{Checker, Violation};
 use crate::engine::clock::Nanos;
-use crate::engine::trace::{Hash128, SharedTraceLog};
+use crate::engine::trace::SharedTraceLog;
 use crate::engine::world::{Outcomes, World};
 use crate::faults::schedule::Schedule;
 use std::{cell::RefCell, panic, sync::Once, thread};
@@ -62,21 +62,7 @@ pub fn run(schedule: &Schedule, options: CheckOptions, log: Option<SharedTraceLo
             at: Nanos::MAX,
             text,
         });
-        Outcomes {
-            violation,
-            hash: Hash128::default(),
-            operations: 0,
-            completed: 0,
-            elections: 0,
-            events: 0,
-            simulated: 0,
-            fault_counters: crate::member::host::FaultCounters::default(),
-            cells: crate::clients::coverage::Cells::default(),
-            recorded: Recorded::default(),
-            undecided: None,
-            remains: None,
-            recorded_after: None,
-        }
+        Outcomes { violation, ..Outcomes::default() }
     })
 }
 

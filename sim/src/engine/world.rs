@@ -10,23 +10,21 @@ use crate::clients::script::replay;
 use crate::clients::v2::{self, V2_CLIENTS, operate_v2};
 use crate::clients::workload::{CLIENTS, Port, WATCHERS, observe, operate};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
+use crate::engine::event::{Event, Phase};
 use crate::engine::network::Network;
 use crate::engine::parameters::Parameters;
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::trace::{Hash128, SharedTraceLog, Trace};
-use crate::faults::aims::{AimStep, Aiming};
+use crate::faults::aims::Aiming;
 use crate::faults::left_behind::Continued;
 use crate::faults::lost_quorum::Remains;
 use crate::faults::schedule::{FaultClass, Schedule};
-use crate::member::host::{FaultCounters, Half, Member};
-use crate::member::start::CLUSTER;
-use quorate_checker::history::{OpId, Outcome};
-use quorate_core::consensus::Envelope;
-use quorate_core::member::{LogEffect, ReadChunk, StateInput};
-use quorate_core::types::{ClusterId, LogIndex, MemberId, SegmentId, StreamId};
-use quorate_core::wal::bootstrap_entries;
-use quorate_core::watch::{HubInput, WatchResponse};
-use quorate_testkit::MemoryStore;
+use crate::member::host::FaultCounters;
+use crate::member::members::{CLUSTER, Members};
+use quorate_checker::history::OpId;
+use quorate_core::member::{Body, LogEffect, LogInput, Request, StateInput};
+use quorate_core::types::{ClusterId, LogIndex, Monotonic};
+use quorate_core::watch::HubInput;
 use std::{
     cell::Cell,
     cmp::Reverse,
@@ -38,183 +36,11 @@ use std::{
 
 /// A run that has not ended by then is stuck.
 const WORLD_END: Nanos = 240 * SECOND;
-/// The minimum simulated duration of a run.
-const RUN_MIN: Nanos = 60 * SECOND;
 /// More events than this at one moment mean an endless loop.
 const EVENTS_AT_ONCE_MAX: u64 = 200_000;
 /// The maximum number of messages held for a paused process. Further messages are dropped, as full sockets
 /// would block their senders.
 const PARKED_MAX: usize = 20_000;
-
-/// A future event of one process (`incarnation` of `member`), of the network, or of a client.
-#[derive(Debug)]
-pub(crate) enum Event {
-    Arrive { to: usize, envelope: Envelope, number: u64, copy: bool, late: bool },
-    PeerClosed { member: usize, incarnation: u64, peer: MemberId },
-    RequestPlace { member: usize, incarnation: u64, of: usize },
-    GiveUpJoining { member: usize, incarnation: u64 },
-    RunLog { member: usize, incarnation: u64 },
-    LogEffects { member: usize, incarnation: u64 },
-    RunState { member: usize, incarnation: u64 },
-    StateEffects { member: usize, incarnation: u64 },
-    Wake { member: usize, incarnation: u64, half: Half },
-    HubWake { member: usize, incarnation: u64 },
-    DiskDone { member: usize, incarnation: u64 },
-    StoreDone { member: usize, incarnation: u64 },
-    LogRead { member: usize, incarnation: u64, segment: SegmentId, offset: u64, length: u32 },
-    ReadChunk { member: usize, incarnation: u64, read: Box<ReadChunk<MemoryStore>> },
-    Die { member: usize, incarnation: u64, down: Nanos },
-    Restart { member: usize, incarnation: u64 },
-    Publish { member: usize, incarnation: u64 },
-    Operate,
-    Authorize,
-    Rejoin,
-    Intrude,
-    Move { member: usize, moves: u64 },
-    CheckRemoval { member: usize, incarnation: u64 },
-    Request { op: OpId },
-    Reply { op: OpId, outcome: Box<Outcome> },
-    GiveUp { op: OpId, leaves: bool },
-    Chunk { member: usize, incarnation: u64, op: OpId },
-    V2Request { op: OpId },
-    V2Reply { op: OpId, outcome: Box<v2::Outcome> },
-    V2GiveUp { op: OpId, leaves: bool },
-    Relief,
-    Disarm,
-    Probe { member: usize },
-    Timer { client: usize, number: u64 },
-    WatchOpen { op: OpId },
-    WatchResponse { op: OpId, response: Box<WatchResponse> },
-    WatchDrained { member: usize, incarnation: u64, stream: StreamId, bytes: usize },
-    WatchSignal { op: OpId, close: bool },
-    WatchBroken { op: OpId },
-    Rot { item: usize, tries: u64 },
-    Fault { item: usize },
-    FaultEnd { item: usize },
-    Aim { item: usize, step: AimStep },
-    Phase(Phase),
-}
-
-impl Event {
-    /// The member whose process must run for this event, and its incarnation (`None`: any).
-    pub(crate) fn runs_in(&self, world: &World) -> Option<(usize, Option<u64>)> {
-        match self {
-            Self::Arrive { to, .. } => Some((*to, None)),
-            Self::PeerClosed { member, incarnation, .. }
-            | Self::RequestPlace { member, incarnation, .. }
-            | Self::GiveUpJoining { member, incarnation }
-            | Self::RunLog { member, incarnation }
-            | Self::LogEffects { member, incarnation }
-            | Self::RunState { member, incarnation }
-            | Self::StateEffects { member, incarnation }
-            | Self::Wake { member, incarnation, .. }
-            | Self::HubWake { member, incarnation }
-            | Self::WatchDrained { member, incarnation, .. }
-            | Self::CheckRemoval { member, incarnation }
-            | Self::Publish { member, incarnation }
-            | Self::DiskDone { member, incarnation }
-            | Self::StoreDone { member, incarnation }
-            | Self::ReadChunk { member, incarnation, .. }
-            | Self::Chunk { member, incarnation, .. }
-            | Self::LogRead { member, incarnation, .. } => Some((*member, Some(*incarnation))),
-            Self::Request { op } => world.sessions.ops.get(op).map(|op| (op.member, None)),
-            Self::V2Request { op } => world.v2_member(*op).map(|member| (member, None)),
-            Self::WatchOpen { op } | Self::WatchSignal { op, .. } => {
-                world.sessions.watches.get(op).map(|watch| (watch.member, None))
-            }
-            _ => None,
-        }
-    }
-
-    fn kind(&self) -> u64 {
-        match self {
-            Self::Arrive { .. } => 1,
-            Self::PeerClosed { .. } => 2,
-            Self::RunLog { .. } => 3,
-            Self::RequestPlace { of, .. } => 43 ^ (*of as u64) << 8,
-            Self::GiveUpJoining { .. } => 44,
-            Self::RunState { .. } => 4,
-            Self::Wake { half: Half::Log, .. } => 5,
-            Self::Wake { half: Half::State, .. } => 26,
-            Self::HubWake { .. } => 7,
-            Self::DiskDone { .. } => 8,
-            Self::StoreDone { .. } => 9,
-            Self::LogRead { .. } => 10,
-            Self::Die { .. } => 11,
-            Self::Restart { .. } => 12,
-            Self::Request { op } => 13 ^ op << 8,
-            Self::Reply { op, outcome } => 14 ^ op << 8 ^ outcome_hash(outcome) << 40,
-            Self::GiveUp { op, .. } => 15 ^ op << 8,
-            Self::Timer { client, .. } => 16 ^ (*client as u64) << 8,
-            Self::WatchOpen { op } => 17 ^ op << 8,
-            Self::WatchResponse { op, response } => 18 ^ op << 8 ^ response.revision.0.cast_unsigned() << 40,
-            Self::WatchDrained { stream, .. } => 19 ^ stream.0 << 8,
-            Self::WatchSignal { op, .. } => 20 ^ op << 8,
-            Self::WatchBroken { op } => 21 ^ op << 8,
-            Self::Fault { item } => 22 ^ (*item as u64) << 8,
-            Self::FaultEnd { item } => 23 ^ (*item as u64) << 8,
-            Self::Phase(phase) => 24 ^ (*phase as u64) << 8,
-            Self::StateEffects { .. } => 25,
-            Self::LogEffects { .. } => 46,
-            Self::Aim { item, .. } => 47 ^ (*item as u64) << 8,
-            Self::Relief => 27,
-            Self::Disarm => 28,
-            Self::V2Request { op } => 30 ^ op << 8,
-            Self::V2Reply { op, .. } => 31 ^ op << 8,
-            Self::V2GiveUp { op, .. } => 32 ^ op << 8,
-            Self::ReadChunk { .. } => 33,
-            Self::Operate => 34,
-            Self::Rejoin => 40,
-            Self::Intrude => 45,
-            Self::Authorize => 41,
-            Self::Move { member, moves } => 35 ^ (*member as u64) << 8 ^ moves << 16,
-            Self::CheckRemoval { .. } => 36,
-            Self::Publish { .. } => 37,
-            Self::Chunk { op, .. } => 39 ^ op << 8,
-            Self::Rot { item, .. } => 38 ^ (*item as u64) << 8,
-            Self::Probe { member } => 29 ^ (*member as u64) << 8,
-        }
-    }
-}
-
-fn outcome_hash(outcome: &Outcome) -> u64 {
-    match outcome {
-        Outcome::Ok { response, .. } => 4 ^ response.revision().cast_unsigned() << 3,
-        Outcome::Refused(_) => 2,
-        Outcome::Unknown => 3,
-    }
-}
-
-/// The phases of a run: faults, in some runs a standing cut, healing, and the final checks.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-#[repr(u64)]
-pub(crate) enum Phase {
-    Chaos,
-    /// All faults are healed before the standing cut, so that it meets a working cluster.
-    Calm,
-    Cut,
-    CutJudged,
-    Healed,
-    /// There must be a leader, new requests must be answered, and each member is asked to write until it
-    /// accepts.
-    Alive,
-    /// Every member has accepted a write.
-    Accepted,
-    /// The term has not changed for a while.
-    Steady,
-    /// A member with a slow link catches up while clients continue.
-    Returning,
-    /// Clients stop.
-    Stopping,
-    /// Repeated until all members agree.
-    Converging,
-    /// In some runs, latencies are measured after the members agree. Then the members must agree again.
-    Measuring,
-    /// After the measurement, an operator changes the members and the leader. Then they must agree again.
-    Maintaining,
-    /// All watch events have had time to arrive, and the final states are compared.
-    Judged,
-}
 
 pub(crate) struct Client {
     pub(crate) port: Port,
@@ -231,7 +57,7 @@ pub struct World {
     pub(crate) parked: Vec<VecDeque<Event>>,
     pub(crate) schedule: Schedule,
     pub(crate) parameters: Parameters,
-    pub(crate) members: Vec<Member>,
+    pub(crate) members: Members,
     pub(crate) network: Network,
     pub(crate) rng: Rng,
     pub(crate) clients: Vec<Client>,
@@ -264,7 +90,7 @@ pub struct World {
     pub(crate) aiming: Option<Aiming>,
     /// Faults that wait for the next snapshot transfer.
     pub(crate) snapshot_faults: crate::faults::snapshots::SnapshotFaults,
-    /// The id of the cluster whose members [`Self::alive`] lists.
+    /// The id of the cluster whose members [`Members::alive`] lists.
     pub(crate) cluster: ClusterId,
     /// Set if an operator has recovered the cluster from a lost quorum.
     pub(crate) continued: Option<Continued>,
@@ -278,7 +104,7 @@ pub struct World {
 }
 
 /// The outcome of a run.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Outcomes {
     pub violation: Option<Violation>,
     pub hash: Hash128,
@@ -341,7 +167,7 @@ impl World {
             sequence: 0,
             parked: (0..count).map(|_| VecDeque::new()).collect(),
             parameters,
-            members: (0..count).map(|index| Member::new(seed, index)).collect(),
+            members: Members::new(seed, count),
             network: Network::new(seed),
             rng: Rng::new(seed, Purpose::Latency, 0),
             clients: Vec::new(),
@@ -355,7 +181,7 @@ impl World {
             maintenance: crate::checks::maintenance::Maintenance::default(),
             lock_checks: crate::clients::locks::LockChecks::default(),
             auth: crate::checks::auth::AuthChecks::new(seed),
-            operator: crate::faults::operator::Operator::default(),
+            operator: crate::faults::operator::Operator::new(LogIndex(count as u64), 0),
             slots_for_clients: Rc::new(Cell::new(count)),
             digests: BTreeMap::new(),
             memory_rot: crate::faults::memory_rot::MemoryRotState::default(),
@@ -397,8 +223,6 @@ impl World {
             port.mailbox.borrow_mut().ends_watches = true;
             world.clients.push(Client { port, task: Some(task), timer: 0 });
         }
-        let (_, founding) = bootstrap_entries(&crate::member::process::founders(count));
-        world.begin_operator(founding);
         world
     }
 
@@ -501,7 +325,7 @@ impl World {
             self.events += 1;
             self.trace.hash.mix(at);
             self.trace.hash.mix(event.kind());
-            if let Some((member, incarnation)) = event.runs_in(self) {
+            if let Some((member, incarnation)) = self.process_of(&event) {
                 self.trace.hash.mix(member as u64);
                 let host = &self.members[member];
                 if incarnation.is_some_and(|incarnation| incarnation != host.incarnation) {
@@ -528,6 +352,17 @@ impl World {
         Some((Checker::Liveness, "no events are left".into()))
     }
 
+    /// See [`Event::runs_in`].
+    pub(crate) fn process_of(&self, event: &Event) -> Option<(usize, Option<u64>)> {
+        let member = match event {
+            Event::Request { op } => self.sessions.ops.get(op)?.member,
+            Event::V2Request { op } => self.v2.ops.get(op)?.member,
+            Event::WatchOpen { op } | Event::WatchSignal { op, .. } => self.sessions.watches.get(op)?.member,
+            _ => return event.runs_in(),
+        };
+        Some((member, None))
+    }
+
     fn park(&mut self, member: usize, event: Event) {
         if let Event::Arrive { envelope, .. } = &event
             && crate::engine::network::is_significant(&envelope.message)
@@ -542,7 +377,7 @@ impl World {
 
     /// Delivers the events that were held for a paused process, if it still runs.
     pub(crate) fn unpark(&mut self, member: usize) {
-        self.retention.on_resumed(member, self.now);
+        self.members[member].running_since = Some(self.now);
         for event in std::mem::take(&mut self.parked[member]) {
             self.after(0, event);
         }
@@ -577,7 +412,7 @@ impl World {
             }
             Event::Restart { member, incarnation } => {
                 if self.members[member].incarnation == incarnation {
-                    self.start(member);
+                    self.start(member, None);
                 }
             }
             Event::Operate => self.on_operate(),
@@ -613,23 +448,22 @@ impl World {
         }
     }
 
-    pub(crate) fn name(&self, member: MemberId) -> usize {
-        usize::try_from(member.0 - 1).expect("small")
+    /// Starts the member after `delay`, unless another of its processes has ended by then.
+    pub(crate) fn restart_after(&mut self, member: usize, delay: Nanos) {
+        self.after(delay, Event::Restart { member, incarnation: self.members[member].incarnation });
     }
 
-    /// Running processes of current members.
-    pub(crate) fn alive(&self) -> impl Iterator<Item = usize> + '_ {
-        (0..self.members.len())
-            .filter(|member| self.members[*member].process.is_some() && self.is_member(*member))
-    }
-
-    /// The running member that leads in the newest term.
-    pub(crate) fn leader(&self) -> Option<usize> {
-        let term = |member: &usize| self.members[*member].process.as_ref().map(|run| run.log.status().term);
-        self.alive().filter(|member| self.members[*member].leads()).max_by_key(term)
-    }
-
-    pub(crate) fn run_min_end(&self) -> Nanos {
-        RUN_MIN
+    /// Sends a request of the simulator itself to a running member. Without `op`, the response is ignored.
+    pub(crate) fn submit(
+        &mut self,
+        member: usize,
+        op: Option<OpId>,
+        deadline: Option<Monotonic>,
+        body: Body,
+    ) {
+        let Some(process) = self.members[member].process.as_mut() else { return };
+        let local_id = process.open_ticket(op, None, self.checks.committed());
+        let request = Request { local_id, deadline, require_leader: false, body };
+        self.send_to_log_half(member, LogInput::Client(request));
     }
 }

@@ -3,15 +3,16 @@
 //! messages and syncs. Only one aim is active at a time; all other faults continue.
 
 use crate::engine::clock::{MILLISECOND, Nanos};
-use crate::engine::network::{Disturbance, links};
+use crate::engine::event::{AimStep, Event, Phase};
+use crate::engine::network::links;
 use crate::engine::randomness::{Purpose, Rng};
-use crate::engine::world::{Event, Phase, World};
-use crate::faults::schedule::{Change, Fault, FaultClass, ScheduledFault};
+use crate::engine::world::World;
+use crate::faults::schedule::{Aim, Change, Fault, FaultClass, ScheduledFault};
+use crate::member::members::index_of;
 use crate::recording::words::names;
 use quorate_core::consensus::{Envelope, ForwardMessage, LeaseMessage, Message, RaftMessage, ReadMessage};
 use quorate_core::member::Body;
 use quorate_core::types::{ReadId, WriteNumber};
-use serde::{Deserialize, Serialize};
 
 /// How many of a thousand runs have aims.
 const AIMING_PERMILLE: u64 = 600;
@@ -24,56 +25,6 @@ const RETRY_PAUSE: Nanos = 300 * MILLISECOND;
 const MOMENT: Nanos = 20 * MILLISECOND;
 /// The maximum number of messages that an aim keeps.
 const KEPT_MAX: usize = 256;
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Aim {
-    /// Two leaders in a row are each cut off and asked to remove a member. With four voters, the quorums of
-    /// the two results do not overlap. `removes_itself`: the first leader is asked to remove itself.
-    RivalChanges { removes_itself: bool },
-    /// A member votes again while the sync of its first vote stalls, and dies before the second is durable.
-    TwoVotes,
-    /// A leader loses its uncommitted entries, leads again, and gets the acknowledgements of its earlier
-    /// term.
-    LateAcks,
-    /// Copies of forwarded requests arrive seconds later.
-    LateForwards,
-    /// A follower restarts twice, and gets the replies to its earlier process when it uses their numbers
-    /// again.
-    OldReplies,
-    /// A leader begins a round of reads and is replaced without knowing it. It gets another read, and then
-    /// the responses to the round.
-    DeposedRead,
-}
-
-impl Aim {
-    pub const fn class(self) -> FaultClass {
-        match self {
-            Self::RivalChanges { .. } => FaultClass::RivalChanges,
-            Self::TwoVotes => FaultClass::TwoVotes,
-            Self::LateAcks => FaultClass::LateAcks,
-            Self::LateForwards => FaultClass::LateForwards,
-            Self::OldReplies => FaultClass::OldReplies,
-            Self::DeposedRead => FaultClass::DeposedRead,
-        }
-    }
-}
-
-/// A step of a script that happens at a planned time.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum AimStep {
-    Begin,
-    /// The leader and its companions are cut off from the other members.
-    Isolate,
-    /// The leader is connected again, but not its companions.
-    Reconnect,
-    /// The old leader gets its leadership back.
-    Transfer,
-    /// The connections of the leader break, so the others elect a new one at once.
-    Depose,
-    Read,
-    KillFollower,
-    End,
-}
 
 /// The active aim.
 #[derive(Debug)]
@@ -141,7 +92,7 @@ impl World {
             }
             AimStep::Reconnect => self.isolate(item, &companions),
             AimStep::Transfer => {
-                if let Some(current) = self.leader() {
+                if let Some(current) = self.members.leader() {
                     self.send_internal_request(current, Body::Transfer(self.members[leader].id));
                 }
             }
@@ -163,9 +114,9 @@ impl World {
     /// Returns false if the cluster is not in the starting position.
     fn begin_aim(&mut self, item: usize) -> bool {
         let Fault::Aim(aim) = self.schedule.faults[item].fault else { unreachable!("only for aims") };
-        let Some(leader) = self.leader().filter(|_| self.aiming.is_none()) else { return false };
+        let Some(leader) = self.members.leader().filter(|_| self.aiming.is_none()) else { return false };
         let follows = |voter: &usize| *voter != leader && self.members[*voter].process.is_some();
-        let mut followers: Vec<usize> = self.voters().into_iter().filter(follows).collect();
+        let mut followers: Vec<usize> = self.members.voters().into_iter().filter(follows).collect();
         let may_begin = match aim {
             Aim::RivalChanges { .. } => followers.len() >= 3 && self.may_remove_voter(),
             _ => followers.len() >= 2,
@@ -187,7 +138,7 @@ impl World {
             }
             // Leaves a bare majority, so that every candidate needs the vote of the first follower.
             Aim::TwoVotes => {
-                for member in followers.iter().skip(self.voters().len() / 2 + 1).chain([&leader]) {
+                for member in followers.iter().skip(self.members.voters().len() / 2 + 1).chain([&leader]) {
                     self.kill(*member, Some(AIM_TIMEOUTS / 2 * timeout));
                 }
             }
@@ -206,15 +157,8 @@ impl World {
         for (delay, step) in steps {
             self.after(delay, Event::Aim { item, step });
         }
-        self.aiming = Some(Aiming {
-            item,
-            aim,
-            leader,
-            followers,
-            is_replaced: false,
-            stalled: None,
-            kept: Vec::new(),
-        });
+        let kept = Vec::new();
+        self.aiming = Some(Aiming { item, aim, leader, followers, is_replaced: false, stalled: None, kept });
         true
     }
 
@@ -314,12 +258,12 @@ impl World {
         let links = links(self.members.len(), |a, b| side.contains(&a) != side.contains(&b));
         self.fault_counters.fired(class);
         self.network.remove_disturbance(id);
-        self.network.disturb(Disturbance { id, class, links, permille: 1_000, delay: 0 });
+        self.network.cut_links(id, class, links);
     }
 
     fn deliver_late(&mut self, envelopes: Vec<Envelope>) {
         for envelope in envelopes {
-            let to = self.name(envelope.to);
+            let to = index_of(envelope.to);
             self.after(0, Event::Arrive { to, envelope, number: 0, copy: true, late: false });
         }
     }

@@ -1,11 +1,11 @@
 //! Injects the faults of a schedule, and ends them.
 
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
+use crate::engine::event::{AimStep, Event, Phase};
 use crate::engine::network::{Disturbance, Links, MEMBERS_MAX, link, links};
-use crate::engine::world::{Event, World};
-use crate::faults::aims::AimStep;
+use crate::engine::world::World;
 use crate::faults::schedule::{Fault, FaultClass};
-use crate::member::host::Half;
+use crate::member::host::{Half, HostFaults};
 use crate::member::store::JournalRot;
 use quorate_checker::history::Record;
 use quorate_core::member::Body;
@@ -131,7 +131,7 @@ impl World {
         match *fault {
             Fault::Kill { member, down_ms, at_write: true } => {
                 if self.members[member].process.is_some() {
-                    self.members[member].kill_at_write = Some(down_ms * MILLISECOND);
+                    self.members[member].faults.kill_at_write = Some(down_ms * MILLISECOND);
                 }
             }
             Fault::Kill { member, down_ms, at_write: false } => {
@@ -165,11 +165,11 @@ impl World {
                 self.after(ms * MILLISECOND, Event::FaultEnd { item });
             }
             Fault::SlowCpu { member, turn_us, ms } => {
-                self.members[member].turn_delays.push((item, turn_us * 1_000));
+                self.members[member].faults.turn_delays.push((item, turn_us * 1_000));
                 self.after(ms * MILLISECOND, Event::FaultEnd { item });
             }
             Fault::Stutter { member, gap_us, ms } => {
-                self.members[member].stutter = Some(gap_us * 1_000);
+                self.members[member].faults.stutter = Some(gap_us * 1_000);
                 self.after(ms * MILLISECOND, Event::FaultEnd { item });
             }
             Fault::KillTogether { side, within_ms, down_ms } => {
@@ -196,14 +196,14 @@ impl World {
         let class = fault.class();
         match *fault {
             Fault::SlowDisk { member, sync_ms, ms } => {
-                self.members[member].slow.push((item, sync_ms * MILLISECOND));
+                self.members[member].faults.slow.push((item, sync_ms * MILLISECOND));
                 self.after(ms * MILLISECOND, Event::FaultEnd { item });
             }
             Fault::FsyncError { member, down_ms } => {
-                self.members[member].fail_next_sync = Some(down_ms * MILLISECOND)
+                self.members[member].faults.fail_next_sync = Some(down_ms * MILLISECOND)
             }
             Fault::DiskFull { member, ms } => {
-                self.members[member].full += 1;
+                self.members[member].faults.full += 1;
                 self.after(ms * MILLISECOND, Event::FaultEnd { item });
             }
             Fault::BitRot { member, down_ms } => {
@@ -212,7 +212,7 @@ impl World {
             }
             Fault::LogRot { member } => self.rot_log(member),
             Fault::ReadError { member, reads } => drop(self.members[member].store.fail_read(reads + 1)),
-            Fault::ApplyReadError { member } => self.members[member].fail_next_apply = true,
+            Fault::ApplyReadError { member } => self.members[member].faults.fail_next_apply = true,
             Fault::RowRot { member } => {
                 let host = &mut self.members[member];
                 let row = host.store.rot_row(&mut host.store_rng);
@@ -228,7 +228,7 @@ impl World {
                 self.kill(member, Some(down_ms * MILLISECOND));
             }
             Fault::LoseSync { member, down_ms, at_release: true } => {
-                self.members[member].lose_sync_at_release = Some(down_ms * MILLISECOND)
+                self.members[member].faults.lose_sync_at_release = Some(down_ms * MILLISECOND)
             }
             Fault::LoseSync { member, down_ms, at_release: false } => {
                 self.lose_newest_sync(member, down_ms * MILLISECOND)
@@ -240,7 +240,7 @@ impl World {
             }
             Fault::Shortage { member, down_ms, ms } => {
                 self.kill(member, Some(down_ms * MILLISECOND));
-                self.members[member].short += 1;
+                self.members[member].faults.short += 1;
                 self.after((down_ms + ms) * MILLISECOND, Event::FaultEnd { item });
             }
             Fault::Mislay { member, directory, down_ms } => {
@@ -297,18 +297,13 @@ impl World {
             }
             _ => links_of(fault, self.members.len()),
         };
-        self.network.disturb(Disturbance {
-            id,
-            class: fault.class(),
-            links,
-            permille,
-            delay: delay_ms * MILLISECOND,
-        });
+        let (class, delay) = (fault.class(), delay_ms * MILLISECOND);
+        self.network.disturb(Disturbance { id, class, links, permille, delay });
     }
 
     /// The links that a fault cuts between current members, numbered in order.
     fn links_among(&self, fault: &Fault) -> Links {
-        let members = self.current();
+        let members = self.members.current();
         let cut = links_of(fault, members.len());
         let pairs = members
             .iter()
@@ -320,16 +315,16 @@ impl World {
     }
 
     pub(crate) fn on_fault_end(&mut self, item: usize) {
-        if self.phase != crate::engine::world::Phase::Chaos {
+        if self.phase != Phase::Chaos {
             // [`Self::heal`] has already ended the fault.
             return;
         }
         let fault = self.schedule.faults[item].fault.clone();
         match fault {
             Fault::Pause { member, .. } => self.resume(member),
-            Fault::SlowDisk { member, .. } => self.members[member].slow.retain(|slow| slow.0 != item),
-            Fault::DiskFull { member, .. } => self.members[member].full -= 1,
-            Fault::Shortage { member, .. } => self.members[member].short -= 1,
+            Fault::SlowDisk { member, .. } => self.members[member].faults.slow.retain(|slow| slow.0 != item),
+            Fault::DiskFull { member, .. } => self.members[member].faults.full -= 1,
+            Fault::Shortage { member, .. } => self.members[member].faults.short -= 1,
             Fault::ClockDrift { member, .. } => {
                 self.members[member].clock.set_drift(self.now, 0);
                 self.replan_wake(member);
@@ -340,10 +335,10 @@ impl World {
                     self.replan_wake(member);
                 }
             }
-            Fault::Stutter { member, .. } => self.members[member].stutter = None,
+            Fault::Stutter { member, .. } => self.members[member].faults.stutter = None,
             Fault::ClockStrobe { member, .. } => self.end_strobe(member),
             Fault::SlowCpu { member, .. } => {
-                self.members[member].turn_delays.retain(|turn_delay| turn_delay.0 != item)
+                self.members[member].faults.turn_delays.retain(|turn_delay| turn_delay.0 != item)
             }
             Fault::OldCopy { member, down_ms } => self.start_on_old_copy(item, member, down_ms * MILLISECOND),
             Fault::LoseStates { spared, down_ms, .. } => {
@@ -365,7 +360,7 @@ impl World {
             return;
         }
         self.storm.0 -= 1;
-        if self.members.iter().any(|host| !host.slow.is_empty()) {
+        if self.members.iter().any(|host| !host.faults.slow.is_empty()) {
             self.fault_counters.fired(FaultClass::SlowStorm);
         }
         self.storm_victims += 1;
@@ -418,15 +413,7 @@ impl World {
             if let Some(process) = host.process.as_mut() {
                 process.appends_left = None;
             }
-            host.slow.clear();
-            host.turn_delays.clear();
-            host.stutter = None;
-            host.full = 0;
-            host.short = 0;
-            host.fail_next_sync = None;
-            host.fail_next_apply = false;
-            host.kill_at_write = None;
-            host.lose_sync_at_release = None;
+            host.faults = HostFaults::default();
             host.store.fail_read(0);
             host.clock.set_drift(now, 0);
             self.end_strobe(member);
@@ -441,9 +428,8 @@ impl World {
                 self.kill(member, None);
             }
             self.replan_wake(member);
-            if self.members[member].process.is_none() && self.is_member(member) {
-                let incarnation = self.members[member].incarnation;
-                self.after(MILLISECOND, Event::Restart { member, incarnation });
+            if self.members[member].process.is_none() && self.members.is_member(member) {
+                self.restart_after(member, MILLISECOND);
             }
         }
     }

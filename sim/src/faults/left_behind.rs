@@ -5,8 +5,9 @@
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
+use crate::engine::event::Event;
 use crate::engine::randomness::Rng;
-use crate::engine::world::{Event, World};
+use crate::engine::world::World;
 use crate::faults::schedule::FaultClass;
 use crate::member::connections::Connections;
 use quorate_core::cluster::feature_level::FeatureLevel;
@@ -96,7 +97,7 @@ impl World {
     /// A process has started on the old copy. Every member of the new cluster must reject it.
     pub(crate) fn on_intrusion(&mut self) {
         let Some(copy) = self.continued.as_mut().and_then(|continued| continued.copy.take()) else { return };
-        for member in self.alive().collect::<Vec<_>>() {
+        for member in self.members.alive().collect::<Vec<_>>() {
             match self.check_hello(member, &copy) {
                 Ok(()) => self.checks.report(Checker::Membership, || {
                     format!("member {member} accepts a process with the data from before the recovery")
@@ -113,7 +114,7 @@ impl World {
 
     /// A member that was left behind and still runs, although it can reach a member of the new cluster.
     pub(crate) fn running_left_behind(&self) -> Option<String> {
-        let reaches = |member: usize| self.alive().any(|other| self.knows_address(member, other));
+        let reaches = |member: usize| self.members.alive().any(|other| self.knows_address(member, other));
         let is_left = |member: &usize| self.members[*member].left_behind;
         let runs = |member: &usize| self.members[*member].process.is_some();
         let member = (0..self.members.len()).filter(is_left).filter(runs).find(|member| reaches(*member))?;

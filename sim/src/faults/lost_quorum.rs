@@ -25,13 +25,13 @@ use crate::engine::network::MEMBERS_MAX;
 use crate::engine::parameters::Parameters;
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::trace::SharedTraceLog;
-use crate::engine::world::{Event, World};
-use crate::faults::aims::Aim;
+use crate::engine::world::World;
 use crate::faults::left_behind::Continued;
 use crate::faults::operator;
-use crate::faults::schedule::{Change, Fault, FaultClass, Schedule, ScheduledFault};
+use crate::faults::schedule::{Aim, Change, Fault, FaultClass, Schedule, ScheduledFault};
 use crate::member::connections::Connections;
 use crate::member::host::Member;
+use crate::member::members::{index_of, peer_urls};
 use crate::recording::words::names;
 use quorate_checker::history::{OpId, Record};
 use quorate_core::cluster::feature_level::FeatureLevel;
@@ -118,7 +118,7 @@ impl World {
     pub(crate) fn copy_remains(&mut self, at: Nanos) -> Option<Box<Remains>> {
         let is_unsynced =
             |member| self.checks.log_end(member).index > LogIndex(0) && !self.checks.has_durable_log(member);
-        if self.current().into_iter().any(is_unsynced) {
+        if self.members.current().into_iter().any(is_unsynced) {
             self.fault_counters.reached(Situation::LossBeforeFirstWrite);
         }
         let seed = self.schedule.seed;
@@ -152,13 +152,17 @@ impl World {
     /// chooses two voters such that one has the longer log and the other has the newer last term. A voter
     /// that has its own removal in its log is spared alone.
     fn draw_spared(&self, rng: &mut Rng) -> Vec<usize> {
-        let most = self.voters().len() / 2;
+        let most = self.members.voters().len() / 2;
         let end = |member: usize| self.checks.log_end(member);
         // A power cut may leave nothing of a log whose first write is not durable yet.
         let has_log = |member: usize| self.checks.has_durable_log(member) && end(member).index > LogIndex(0);
         let is_intact = |member: &usize| self.members[*member].is_intact() && has_log(*member);
-        let (mut voters, learners): (Vec<usize>, Vec<usize>) =
-            self.current().into_iter().filter(is_intact).partition(|member| self.voters().contains(member));
+        let (mut voters, learners): (Vec<usize>, Vec<usize>) = self
+            .members
+            .current()
+            .into_iter()
+            .filter(is_intact)
+            .partition(|member| self.members.voters().contains(member));
         for at in 0..voters.len() {
             let other = at + rng.below((voters.len() - at) as u64) as usize;
             voters.swap(at, other);
@@ -242,7 +246,7 @@ impl World {
     /// `quorate recover --yes` on the data of the survivor. If it is interrupted, the operator repeats it.
     fn leave_others(&mut self, member: usize, mut found: Found, rng: &mut Rng) -> Option<Found> {
         // The operator gives the address if the member has moved, or if an error asks for it.
-        let address = operator::peer_urls(self.members[member].id, self.members[member].moves);
+        let address = peer_urls(self.members[member].id, self.members[member].moves);
         let logged = newest_urls(&found.log, found.state.configuration());
         let mut gives_address = logged.is_some_and(|logged| *logged != address);
         loop {
@@ -291,7 +295,7 @@ impl Remains {
         while world.members.len() < self.members {
             world.add_host();
         }
-        for host in &mut world.members {
+        for host in world.members.iter_mut() {
             (host.lost, host.has_run) = (true, true);
         }
         let spared: Vec<usize> = self.spared.iter().map(|(member, _)| *member).collect();
@@ -321,9 +325,12 @@ impl Remains {
             world.checks.report(Checker::DurableLogSurvives, || text);
         }
         let chosen = found.swap_remove(position);
-        let survivor = world.name(chosen.survivor.member);
-        for left in found.iter().map(|found| world.name(found.survivor.member)).collect::<Vec<_>>() {
-            world.leave_behind(left, &mut rng);
+        let survivor = index_of(chosen.survivor.member);
+        // A survivor that does not continue returns later with its old data and flags.
+        for left in found.iter().map(|found| index_of(found.survivor.member)) {
+            world.checks.ignore(left);
+            world.members[left].left_behind = true;
+            world.restart_after(left, rng.between(3 * SECOND, 14 * SECOND));
         }
         let (host, now) = (&world.members[survivor], world.members[survivor].clock.now(self.at).monotonic);
         let copy = Connections::new(host.id, COPY, &chosen.log, host.moves, world.parameters.election, now);
@@ -345,7 +352,8 @@ impl Remains {
             world.fault_counters.reached(Situation::SurvivorLostEntries);
         }
         world.checks.continue_from(self.facts, survivor, end.index);
-        world.continue_operator(members, end.index, OPS_START);
+        world.members.configuration = members;
+        world.operator = operator::Operator::new(end.index, OPS_START);
         world.sessions.continue_from(self.proposed, self.calls, OPS_START);
         for client in &world.clients {
             client.port.continue_from(OPS_START, self.newest.0);
@@ -438,15 +446,4 @@ fn check_choice(facts: &Facts, found: &[Found], position: usize) -> Result<(), S
             end(other)
         ))
     })
-}
-
-impl World {
-    /// A survivor that does not continue returns later with its old data and flags.
-    fn leave_behind(&mut self, member: usize, rng: &mut Rng) {
-        self.checks.ignore(member);
-        let host = &mut self.members[member];
-        host.left_behind = true;
-        let incarnation = host.incarnation;
-        self.after(rng.between(3 * SECOND, 14 * SECOND), Event::Restart { member, incarnation });
-    }
 }

@@ -3,8 +3,9 @@
 
 use crate::checks::situations::Situation;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
+use crate::engine::event::Event;
 use crate::engine::randomness::{Purpose, Rng};
-use crate::engine::world::{Event, World};
+use crate::engine::world::World;
 use crate::faults::schedule::{Directory, Fault, FaultClass, ScheduledFault};
 
 /// Until this time, the fault is tried again if the spared member could still be elected.

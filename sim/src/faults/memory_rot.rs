@@ -6,8 +6,9 @@
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos};
-use crate::engine::randomness::Rng;
-use crate::engine::world::{Event, Phase, World};
+use crate::engine::event::{Event, Phase};
+use crate::engine::randomness::{Purpose, Rng};
+use crate::engine::world::World;
 use crate::faults::schedule::{Fault, FaultClass};
 use quorate_core::command::Range;
 use quorate_core::machine::MemoryRot;
@@ -59,15 +60,10 @@ impl World {
     }
 
     fn put_for_rot(&mut self, item: usize) {
-        let alive: Vec<usize> = self.alive().collect();
+        let alive: Vec<usize> = self.members.alive().collect();
         if !alive.is_empty() {
-            let member = *Rng::new(
-                self.schedule.seed,
-                crate::engine::randomness::Purpose::Store,
-                1 << 32 ^ item as u64,
-            )
-            .pick(&alive);
-            self.put_as_world(member, key(item));
+            let mut rng = Rng::new(self.schedule.seed, Purpose::Store, 1 << 32 ^ item as u64);
+            self.put_as_world(*rng.pick(&alive), key(item));
         }
     }
 
@@ -77,7 +73,9 @@ impl World {
         match event {
             DigestEvent::Unreadable(reason) => {
                 self.members[member].unreadable = true;
-                if self.note_failed_read(reason).is_none() && !self.is_rotten_index(member, reason) {
+                if self.fault_counters.note_failed_read(reason).is_none()
+                    && !self.is_rotten_index(member, reason)
+                {
                     self.checks.report(Checker::Digests, || {
                         format!("member {member} cannot read its state without a fault: {reason}")
                     });
@@ -125,8 +123,8 @@ impl World {
             return None;
         }
         let mut first = None;
-        for member in self.alive() {
-            let view = &self.members[member].process.as_ref().expect("alive").view;
+        for member in self.members.alive() {
+            let view = &self.members.process(member).view;
             let Ok(hash) = view.hash_kv(Revision(0)) else {
                 return Some(format!("member {member} has no valid state"));
             };

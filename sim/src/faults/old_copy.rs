@@ -4,8 +4,9 @@
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::Nanos;
+use crate::engine::event::Event;
 use crate::engine::randomness::{Purpose, Rng, bytes};
-use crate::engine::world::{Event, World};
+use crate::engine::world::World;
 use crate::faults::schedule::{Fault, FaultClass, ScheduledFault};
 use crate::member::connections::Connections;
 use crate::member::disk::SimDisk;
@@ -53,12 +54,12 @@ impl World {
         let host = &self.members[member];
         let Some(begun) = host.process.as_ref().map(|process| process.connections.begun()) else { return };
         let is_informed = |other: &usize| {
-            let process = self.members[*other].process.as_ref().expect("alive");
+            let process = self.members.process(*other);
             let confirmed = process.view.confirmed_logs().get(&host.id);
             let is_durable = process.log.status().durable >= process.view.applied().index;
             *other != member && is_durable && confirmed.is_some_and(|last| *last > begun)
         };
-        let informed: Vec<usize> = self.alive().filter(is_informed).collect();
+        let informed: Vec<usize> = self.members.alive().filter(is_informed).collect();
         let Some(disk) = self.members[member].log_at_start.clone().filter(|_| !informed.is_empty()) else {
             return;
         };

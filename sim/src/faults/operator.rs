@@ -8,17 +8,19 @@
 use crate::checks::invariants::Checker;
 use crate::checks::situations::Situation;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
-use crate::engine::network::{Disturbance, MEMBERS_MAX, links};
+use crate::engine::event::{Event, Phase};
+use crate::engine::network::{MEMBERS_MAX, links};
 use crate::engine::randomness::Rng;
-use crate::engine::world::{Event, Phase, World};
+use crate::engine::world::World;
 use crate::faults::schedule::{Change, Fault, FaultClass};
 use crate::member::host::Member;
 use crate::member::joining::initial_cluster;
+use crate::member::members::{index_of, peer_urls};
 use quorate_checker::history::OpId;
 use quorate_core::command::{Command, Member as Listed, MemberAttributes, Reply, RequestError, prepare};
 use quorate_core::consensus::{Configuration, MembershipChange};
 use quorate_core::kv::auth::Caller;
-use quorate_core::member::{Body, LogInput, MemberReply, Request};
+use quorate_core::member::{Body, MemberReply};
 use quorate_core::types::{LogIndex, MemberId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -48,11 +50,6 @@ pub(crate) const fn is_op(op: OpId) -> bool {
     op / 1_000_000 == OPERATOR_CLIENT
 }
 
-/// The peer URLs of a member after the given number of moves.
-pub(crate) fn peer_urls(member: MemberId, moves: u64) -> Vec<String> {
-    vec![format!("http://n{member}.{moves}")]
-}
-
 type ChangeOutcome = Result<Vec<Listed>, RequestError>;
 
 #[derive(Debug, Default)]
@@ -68,38 +65,16 @@ pub(crate) struct Operator {
     certain_from: Nanos,
     /// The committed log has been processed through this index.
     known: LogIndex,
-    pub(crate) members: Configuration,
+}
+
+impl Operator {
+    /// The operator knows the log through `known`, and has made `ops` requests.
+    pub(crate) fn new(known: LogIndex, ops: u64) -> Self {
+        Self { ops, known, ..Self::default() }
+    }
 }
 
 impl World {
-    pub(crate) fn begin_operator(&mut self, founding: Configuration) {
-        self.operator.members = founding;
-        self.operator.known = LogIndex(self.schedule.members as u64);
-    }
-
-    /// The operator of the lost cluster knows the members of the new one.
-    pub(crate) fn continue_operator(&mut self, members: Configuration, known: LogIndex, ops: u64) {
-        self.operator = Operator { ops, known, members, ..Operator::default() };
-    }
-
-    /// Whether the committed log lists it as a member.
-    pub(crate) fn is_member(&self, member: usize) -> bool {
-        self.operator.members.contains(self.members[member].id)
-    }
-
-    /// All members, running or not.
-    pub(crate) fn current(&self) -> Vec<usize> {
-        (0..self.members.len()).filter(|member| self.is_member(*member)).collect()
-    }
-
-    /// All voting members.
-    pub(crate) fn voters(&self) -> Vec<usize> {
-        self.current()
-            .into_iter()
-            .filter(|member| self.operator.members.is_voter(self.members[*member].id))
-            .collect()
-    }
-
     pub(crate) fn order(&mut self, change: Change) {
         self.operator.orders.push_back(change);
         self.after(0, Event::Operate);
@@ -132,8 +107,8 @@ impl World {
     fn concurrent_removal(&mut self, change: &MembershipChange) -> Option<MembershipChange> {
         let MembershipChange::Remove(removed) = change else { return None };
         let others: Vec<usize> =
-            self.voters().into_iter().filter(|member| self.members[*member].id != *removed).collect();
-        let also = others.len() > 2 && !self.members[self.name(*removed)].lost && self.rng.permille(500);
+            self.members.voters().into_iter().filter(|member| self.members[*member].id != *removed).collect();
+        let also = others.len() > 2 && !self.members[index_of(*removed)].lost && self.rng.permille(500);
         also.then(|| MembershipChange::Remove(self.members[*self.rng.pick(&others)].id))
     }
 
@@ -141,7 +116,7 @@ impl World {
     /// while. If the leader wrongly counted both removals as done, these two would be a majority of the three
     /// remaining voters, while the other side still has a majority of the original five.
     fn isolate_leader(&mut self, removed: [MemberId; 2]) -> Option<usize> {
-        let voters = self.voters();
+        let voters = self.members.voters();
         let staying: Vec<usize> =
             voters.iter().copied().filter(|member| !removed.contains(&self.members[*member].id)).collect();
         let leader = staying.iter().copied().find(|member| self.members[*member].leads())?;
@@ -149,13 +124,7 @@ impl World {
         let is_near = |member: usize| [leader, other].contains(&member);
         let links = links(self.members.len(), |a, b| is_near(a) != is_near(b));
         self.fault_counters.fired(FaultClass::Symmetric);
-        self.network.disturb(Disturbance {
-            id: OPERATOR_CUT,
-            class: FaultClass::Symmetric,
-            links,
-            permille: 1_000,
-            delay: 0,
-        });
+        self.network.cut_links(OPERATOR_CUT, FaultClass::Symmetric, links);
         self.after(OPERATOR_CUT_TIMEOUTS * self.parameters.election, Event::Rejoin);
         Some(leader)
     }
@@ -175,29 +144,18 @@ impl World {
         self.operator.ops += 1;
         let op = OPERATOR_CLIENT * 1_000_000 + self.operator.ops;
         self.trace.log(self.now, || format!("the operator asks member {member}, operation {op}: {change}"));
-        let committed = self.checks.committed();
-        let process = self.members[member].process.as_mut().expect("alive");
-        let local_id = process.open_ticket(Some(op), None, committed);
-        self.send_to_log_half(
-            member,
-            LogInput::Client(Request {
-                local_id,
-                deadline: None,
-                require_leader: false,
-                body: Body::Reconfigure(change),
-            }),
-        );
+        self.submit(member, Some(op), None, Body::Reconfigure(change));
         op
     }
 
     fn pick_alive(&mut self) -> Option<usize> {
-        let alive: Vec<usize> = self.alive().collect();
+        let alive: Vec<usize> = self.members.alive().collect();
         (!alive.is_empty()).then(|| *self.rng.pick(&alive))
     }
 
     /// The membership changes for an order; none if it is impossible at the moment.
     fn plan(&mut self, order: &Change) -> Vec<MembershipChange> {
-        let voters = self.voters();
+        let voters = self.members.voters();
         let pick = |number: u64| voters[number as usize % voters.len()];
         match *order {
             Change::Grow { learner } => {
@@ -229,10 +187,10 @@ impl World {
                 }
                 // The change cannot be committed before a new voter runs, so the operator starts the new
                 // voters at once, with all old and new members in their flags.
-                let all = self.operator.members.peer_urls.clone().into_iter().chain(added.clone());
+                let all = self.members.configuration.peer_urls.clone().into_iter().chain(added.clone());
                 let flags = initial_cluster(all);
                 for member in added.keys() {
-                    let member = self.name(*member);
+                    let member = index_of(*member);
                     self.members[member].initial_cluster = Some(flags.clone());
                     self.start_soon(member);
                 }
@@ -258,11 +216,12 @@ impl World {
     fn is_settled(&self) -> bool {
         let agrees = |member: usize| {
             let process = self.members[member].process.as_ref();
-            process.is_some_and(|process| *process.log.consensus().configuration() == self.operator.members)
+            process
+                .is_some_and(|process| *process.log.consensus().configuration() == self.members.configuration)
         };
         self.now >= self.operator.certain_from
-            && !self.operator.members.is_joint()
-            && self.current().into_iter().all(agrees)
+            && !self.members.configuration.is_joint()
+            && self.members.current().into_iter().all(agrees)
     }
 
     /// Adds the given number of hosts, or none if the run would have too many members.
@@ -284,9 +243,8 @@ impl World {
     }
 
     fn start_soon(&mut self, member: usize) {
-        let host = &mut self.members[member];
-        let (delay, incarnation) = (host.rng.long_tail(20 * MILLISECOND, 3 * SECOND), host.incarnation);
-        self.after(delay, Event::Restart { member, incarnation });
+        let delay = self.members[member].rng.long_tail(20 * MILLISECOND, 3 * SECOND);
+        self.restart_after(member, delay);
     }
 
     pub(crate) fn on_reconfigured(&mut self, op: OpId, answer: Result<MemberReply, RequestError>) {
@@ -335,13 +293,14 @@ impl World {
             let Some(configuration) = self.checks.configuration_at(self.operator.known).cloned() else {
                 continue;
             };
-            let before = std::mem::replace(&mut self.operator.members, configuration);
+            let before = std::mem::replace(&mut self.members.configuration, configuration);
             self.note_change(&before);
             self.check_promotions(&before);
             for member in 0..self.members.len() {
+                let listed = self.members.configuration.peer_urls.get(&self.members[member].id).cloned();
                 let host = &mut self.members[member];
                 let incarnation = host.incarnation;
-                match self.operator.members.peer_urls.get(&host.id) {
+                match &listed {
                     Some(urls) if !host.has_run => {
                         // The member starts at the address that the list has now.
                         host.moves += u64::from(*urls != peer_urls(host.id, host.moves));
@@ -363,8 +322,8 @@ impl World {
     /// A learner may become a voter only once it has most of the log, so that commits need not wait for it.
     fn check_promotions(&mut self, before: &Configuration) {
         let entry = self.operator.known;
-        for learner in before.learners.intersection(&self.operator.members.voters) {
-            let member = self.name(*learner);
+        for learner in before.learners.intersection(&self.members.configuration.voters) {
+            let member = index_of(*learner);
             let has = self.checks.durable_committed(member);
             if has.0 * 10 < entry.previous().0 * PROMOTION_TENTHS {
                 self.checks.report(Checker::Promotion, || {
@@ -378,7 +337,7 @@ impl World {
 
     fn note_change(&mut self, before: &Configuration) {
         let (now, removed) =
-            (&self.operator.members, |member: &Member| !self.operator.members.contains(member.id));
+            (&self.members.configuration, |member: &Member| !self.members.configuration.contains(member.id));
         let class = if now.is_joint() {
             FaultClass::Swap
         } else if now.members() == before.members() && now.peer_urls != before.peer_urls {
@@ -388,7 +347,10 @@ impl World {
         } else {
             FaultClass::Reconfigure
         };
-        let is_cut = self.alive().any(|a| self.alive().any(|b| a != b && self.network.cut(a, b).is_some()));
+        let is_cut = self
+            .members
+            .alive()
+            .any(|a| self.members.alive().any(|b| a != b && self.network.cut(a, b).is_some()));
         if class != FaultClass::Reconfigure || is_cut {
             self.fault_counters.mattered(class);
         }
@@ -408,7 +370,7 @@ impl World {
     /// As in production, a process connects to the members that it knows, even if it has nothing to send. So
     /// it learns that it was removed or left behind.
     pub(crate) fn on_removal_check(&mut self, member: usize) {
-        if self.is_member(member) {
+        if self.members.is_member(member) {
             return;
         }
         if let Some(rejection) = self.dismissal(member) {
@@ -418,7 +380,8 @@ impl World {
             return self.reject(member, &rejection);
         }
         // All members that the process knows have moved or left, so the operator must stop it.
-        if self.phase != Phase::Chaos && !self.alive().any(|other| self.knows_address(member, other)) {
+        if self.phase != Phase::Chaos && !self.members.alive().any(|other| self.knows_address(member, other))
+        {
             self.fault_counters.reached(Situation::RemovedMemberKnowsNobody);
             return self.on_removed(member);
         }
@@ -430,11 +393,12 @@ impl World {
     /// them. This needs three voters: while one of two voters moves, the other has no quorum, and leases
     /// would expire late.
     pub(crate) fn move_without_announcement(&mut self) {
-        let followers: Vec<usize> = self.alive().filter(|member| !self.members[*member].leads()).collect();
+        let followers: Vec<usize> =
+            self.members.alive().filter(|member| !self.members[*member].leads()).collect();
         if self.schedule.reconfigures()
             && !followers.is_empty()
             && self.is_settled()
-            && self.voters().len() >= 3
+            && self.members.voters().len() >= 3
             && self.rng.permille(500)
         {
             let member = *self.rng.pick(&followers);
@@ -447,7 +411,7 @@ impl World {
     /// time.
     pub(crate) fn on_publish_name(&mut self, member: usize) {
         let (id, incarnation) = (self.members[member].id, self.members[member].incarnation);
-        let process = self.members[member].process.as_ref().expect("runs");
+        let process = self.members.process(member);
         if process.view.members().iter().any(|listed| listed.id == id && !listed.name.is_empty()) {
             return self.confirm_log(member);
         }
@@ -467,7 +431,7 @@ impl World {
     fn confirm_log(&mut self, member: usize) {
         let incarnation = self.members[member].incarnation;
         let now = self.members[member].clock.now(self.now).monotonic;
-        let process = self.members[member].process.as_mut().expect("runs");
+        let process = self.members.process_mut(member);
         let durable = process.log.status().durable;
         if let Some(command) = process.connections.confirm_log(&process.view, durable, now) {
             let prepared = prepare(Caller::Anonymous, &command);
@@ -478,7 +442,7 @@ impl World {
 
     /// A removed member stops itself. Sometimes its operator starts it again.
     pub(crate) fn on_removed(&mut self, member: usize) {
-        if self.is_member(member) {
+        if self.members.is_member(member) {
             return self.checks.report(Checker::Membership, || {
                 format!("member {member} stops because it was removed, but it is a member")
             });

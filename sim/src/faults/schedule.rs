@@ -14,7 +14,6 @@ use crate::clients::script::ScriptStep;
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::network::MEMBERS_MAX;
 use crate::engine::randomness::Redraw;
-use crate::faults::aims::Aim;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::{fmt, path::Path};
@@ -819,6 +818,39 @@ impl Schedule {
                 Err(format!("there is no member {member}: there are {most}, counted from 0"))
             }
             _ => Ok(()),
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Aim {
+    /// Two leaders in a row are each cut off and asked to remove a member. With four voters, the quorums of
+    /// the two results do not overlap. `removes_itself`: the first leader is asked to remove itself.
+    RivalChanges { removes_itself: bool },
+    /// A member votes again while the sync of its first vote stalls, and dies before the second is durable.
+    TwoVotes,
+    /// A leader loses its uncommitted entries, leads again, and gets the acknowledgements of its earlier
+    /// term.
+    LateAcks,
+    /// Copies of forwarded requests arrive seconds later.
+    LateForwards,
+    /// A follower restarts twice, and gets the replies to its earlier process when it uses their numbers
+    /// again.
+    OldReplies,
+    /// A leader begins a round of reads and is replaced without knowing it. It gets another read, and then
+    /// the responses to the round.
+    DeposedRead,
+}
+
+impl Aim {
+    pub const fn class(self) -> FaultClass {
+        match self {
+            Self::RivalChanges { .. } => FaultClass::RivalChanges,
+            Self::TwoVotes => FaultClass::TwoVotes,
+            Self::LateAcks => FaultClass::LateAcks,
+            Self::LateForwards => FaultClass::LateForwards,
+            Self::OldReplies => FaultClass::OldReplies,
+            Self::DeposedRead => FaultClass::DeposedRead,
         }
     }
 }

@@ -2,8 +2,9 @@
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos};
-use crate::engine::network::{Disturbance, link};
-use crate::engine::world::{Event, Phase, World};
+use crate::engine::event::{Event, Phase};
+use crate::engine::network::link;
+use crate::engine::world::World;
 use crate::faults::schedule::FaultClass;
 use crate::member::host::StoreTask;
 use bytes::Bytes;
@@ -81,13 +82,7 @@ impl World {
             let (item, time, _) = self.snapshot_faults.cuts.remove(0);
             self.fault_counters.mattered(FaultClass::SnapshotCut);
             let links = link(member, to) | link(to, member);
-            self.network.disturb(Disturbance {
-                id: item as u64,
-                class: FaultClass::SnapshotCut,
-                links,
-                permille: 1_000,
-                delay: 0,
-            });
+            self.network.cut_links(item as u64, FaultClass::SnapshotCut, links);
             self.after(time, Event::FaultEnd { item });
         }
         if self.snapshot_faults.senders.first_mut().is_some_and(|(_, spared)| due(spared)) {

@@ -4,8 +4,9 @@
 use crate::checks::invariants::Checker;
 use crate::checks::situations::Situation;
 use crate::engine::clock::Nanos;
-use crate::engine::world::{Phase, World};
-use crate::faults::operator::peer_urls;
+use crate::engine::event::Phase;
+use crate::engine::world::World;
+use crate::member::members::peer_urls;
 use quorate_core::cluster::admission::{
     Addresses, Admission, AdmissionError, Announced, Channel, OwnLog, PeerIdentity, Roster,
 };
@@ -116,7 +117,7 @@ impl World {
     }
 
     fn connections_mut(&mut self, member: usize) -> &mut Connections {
-        &mut self.members[member].process.as_mut().expect("only while it runs").connections
+        &mut self.members.process_mut(member).connections
     }
 
     /// Whether a message can get from one member to another: their processes are connected, or can connect
@@ -185,7 +186,7 @@ impl World {
 
     /// The members according to one member's state and log.
     pub(crate) fn roster(&self, member: usize) -> Roster {
-        let process = self.members[member].process.as_ref().expect("only while it runs");
+        let process = self.members.process(member);
         // In some runs, removed members must not learn of their removal before all faults are healed.
         let knows_removals = !self.parameters.hides_removals || self.phase != Phase::Chaos;
         let mut roster = Roster::new(&process.view, &process.connections.announced);

@@ -3,7 +3,8 @@
 use crate::checks::invariants::Checker;
 use crate::checks::repair::Repair;
 use crate::engine::clock::{MILLISECOND, Nanos};
-use crate::engine::world::{Event, Phase, World};
+use crate::engine::event::{Event, Phase};
+use crate::engine::world::World;
 use crate::faults::schedule::FaultClass;
 use crate::member::disk::DiskError;
 use crate::member::host::{Carries, DiskWrite};
@@ -33,21 +34,14 @@ impl World {
             WalOp::WriteAt { segment, offset, bytes } => Some((*segment, offset + bytes.len() as u64)),
             _ => None,
         });
-        let process = self.members[member].process.as_mut().expect("runs");
+        let process = self.members.process_mut(member);
         let proves = process.reported_at_flush;
         let holds = (process.log.status().term, process.log.consensus().last());
         let written = std::mem::replace(&mut process.written, holds);
         let release = ops.iter().any(|op| matches!(op, WalOp::Remove { .. } | WalOp::Recycle { .. }));
         let carries = Carries { hard_state: holds.0 != written.0, entries: holds.1 != written.1, release };
-        process.writes.push_back(DiskWrite {
-            number,
-            carries,
-            ops: ops.into(),
-            begun: self.now,
-            slowed: false,
-            end,
-            proves,
-        });
+        let (ops, begun) = (ops.into(), self.now);
+        process.writes.push_back(DiskWrite { number, carries, ops, begun, slowed: false, end, proves });
         self.pump_disk(member);
     }
 
@@ -65,7 +59,7 @@ impl World {
             if tiny && matches!(op, WalOp::Create { .. } | WalOp::Recycle { .. }) {
                 self.fault_counters.mattered(FaultClass::Tiny);
             }
-            host.disk.full = host.full > 0;
+            host.disk.full = host.faults.full > 0;
             match host.disk.apply(op) {
                 Ok(()) => drop(write.ops.pop_front()),
                 Err(DiskError::Full) => {
@@ -84,14 +78,14 @@ impl World {
             return self.fail_disk(member, 500 * MILLISECOND);
         }
         let mut time = host.disk_rng.long_tail(200_000, 6 * MILLISECOND) + self.measurement.sync_delay();
-        for (_, most) in &host.slow {
+        for (_, most) in &host.faults.slow {
             time += host.disk_rng.long_tail(*most / 4, *most);
             write.slowed = true;
         }
         time += std::mem::take(&mut host.stall);
         process.disk_busy = true;
         let incarnation = host.incarnation;
-        let death = host.kill_at_write.take().map(|down| (host.disk_rng.below(time), down));
+        let death = host.faults.kill_at_write.take().map(|down| (host.disk_rng.below(time), down));
         if let Some((at, down)) = death {
             self.fault_counters.mattered(FaultClass::Kill);
             self.after(at, Event::Die { member, incarnation, down });
@@ -105,7 +99,7 @@ impl World {
         let process = host.process.as_mut().expect("its disk works only while it runs");
         process.disk_busy = false;
         let write = process.writes.front_mut().expect("something was being written");
-        let failing = host.fail_next_sync.take();
+        let failing = host.faults.fail_next_sync.take();
         host.disk.failing_sync = failing.is_some();
         host.disk.full = false;
         let synced = write.ops.pop_front().map_or(Ok(()), |op| host.disk.apply(&op));
@@ -139,7 +133,9 @@ impl World {
             process.ends.extend(write.end.map(|end| (write.number, end)));
             self.checks.on_durable(member, write.number);
             self.send_to_log_half(member, LogInput::Wal(WalDone::Durable(write.number)));
-            if let Some(down) = self.members[member].lose_sync_at_release.take_if(|_| write.carries.release) {
+            if let Some(down) =
+                self.members[member].faults.lose_sync_at_release.take_if(|_| write.carries.release)
+            {
                 self.lose_newest_sync(member, down);
             }
         }
@@ -149,7 +145,7 @@ impl World {
     /// A failed disk ends the process, which restarts after `down`.
     fn fail_disk(&mut self, member: usize, down: Nanos) {
         self.trace.log(self.now, || format!("the disk of member {member} fails"));
-        let process = self.members[member].process.as_mut().expect("runs");
+        let process = self.members.process_mut(member);
         process.disk_busy = true;
         process.down = Some(down);
         self.send_to_log_half(member, LogInput::Wal(WalDone::Failed("the simulated disk failed".into())));

@@ -5,7 +5,6 @@ use crate::checks::effort::Turns;
 use crate::checks::repair::Repair;
 use crate::checks::situations::Situation;
 use crate::clients::chunks::Chunked;
-use crate::clients::compactions::Compacting;
 use crate::clients::convert::Route;
 use crate::engine::clock::{MemberClock, Nanos};
 use crate::engine::randomness::{Purpose, Rng};
@@ -13,10 +12,8 @@ use crate::faults::old_copy::OldCopy;
 use crate::faults::schedule::FaultClass;
 use crate::member::connections::Connections;
 use crate::member::disk::SimDisk;
-use crate::member::joining::InitialCluster;
-use crate::member::start::Mislaid;
 use crate::member::store::SimStore;
-use quorate_checker::history::OpId;
+use quorate_checker::history::{OpId, Outcome};
 use quorate_core::cluster::joining::Joining;
 use quorate_core::command::{Range, RangeReply};
 use quorate_core::consensus::{Entry, Role};
@@ -35,7 +32,7 @@ use quorate_core::types::{
     StreamId, Term, WatchId, WriteNumber,
 };
 use quorate_core::watch::Hub;
-use quorate_testkit::MemoryStore;
+use quorate_testkit::{BAD_CHECKSUM, MemoryStore, READ_ERROR};
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
@@ -63,8 +60,6 @@ pub struct Member {
     pub has_lost_store: bool,
     /// The state was lost, and the log does not reach back far enough: the member needs a snapshot.
     pub state_lost: bool,
-    /// The number of active faults that keep the process from opening its files.
-    pub short: u32,
     /// Directories that an operator has moved away, and a copy of the state at the last start.
     pub mislaid: Mislaid,
     pub earlier: Option<SimStore>,
@@ -80,13 +75,9 @@ pub struct Member {
     pub unreadable: bool,
     /// The number of active pauses.
     pub paused: u32,
-    /// Active faults that slow the disk: index of the fault, and the maximum delay of a sync.
-    pub slow: Vec<(usize, Nanos)>,
-    pub full: u32,
-    /// Active faults that slow the CPU: index of the fault, and the delay of every turn.
-    pub turn_delays: Vec<(usize, Nanos)>,
-    /// The maximum time between two effects of the log half.
-    pub stutter: Option<Nanos>,
+    /// Since when the member has run without interruption.
+    pub running_since: Option<Nanos>,
+    pub faults: HostFaults,
     /// Extra time for the next sync.
     pub stall: Nanos,
     /// The disk was replaced by an empty one. Members that know that this member ran reject it.
@@ -97,20 +88,34 @@ pub struct Member {
     pub joining: Option<Joining>,
     /// The members in the flags of a joining member. They stay the same until the operator changes them.
     pub initial_cluster: Option<InitialCluster>,
-    pub fail_next_sync: Option<Nanos>,
-    /// The next apply that reads the state store fails.
-    pub fail_next_apply: bool,
     /// The last fault that changed the wall clock.
     pub wall_fault: Option<FaultClass>,
-    /// The process will die during the next write and be down for this long.
-    pub kill_at_write: Option<Nanos>,
-    /// The store will lose its newest sync after the next removal of a segment, with this downtime.
-    pub lose_sync_at_release: Option<Nanos>,
     pub rng: Rng,
     pub disk_rng: Rng,
     pub store_rng: Rng,
     /// A durable sync mark in the log shows that the log was synced through this position.
     pub proven: (SegmentId, u64),
+}
+
+/// The faults of a host that healing ends.
+#[derive(Debug, Default)]
+pub struct HostFaults {
+    /// The number of active faults that keep the process from opening its files.
+    pub short: u32,
+    /// Active faults that slow the disk: index of the fault, and the maximum delay of a sync.
+    pub slow: Vec<(usize, Nanos)>,
+    pub full: u32,
+    /// Active faults that slow the CPU: index of the fault, and the delay of every turn.
+    pub turn_delays: Vec<(usize, Nanos)>,
+    /// The maximum time between two effects of the log half.
+    pub stutter: Option<Nanos>,
+    pub fail_next_sync: Option<Nanos>,
+    /// The next apply that reads the state store fails.
+    pub fail_next_apply: bool,
+    /// The process will die during the next write and be down for this long.
+    pub kill_at_write: Option<Nanos>,
+    /// The store will lose its newest sync after the next removal of a segment, with this downtime.
+    pub lose_sync_at_release: Option<Nanos>,
 }
 
 impl Member {
@@ -133,7 +138,6 @@ impl Member {
             moves: 0,
             has_lost_store: false,
             state_lost: false,
-            short: 0,
             mislaid: Mislaid::default(),
             earlier: None,
             log_at_start: None,
@@ -142,20 +146,14 @@ impl Member {
             diverged: false,
             unreadable: false,
             paused: 0,
-            slow: Vec::new(),
-            full: 0,
-            turn_delays: Vec::new(),
-            stutter: None,
+            running_since: None,
+            faults: HostFaults::default(),
             stall: 0,
             wiped: false,
             left_behind: false,
             joining: None,
             initial_cluster: None,
-            fail_next_sync: None,
-            fail_next_apply: false,
             wall_fault: None,
-            kill_at_write: None,
-            lose_sync_at_release: None,
             rng: Rng::new(seed, Purpose::Host, part),
             disk_rng: Rng::new(seed, Purpose::Disk, part),
             store_rng: Rng::new(seed, Purpose::Store, part),
@@ -173,7 +171,7 @@ impl Member {
     /// Extra time that every turn of either half takes.
     #[must_use]
     pub fn turn_delay(&self) -> Nanos {
-        self.turn_delays.iter().map(|(_, cost)| cost).sum()
+        self.faults.turn_delays.iter().map(|(_, cost)| cost).sum()
     }
 
     /// Replaces the disk by an empty one.
@@ -283,7 +281,7 @@ pub enum StoreTask {
 }
 
 /// A request that a member has not answered yet.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct PendingRequest {
     /// `None`: the simulator sent the request and ignores the response.
     pub op: Option<OpId>,
@@ -448,19 +446,7 @@ impl Process {
     ) -> LocalRequestId {
         self.next_ticket += 1;
         let local_id = LocalRequestId(self.next_ticket);
-        self.pending.insert(
-            local_id,
-            PendingRequest {
-                op,
-                route,
-                call: None,
-                committed,
-                exceeds_quota: false,
-                compacts: None,
-                rank: None,
-                cancelled: false,
-            },
-        );
+        self.pending.insert(local_id, PendingRequest { op, route, committed, ..PendingRequest::default() });
         local_id
     }
 
@@ -507,6 +493,14 @@ impl FaultCounters {
         *self.mattered.entry(class).or_default() += 1;
     }
 
+    /// The fault that explains a failed read with this reason, if any.
+    pub fn note_failed_read(&mut self, reason: &str) -> Option<FaultClass> {
+        let faults = [(READ_ERROR, FaultClass::ReadError), (BAD_CHECKSUM, FaultClass::RowRot)];
+        let (_, class) = faults.into_iter().find(|(text, _)| reason.contains(text))?;
+        self.mattered(class);
+        Some(class)
+    }
+
     pub fn reached(&mut self, situation: Situation) {
         self.situations.insert(situation);
     }
@@ -519,4 +513,28 @@ impl FaultCounters {
             }
         }
     }
+}
+
+/// Directories that an operator has moved out of a member's data directory by mistake.
+#[derive(Debug, Default)]
+pub struct Mislaid {
+    pub log: Option<SimDisk>,
+    pub state: Option<SimStore>,
+}
+
+impl Mislaid {
+    pub(crate) fn is_any(&self) -> bool {
+        self.log.is_some() || self.state.is_some()
+    }
+}
+
+/// The value of `--initial-cluster`: the name and the peer URLs of each member.
+pub(crate) type InitialCluster = BTreeMap<String, Vec<String>>;
+
+/// A compaction that is applied, and the response that waits for its end.
+#[derive(Debug)]
+pub struct Compacting {
+    pub op: OpId,
+    pub revision: Revision,
+    pub outcome: Outcome,
 }

@@ -3,26 +3,24 @@
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
-use crate::engine::world::{Event, World};
-use crate::faults::operator::peer_urls;
+use crate::engine::event::Event;
+use crate::engine::world::World;
+use crate::member::host::InitialCluster;
+use crate::member::members::peer_urls;
 use quorate_checker::history::OpId;
 use quorate_core::cluster::admission::Roster;
 use quorate_core::cluster::joining::{
     ASK_AGAIN_AFTER, CONFIRM_TIMEOUT, ClusterReply, JOIN_TIMEOUT, JoinError, Joining, Place,
 };
-use quorate_core::member::{Body, LogInput, MemberReply, Request};
+use quorate_core::member::{Body, MemberReply};
 use quorate_core::types::MemberId;
 use quorate_core::wal::Identity;
-use std::collections::BTreeMap;
 
 /// Client number of new members. Each operation id also has the numbers of the new member and of the member
 /// it asks.
 const JOINING_CLIENT: u64 = 4_000;
 /// The minimum pause before a process that could not join is restarted.
 const PAUSE: Nanos = 300 * MILLISECOND;
-
-/// The value of `--initial-cluster`: the name and the peer URLs of each member.
-pub(crate) type InitialCluster = BTreeMap<String, Vec<String>>;
 
 /// The simulated operator names each member after its id.
 pub(crate) fn initial_cluster(members: impl IntoIterator<Item = (MemberId, Vec<String>)>) -> InitialCluster {
@@ -54,7 +52,7 @@ impl World {
     /// The flags that an operator writes for a new member: all current members and the new one.
     fn listed_with(&self, member: usize) -> InitialCluster {
         let host = &self.members[member];
-        let listed = self.operator.members.peer_urls.clone();
+        let listed = self.members.configuration.peer_urls.clone();
         initial_cluster(listed.into_iter().chain([(host.id, peer_urls(host.id, host.moves))]))
     }
 
@@ -85,18 +83,9 @@ impl World {
         if roster.needs_no_quorum(has_leader) {
             return self.on_place_answer(member, of, Ok(self.describe(of, &roster)));
         }
-        let committed = self.checks.committed();
         let deadline = Some(self.members[of].clock.now(self.now).monotonic + CONFIRM_TIMEOUT);
-        let process = self.members[of].process.as_mut().expect("it answers");
-        let local_id = process.open_ticket(
-            Some(JOINING_CLIENT * 1_000_000 + (member * 1_000 + of) as u64),
-            None,
-            committed,
-        );
-        self.send_to_log_half(
-            of,
-            LogInput::Client(Request { local_id, deadline, require_leader: false, body: Body::Read }),
-        );
+        let op = JOINING_CLIENT * 1_000_000 + (member * 1_000 + of) as u64;
+        self.submit(of, Some(op), deadline, Body::Read);
     }
 
     #[expect(clippy::disallowed_types, reason = "only reads the response of a member")]
@@ -117,12 +106,12 @@ impl World {
     }
 
     fn describe(&self, member: usize, roster: &Roster) -> ClusterReply {
-        let process = self.members[member].process.as_ref().expect("only while it runs");
+        let process = self.members.process(member);
         ClusterReply::Members(roster.describe(process.connections.cluster()))
     }
 
     fn logged_roster(&self, member: usize) -> Roster {
-        let process = self.members[member].process.as_ref().expect("only while it runs");
+        let process = self.members.process(member);
         self.roster(member).as_logged(process.log.consensus().configuration())
     }
 
@@ -143,7 +132,7 @@ impl World {
             let text = || format!("member {member} joins as {:?}", place.identity);
             return self.checks.report(Checker::Membership, text);
         }
-        self.start_at(member, Some(place));
+        self.start(member, Some(place));
     }
 
     pub(crate) fn on_give_up_joining(&mut self, member: usize) {

@@ -1,15 +1,17 @@
 //! Sends messages between members and delivers them.
 
+use crate::engine::event::Event;
 use crate::engine::network::{digest, is_significant};
-use crate::engine::world::{Event, World};
+use crate::engine::world::World;
 use crate::faults::schedule::FaultClass;
+use crate::member::members::index_of;
 use quorate_core::consensus::{Envelope, Message, RaftMessage};
 use quorate_core::member::LogInput;
 use quorate_core::types::MemberId;
 
 impl World {
     pub(crate) fn on_arrive(&mut self, to: usize, envelope: Envelope, number: u64, copy: bool, late: bool) {
-        let from = self.name(envelope.from);
+        let from = index_of(envelope.from);
         let overtaken = self.network.arrive(from, to, envelope.message.is_bulk(), number);
         digest(&envelope, &mut |word| self.trace.hash.mix(word));
         if !self.connects(from, to) {
@@ -42,12 +44,12 @@ impl World {
     }
 
     pub(crate) fn send(&mut self, member: usize, mut envelope: Envelope) {
-        let reported = self.members[member].process.as_ref().expect("runs").reported;
+        let reported = self.members.process(member).reported;
         self.checks.on_sent(member, reported, &envelope);
         if envelope.message == Message::Raft(RaftMessage::TimeoutNow) {
             self.check_successor(member, envelope.to);
         }
-        let to = self.name(envelope.to);
+        let to = index_of(envelope.to);
         if to >= self.members.len() {
             return;
         }
@@ -90,20 +92,12 @@ impl World {
         let late = transmission.cause == Some(FaultClass::DelayTail)
             && transmission.arrivals[0].is_some_and(|at| at - self.now > self.parameters.heartbeat);
         self.trace.record(|recording| recording.add_message(self.now, &envelope, &transmission));
+        let number = transmission.number;
         if let Some(at) = transmission.arrivals[1] {
-            self.at(
-                at,
-                Event::Arrive {
-                    to,
-                    envelope: envelope.clone(),
-                    number: transmission.number,
-                    copy: true,
-                    late: false,
-                },
-            );
+            self.at(at, Event::Arrive { to, envelope: envelope.clone(), number, copy: true, late: false });
         }
         if let Some(at) = transmission.arrivals[0] {
-            self.at(at, Event::Arrive { to, envelope, number: transmission.number, copy: false, late });
+            self.at(at, Event::Arrive { to, envelope, number, copy: false, late });
         }
     }
 }

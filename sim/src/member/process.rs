@@ -2,10 +2,11 @@
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
-use crate::engine::world::{Event, World};
-use crate::faults::operator::peer_urls;
+use crate::engine::event::Event;
+use crate::engine::world::World;
 use crate::faults::schedule::FaultClass;
 use crate::member::host::Half;
+use crate::member::members::index_of;
 use crate::member::store::StoreCrash;
 use quorate_core::cluster::admission::AdmissionError;
 use quorate_core::command::Header;
@@ -15,9 +16,9 @@ use quorate_core::machine::View;
 use quorate_core::member::{
     LogEffect, LogInput, MemberEvent, StateEffect, StateInput, ToLogHalf, ToStateHalf, WalDone,
 };
-use quorate_core::types::{LogId, MemberId, Monotonic, Now, Term};
+use quorate_core::types::{LogId, Monotonic, Now, Term};
 use quorate_core::watch::HubInput;
-use quorate_testkit::{BAD_CHECKSUM, MemoryStore, READ_ERROR};
+use quorate_testkit::MemoryStore;
 use std::sync::Arc;
 
 /// How many of a thousand process deaths are power failures; the second constant applies to processes that
@@ -32,14 +33,6 @@ const TURN_MAX: Nanos = MILLISECOND;
 const STUTTER_DEATH_PERMILLE: u64 = 10;
 
 impl World {
-    /// The fault that explains a failed read with this reason, if any.
-    pub(crate) fn note_failed_read(&mut self, reason: &str) -> Option<FaultClass> {
-        let faults = [(READ_ERROR, FaultClass::ReadError), (BAD_CHECKSUM, FaultClass::RowRot)];
-        let (_, class) = faults.into_iter().find(|(text, _)| reason.contains(text))?;
-        self.fault_counters.mattered(class);
-        Some(class)
-    }
-
     /// The member is beyond repair and stays down.
     pub(crate) fn lose(&mut self, member: usize, why: &str) {
         self.members[member].lost = true;
@@ -53,8 +46,8 @@ impl World {
         let host = &mut self.members[member];
         let Some(process) = host.process.take() else { return false };
         host.incarnation += 1;
-        host.fail_next_sync = None;
-        host.kill_at_write = None;
+        host.faults.fail_next_sync = None;
+        host.faults.kill_at_write = None;
         let before = host.disk.counters;
         // Usually the power of the machine fails, too. Otherwise unsynced data stays in the page cache.
         let permille =
@@ -232,7 +225,7 @@ impl World {
         self.record_members();
         self.observe(member);
         self.check_turn(member, Half::Log, now.monotonic);
-        self.members[member].process.as_mut().expect("runs").log_effects.extend(out.drain(..));
+        self.members.process_mut(member).log_effects.extend(out.drain(..));
         self.log_effects = out;
         self.on_log_effects(member);
     }
@@ -259,7 +252,7 @@ impl World {
     /// Interrupts the effects of the log half, see [`crate::faults::schedule::Fault::Stutter`].
     fn stutters(&mut self, member: usize) -> bool {
         let host = &mut self.members[member];
-        let (Some(most), Some(process)) = (host.stutter, &host.process) else { return false };
+        let (Some(most), Some(process)) = (host.faults.stutter, &host.process) else { return false };
         // The checks take the time of an election from its event, so events are never delayed.
         let effects = &process.log_effects;
         if effects.is_empty() || effects.iter().any(|effect| matches!(effect, LogEffect::Event(_))) {
@@ -294,10 +287,10 @@ impl World {
             process.state.step(now, StateInput::Wake, &mut out);
         }
         // Committed entries are applied in this flush.
-        let later = host.fail_next_apply.then(|| host.store.fail_read(1));
+        let later = host.faults.fail_next_apply.then(|| host.store.fail_read(1));
         process.state.flush(now, &mut out);
         if let Some(later) = later {
-            host.fail_next_apply = host.store.fail_read(later) > 0;
+            host.faults.fail_next_apply = host.store.fail_read(later) > 0;
         }
         let applies = cost > 0;
         if process.check_due <= self.now {
@@ -346,7 +339,7 @@ impl World {
     /// Checks the invariants of the member's log before any effect of the turn is executed.
     fn observe(&mut self, member: usize) {
         let founders = self.schedule.members;
-        let process = self.members[member].process.as_ref().expect("only while it runs");
+        let process = self.members.process(member);
         self.checks.observe(member, process.log.consensus(), founders);
         // Without its state, a member does not know the released configurations.
         if !self.members[member].state_lost {
@@ -432,7 +425,7 @@ impl World {
             }
             LogEffect::Reply(local_id, answer, _) => self.on_answer(member, local_id, answer),
             LogEffect::Connect(configuration) => {
-                self.members[member].process.as_mut().expect("runs").connections.configure(&configuration);
+                self.members.process_mut(member).connections.configure(&configuration);
             }
             LogEffect::Event(event) => self.on_member_event(member, event),
             LogEffect::Fatal(reason) => self.on_fatal(member, &reason),
@@ -466,12 +459,12 @@ impl World {
                 if self.members[member].leads() {
                     self.check_step_down(member, term);
                 }
-                self.members[member].process.as_mut().expect("runs").role = role;
+                self.members.process_mut(member).role = role;
                 self.checks.on_role(member, term, role);
                 self.on_role_changed(member, term, role);
             }
             // The peer was started for a membership change that was truncated, so it is not a member.
-            MemberEvent::InvalidMessage { peer, .. } if !self.is_member(self.name(peer)) => {}
+            MemberEvent::InvalidMessage { peer, .. } if !self.members.is_member(index_of(peer)) => {}
             MemberEvent::InvalidMessage { peer, reason } => {
                 self.checks.report(Checker::Health, || {
                     format!("member {member} rejects a message of n{peer}, which is correct: {reason}")
@@ -483,9 +476,7 @@ impl World {
             MemberEvent::QuotaExceeded { .. } => self.on_quota_exceeded(),
             MemberEvent::Removed => self.on_removed(member),
             MemberEvent::Opened => self.on_publish_name(member),
-            MemberEvent::NoLongerFresh => {
-                self.members[member].process.as_mut().expect("runs").connections.lose_freshness()
-            }
+            MemberEvent::NoLongerFresh => self.members.process_mut(member).connections.lose_freshness(),
             MemberEvent::BanIgnored(_)
             | MemberEvent::HandingOver { .. }
             | MemberEvent::Compacting(_)
@@ -502,15 +493,15 @@ impl World {
             self.kill(member, None);
             return self.lose(member, reason);
         }
-        let mut down = self.members[member].process.as_ref().expect("runs").down;
-        if self.note_failed_read(reason).is_some() || self.is_rotten_index(member, reason) {
+        let mut down = self.members.process(member).down;
+        if self.fault_counters.note_failed_read(reason).is_some() || self.is_rotten_index(member, reason) {
             let host = &mut self.members[member];
             down = Some(host.rng.long_tail(50 * MILLISECOND, 3 * SECOND));
         }
         match down {
             Some(down) => drop(self.kill(member, Some(down))),
             // The others raise the feature level once the last member with the older release is removed.
-            None if self.parameters.upgrades && !self.is_member(member) => self.on_removed(member),
+            None if self.parameters.upgrades && !self.members.is_member(member) => self.on_removed(member),
             None => self.checks.report(Checker::Health, || format!("member {member} stops: {reason}")),
         }
     }
@@ -558,7 +549,7 @@ impl World {
             Some(_) => {}
             None => drop(self.digests.insert(applied.index.0, (member, digest))),
         }
-        self.members[member].process.as_mut().expect("runs").view = Arc::clone(&view);
+        self.members.process_mut(member).view = Arc::clone(&view);
         self.step_hub(member, HubInput::<MemoryStore>::Published(view));
         self.wake_v2(member);
         self.follow_repairs(member, applied.index);
@@ -567,8 +558,4 @@ impl World {
             self.check_waiting(member);
         }
     }
-}
-
-pub(crate) fn founders(members: usize) -> Vec<(MemberId, Vec<String>)> {
-    (1..=members as u64).map(|id| (MemberId(id), peer_urls(MemberId(id), 0))).collect()
 }

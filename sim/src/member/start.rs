@@ -3,13 +3,13 @@
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{MILLISECOND, SECOND};
+use crate::engine::event::Event;
 use crate::engine::randomness::{Purpose, Rng, bytes};
-use crate::engine::world::{Event, World};
+use crate::engine::world::World;
 use crate::faults::schedule::{Directory, Fault, FaultClass, ScheduledFault};
 use crate::member::connections::Connections;
-use crate::member::disk::SimDisk;
-use crate::member::host::Process;
-use crate::member::process::founders;
+use crate::member::host::{Mislaid, Process};
+use crate::member::members::{CLUSTER, founders};
 use crate::member::store::SimStore;
 use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::cluster::joining::Place;
@@ -18,13 +18,12 @@ use quorate_core::consensus::{Configuration, Settings};
 use quorate_core::machine::{Machine, MachineLimits, MachineSettings, stored_applied};
 use quorate_core::member;
 use quorate_core::storage::{ReadFailed, WalOp};
-use quorate_core::types::{ClusterId, LogId, LogIndex};
+use quorate_core::types::{LogId, LogIndex};
 use quorate_core::wal::{Identity, Planner, Recovered, Recovery, WalDamage, bootstrap_entries};
 use quorate_core::watch::Hub;
 use quorate_testkit::{MemoryStore, READ_ERROR};
 use std::{sync::Arc, time::Duration};
 
-pub(crate) const CLUSTER: ClusterId = ClusterId(0x51);
 /// How many of a thousand starts have flags that name no other member.
 const CHANGED_FLAGS_PERMILLE: u64 = 300;
 /// While the fault that keeps files from being opened is active, one read fails during a start. It is drawn
@@ -72,46 +71,25 @@ pub(crate) fn draw(seed: u64, members: usize, condemned: &[usize], faults: &mut 
     faults.sort_by_key(|item| item.at_ms);
 }
 
-/// Directories that an operator has moved out of a member's data directory by mistake.
-#[derive(Debug, Default)]
-pub struct Mislaid {
-    log: Option<SimDisk>,
-    state: Option<SimStore>,
-}
-
-impl Mislaid {
-    pub(crate) fn is_any(&self) -> bool {
-        self.log.is_some() || self.state.is_some()
-    }
-}
-
 /// Why there is no usable log.
 pub(crate) type NoLog = (LogFound, String);
 
 impl World {
     /// Starts a process: recovers its log, opens its state, and makes its new incarnation durable.
-    pub(crate) fn start(&mut self, member: usize) {
-        self.start_at(member, None);
-    }
-
     /// `place`: the answer of the other members, if this process has asked them.
-    pub(crate) fn start_at(&mut self, member: usize, place: Option<Place>) {
+    pub(crate) fn start(&mut self, member: usize, place: Option<Place>) {
         let host = &self.members[member];
         if host.process.is_some() || host.joining.is_some() || host.lost {
             return;
         }
         self.members[member].has_run = true;
-        if self.members[member].full > 0 {
-            self.after(
-                300 * MILLISECOND,
-                Event::Restart { member, incarnation: self.members[member].incarnation },
-            );
-            return;
+        if self.members[member].faults.full > 0 {
+            return self.restart_after(member, 300 * MILLISECOND);
         }
         let host = &self.members[member];
         let mut rng = Rng::new(self.schedule.seed, Purpose::Start, (member as u64) << 32 ^ host.incarnation);
         let has_changed_flags = rng.permille(CHANGED_FLAGS_PERMILLE) && !host.names_members;
-        if host.short > 0 {
+        if host.faults.short > 0 {
             host.store.fail_read(rng.between(1, READS_OF_A_START));
         }
         let state = if host.store.is_lost() {
@@ -119,7 +97,7 @@ impl World {
         } else {
             stored_applied(&host.store.reader())
         };
-        let log = if host.short > 0 && rng.permille(300) {
+        let log = if host.faults.short > 0 && rng.permille(300) {
             Err((LogFound::Unreadable, READ_ERROR.into()))
         } else {
             self.read_log(member, state.as_ref().ok().copied().flatten().unwrap_or_default().index)
@@ -128,7 +106,7 @@ impl World {
             && log.state > host.state
         {
             if self.switch_to_received(member, log) {
-                self.start(member);
+                self.start(member, None);
             }
             return;
         }
@@ -142,7 +120,7 @@ impl World {
             Ok(machine) => (machine, state),
             Err(failed) => (None, Err(failed)),
         };
-        if host.short > 0 {
+        if host.faults.short > 0 {
             host.store.fail_read(0);
         }
         let found = StateFound::of(state.as_ref().copied(), log.as_ref().ok());
@@ -167,7 +145,7 @@ impl World {
         if matches!(decision, Start::Replay | Start::AwaitState) && found != StateFound::Empty {
             host.store.reset();
             host.state_lost = true;
-            return self.start(member);
+            return self.start(member, None);
         }
         host.state_lost = decision == Start::AwaitState;
         host.mislaid = Mislaid::default();
@@ -259,14 +237,8 @@ impl World {
         };
         let term = recovered.term;
         let process = (member as u64) << 32 | host.incarnation;
-        let connections = Connections::new(
-            host.id,
-            process,
-            &recovered,
-            host.moves,
-            self.parameters.election,
-            now.monotonic,
-        );
+        let silence = self.parameters.election;
+        let connections = Connections::new(host.id, process, &recovered, host.moves, silence, now.monotonic);
         host.earlier = Some(host.store.copied());
         host.log_at_start = needs_copy.then(|| host.disk.clone());
         let (settings, stored_bytes) = (self.parameters.member.clone(), machine.size_bytes());
@@ -276,23 +248,14 @@ impl World {
         let (log, state) = member::open(consensus, settings, recovered, configuration, machine, now);
         let view = state.view();
         let hub = Hub::new(self.parameters.hub, Arc::clone(&view), now);
-        host.process = Some(Box::new(Process::new(
-            incarnation,
-            log,
-            state,
-            hub,
-            view,
-            stored_bytes,
-            connections,
-            self.now,
-        )));
-        let process = host.process.as_ref().expect("just made");
+        let process = Process::new(incarnation, log, state, hub, view, stored_bytes, connections, self.now);
+        let process = host.process.insert(Box::new(process));
         self.checks.on_recovered(member, process.log.consensus(), term);
         self.inherit_log(member);
-        self.retention.on_resumed(member, self.now);
+        self.members[member].running_since = Some(self.now);
         self.plan_log_turn(member, 0);
         self.plan_state_turn(member);
-        if !self.is_member(member) {
+        if !self.members.is_member(member) {
             let incarnation = self.members[member].incarnation;
             self.after(SECOND, Event::CheckRemoval { member, incarnation });
         }
@@ -423,12 +386,12 @@ impl World {
         match refused {
             StartError::LogUnreadable | StartError::StateUnreadable => {
                 host.mislaid = mislaid;
-                if host.short > 0 {
+                if host.faults.short > 0 {
                     self.fault_counters.mattered(FaultClass::Shortage);
                 } else if state
                     .as_ref()
                     .err()
-                    .and_then(|failed| self.note_failed_read(failed.reason()))
+                    .and_then(|failed| self.fault_counters.note_failed_read(failed.reason()))
                     .is_none()
                 {
                     return self.checks.report(Checker::Health, || {
@@ -466,9 +429,8 @@ impl World {
                 return self.checks.report(Checker::DurableLogSurvives, text);
             }
         }
-        let host = &mut self.members[member];
-        let (down, incarnation) = (host.rng.long_tail(20 * MILLISECOND, SECOND), host.incarnation);
-        self.after(down, Event::Restart { member, incarnation });
+        let down = self.members[member].rng.long_tail(20 * MILLISECOND, SECOND);
+        self.restart_after(member, down);
     }
 
     /// An operator moves a directory of a stopped member away or replaces it.

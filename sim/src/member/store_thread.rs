@@ -2,7 +2,8 @@
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::MILLISECOND;
-use crate::engine::world::{Event, World};
+use crate::engine::event::Event;
+use crate::engine::world::World;
 use crate::member::host::StoreTask;
 use crate::member::store::SimStore;
 use quorate_core::kv::mvcc::Cleaning;
@@ -13,7 +14,7 @@ impl World {
     pub(crate) fn on_store_work(&mut self, member: usize, work: StoreWork) {
         let task = match work {
             StoreWork::Persist { number, batch, applied, after } => {
-                let reported = self.members[member].process.as_ref().expect("runs").reported;
+                let reported = self.members.process(member).reported;
                 if after > reported {
                     let text = format!(
                         "member {member} stores its state at {applied} before write {after} is durable; \
@@ -33,7 +34,7 @@ impl World {
             StoreWork::DropState { .. } => StoreTask::DropState,
         };
         self.apply_receiver_faults(member, &task);
-        let process = self.members[member].process.as_mut().expect("runs");
+        let process = self.members.process_mut(member);
         if matches!(task, StoreTask::Sync | StoreTask::SwitchState(_)) {
             process.sync_begun_at = process.state.applied();
         }

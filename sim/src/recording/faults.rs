@@ -2,7 +2,7 @@
 
 use super::{Kind, Lane, Recording, words};
 use crate::engine::clock::{MILLISECOND, Nanos};
-use crate::engine::world::Phase;
+use crate::engine::event::Phase;
 use crate::faults::schedule::{Fault, Schedule};
 use serde_json::Value;
 

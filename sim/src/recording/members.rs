@@ -2,7 +2,8 @@
 
 use super::{Kind, Lane, Recording, contents, words};
 use crate::engine::clock::Nanos;
-use crate::engine::world::{Event, World};
+use crate::engine::event::Event;
+use crate::engine::world::World;
 use crate::member::host::{Process, StoreTask};
 use quorate_checker::history::OpId;
 use quorate_core::command::{Command, decode_with_header};
@@ -138,7 +139,7 @@ impl World {
     pub(crate) fn record_event(&self, event: &Event) {
         self.trace.record(|recording| {
             (recording.now, recording.turn) = (self.now, None);
-            if let Some((member, _)) = event.runs_in(self)
+            if let Some((member, _)) = self.process_of(event)
                 && let Some(process) = &self.members[member].process
             {
                 Observer { world: self, recording, member, process }.on_event(event);

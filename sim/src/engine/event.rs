@@ -1,0 +1,194 @@
+//! The events that a run plans, and its phases.
+
+use crate::clients::v2;
+use crate::engine::clock::Nanos;
+use crate::member::host::Half;
+use quorate_checker::history::{OpId, Outcome};
+use quorate_core::consensus::Envelope;
+use quorate_core::member::ReadChunk;
+use quorate_core::types::{MemberId, SegmentId, StreamId};
+use quorate_core::watch::WatchResponse;
+use quorate_testkit::MemoryStore;
+
+/// A step of a script that happens at a planned time.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum AimStep {
+    Begin,
+    /// The leader and its companions are cut off from the other members.
+    Isolate,
+    /// The leader is connected again, but not its companions.
+    Reconnect,
+    /// The old leader gets its leadership back.
+    Transfer,
+    /// The connections of the leader break, so the others elect a new one at once.
+    Depose,
+    Read,
+    KillFollower,
+    End,
+}
+
+/// A future event of one process (`incarnation` of `member`), of the network, or of a client.
+#[derive(Debug)]
+pub(crate) enum Event {
+    Arrive { to: usize, envelope: Envelope, number: u64, copy: bool, late: bool },
+    PeerClosed { member: usize, incarnation: u64, peer: MemberId },
+    RequestPlace { member: usize, incarnation: u64, of: usize },
+    GiveUpJoining { member: usize, incarnation: u64 },
+    RunLog { member: usize, incarnation: u64 },
+    LogEffects { member: usize, incarnation: u64 },
+    RunState { member: usize, incarnation: u64 },
+    StateEffects { member: usize, incarnation: u64 },
+    Wake { member: usize, incarnation: u64, half: Half },
+    HubWake { member: usize, incarnation: u64 },
+    DiskDone { member: usize, incarnation: u64 },
+    StoreDone { member: usize, incarnation: u64 },
+    LogRead { member: usize, incarnation: u64, segment: SegmentId, offset: u64, length: u32 },
+    ReadChunk { member: usize, incarnation: u64, read: Box<ReadChunk<MemoryStore>> },
+    Die { member: usize, incarnation: u64, down: Nanos },
+    Restart { member: usize, incarnation: u64 },
+    Publish { member: usize, incarnation: u64 },
+    Operate,
+    Authorize,
+    Rejoin,
+    Intrude,
+    Move { member: usize, moves: u64 },
+    CheckRemoval { member: usize, incarnation: u64 },
+    Request { op: OpId },
+    Reply { op: OpId, outcome: Box<Outcome> },
+    GiveUp { op: OpId, leaves: bool },
+    Chunk { member: usize, incarnation: u64, op: OpId },
+    V2Request { op: OpId },
+    V2Reply { op: OpId, outcome: Box<v2::Outcome> },
+    V2GiveUp { op: OpId, leaves: bool },
+    Relief,
+    Disarm,
+    Probe { member: usize },
+    Timer { client: usize, number: u64 },
+    WatchOpen { op: OpId },
+    WatchResponse { op: OpId, response: Box<WatchResponse> },
+    WatchDrained { member: usize, incarnation: u64, stream: StreamId, bytes: usize },
+    WatchSignal { op: OpId, close: bool },
+    WatchBroken { op: OpId },
+    Rot { item: usize, tries: u64 },
+    Fault { item: usize },
+    FaultEnd { item: usize },
+    Aim { item: usize, step: AimStep },
+    Phase(Phase),
+}
+
+impl Event {
+    /// The member whose process must run for this event, and its incarnation (`None`: any). For the events of
+    /// clients, only their sessions know the member.
+    pub(crate) fn runs_in(&self) -> Option<(usize, Option<u64>)> {
+        match self {
+            Self::Arrive { to, .. } => Some((*to, None)),
+            Self::PeerClosed { member, incarnation, .. }
+            | Self::RequestPlace { member, incarnation, .. }
+            | Self::GiveUpJoining { member, incarnation }
+            | Self::RunLog { member, incarnation }
+            | Self::LogEffects { member, incarnation }
+            | Self::RunState { member, incarnation }
+            | Self::StateEffects { member, incarnation }
+            | Self::Wake { member, incarnation, .. }
+            | Self::HubWake { member, incarnation }
+            | Self::WatchDrained { member, incarnation, .. }
+            | Self::CheckRemoval { member, incarnation }
+            | Self::Publish { member, incarnation }
+            | Self::DiskDone { member, incarnation }
+            | Self::StoreDone { member, incarnation }
+            | Self::ReadChunk { member, incarnation, .. }
+            | Self::Chunk { member, incarnation, .. }
+            | Self::LogRead { member, incarnation, .. } => Some((*member, Some(*incarnation))),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn kind(&self) -> u64 {
+        match self {
+            Self::Arrive { .. } => 1,
+            Self::PeerClosed { .. } => 2,
+            Self::RunLog { .. } => 3,
+            Self::RequestPlace { of, .. } => 43 ^ (*of as u64) << 8,
+            Self::GiveUpJoining { .. } => 44,
+            Self::RunState { .. } => 4,
+            Self::Wake { half: Half::Log, .. } => 5,
+            Self::Wake { half: Half::State, .. } => 26,
+            Self::HubWake { .. } => 7,
+            Self::DiskDone { .. } => 8,
+            Self::StoreDone { .. } => 9,
+            Self::LogRead { .. } => 10,
+            Self::Die { .. } => 11,
+            Self::Restart { .. } => 12,
+            Self::Request { op } => 13 ^ op << 8,
+            Self::Reply { op, outcome } => 14 ^ op << 8 ^ outcome_hash(outcome) << 40,
+            Self::GiveUp { op, .. } => 15 ^ op << 8,
+            Self::Timer { client, .. } => 16 ^ (*client as u64) << 8,
+            Self::WatchOpen { op } => 17 ^ op << 8,
+            Self::WatchResponse { op, response } => 18 ^ op << 8 ^ response.revision.0.cast_unsigned() << 40,
+            Self::WatchDrained { stream, .. } => 19 ^ stream.0 << 8,
+            Self::WatchSignal { op, .. } => 20 ^ op << 8,
+            Self::WatchBroken { op } => 21 ^ op << 8,
+            Self::Fault { item } => 22 ^ (*item as u64) << 8,
+            Self::FaultEnd { item } => 23 ^ (*item as u64) << 8,
+            Self::Phase(phase) => 24 ^ (*phase as u64) << 8,
+            Self::StateEffects { .. } => 25,
+            Self::LogEffects { .. } => 46,
+            Self::Aim { item, .. } => 47 ^ (*item as u64) << 8,
+            Self::Relief => 27,
+            Self::Disarm => 28,
+            Self::V2Request { op } => 30 ^ op << 8,
+            Self::V2Reply { op, .. } => 31 ^ op << 8,
+            Self::V2GiveUp { op, .. } => 32 ^ op << 8,
+            Self::ReadChunk { .. } => 33,
+            Self::Operate => 34,
+            Self::Rejoin => 40,
+            Self::Intrude => 45,
+            Self::Authorize => 41,
+            Self::Move { member, moves } => 35 ^ (*member as u64) << 8 ^ moves << 16,
+            Self::CheckRemoval { .. } => 36,
+            Self::Publish { .. } => 37,
+            Self::Chunk { op, .. } => 39 ^ op << 8,
+            Self::Rot { item, .. } => 38 ^ (*item as u64) << 8,
+            Self::Probe { member } => 29 ^ (*member as u64) << 8,
+        }
+    }
+}
+
+fn outcome_hash(outcome: &Outcome) -> u64 {
+    match outcome {
+        Outcome::Ok { response, .. } => 4 ^ response.revision().cast_unsigned() << 3,
+        Outcome::Refused(_) => 2,
+        Outcome::Unknown => 3,
+    }
+}
+
+/// The phases of a run: faults, in some runs a standing cut, healing, and the final checks.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[repr(u64)]
+pub(crate) enum Phase {
+    Chaos,
+    /// All faults are healed before the standing cut, so that it meets a working cluster.
+    Calm,
+    Cut,
+    CutJudged,
+    Healed,
+    /// There must be a leader, new requests must be answered, and each member is asked to write until it
+    /// accepts.
+    Alive,
+    /// Every member has accepted a write.
+    Accepted,
+    /// The term has not changed for a while.
+    Steady,
+    /// A member with a slow link catches up while clients continue.
+    Returning,
+    /// Clients stop.
+    Stopping,
+    /// Repeated until all members agree.
+    Converging,
+    /// In some runs, latencies are measured after the members agree. Then the members must agree again.
+    Measuring,
+    /// After the measurement, an operator changes the members and the leader. Then they must agree again.
+    Maintaining,
+    /// All watch events have had time to arrive, and the final states are compared.
+    Judged,
+}

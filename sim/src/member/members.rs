@@ -1,0 +1,89 @@
+//! The hosts of a run, and which of them the committed log lists as members.
+
+use crate::member::host::{Member, Process};
+use quorate_core::consensus::Configuration;
+use quorate_core::types::{ClusterId, MemberId, Term};
+use quorate_core::wal::bootstrap_entries;
+use std::ops::{Deref, DerefMut};
+
+pub(crate) const CLUSTER: ClusterId = ClusterId(0x51);
+
+/// Every host that ever existed, by its index.
+#[derive(Debug)]
+pub(crate) struct Members {
+    hosts: Vec<Member>,
+    /// The newest committed configuration.
+    pub(crate) configuration: Configuration,
+}
+
+impl Deref for Members {
+    type Target = Vec<Member>;
+    fn deref(&self) -> &Vec<Member> {
+        &self.hosts
+    }
+}
+
+impl DerefMut for Members {
+    fn deref_mut(&mut self) -> &mut Vec<Member> {
+        &mut self.hosts
+    }
+}
+
+impl Members {
+    pub(crate) fn new(seed: u64, count: usize) -> Self {
+        let hosts = (0..count).map(|index| Member::new(seed, index)).collect();
+        Self { hosts, configuration: bootstrap_entries(&founders(count)).1 }
+    }
+
+    #[track_caller]
+    pub(crate) fn process(&self, member: usize) -> &Process {
+        self[member].process.as_deref().expect("runs")
+    }
+
+    #[track_caller]
+    pub(crate) fn process_mut(&mut self, member: usize) -> &mut Process {
+        self[member].process.as_deref_mut().expect("runs")
+    }
+
+    /// Whether the committed log lists it as a member.
+    pub(crate) fn is_member(&self, member: usize) -> bool {
+        self.configuration.contains(self[member].id)
+    }
+
+    /// All members, running or not.
+    pub(crate) fn current(&self) -> Vec<usize> {
+        (0..self.len()).filter(|member| self.is_member(*member)).collect()
+    }
+
+    pub(crate) fn voters(&self) -> Vec<usize> {
+        self.current().into_iter().filter(|member| self.configuration.is_voter(self[*member].id)).collect()
+    }
+
+    /// Running processes of current members.
+    pub(crate) fn alive(&self) -> impl Iterator<Item = usize> + '_ {
+        (0..self.len()).filter(|member| self[*member].process.is_some() && self.is_member(*member))
+    }
+
+    /// The running member that leads in the newest term.
+    pub(crate) fn leader(&self) -> Option<usize> {
+        let term = |member: &usize| self.process(*member).log.status().term;
+        self.alive().filter(|member| self[*member].leads()).max_by_key(term)
+    }
+
+    pub(crate) fn max_term(&self) -> Term {
+        self.alive().map(|member| self.process(member).log.status().term).max().unwrap_or_default()
+    }
+}
+
+pub(crate) fn index_of(member: MemberId) -> usize {
+    usize::try_from(member.0 - 1).expect("small")
+}
+
+/// The peer URLs of a member after the given number of moves.
+pub(crate) fn peer_urls(member: MemberId, moves: u64) -> Vec<String> {
+    vec![format!("http://n{member}.{moves}")]
+}
+
+pub(crate) fn founders(members: usize) -> Vec<(MemberId, Vec<String>)> {
+    (1..=members as u64).map(|id| (MemberId(id), peer_urls(MemberId(id), 0))).collect()
+}
