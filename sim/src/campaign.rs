@@ -16,13 +16,12 @@ use crate::campaign::shrink::shrink;
 use crate::checks::history::CheckOptions;
 use crate::clients::coverage::SEEDS_FOR_ALL_CELLS;
 use crate::engine::run::run;
-use crate::engine::world::Outcomes;
+use crate::engine::simulation::Outcomes;
 use crate::explore;
 use crate::faults::nemesis;
 use crate::faults::schedule::Schedule;
 use crate::recording::words;
 use crate::story::Story;
-// Unlike the standard macros, these ignore a closed pipe.
 use anstream::{eprintln, print, println};
 use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -37,6 +36,7 @@ use std::{
     thread,
     time::{Duration, Instant},
 };
+// Unlike the standard macros, these ignore a closed pipe.
 
 pub const CLEAN: u8 = 0;
 pub const VIOLATION: u8 = 1;

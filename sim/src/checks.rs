@@ -1,13 +1,18 @@
 //! Checks: invariants after every step, and the recorded history at the end of a run.
 
 pub mod auth;
+pub mod cluster_time;
+pub mod digests;
 pub mod effort;
 pub mod history;
 pub mod invariants;
 pub mod latency;
 pub mod leases;
+pub mod liveness;
+pub mod locks;
 pub mod maintenance;
 pub mod repair;
 pub mod retention;
 pub mod situations;
 pub mod v2;
+pub mod view;

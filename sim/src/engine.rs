@@ -7,5 +7,6 @@ pub mod parameters;
 pub mod phases;
 pub mod randomness;
 pub mod run;
+pub mod simulation;
 pub mod trace;
 pub mod world;

@@ -2,7 +2,9 @@
 //! injects the faults.
 
 pub mod aims;
+pub mod control;
 pub mod inject;
+pub mod leaders;
 pub mod left_behind;
 pub mod lost_quorum;
 pub mod lost_states;

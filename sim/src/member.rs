@@ -3,6 +3,7 @@
 pub mod connections;
 pub mod disk;
 pub mod disk_thread;
+pub mod handshake;
 pub mod host;
 pub mod joining;
 pub mod members;

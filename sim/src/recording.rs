@@ -11,8 +11,8 @@ pub mod words;
 
 use crate::engine::clock::Nanos;
 use contents::Contents;
-pub use members::Sample;
 use members::Tracker;
+pub(crate) use members::{Observer, Sample};
 use quorate_checker::history::OpId;
 use quorate_core::kv::auth::UserId;
 use std::{

@@ -1,6 +1,6 @@
 //! Writes the histories of a run to one file, for `sim/verify.py` and other verifiers.
 
-use crate::engine::world::Outcomes;
+use crate::engine::simulation::Outcomes;
 use anstream::eprintln;
 use std::path::Path;
 

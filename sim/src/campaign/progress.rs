@@ -1,7 +1,7 @@
 //! The progress of a campaign in a file, so that it can stop, resume, and be merged with other shards.
 
 use super::{CLEAN, UNDECIDED, VIOLATION};
-use crate::engine::world::Outcomes;
+use crate::engine::simulation::Outcomes;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -2,7 +2,7 @@
 
 use crate::checks::situations::Situation;
 use crate::clients::coverage::Coverage;
-use crate::engine::world::Outcomes;
+use crate::engine::simulation::Outcomes;
 use crate::faults::schedule::FaultClass;
 use std::{collections::BTreeMap, fmt::Write, time::Duration};
 

@@ -6,13 +6,15 @@
 mod rules;
 
 use crate::checks::invariants::Checker;
+use crate::checks::view::ClusterView;
 use crate::clients::convert;
-use crate::clients::coverage::CallerKind;
+use crate::clients::coverage::{CallerKind, Cells};
 use crate::clients::requests::{KEYS, LONG_LEASES};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::event::{Event, Phase};
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::world::World;
+use crate::faults::schedule::Schedule;
 use quorate_checker::history::{Key, OpId, Range, Request, Response};
 use quorate_core::command::{ApplyError, Command, decode_with_header, prepare};
 use quorate_core::kv::auth::{
@@ -67,7 +69,7 @@ pub(crate) struct AuthChecks {
 }
 
 impl AuthChecks {
-    pub(crate) fn new(seed: u64) -> Self {
+    pub fn new(seed: u64) -> Self {
         Self {
             rng: Rng::new(seed, Purpose::Auth, 1),
             rules: BTreeMap::from([(LogIndex(0), Rules::default())]),
@@ -80,7 +82,7 @@ impl AuthChecks {
         }
     }
 
-    pub(crate) fn observer(&self) -> Box<dyn ApplyObserver> {
+    pub fn observer(&self) -> Box<dyn ApplyObserver> {
         Box::new(ApplyRecorder(Arc::clone(&self.applied)))
     }
 
@@ -94,13 +96,13 @@ impl AuthChecks {
 
     /// Whether it is still unknown if this committed command ends a lease. The permission of an ordinary user
     /// depends on the keys of the lease, so it is known only once a member has applied the command.
-    pub(crate) fn is_undecided(&self, index: LogIndex, caller: Caller, command: &Command) -> bool {
+    pub fn is_undecided(&self, index: LogIndex, caller: Caller, command: &Command) -> bool {
         matches!(command, Command::LeaseRevoke(_))
             && index > self.decided
             && self.rules_at(index).check(caller, command) == Verdict::UpToLease
     }
 
-    fn on_committed(&mut self, index: LogIndex, caller: Caller, command: &Command) -> Verdict {
+    fn judge(&mut self, index: LogIndex, caller: Caller, command: &Command) -> Verdict {
         let rules = self.rules_at(index);
         let verdict = rules.check(caller, command);
         if let (Command::Auth(change), Verdict::Allowed) = (command, verdict) {
@@ -110,6 +112,215 @@ impl AuthChecks {
         }
         self.verdicts.insert(index, verdict);
         verdict
+    }
+
+    pub fn begin(&mut self, world: &mut World) {
+        if world.schedule.authenticates {
+            let begin = self.rng.between(SECOND, BEGIN_MAX);
+            world.after(begin, Event::Authorize);
+        }
+    }
+
+    /// The operator makes the next change. It ignores the response: a failed change is drawn again later.
+    pub fn on_authorize(&mut self, world: &mut World) {
+        if world.phase != Phase::Chaos {
+            return;
+        }
+        self.rng.seek(world.now);
+        let alive: Vec<usize> = world.members.alive().collect();
+        if !alive.is_empty() {
+            let member = *self.rng.pick(&alive);
+            let view = Arc::clone(&world.members.process(member).view);
+            let command = Command::Auth(some_change(view.auth(), &mut self.rng));
+            world.trace.log(world.now, || format!("the operator asks member {member} for {command:?}"));
+            let prepared = prepare(self.root(), &command);
+            world.send_internal_request(member, Body::Propose(prepared));
+        }
+        let pause = self.rng.long_tail(5 * MILLISECOND, SECOND);
+        world.after(pause, Event::Authorize);
+    }
+
+    /// Draws the caller of a request. Requests for other than shared keys and leases, and all requests after
+    /// the faults, are sent by root.
+    pub fn caller(
+        &mut self,
+        cluster: &mut ClusterView<'_>,
+        cells: &mut Cells,
+        member: usize,
+        op: OpId,
+        request: &Request,
+    ) -> Caller {
+        let process = cluster.members[member].process.as_ref().filter(|_| cluster.schedule.authenticates);
+        let Some(view) = process.map(|process| Arc::clone(&process.view)) else { return Caller::Anonymous };
+        let is_shared = match *request {
+            Request::LeaseGrant { lease, .. } => lease < LONG_LEASES,
+            // After a lost quorum, the checks must know the effect of entries that no member has applied.
+            Request::LeaseRevoke { .. } => cluster.schedule.lost_quorum_ms.is_none(),
+            _ => first_key(request).is_some_and(|key| key.starts_with(b"k")),
+        };
+        self.rng.seek(cluster.now);
+        let is_root = cluster.phase != Phase::Chaos || !is_shared || !self.rng.permille(USERS_PERMILLE);
+        let (caller, kind) = match self.rng.below(20) {
+            _ if is_root => (self.root(), CallerKind::Root),
+            0 => (Caller::InvalidToken, CallerKind::InvalidToken),
+            1 => (Caller::Anonymous, CallerKind::Anonymous),
+            // Sometimes a user that was deleted.
+            2..=4 => {
+                let newest = self.rules_at(LogIndex(u64::MAX)).revision;
+                (Caller::User(UserId(self.rng.between(2, newest + 1))), CallerKind::User)
+            }
+            _ => self.token_caller(cluster, member, view.auth(), view.applied().index),
+        };
+        if view.auth().is_enabled() {
+            cells.on_caller(request, kind);
+        }
+        self.callers.insert(op, caller);
+        cluster.trace.record(|recording| recording.add_caller(cluster.now, member, op, caller));
+        caller
+    }
+
+    /// A user logs in or uses an earlier token. The member finds the caller from the token, as in production.
+    fn token_caller(
+        &mut self,
+        cluster: &mut ClusterView<'_>,
+        member: usize,
+        auth: &Auth,
+        applied: LogIndex,
+    ) -> (Caller, CallerKind) {
+        let name = *self.rng.pick(&USERS);
+        let earlier = *self.tokens.entry(name).or_insert(auth.revision());
+        let issued = if self.rng.permille(300) { earlier } else { auth.revision() };
+        if self.rng.permille(100) {
+            self.tokens.insert(name, issued);
+        }
+        let (caller, rules) = (auth.caller(name, issued), self.rules_at(applied));
+        let expected = rules.caller(name, issued.0);
+        if caller != expected && !cluster.members[member].left_behind {
+            cluster.checks.report(Checker::Auth, || {
+                format!("member {member} accepts a token of {name} as {caller:?} instead of {expected:?}")
+            });
+        }
+        let kind = match caller {
+            _ if rules.user(name).is_some_and(|user| user.0 > issued.0) => CallerKind::FormerUser,
+            Caller::OldToken(_) => CallerKind::OldToken,
+            _ => CallerKind::User,
+        };
+        (caller, kind)
+    }
+
+    pub fn caller_of(&self, op: OpId) -> Caller {
+        self.callers.get(&op).copied().unwrap_or_default()
+    }
+
+    /// Records a committed command. Returns whether its caller has the permission for it.
+    pub fn on_committed(
+        &mut self,
+        schedule: &Schedule,
+        index: LogIndex,
+        caller: Caller,
+        command: &Command,
+    ) -> bool {
+        !schedule.authenticates
+            || match self.judge(index, caller, command) {
+                Verdict::Allowed => true,
+                Verdict::UpToLease => !self.denied.contains(&index),
+                Verdict::Forbidden => false,
+            }
+    }
+
+    /// The commands that a member applied or rejected in this turn.
+    pub fn take_applied(&self) -> Vec<(LogIndex, Option<ApplyError>)> {
+        std::mem::take(&mut *self.applied.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub fn on_decided(&mut self, index: LogIndex, refused: Option<&ApplyError>) {
+        if matches!(refused, Some(ApplyError::Auth(_))) {
+            self.denied.insert(index);
+        }
+        self.decided = self.decided.max(index);
+    }
+
+    /// Compares a command that a member applied or rejected with the rules.
+    pub fn check_applied(
+        &self,
+        cluster: &mut ClusterView<'_>,
+        member: usize,
+        index: LogIndex,
+        refused: Option<&ApplyError>,
+    ) {
+        let verdict = match self.verdicts.get(&index).copied() {
+            Some(Verdict::UpToLease) => self.revocation_verdict(cluster, member, index),
+            verdict => verdict,
+        };
+        match verdict {
+            Some(Verdict::Forbidden) if refused.is_none() => {
+                cluster.checks.report(Checker::Auth, || {
+                    format!("member {member} executes entry {index}, which is forbidden to its caller")
+                });
+            }
+            Some(Verdict::Allowed) if matches!(refused, Some(ApplyError::Auth(_))) => {
+                cluster.checks.report(Checker::Auth, || {
+                    format!(
+                        "member {member} rejects entry {index}, which is allowed to its caller: \
+                             {refused:?}"
+                    )
+                });
+            }
+            _ => {}
+        }
+    }
+
+    /// An ordinary user may revoke a lease only with the permission to write all its keys. `None` if the
+    /// entry is no revocation, or if the published state is not the one directly before the entry.
+    fn revocation_verdict(
+        &self,
+        cluster: &ClusterView<'_>,
+        member: usize,
+        index: LogIndex,
+    ) -> Option<Verdict> {
+        let host = &cluster.members[member];
+        host.process.as_ref().filter(|process| process.view.applied().index.next() == index)?;
+        let (command, header) = decode_with_header(cluster.checks.committed_command(index)?.2).ok()?;
+        let Command::LeaseRevoke(revoke) = command else { return None };
+        let all = host.peek(&convert::range(&Range::default()))?;
+        let mut attached = all.kvs.iter().map(convert::key_value).filter(|kv| kv.lease == revoke.lease.0);
+        Some(Verdict::of(attached.all(|kv| self.rules_at(index).allows(header.caller, &kv.key, true))))
+    }
+
+    pub fn check_response(
+        &self,
+        cluster: &mut ClusterView<'_>,
+        member: usize,
+        op: OpId,
+        response: &Response,
+    ) {
+        let mut keys = Vec::new();
+        shown(response, &mut keys);
+        self.check_shown_keys(cluster, member, op, &keys);
+    }
+
+    /// Checks the keys that a member returns for an operation against the rules at its newest state.
+    pub fn check_shown_keys<K: AsRef<[u8]>>(
+        &self,
+        cluster: &mut ClusterView<'_>,
+        member: usize,
+        op: OpId,
+        keys: &[K],
+    ) {
+        if !cluster.schedule.authenticates {
+            return;
+        }
+        let (caller, applied) = (self.caller_of(op), cluster.members.process(member).view.applied().index);
+        let rules = self.rules_at(applied);
+        if let Some(key) = keys.iter().map(AsRef::as_ref).find(|key| !rules.allows(caller, key, false)) {
+            let key = String::from_utf8_lossy(key).into_owned();
+            cluster.checks.report(Checker::Auth, || {
+                format!(
+                    "member {member} returns {key} to {caller:?} for operation {op}, without read permission \
+                     after entry {applied}"
+                )
+            });
+        }
     }
 }
 
@@ -184,177 +395,6 @@ fn some_change(auth: &Auth, rng: &mut Rng) -> AuthChange {
                 PermissionKind::ReadWrite,
             ]);
             AuthChange::GrantPermission { role, permission: Permission { kind, range: some_range(rng) } }
-        }
-    }
-}
-
-impl World {
-    pub(crate) fn begin_authentication(&mut self) {
-        if self.schedule.authenticates {
-            let begin = self.auth.rng.between(SECOND, BEGIN_MAX);
-            self.after(begin, Event::Authorize);
-        }
-    }
-
-    /// The operator makes the next change. It ignores the response: a failed change is drawn again later.
-    pub(crate) fn on_authorize(&mut self) {
-        if self.phase != Phase::Chaos {
-            return;
-        }
-        self.auth.rng.seek(self.now);
-        let alive: Vec<usize> = self.members.alive().collect();
-        if !alive.is_empty() {
-            let member = *self.auth.rng.pick(&alive);
-            let view = Arc::clone(&self.members.process(member).view);
-            let command = Command::Auth(some_change(view.auth(), &mut self.auth.rng));
-            self.trace.log(self.now, || format!("the operator asks member {member} for {command:?}"));
-            let prepared = prepare(self.auth.root(), &command);
-            self.send_internal_request(member, Body::Propose(prepared));
-        }
-        let pause = self.auth.rng.long_tail(5 * MILLISECOND, SECOND);
-        self.after(pause, Event::Authorize);
-    }
-
-    /// Draws the caller of a request. Requests for other than shared keys and leases, and all requests after
-    /// the faults, are sent by root.
-    pub(crate) fn caller(&mut self, member: usize, op: OpId, request: &Request) -> Caller {
-        let process = self.members[member].process.as_ref().filter(|_| self.schedule.authenticates);
-        let Some(view) = process.map(|process| Arc::clone(&process.view)) else { return Caller::Anonymous };
-        let is_shared = match *request {
-            Request::LeaseGrant { lease, .. } => lease < LONG_LEASES,
-            // After a lost quorum, the checks must know the effect of entries that no member has applied.
-            Request::LeaseRevoke { .. } => self.schedule.lost_quorum_ms.is_none(),
-            _ => first_key(request).is_some_and(|key| key.starts_with(b"k")),
-        };
-        self.auth.rng.seek(self.now);
-        let is_root = self.phase != Phase::Chaos || !is_shared || !self.auth.rng.permille(USERS_PERMILLE);
-        let (caller, kind) = match self.auth.rng.below(20) {
-            _ if is_root => (self.auth.root(), CallerKind::Root),
-            0 => (Caller::InvalidToken, CallerKind::InvalidToken),
-            1 => (Caller::Anonymous, CallerKind::Anonymous),
-            // Sometimes a user that was deleted.
-            2..=4 => {
-                let newest = self.auth.rules_at(LogIndex(u64::MAX)).revision;
-                (Caller::User(UserId(self.auth.rng.between(2, newest + 1))), CallerKind::User)
-            }
-            _ => self.token_caller(member, view.auth(), view.applied().index),
-        };
-        if view.auth().is_enabled() {
-            self.sessions.cells.on_caller(request, kind);
-        }
-        self.auth.callers.insert(op, caller);
-        self.trace.record(|recording| recording.add_caller(self.now, member, op, caller));
-        caller
-    }
-
-    /// A user logs in or uses an earlier token. The member finds the caller from the token, as in production.
-    fn token_caller(&mut self, member: usize, auth: &Auth, applied: LogIndex) -> (Caller, CallerKind) {
-        let name = *self.auth.rng.pick(&USERS);
-        let earlier = *self.auth.tokens.entry(name).or_insert(auth.revision());
-        let issued = if self.auth.rng.permille(300) { earlier } else { auth.revision() };
-        if self.auth.rng.permille(100) {
-            self.auth.tokens.insert(name, issued);
-        }
-        let (caller, rules) = (auth.caller(name, issued), self.auth.rules_at(applied));
-        let expected = rules.caller(name, issued.0);
-        if caller != expected && !self.members[member].left_behind {
-            self.checks.report(Checker::Auth, || {
-                format!("member {member} accepts a token of {name} as {caller:?} instead of {expected:?}")
-            });
-        }
-        let kind = match caller {
-            _ if rules.user(name).is_some_and(|user| user.0 > issued.0) => CallerKind::FormerUser,
-            Caller::OldToken(_) => CallerKind::OldToken,
-            _ => CallerKind::User,
-        };
-        (caller, kind)
-    }
-
-    pub(crate) fn caller_of(&self, op: OpId) -> Caller {
-        self.auth.callers.get(&op).copied().unwrap_or_default()
-    }
-
-    /// Records a committed command. Returns whether its caller has the permission for it.
-    pub(crate) fn on_committed_for_auth(
-        &mut self,
-        index: LogIndex,
-        caller: Caller,
-        command: &Command,
-    ) -> bool {
-        !self.schedule.authenticates
-            || match self.auth.on_committed(index, caller, command) {
-                Verdict::Allowed => true,
-                Verdict::UpToLease => !self.auth.denied.contains(&index),
-                Verdict::Forbidden => false,
-            }
-    }
-
-    /// Compares the commands that a member applied or rejected in this turn with the rules.
-    pub(crate) fn check_applied(&mut self, member: usize) {
-        let applied = std::mem::take(&mut *self.auth.applied.lock().unwrap_or_else(PoisonError::into_inner));
-        for (index, refused) in applied {
-            let is_denied = matches!(refused, Some(ApplyError::Auth(_)));
-            if is_denied {
-                self.auth.denied.insert(index);
-            }
-            self.auth.decided = self.auth.decided.max(index);
-            self.follow_log();
-            let verdict = match self.auth.verdicts.get(&index).copied() {
-                Some(Verdict::UpToLease) => self.revocation_verdict(member, index),
-                verdict => verdict,
-            };
-            match verdict {
-                Some(Verdict::Forbidden) if refused.is_none() => {
-                    self.checks.report(Checker::Auth, || {
-                        format!("member {member} executes entry {index}, which is forbidden to its caller")
-                    });
-                }
-                Some(Verdict::Allowed) if is_denied => {
-                    self.checks.report(Checker::Auth, || {
-                        format!(
-                            "member {member} rejects entry {index}, which is allowed to its caller: \
-                             {refused:?}"
-                        )
-                    });
-                }
-                _ => {}
-            }
-        }
-    }
-
-    /// An ordinary user may revoke a lease only with the permission to write all its keys. `None` if the
-    /// entry is no revocation, or if the published state is not the one directly before the entry.
-    fn revocation_verdict(&self, member: usize, index: LogIndex) -> Option<Verdict> {
-        let host = &self.members[member];
-        host.process.as_ref().filter(|process| process.view.applied().index.next() == index)?;
-        let (command, header) = decode_with_header(self.checks.committed_command(index)?.2).ok()?;
-        let Command::LeaseRevoke(revoke) = command else { return None };
-        let all = host.peek(&convert::range(&Range::default()))?;
-        let mut attached = all.kvs.iter().map(convert::key_value).filter(|kv| kv.lease == revoke.lease.0);
-        Some(Verdict::of(attached.all(|kv| self.auth.rules_at(index).allows(header.caller, &kv.key, true))))
-    }
-
-    pub(crate) fn check_response(&mut self, member: usize, op: OpId, response: &Response) {
-        let mut keys = Vec::new();
-        shown(response, &mut keys);
-        self.check_shown_keys(member, op, &keys);
-    }
-
-    /// Checks the keys that a member returns for an operation against the rules at its newest state.
-    pub(crate) fn check_shown_keys<K: AsRef<[u8]>>(&mut self, member: usize, op: OpId, keys: &[K]) {
-        if !self.schedule.authenticates {
-            return;
-        }
-        let (caller, applied) = (self.caller_of(op), self.members.process(member).view.applied().index);
-        let rules = self.auth.rules_at(applied);
-        if let Some(key) = keys.iter().map(AsRef::as_ref).find(|key| !rules.allows(caller, key, false)) {
-            let key = String::from_utf8_lossy(key).into_owned();
-            self.checks.report(Checker::Auth, || {
-                format!(
-                    "member {member} returns {key} to {caller:?} for operation {op}, without read permission \
-                     after entry {applied}"
-                )
-            });
         }
     }
 }

@@ -1,8 +1,10 @@
 //! Needless work: turns without progress, elections in a healed cluster, and snapshots instead of entries.
 
 use crate::checks::invariants::Checker;
+use crate::checks::view::ClusterView;
 use crate::engine::clock::{Nanos, SECOND};
 use crate::engine::event::Phase;
+use crate::engine::network::MEMBERS_MAX;
 use crate::engine::world::World;
 use crate::member::host::Half;
 use crate::member::members::index_of;
@@ -15,7 +17,7 @@ const OVERDUE_TURNS_MAX: u64 = 100;
 
 /// Counts the turns of one half.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Turns {
+struct Turns {
     second: u64,
     in_second: u64,
     deadline: Monotonic,
@@ -32,13 +34,22 @@ impl Turns {
     }
 }
 
-impl World {
-    pub(crate) fn check_turn(&mut self, member: usize, half: Half, now: Monotonic) {
-        let process = self.members.process_mut(member);
-        let deadline = process.deadline(half);
-        let turns = &mut process.turns[half as usize];
-        if !turns.count(self.now, now, deadline) {
-            self.checks.report(Checker::Effort, || {
+#[derive(Debug, Default)]
+pub(crate) struct EffortChecks {
+    /// The turns of both halves of each member's process.
+    turns: [[Turns; 2]; MEMBERS_MAX],
+}
+
+impl EffortChecks {
+    pub fn on_start(&mut self, member: usize) {
+        self.turns[member] = [Turns::default(); 2];
+    }
+
+    pub fn on_turn(&mut self, cluster: &mut ClusterView<'_>, member: usize, half: Half, now: Monotonic) {
+        let deadline = cluster.members.process(member).deadline(half);
+        let turns = &mut self.turns[member][half as usize];
+        if !turns.count(cluster.now, now, deadline) {
+            cluster.checks.report(Checker::Effort, || {
                 format!("the {half:?} half of member {member} is in an endless loop: {turns:?}")
             });
         }
@@ -46,14 +57,18 @@ impl World {
 
     /// Once every member of the healed cluster serves, an established leader must stay until it is killed,
     /// or until the operator begins the maintenance.
-    pub(crate) fn check_step_down(&mut self, member: usize, term: Term) {
-        let is_established = self.leases.promoted.1 + self.parameters.election <= self.now;
+    pub fn check_step_down(
+        cluster: &mut ClusterView<'_>,
+        promoted: (Term, Nanos),
+        member: usize,
+        term: Term,
+    ) {
+        let is_established = promoted.1 + cluster.parameters.election <= cluster.now;
         let running =
-            self.members.voters().into_iter().filter(|voter| self.members[*voter].process.is_some());
-        let has_quorum = running.count() * 2 > self.members.voters().len();
-        let has_reason = self.has_diverged_recently() || self.maintenance.has_begun;
-        if self.phase >= Phase::Accepted && is_established && has_quorum && !has_reason {
-            self.checks.report(Checker::Effort, || {
+            cluster.members.voters().into_iter().filter(|voter| cluster.members[*voter].process.is_some());
+        let has_quorum = running.count() * 2 > cluster.members.voters().len();
+        if cluster.phase >= Phase::Accepted && is_established && has_quorum {
+            cluster.checks.report(Checker::Effort, || {
                 format!("leader {member} steps down in term {term}, although it reaches a quorum")
             });
         }
@@ -61,13 +76,13 @@ impl World {
 
     /// The target of a leadership transfer may campaign only once it has the committed entries durably.
     /// Otherwise it deposes the leader and loses the election.
-    pub(crate) fn check_successor(&mut self, member: usize, to: MemberId) {
-        let process = self.members.process(member);
+    pub fn check_successor(cluster: &mut ClusterView<'_>, member: usize, to: MemberId) {
+        let process = cluster.members.process(member);
         let has = process.acknowledged.get(&to).map_or(LogIndex(0), |newest| newest.index);
         let status = process.log.status();
         if status.leader == Some(status.member) && has < status.committed {
             let successor = index_of(to);
-            self.checks.report(Checker::Effort, || {
+            cluster.checks.report(Checker::Effort, || {
                 format!(
                     "leader {member} has committed entry {}, but tells member {successor} to campaign, which \
                      has only acknowledged entry {has}",
@@ -78,11 +93,11 @@ impl World {
     }
 
     /// A member that syncs its state store too rarely, so that its log can grow without limit.
-    pub(crate) fn overdue_sync(&self) -> Option<String> {
-        self.members.alive().find_map(|member| {
-            let process = self.members.process(member);
+    pub fn overdue_sync(world: &World) -> Option<String> {
+        world.members.alive().find_map(|member| {
+            let process = world.members.process(member);
             let entries = process.view.applied().index.0.saturating_sub(process.sync_begun_at.0);
-            (entries > self.parameters.member.sync.entries).then(|| {
+            (entries > world.parameters.member.sync.entries).then(|| {
                 format!("member {member} has applied {entries} entries since it last synced its state")
             })
         })
@@ -90,16 +105,16 @@ impl World {
 
     /// A member gets a snapshot only if it may need an entry before `first`, the oldest one that its leader
     /// can send. A removed member needs none.
-    pub(crate) fn check_snapshot_need(&mut self, member: usize, to: MemberId, first: LogIndex) {
-        let process = self.members.process(member);
+    pub fn check_snapshot_need(cluster: &mut ClusterView<'_>, member: usize, to: MemberId, first: LogIndex) {
+        let process = cluster.members.process(member);
         let LogId { term, index: has } = process.acknowledged.get(&to).copied().unwrap_or_default();
         let receiver = index_of(to);
         if !process.log.consensus().configuration().contains(to) {
-            self.checks.report(Checker::Effort, || {
+            cluster.checks.report(Checker::Effort, || {
                 format!("leader {member} sends a snapshot to member {receiver}, which it has removed")
             });
         } else if term == process.log.status().term && has.next() >= first {
-            self.checks.report(Checker::Effort, || {
+            cluster.checks.report(Checker::Effort, || {
                 format!(
                     "leader {member} sends a snapshot to member {receiver}, which has acknowledged entry \
                      {has}, although it can send entries from {first} on"

@@ -9,9 +9,11 @@
 
 use crate::checks::invariants::Checker;
 use crate::checks::situations::Situation;
+use crate::clients::sessions::Sessions;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::event::{Event, Phase};
 use crate::engine::world::World;
+use crate::faults::control::Control;
 use quorate_checker::history::{OpId, Outcome};
 
 const ONE_WAY: Nanos = 25 * MILLISECOND;
@@ -60,88 +62,91 @@ impl Measurement {
     pub(crate) const fn sync_delay(self) -> Nanos {
         if matches!(self, Self::Write { .. }) { SYNC } else { 0 }
     }
-}
 
-impl World {
     /// Returns false if the run has no measurement, or has had it.
-    pub(crate) fn begin_measurement(&mut self) -> bool {
-        let is_due = self.schedule.measures_latency && matches!(self.measurement, Measurement::Due);
+    pub fn begin(&mut self, world: &mut World, sessions: &mut Sessions) -> bool {
+        let is_due = world.schedule.measures_latency && matches!(*self, Self::Due);
         if is_due {
-            self.phase = Phase::Measuring;
-            self.measure_write(1);
+            world.phase = Phase::Measuring;
+            self.measure_write(world, sessions, 1);
         }
         is_due
     }
 
-    fn measure_write(&mut self, attempt: u32) {
-        let Some(leader) = self.members.leader() else { return self.end_measurement() };
-        self.measurement = Measurement::Write { op: self.probe(leader), sent: self.now, attempt };
+    fn measure_write(&mut self, world: &mut World, sessions: &mut Sessions, attempt: u32) {
+        let Some(leader) = world.members.leader() else { return self.end(world) };
+        *self = Self::Write { op: sessions.probe(world, leader), sent: world.now, attempt };
     }
 
-    pub(crate) fn on_measured_write(&mut self, answered: OpId, outcome: &Outcome) {
-        let Measurement::Write { op, sent, attempt } = self.measurement else { return };
-        let took = self.now - sent;
+    pub fn on_write(&mut self, control: &mut Control<'_>, answered: OpId, outcome: &Outcome) {
+        let Self::Write { op, sent, attempt } = *self else { return };
+        let took = control.world.now - sent;
         if answered != op {
             return;
         }
-        self.trace.log(self.now, || format!("measured: a write takes {} ms", took / MILLISECOND));
+        control
+            .world
+            .trace
+            .log(control.world.now, || format!("measured: a write takes {} ms", took / MILLISECOND));
         // A full store rejects the write.
         if took <= WRITE_MAX || !matches!(outcome, Outcome::Ok { .. }) {
-            return self.measure_failover(1);
+            return self.measure_failover(control, 1);
         }
         if attempt < ATTEMPTS_MAX {
-            self.fault_counters.reached(Situation::SlowMeasuredWrite);
-            self.measurement = Measurement::Pause { attempt };
-            return self.after(WRITE_PAUSE, Event::Phase(Phase::Measuring));
+            control.world.fault_counters.reached(Situation::SlowMeasuredWrite);
+            *self = Self::Pause { attempt };
+            return control.world.after(WRITE_PAUSE, Event::Phase(Phase::Measuring));
         }
-        self.checks.report(Checker::Latency, || {
+        control.world.checks.report(Checker::Latency, || {
             let [took, round_trip, sync] = [took, 2 * ONE_WAY, SYNC].map(|time| time / MILLISECOND);
             format!(
                 "{ATTEMPTS_MAX} writes at an idle leader were too slow; the last took {took} ms, with round \
                  trips of {round_trip} ms and syncs of {sync} ms"
             )
         });
-        self.end_measurement();
+        self.end(control.world);
     }
 
-    fn measure_failover(&mut self, attempt: u32) {
-        let voters = self.members.voters();
-        let may_lead = |voter: &usize| self.members[*voter].is_intact();
+    fn measure_failover(&mut self, control: &mut Control<'_>, attempt: u32) {
+        let voters = control.world.members.voters();
+        let may_lead = |voter: &usize| control.world.members[*voter].is_intact();
         let can_spare_one = voters.len() >= 3 && voters.iter().all(may_lead);
-        let Some(leader) = self.members.leader().filter(|_| can_spare_one) else {
-            return self.end_measurement();
+        let Some(leader) = control.world.members.leader().filter(|_| can_spare_one) else {
+            return self.end(control.world);
         };
-        self.measurement = Measurement::Failover { killed: self.now, attempt, is_fast: false };
-        self.kill(leader, Some(DOWN));
-        self.after(KILL_PAUSE, Event::Phase(Phase::Measuring));
+        *self = Self::Failover { killed: control.world.now, attempt, is_fast: false };
+        control.kill(leader, Some(DOWN));
+        control.world.after(KILL_PAUSE, Event::Phase(Phase::Measuring));
     }
 
-    pub(crate) fn on_measured_election(&mut self) {
-        if let Measurement::Failover { killed, is_fast, .. } = &mut self.measurement {
-            let took = self.now - *killed;
-            self.trace.log(self.now, || format!("measured: a new leader after {} ms", took / MILLISECOND));
-            *is_fast |= took <= self.parameters.election / 2;
+    pub fn on_elected(&mut self, world: &mut World) {
+        if let Self::Failover { killed, is_fast, .. } = self {
+            let took = world.now - *killed;
+            world.trace.log(world.now, || format!("measured: a new leader after {} ms", took / MILLISECOND));
+            *is_fast |= took <= world.parameters.election / 2;
         }
     }
 
     /// The pause after a write or a kill is over.
-    pub(crate) fn continue_measurement(&mut self) {
-        let attempt = match self.measurement {
-            Measurement::Pause { attempt } => return self.measure_write(attempt + 1),
-            Measurement::Failover { attempt, is_fast: false, .. } => attempt,
-            _ => return self.end_measurement(),
+    pub fn resume(&mut self, control: &mut Control<'_>) {
+        let attempt = match *self {
+            Self::Pause { attempt } => {
+                return self.measure_write(control.world, control.sessions, attempt + 1);
+            }
+            Self::Failover { attempt, is_fast: false, .. } => attempt,
+            _ => return self.end(control.world),
         };
         if attempt < ATTEMPTS_MAX {
-            return self.measure_failover(attempt + 1);
+            return self.measure_failover(control, attempt + 1);
         }
-        self.checks.report(Checker::Latency, || {
+        control.world.checks.report(Checker::Latency, || {
             format!("none of {ATTEMPTS_MAX} killed leaders was replaced within half an election timeout")
         });
-        self.end_measurement();
+        self.end(control.world);
     }
 
-    fn end_measurement(&mut self) {
-        self.measurement = Measurement::Done;
-        self.after(0, Event::Phase(Phase::Stopping));
+    fn end(&mut self, world: &mut World) {
+        *self = Self::Done;
+        world.after(0, Event::Phase(Phase::Stopping));
     }
 }

@@ -1,9 +1,9 @@
 //! Checks leases: passes committed entries and the responses to clients to the checker's model of leases.
 
 use crate::checks::invariants::Checker;
+use crate::checks::view::ClusterView;
 use crate::engine::clock::{Nanos, SECOND};
 use crate::engine::parameters::Parameters;
-use crate::engine::world::World;
 use crate::faults::schedule::{FaultClass, Schedule};
 use quorate_checker::lease::LeaseOracle;
 use quorate_core::command::{AlarmChange, AlarmKind, Command, RequestError};
@@ -27,7 +27,7 @@ pub(crate) struct LeaseChecks {
 }
 
 impl LeaseChecks {
-    pub(crate) fn new(schedule: &Schedule, parameters: &Parameters) -> Self {
+    pub fn new(schedule: &Schedule, parameters: &Parameters) -> Self {
         // A state machine that stalls expires no leases in the meantime.
         let slack = SLACK + 2 * parameters.apply_stall;
         Self {
@@ -38,7 +38,7 @@ impl LeaseChecks {
         }
     }
 
-    pub(crate) fn on_promoted(&mut self, term: Term, now: Nanos) {
+    pub fn on_promoted(&mut self, term: Term, now: Nanos) {
         if term > self.promoted.0 {
             self.promoted = (term, now);
             self.oracle.promoted(now);
@@ -46,18 +46,12 @@ impl LeaseChecks {
     }
 
     /// Follows an entry from before the recovery of the cluster. The time of its proposal is unknown.
-    pub(crate) fn inherit(&mut self, index: LogIndex, term: Term, command: &Command) {
+    pub fn inherit(&mut self, index: LogIndex, term: Term, command: &Command) {
         // Ignores violations: here they can only concern times, and the true times are unknown.
-        let _ = self.on_committed(index, term, command, 0);
+        let _ = self.follow(index, term, command, 0);
     }
 
-    fn on_committed(
-        &mut self,
-        index: LogIndex,
-        term: Term,
-        command: &Command,
-        now: Nanos,
-    ) -> Result<(), String> {
+    fn follow(&mut self, index: LogIndex, term: Term, command: &Command, now: Nanos) -> Result<(), String> {
         match command {
             Command::Alarm(AlarmChange { alarm, active }) if alarm.kind == AlarmKind::NoSpace => {
                 if *active {
@@ -92,32 +86,37 @@ impl LeaseChecks {
         }
         Ok(())
     }
-}
 
-impl World {
-    pub(crate) fn on_committed_for_leases(&mut self, index: LogIndex, term: Term, command: &Command) {
-        if matches!(command, Command::LeaseExpire(_))
-            && self.members.iter().any(|host| host.leads() && host.clock.drift_ppm() != 0)
-        {
-            self.fault_counters.mattered(FaultClass::LeaseDrift);
-        }
-        let found = self.leases.on_committed(index, term, command, self.now);
-        self.note_lease(found);
-    }
-
-    pub(crate) fn check_leases(&mut self) {
-        let found = self.leases.oracle.overdue(self.now);
-        self.note_lease(found);
-    }
-
-    pub(crate) fn on_lease_call(&mut self, call: LeaseCall) {
-        if let LeaseCall::KeepAlive(lease) = call {
-            self.leases.oracle.keepalive_received(lease.0, self.now);
-        }
-    }
-
-    pub(crate) fn on_lease_answer(
+    pub fn on_committed(
         &mut self,
+        cluster: &mut ClusterView<'_>,
+        index: LogIndex,
+        term: Term,
+        command: &Command,
+    ) {
+        if matches!(command, Command::LeaseExpire(_))
+            && cluster.members.iter().any(|host| host.leads() && host.clock.drift_ppm() != 0)
+        {
+            cluster.fault_counters.mattered(FaultClass::LeaseDrift);
+        }
+        let found = self.follow(index, term, command, cluster.now);
+        Self::note(cluster, found);
+    }
+
+    pub fn check(&mut self, cluster: &mut ClusterView<'_>) {
+        let found = self.oracle.overdue(cluster.now);
+        Self::note(cluster, found);
+    }
+
+    pub fn on_call(&mut self, now: Nanos, call: LeaseCall) {
+        if let LeaseCall::KeepAlive(lease) = call {
+            self.oracle.keepalive_received(lease.0, now);
+        }
+    }
+
+    pub fn on_answer(
+        &mut self,
+        cluster: &mut ClusterView<'_>,
         call: LeaseCall,
         called: Nanos,
         answer: &Result<MemberReply, RequestError>,
@@ -126,33 +125,25 @@ impl World {
             Ok(MemberReply::Lease(time)) => Some(time.map(|time| (time.ttl_s, time.remaining_s))),
             _ => None,
         };
-        let oracle = &mut self.leases.oracle;
+        let oracle = &mut self.oracle;
         let found = match (call, time) {
             (LeaseCall::KeepAlive(lease), time) => oracle.keepalive_answered(
                 lease.0,
                 called,
-                self.now,
+                cluster.now,
                 time.map(|time| time.map(|(ttl_s, _)| ttl_s)),
             ),
             (LeaseCall::TimeToLive(lease), Some(time)) => {
-                oracle.time_to_live_answered(lease.0, called, self.now, time)
+                oracle.time_to_live_answered(lease.0, called, cluster.now, time)
             }
             (LeaseCall::TimeToLive(_), None) => Ok(()),
         };
-        self.note_lease(found);
+        Self::note(cluster, found);
     }
 
-    /// The member that received the call has ended.
-    pub(crate) fn on_lease_call_lost(&mut self, call: LeaseCall, called: Nanos) {
-        if let LeaseCall::KeepAlive(lease) = call {
-            let found = self.leases.oracle.keepalive_answered(lease.0, called, self.now, None);
-            self.note_lease(found);
-        }
-    }
-
-    fn note_lease(&mut self, found: Result<(), String>) {
+    fn note(cluster: &mut ClusterView<'_>, found: Result<(), String>) {
         if let Err(text) = found {
-            self.checks.report(Checker::Leases, || text);
+            cluster.checks.report(Checker::Leases, || text);
         }
     }
 }

@@ -6,10 +6,11 @@
 //! `--strict-reconfig-check`.
 
 use crate::checks::invariants::Checker;
+use crate::clients::sessions::Sessions;
 use crate::engine::event::{Event, Phase};
 use crate::engine::network::MEMBERS_MAX;
 use crate::engine::world::World;
-use crate::member::members::peer_urls;
+use crate::member::members::{Members, peer_urls};
 use quorate_checker::history::OpId;
 use quorate_core::command::{AlarmKind, Command, Put, RequestError, prepare};
 use quorate_core::consensus::MembershipChange::{self, Promote, Remove};
@@ -49,156 +50,175 @@ enum Step {
     Wait,
 }
 
-impl World {
+impl Maintenance {
     /// Returns false if the run has no maintenance, has had it, or has members that are not healthy.
-    pub(crate) fn begin_maintenance(&mut self) -> bool {
-        let voters = self.members.voters();
+    pub fn begin(&mut self, world: &mut World) -> bool {
+        let voters = world.members.voters();
         let is_healthy = |member: &usize| {
-            let host = &self.members[*member];
+            let host = &world.members[*member];
             host.is_intact() && host.process.is_some() && voters.contains(member)
         };
-        let is_due = self.schedule.measures_latency
-            && !self.maintenance.has_begun
+        let is_due = world.schedule.measures_latency
+            && !self.has_begun
             && voters.len() >= 3
-            && self.members.len() + voters.len() < MEMBERS_MAX
-            && self.members.current().iter().all(is_healthy);
-        let Some(leader) = self.members.leader().filter(|_| is_due) else { return false };
-        self.maintenance.has_begun = true;
-        self.maintenance.steps.push_back(Step::Wait);
-        self.plan_announcements(&voters);
-        self.plan_oversized_put(&voters);
-        self.plan_learner(&voters);
-        if self.parameters.strict_reconfig {
-            self.plan_unstarted_voters(&voters);
+            && world.members.len() + voters.len() < MEMBERS_MAX
+            && world.members.current().iter().all(is_healthy);
+        let Some(leader) = world.members.leader().filter(|_| is_due) else { return false };
+        self.has_begun = true;
+        self.steps.push_back(Step::Wait);
+        self.plan_announcements(world, &voters);
+        self.plan_oversized_put(world, &voters);
+        self.plan_learner(world, &voters);
+        if world.parameters.strict_reconfig {
+            self.plan_unstarted_voters(world, &voters);
         }
         let followers: Vec<usize> = voters.iter().copied().filter(|voter| *voter != leader).collect();
-        let successor = *self.rng.pick(&followers);
-        self.plan_transfer(leader, successor);
-        if self.parameters.strict_reconfig && voters.len() % 2 == 1 && self.rng.permille(500) {
-            self.plan_silent_minority(&voters, successor);
+        let successor = *world.rng.pick(&followers);
+        self.plan_transfer(world, leader, successor);
+        if world.parameters.strict_reconfig && voters.len() % 2 == 1 && world.rng.permille(500) {
+            self.plan_silent_minority(world, &voters, successor);
         } else {
-            self.plan_change(&[leader], Remove(self.members[successor].id), Ok(()));
+            self.plan_change(world, &[leader], Remove(world.members[successor].id), Ok(()));
         }
-        self.after(0, Event::Phase(Phase::Maintaining));
+        world.after(0, Event::Phase(Phase::Maintaining));
         true
     }
 
     /// Corrects the listed address of each member that has moved without an announcement.
-    fn plan_announcements(&mut self, voters: &[usize]) {
+    fn plan_announcements(&mut self, world: &mut World, voters: &[usize]) {
         for voter in voters {
-            let member = self.members[*voter].id;
-            let peer_urls = peer_urls(member, self.members[*voter].moves);
-            if self.members.configuration.peer_urls[&member] != peer_urls {
-                self.plan_change(voters, MembershipChange::Update { member, peer_urls }, Ok(()));
+            let member = world.members[*voter].id;
+            let peer_urls = peer_urls(member, world.members[*voter].moves);
+            if world.members.configuration.peer_urls[&member] != peer_urls {
+                self.plan_change(world, voters, MembershipChange::Update { member, peer_urls }, Ok(()));
             }
         }
     }
 
-    fn plan_oversized_put(&mut self, voters: &[usize]) {
-        let Some(quota_bytes) = self.parameters.member.quota_bytes else { return };
+    fn plan_oversized_put(&mut self, world: &mut World, voters: &[usize]) {
+        let Some(quota_bytes) = world.parameters.member.quota_bytes else { return };
         let put = Put { key: "large".into(), value: vec![0; quota_bytes as usize].into(), ..Put::default() };
         let body = Body::Propose(prepare(Caller::Anonymous, &Command::Put(put)));
-        self.plan_request(voters, "put beyond the quota".into(), body, Err(RequestError::NoSpace));
-        self.maintenance.expects_alarm = true;
+        self.plan_request(world, voters, "put beyond the quota".into(), body, Err(RequestError::NoSpace));
+        self.expects_alarm = true;
     }
 
-    fn plan_learner(&mut self, voters: &[usize]) {
-        let learner = self.add_absent_host();
-        self.plan_change(voters, add(learner, true), Ok(()));
-        self.plan_change(voters, add(learner, true), Err(ChangeError::MemberExists));
-        self.plan_change(voters, Promote(learner), Err(ChangeError::LearnerNotReady));
-        self.plan_change(voters, Remove(learner), Ok(()));
-        self.plan_change(voters, add(learner, true), Err(ChangeError::MemberNotFound));
+    fn plan_learner(&mut self, world: &mut World, voters: &[usize]) {
+        let learner = Self::add_absent_host(world);
+        self.plan_change(world, voters, add(learner, true), Ok(()));
+        self.plan_change(world, voters, add(learner, true), Err(ChangeError::MemberExists));
+        self.plan_change(world, voters, Promote(learner), Err(ChangeError::LearnerNotReady));
+        self.plan_change(world, voters, Remove(learner), Ok(()));
+        self.plan_change(world, voters, add(learner, true), Err(ChangeError::MemberNotFound));
     }
 
     /// Adds voters until the running ones are the smallest majority. Then no change may shift the balance.
-    fn plan_unstarted_voters(&mut self, voters: &[usize]) {
-        let added: Vec<MemberId> = (1..voters.len()).map(|_| self.add_absent_host()).collect();
+    fn plan_unstarted_voters(&mut self, world: &mut World, voters: &[usize]) {
+        let added: Vec<MemberId> = (1..voters.len()).map(|_| Self::add_absent_host(world)).collect();
         for member in &added {
-            self.plan_change(voters, add(*member, false), Ok(()));
+            self.plan_change(world, voters, add(*member, false), Ok(()));
         }
-        let (surplus, running) = (self.add_absent_host(), self.members[voters[0]].id);
-        self.plan_change(voters, add(surplus, false), Err(ChangeError::NotEnoughStarted));
-        self.plan_change(voters, Remove(running), Err(ChangeError::NotEnoughStarted));
+        let (surplus, running) = (Self::add_absent_host(world), world.members[voters[0]].id);
+        self.plan_change(world, voters, add(surplus, false), Err(ChangeError::NotEnoughStarted));
+        self.plan_change(world, voters, Remove(running), Err(ChangeError::NotEnoughStarted));
         for member in added {
-            self.plan_change(voters, Remove(member), Ok(()));
+            self.plan_change(world, voters, Remove(member), Ok(()));
         }
     }
 
-    fn plan_transfer(&mut self, leader: usize, successor: usize) {
-        let (target, stranger) = (self.members[successor].id, MemberId(MEMBERS_MAX as u64 + 1));
+    fn plan_transfer(&mut self, world: &mut World, leader: usize, successor: usize) {
+        let (target, stranger) = (world.members[successor].id, MemberId(MEMBERS_MAX as u64 + 1));
         for (member, target, expected) in [
             (successor, target, Err(RequestError::NotLeader)),
             (leader, stranger, Err(RequestError::BadLeaderTransferee)),
             (leader, target, Ok(())),
         ] {
             let text = format!("transfer the leadership to n{target}");
-            self.plan_request(&[member], text, Body::Transfer(target), expected);
+            self.plan_request(world, &[member], text, Body::Transfer(target), expected);
         }
-        self.maintenance.steps.push_back(Step::Wait);
+        self.steps.push_back(Step::Wait);
     }
 
     /// Only the smallest majority of an odd number of voters answers. So it can neither grow nor spare one.
-    fn plan_silent_minority(&mut self, voters: &[usize], leader: usize) {
+    fn plan_silent_minority(&mut self, world: &mut World, voters: &[usize], leader: usize) {
         let followers = voters.iter().copied().filter(|voter| *voter != leader);
         let silent: Vec<usize> = followers.take(voters.len() / 2).collect();
         let answering: Vec<usize> = voters.iter().copied().filter(|voter| !silent.contains(voter)).collect();
-        self.maintenance.steps.extend(silent.iter().copied().map(Step::Pause).chain([Step::Wait]));
-        let surplus = self.members.last().expect("the last absent host").id;
-        self.plan_change(&answering, add(surplus, true), Err(ChangeError::Unhealthy));
-        self.plan_change(&answering, Remove(self.members[leader].id), Err(ChangeError::Unhealthy));
-        self.maintenance.steps.extend(silent.into_iter().map(Step::Resume));
+        self.steps.extend(silent.iter().copied().map(Step::Pause).chain([Step::Wait]));
+        let surplus = world.members.last().expect("the last absent host").id;
+        self.plan_change(world, &answering, add(surplus, true), Err(ChangeError::Unhealthy));
+        self.plan_change(world, &answering, Remove(world.members[leader].id), Err(ChangeError::Unhealthy));
+        self.steps.extend(silent.into_iter().map(Step::Resume));
     }
 
     /// Adds a host on which no process ever starts.
-    fn add_absent_host(&mut self) -> MemberId {
-        let (member, _) = self.add_host();
-        self.members.last_mut().expect("just added").has_run = true;
+    fn add_absent_host(world: &mut World) -> MemberId {
+        let (member, _) = world.add_host();
+        world.members.last_mut().expect("just added").has_run = true;
         member
     }
 
-    fn plan_change(&mut self, at: &[usize], change: MembershipChange, expected: Result<(), ChangeError>) {
-        self.plan_request(at, change.to_string(), Body::Reconfigure(change), expected.map_err(Into::into));
+    fn plan_change(
+        &mut self,
+        world: &mut World,
+        at: &[usize],
+        change: MembershipChange,
+        expected: Result<(), ChangeError>,
+    ) {
+        self.plan_request(
+            world,
+            at,
+            change.to_string(),
+            Body::Reconfigure(change),
+            expected.map_err(Into::into),
+        );
     }
 
     /// Plans a request at a random one of the members `at`.
-    fn plan_request(&mut self, at: &[usize], text: String, body: Body, expected: Result<(), RequestError>) {
-        let member = *self.rng.pick(at);
-        self.maintenance.steps.push_back(Step::Ask { member, text, body, expected });
+    fn plan_request(
+        &mut self,
+        world: &mut World,
+        at: &[usize],
+        text: String,
+        body: Body,
+        expected: Result<(), RequestError>,
+    ) {
+        let member = *world.rng.pick(at);
+        self.steps.push_back(Step::Ask { member, text, body, expected });
     }
 
     /// Takes the next step. After the last one, the members must agree again.
-    pub(crate) fn maintain(&mut self) {
+    pub fn maintain(&mut self, world: &mut World, sessions: &mut Sessions) {
         let mut delay = 0;
-        match self.maintenance.steps.front() {
-            None => return self.after(0, Event::Phase(Phase::Stopping)),
+        match self.steps.front() {
+            None => return world.after(0, Event::Phase(Phase::Stopping)),
             Some(Step::Ask { member, text, body, .. }) => {
                 let (member, body) = (*member, body.clone());
-                self.trace.log(self.now, || format!("the operator asks member {member} to {text}"));
-                let op = self.next_world_op(CLIENT);
-                if self.members[member].process.is_none() {
-                    return self.on_maintenance_answer(Err(RequestError::Stopped));
+                world.trace.log(world.now, || format!("the operator asks member {member} to {text}"));
+                let op = sessions.next_world_op(CLIENT);
+                if world.members[member].process.is_none() {
+                    return self.on_answer(world, Err(RequestError::Stopped));
                 }
-                return self.submit(member, Some(op), None, body);
+                return world.submit(member, Some(op), None, body);
             }
-            Some(&Step::Pause(member)) => self.members[member].paused += 1,
+            Some(&Step::Pause(member)) => world.members[member].paused += 1,
             Some(&Step::Resume(member)) => {
-                self.members[member].paused -= 1;
-                self.unpark(member);
+                world.members[member].paused -= 1;
+                world.unpark(member);
             }
-            Some(Step::Wait) => delay = 2 * self.parameters.election,
+            Some(Step::Wait) => delay = 2 * world.parameters.election,
         }
-        self.maintenance.steps.pop_front();
-        self.after(delay, Event::Phase(Phase::Maintaining));
+        self.steps.pop_front();
+        world.after(delay, Event::Phase(Phase::Maintaining));
     }
 
-    pub(crate) fn on_maintenance_answer(&mut self, answer: Result<MemberReply, RequestError>) {
-        let Some(Step::Ask { member, text, expected, .. }) = self.maintenance.steps.pop_front() else {
+    pub fn on_answer(&mut self, world: &mut World, answer: Result<MemberReply, RequestError>) {
+        let Some(Step::Ask { member, text, expected, .. }) = self.steps.pop_front() else {
             unreachable!("only a request has a response")
         };
         let answer = answer.map(drop);
         if answer != expected {
-            self.checks.report(Checker::Maintenance, || {
+            world.checks.report(Checker::Maintenance, || {
                 let [answer, expected] = [answer, expected]
                     .map(|result| result.map_or_else(|error| format!("{error:?}"), |()| "success".into()));
                 format!(
@@ -206,16 +226,16 @@ impl World {
                 )
             });
         }
-        self.after(0, Event::Phase(Phase::Maintaining));
+        world.after(0, Event::Phase(Phase::Maintaining));
     }
 
     /// A write that exceeds the quota must raise the alarm NOSPACE.
-    pub(crate) fn missing_alarm(&self) -> Option<String> {
+    pub fn missing_alarm(&self, members: &Members) -> Option<String> {
         let lacks_alarm = |member: &usize| {
-            let view = &self.members.process(*member).view;
+            let view = &members.process(*member).view;
             view.alarms().iter().all(|alarm| alarm.kind != AlarmKind::NoSpace)
         };
-        let member = self.members.alive().filter(|_| self.maintenance.expects_alarm).find(lacks_alarm)?;
+        let member = members.alive().filter(|_| self.expects_alarm).find(lacks_alarm)?;
         Some(format!("member {member} lists no alarm, although a write has exceeded the quota"))
     }
 }

@@ -1,15 +1,11 @@
-//! Checks auto-compaction: members must keep the configured history and remove what is older. Records each
-//! auto-compaction for the checker as an operation without a response.
+//! Checks auto-compaction: members must keep the configured history and remove what is older.
 
 use crate::checks::invariants::Checker;
-use crate::clients::sessions::PROBES;
+use crate::checks::view::ClusterView;
 use crate::engine::clock::{Nanos, SECOND};
-use crate::engine::world::World;
 use crate::faults::schedule::Schedule;
-use crate::member::members::index_of;
-use quorate_checker::history::{Outcome, Record, Request};
 use quorate_core::member::Retention;
-use quorate_core::types::{RequestId, Revision};
+use quorate_core::types::{Revision, Term};
 use std::time::Duration;
 
 const MILLION: Nanos = 1_000_000;
@@ -25,16 +21,16 @@ pub(crate) struct RetentionChecks {
 }
 
 impl RetentionChecks {
-    pub(crate) fn new(schedule: &Schedule) -> Self {
+    pub fn new(schedule: &Schedule) -> Self {
         Self { seen: Vec::new(), drift_ppm: schedule.drift_ppm() }
     }
 
     /// The newest revision that any member has published.
-    pub(crate) fn newest(&self) -> Revision {
+    pub fn newest(&self) -> Revision {
         Revision(self.seen.len() as i64)
     }
 
-    pub(crate) fn on_published(&mut self, revision: Revision, now: Nanos) {
+    pub fn on_published(&mut self, revision: Revision, now: Nanos) {
         let known = self.seen.len().max(usize::try_from(revision.0).expect("counts up"));
         self.seen.resize(known, now);
     }
@@ -78,23 +74,23 @@ impl RetentionChecks {
         let had_time = since + late <= now && running_since.is_some_and(|since| since <= old);
         if had_time { self.newest_at(old) - count.cast_signed() } else { 0 }
     }
-}
 
-impl World {
     /// After healing: the leader must have removed the history that is too old.
-    pub(crate) fn check_retention(&mut self) {
-        let Some(leader) = self.members.alive().find(|member| self.members[*member].leads()) else { return };
-        if self.recovery.alive_since.is_none() {
+    pub fn check(&self, cluster: &mut ClusterView<'_>, promoted: (Term, Nanos)) {
+        let Some(leader) = cluster.members.alive().find(|member| cluster.members[*member].leads()) else {
+            return;
+        };
+        if cluster.alive_since.is_none() {
             return;
         }
-        let slack = SLACK + 2 * self.parameters.apply_stall;
-        let since = (self.members[leader].running_since, self.leases.promoted.1);
+        let slack = SLACK + 2 * cluster.parameters.apply_stall;
+        let since = (cluster.members[leader].running_since, promoted.1);
         let compacted_before =
-            self.retention.compacted_before(since, self.parameters.member.retention, self.now, slack);
-        let compacted = self.members.process(leader).view.compact_revision();
+            self.compacted_before(since, cluster.parameters.member.retention, cluster.now, slack);
+        let compacted = cluster.members.process(leader).view.compact_revision();
         // Before the first compaction, the compact revision is -1. Revision 0 is the empty store.
         if compacted.0.max(0) < compacted_before {
-            self.checks.report(Checker::Retention, || {
+            cluster.checks.report(Checker::Retention, || {
                 format!(
                     "leader {leader} still has history from revision {compacted} on, but must have compacted \
                      to {compacted_before}"
@@ -104,25 +100,15 @@ impl World {
     }
 
     /// Checks a committed compaction that no client requested.
-    pub(crate) fn on_auto_compaction(&mut self, request: RequestId, revision: Revision) {
-        let retained_from = self.retention.retained_from(self.parameters.member.retention, self.now);
+    pub fn on_auto_compaction(&self, cluster: &mut ClusterView<'_>, revision: Revision) {
+        let retained_from = self.retained_from(cluster.parameters.member.retention, cluster.now);
         if revision.0 > retained_from {
-            self.checks.report(Checker::Retention, || {
+            cluster.checks.report(Checker::Retention, || {
                 format!(
                     "auto-compaction removes history before revision {revision}, but must keep it from \
                      {retained_from} on"
                 )
             });
         }
-        self.record_auto_compaction(request, revision);
-    }
-
-    pub(crate) fn record_auto_compaction(&mut self, request: RequestId, revision: Revision) {
-        let client = PROBES + index_of(request.member) as u32;
-        let op = self.next_world_op(client);
-        let compact = Request::Compact { revision: revision.0 };
-        self.sessions.history.push(Record::Invoke { op, client, at: self.now, request: compact });
-        self.sessions.history.push(Record::Return { op, at: self.now, outcome: Outcome::Unknown });
-        self.sessions.proposed.insert(request, op);
     }
 }

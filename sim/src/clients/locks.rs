@@ -1,18 +1,10 @@
 //! Clients that use locks and elections. They run the code of these services, [`quorate_core::kv::lock_queue`],
 //! with a simulated member as the backend.
-//!
-//! Four rules are checked. A response that grants a lock or names a leader must match the state at the
-//! response's revision. A write with a fencing token never follows a write with a newer one. An owner keeps
-//! its queue key until it releases the lock or its lease ends, even if it abandons another call for the same
-//! lock. After all faults are healed, the first client in the queue is notified.
 
-use crate::checks::invariants::Checker;
-use crate::checks::situations::Situation;
 use crate::clients::convert;
 use crate::clients::workload::{Action, ActionResult, Port, Signal};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::randomness::Rng;
-use crate::engine::world::World;
 use bytes::Bytes;
 use quorate_checker::history::{
     Compare, DeleteRange, Delivery, Event, Keys, OpId, Outcome, Put, Relation, Request, Response, Target,
@@ -24,10 +16,10 @@ use quorate_core::kv::lock_queue::{
     below, leader_query, prefix,
 };
 use quorate_core::types::{LeaseId, Revision};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// One queue for all locks and elections.
-const NAME: &[u8] = b"l";
+pub(crate) const NAME: &[u8] = b"l";
 /// The key that only the lock owner may write.
 const GUARDED: &[u8] = b"l.guarded";
 /// Lease ids of waiters start here. The number of the operation is added.
@@ -39,13 +31,8 @@ const LEAVE_ATTEMPTS: usize = 3;
 /// The longest wait of a client for a lock. It is longer than any lease, so a client that waits this long
 /// sees its own lease expire first.
 const MAX_WAIT: Nanos = 60 * SECOND;
-/// After all faults are healed, the first client in the queue must be notified within this time, plus the
-/// time that the state machine may stall.
-const NOTIFICATION_DELAY_MAX: Nanos = 3 * SECOND;
 /// The longest time between the query of a waiter and its watch.
 const WATCH_DELAY_MAX: Nanos = SECOND;
-/// A client that takes longer than this to read each response of its watch may fall behind by itself.
-const SLOW_READER: Nanos = 100 * MILLISECOND;
 
 /// A result or a waiting state that a client reports to the checks.
 #[derive(Clone, Debug)]
@@ -62,15 +49,6 @@ pub enum Claim {
     Robbed { created: Revision },
     /// An observer was told of a leader. `after`: the create and mod revisions of the previous leader's key.
     Leads { leader: Leader, after: (Revision, Revision) },
-}
-
-/// The waiting clients, and the first one in the queue.
-#[derive(Debug, Default)]
-pub(crate) struct LockChecks {
-    /// The member at which each queue key waits, and its watch.
-    waiting: BTreeMap<Bytes, (usize, OpId)>,
-    first: Option<(Bytes, Nanos)>,
-    seen: Revision,
 }
 
 fn queue() -> Keys {
@@ -347,122 +325,5 @@ async fn observe(port: &Port, member: usize, rng: &mut Rng) {
     }
     if let Some(watch) = open {
         port.mailbox.borrow_mut().signals.push_back(Signal::Close { watch });
-    }
-}
-
-impl World {
-    pub(crate) fn check_claim(&mut self, claim: Claim) {
-        match claim {
-            Claim::Waits { member, key, watch } => {
-                self.lock_checks.waiting.insert(key, (member, watch));
-            }
-            Claim::Ends { key } => drop(self.lock_checks.waiting.remove(&key)),
-            Claim::Owns { created, revision } => {
-                let Some(first) = self.first_at(revision) else { return };
-                if first.as_ref().map(|first| first.create_revision()) != Some(created) {
-                    let first = first.map_or_else(
-                        || "nobody".into(),
-                        |first| format!("the client that queued at {}", first.create_revision()),
-                    );
-                    self.checks.report(Checker::Locks, || {
-                        format!(
-                            "the client that queued at {created} got the lock at revision {revision}, but \
-                             {first} is first in the queue"
-                        )
-                    });
-                }
-            }
-            Claim::Wrote { created, before } if before > created.0 => {
-                self.checks.report(Checker::Locks, || {
-                    format!(
-                        "the lock owner that queued at {created} wrote after the one that queued at {before}"
-                    )
-                });
-            }
-            Claim::Wrote { .. } => {}
-            Claim::Robbed { created } => self.checks.report(Checker::Locks, || {
-                format!("the lock owner that queued at {created} lost its key to a call that it abandoned")
-            }),
-            Claim::Leads { leader, after } => {
-                let modified = leader.kv.mod_revision();
-                // The observer may have seen the leader's key as it was written, or as it is at this
-                // revision.
-                let (Some(then), Some(input)) = (self.first_at(modified), self.first_at(leader.revision))
-                else {
-                    return;
-                };
-                let is_true = [then, input].into_iter().flatten().any(|first| first == leader.kv);
-                if !is_true || (leader.kv.create_revision(), modified) <= after {
-                    self.checks.report(Checker::Locks, || {
-                        format!(
-                            "an observer was told in state {} that {:?} leads, after {after:?}",
-                            leader.revision,
-                            leader.kv.decode()
-                        )
-                    });
-                }
-            }
-        }
-    }
-
-    /// A client that waits for a lock, and the member at which it waits.
-    pub(crate) fn waiting_client(&self) -> Option<(&Bytes, usize)> {
-        self.lock_checks
-            .waiting
-            .iter()
-            .map(|(key, (member, _))| (key, *member))
-            .find(|(_, member)| self.members.is_member(*member))
-    }
-
-    /// The first key in the queue at a revision. `None`: no running member can read that revision any more.
-    fn first_at(&self, revision: Revision) -> Option<Option<quorate_core::kv::mvcc::EncodedKeyValue>> {
-        let range = command::Range { range: below(&prefix(NAME)), revision, ..command::Range::default() };
-        let mut views = self.members.iter().filter_map(|host| Some(&host.process.as_ref()?.view));
-        let queue = views.find_map(|view| view.range(&range).ok())?;
-        Some(queue.kvs.into_iter().min_by_key(quorate_core::kv::mvcc::EncodedKeyValue::create_revision))
-    }
-
-    /// A member has published a new state. After all faults are healed, the first client in its queue must be
-    /// notified.
-    pub(crate) fn check_waiting(&mut self, member: usize) {
-        let Some(process) = self.members[member]
-            .process
-            .as_ref()
-            .filter(|process| process.view.revision() > self.lock_checks.seen)
-        else {
-            return;
-        };
-        self.lock_checks.seen = process.view.revision();
-        let first = process
-            .view
-            .read_txn(&leader_query(NAME))
-            .ok()
-            .and_then(|reply| lock_queue::leader(&reply))
-            .map(|leader| leader.kv.key());
-        let is_same = self.lock_checks.first.as_ref().map(|(key, _)| key) == first.as_ref();
-        if !is_same {
-            self.lock_checks.first = first.map(|key| (key, self.now));
-        }
-        let (Some((key, since)), Some(healed)) = (&self.lock_checks.first, self.recovery.alive_since) else {
-            return;
-        };
-        let Some((waits_at, watch)) = self.lock_checks.waiting.get(key).copied() else { return };
-        let is_slow = self.sessions.watches.get(&watch).is_some_and(|watch| watch.drain_delay > SLOW_READER);
-        if is_slow {
-            return self.fault_counters.reached(Situation::SlowReaderIsFirst);
-        }
-        if !self.members.is_member(waits_at) {
-            return;
-        }
-        let delay = self.now.saturating_sub((*since).max(healed));
-        if delay > NOTIFICATION_DELAY_MAX + 2 * self.parameters.apply_stall {
-            let key = key.clone();
-            self.checks.report(Checker::Locks, || {
-                format!(
-                    "{key:?} is first in the queue, but its client, which waits at member {waits_at}, was \
-                     not notified"
-                )
-            });
-        }
     }
 }

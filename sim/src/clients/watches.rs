@@ -2,15 +2,14 @@
 
 use crate::checks::invariants::Checker;
 use crate::clients::convert;
+use crate::clients::frontend::Frontend;
+use crate::clients::sessions::Stream;
 use crate::clients::workload::{ActionResult, Signal};
-use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
+use crate::engine::clock::{MILLISECOND, SECOND};
 use crate::engine::event::{Event, Phase};
-use crate::engine::world::World;
 use crate::faults::schedule::FaultClass;
 use crate::member::host::Process;
-use quorate_checker::history::{
-    Delivery, Event as Change, OpId, Outcome, Record, Refused, Request, Response, Watch,
-};
+use quorate_checker::history::{Delivery, OpId, Outcome, Record, Refused, Request, Response, Watch};
 use quorate_core::types::{Monotonic, StreamId, WatchId};
 use quorate_core::watch::{Canceled, HubEffect, HubInput, WatchRequest, WatchResponse};
 use quorate_testkit::MemoryStore;
@@ -21,36 +20,15 @@ const SHARED_PERMILLE: u64 = 500;
 /// The watch id of responses that concern the whole stream or no watch.
 const NO_WATCH: WatchId = WatchId(-1);
 
-/// A watch and its stream.
-#[derive(Debug)]
-pub(crate) struct Stream {
-    pub(crate) client: usize,
-    pub(crate) member: usize,
-    incarnation: u64,
-    stream: StreamId,
-    id: WatchId,
-    /// `None` once the hub has handled the request.
-    request: Option<Watch>,
-    pub(crate) created: bool,
-    /// The stream is broken or cancelled, so later responses are ignored.
-    pub(crate) ended: bool,
-    /// Events of a fragmented response that is not complete yet.
-    fragments: Vec<Change>,
-    pub(crate) deliveries: VecDeque<Delivery>,
-    /// The newest arrival on this stream. Later responses arrive after it.
-    in_order: Nanos,
-    pub(crate) drain_delay: Nanos,
-}
-
-impl World {
-    pub(crate) fn open_watch(&mut self, client: usize, member: usize, op: OpId, request: Watch) {
-        self.trace.record(|recording| recording.add_call(self.now, member, op, &request));
-        self.record_call(client as u32, member, op, Request::Watch(request.clone()));
+impl Frontend<'_> {
+    pub fn open_watch(&mut self, client: usize, member: usize, op: OpId, request: Watch) {
+        self.world.trace.record(|recording| recording.add_call(self.world.now, member, op, &request));
+        self.sessions.record_call(self.world, client as u32, member, op, Request::Watch(request.clone()));
         self.sessions.next_stream += 1;
         let stream = Stream {
             client,
             member,
-            incarnation: self.members[member].incarnation,
+            incarnation: self.world.members[member].incarnation,
             stream: StreamId(self.sessions.next_stream),
             id: WatchId(0),
             request: Some(request),
@@ -59,31 +37,31 @@ impl World {
             fragments: Vec::new(),
             deliveries: VecDeque::new(),
             in_order: 0,
-            drain_delay: if self.rng.permille(300) {
-                self.rng.long_tail(MILLISECOND, 2 * SECOND)
+            drain_delay: if self.world.rng.permille(300) {
+                self.world.rng.long_tail(MILLISECOND, 2 * SECOND)
             } else {
                 MILLISECOND
             },
         };
         self.sessions.watches.insert(op, stream);
-        let latency = self.client_latency();
-        self.after(latency, Event::WatchOpen { op });
+        let latency = self.world.client_latency();
+        self.world.after(latency, Event::WatchOpen { op });
     }
 
     /// The member of a watch, if the watch has not ended and the member serves clients.
     fn live(&self, op: OpId) -> Option<usize> {
         let stream = self.sessions.watches.get(&op).filter(|stream| !stream.ended)?;
-        let host = &self.members[stream.member];
-        let founders = self.schedule.members as u64;
+        let host = &self.world.members[stream.member];
+        let founders = self.world.schedule.members as u64;
         let serves = |process: &Process| process.log.is_open() && process.view.applied().index.0 >= founders;
         host.process.as_ref().filter(|process| host.incarnation == stream.incarnation && serves(process))?;
         Some(stream.member)
     }
 
-    pub(crate) fn on_watch_open(&mut self, op: OpId) {
+    pub fn on_watch_open(&mut self, op: OpId) {
         let Some(member) = self.live(op) else {
-            let latency = self.client_latency();
-            return self.after(latency, Event::WatchBroken { op });
+            let latency = self.world.client_latency();
+            return self.world.after(latency, Event::WatchBroken { op });
         };
         let is_shared = self.share_stream(member, op);
         let Stream { stream, id, request, .. } = &self.sessions.watches[&op];
@@ -91,15 +69,21 @@ impl World {
         let sent = WatchRequest {
             progress_notify: op.is_multiple_of(2),
             fragment: op.is_multiple_of(3),
-            caller: self.caller(member, op, &Request::Watch(request.clone())),
+            caller: self.auth.caller(
+                &mut self.world.view(),
+                &mut self.sessions.cells,
+                member,
+                op,
+                &Request::Watch(request.clone()),
+            ),
             watch: id,
             ..convert::watch(&request)
         };
-        self.sessions.cells.on_watch(&request, &sent, is_shared, &self.members[member]);
+        self.sessions.cells.on_watch(&request, &sent, is_shared, &self.world.members[member]);
         if !is_shared {
             self.step_hub(member, HubInput::<MemoryStore>::Open(stream));
         }
-        self.members.process_mut(member).watches.insert((stream, id), op);
+        self.world.members.process_mut(member).watches.insert((stream, id), op);
         self.step_hub(member, HubInput::<MemoryStore>::Create(stream, sent));
         self.sessions.watches.get_mut(&op).expect("just seen").request = None;
     }
@@ -107,9 +91,9 @@ impl World {
     /// Sometimes moves a new watch to the stream of another one, as etcd's client does for the watches of one
     /// process. Such a watch chooses its id; the first watch of a stream gets 0 from the hub.
     fn share_stream(&mut self, member: usize, op: OpId) -> bool {
-        let open = &self.members.process(member).watches;
-        let other = open.values().nth(self.rng.below(open.len() as u64) as usize);
-        let Some(other) = other.filter(|_| self.rng.permille(SHARED_PERMILLE)) else { return false };
+        let open = &self.world.members.process(member).watches;
+        let other = open.values().nth(self.world.rng.below(open.len() as u64) as usize);
+        let Some(other) = other.filter(|_| self.world.rng.permille(SHARED_PERMILLE)) else { return false };
         let Stream { stream, drain_delay, .. } = self.sessions.watches[other];
         let watch = self.sessions.watches.get_mut(&op).expect("it is being opened");
         (watch.stream, watch.id, watch.drain_delay) = (stream, WatchId(op.cast_signed()), drain_delay);
@@ -118,15 +102,17 @@ impl World {
 
     /// The watches that the hub of a member has on a stream.
     fn watches_on(&self, member: usize, stream: StreamId) -> impl Iterator<Item = (WatchId, OpId)> {
-        let watches = &self.members.process(member).watches;
+        let watches = &self.world.members.process(member).watches;
         watches.range((stream, NO_WATCH)..=(stream, WatchId(i64::MAX))).map(|((_, id), op)| (*id, *op))
     }
 
-    pub(crate) fn on_watch_signal(&mut self, op: OpId, close: bool) {
+    pub fn on_watch_signal(&mut self, op: OpId, close: bool) {
         let Some(&Stream { member, incarnation, stream, id, .. }) = self.sessions.watches.get(&op) else {
             return;
         };
-        if self.members[member].incarnation != incarnation || self.members[member].process.is_none() {
+        if self.world.members[member].incarnation != incarnation
+            || self.world.members[member].process.is_none()
+        {
             return;
         }
         let input = if !close {
@@ -134,47 +120,49 @@ impl World {
         } else if self.watches_on(member, stream).any(|(other, _)| other != id) {
             HubInput::Cancel(stream, id)
         } else {
-            self.members.process_mut(member).watches.remove(&(stream, id));
+            self.world.members.process_mut(member).watches.remove(&(stream, id));
             HubInput::Close(stream)
         };
         self.step_hub(member, input);
         if close && self.watches_on(member, stream).any(|(open, _)| open == id) {
-            self.checks.report(Checker::Watch, || {
+            self.world.checks.report(Checker::Watch, || {
                 format!("member {member} does not confirm that watch {op} is cancelled")
             });
         }
     }
 
-    pub(crate) fn on_signal(&mut self, signal: Signal) {
-        let latency = self.client_latency();
+    pub fn on_signal(&mut self, signal: Signal) {
+        let latency = self.world.client_latency();
         match signal {
-            Signal::Progress { watch } => self.after(latency, Event::WatchSignal { op: watch, close: false }),
+            Signal::Progress { watch } => {
+                self.world.after(latency, Event::WatchSignal { op: watch, close: false })
+            }
             Signal::Close { watch } => {
                 self.end_watch(watch, None);
-                self.after(latency, Event::WatchSignal { op: watch, close: true });
+                self.world.after(latency, Event::WatchSignal { op: watch, close: true });
             }
         }
     }
 
-    pub(crate) fn step_hub(&mut self, member: usize, input: HubInput<MemoryStore>) {
+    pub fn step_hub(&mut self, member: usize, input: HubInput<MemoryStore>) {
         let mut out = Vec::new();
-        let host = &mut self.members[member];
-        let now = host.clock.now(self.now);
+        let host = &mut self.world.members[member];
+        let now = host.clock.now(self.world.now);
         let hub = &mut host.process.as_mut().expect("runs").hub;
         hub.step(now, input, &mut out);
         hub.flush(now, &mut out);
         if hub.deadline() < now.monotonic {
-            self.checks.report(Checker::Effort, || {
+            self.world.checks.report(Checker::Effort, || {
                 format!("the watch hub of member {member} keeps an expired deadline")
             });
         }
         self.after_hub(member, out);
     }
 
-    pub(crate) fn on_hub_wake(&mut self, member: usize) {
-        let host = &mut self.members[member];
+    pub fn on_hub_wake(&mut self, member: usize) {
+        let host = &mut self.world.members[member];
         host.process.as_mut().expect("runs").hub_wake_planned = None;
-        let now = host.clock.now(self.now);
+        let now = host.clock.now(self.world.now);
         let process = host.process.as_mut().expect("runs");
         if process.hub.deadline() <= now.monotonic {
             self.step_hub(member, HubInput::<MemoryStore>::Wake);
@@ -187,7 +175,7 @@ impl World {
         for HubEffect { stream, response } in effects {
             self.send_on_stream(member, stream, &response);
         }
-        let host = &mut self.members[member];
+        let host = &mut self.world.members[member];
         let incarnation = host.incarnation;
         let process = host.process.as_mut().expect("runs");
         let deadline = process.hub.deadline();
@@ -195,10 +183,10 @@ impl World {
             return;
         }
         let Some(at) = host.clock.when(deadline) else { return };
-        let at = at.max(self.now + 300_000);
+        let at = at.max(self.world.now + 300_000);
         if process.hub_wake_planned.is_none_or(|planned| planned > at) {
             process.hub_wake_planned = Some(at);
-            self.at(at, Event::HubWake { member, incarnation });
+            self.world.at(at, Event::HubWake { member, incarnation });
         }
     }
 
@@ -211,37 +199,37 @@ impl World {
         };
         let receivers: Vec<(WatchId, OpId)> = self.watches_on(member, stream).filter(concerns).collect();
         let Some((_, first)) = receivers.first() else {
-            return self.checks.report(Checker::Watch, || {
+            return self.world.checks.report(Checker::Watch, || {
                 format!("member {member} responds for watch {}, which is not on the stream", response.watch)
             });
         };
         if let Some(Canceled::TooManyWatches(_)) = response.canceled {
             self.check_watch_limits(member, stream);
         }
-        let latency = self.client_latency();
-        let is_quick = self.phase >= Phase::Stopping;
+        let latency = self.world.client_latency();
+        let is_quick = self.world.phase >= Phase::Stopping;
         let delay = if is_quick { MILLISECOND } else { self.sessions.watches[first].drain_delay };
-        let (incarnation, bytes) = (self.members[member].incarnation, response.bytes());
-        self.after(latency + delay, Event::WatchDrained { member, incarnation, stream, bytes });
+        let (incarnation, bytes) = (self.world.members[member].incarnation, response.bytes());
+        self.world.after(latency + delay, Event::WatchDrained { member, incarnation, stream, bytes });
         let keys: Vec<_> = response.events.iter().map(|event| event.kv.key()).collect();
         for (id, op) in receivers {
-            self.check_shown_keys(member, op, &keys);
+            self.auth.check_shown_keys(&mut self.world.view(), member, op, &keys);
             if response.canceled.is_some() {
-                self.members.process_mut(member).watches.remove(&(stream, id));
+                self.world.members.process_mut(member).watches.remove(&(stream, id));
             }
             let watch = self.sessions.watches.get_mut(&op).expect("streams are of watches");
-            watch.in_order = (watch.in_order + 1).max(self.now + latency);
+            watch.in_order = (watch.in_order + 1).max(self.world.now + latency);
             let at = watch.in_order;
-            self.at(at, Event::WatchResponse { op, response: Box::new(response.clone()) });
+            self.world.at(at, Event::WatchResponse { op, response: Box::new(response.clone()) });
         }
     }
 
     /// A watch is rejected as one too many only if it exceeds the limit of its stream or of the hub.
     fn check_watch_limits(&mut self, member: usize, stream: StreamId) {
-        let on_hub = self.members.process(member).watches.len();
-        let (on_stream, limits) = (self.watches_on(member, stream).count(), &self.parameters.hub);
+        let on_hub = self.world.members.process(member).watches.len();
+        let (on_stream, limits) = (self.watches_on(member, stream).count(), &self.world.parameters.hub);
         if on_stream <= limits.stream_watches && on_hub <= limits.hub_watches {
-            self.checks.report(Checker::Watch, || {
+            self.world.checks.report(Checker::Watch, || {
                 format!(
                     "member {member} rejects a watch as one too many, although its stream has only \
                      {on_stream} and its hub {on_hub}"
@@ -250,7 +238,7 @@ impl World {
         }
     }
 
-    pub(crate) fn on_watch_response(&mut self, op: OpId, response: &WatchResponse) {
+    pub fn on_watch_response(&mut self, op: OpId, response: &WatchResponse) {
         let Some(stream) = self.sessions.watches.get_mut(&op).filter(|stream| !stream.ended) else { return };
         let client = stream.client;
         let revision = response.revision.0;
@@ -258,18 +246,18 @@ impl World {
         if response.created {
             stream.created = true;
             if let Some(Canceled::TooManyWatches(_)) = response.canceled {
-                self.fault_counters.mattered(FaultClass::Tiny);
+                self.world.fault_counters.mattered(FaultClass::Tiny);
             }
         } else if let Some(Canceled::Forbidden(_)) = &response.canceled {
             delivery = Some(Delivery::Closed);
         } else if let Some(canceled) = &response.canceled {
             let Canceled::Compacted(compacted) = canceled else {
-                return self.checks.report(Checker::Watch, || {
+                return self.world.checks.report(Checker::Watch, || {
                     format!("watch {op} was cancelled without a reason: {canceled:?}")
                 });
             };
-            if self.now < self.compaction_until {
-                self.fault_counters.mattered(FaultClass::Compaction);
+            if self.world.now < self.sessions.compaction_until {
+                self.world.fault_counters.mattered(FaultClass::Compaction);
             }
             delivery = Some(Delivery::Compacted { compact_revision: compacted.0 });
         } else if response.events.is_empty() && !response.fragment && stream.fragments.is_empty() {
@@ -286,7 +274,7 @@ impl World {
             } else {
                 Outcome::Ok { response: Response::Watch { revision }, rank: None }
             };
-            self.record_return(op, &outcome);
+            self.sessions.record_return(self.world, op, &outcome);
             if matches!(outcome, Outcome::Refused(_)) {
                 self.sessions.watches.get_mut(&op).expect("just seen").ended = true;
             }
@@ -302,8 +290,12 @@ impl World {
     }
 
     fn deliver(&mut self, op: OpId, delivery: Delivery) {
-        self.trace.record(|recording| recording.add_delivery(self.now, op, &delivery));
-        self.sessions.history.push(Record::Delivered { watch: op, at: self.now, delivery: delivery.clone() });
+        self.world.trace.record(|recording| recording.add_delivery(self.world.now, op, &delivery));
+        self.sessions.history.push(Record::Delivered {
+            watch: op,
+            at: self.world.now,
+            delivery: delivery.clone(),
+        });
         let stream = self.sessions.watches.get_mut(&op).expect("a watch");
         let client = stream.client;
         stream.deliveries.push_back(delivery);
@@ -321,13 +313,13 @@ impl World {
             Some(delivery) => self.deliver(op, delivery),
             None => self.sessions.history.push(Record::Delivered {
                 watch: op,
-                at: self.now,
+                at: self.world.now,
                 delivery: Delivery::Closed,
             }),
         }
     }
 
-    pub(crate) fn on_watch_broken(&mut self, op: OpId) {
+    pub fn on_watch_broken(&mut self, op: OpId) {
         let Some(stream) = self.sessions.watches.get_mut(&op).filter(|stream| !stream.ended) else { return };
         if stream.created {
             self.end_watch(op, Some(Delivery::Closed));
@@ -335,7 +327,7 @@ impl World {
             stream.ended = true;
             let client = stream.client;
             let outcome = Outcome::Refused(Refused::Other("connection refused".into()));
-            self.record_return(op, &outcome);
+            self.sessions.record_return(self.world, op, &outcome);
             self.resume_client(client, ActionResult::Outcome(outcome));
         }
     }

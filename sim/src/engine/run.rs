@@ -4,8 +4,8 @@
 use crate::checks::history::{CheckOptions, CheckOutcome, check_history};
 use crate::checks::invariants::{Checker, Violation};
 use crate::engine::clock::Nanos;
+use crate::engine::simulation::{Outcomes, Simulation};
 use crate::engine::trace::SharedTraceLog;
-use crate::engine::world::{Outcomes, World};
 use crate::faults::schedule::Schedule;
 use std::{cell::RefCell, panic, sync::Once, thread};
 
@@ -46,7 +46,7 @@ pub fn run(schedule: &Schedule, options: CheckOptions, log: Option<SharedTraceLo
         // Caught inside the runtime, which would otherwise add its own text to the panic.
         let result = runtime.block_on(async move {
             panic::catch_unwind(panic::AssertUnwindSafe(|| {
-                World::new(schedule, ignored, log.clone()).run().recover(ignored, log)
+                Simulation::new(schedule, ignored, log.clone()).run().recover(ignored, log)
             }))
         });
         let result = result.and_then(|outcomes| {

@@ -7,6 +7,8 @@ use crate::engine::event::{AimStep, Event, Phase};
 use crate::engine::network::links;
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::world::World;
+use crate::faults::control::Control;
+use crate::faults::operator::Operator;
 use crate::faults::schedule::{Aim, Change, Fault, FaultClass, ScheduledFault};
 use crate::member::members::index_of;
 use crate::recording::words::names;
@@ -25,6 +27,11 @@ const RETRY_PAUSE: Nanos = 300 * MILLISECOND;
 const MOMENT: Nanos = 20 * MILLISECOND;
 /// The maximum number of messages that an aim keeps.
 const KEPT_MAX: usize = 256;
+
+#[derive(Debug, Default)]
+pub(crate) struct Aims {
+    pub(crate) active: Option<Aiming>,
+}
 
 /// The active aim.
 #[derive(Debug)]
@@ -74,11 +81,14 @@ pub(crate) fn draw(seed: u64, members: usize, faults: &mut Vec<ScheduledFault>) 
     faults.sort_by_key(|item| item.at_ms);
 }
 
-impl World {
-    pub(crate) fn on_aim_step(&mut self, item: usize, step: AimStep) {
-        let Some(aiming) = self.aiming.as_ref().filter(|aiming| aiming.item == item) else {
-            if matches!(step, AimStep::Begin) && self.phase == Phase::Chaos && !self.begin_aim(item) {
-                self.after(RETRY_PAUSE, Event::Aim { item, step });
+impl Aims {
+    pub fn on_step(&mut self, control: &mut Control<'_>, item: usize, step: AimStep) {
+        let Some(aiming) = self.active.as_ref().filter(|aiming| aiming.item == item) else {
+            if matches!(step, AimStep::Begin)
+                && control.world.phase == Phase::Chaos
+                && !self.begin(control, item)
+            {
+                control.world.after(RETRY_PAUSE, Event::Aim { item, step });
             }
             return;
         };
@@ -87,59 +97,73 @@ impl World {
         match step {
             AimStep::Begin => unreachable!("an aim begins once"),
             AimStep::Isolate => {
-                self.isolate(item, &[&[leader][..], &companions].concat());
-                self.probe(leader);
+                Self::isolate(control.world, item, &[&[leader][..], &companions].concat());
+                control.sessions.probe(control.world, leader);
             }
-            AimStep::Reconnect => self.isolate(item, &companions),
+            AimStep::Reconnect => Self::isolate(control.world, item, &companions),
             AimStep::Transfer => {
-                if let Some(current) = self.members.leader() {
-                    self.send_internal_request(current, Body::Transfer(self.members[leader].id));
+                if let Some(current) = control.world.members.leader() {
+                    control
+                        .world
+                        .send_internal_request(current, Body::Transfer(control.world.members[leader].id));
                 }
             }
             AimStep::Depose => {
-                self.close_connections(leader);
-                self.isolate(item, &[leader]);
+                control.world.close_connections(leader);
+                Self::isolate(control.world, item, &[leader]);
             }
             AimStep::Read => {
-                if aiming.is_replaced && self.members[leader].leads() {
-                    self.fault_counters.mattered(FaultClass::DeposedRead);
+                if aiming.is_replaced && control.world.members[leader].leads() {
+                    control.world.fault_counters.mattered(FaultClass::DeposedRead);
                 }
-                self.read_as_world(leader);
+                control.sessions.read_as_world(control.world, leader);
             }
-            AimStep::KillFollower => drop(self.kill(follower, Some(MOMENT))),
-            AimStep::End => self.end_aim(),
+            AimStep::KillFollower => drop(control.kill(follower, Some(MOMENT))),
+            AimStep::End => self.end(control.world),
         }
     }
 
     /// Returns false if the cluster is not in the starting position.
-    fn begin_aim(&mut self, item: usize) -> bool {
-        let Fault::Aim(aim) = self.schedule.faults[item].fault else { unreachable!("only for aims") };
-        let Some(leader) = self.members.leader().filter(|_| self.aiming.is_none()) else { return false };
-        let follows = |voter: &usize| *voter != leader && self.members[*voter].process.is_some();
-        let mut followers: Vec<usize> = self.members.voters().into_iter().filter(follows).collect();
+    fn begin(&mut self, control: &mut Control<'_>, item: usize) -> bool {
+        let Fault::Aim(aim) = control.world.schedule.faults[item].fault else {
+            unreachable!("only for aims")
+        };
+        let Some(leader) = control.world.members.leader().filter(|_| self.active.is_none()) else {
+            return false;
+        };
+        let follows = |voter: &usize| *voter != leader && control.world.members[*voter].process.is_some();
+        let mut followers: Vec<usize> = control.world.members.voters().into_iter().filter(follows).collect();
         let may_begin = match aim {
-            Aim::RivalChanges { .. } => followers.len() >= 3 && self.may_remove_voter(),
+            Aim::RivalChanges { .. } => {
+                followers.len() >= 3 && control.operator.may_remove_voter(control.world)
+            }
             _ => followers.len() >= 2,
         };
         if !may_begin {
             return false;
         }
-        let first = self.rng.below(followers.len() as u64) as usize;
+        let first = control.world.rng.below(followers.len() as u64) as usize;
         followers.rotate_left(first);
-        self.trace.log(self.now, || {
+        control.world.trace.log(control.world.now, || {
             format!("{aim:?} begins at leader {leader}, followers {}", names(followers.iter().copied()))
         });
-        let timeout = self.parameters.election;
+        let timeout = control.world.parameters.election;
         let mut steps = vec![(AIM_TIMEOUTS * timeout, AimStep::End)];
         match aim {
             Aim::RivalChanges { removes_itself } => {
-                self.isolate(item, &[leader]);
-                self.request_removal(leader, if removes_itself { leader } else { followers[0] });
+                Self::isolate(control.world, item, &[leader]);
+                control.operator.request_removal(
+                    control.world,
+                    leader,
+                    if removes_itself { leader } else { followers[0] },
+                );
             }
             // Leaves a bare majority, so that every candidate needs the vote of the first follower.
             Aim::TwoVotes => {
-                for member in followers.iter().skip(self.members.voters().len() / 2 + 1).chain([&leader]) {
-                    self.kill(*member, Some(AIM_TIMEOUTS / 2 * timeout));
+                for member in
+                    followers.iter().skip(control.world.members.voters().len() / 2 + 1).chain([&leader])
+                {
+                    control.kill(*member, Some(AIM_TIMEOUTS / 2 * timeout));
                 }
             }
             Aim::LateAcks => steps.push((5 * MOMENT, AimStep::Isolate)),
@@ -149,57 +173,57 @@ impl World {
             }
             // The leader steps down after one election timeout without responses.
             Aim::DeposedRead => {
-                self.read_as_world(leader);
+                control.sessions.read_as_world(control.world, leader);
                 let late = timeout * 2 / 3;
                 steps = vec![(MOMENT, AimStep::Depose), (late, AimStep::Read), (late + MOMENT, AimStep::End)];
             }
         }
         for (delay, step) in steps {
-            self.after(delay, Event::Aim { item, step });
+            control.world.after(delay, Event::Aim { item, step });
         }
         let kept = Vec::new();
-        self.aiming = Some(Aiming { item, aim, leader, followers, is_replaced: false, stalled: None, kept });
+        self.active = Some(Aiming { item, aim, leader, followers, is_replaced: false, stalled: None, kept });
         true
     }
 
     /// Heals the cut of the aim, and delivers the messages that it has kept.
-    fn end_aim(&mut self) {
-        let Aiming { item, aim, kept, .. } = self.aiming.take().expect("an aim is active");
-        self.network.remove_disturbance(item as u64);
+    fn end(&mut self, world: &mut World) {
+        let Aiming { item, aim, kept, .. } = self.active.take().expect("an aim is active");
+        world.network.remove_disturbance(item as u64);
         if aim == Aim::LateForwards && !kept.is_empty() {
-            self.fault_counters.mattered(FaultClass::LateForwards);
+            world.fault_counters.mattered(FaultClass::LateForwards);
         }
-        self.deliver_late(kept);
+        Self::deliver_late(world, kept);
     }
 
-    pub(crate) fn aim_at_new_leader(&mut self, member: usize) {
-        let Some(aiming) = &mut self.aiming else { return };
-        let (item, leader, timeout) = (aiming.item, aiming.leader, self.parameters.election);
+    pub fn on_elected(&mut self, world: &mut World, operator: &mut Operator, member: usize) {
+        let Some(aiming) = &mut self.active else { return };
+        let (item, leader, timeout) = (aiming.item, aiming.leader, world.parameters.election);
         let is_second = member != leader && !std::mem::replace(&mut aiming.is_replaced, true);
         match aiming.aim {
             // The companion is the member that the first leader removes, or any other if that one leads.
             Aim::RivalChanges { .. } if is_second => {
                 let companion =
                     *aiming.followers.iter().find(|other| **other != member).expect("three followers");
-                self.isolate(item, &[member, companion]);
-                self.request_removal(member, leader);
-                self.fault_counters.mattered(FaultClass::RivalChanges);
+                Self::isolate(world, item, &[member, companion]);
+                operator.request_removal(world, member, leader);
+                world.fault_counters.mattered(FaultClass::RivalChanges);
             }
             Aim::LateAcks if is_second => {
-                self.after(timeout / 2, Event::Aim { item, step: AimStep::Reconnect });
-                self.after(timeout, Event::Aim { item, step: AimStep::Transfer });
+                world.after(timeout / 2, Event::Aim { item, step: AimStep::Reconnect });
+                world.after(timeout, Event::Aim { item, step: AimStep::Transfer });
             }
             Aim::LateAcks if member == leader && !aiming.kept.is_empty() => {
-                self.fault_counters.mattered(FaultClass::LateAcks);
-                self.end_aim();
+                world.fault_counters.mattered(FaultClass::LateAcks);
+                self.end(world);
             }
             _ => {}
         }
     }
 
     /// Keeps a message that the aim needs. Returns true if the message must not be sent now.
-    pub(crate) fn aim_at_message(&mut self, from: usize, to: usize, envelope: &Envelope) -> bool {
-        let Some(aiming) = self.aiming.as_mut().filter(|_| self.network.cut(from, to).is_none()) else {
+    pub fn on_message(&mut self, world: &mut World, from: usize, to: usize, envelope: &Envelope) -> bool {
+        let Some(aiming) = self.active.as_mut().filter(|_| world.network.cut(from, to).is_none()) else {
             return false;
         };
         let is_kept = match (aiming.aim, &envelope.message) {
@@ -224,27 +248,27 @@ impl World {
             let old: Vec<Envelope> =
                 aiming.kept.extract_if(.., |reply| answered(&reply.message).iter().any(reuses)).collect();
             if !old.is_empty() {
-                self.fault_counters.mattered(FaultClass::OldReplies);
+                world.fault_counters.mattered(FaultClass::OldReplies);
             }
-            self.deliver_late(old);
+            Self::deliver_late(world, old);
         }
         is_held
     }
 
     /// The extra time for the sync that a member begins now.
-    pub(crate) fn aim_at_sync(&mut self, member: usize) -> Nanos {
-        let host = &self.members[member];
+    pub fn on_sync(&mut self, world: &mut World, member: usize) -> Nanos {
+        let host = &world.members[member];
         let write = host.process.as_ref().and_then(|process| process.writes.front()).expect("it writes");
         let is_voter = |aiming: &&mut Aiming| aiming.aim == Aim::TwoVotes && aiming.followers[0] == member;
-        let Some(aiming) = self.aiming.as_mut().filter(is_voter).filter(|_| write.carries.hard_state) else {
+        let Some(aiming) = self.active.as_mut().filter(is_voter).filter(|_| write.carries.hard_state) else {
             return 0;
         };
         match aiming.stalled.replace(write.number) {
-            None => 2 * self.parameters.election,
-            Some(first) if first != write.number && write.begun + MOMENT < self.now => {
-                self.fault_counters.mattered(FaultClass::TwoVotes);
-                self.after(MOMENT / 2, Event::Die { member, incarnation: host.incarnation, down: MOMENT });
-                self.aiming = None;
+            None => 2 * world.parameters.election,
+            Some(first) if first != write.number && write.begun + MOMENT < world.now => {
+                world.fault_counters.mattered(FaultClass::TwoVotes);
+                world.after(MOMENT / 2, Event::Die { member, incarnation: host.incarnation, down: MOMENT });
+                self.active = None;
                 MOMENT
             }
             Some(_) => 0,
@@ -252,19 +276,19 @@ impl World {
     }
 
     /// Replaces the cut of the aim by one between these members and all others.
-    fn isolate(&mut self, item: usize, side: &[usize]) {
-        self.trace.log(self.now, || format!("cut off: {}", names(side.iter().copied())));
+    fn isolate(world: &mut World, item: usize, side: &[usize]) {
+        world.trace.log(world.now, || format!("cut off: {}", names(side.iter().copied())));
         let (id, class) = (item as u64, FaultClass::Symmetric);
-        let links = links(self.members.len(), |a, b| side.contains(&a) != side.contains(&b));
-        self.fault_counters.fired(class);
-        self.network.remove_disturbance(id);
-        self.network.cut_links(id, class, links);
+        let links = links(world.members.len(), |a, b| side.contains(&a) != side.contains(&b));
+        world.fault_counters.fired(class);
+        world.network.remove_disturbance(id);
+        world.network.cut_links(id, class, links);
     }
 
-    fn deliver_late(&mut self, envelopes: Vec<Envelope>) {
+    fn deliver_late(world: &mut World, envelopes: Vec<Envelope>) {
         for envelope in envelopes {
             let to = index_of(envelope.to);
-            self.after(0, Event::Arrive { to, envelope, number: 0, copy: true, late: false });
+            world.after(0, Event::Arrive { to, envelope, number: 0, copy: true, late: false });
         }
     }
 }

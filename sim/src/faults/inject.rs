@@ -3,19 +3,18 @@
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::event::{AimStep, Event, Phase};
 use crate::engine::network::{Disturbance, Links, MEMBERS_MAX, link, links};
+use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
+use crate::faults::control::{Control, control};
+use crate::faults::memory_rot::MemoryRotState;
 use crate::faults::schedule::{Fault, FaultClass};
 use crate::member::host::{Half, HostFaults};
+use crate::member::members::Members;
 use crate::member::store::JournalRot;
 use quorate_checker::history::Record;
-use quorate_core::member::Body;
 
 /// For this time after a compaction, rejected reads and watches count as its effect.
 const COMPACTION_MATTERS: u64 = 5 * SECOND;
-
-/// In a storm ([`Fault::Storm`]), each new leader is killed soon after its election. The number of appends
-/// with entries that it can still send is drawn below this bound.
-const STORM_APPENDS: u64 = 4;
 
 /// The directed links that a fault cuts.
 #[must_use]
@@ -42,21 +41,22 @@ pub(crate) fn links_of(fault: &Fault, members: usize) -> Links {
     }
 }
 
-impl World {
-    pub(crate) fn on_fault(&mut self, item: usize) {
-        let fault = self.schedule.faults[item].fault.clone();
+impl Simulation {
+    pub fn on_fault(&mut self, item: usize) {
+        let fault = self.world.schedule.faults[item].fault.clone();
         let class = fault.class();
-        self.trace.record(|recording| recording.add_fault(self.now, &fault, &self.schedule));
-        self.sessions.history.push(Record::Fault { at: self.now, what: format!("{fault:?}") });
-        self.fault_counters.fired(class);
+        self.world
+            .trace
+            .record(|recording| recording.add_fault(self.world.now, &fault, &self.world.schedule));
+        self.sessions.history.push(Record::Fault { at: self.world.now, what: format!("{fault:?}") });
+        self.world.fault_counters.fired(class);
         match fault {
             Fault::Kill { .. }
             | Fault::KillAll { .. }
-            | Fault::Storm { .. }
             | Fault::Pause { .. }
             | Fault::SlowCpu { .. }
             | Fault::Stutter { .. }
-            | Fault::KillTogether { .. } => self.inject_process_fault(item, &fault),
+            | Fault::KillTogether { .. } => control!(self).inject_process_fault(item, &fault),
             Fault::SlowDisk { .. }
             | Fault::FsyncError { .. }
             | Fault::DiskFull { .. }
@@ -70,46 +70,40 @@ impl World {
             | Fault::Wipe { .. }
             | Fault::Shortage { .. }
             | Fault::Mislay { .. }
-            | Fault::LoseStates { .. }
-            | Fault::OldCopy { .. } => self.inject_storage_fault(item, &fault),
+            | Fault::LoseStates { .. } => control!(self).inject_storage_fault(&self.memory_rot, item, &fault),
             Fault::ClockDrift { .. }
             | Fault::ClockOffset { .. }
             | Fault::LeaseDrift { .. }
             | Fault::ClockStrobe { .. }
-            | Fault::ClockStep { .. } => self.inject_clock_fault(item, &fault),
-            Fault::MemoryRot { .. } => self.on_memory_rot(item),
+            | Fault::ClockStep { .. } => control!(self).inject_clock_fault(item, &fault),
+            Fault::MemoryRot { .. } => MemoryRotState::begin(&mut self.world, &mut self.sessions, item),
             Fault::Compaction { times } => {
-                self.compaction_until = self.now + COMPACTION_MATTERS;
+                self.sessions.compaction_until = self.world.now + COMPACTION_MATTERS;
                 for _ in 0..times {
-                    let client = self.rng.below(u64::from(crate::clients::workload::CLIENTS)) as usize;
+                    let client = self.world.rng.below(u64::from(crate::clients::workload::CLIENTS)) as usize;
                     self.clients[client].port.mailbox.borrow_mut().compactions += 1;
                 }
             }
             Fault::Transfer { target, deaf_ms } => {
-                let id = self.members[target].id;
-                if let Some(leader) =
-                    (0..self.members.len()).find(|member| self.members[*member].leads() && *member != target)
-                {
-                    self.transfer_to = Some((target, self.now + 2 * self.parameters.election));
-                    let body = if self.rng.permille(500) { Body::Transfer(id) } else { Body::HandOver };
-                    self.send_internal_request(leader, body);
-                    if deaf_ms > 0 {
-                        self.fault_counters.fired(FaultClass::OneWay);
-                        self.disturb(
-                            item as u64,
-                            &Fault::OneWay { member: leader, inbound: true, ms: deaf_ms },
-                        );
-                        self.after(deaf_ms * MILLISECOND, Event::FaultEnd { item });
-                    }
-                }
+                self.leader_faults.transfer(&mut self.world, item, target, deaf_ms)
             }
-            Fault::SnapshotCut { ms } => self.arm_snapshot_fault(item, class, 0, ms),
-            Fault::SnapshotFlip => self.arm_snapshot_fault(item, class, 0, 0),
-            Fault::SenderKill { down_ms } => self.arm_snapshot_fault(item, class, 0, down_ms),
-            Fault::ReceiverKill { phase, down_ms } => self.arm_snapshot_fault(item, class, phase, down_ms),
+            Fault::SnapshotCut { ms } => self.snapshot_faults.arm(&mut self.world, item, class, 0, ms),
+            Fault::SnapshotFlip => self.snapshot_faults.arm(&mut self.world, item, class, 0, 0),
+            Fault::SenderKill { down_ms } => {
+                self.snapshot_faults.arm(&mut self.world, item, class, 0, down_ms)
+            }
+            Fault::ReceiverKill { phase, down_ms } => {
+                self.snapshot_faults.arm(&mut self.world, item, class, phase, down_ms)
+            }
+            Fault::Storm { times, most_ms } => {
+                self.leader_faults.begin_storm(&mut self.world, times, most_ms)
+            }
+            Fault::OldCopy { member, down_ms } => {
+                self.old_copies.begin(control!(self), item, member, down_ms * MILLISECOND)
+            }
             Fault::Tiny => {}
-            Fault::Aim(_) => self.on_aim_step(item, AimStep::Begin),
-            Fault::Reconfigure(change) => self.order(change),
+            Fault::Aim(_) => self.aims.on_step(control!(self), item, AimStep::Begin),
+            Fault::Reconfigure(change) => self.operator.order(&mut self.world, change),
             Fault::OneWay { ms, .. }
             | Fault::Symmetric { ms, .. }
             | Fault::Bridge { ms, .. }
@@ -119,72 +113,142 @@ impl World {
             | Fault::Duplicate { ms, .. }
             | Fault::Reorder { ms, .. }
             | Fault::DelayTail { ms, .. } => {
-                self.disturb(item as u64, &fault);
-                self.after(ms * MILLISECOND, Event::FaultEnd { item });
+                self.world.disturb(item as u64, &fault);
+                self.world.after(ms * MILLISECOND, Event::FaultEnd { item });
             }
         }
     }
 
+    pub fn on_fault_end(&mut self, item: usize) {
+        if self.world.phase != Phase::Chaos {
+            // [`Self::heal`] has already ended the fault.
+            return;
+        }
+        let fault = self.world.schedule.faults[item].fault.clone();
+        match fault {
+            Fault::Pause { member, .. } => control!(self).resume(member),
+            Fault::SlowDisk { member, .. } => {
+                self.world.members[member].faults.slow.retain(|slow| slow.0 != item)
+            }
+            Fault::DiskFull { member, .. } => self.world.members[member].faults.full -= 1,
+            Fault::Shortage { member, .. } => self.world.members[member].faults.short -= 1,
+            Fault::ClockDrift { member, .. } => {
+                self.world.members[member].clock.set_drift(self.world.now, 0);
+                control!(self).replan_wake(member);
+            }
+            Fault::LeaseDrift { .. } => {
+                for member in 0..self.world.members.len() {
+                    self.world.members[member].clock.set_drift(self.world.now, 0);
+                    control!(self).replan_wake(member);
+                }
+            }
+            Fault::Stutter { member, .. } => self.world.members[member].faults.stutter = None,
+            Fault::ClockStrobe { member, .. } => control!(self).end_strobe(member),
+            Fault::SlowCpu { member, .. } => {
+                self.world.members[member].faults.turn_delays.retain(|turn_delay| turn_delay.0 != item)
+            }
+            Fault::OldCopy { member, down_ms } => {
+                self.old_copies.start(&mut self.world, item, member, down_ms * MILLISECOND)
+            }
+            Fault::LoseStates { spared, down_ms, .. } => {
+                control!(self).lose_states(&self.memory_rot, item, spared, down_ms * MILLISECOND)
+            }
+            _ => self.world.network.remove_disturbance(item as u64),
+        }
+    }
+
+    /// Ends all faults and restarts every member that can run.
+    pub fn heal(&mut self) {
+        self.world.trace.log(self.world.now, || "all faults are healed".into());
+        self.world.network.remove_disturbances();
+        self.leader_faults.storm = (0, 0);
+        self.aims.active = None;
+        self.snapshot_faults.disarm();
+        for member in 0..self.world.members.len() {
+            let now = self.world.now;
+            let host = &mut self.world.members[member];
+            if let Some(process) = host.process.as_mut() {
+                process.appends_left = None;
+            }
+            host.faults = HostFaults::default();
+            host.store.fail_read(0);
+            host.clock.set_drift(now, 0);
+            control!(self).end_strobe(member);
+            let host = &mut self.world.members[member];
+            if host.paused > 0 {
+                host.paused = 0;
+                self.world.unpark(member);
+            }
+            if self.world.members[member].store.has_rot() {
+                // The operator restarts the member, which then checks everything that it has stored.
+                self.world.members[member].store.is_suspect = true;
+                control!(self).kill(member, None);
+            }
+            control!(self).replan_wake(member);
+            if self.world.members[member].process.is_none() && self.world.members.is_member(member) {
+                self.world.restart_after(member, MILLISECOND);
+            }
+        }
+    }
+}
+
+impl Control<'_> {
     /// Kills, pauses and slows processes.
     fn inject_process_fault(&mut self, item: usize, fault: &Fault) {
         let class = fault.class();
         match *fault {
             Fault::Kill { member, down_ms, at_write: true } => {
-                if self.members[member].process.is_some() {
-                    self.members[member].faults.kill_at_write = Some(down_ms * MILLISECOND);
+                if self.world.members[member].process.is_some() {
+                    self.world.members[member].faults.kill_at_write = Some(down_ms * MILLISECOND);
                 }
             }
             Fault::Kill { member, down_ms, at_write: false } => {
-                if self.is_busy(member) {
-                    self.fault_counters.mattered(class);
+                if self.world.members.is_busy(member) {
+                    self.world.fault_counters.mattered(class);
                 }
                 self.kill(member, Some(down_ms * MILLISECOND));
             }
             Fault::KillAll { down_ms } => {
                 if !self.sessions.ops.is_empty() {
-                    self.fault_counters.mattered(class);
+                    self.world.fault_counters.mattered(class);
                 }
-                for member in 0..self.members.len() {
-                    let down = down_ms * MILLISECOND + self.members[member].rng.below(200 * MILLISECOND);
+                for member in 0..self.world.members.len() {
+                    let down =
+                        down_ms * MILLISECOND + self.world.members[member].rng.below(200 * MILLISECOND);
                     self.kill(member, Some(down));
                 }
             }
-            Fault::Storm { times, most_ms } => {
-                self.storm = (times, most_ms * MILLISECOND);
-                self.storm_victims = 0;
-                let leader = (0..self.members.len()).find(|member| self.members[*member].leads());
-                if let Some(member) = leader {
-                    self.kill_new_leader(member);
-                }
-            }
             Fault::Pause { member, ms } => {
-                if self.members[member].leads() {
-                    self.fault_counters.mattered(class);
+                if self.world.members[member].leads() {
+                    self.world.fault_counters.mattered(class);
                 }
-                self.members[member].paused += 1;
-                self.after(ms * MILLISECOND, Event::FaultEnd { item });
+                self.world.members[member].paused += 1;
+                self.world.after(ms * MILLISECOND, Event::FaultEnd { item });
             }
             Fault::SlowCpu { member, turn_us, ms } => {
-                self.members[member].faults.turn_delays.push((item, turn_us * 1_000));
-                self.after(ms * MILLISECOND, Event::FaultEnd { item });
+                self.world.members[member].faults.turn_delays.push((item, turn_us * 1_000));
+                self.world.after(ms * MILLISECOND, Event::FaultEnd { item });
             }
             Fault::Stutter { member, gap_us, ms } => {
-                self.members[member].faults.stutter = Some(gap_us * 1_000);
-                self.after(ms * MILLISECOND, Event::FaultEnd { item });
+                self.world.members[member].faults.stutter = Some(gap_us * 1_000);
+                self.world.after(ms * MILLISECOND, Event::FaultEnd { item });
             }
             Fault::KillTogether { side, within_ms, down_ms } => {
                 let struck: Vec<usize> =
-                    (0..self.members.len()).filter(|member| (side >> member) & 1 == 1).collect();
+                    (0..self.world.members.len()).filter(|member| (side >> member) & 1 == 1).collect();
                 let writes = |member: &usize| {
-                    self.members[*member].process.as_ref().is_some_and(|process| !process.writes.is_empty())
+                    self.world.members[*member]
+                        .process
+                        .as_ref()
+                        .is_some_and(|process| !process.writes.is_empty())
                 };
                 if struck.iter().copied().filter(writes).count() > 1 {
-                    self.fault_counters.mattered(class);
+                    self.world.fault_counters.mattered(class);
                 }
                 for member in struck {
-                    let host = &mut self.members[member];
+                    let host = &mut self.world.members[member];
                     let (at, incarnation) = (host.rng.below(within_ms * MILLISECOND), host.incarnation);
-                    self.after(at, Event::Die { member, incarnation, down: down_ms * MILLISECOND });
+                    self.world.after(at, Event::Die { member, incarnation, down: down_ms * MILLISECOND });
                 }
             }
             _ => unreachable!("{fault:?} is injected elsewhere"),
@@ -192,62 +256,63 @@ impl World {
     }
 
     /// Faults of disks, of stored data, and of access to files.
-    fn inject_storage_fault(&mut self, item: usize, fault: &Fault) {
+    fn inject_storage_fault(&mut self, memory_rot: &MemoryRotState, item: usize, fault: &Fault) {
         let class = fault.class();
         match *fault {
             Fault::SlowDisk { member, sync_ms, ms } => {
-                self.members[member].faults.slow.push((item, sync_ms * MILLISECOND));
-                self.after(ms * MILLISECOND, Event::FaultEnd { item });
+                self.world.members[member].faults.slow.push((item, sync_ms * MILLISECOND));
+                self.world.after(ms * MILLISECOND, Event::FaultEnd { item });
             }
             Fault::FsyncError { member, down_ms } => {
-                self.members[member].faults.fail_next_sync = Some(down_ms * MILLISECOND)
+                self.world.members[member].faults.fail_next_sync = Some(down_ms * MILLISECOND)
             }
             Fault::DiskFull { member, ms } => {
-                self.members[member].faults.full += 1;
-                self.after(ms * MILLISECOND, Event::FaultEnd { item });
+                self.world.members[member].faults.full += 1;
+                self.world.after(ms * MILLISECOND, Event::FaultEnd { item });
             }
             Fault::BitRot { member, down_ms } => {
                 self.kill(member, Some(down_ms * MILLISECOND));
                 self.rot_log(member);
             }
             Fault::LogRot { member } => self.rot_log(member),
-            Fault::ReadError { member, reads } => drop(self.members[member].store.fail_read(reads + 1)),
-            Fault::ApplyReadError { member } => self.members[member].faults.fail_next_apply = true,
+            Fault::ReadError { member, reads } => drop(self.world.members[member].store.fail_read(reads + 1)),
+            Fault::ApplyReadError { member } => self.world.members[member].faults.fail_next_apply = true,
             Fault::RowRot { member } => {
-                let host = &mut self.members[member];
+                let host = &mut self.world.members[member];
                 let row = host.store.rot_row(&mut host.store_rng);
-                self.trace.log(self.now, || format!("a row of member {member} rots: {row:?}"));
+                self.world.trace.log(self.world.now, || format!("a row of member {member} rots: {row:?}"));
             }
             Fault::JournalRot { member, down_ms } => {
-                let host = &mut self.members[member];
+                let host = &mut self.world.members[member];
                 let rot = host.store.rot_journal(&mut host.store_rng);
-                self.trace.log(self.now, || format!("the journal of member {member} rots: {rot:?}"));
+                self.world
+                    .trace
+                    .log(self.world.now, || format!("the journal of member {member} rots: {rot:?}"));
                 if rot != JournalRot::Nothing {
-                    self.fault_counters.mattered(class);
+                    self.world.fault_counters.mattered(class);
                 }
                 self.kill(member, Some(down_ms * MILLISECOND));
             }
             Fault::LoseSync { member, down_ms, at_release: true } => {
-                self.members[member].faults.lose_sync_at_release = Some(down_ms * MILLISECOND)
+                self.world.members[member].faults.lose_sync_at_release = Some(down_ms * MILLISECOND)
             }
             Fault::LoseSync { member, down_ms, at_release: false } => {
-                self.lose_newest_sync(member, down_ms * MILLISECOND)
+                self.lose_newest_sync(memory_rot, member, down_ms * MILLISECOND)
             }
             Fault::Wipe { member, down_ms } => {
                 self.kill(member, Some(down_ms * MILLISECOND));
-                self.members[member].wipe();
-                self.checks.on_wiped(member);
+                self.world.members[member].wipe();
+                self.world.checks.on_wiped(member);
             }
             Fault::Shortage { member, down_ms, ms } => {
                 self.kill(member, Some(down_ms * MILLISECOND));
-                self.members[member].faults.short += 1;
-                self.after((down_ms + ms) * MILLISECOND, Event::FaultEnd { item });
+                self.world.members[member].faults.short += 1;
+                self.world.after((down_ms + ms) * MILLISECOND, Event::FaultEnd { item });
             }
             Fault::Mislay { member, directory, down_ms } => {
                 self.kill(member, Some(down_ms * MILLISECOND));
-                self.mislay(member, directory);
+                self.mislay(memory_rot, member, directory);
             }
-            Fault::OldCopy { member, down_ms } => self.begin_old_copy(item, member, down_ms * MILLISECOND),
             Fault::LoseStates { spared, lag_ms, .. } => self.begin_losing_states(item, spared, lag_ms),
             _ => unreachable!("{fault:?} is injected elsewhere"),
         }
@@ -258,32 +323,77 @@ impl World {
         let class = fault.class();
         match *fault {
             Fault::ClockDrift { member, ppm, ms } => {
-                self.members[member].clock.set_drift(self.now, ppm);
-                self.after(ms * MILLISECOND, Event::FaultEnd { item });
+                self.world.members[member].clock.set_drift(self.world.now, ppm);
+                self.world.after(ms * MILLISECOND, Event::FaultEnd { item });
                 self.replan_wake(member);
             }
             Fault::ClockOffset { member, wall_ms } | Fault::ClockStep { member, wall_ms } => {
-                self.members[member].clock.step_wall(wall_ms);
-                self.members[member].wall_fault = Some(class);
+                self.world.members[member].clock.step_wall(wall_ms);
+                self.world.members[member].wall_fault = Some(class);
             }
             Fault::LeaseDrift { ppm, ms } => {
-                for member in 0..self.members.len() {
+                for member in 0..self.world.members.len() {
                     let ppm = if member.is_multiple_of(2) { ppm.cast_signed() } else { -ppm.cast_signed() };
-                    self.members[member].clock.set_drift(self.now, ppm);
+                    self.world.members[member].clock.set_drift(self.world.now, ppm);
                     self.replan_wake(member);
                 }
-                self.after(ms * MILLISECOND, Event::FaultEnd { item });
+                self.world.after(ms * MILLISECOND, Event::FaultEnd { item });
             }
             Fault::ClockStrobe { member, wall_ms, period_ms, ms } => {
-                self.members[member].clock.strobe_wall(self.now, wall_ms, period_ms * MILLISECOND);
-                self.members[member].wall_fault = Some(class);
-                self.after(ms * MILLISECOND, Event::FaultEnd { item });
+                self.world.members[member].clock.strobe_wall(
+                    self.world.now,
+                    wall_ms,
+                    period_ms * MILLISECOND,
+                );
+                self.world.members[member].wall_fault = Some(class);
+                self.world.after(ms * MILLISECOND, Event::FaultEnd { item });
             }
             _ => unreachable!("{fault:?} is injected elsewhere"),
         }
     }
 
-    pub(crate) fn disturb(&mut self, id: u64, fault: &Fault) {
+    fn end_strobe(&mut self, member: usize) {
+        let host = &mut self.world.members[member];
+        host.clock.end_strobe();
+        host.wall_fault.take_if(|class| *class == FaultClass::ClockStrobe);
+    }
+
+    fn resume(&mut self, member: usize) {
+        self.world.members[member].paused -= 1;
+        if self.world.members[member].paused == 0 {
+            self.world.unpark(member);
+        }
+    }
+
+    /// Plans the next wake-up again after the rate of a member's clock has changed.
+    fn replan_wake(&mut self, member: usize) {
+        if let Some(process) = self.world.members[member].process.as_mut() {
+            process.wake_planned[Half::Log as usize] = None;
+            let incarnation = self.world.members[member].incarnation;
+            self.world.after(0, Event::Wake { member, incarnation, half: Half::Log });
+        }
+    }
+
+    /// See [`Fault::LoseSync`].
+    pub fn lose_newest_sync(&mut self, memory_rot: &MemoryRotState, member: usize, down: Nanos) {
+        let has_run = self.kill(member, Some(down));
+        let host = &mut self.world.members[member];
+        // The earlier state could lack the mark of a diverged or lost state.
+        let is_marked = memory_rot.any || host.state_lost || host.unreadable;
+        if has_run && !is_marked && host.store.lose_newest_sync() {
+            self.world.fault_counters.mattered(FaultClass::LoseSync);
+        }
+    }
+
+    fn rot_log(&mut self, member: usize) {
+        let host = &mut self.world.members[member];
+        let flipped = host.disk.rot(host.disk_rng.stream(), host.proven);
+        self.world.trace.log(self.world.now, || format!("a bit of member {member} flipped at {flipped:?}"));
+    }
+}
+
+impl World {
+    pub fn disturb(&mut self, id: u64, fault: &Fault) {
         let (permille, delay_ms) = match *fault {
             Fault::Loss { permille, .. } => (permille, 0),
             Fault::Duplicate { permille, .. } => (permille, 300),
@@ -293,17 +403,19 @@ impl World {
         };
         let links = match fault {
             Fault::Symmetric { .. } | Fault::Bridge { .. } | Fault::Star { .. } | Fault::Chain { .. } => {
-                self.links_among(fault)
+                self.members.links_among(fault)
             }
             _ => links_of(fault, self.members.len()),
         };
         let (class, delay) = (fault.class(), delay_ms * MILLISECOND);
         self.network.disturb(Disturbance { id, class, links, permille, delay });
     }
+}
 
+impl Members {
     /// The links that a fault cuts between current members, numbered in order.
     fn links_among(&self, fault: &Fault) -> Links {
-        let members = self.members.current();
+        let members = self.current();
         let cut = links_of(fault, members.len());
         let pairs = members
             .iter()
@@ -312,143 +424,6 @@ impl World {
         pairs
             .filter(|(a, b, ..)| cut & link(*a, *b) != 0)
             .fold(0, |set, (_, _, from, to)| set | link(from, to))
-    }
-
-    pub(crate) fn on_fault_end(&mut self, item: usize) {
-        if self.phase != Phase::Chaos {
-            // [`Self::heal`] has already ended the fault.
-            return;
-        }
-        let fault = self.schedule.faults[item].fault.clone();
-        match fault {
-            Fault::Pause { member, .. } => self.resume(member),
-            Fault::SlowDisk { member, .. } => self.members[member].faults.slow.retain(|slow| slow.0 != item),
-            Fault::DiskFull { member, .. } => self.members[member].faults.full -= 1,
-            Fault::Shortage { member, .. } => self.members[member].faults.short -= 1,
-            Fault::ClockDrift { member, .. } => {
-                self.members[member].clock.set_drift(self.now, 0);
-                self.replan_wake(member);
-            }
-            Fault::LeaseDrift { .. } => {
-                for member in 0..self.members.len() {
-                    self.members[member].clock.set_drift(self.now, 0);
-                    self.replan_wake(member);
-                }
-            }
-            Fault::Stutter { member, .. } => self.members[member].faults.stutter = None,
-            Fault::ClockStrobe { member, .. } => self.end_strobe(member),
-            Fault::SlowCpu { member, .. } => {
-                self.members[member].faults.turn_delays.retain(|turn_delay| turn_delay.0 != item)
-            }
-            Fault::OldCopy { member, down_ms } => self.start_on_old_copy(item, member, down_ms * MILLISECOND),
-            Fault::LoseStates { spared, down_ms, .. } => {
-                self.lose_states(item, spared, down_ms * MILLISECOND)
-            }
-            _ => self.network.remove_disturbance(item as u64),
-        }
-    }
-
-    fn end_strobe(&mut self, member: usize) {
-        let host = &mut self.members[member];
-        host.clock.end_strobe();
-        host.wall_fault.take_if(|class| *class == FaultClass::ClockStrobe);
-    }
-
-    /// During a storm, kills a leader shortly after its election.
-    pub(crate) fn kill_new_leader(&mut self, member: usize) {
-        if self.storm.0 == 0 {
-            return;
-        }
-        self.storm.0 -= 1;
-        if self.members.iter().any(|host| !host.faults.slow.is_empty()) {
-            self.fault_counters.fired(FaultClass::SlowStorm);
-        }
-        self.storm_victims += 1;
-        if self.storm_victims > 1 {
-            self.fault_counters.mattered(FaultClass::Storm);
-        }
-        let host = &mut self.members[member];
-        let (incarnation, at) = (host.incarnation, host.rng.below(self.storm.1));
-        let down = host.rng.long_tail(20 * MILLISECOND, 1_500 * MILLISECOND);
-        let appends_left = host.rng.below(STORM_APPENDS);
-        if let Some(process) = host.process.as_mut() {
-            process.appends_left = Some(appends_left);
-        }
-        self.after(at, Event::Die { member, incarnation, down });
-    }
-
-    fn resume(&mut self, member: usize) {
-        self.members[member].paused -= 1;
-        if self.members[member].paused == 0 {
-            self.unpark(member);
-        }
-    }
-
-    /// Plans the next wake-up again after the rate of a member's clock has changed.
-    fn replan_wake(&mut self, member: usize) {
-        if let Some(process) = self.members[member].process.as_mut() {
-            process.wake_planned[Half::Log as usize] = None;
-            let incarnation = self.members[member].incarnation;
-            self.after(0, Event::Wake { member, incarnation, half: Half::Log });
-        }
-    }
-
-    /// Whether a kill now can have an effect.
-    fn is_busy(&self, member: usize) -> bool {
-        let host = &self.members[member];
-        host.leads()
-            || host.process.as_ref().is_some_and(|process| !process.writes.is_empty() || host.disk.is_dirty())
-    }
-
-    /// Ends all faults and restarts every member that can run.
-    pub(crate) fn heal(&mut self) {
-        self.trace.log(self.now, || "all faults are healed".into());
-        self.network.remove_disturbances();
-        self.storm = (0, 0);
-        self.aiming = None;
-        self.snapshot_faults.disarm();
-        for member in 0..self.members.len() {
-            let now = self.now;
-            let host = &mut self.members[member];
-            if let Some(process) = host.process.as_mut() {
-                process.appends_left = None;
-            }
-            host.faults = HostFaults::default();
-            host.store.fail_read(0);
-            host.clock.set_drift(now, 0);
-            self.end_strobe(member);
-            let host = &mut self.members[member];
-            if host.paused > 0 {
-                host.paused = 0;
-                self.unpark(member);
-            }
-            if self.members[member].store.has_rot() {
-                // The operator restarts the member, which then checks everything that it has stored.
-                self.members[member].store.is_suspect = true;
-                self.kill(member, None);
-            }
-            self.replan_wake(member);
-            if self.members[member].process.is_none() && self.members.is_member(member) {
-                self.restart_after(member, MILLISECOND);
-            }
-        }
-    }
-
-    /// See [`Fault::LoseSync`].
-    pub(crate) fn lose_newest_sync(&mut self, member: usize, down: Nanos) {
-        let has_run = self.kill(member, Some(down));
-        let host = &mut self.members[member];
-        // The earlier state could lack the mark of a diverged or lost state.
-        let is_marked = self.memory_rot.any || host.state_lost || host.unreadable;
-        if has_run && !is_marked && host.store.lose_newest_sync() {
-            self.fault_counters.mattered(FaultClass::LoseSync);
-        }
-    }
-
-    fn rot_log(&mut self, member: usize) {
-        let host = &mut self.members[member];
-        let flipped = host.disk.rot(host.disk_rng.stream(), host.proven);
-        self.trace.log(self.now, || format!("a bit of member {member} flipped at {flipped:?}"));
     }
 }
 

@@ -21,12 +21,13 @@ use crate::checks::invariants::{Checker, Facts};
 use crate::checks::situations::Situation;
 use crate::clients::v2;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
+use crate::engine::event::Event;
 use crate::engine::network::MEMBERS_MAX;
 use crate::engine::parameters::Parameters;
 use crate::engine::randomness::{Purpose, Rng};
+use crate::engine::simulation::Simulation;
 use crate::engine::trace::SharedTraceLog;
 use crate::engine::world::World;
-use crate::faults::left_behind::Continued;
 use crate::faults::operator;
 use crate::faults::schedule::{Aim, Change, Fault, FaultClass, Schedule, ScheduledFault};
 use crate::member::connections::Connections;
@@ -39,7 +40,7 @@ use quorate_core::cluster::start::{LogFound, StateFound, newest_members, newest_
 use quorate_core::cluster::survivors::{
     AloneError, ChoiceError, Objection, Survivor, choose, continue_alone, is_usable, needs_state,
 };
-use quorate_core::command::{Command, decode_command};
+use quorate_core::command::{Command, decode_command, decode_with_header};
 use quorate_core::machine::{Machine, stored_applied};
 use quorate_core::types::{LogId, LogIndex, RequestId, Revision};
 use quorate_core::wal::Recovered;
@@ -113,17 +114,19 @@ struct Found {
     state: Machine<MemoryStore>,
 }
 
-impl World {
+impl Simulation {
     /// Copies the data that the loss leaves. `None` if an operator could not recover the cluster.
-    pub(crate) fn copy_remains(&mut self, at: Nanos) -> Option<Box<Remains>> {
-        let is_unsynced =
-            |member| self.checks.log_end(member).index > LogIndex(0) && !self.checks.has_durable_log(member);
-        if self.members.current().into_iter().any(is_unsynced) {
-            self.fault_counters.reached(Situation::LossBeforeFirstWrite);
+    pub fn copy_remains(&mut self, at: Nanos) -> Option<Box<Remains>> {
+        let is_unsynced = |member| {
+            self.world.checks.log_end(member).index > LogIndex(0)
+                && !self.world.checks.has_durable_log(member)
+        };
+        if self.world.members.current().into_iter().any(is_unsynced) {
+            self.world.fault_counters.reached(Situation::LossBeforeFirstWrite);
         }
-        let seed = self.schedule.seed;
-        let spared = self.draw_spared(&mut Rng::new(seed, Purpose::LostQuorum, 1));
-        if spared.is_empty() || self.memory_rot.any || self.members.len() + NEWCOMERS > MEMBERS_MAX {
+        let seed = self.world.schedule.seed;
+        let spared = Remains::draw_spared(&self.world, &mut Rng::new(seed, Purpose::LostQuorum, 1));
+        if spared.is_empty() || self.memory_rot.any || self.world.members.len() + NEWCOMERS > MEMBERS_MAX {
             return None;
         }
         let of_keys = |(_, op): &(&RequestId, &OpId)| !v2::is_op(**op);
@@ -133,14 +136,14 @@ impl World {
         let is_logged = |record: &&Record| matches!(record, Record::Invoke { op, .. } if logged.contains(op));
         Some(Box::new(Remains {
             at,
-            schedule: self.schedule.clone(),
-            parameters: self.parameters.clone(),
-            members: self.members.len(),
+            schedule: self.world.schedule.clone(),
+            parameters: self.world.parameters.clone(),
+            members: self.world.members.len(),
             spared: spared
                 .into_iter()
-                .map(|member| (member, self.members[member].copied(seed ^ SECOND_WORLD, member)))
+                .map(|member| (member, self.world.members[member].copied(seed ^ SECOND_WORLD, member)))
                 .collect(),
-            facts: self.checks.facts.clone(),
+            facts: self.world.checks.facts.clone(),
             calls: self.sessions.history.iter().filter(is_logged).cloned().collect(),
             proposed,
             denied: self.auth.denied.clone(),
@@ -148,27 +151,167 @@ impl World {
         }))
     }
 
+    /// At the first start of the survivor, everything in its old log counts as committed.
+    pub fn inherit_log(&mut self, member: usize) {
+        if self.continued.survivor.take_if(|survivor| *survivor == member).is_none() {
+            return;
+        }
+        let end = self.continued.ends.0;
+        self.world.checks.inherit(member, end);
+        for index in (1..=end.0).map(LogIndex) {
+            let Some((term, request, command)) = self.world.checks.committed_command(index) else { continue };
+            let Ok((command, header)) = decode_with_header(command) else { continue };
+            if !self.auth.on_committed(&self.world.schedule, index, header.caller, &command) {
+                continue;
+            }
+            self.leases.inherit(index, term, &command);
+            if let Command::Compact(compact) = command
+                && !self.sessions.proposed.contains_key(&request)
+            {
+                self.sessions.record_auto_compaction(self.world.now, request, compact.revision);
+            }
+        }
+        self.leases.oracle.restarted(self.world.now);
+        self.followed = end;
+    }
+}
+
+impl Remains {
+    #[must_use]
+    pub const fn at(&self) -> Nanos {
+        self.at
+    }
+
+    /// The operator recovers the cluster. `None` if `quorate recover` advises against it.
+    #[must_use]
+    pub(crate) fn recover(
+        self,
+        ignored: Option<Checker>,
+        trace_log: Option<SharedTraceLog>,
+    ) -> Option<Simulation> {
+        let mut rng = Rng::new(self.schedule.seed, Purpose::LostQuorum, 2);
+        let mut sim = Simulation::new(self.second_schedule(), ignored, trace_log);
+        (sim.world.now, sim.world.parameters) = (self.at, self.parameters);
+        sim.world.trace.ignore_steps();
+        while sim.world.members.len() < self.members {
+            sim.world.add_host();
+        }
+        for host in sim.world.members.iter_mut() {
+            (host.lost, host.has_run) = (true, true);
+        }
+        let spared: Vec<usize> = self.spared.iter().map(|(member, _)| *member).collect();
+        for (member, host) in self.spared {
+            sim.world.members[member] = host;
+            Self::stop_copy(&mut sim.world, member);
+        }
+        sim.world.trace.log(self.at, || {
+            format!("the quorum is lost: only the disks of {} are left", names(spared.clone()))
+        });
+        let release = release(&self.facts, self.schedule.members, sim.world.parameters.upgrades, &mut rng);
+        (sim.world.release, sim.continued.newest) = (Some(release), Some(self.newest));
+
+        let mut found: Vec<Found> =
+            spared.iter().filter_map(|member| Self::survey(&mut sim.world, *member)).collect();
+        let survivors: Vec<Survivor> = found.iter().map(|found| found.survivor.clone()).collect();
+        let choice = choose(&survivors, &BTreeMap::new(), None);
+        sim.world.trace.log(self.at, || format!("the operator's choice among {survivors:?}: {choice:?}"));
+        let is_accepted =
+            |reason: &Objection| matches!(reason, Objection::Learner | Objection::Repairable(_));
+        let position = match choice {
+            Ok(choice) if choice.objections.iter().all(is_accepted) => choice.position,
+            // The cluster is not recovered. The world is returned only if it has a violation to report.
+            Ok(_) | Err(ChoiceError::Nobody) => return sim.world.checks.has_found().then_some(sim),
+            Err(error) => panic!("members of one cluster, each once: {error}"),
+        };
+        if let Err(text) = check_choice(&self.facts, &found, position) {
+            sim.world.checks.report(Checker::DurableLogSurvives, || text);
+        }
+        let chosen = found.swap_remove(position);
+        let survivor = index_of(chosen.survivor.member);
+        // A survivor that does not continue returns later with its old data and flags.
+        for left in found.iter().map(|found| index_of(found.survivor.member)) {
+            sim.world.checks.ignore(left);
+            sim.world.members[left].left_behind = true;
+            sim.world.restart_after(left, rng.between(3 * SECOND, 14 * SECOND));
+        }
+        let (host, now) =
+            (&sim.world.members[survivor], sim.world.members[survivor].clock.now(self.at).monotonic);
+        let copy =
+            Connections::new(host.id, COPY, &chosen.log, host.moves, sim.world.parameters.election, now);
+        let end = chosen.survivor.log_end;
+        let agreed = committed_in(&self.facts, &chosen).last().unwrap_or_default().index;
+        sim.auth.denied = self.denied.into_iter().filter(|index| *index <= agreed).collect();
+        let Some(Found { log, state, .. }) = Self::leave_others(&mut sim.world, survivor, chosen, &mut rng)
+        else {
+            return Some(sim);
+        };
+        let members = newest_members(&log, state.configuration()).cloned().unwrap_or_default();
+        sim.world.trace.log(self.at, || {
+            format!(
+                "member {survivor} of cluster {} continues as cluster {}",
+                sim.world.cluster, log.identity.cluster
+            )
+        });
+        sim.world.cluster = log.identity.cluster;
+        if self.facts.log_length(survivor) > end.index.0 {
+            sim.world.fault_counters.reached(Situation::SurvivorLostEntries);
+        }
+        sim.world.checks.continue_from(self.facts, survivor, end.index);
+        sim.world.members.configuration = members;
+        sim.operator = operator::Operator::new(end.index, OPS_START);
+        sim.sessions.continue_from(self.proposed, self.calls, OPS_START);
+        for client in &sim.clients {
+            client.port.continue_from(OPS_START, self.newest.0);
+        }
+        sim.world.schedule.faults.extend(second_faults(self.at / MILLISECOND, survivor, &mut rng));
+        (sim.continued.survivor, sim.continued.copy) = (Some(survivor), Some(copy));
+        sim.continued.ends = (end.index, log.planner.end().index);
+        let start = rng.between(100 * MILLISECOND, 2 * SECOND);
+        sim.world.restart_after(survivor, start);
+        sim.world.after(start + rng.between(SECOND, 8 * SECOND), Event::Intrude);
+        sim.world.fault_counters.fired(FaultClass::LostQuorum);
+        Some(sim)
+    }
+
+    /// The second world has the parameters and clients of the first.
+    fn second_schedule(&self) -> Schedule {
+        let first = &self.schedule;
+        Schedule {
+            seed: first.seed ^ SECOND_WORLD,
+            parameters_of: first.parameters_of.or(Some(first.seed)),
+            members: first.members,
+            chaos_end_ms: self.at / MILLISECOND + SECOND_CHAOS_MS,
+            short_log: first.short_log,
+            without_leases: first.without_leases,
+            authenticates: first.authenticates,
+            redraw: first.redraw,
+            horizon: first.horizon,
+            faults: first.faults.iter().filter(|item| item.fault == Fault::Tiny).cloned().collect(),
+            ..Schedule::default()
+        }
+    }
+
     /// Draws the members whose disks are spared: too few voters for a quorum, and any learners. If possible,
     /// chooses two voters such that one has the longer log and the other has the newer last term. A voter
     /// that has its own removal in its log is spared alone.
-    fn draw_spared(&self, rng: &mut Rng) -> Vec<usize> {
-        let most = self.members.voters().len() / 2;
-        let end = |member: usize| self.checks.log_end(member);
+    fn draw_spared(world: &World, rng: &mut Rng) -> Vec<usize> {
+        let most = world.members.voters().len() / 2;
+        let end = |member: usize| world.checks.log_end(member);
         // A power cut may leave nothing of a log whose first write is not durable yet.
-        let has_log = |member: usize| self.checks.has_durable_log(member) && end(member).index > LogIndex(0);
-        let is_intact = |member: &usize| self.members[*member].is_intact() && has_log(*member);
-        let (mut voters, learners): (Vec<usize>, Vec<usize>) = self
+        let has_log = |member: usize| world.checks.has_durable_log(member) && end(member).index > LogIndex(0);
+        let is_intact = |member: &usize| world.members[*member].is_intact() && has_log(*member);
+        let (mut voters, learners): (Vec<usize>, Vec<usize>) = world
             .members
             .current()
             .into_iter()
             .filter(is_intact)
-            .partition(|member| self.members.voters().contains(member));
+            .partition(|member| world.members.voters().contains(member));
         for at in 0..voters.len() {
             let other = at + rng.below((voters.len() - at) as u64) as usize;
             voters.swap(at, other);
         }
         let is_leaving = |voter: &&usize| {
-            let host = &self.members[**voter];
+            let host = &world.members[**voter];
             host.process.as_ref().is_some_and(|run| !run.log.consensus().configuration().contains(host.id))
         };
         if let Some(leaving) = voters.iter().find(is_leaving) {
@@ -187,12 +330,12 @@ impl World {
     }
 
     /// The machine of the member is switched off, or only its process ends.
-    fn stop_copy(&mut self, member: usize) {
-        let host = &mut self.members[member];
+    fn stop_copy(world: &mut World, member: usize) {
+        let host = &mut world.members[member];
         host.incarnation += 1;
         host.store.fail_read(0);
         if host.disk.full {
-            self.fault_counters.reached(Situation::SurvivorWithFullDisk);
+            world.fault_counters.reached(Situation::SurvivorWithFullDisk);
         }
         (host.disk.full, host.disk.failing_sync) = (false, false);
         if !host.disk_rng.permille(POWER_LOSS_PERMILLE) {
@@ -206,26 +349,26 @@ impl World {
     }
 
     /// Reads the data of a stopped member. Reports a violation if that fails, because the data is intact.
-    fn survey(&mut self, member: usize) -> Option<Found> {
-        let stored = stored_applied(&self.members[member].store.reader());
+    fn survey(world: &mut World, member: usize) -> Option<Found> {
+        let stored = stored_applied(&world.members[member].store.reader());
         let applied = stored.as_ref().ok().copied().flatten().unwrap_or_default();
-        let log = match self.read_log(member, applied.index) {
+        let log = match world.read_log(member, applied.index) {
             Ok(log) => log,
             Err((_, why)) => {
-                self.checks.report(Checker::DurableLogSurvives, || {
+                world.checks.report(Checker::DurableLogSurvives, || {
                     format!("the log of the intact member {member} cannot be read: {why}")
                 });
                 return None;
             }
         };
-        if log.state > self.members[member].state {
-            return self.switch_to_received(member, &log).then(|| self.survey(member)).flatten();
+        if log.state > world.members[member].state {
+            return world.switch_to_received(member, &log).then(|| Self::survey(world, member)).flatten();
         }
         let found = StateFound::of(stored.as_ref().copied(), Some(&log));
-        let state = match self.open_machine(member, &log) {
+        let state = match world.open_machine(member, &log) {
             Ok(state) => state,
             Err(failed) => {
-                self.checks.report(Checker::Health, || {
+                world.checks.report(Checker::Health, || {
                     format!("the state of the intact member {member} cannot be opened: {failed}")
                 });
                 return None;
@@ -244,9 +387,9 @@ impl World {
     }
 
     /// `quorate recover --yes` on the data of the survivor. If it is interrupted, the operator repeats it.
-    fn leave_others(&mut self, member: usize, mut found: Found, rng: &mut Rng) -> Option<Found> {
+    fn leave_others(world: &mut World, member: usize, mut found: Found, rng: &mut Rng) -> Option<Found> {
         // The operator gives the address if the member has moved, or if an error asks for it.
-        let address = peer_urls(self.members[member].id, self.members[member].moves);
+        let address = peer_urls(world.members[member].id, world.members[member].moves);
         let logged = newest_urls(&found.log, found.state.configuration());
         let mut gives_address = logged.is_some_and(|logged| *logged != address);
         loop {
@@ -259,7 +402,7 @@ impl World {
                     continue;
                 }
                 Err(error) => {
-                    self.checks.report(Checker::Health, || format!("member {member}: {error}"));
+                    world.checks.report(Checker::Health, || format!("member {member}: {error}"));
                     return None;
                 }
             }
@@ -267,118 +410,14 @@ impl World {
             let is_interrupted = rng.permille(INTERRUPTED_PERMILLE);
             let written = if is_interrupted { rng.below(ops.len() as u64) as usize } else { ops.len() };
             for op in &ops[..written] {
-                self.members[member].disk.apply(op).expect("the disk works");
+                world.members[member].disk.apply(op).expect("the disk works");
             }
             if !is_interrupted {
                 return Some(found);
             }
-            self.trace.log(self.now, || format!("the recovery of member {member} is interrupted"));
-            self.stop_copy(member);
-            found = self.survey(member)?;
-        }
-    }
-}
-
-impl Remains {
-    #[must_use]
-    pub const fn at(&self) -> Nanos {
-        self.at
-    }
-
-    /// The operator recovers the cluster. `None` if `quorate recover` advises against it.
-    #[must_use]
-    pub fn recover(self, ignored: Option<Checker>, trace_log: Option<SharedTraceLog>) -> Option<World> {
-        let mut rng = Rng::new(self.schedule.seed, Purpose::LostQuorum, 2);
-        let mut world = World::new(self.second_schedule(), ignored, trace_log);
-        (world.now, world.parameters) = (self.at, self.parameters);
-        world.trace.ignore_steps();
-        while world.members.len() < self.members {
-            world.add_host();
-        }
-        for host in world.members.iter_mut() {
-            (host.lost, host.has_run) = (true, true);
-        }
-        let spared: Vec<usize> = self.spared.iter().map(|(member, _)| *member).collect();
-        for (member, host) in self.spared {
-            world.members[member] = host;
-            world.stop_copy(member);
-        }
-        world.trace.log(self.at, || {
-            format!("the quorum is lost: only the disks of {} are left", names(spared.clone()))
-        });
-        let release = release(&self.facts, self.schedule.members, world.parameters.upgrades, &mut rng);
-        world.continued = Some(Continued::new(release, self.newest));
-
-        let mut found: Vec<Found> = spared.iter().filter_map(|member| world.survey(*member)).collect();
-        let survivors: Vec<Survivor> = found.iter().map(|found| found.survivor.clone()).collect();
-        let choice = choose(&survivors, &BTreeMap::new(), None);
-        world.trace.log(self.at, || format!("the operator's choice among {survivors:?}: {choice:?}"));
-        let is_accepted =
-            |reason: &Objection| matches!(reason, Objection::Learner | Objection::Repairable(_));
-        let position = match choice {
-            Ok(choice) if choice.objections.iter().all(is_accepted) => choice.position,
-            // The cluster is not recovered. The world is returned only if it has a violation to report.
-            Ok(_) | Err(ChoiceError::Nobody) => return world.checks.has_found().then_some(world),
-            Err(error) => panic!("members of one cluster, each once: {error}"),
-        };
-        if let Err(text) = check_choice(&self.facts, &found, position) {
-            world.checks.report(Checker::DurableLogSurvives, || text);
-        }
-        let chosen = found.swap_remove(position);
-        let survivor = index_of(chosen.survivor.member);
-        // A survivor that does not continue returns later with its old data and flags.
-        for left in found.iter().map(|found| index_of(found.survivor.member)) {
-            world.checks.ignore(left);
-            world.members[left].left_behind = true;
-            world.restart_after(left, rng.between(3 * SECOND, 14 * SECOND));
-        }
-        let (host, now) = (&world.members[survivor], world.members[survivor].clock.now(self.at).monotonic);
-        let copy = Connections::new(host.id, COPY, &chosen.log, host.moves, world.parameters.election, now);
-        let end = chosen.survivor.log_end;
-        let agreed = committed_in(&self.facts, &chosen).last().unwrap_or_default().index;
-        world.auth.denied = self.denied.into_iter().filter(|index| *index <= agreed).collect();
-        let Some(Found { log, state, .. }) = world.leave_others(survivor, chosen, &mut rng) else {
-            return Some(world);
-        };
-        let members = newest_members(&log, state.configuration()).cloned().unwrap_or_default();
-        world.trace.log(self.at, || {
-            format!(
-                "member {survivor} of cluster {} continues as cluster {}",
-                world.cluster, log.identity.cluster
-            )
-        });
-        world.cluster = log.identity.cluster;
-        if self.facts.log_length(survivor) > end.index.0 {
-            world.fault_counters.reached(Situation::SurvivorLostEntries);
-        }
-        world.checks.continue_from(self.facts, survivor, end.index);
-        world.members.configuration = members;
-        world.operator = operator::Operator::new(end.index, OPS_START);
-        world.sessions.continue_from(self.proposed, self.calls, OPS_START);
-        for client in &world.clients {
-            client.port.continue_from(OPS_START, self.newest.0);
-        }
-        world.schedule.faults.extend(second_faults(self.at / MILLISECOND, survivor, &mut rng));
-        world.begin_continued(survivor, (end.index, log.planner.end().index), copy, &mut rng);
-        world.fault_counters.fired(FaultClass::LostQuorum);
-        Some(world)
-    }
-
-    /// The second world has the parameters and clients of the first.
-    fn second_schedule(&self) -> Schedule {
-        let first = &self.schedule;
-        Schedule {
-            seed: first.seed ^ SECOND_WORLD,
-            parameters_of: first.parameters_of.or(Some(first.seed)),
-            members: first.members,
-            chaos_end_ms: self.at / MILLISECOND + SECOND_CHAOS_MS,
-            short_log: first.short_log,
-            without_leases: first.without_leases,
-            authenticates: first.authenticates,
-            redraw: first.redraw,
-            horizon: first.horizon,
-            faults: first.faults.iter().filter(|item| item.fault == Fault::Tiny).cloned().collect(),
-            ..Schedule::default()
+            world.trace.log(world.now, || format!("the recovery of member {member} is interrupted"));
+            Self::stop_copy(world, member);
+            found = Self::survey(world, member)?;
         }
     }
 }

@@ -5,7 +5,8 @@ use crate::checks::situations::Situation;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::event::Event;
 use crate::engine::randomness::{Purpose, Rng};
-use crate::engine::world::World;
+use crate::faults::control::Control;
+use crate::faults::memory_rot::MemoryRotState;
 use crate::faults::schedule::{Directory, Fault, FaultClass, ScheduledFault};
 
 /// Until this time, the fault is tried again if the spared member could still be elected.
@@ -27,22 +28,22 @@ pub(crate) fn draw(seed: u64, members: usize, faults: &mut Vec<ScheduledFault>) 
     true
 }
 
-impl World {
+impl Control<'_> {
     /// Lets the spared member miss all messages for `lag_ms`.
-    pub(crate) fn begin_losing_states(&mut self, item: usize, spared: usize, lag_ms: u64) {
-        self.fault_counters.fired(FaultClass::OneWay);
-        self.disturb(item as u64, &Fault::OneWay { member: spared, inbound: true, ms: lag_ms });
-        self.after(lag_ms * MILLISECOND, Event::FaultEnd { item });
+    pub fn begin_losing_states(&mut self, item: usize, spared: usize, lag_ms: u64) {
+        self.world.fault_counters.fired(FaultClass::OneWay);
+        self.world.disturb(item as u64, &Fault::OneWay { member: spared, inbound: true, ms: lag_ms });
+        self.world.after(lag_ms * MILLISECOND, Event::FaultEnd { item });
     }
 
     /// Kills the other members and deletes their states. A member keeps its state if it has released an entry
     /// that the spared member lacks, because this entry would be lost.
-    pub(crate) fn lose_states(&mut self, item: usize, spared: usize, down: Nanos) {
-        self.network.remove_disturbance(item as u64);
-        let consensus = |member: usize| Some(self.members[member].process.as_ref()?.log.consensus());
+    pub fn lose_states(&mut self, memory_rot: &MemoryRotState, item: usize, spared: usize, down: Nanos) {
+        self.world.network.remove_disturbance(item as u64);
+        let consensus = |member: usize| Some(self.world.members[member].process.as_ref()?.log.consensus());
         let Some(kept) = consensus(spared) else { return };
-        if !self.members[spared].has_state() {
-            return self.fault_counters.reached(Situation::SparedMemberHasNoState);
+        if !self.world.members[spared].has_state() {
+            return self.world.fault_counters.reached(Situation::SparedMemberHasNoState);
         }
         let (status, end) = (kept.status(), kept.last());
         let loses_nothing = |member: &usize| {
@@ -54,20 +55,20 @@ impl World {
             })
         };
         let struck: Vec<usize> =
-            (0..self.members.len()).filter(|member| *member != spared).filter(loses_nothing).collect();
+            (0..self.world.members.len()).filter(|member| *member != spared).filter(loses_nothing).collect();
         let is_ahead = |member: &usize| {
             consensus(*member).is_some_and(|other| other.last() > end && other.status().first.0 > 1)
         };
-        if struck.iter().copied().filter(is_ahead).count() == self.members.len() - 1 {
-            self.fault_counters.mattered(FaultClass::LoseStates);
-        } else if self.now
-            < RETRY_UNTIL.min((self.schedule.chaos_end_ms * MILLISECOND).saturating_sub(2 * SECOND))
+        if struck.iter().copied().filter(is_ahead).count() == self.world.members.len() - 1 {
+            self.world.fault_counters.mattered(FaultClass::LoseStates);
+        } else if self.world.now
+            < RETRY_UNTIL.min((self.world.schedule.chaos_end_ms * MILLISECOND).saturating_sub(2 * SECOND))
         {
-            return self.after(RETRY_PAUSE, Event::Fault { item });
+            return self.world.after(RETRY_PAUSE, Event::Fault { item });
         }
         for member in struck {
             self.kill(member, Some(down));
-            self.mislay(member, Directory::State);
+            self.mislay(memory_rot, member, Directory::State);
         }
     }
 }

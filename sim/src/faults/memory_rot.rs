@@ -5,11 +5,13 @@
 //! damage.
 
 use crate::checks::invariants::Checker;
+use crate::clients::sessions::Sessions;
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::event::{Event, Phase};
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::world::World;
 use crate::faults::schedule::{Fault, FaultClass};
+use crate::member::members::Members;
 use quorate_core::command::Range;
 use quorate_core::machine::MemoryRot;
 use quorate_core::member::DigestEvent;
@@ -31,71 +33,71 @@ pub(crate) struct MemoryRotState {
     pub(crate) last_divergence: Option<Nanos>,
 }
 
-impl World {
+impl MemoryRotState {
     /// Writes the key in which a bit will flip.
-    pub(crate) fn on_memory_rot(&mut self, item: usize) {
-        self.put_for_rot(item);
-        self.after(ROT_DELAY, Event::Rot { item, tries: 0 });
+    pub fn begin(world: &mut World, sessions: &mut Sessions, item: usize) {
+        Self::put_for_rot(world, sessions, item);
+        world.after(ROT_DELAY, Event::Rot { item, tries: 0 });
     }
 
-    pub(crate) fn on_rot(&mut self, item: usize, tries: u64) {
-        let Fault::MemoryRot { member, of_value } = self.schedule.faults[item].fault else {
+    pub fn on_rot(&mut self, world: &mut World, sessions: &mut Sessions, item: usize, tries: u64) {
+        let Fault::MemoryRot { member, of_value } = world.schedule.faults[item].fault else {
             unreachable!("only for that")
         };
-        if self.phase != Phase::Chaos || tries == TRIES_MAX {
+        if world.phase != Phase::Chaos || tries == TRIES_MAX {
             return;
         }
         let rot = if of_value { MemoryRot::Value } else { MemoryRot::Index };
-        let host = &mut self.members[member];
+        let host = &mut world.members[member];
         if !host.process.as_mut().is_some_and(|process| process.state.rot(&key(item), rot)) {
-            return self.after(ROT_DELAY, Event::Rot { item, tries: tries + 1 });
+            return world.after(ROT_DELAY, Event::Rot { item, tries: tries + 1 });
         }
-        self.trace.log(self.now, || format!("{rot:?} rots in the memory of member {member}"));
+        world.trace.log(world.now, || format!("{rot:?} rots in the memory of member {member}"));
         host.diverged = true;
-        self.memory_rot.any = true;
+        self.any = true;
         if !of_value {
             // Writes the key again: its next version inherits the error from the damaged index entry.
-            self.put_for_rot(item);
+            Self::put_for_rot(world, sessions, item);
         }
     }
 
-    fn put_for_rot(&mut self, item: usize) {
-        let alive: Vec<usize> = self.members.alive().collect();
+    fn put_for_rot(world: &mut World, sessions: &mut Sessions, item: usize) {
+        let alive: Vec<usize> = world.members.alive().collect();
         if !alive.is_empty() {
-            let mut rng = Rng::new(self.schedule.seed, Purpose::Store, 1 << 32 ^ item as u64);
-            self.put_as_world(*rng.pick(&alive), key(item));
+            let mut rng = Rng::new(world.schedule.seed, Purpose::Store, 1 << 32 ^ item as u64);
+            sessions.put_as_world(world, *rng.pick(&alive), key(item));
         }
     }
 
-    pub(crate) fn on_digest_event(&mut self, member: usize, event: &DigestEvent) {
-        self.trace.log(self.now, || format!("member {member}: {event}"));
-        self.memory_rot.last_divergence = Some(self.now);
+    pub fn on_digest_event(&mut self, world: &mut World, member: usize, event: &DigestEvent) {
+        world.trace.log(world.now, || format!("member {member}: {event}"));
+        self.last_divergence = Some(world.now);
         match event {
             DigestEvent::Unreadable(reason) => {
-                self.members[member].unreadable = true;
-                if self.fault_counters.note_failed_read(reason).is_none()
-                    && !self.is_rotten_index(member, reason)
+                world.members[member].unreadable = true;
+                if world.fault_counters.note_failed_read(reason).is_none()
+                    && !self.is_rotten_index(&world.members, member, reason)
                 {
-                    self.checks.report(Checker::Digests, || {
+                    world.checks.report(Checker::Digests, || {
                         format!("member {member} cannot read its state without a fault: {reason}")
                     });
                 }
             }
             // The members that could decide which state is right are down. The cluster waits for an operator,
             // so the run ends here.
-            DigestEvent::Undecided(_) if self.memory_rot.any => self.done = true,
-            _ if self.memory_rot.is_spread => {}
-            DigestEvent::Diverged(_) if self.members[member].diverged => {
-                self.fault_counters.mattered(FaultClass::MemoryRot)
+            DigestEvent::Undecided(_) if self.any => world.done = true,
+            _ if self.is_spread => {}
+            DigestEvent::Diverged(_) if world.members[member].diverged => {
+                world.fault_counters.mattered(FaultClass::MemoryRot)
             }
-            DigestEvent::Diverged(_) if self.members[member].unreadable => {}
+            DigestEvent::Diverged(_) if world.members[member].unreadable => {}
             DigestEvent::Diverged(of) => {
-                self.checks.report(Checker::Digests, || {
+                world.checks.report(Checker::Digests, || {
                     format!("member {member} has diverged without a fault: {of}")
                 });
             }
             DigestEvent::Undecided(of) => {
-                self.checks.report(Checker::Digests, || {
+                world.checks.report(Checker::Digests, || {
                     format!("member {member} finds no quorum for a state, although there is one: {of}")
                 });
             }
@@ -103,28 +105,28 @@ impl World {
     }
 
     /// Whether a read has failed because a bit has flipped in the index, which then differs from the row.
-    pub(crate) fn is_rotten_index(&self, member: usize, reason: &str) -> bool {
-        !self.is_comparable(member) && reason.contains("differs from the index")
+    pub fn is_rotten_index(&self, members: &Members, member: usize, reason: &str) -> bool {
+        !self.is_comparable(members, member) && reason.contains("differs from the index")
     }
 
     /// A member sends its state to another.
-    pub(crate) fn on_state_sent(&mut self, member: usize) {
-        self.memory_rot.is_spread |= self.members[member].diverged;
+    pub fn on_state_sent(&mut self, members: &Members, member: usize) {
+        self.is_spread |= members[member].diverged;
     }
 
     /// Whether this member's state must equal that of others.
-    pub(crate) fn is_comparable(&self, member: usize) -> bool {
-        !self.memory_rot.is_spread && !self.members[member].diverged
+    pub fn is_comparable(&self, members: &Members, member: usize) -> bool {
+        !self.is_spread && !members[member].diverged
     }
 
     /// After a bit has flipped, a member whose state still differs from that of others.
-    pub(crate) fn diverged_member(&self) -> Option<String> {
-        if !self.memory_rot.any && self.memory_rot.last_divergence.is_none() {
+    pub fn diverged_member(&self, members: &Members) -> Option<String> {
+        if !self.any && self.last_divergence.is_none() {
             return None;
         }
         let mut first = None;
-        for member in self.members.alive() {
-            let view = &self.members.process(member).view;
+        for member in members.alive() {
+            let view = &members.process(member).view;
             let Ok(hash) = view.hash_kv(Revision(0)) else {
                 return Some(format!("member {member} has no valid state"));
             };

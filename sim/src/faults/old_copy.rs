@@ -7,11 +7,13 @@ use crate::engine::clock::Nanos;
 use crate::engine::event::Event;
 use crate::engine::randomness::{Purpose, Rng, bytes};
 use crate::engine::world::World;
-use crate::faults::schedule::{Fault, FaultClass, ScheduledFault};
+use crate::faults::control::Control;
+use crate::faults::schedule::{Fault, FaultClass, Schedule, ScheduledFault};
 use crate::member::connections::Connections;
 use crate::member::disk::SimDisk;
 use quorate_core::types::LogIndex;
 use quorate_core::wal::Recovery;
+use std::collections::BTreeMap;
 
 /// How often a member is started on the same copy.
 const STARTS: u64 = 3;
@@ -36,66 +38,72 @@ pub(crate) fn draw(seed: u64, members: usize, faults: &mut Vec<ScheduledFault>) 
 
 /// A copy of a member's log, and the members that must reject it.
 #[derive(Debug)]
-pub struct OldCopy {
+struct OldCopy {
     disk: SimDisk,
     starts: u64,
     informed: Vec<usize>,
 }
 
-impl World {
+#[derive(Debug, Default)]
+pub(crate) struct OldCopies {
+    by_member: BTreeMap<usize, OldCopy>,
+}
+
+impl OldCopies {
     /// Whether a run has this fault for a member, so that a copy of the log is needed.
-    pub(crate) fn needs_copy(&self, member: usize) -> bool {
+    pub fn needs_copy(schedule: &Schedule, member: usize) -> bool {
         let restores = |fault: &Fault| matches!(fault, Fault::OldCopy { member: of, .. } if *of == member);
-        self.schedule.faults.iter().any(|item| restores(&item.fault))
+        schedule.faults.iter().any(|item| restores(&item.fault))
     }
 
     /// Kills the member and plans starts on the copy that was made before its last start.
-    pub(crate) fn begin_old_copy(&mut self, item: usize, member: usize, down: Nanos) {
-        let host = &self.members[member];
+    pub fn begin(&mut self, control: &mut Control<'_>, item: usize, member: usize, down: Nanos) {
+        let host = &control.world.members[member];
         let Some(begun) = host.process.as_ref().map(|process| process.connections.begun()) else { return };
         let is_informed = |other: &usize| {
-            let process = self.members.process(*other);
+            let process = control.world.members.process(*other);
             let confirmed = process.view.confirmed_logs().get(&host.id);
             let is_durable = process.log.status().durable >= process.view.applied().index;
             *other != member && is_durable && confirmed.is_some_and(|last| *last > begun)
         };
-        let informed: Vec<usize> = self.members.alive().filter(is_informed).collect();
-        let Some(disk) = self.members[member].log_at_start.clone().filter(|_| !informed.is_empty()) else {
+        let informed: Vec<usize> = control.world.members.alive().filter(is_informed).collect();
+        let Some(disk) = control.world.members[member].log_at_start.clone().filter(|_| !informed.is_empty())
+        else {
             return;
         };
-        self.kill(member, Some(down));
-        self.members[member].old_copy = Some(OldCopy { disk, starts: 0, informed });
-        self.after(down / (STARTS + 1), Event::FaultEnd { item });
+        control.kill(member, Some(down));
+        self.by_member.insert(member, OldCopy { disk, starts: 0, informed });
+        control.world.after(down / (STARTS + 1), Event::FaultEnd { item });
     }
 
     /// Starts a process on the copy, which sends its hello to all members and ends.
-    pub(crate) fn start_on_old_copy(&mut self, item: usize, member: usize, down: Nanos) {
-        let Some(mut copy) = self.members[member].old_copy.take() else { return };
+    pub fn start(&mut self, world: &mut World, item: usize, member: usize, down: Nanos) {
+        let Some(mut copy) = self.by_member.remove(&member) else { return };
         copy.starts += 1;
-        let seed = bytes(self.schedule.seed, Purpose::OldCopy, copy.starts);
-        let mut recovery = Recovery::new(LogIndex(0), self.parameters.wal, seed);
+        let seed = bytes(world.schedule.seed, Purpose::OldCopy, copy.starts);
+        let mut recovery = Recovery::new(LogIndex(0), world.parameters.wal, seed);
         let read =
             copy.disk.segments().into_iter().try_for_each(|(id, content)| recovery.segment(id, &content));
         let Ok(mut recovered) = read.and_then(|()| recovery.finish()) else { return };
-        let host = &self.members[member];
+        let host = &world.members[member];
         let process = u64::MAX - (item as u64 * STARTS + copy.starts);
-        let (silence, now) = (self.parameters.election, host.clock.now(self.now).monotonic);
+        let (silence, now) = (world.parameters.election, host.clock.now(world.now).monotonic);
         let peer = Connections::new(host.id, process, &recovered, host.moves, silence, now);
         for other in copy.informed.clone() {
             // A member that has lost its state knows nothing about the other members until it has received a
             // snapshot, so it cannot reject the copy. It cannot lead during that time either.
-            if self.members[other].process.is_none() || self.members[other].state_lost {
+            if world.members[other].process.is_none() || world.members[other].state_lost {
                 continue;
             }
-            match self.check_hello(other, &peer) {
+            match world.check_hello(other, &peer) {
                 Ok(()) => {
-                    return self.checks.report(Checker::Membership, || {
+                    return world.checks.report(Checker::Membership, || {
                         format!("member {other} accepts member {member} with an old copy of its data")
                     });
                 }
                 Err(error) => {
-                    self.trace.log(self.now, || format!("member {other} rejects the old copy: {error}"));
-                    self.fault_counters.mattered(FaultClass::OldCopy);
+                    world.trace.log(world.now, || format!("member {other} rejects the old copy: {error}"));
+                    world.fault_counters.mattered(FaultClass::OldCopy);
                 }
             }
         }
@@ -103,8 +111,8 @@ impl World {
         let (_, ops) = recovered.planner.seal().expect("each start writes its incarnation");
         let is_written = ops.iter().all(|op| copy.disk.apply(op).is_ok());
         if is_written && copy.starts < STARTS {
-            self.members[member].old_copy = Some(copy);
-            self.after(down / (STARTS + 1), Event::FaultEnd { item });
+            self.by_member.insert(member, copy);
+            world.after(down / (STARTS + 1), Event::FaultEnd { item });
         }
     }
 }

@@ -1,10 +1,12 @@
 //! Faults during snapshot transfers between members, and the outcome of the transfers.
 
 use crate::checks::invariants::Checker;
+use crate::checks::liveness::LivenessChecks;
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::event::{Event, Phase};
 use crate::engine::network::link;
 use crate::engine::world::World;
+use crate::faults::memory_rot::MemoryRotState;
 use crate::faults::schedule::FaultClass;
 use crate::member::host::StoreTask;
 use bytes::Bytes;
@@ -35,8 +37,127 @@ pub(crate) const RECEIVER_PHASES: u64 = 6;
 
 impl SnapshotFaults {
     /// Drops the waiting faults. A damaged chunk may still be in flight.
-    pub(crate) fn disarm(&mut self) {
+    pub fn disarm(&mut self) {
         *self = Self { flipped: self.flipped, ..Self::default() };
+    }
+
+    pub fn arm(&mut self, world: &mut World, item: usize, class: FaultClass, phase: u64, ms: u64) {
+        let spared = world.rng.below(CHUNKS_BEFORE_FAULT_MAX);
+        let time = ms * MILLISECOND;
+        match class {
+            FaultClass::SnapshotCut => self.cuts.push((item, time, spared)),
+            FaultClass::SnapshotFlip => self.flips.push(spared),
+            FaultClass::SenderKill => self.senders.push((time, spared)),
+            _ => self.receivers.push((phase, time)),
+        }
+    }
+
+    /// Applies the waiting faults to a chunk that leaves a member.
+    pub fn on_message(&mut self, world: &mut World, member: usize, to: usize, envelope: &mut Envelope) {
+        let Message::Snapshot(SnapshotMessage::Chunk { chunk, .. }) = &mut envelope.message else { return };
+        let due = |spared: &mut u64| {
+            let due = *spared == 0;
+            *spared = spared.saturating_sub(1);
+            due
+        };
+        if self.flips.first_mut().is_some_and(due) {
+            self.flips.remove(0);
+            self.flipped = true;
+            let mut body = chunk.body.to_vec();
+            let bit = world.rng.below(body.len() as u64 * 8) as usize;
+            body[bit / 8] ^= 1 << (bit % 8);
+            chunk.body = Bytes::from(body);
+        }
+        if self.cuts.first_mut().is_some_and(|(_, _, spared)| due(spared)) {
+            let (item, time, _) = self.cuts.remove(0);
+            world.fault_counters.mattered(FaultClass::SnapshotCut);
+            let links = link(member, to) | link(to, member);
+            world.network.cut_links(item as u64, FaultClass::SnapshotCut, links);
+            world.after(time, Event::FaultEnd { item });
+        }
+        if self.senders.first_mut().is_some_and(|(_, spared)| due(spared)) {
+            let (down, _) = self.senders.remove(0);
+            world.fault_counters.mattered(FaultClass::SenderKill);
+            Self::kill_soon(world, member, down);
+        }
+    }
+
+    fn kill_soon(world: &mut World, member: usize, down: Nanos) {
+        let host = &mut world.members[member];
+        let (at, incarnation) = (host.rng.below(KILL_DELAY_MAX), host.incarnation);
+        world.after(at, Event::Die { member, incarnation, down });
+    }
+
+    /// Kills the receiver if a fault waits for this task.
+    pub fn on_task(&mut self, world: &mut World, member: usize, task: &StoreTask) {
+        if let Some(phase) = phase_of(task) {
+            self.kill_receiver_in_phase(world, member, phase);
+        }
+    }
+
+    /// Kills the receiver if a fault waits for its log to install the snapshot. The sync of the log stalls,
+    /// so that the receiver dies before it.
+    pub fn on_install(&mut self, world: &mut World, member: usize) {
+        if self.receivers.iter().any(|(phase, _)| *phase == 3) {
+            world.members[member].stall = KILL_DELAY_MAX;
+        }
+        self.kill_receiver_in_phase(world, member, 3);
+    }
+
+    fn kill_receiver_in_phase(&mut self, world: &mut World, member: usize, now: u64) {
+        if let Some(at) = self.receivers.iter().position(|(phase, _)| *phase == now) {
+            let (_, down) = self.receivers.remove(at);
+            world.fault_counters.mattered(FaultClass::ReceiverKill);
+            Self::kill_soon(world, member, down);
+        }
+    }
+
+    pub fn on_event(
+        &mut self,
+        world: &mut World,
+        liveness: &LivenessChecks,
+        memory_rot: &mut MemoryRotState,
+        member: usize,
+        event: &SnapshotEvent,
+    ) {
+        world.trace.log(world.now, || format!("member {member}: {event}"));
+        match event {
+            SnapshotEvent::Sending { .. } => {
+                world.fault_counters.fired(FaultClass::Snapshot);
+                memory_rot.on_state_sent(&world.members, member);
+            }
+            SnapshotEvent::Installed { .. } => {
+                world.fault_counters.mattered(FaultClass::Snapshot);
+                if world.phase == Phase::Converging {
+                    world.fault_counters.mattered(FaultClass::LateReturn);
+                }
+                if world.phase == Phase::Returning && liveness.is_returning(member) {
+                    world.fault_counters.mattered(FaultClass::SlowReturn);
+                }
+                world.members[member].diverged = false;
+                world.members[member].unreadable = false;
+                world.members[member].state_lost = false;
+                self.kill_receiver_in_phase(world, member, 5);
+            }
+            SnapshotEvent::ReceivedBad { what, .. } => {
+                if !self.flipped {
+                    world.checks.report(Checker::Health, || {
+                        format!("member {member} received a damaged snapshot without a fault: {what}")
+                    });
+                }
+                world.fault_counters.mattered(FaultClass::SnapshotFlip);
+            }
+            SnapshotEvent::NotStored { reason } => {
+                world
+                    .checks
+                    .report(Checker::Health, || format!("member {member} cannot store a snapshot: {reason}"));
+            }
+            SnapshotEvent::SentChunk { .. }
+            | SnapshotEvent::SendingEnded { .. }
+            | SnapshotEvent::Receiving { .. }
+            | SnapshotEvent::ReceivedChunk { .. }
+            | SnapshotEvent::NotNeeded { .. } => {}
+        }
     }
 }
 
@@ -47,118 +168,5 @@ fn phase_of(task: &StoreTask) -> Option<u64> {
         StoreTask::SyncState(_) => Some(2),
         StoreTask::SwitchState(_) => Some(4),
         _ => None,
-    }
-}
-
-impl World {
-    pub(crate) fn arm_snapshot_fault(&mut self, item: usize, class: FaultClass, phase: u64, ms: u64) {
-        let spared = self.rng.below(CHUNKS_BEFORE_FAULT_MAX);
-        let time = ms * MILLISECOND;
-        match class {
-            FaultClass::SnapshotCut => self.snapshot_faults.cuts.push((item, time, spared)),
-            FaultClass::SnapshotFlip => self.snapshot_faults.flips.push(spared),
-            FaultClass::SenderKill => self.snapshot_faults.senders.push((time, spared)),
-            _ => self.snapshot_faults.receivers.push((phase, time)),
-        }
-    }
-
-    /// Applies the waiting faults to a chunk that leaves a member.
-    pub(crate) fn apply_chunk_faults(&mut self, member: usize, to: usize, envelope: &mut Envelope) {
-        let Message::Snapshot(SnapshotMessage::Chunk { chunk, .. }) = &mut envelope.message else { return };
-        let due = |spared: &mut u64| {
-            let due = *spared == 0;
-            *spared = spared.saturating_sub(1);
-            due
-        };
-        if self.snapshot_faults.flips.first_mut().is_some_and(due) {
-            self.snapshot_faults.flips.remove(0);
-            self.snapshot_faults.flipped = true;
-            let mut body = chunk.body.to_vec();
-            let bit = self.rng.below(body.len() as u64 * 8) as usize;
-            body[bit / 8] ^= 1 << (bit % 8);
-            chunk.body = Bytes::from(body);
-        }
-        if self.snapshot_faults.cuts.first_mut().is_some_and(|(_, _, spared)| due(spared)) {
-            let (item, time, _) = self.snapshot_faults.cuts.remove(0);
-            self.fault_counters.mattered(FaultClass::SnapshotCut);
-            let links = link(member, to) | link(to, member);
-            self.network.cut_links(item as u64, FaultClass::SnapshotCut, links);
-            self.after(time, Event::FaultEnd { item });
-        }
-        if self.snapshot_faults.senders.first_mut().is_some_and(|(_, spared)| due(spared)) {
-            let (down, _) = self.snapshot_faults.senders.remove(0);
-            self.fault_counters.mattered(FaultClass::SenderKill);
-            self.kill_soon(member, down);
-        }
-    }
-
-    fn kill_soon(&mut self, member: usize, down: Nanos) {
-        let host = &mut self.members[member];
-        let (at, incarnation) = (host.rng.below(KILL_DELAY_MAX), host.incarnation);
-        self.after(at, Event::Die { member, incarnation, down });
-    }
-
-    /// Kills the receiver if a fault waits for this task.
-    pub(crate) fn apply_receiver_faults(&mut self, member: usize, task: &StoreTask) {
-        if let Some(phase) = phase_of(task) {
-            self.kill_receiver_in_phase(member, phase);
-        }
-    }
-
-    /// Kills the receiver if a fault waits for its log to install the snapshot. The sync of the log stalls,
-    /// so that the receiver dies before it.
-    pub(crate) fn apply_installer_faults(&mut self, member: usize) {
-        if self.snapshot_faults.receivers.iter().any(|(phase, _)| *phase == 3) {
-            self.members[member].stall = KILL_DELAY_MAX;
-        }
-        self.kill_receiver_in_phase(member, 3);
-    }
-
-    fn kill_receiver_in_phase(&mut self, member: usize, now: u64) {
-        if let Some(at) = self.snapshot_faults.receivers.iter().position(|(phase, _)| *phase == now) {
-            let (_, down) = self.snapshot_faults.receivers.remove(at);
-            self.fault_counters.mattered(FaultClass::ReceiverKill);
-            self.kill_soon(member, down);
-        }
-    }
-
-    pub(crate) fn on_snapshot_event(&mut self, member: usize, event: &SnapshotEvent) {
-        self.trace.log(self.now, || format!("member {member}: {event}"));
-        match event {
-            SnapshotEvent::Sending { .. } => {
-                self.fault_counters.fired(FaultClass::Snapshot);
-                self.on_state_sent(member);
-            }
-            SnapshotEvent::Installed { .. } => {
-                self.fault_counters.mattered(FaultClass::Snapshot);
-                if self.phase == Phase::Converging {
-                    self.fault_counters.mattered(FaultClass::LateReturn);
-                }
-                if self.phase == Phase::Returning && self.recovery.is_returning(member) {
-                    self.fault_counters.mattered(FaultClass::SlowReturn);
-                }
-                self.members[member].diverged = false;
-                self.members[member].unreadable = false;
-                self.members[member].state_lost = false;
-                self.kill_receiver_in_phase(member, 5);
-            }
-            SnapshotEvent::ReceivedBad { what, .. } => {
-                if !self.snapshot_faults.flipped {
-                    self.checks.report(Checker::Health, || {
-                        format!("member {member} received a damaged snapshot without a fault: {what}")
-                    });
-                }
-                self.fault_counters.mattered(FaultClass::SnapshotFlip);
-            }
-            SnapshotEvent::NotStored { reason } => {
-                self.checks
-                    .report(Checker::Health, || format!("member {member} cannot store a snapshot: {reason}"));
-            }
-            SnapshotEvent::SentChunk { .. }
-            | SnapshotEvent::SendingEnded { .. }
-            | SnapshotEvent::Receiving { .. }
-            | SnapshotEvent::ReceivedChunk { .. }
-            | SnapshotEvent::NotNeeded { .. } => {}
-        }
     }
 }

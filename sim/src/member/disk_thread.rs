@@ -1,10 +1,11 @@
 //! A member's WAL thread: executes the disk operations of the log half, and reports failures to it.
 
 use crate::checks::invariants::Checker;
-use crate::checks::repair::Repair;
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::event::{Event, Phase};
+use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
+use crate::faults::control::control;
 use crate::faults::schedule::FaultClass;
 use crate::member::disk::DiskError;
 use crate::member::host::{Carries, DiskWrite};
@@ -15,40 +16,40 @@ use quorate_core::types::{SegmentId, WriteNumber};
 /// Reads in a thousand that fail, see [`crate::engine::parameters::Parameters::fails_log_reads`].
 const FAILED_READS: u64 = 100;
 
-impl World {
-    pub(crate) fn on_wal_work(&mut self, member: usize, work: WalWork) {
+impl Simulation {
+    pub fn on_wal_work(&mut self, member: usize, work: WalWork) {
         match work {
             WalWork::Write { number, ops } => self.on_write(member, number, ops),
             WalWork::Prepare { .. } => {}
             WalWork::Read { segment, offset, length } => {
-                let incarnation = self.members[member].incarnation;
-                let delay = self.members[member].rng.long_tail(50_000, 10 * MILLISECOND);
-                self.after(delay, Event::LogRead { member, incarnation, segment, offset, length });
+                let incarnation = self.world.members[member].incarnation;
+                let delay = self.world.members[member].rng.long_tail(50_000, 10 * MILLISECOND);
+                self.world.after(delay, Event::LogRead { member, incarnation, segment, offset, length });
             }
         }
     }
 
     fn on_write(&mut self, member: usize, number: WriteNumber, ops: Vec<WalOp>) {
-        self.checks.on_write(member, number);
+        self.world.checks.on_write(member, number);
         let end = ops.iter().rev().find_map(|op| match op {
             WalOp::WriteAt { segment, offset, bytes } => Some((*segment, offset + bytes.len() as u64)),
             _ => None,
         });
-        let process = self.members.process_mut(member);
+        let process = self.world.members.process_mut(member);
         let proves = process.reported_at_flush;
         let holds = (process.log.status().term, process.log.consensus().last());
         let written = std::mem::replace(&mut process.written, holds);
         let release = ops.iter().any(|op| matches!(op, WalOp::Remove { .. } | WalOp::Recycle { .. }));
         let carries = Carries { hard_state: holds.0 != written.0, entries: holds.1 != written.1, release };
-        let (ops, begun) = (ops.into(), self.now);
+        let (ops, begun) = (ops.into(), self.world.now);
         process.writes.push_back(DiskWrite { number, carries, ops, begun, slowed: false, end, proves });
         self.pump_disk(member);
     }
 
     /// Executes one write after another. Each sync takes a random time.
     fn pump_disk(&mut self, member: usize) {
-        let tiny = self.parameters.tiny;
-        let host = &mut self.members[member];
+        let tiny = self.world.parameters.tiny;
+        let host = &mut self.world.members[member];
         let Some(process) = host.process.as_mut().filter(|process| !process.disk_busy) else { return };
         let Some(write) = process.writes.front_mut() else { return };
         let mut full = false;
@@ -57,7 +58,7 @@ impl World {
                 break;
             }
             if tiny && matches!(op, WalOp::Create { .. } | WalOp::Recycle { .. }) {
-                self.fault_counters.mattered(FaultClass::Tiny);
+                self.world.fault_counters.mattered(FaultClass::Tiny);
             }
             host.disk.full = host.faults.full > 0;
             match host.disk.apply(op) {
@@ -67,15 +68,15 @@ impl World {
                     break;
                 }
                 Err(bad) => {
-                    return self.checks.report(Checker::Health, || {
+                    return self.world.checks.report(Checker::Health, || {
                         format!("member {member} requests an impossible disk operation: {bad}")
                     });
                 }
             }
         }
         if full {
-            self.fault_counters.mattered(FaultClass::DiskFull);
-            return self.fail_disk(member, 500 * MILLISECOND);
+            self.world.fault_counters.mattered(FaultClass::DiskFull);
+            return self.world.fail_disk(member, 500 * MILLISECOND);
         }
         let mut time = host.disk_rng.long_tail(200_000, 6 * MILLISECOND) + self.measurement.sync_delay();
         for (_, most) in &host.faults.slow {
@@ -87,15 +88,15 @@ impl World {
         let incarnation = host.incarnation;
         let death = host.faults.kill_at_write.take().map(|down| (host.disk_rng.below(time), down));
         if let Some((at, down)) = death {
-            self.fault_counters.mattered(FaultClass::Kill);
-            self.after(at, Event::Die { member, incarnation, down });
+            self.world.fault_counters.mattered(FaultClass::Kill);
+            self.world.after(at, Event::Die { member, incarnation, down });
         }
-        time += self.aim_at_sync(member);
-        self.after(time, Event::DiskDone { member, incarnation });
+        time += self.aims.on_sync(&mut self.world, member);
+        self.world.after(time, Event::DiskDone { member, incarnation });
     }
 
-    pub(crate) fn on_disk_done(&mut self, member: usize) {
-        let host = &mut self.members[member];
+    pub fn on_disk_done(&mut self, member: usize) {
+        let host = &mut self.world.members[member];
         let process = host.process.as_mut().expect("its disk works only while it runs");
         process.disk_busy = false;
         let write = process.writes.front_mut().expect("something was being written");
@@ -107,13 +108,13 @@ impl World {
         match (synced, failing) {
             (Err(DiskError::SyncFailed), Some(down)) => {
                 if host.disk.is_dirty() {
-                    self.fault_counters.mattered(FaultClass::FsyncError);
+                    self.world.fault_counters.mattered(FaultClass::FsyncError);
                 }
-                return self.fail_disk(member, down);
+                return self.world.fail_disk(member, down);
             }
             (Ok(()), _) => {}
             (Err(bad), _) => {
-                return self.checks.report(Checker::Health, || {
+                return self.world.checks.report(Checker::Health, || {
                     format!("member {member} requests an impossible disk operation: {bad}")
                 });
             }
@@ -121,27 +122,29 @@ impl World {
         if write.ops.is_empty() {
             let write = process.writes.pop_front().expect("it was there");
             process.durable = write.carries;
-            if write.slowed && write.carries.hard_state && self.storm.0 > 0 {
-                self.fault_counters.mattered(FaultClass::SlowStorm);
+            if write.slowed && write.carries.hard_state && self.leader_faults.storm.0 > 0 {
+                self.world.fault_counters.mattered(FaultClass::SlowStorm);
             }
-            if write.slowed && self.now - write.begun > self.parameters.heartbeat {
-                self.fault_counters.mattered(FaultClass::SlowDisk);
+            if write.slowed && self.world.now - write.begun > self.world.parameters.heartbeat {
+                self.world.fault_counters.mattered(FaultClass::SlowDisk);
             }
             while let Some((_, end)) = process.ends.pop_front_if(|end| end.0 <= write.proves) {
                 host.proven = end.max(host.proven);
             }
             process.ends.extend(write.end.map(|end| (write.number, end)));
-            self.checks.on_durable(member, write.number);
-            self.send_to_log_half(member, LogInput::Wal(WalDone::Durable(write.number)));
+            self.world.checks.on_durable(member, write.number);
+            self.world.send_to_log_half(member, LogInput::Wal(WalDone::Durable(write.number)));
             if let Some(down) =
-                self.members[member].faults.lose_sync_at_release.take_if(|_| write.carries.release)
+                self.world.members[member].faults.lose_sync_at_release.take_if(|_| write.carries.release)
             {
-                self.lose_newest_sync(member, down);
+                control!(self).lose_newest_sync(&self.memory_rot, member, down);
             }
         }
         self.pump_disk(member);
     }
+}
 
+impl World {
     /// A failed disk ends the process, which restarts after `down`.
     fn fail_disk(&mut self, member: usize, down: Nanos) {
         self.trace.log(self.now, || format!("the disk of member {member} fails"));
@@ -151,7 +154,7 @@ impl World {
         self.send_to_log_half(member, LogInput::Wal(WalDone::Failed("the simulated disk failed".into())));
     }
 
-    pub(crate) fn on_log_read(&mut self, member: usize, segment: SegmentId, offset: u64, length: u32) {
+    pub fn on_log_read(&mut self, member: usize, segment: SegmentId, offset: u64, length: u32) {
         let host = &mut self.members[member];
         let mut bytes = host.disk.read(segment, offset, length);
         if self.parameters.fails_log_reads && self.phase == Phase::Chaos && host.rng.permille(FAILED_READS) {
@@ -160,21 +163,5 @@ impl World {
             self.fault_counters.fired(FaultClass::ReadError);
         }
         self.send_to_log_half(member, LogInput::Wal(WalDone::Read { segment, offset, bytes }));
-    }
-
-    /// A member reports a damaged segment. Only a fault in this very segment explains that.
-    pub(crate) fn on_log_damaged(&mut self, member: usize, segment: SegmentId) {
-        let host = &mut self.members[member];
-        let process = host.process.as_mut().expect("runs");
-        process.repairs.entry(segment).or_insert(Repair::new(process.log.consensus().last().index));
-        if host.disk.rotten().any(|rotten| rotten == segment) {
-            self.fault_counters.mattered(FaultClass::LogRot);
-        } else if process.failed_reads.contains(&segment) {
-            self.fault_counters.mattered(FaultClass::ReadError);
-        } else {
-            self.checks.report(Checker::Health, || {
-                format!("member {member} finds segment {segment} damaged, although it has no flipped bit")
-            });
-        }
     }
 }

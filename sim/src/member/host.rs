@@ -1,14 +1,11 @@
 //! A member and its host: disk, state store and clocks and, while the process runs, the production actors
 //! with their queues.
 
-use crate::checks::effort::Turns;
-use crate::checks::repair::Repair;
 use crate::checks::situations::Situation;
-use crate::clients::chunks::Chunked;
+use crate::clients::chunked::Chunked;
 use crate::clients::convert::Route;
 use crate::engine::clock::{MemberClock, Nanos};
 use crate::engine::randomness::{Purpose, Rng};
-use crate::faults::old_copy::OldCopy;
 use crate::faults::schedule::FaultClass;
 use crate::member::connections::Connections;
 use crate::member::disk::SimDisk;
@@ -63,10 +60,8 @@ pub struct Member {
     /// Directories that an operator has moved away, and a copy of the state at the last start.
     pub mislaid: Mislaid,
     pub earlier: Option<SimStore>,
-    /// A copy of the log at the last start, if a fault needs it, and the copy on which an operator starts the
-    /// member.
+    /// A copy of the log at the last start, if a fault needs it.
     pub log_at_start: Option<SimDisk>,
-    pub old_copy: Option<OldCopy>,
     /// The operator has named the other members in the flags.
     pub names_members: bool,
     /// A bit has flipped in memory, so the state may have diverged from the log.
@@ -141,7 +136,6 @@ impl Member {
             mislaid: Mislaid::default(),
             earlier: None,
             log_at_start: None,
-            old_copy: None,
             names_members: false,
             diverged: false,
             unreadable: false,
@@ -328,7 +322,6 @@ pub struct Process {
     pub check_due: Nanos,
     /// When the last turn of either half ended.
     pub turned_at: Nanos,
-    pub turns: [Turns; 2],
     /// The planned wake-up of each half.
     pub wake_planned: [Option<Nanos>; 2],
     pub hub_wake_planned: Option<Nanos>,
@@ -340,8 +333,6 @@ pub struct Process {
     pub disk_busy: bool,
     /// Segments in which a read of this process has failed.
     pub failed_reads: BTreeSet<SegmentId>,
-    /// The segments that the process has reported as damaged.
-    pub repairs: BTreeMap<SegmentId, Repair>,
     /// The newest write that was reported to the log half as durable, now and at its last flush.
     pub reported: WriteNumber,
     pub reported_at_flush: WriteNumber,
@@ -401,7 +392,6 @@ impl Process {
             state_busy: false,
             check_due: 0,
             turned_at,
-            turns: [Turns::default(); 2],
             wake_planned: [None; 2],
             hub_wake_planned: None,
             writes: VecDeque::new(),
@@ -409,7 +399,6 @@ impl Process {
             durable: Carries::default(),
             disk_busy: false,
             failed_reads: BTreeSet::new(),
-            repairs: BTreeMap::new(),
             reported: WriteNumber::default(),
             reported_at_flush: WriteNumber::default(),
             ends: VecDeque::new(),

@@ -4,16 +4,16 @@
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::event::Event;
+use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
 use crate::member::host::InitialCluster;
-use crate::member::members::peer_urls;
+use crate::member::members::{Members, initial_cluster, peer_urls};
 use quorate_checker::history::OpId;
 use quorate_core::cluster::admission::Roster;
 use quorate_core::cluster::joining::{
     ASK_AGAIN_AFTER, CONFIRM_TIMEOUT, ClusterReply, JOIN_TIMEOUT, JoinError, Joining, Place,
 };
 use quorate_core::member::{Body, MemberReply};
-use quorate_core::types::MemberId;
 use quorate_core::wal::Identity;
 
 /// Client number of new members. Each operation id also has the numbers of the new member and of the member
@@ -21,11 +21,6 @@ use quorate_core::wal::Identity;
 const JOINING_CLIENT: u64 = 4_000;
 /// The minimum pause before a process that could not join is restarted.
 const PAUSE: Nanos = 300 * MILLISECOND;
-
-/// The simulated operator names each member after its id.
-pub(crate) fn initial_cluster(members: impl IntoIterator<Item = (MemberId, Vec<String>)>) -> InitialCluster {
-    members.into_iter().map(|(id, urls)| (id.to_string(), urls)).collect()
-}
 
 /// Whether a new member sent this operation.
 pub(crate) const fn is_op(op: OpId) -> bool {
@@ -35,12 +30,12 @@ pub(crate) const fn is_op(op: OpId) -> bool {
 impl World {
     /// A member without entries asks all others for its *place* (its id and the list of members), and starts
     /// once it has an answer. `known`: the identity in the log of an earlier start.
-    pub(crate) fn begin_joining(&mut self, member: usize, known: Option<Identity>) {
-        let listed = self.listed_with(member);
+    pub fn begin_joining(&mut self, member: usize, known: Option<Identity>) {
+        let listed = self.members.listed_with(member);
         let host = &mut self.members[member];
         let (flags, incarnation) = (host.initial_cluster.get_or_insert(listed).clone(), host.incarnation);
         let joining = Joining::new(flags, host.id.to_string()).known_as(known);
-        let others: Vec<usize> = joining.others().map(|(name, _)| self.named(name)).collect();
+        let others: Vec<usize> = joining.others().map(|(name, _)| self.members.named(name)).collect();
         self.members[member].joining = Some(joining);
         for of in others {
             let latency = self.client_latency();
@@ -49,93 +44,12 @@ impl World {
         self.after(JOIN_TIMEOUT.as_nanos() as Nanos, Event::GiveUpJoining { member, incarnation });
     }
 
-    /// The flags that an operator writes for a new member: all current members and the new one.
-    fn listed_with(&self, member: usize) -> InitialCluster {
-        let host = &self.members[member];
-        let listed = self.members.configuration.peer_urls.clone();
-        initial_cluster(listed.into_iter().chain([(host.id, peer_urls(host.id, host.moves))]))
-    }
-
-    fn named(&self, name: &str) -> usize {
-        (0..self.members.len())
-            .find(|member| self.members[*member].id.to_string() == name)
-            .expect("on the members' list")
-    }
-
-    /// Handles a new member's request for its place.
-    pub(crate) fn on_place_request(&mut self, member: usize, of: usize) {
-        let (host, other) = (&self.members[member], &self.members[of]);
-        let Some(joining) = &host.joining else { return };
-        let urls_of_other = peer_urls(other.id, other.moves);
-        let is_listed = joining.others().any(|(name, urls)| {
-            *name == other.id.to_string() && urls.iter().any(|url| urls_of_other.contains(url))
-        });
-        let is_cut = self.network.cut(member, of).or(self.network.cut(of, member)).is_some();
-        let answers = is_listed && !is_cut && other.process.is_some() && other.paused == 0;
-        let incarnation = host.incarnation;
-        self.after(ASK_AGAIN_AFTER.as_nanos() as Nanos, Event::RequestPlace { member, incarnation, of });
-        if !answers {
-            return self.on_place_answer(member, of, Err("it does not answer".into()));
-        }
-        let roster = self.logged_roster(of);
-        let has_leader =
-            self.members[of].process.as_ref().is_some_and(|process| process.log.status().leader.is_some());
-        if roster.needs_no_quorum(has_leader) {
-            return self.on_place_answer(member, of, Ok(self.describe(of, &roster)));
-        }
-        let deadline = Some(self.members[of].clock.now(self.now).monotonic + CONFIRM_TIMEOUT);
-        let op = JOINING_CLIENT * 1_000_000 + (member * 1_000 + of) as u64;
-        self.submit(of, Some(op), deadline, Body::Read);
-    }
-
-    #[expect(clippy::disallowed_types, reason = "only reads the response of a member")]
-    pub(crate) fn on_roster_read(
-        &mut self,
-        op: OpId,
-        answer: Result<MemberReply, quorate_core::command::RequestError>,
-    ) {
-        let other = (op % 1_000_000) as usize;
-        let (member, of) = (other / 1_000, other % 1_000);
-        let logged = self.logged_roster(of);
-        let answer = match answer {
-            Ok(_) => self.describe(of, &self.roster(of)),
-            Err(_) if logged.has_newcomers() => self.describe(of, &logged),
-            Err(error) => ClusterReply::Unknown(format!("{error:?}")),
-        };
-        self.on_place_answer(member, of, Ok(answer));
-    }
-
-    fn describe(&self, member: usize, roster: &Roster) -> ClusterReply {
-        let process = self.members.process(member);
-        ClusterReply::Members(roster.describe(process.connections.cluster()))
-    }
-
     fn logged_roster(&self, member: usize) -> Roster {
         let process = self.members.process(member);
         self.roster(member).as_logged(process.log.consensus().configuration())
     }
 
-    fn on_place_answer(&mut self, member: usize, of: usize, answer: Result<ClusterReply, String>) {
-        let name = self.members[of].id.to_string();
-        let Some(joining) = self.members[member].joining.as_mut() else { return };
-        match joining.on_answer(&name, answer) {
-            Ok(None) => {}
-            Ok(Some(place)) => self.use_place(member, place),
-            Err(error) => self.on_cannot_join(member, &error),
-        }
-    }
-
-    fn use_place(&mut self, member: usize, place: Place) {
-        let host = &mut self.members[member];
-        host.joining = None;
-        if place.identity != (Identity { cluster: self.cluster, member: host.id }) {
-            let text = || format!("member {member} joins as {:?}", place.identity);
-            return self.checks.report(Checker::Membership, text);
-        }
-        self.start(member, Some(place));
-    }
-
-    pub(crate) fn on_give_up_joining(&mut self, member: usize) {
+    pub fn on_give_up_joining(&mut self, member: usize) {
         if let Some(joining) = self.members[member].joining.take() {
             self.on_cannot_join(member, &joining.give_up());
         }
@@ -163,5 +77,91 @@ impl World {
         host.incarnation += 1;
         let (delay, incarnation) = (host.rng.long_tail(PAUSE, SECOND), host.incarnation);
         self.after(delay, Event::Restart { member, incarnation });
+    }
+}
+
+impl Members {
+    /// The flags that an operator writes for a new member: all current members and the new one.
+    fn listed_with(&self, member: usize) -> InitialCluster {
+        let host = &self[member];
+        let listed = self.configuration.peer_urls.clone();
+        initial_cluster(listed.into_iter().chain([(host.id, peer_urls(host.id, host.moves))]))
+    }
+
+    fn named(&self, name: &str) -> usize {
+        (0..self.len()).find(|member| self[*member].id.to_string() == name).expect("on the members' list")
+    }
+
+    fn describe(&self, member: usize, roster: &Roster) -> ClusterReply {
+        let process = self.process(member);
+        ClusterReply::Members(roster.describe(process.connections.cluster()))
+    }
+}
+
+impl Simulation {
+    /// Handles a new member's request for its place.
+    pub fn on_place_request(&mut self, member: usize, of: usize) {
+        let (host, other) = (&self.world.members[member], &self.world.members[of]);
+        let Some(joining) = &host.joining else { return };
+        let urls_of_other = peer_urls(other.id, other.moves);
+        let is_listed = joining.others().any(|(name, urls)| {
+            *name == other.id.to_string() && urls.iter().any(|url| urls_of_other.contains(url))
+        });
+        let is_cut = self.world.network.cut(member, of).or(self.world.network.cut(of, member)).is_some();
+        let answers = is_listed && !is_cut && other.process.is_some() && other.paused == 0;
+        let incarnation = host.incarnation;
+        self.world
+            .after(ASK_AGAIN_AFTER.as_nanos() as Nanos, Event::RequestPlace { member, incarnation, of });
+        if !answers {
+            return self.on_place_answer(member, of, Err("it does not answer".into()));
+        }
+        let roster = self.world.logged_roster(of);
+        let has_leader = self.world.members[of]
+            .process
+            .as_ref()
+            .is_some_and(|process| process.log.status().leader.is_some());
+        if roster.needs_no_quorum(has_leader) {
+            return self.on_place_answer(member, of, Ok(self.world.members.describe(of, &roster)));
+        }
+        let deadline = Some(self.world.members[of].clock.now(self.world.now).monotonic + CONFIRM_TIMEOUT);
+        let op = JOINING_CLIENT * 1_000_000 + (member * 1_000 + of) as u64;
+        self.world.submit(of, Some(op), deadline, Body::Read);
+    }
+
+    #[expect(clippy::disallowed_types, reason = "only reads the response of a member")]
+    pub fn on_roster_read(
+        &mut self,
+        op: OpId,
+        answer: Result<MemberReply, quorate_core::command::RequestError>,
+    ) {
+        let other = (op % 1_000_000) as usize;
+        let (member, of) = (other / 1_000, other % 1_000);
+        let logged = self.world.logged_roster(of);
+        let answer = match answer {
+            Ok(_) => self.world.members.describe(of, &self.world.roster(of)),
+            Err(_) if logged.has_newcomers() => self.world.members.describe(of, &logged),
+            Err(error) => ClusterReply::Unknown(format!("{error:?}")),
+        };
+        self.on_place_answer(member, of, Ok(answer));
+    }
+
+    fn on_place_answer(&mut self, member: usize, of: usize, answer: Result<ClusterReply, String>) {
+        let name = self.world.members[of].id.to_string();
+        let Some(joining) = self.world.members[member].joining.as_mut() else { return };
+        match joining.on_answer(&name, answer) {
+            Ok(None) => {}
+            Ok(Some(place)) => self.use_place(member, place),
+            Err(error) => self.world.on_cannot_join(member, &error),
+        }
+    }
+
+    fn use_place(&mut self, member: usize, place: Place) {
+        let host = &mut self.world.members[member];
+        host.joining = None;
+        if place.identity != (Identity { cluster: self.world.cluster, member: host.id }) {
+            let text = || format!("member {member} joins as {:?}", place.identity);
+            return self.world.checks.report(Checker::Membership, text);
+        }
+        self.start(member, Some(place));
     }
 }

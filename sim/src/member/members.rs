@@ -1,6 +1,7 @@
 //! The hosts of a run, and which of them the committed log lists as members.
 
-use crate::member::host::{Member, Process};
+use crate::member::connections::Connections;
+use crate::member::host::{InitialCluster, Member, Process};
 use quorate_core::consensus::Configuration;
 use quorate_core::types::{ClusterId, MemberId, Term};
 use quorate_core::wal::bootstrap_entries;
@@ -30,48 +31,70 @@ impl DerefMut for Members {
 }
 
 impl Members {
-    pub(crate) fn new(seed: u64, count: usize) -> Self {
+    pub fn new(seed: u64, count: usize) -> Self {
         let hosts = (0..count).map(|index| Member::new(seed, index)).collect();
         Self { hosts, configuration: bootstrap_entries(&founders(count)).1 }
     }
 
     #[track_caller]
-    pub(crate) fn process(&self, member: usize) -> &Process {
+    pub fn process(&self, member: usize) -> &Process {
         self[member].process.as_deref().expect("runs")
     }
 
     #[track_caller]
-    pub(crate) fn process_mut(&mut self, member: usize) -> &mut Process {
+    pub fn process_mut(&mut self, member: usize) -> &mut Process {
         self[member].process.as_deref_mut().expect("runs")
     }
 
     /// Whether the committed log lists it as a member.
-    pub(crate) fn is_member(&self, member: usize) -> bool {
+    pub fn is_member(&self, member: usize) -> bool {
         self.configuration.contains(self[member].id)
     }
 
     /// All members, running or not.
-    pub(crate) fn current(&self) -> Vec<usize> {
+    pub fn current(&self) -> Vec<usize> {
         (0..self.len()).filter(|member| self.is_member(*member)).collect()
     }
 
-    pub(crate) fn voters(&self) -> Vec<usize> {
+    pub fn voters(&self) -> Vec<usize> {
         self.current().into_iter().filter(|member| self.configuration.is_voter(self[*member].id)).collect()
     }
 
     /// Running processes of current members.
-    pub(crate) fn alive(&self) -> impl Iterator<Item = usize> + '_ {
+    pub fn alive(&self) -> impl Iterator<Item = usize> + '_ {
         (0..self.len()).filter(|member| self[*member].process.is_some() && self.is_member(*member))
     }
 
     /// The running member that leads in the newest term.
-    pub(crate) fn leader(&self) -> Option<usize> {
+    pub fn leader(&self) -> Option<usize> {
         let term = |member: &usize| self.process(*member).log.status().term;
         self.alive().filter(|member| self[*member].leads()).max_by_key(term)
     }
 
-    pub(crate) fn max_term(&self) -> Term {
+    pub fn max_term(&self) -> Term {
         self.alive().map(|member| self.process(member).log.status().term).max().unwrap_or_default()
+    }
+
+    pub fn connections(&self, member: usize) -> Option<&Connections> {
+        self[member].process.as_ref().map(|process| &process.connections)
+    }
+
+    pub fn connections_mut(&mut self, member: usize) -> &mut Connections {
+        &mut self.process_mut(member).connections
+    }
+
+    pub fn knows_address(&self, member: usize, other: usize) -> bool {
+        let other = &self[other];
+        let there = peer_urls(other.id, other.moves);
+        self.connections(member)
+            .is_some_and(|known| known.addresses.of(other.id).any(|url| there.contains(url)))
+    }
+
+    /// Whether a kill now can have an effect.
+    pub fn is_busy(&self, member: usize) -> bool {
+        let host = &self[member];
+        host.leads()
+            || host.process.as_ref().is_some_and(|process| !process.writes.is_empty() || host.disk.is_dirty())
     }
 }
 
@@ -86,4 +109,9 @@ pub(crate) fn peer_urls(member: MemberId, moves: u64) -> Vec<String> {
 
 pub(crate) fn founders(members: usize) -> Vec<(MemberId, Vec<String>)> {
     (1..=members as u64).map(|id| (MemberId(id), peer_urls(MemberId(id), 0))).collect()
+}
+
+/// The simulated operator names each member after its id.
+pub(crate) fn initial_cluster(members: impl IntoIterator<Item = (MemberId, Vec<String>)>) -> InitialCluster {
+    members.into_iter().map(|(id, urls)| (id.to_string(), urls)).collect()
 }

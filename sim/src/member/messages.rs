@@ -1,7 +1,9 @@
 //! Sends messages between members and delivers them.
 
+use crate::checks::effort::EffortChecks;
 use crate::engine::event::Event;
 use crate::engine::network::{digest, is_significant};
+use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
 use crate::faults::schedule::FaultClass;
 use crate::member::members::index_of;
@@ -10,7 +12,7 @@ use quorate_core::member::LogInput;
 use quorate_core::types::MemberId;
 
 impl World {
-    pub(crate) fn on_arrive(&mut self, to: usize, envelope: Envelope, number: u64, copy: bool, late: bool) {
+    pub fn on_arrive(&mut self, to: usize, envelope: Envelope, number: u64, copy: bool, late: bool) {
         let from = index_of(envelope.from);
         let overtaken = self.network.arrive(from, to, envelope.message.is_bulk(), number);
         digest(&envelope, &mut |word| self.trace.hash.mix(word));
@@ -36,68 +38,78 @@ impl World {
         self.send_to_log_half(to, LogInput::Peer(envelope));
     }
 
-    pub(crate) fn on_peer_closed(&mut self, member: usize, peer: MemberId) {
+    pub fn on_peer_closed(&mut self, member: usize, peer: MemberId) {
         if let Some(process) = self.members[member].process.as_mut() {
             process.connections.closed(peer);
         }
         self.send_to_log_half(member, LogInput::PeerClosed(peer));
     }
+}
 
-    pub(crate) fn send(&mut self, member: usize, mut envelope: Envelope) {
-        let reported = self.members.process(member).reported;
-        self.checks.on_sent(member, reported, &envelope);
+impl Simulation {
+    pub fn send(&mut self, member: usize, mut envelope: Envelope) {
+        let reported = self.world.members.process(member).reported;
+        self.world.checks.on_sent(member, reported, &envelope);
         if envelope.message == Message::Raft(RaftMessage::TimeoutNow) {
-            self.check_successor(member, envelope.to);
+            EffortChecks::check_successor(&mut self.world.view(), member, envelope.to);
         }
         let to = index_of(envelope.to);
-        if to >= self.members.len() {
+        if to >= self.world.members.len() {
             return;
         }
         // Messages on a cut link are counted as lost by [`crate::engine::network::Network::send`].
-        if self.network.cut(member, to).is_none() && !self.connects(member, to) {
+        if self.world.network.cut(member, to).is_none() && !self.world.connects(member, to) {
             return self
+                .world
                 .trace
-                .record(|recording| recording.add_lost_message(self.now, &envelope, "no connection"));
+                .record(|recording| recording.add_lost_message(self.world.now, &envelope, "no connection"));
         }
         if let Message::Raft(RaftMessage::Append { entries, .. }) = &envelope.message
-            && self.parameters.tiny
-            && entries.len() >= self.parameters.limits.append_entries
+            && self.world.parameters.tiny
+            && entries.len() >= self.world.parameters.limits.append_entries
         {
-            self.fault_counters.mattered(FaultClass::Tiny);
+            self.world.fault_counters.mattered(FaultClass::Tiny);
         }
         if let Message::Raft(RaftMessage::Append { entries, .. }) = &envelope.message
             && !entries.is_empty()
             && let Some(left) =
-                self.members[member].process.as_mut().and_then(|process| process.appends_left.as_mut())
+                self.world.members[member].process.as_mut().and_then(|process| process.appends_left.as_mut())
         {
             if *left == 0 {
-                self.trace.record(|recording| recording.add_lost_message(self.now, &envelope, "lost"));
+                self.world
+                    .trace
+                    .record(|recording| recording.add_lost_message(self.world.now, &envelope, "lost"));
                 return;
             }
             *left -= 1;
         }
-        if self.aim_at_message(member, to, &envelope) {
-            return self.trace.log(self.now, || format!("{member} -> {to}: held back: {envelope}"));
+        if self.aims.on_message(&mut self.world, member, to, &envelope) {
+            return self
+                .world
+                .trace
+                .log(self.world.now, || format!("{member} -> {to}: held back: {envelope}"));
         }
-        self.apply_chunk_faults(member, to, &mut envelope);
-        let leaves = self.now + self.measurement.network_delay();
+        self.snapshot_faults.on_message(&mut self.world, member, to, &mut envelope);
+        let leaves = self.world.now + self.measurement.network_delay();
         let transmission =
-            self.network.send(leaves, member, to, envelope.bytes(), envelope.message.is_bulk());
+            self.world.network.send(leaves, member, to, envelope.bytes(), envelope.message.is_bulk());
         let significant = is_significant(&envelope.message);
         if let Some(class) = transmission.cause.filter(|_| {
-            significant && transmission.arrivals[0].is_none() && self.members[to].process.is_some()
+            significant && transmission.arrivals[0].is_none() && self.world.members[to].process.is_some()
         }) {
-            self.fault_counters.mattered(class);
+            self.world.fault_counters.mattered(class);
         }
         let late = transmission.cause == Some(FaultClass::DelayTail)
-            && transmission.arrivals[0].is_some_and(|at| at - self.now > self.parameters.heartbeat);
-        self.trace.record(|recording| recording.add_message(self.now, &envelope, &transmission));
+            && transmission.arrivals[0]
+                .is_some_and(|at| at - self.world.now > self.world.parameters.heartbeat);
+        self.world.trace.record(|recording| recording.add_message(self.world.now, &envelope, &transmission));
         let number = transmission.number;
         if let Some(at) = transmission.arrivals[1] {
-            self.at(at, Event::Arrive { to, envelope: envelope.clone(), number, copy: true, late: false });
+            self.world
+                .at(at, Event::Arrive { to, envelope: envelope.clone(), number, copy: true, late: false });
         }
         if let Some(at) = transmission.arrivals[0] {
-            self.at(at, Event::Arrive { to, envelope, number, copy: false, late });
+            self.world.at(at, Event::Arrive { to, envelope, number, copy: false, late });
         }
     }
 }

@@ -5,7 +5,11 @@ use crate::checks::invariants::Checker;
 use crate::engine::clock::{MILLISECOND, SECOND};
 use crate::engine::event::Event;
 use crate::engine::randomness::{Purpose, Rng, bytes};
+use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
+use crate::faults::control::Control;
+use crate::faults::memory_rot::MemoryRotState;
+use crate::faults::old_copy::OldCopies;
 use crate::faults::schedule::{Directory, Fault, FaultClass, ScheduledFault};
 use crate::member::connections::Connections;
 use crate::member::host::{Mislaid, Process};
@@ -74,20 +78,21 @@ pub(crate) fn draw(seed: u64, members: usize, condemned: &[usize], faults: &mut 
 /// Why there is no usable log.
 pub(crate) type NoLog = (LogFound, String);
 
-impl World {
+impl Simulation {
     /// Starts a process: recovers its log, opens its state, and makes its new incarnation durable.
     /// `place`: the answer of the other members, if this process has asked them.
-    pub(crate) fn start(&mut self, member: usize, place: Option<Place>) {
-        let host = &self.members[member];
+    pub fn start(&mut self, member: usize, place: Option<Place>) {
+        let host = &self.world.members[member];
         if host.process.is_some() || host.joining.is_some() || host.lost {
             return;
         }
-        self.members[member].has_run = true;
-        if self.members[member].faults.full > 0 {
-            return self.restart_after(member, 300 * MILLISECOND);
+        self.world.members[member].has_run = true;
+        if self.world.members[member].faults.full > 0 {
+            return self.world.restart_after(member, 300 * MILLISECOND);
         }
-        let host = &self.members[member];
-        let mut rng = Rng::new(self.schedule.seed, Purpose::Start, (member as u64) << 32 ^ host.incarnation);
+        let host = &self.world.members[member];
+        let mut rng =
+            Rng::new(self.world.schedule.seed, Purpose::Start, (member as u64) << 32 ^ host.incarnation);
         let has_changed_flags = rng.permille(CHANGED_FLAGS_PERMILLE) && !host.names_members;
         if host.faults.short > 0 {
             host.store.fail_read(rng.between(1, READS_OF_A_START));
@@ -100,19 +105,19 @@ impl World {
         let log = if host.faults.short > 0 && rng.permille(300) {
             Err((LogFound::Unreadable, READ_ERROR.into()))
         } else {
-            self.read_log(member, state.as_ref().ok().copied().flatten().unwrap_or_default().index)
+            self.world.read_log(member, state.as_ref().ok().copied().flatten().unwrap_or_default().index)
         };
         if let Ok(log) = &log
             && log.state > host.state
         {
-            if self.switch_to_received(member, log) {
+            if self.world.switch_to_received(member, log) {
                 self.start(member, None);
             }
             return;
         }
         let machine = match (&log, &state) {
             (Ok(log), Ok(applied)) if StateFound::of(Ok(*applied), Some(log)).is_usable() => {
-                self.open_machine(member, log).map(Some)
+                self.world.open_machine(member, log).map(Some)
             }
             _ => Ok(None),
         };
@@ -129,19 +134,19 @@ impl World {
             start::decide(log.as_ref().map_or_else(|(found, _)| *found, LogFound::of), found, others);
         if !matches!(decision, Start::GoOn | Start::BeginAsNew) {
             let log = log.as_ref().map(LogFound::of);
-            self.trace.log(self.now, || {
+            self.world.trace.log(self.world.now, || {
                 format!("member {member} finds state {found:?}, log {log:?}: {decision:?}")
             });
         }
         if let Start::Reject(refused) = decision {
-            return self.on_start_refused(member, refused, &log.err().map(|(_, why)| why), &state);
+            return self.world.on_start_refused(member, refused, &log.err().map(|(_, why)| why), &state);
         }
         if !matches!(decision, Start::GoOn | Start::BeginAsNew)
-            && !self.check_state_loss(member, found, &state, log.as_ref().ok())
+            && !self.world.check_state_loss(member, found, &state, log.as_ref().ok())
         {
             return;
         }
-        let host = &mut self.members[member];
+        let host = &mut self.world.members[member];
         if matches!(decision, Start::Replay | Start::AwaitState) && found != StateFound::Empty {
             host.store.reset();
             host.state_lost = true;
@@ -150,32 +155,83 @@ impl World {
         host.state_lost = decision == Start::AwaitState;
         host.mislaid = Mislaid::default();
         let has_entries = log.as_ref().is_ok_and(|log| log.planner.end().index > LogIndex(0));
-        if !has_entries && !self.is_founder(member) && place.is_none() {
-            return self.begin_joining(member, log.ok().map(|log| log.identity));
+        if !has_entries && member >= self.world.schedule.members && place.is_none() {
+            return self.world.begin_joining(member, log.ok().map(|log| log.identity));
         }
-        let recovered = log.unwrap_or_else(|_| self.begin_log(member, place.as_ref()));
-        let configuration = self.known_members(member, &recovered, place, has_changed_flags);
-        let machine = machine.map_or_else(|| self.open_machine(member, &recovered), Ok);
+        let recovered = log.unwrap_or_else(|_| self.world.begin_log(member, place.as_ref()));
+        let configuration = self.world.known_members(member, &recovered, place, has_changed_flags);
+        let machine = machine.map_or_else(|| self.world.open_machine(member, &recovered), Ok);
         let mut machine = machine.expect("an empty store");
         if decision == Start::AwaitState {
             machine.mark_diverged();
         }
-        if self.schedule.authenticates {
+        if self.world.schedule.authenticates {
             machine.observe(self.auth.observer());
         }
         self.run_process(member, recovered, machine, configuration);
     }
 
-    /// Whether the flags of the member have `--initial-cluster-state=new`.
-    const fn is_founder(&self, member: usize) -> bool {
-        member < self.schedule.members
-    }
-
-    pub(crate) fn open_machine(
-        &self,
+    fn run_process(
+        &mut self,
         member: usize,
-        log: &Recovered,
-    ) -> Result<Machine<MemoryStore>, ReadFailed> {
+        recovered: Recovered,
+        machine: Machine<MemoryStore>,
+        configuration: Configuration,
+    ) {
+        if let Some(tail) = &recovered.torn_tail {
+            self.world.trace.log(self.world.now, || {
+                format!("member {member} truncates a torn tail of its log: {tail:?}")
+            });
+            self.world.fault_counters.mattered(FaultClass::Torn);
+        }
+        let needs_copy = OldCopies::needs_copy(&self.world.schedule, member);
+        let host = &mut self.world.members[member];
+        let now = host.clock.now(self.world.now);
+        let incarnation = recovered.incarnation;
+        let consensus = Settings {
+            member: recovered.identity.member,
+            incarnation,
+            heartbeat_interval: Duration::from_nanos(self.world.parameters.heartbeat),
+            election_timeout: Duration::from_nanos(self.world.parameters.election),
+            pre_vote: true,
+            advance_first_election: true,
+            strict_reconfig: self.world.parameters.strict_reconfig,
+            learners_max: 1,
+            seed: bytes(self.world.schedule.seed, Purpose::Core, (member as u64) << 32 ^ incarnation.0),
+            limits: self.world.parameters.limits,
+        };
+        let term = recovered.term;
+        let process = (member as u64) << 32 | host.incarnation;
+        let silence = self.world.parameters.election;
+        let connections = Connections::new(host.id, process, &recovered, host.moves, silence, now.monotonic);
+        host.earlier = Some(host.store.copied());
+        host.log_at_start = needs_copy.then(|| host.disk.clone());
+        let (settings, stored_bytes) = (self.world.parameters.member.clone(), machine.size_bytes());
+        host.store.is_suspect = false;
+        // fjall syncs its journal when it is opened. The first cleaning relies on that.
+        host.store.sync();
+        let (log, state) = member::open(consensus, settings, recovered, configuration, machine, now);
+        let view = state.view();
+        let hub = Hub::new(self.world.parameters.hub, Arc::clone(&view), now);
+        let process =
+            Process::new(incarnation, log, state, hub, view, stored_bytes, connections, self.world.now);
+        let process = host.process.insert(Box::new(process));
+        self.world.checks.on_recovered(member, process.log.consensus(), term);
+        self.effort.on_start(member);
+        self.repairs.on_start(member);
+        self.inherit_log(member);
+        self.world.members[member].running_since = Some(self.world.now);
+        self.world.plan_log_turn(member, 0);
+        self.world.plan_state_turn(member);
+        if !self.world.members.is_member(member) {
+            let incarnation = self.world.members[member].incarnation;
+            self.world.after(SECOND, Event::CheckRemoval { member, incarnation });
+        }
+    }
+}
+
+impl World {
+    pub fn open_machine(&self, member: usize, log: &Recovered) -> Result<Machine<MemoryStore>, ReadFailed> {
         let host = &self.members[member];
         Machine::open(
             MachineSettings {
@@ -197,68 +253,14 @@ impl World {
 
     /// The newest feature level of the release that the member runs. In a run with upgrades, it rises at the
     /// member's first start or at one of its restarts.
-    pub(crate) fn feature_level(&self, member: usize) -> FeatureLevel {
-        if let Some(continued) = &self.continued {
-            return continued.release;
+    pub fn feature_level(&self, member: usize) -> FeatureLevel {
+        if let Some(release) = self.release {
+            return release;
         }
         let part = u64::MAX - 1 - member as u64;
         let upgraded_in = Rng::new(self.schedule.seed, Purpose::Start, part).below(4);
         let is_upgraded = self.parameters.upgrades && self.members[member].incarnation >= upgraded_in;
         FeatureLevel(FeatureLevel::NEWEST.0 + u32::from(is_upgraded))
-    }
-
-    fn run_process(
-        &mut self,
-        member: usize,
-        recovered: Recovered,
-        machine: Machine<MemoryStore>,
-        configuration: Configuration,
-    ) {
-        if let Some(tail) = &recovered.torn_tail {
-            self.trace
-                .log(self.now, || format!("member {member} truncates a torn tail of its log: {tail:?}"));
-            self.fault_counters.mattered(FaultClass::Torn);
-        }
-        let needs_copy = self.needs_copy(member);
-        let host = &mut self.members[member];
-        let now = host.clock.now(self.now);
-        let incarnation = recovered.incarnation;
-        let consensus = Settings {
-            member: recovered.identity.member,
-            incarnation,
-            heartbeat_interval: Duration::from_nanos(self.parameters.heartbeat),
-            election_timeout: Duration::from_nanos(self.parameters.election),
-            pre_vote: true,
-            advance_first_election: true,
-            strict_reconfig: self.parameters.strict_reconfig,
-            learners_max: 1,
-            seed: bytes(self.schedule.seed, Purpose::Core, (member as u64) << 32 ^ incarnation.0),
-            limits: self.parameters.limits,
-        };
-        let term = recovered.term;
-        let process = (member as u64) << 32 | host.incarnation;
-        let silence = self.parameters.election;
-        let connections = Connections::new(host.id, process, &recovered, host.moves, silence, now.monotonic);
-        host.earlier = Some(host.store.copied());
-        host.log_at_start = needs_copy.then(|| host.disk.clone());
-        let (settings, stored_bytes) = (self.parameters.member.clone(), machine.size_bytes());
-        host.store.is_suspect = false;
-        // fjall syncs its journal when it is opened. The first cleaning relies on that.
-        host.store.sync();
-        let (log, state) = member::open(consensus, settings, recovered, configuration, machine, now);
-        let view = state.view();
-        let hub = Hub::new(self.parameters.hub, Arc::clone(&view), now);
-        let process = Process::new(incarnation, log, state, hub, view, stored_bytes, connections, self.now);
-        let process = host.process.insert(Box::new(process));
-        self.checks.on_recovered(member, process.log.consensus(), term);
-        self.inherit_log(member);
-        self.members[member].running_since = Some(self.now);
-        self.plan_log_turn(member, 0);
-        self.plan_state_turn(member);
-        if !self.members.is_member(member) {
-            let incarnation = self.members[member].incarnation;
-            self.after(SECOND, Event::CheckRemoval { member, incarnation });
-        }
     }
 
     /// The members according to log and flags. A new member with an empty log has them from the other
@@ -270,7 +272,7 @@ impl World {
         place: Option<Place>,
         has_changed_flags: bool,
     ) -> Configuration {
-        let founds = self.is_founder(member) && log.identity.cluster == CLUSTER && !has_changed_flags;
+        let founds = member < self.schedule.members && log.identity.cluster == CLUSTER && !has_changed_flags;
         let founding = || founds.then(|| bootstrap_entries(&founders(self.schedule.members)).1);
         let named = place.map(|place| place.configuration).or_else(founding);
         start::first_members(log).cloned().or(named).unwrap_or_default()
@@ -278,7 +280,7 @@ impl World {
 
     /// The log continues from a received state, which replaces the older one. Reports a violation if the
     /// member does not have that state.
-    pub(crate) fn switch_to_received(&mut self, member: usize, recovered: &Recovered) -> bool {
+    pub fn switch_to_received(&mut self, member: usize, recovered: &Recovered) -> bool {
         let host = &mut self.members[member];
         match host.receiving.take() {
             Some((number, store)) if number == recovered.state => {
@@ -302,7 +304,7 @@ impl World {
         }
     }
 
-    pub(crate) fn read_log(&self, member: usize, applied: LogIndex) -> Result<Recovered, NoLog> {
+    pub fn read_log(&self, member: usize, applied: LogIndex) -> Result<Recovered, NoLog> {
         let host = &self.members[member];
         let segments = host.disk.segments();
         if segments.is_empty() {
@@ -432,15 +434,17 @@ impl World {
         let down = self.members[member].rng.long_tail(20 * MILLISECOND, SECOND);
         self.restart_after(member, down);
     }
+}
 
+impl Control<'_> {
     /// An operator moves a directory of a stopped member away or replaces it.
-    pub(crate) fn mislay(&mut self, member: usize, directory: Directory) {
-        let other = &self.members[(member + 1) % self.schedule.members];
+    pub fn mislay(&mut self, memory_rot: &MemoryRotState, member: usize, directory: Directory) {
+        let other = &self.world.members[(member + 1) % self.world.schedule.members];
         let other = (!other.state_lost && !other.store.has_rot()).then(|| other.store.copied());
-        let host = &mut self.members[member];
+        let host = &mut self.world.members[member];
         let is_mislaid = host.mislaid.log.is_some() || host.mislaid.state.is_some();
         // The copy could bring back a diverged state.
-        if host.process.is_some() || host.lost || host.wiped || is_mislaid || self.memory_rot.any {
+        if host.process.is_some() || host.lost || host.wiped || is_mislaid || memory_rot.any {
             return;
         }
         let state = match directory {

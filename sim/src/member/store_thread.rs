@@ -3,6 +3,7 @@
 use crate::checks::invariants::Checker;
 use crate::engine::clock::MILLISECOND;
 use crate::engine::event::Event;
+use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
 use crate::member::host::StoreTask;
 use crate::member::store::SimStore;
@@ -10,31 +11,31 @@ use quorate_core::kv::mvcc::Cleaning;
 use quorate_core::member::{StateInput, StoreDone, StoreWork};
 use quorate_core::types::BatchNumber;
 
-impl World {
-    pub(crate) fn on_store_work(&mut self, member: usize, work: StoreWork) {
+impl Simulation {
+    pub fn on_store_work(&mut self, member: usize, work: StoreWork) {
         let task = match work {
             StoreWork::Persist { number, batch, applied, after } => {
-                let reported = self.members.process(member).reported;
+                let reported = self.world.members.process(member).reported;
                 if after > reported {
                     let text = format!(
                         "member {member} stores its state at {applied} before write {after} is durable; \
                          durable is {reported}"
                     );
-                    self.checks.report(Checker::CommittedIsDurable, || text);
+                    self.world.checks.report(Checker::CommittedIsDurable, || text);
                 }
-                self.checks.on_persist(member, applied);
+                self.world.checks.on_persist(member, applied);
                 StoreTask::Persist(number, batch)
             }
             StoreWork::Sync => StoreTask::Sync,
-            StoreWork::Clean(cleaning) => return self.clean_later(member, cleaning),
+            StoreWork::Clean(cleaning) => return self.world.clean_later(member, cleaning),
             StoreWork::BeginState { state, anew } => StoreTask::BeginState(state, anew),
             StoreWork::StoreRows { state, batch } => StoreTask::StoreRows(state, batch),
             StoreWork::SyncState { state } => StoreTask::SyncState(state),
             StoreWork::SwitchState { state } => StoreTask::SwitchState(state),
             StoreWork::DropState { .. } => StoreTask::DropState,
         };
-        self.apply_receiver_faults(member, &task);
-        let process = self.members.process_mut(member);
+        self.snapshot_faults.on_task(&mut self.world, member, &task);
+        let process = self.world.members.process_mut(member);
         if matches!(task, StoreTask::Sync | StoreTask::SwitchState(_)) {
             process.sync_begun_at = process.state.applied();
         }
@@ -43,14 +44,16 @@ impl World {
         }
         let is_write = matches!(task, StoreTask::Persist(..));
         process.tasks.push_back(task);
-        let host = &mut self.members[member];
+        let host = &mut self.world.members[member];
         let process = host.process.as_mut().expect("runs");
         if let Some(cleaning) = process.cleaning.take_if(|_| is_write && host.store_rng.permille(200)) {
             process.tasks.push_back(StoreTask::Clean(cleaning));
         }
-        self.pump_store(member);
+        self.world.pump_store(member);
     }
+}
 
+impl World {
     /// A real cleaner has its own thread, so later batches often overtake it, and it may overtake a sync.
     fn clean_later(&mut self, member: usize, cleaning: Cleaning) {
         let host = &mut self.members[member];
@@ -85,7 +88,7 @@ impl World {
         self.after(time, Event::StoreDone { member, incarnation });
     }
 
-    pub(crate) fn on_store_done(&mut self, member: usize) {
+    pub fn on_store_done(&mut self, member: usize) {
         let host = &mut self.members[member];
         let process = host.process.as_mut().expect("its store works only while it runs");
         process.store_busy = false;

@@ -3,7 +3,6 @@
 use super::{Kind, Lane, Recording, contents, words};
 use crate::engine::clock::Nanos;
 use crate::engine::event::Event;
-use crate::engine::world::World;
 use crate::member::host::{Process, StoreTask};
 use quorate_checker::history::OpId;
 use quorate_core::command::{Command, decode_with_header};
@@ -12,7 +11,7 @@ use quorate_core::kv::auth::{Caller, ROOT};
 use quorate_core::member::{
     LocalRequestId, LogEffect, MemberEvent, StateEffect, StoreWork, ToStateHalf, WalWork,
 };
-use quorate_core::types::{LogIndex, WriteNumber};
+use quorate_core::types::{LogIndex, RequestId, WriteNumber};
 use quorate_testkit::MemoryStore;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -121,52 +120,6 @@ impl Tracker {
     }
 }
 
-impl World {
-    /// Notes the changes of all members since the last call.
-    #[inline]
-    pub(crate) fn record_members(&self) {
-        self.trace.record(|recording| {
-            for (member, host) in self.members.iter().enumerate() {
-                if let Some(process) = &host.process {
-                    Observer { world: self, recording, member, process }.follow();
-                }
-            }
-        });
-    }
-
-    /// Notes an event before it is dispatched.
-    #[inline]
-    pub(crate) fn record_event(&self, event: &Event) {
-        self.trace.record(|recording| {
-            (recording.now, recording.turn) = (self.now, None);
-            if let Some((member, _)) = self.process_of(event)
-                && let Some(process) = &self.members[member].process
-            {
-                Observer { world: self, recording, member, process }.on_event(event);
-            }
-        });
-    }
-
-    #[inline]
-    pub(crate) fn record_log_effect(&self, member: usize, effect: &LogEffect) {
-        self.record_at(member, |observer| observer.on_log_effect(effect));
-    }
-
-    #[inline]
-    pub(crate) fn record_state_effect(&self, member: usize, effect: &StateEffect<MemoryStore>) {
-        self.record_at(member, |observer| observer.on_state_effect(effect));
-    }
-
-    #[inline]
-    fn record_at(&self, member: usize, record: impl FnOnce(&mut Observer<'_>)) {
-        self.trace.record(|recording| {
-            if let Some(process) = &self.members[member].process {
-                record(&mut Observer { world: self, recording, member, process });
-            }
-        });
-    }
-}
-
 impl Recording {
     pub fn add_death(&mut self, at: Nanos, member: usize, power_lost: bool) {
         let (name, tracker) = (Lane::Member(member), self.tracker(member));
@@ -217,24 +170,26 @@ impl Recording {
 }
 
 /// Looks at one running member.
-struct Observer<'a> {
-    world: &'a World,
-    recording: &'a mut Recording,
-    member: usize,
-    process: &'a Process,
+pub(crate) struct Observer<'a> {
+    pub now: Nanos,
+    pub quota_bytes: Option<u64>,
+    pub proposed: &'a BTreeMap<RequestId, OpId>,
+    pub recording: &'a mut Recording,
+    pub member: usize,
+    pub process: &'a Process,
 }
 
 impl Observer<'_> {
     fn note(&mut self, kind: Kind, predicate: &str) {
         let name = Lane::Member(self.member);
-        self.recording.add(self.world.now, name, kind, format!("{name} {predicate}"));
+        self.recording.add(self.now, name, kind, format!("{name} {predicate}"));
     }
 
     fn tracker(&mut self) -> &mut Tracker {
         self.recording.tracker(self.member)
     }
 
-    fn follow(&mut self) {
+    pub fn follow(&mut self) {
         let (status, view) = (self.process.log.status(), &self.process.view);
         let old = self.tracker().sample.clone();
         let mut new = Sample {
@@ -265,7 +220,7 @@ impl Observer<'_> {
             self.follow_state(&old, &new);
         }
         if new != old {
-            new.at = self.world.now;
+            new.at = self.now;
             self.recording.samples.push(new.clone());
             self.tracker().sample = new;
         }
@@ -356,7 +311,7 @@ impl Observer<'_> {
             Payload::Command { request, command } => (request, command),
         };
         let Ok((command, header)) = decode_with_header(bytes) else { return "an invalid command".into() };
-        let op = self.world.sessions.proposed.get(request);
+        let op = self.proposed.get(request);
         let call =
             op.and_then(|op| self.recording.notes.iter().rev().find(|note| note.kind == Kind::Call(*op)));
         let mut text = match (op, call.and_then(|call| call.text.split_once(": ")), &command) {
@@ -442,7 +397,7 @@ impl Observer<'_> {
         self.note(Kind::Anomaly, &format!("has a different state after entry {index} than {other}:{items}"));
     }
 
-    fn on_event(&mut self, event: &Event) {
+    pub fn on_event(&mut self, event: &Event) {
         let inputs = match event {
             Event::RunLog { .. } => {
                 format!("the inputs of its log half {}", words::list(&self.process.inbox))
@@ -459,7 +414,7 @@ impl Observer<'_> {
         match event {
             Event::Request { op } | Event::V2Request { op } | Event::WatchOpen { op } => {
                 let (standing, revision) = (self.standing(), self.process.view.revision());
-                let size = self.world.parameters.member.quota_bytes.map_or_else(String::new, |quota| {
+                let size = self.quota_bytes.map_or_else(String::new, |quota| {
                     format!(", {} of {quota} bytes used", self.process.stored_bytes)
                 });
                 self.note(
@@ -501,7 +456,7 @@ impl Observer<'_> {
         self.note(Kind::Store, &text);
     }
 
-    fn on_log_effect(&mut self, effect: &LogEffect) {
+    pub fn on_log_effect(&mut self, effect: &LogEffect) {
         match effect {
             LogEffect::Wal(WalWork::Write { number, .. }) => {
                 let Sample { term, last, .. } = self.tracker().sample;
@@ -537,7 +492,7 @@ impl Observer<'_> {
         }
     }
 
-    fn on_state_effect(&mut self, effect: &StateEffect<MemoryStore>) {
+    pub fn on_state_effect(&mut self, effect: &StateEffect<MemoryStore>) {
         match effect {
             StateEffect::Store(StoreWork::Persist { applied, .. }) => {
                 self.tracker().batches.push_back(applied.index.0);

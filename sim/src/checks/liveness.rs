@@ -1,0 +1,305 @@
+//! Checks that the cluster serves during a standing cut and after the faults, and that members catch up.
+
+use crate::checks::invariants::Checker;
+use crate::checks::view::ClusterView;
+use crate::clients::sessions::Sessions;
+use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
+use crate::engine::event::{Event, Phase};
+use crate::engine::network::SlowLink;
+use crate::engine::randomness::{Purpose, Rng};
+use crate::engine::world::World;
+use crate::faults::control::Control;
+use crate::faults::memory_rot::MemoryRotState;
+use crate::faults::schedule::{FaultClass, SlowReturn};
+use quorate_checker::history::{OpId, Outcome, Refused};
+use quorate_core::types::{LogIndex, Term};
+use std::collections::BTreeSet;
+
+/// A write must succeed, or a leader be elected, within this many election timeouts.
+pub(crate) const TIMEOUTS_MAX: Nanos = 10;
+/// The maximum number of new terms during a standing cut in which at least one member still reaches a quorum.
+const TERMS_MAX: u64 = 5;
+/// Pause before a write is repeated that was rejected for lack of room.
+const PROBE_PAUSE: Nanos = 100 * MILLISECOND;
+/// A member with a slow link must catch up within this time, although clients continue to write.
+const RETURN_MAX: Nanos = 60 * SECOND;
+/// Longer than any run: the member stays down until the simulator starts it.
+const FOREVER: Nanos = 1_000 * SECOND;
+/// The id of the standing cut among the disturbances.
+const CUT: u64 = u64::MAX;
+/// The minimum simulated duration of a run.
+pub(crate) const RUN_MIN: Nanos = 60 * SECOND;
+/// After every member has accepted a write, the term must stay the same for this many election timeouts.
+pub(crate) const STEADY_TIMEOUTS: Nanos = 4;
+
+/// State of the phases after the faults.
+#[derive(Debug, Default)]
+pub(crate) struct LivenessChecks {
+    pub(crate) since: Option<Nanos>,
+    pub(crate) term: Term,
+    /// When a write that was sent during the standing cut succeeded for the first time.
+    first_write: Option<Nanos>,
+    /// Writes in flight, one for each member that has not accepted one since `alive_since`.
+    probes: BTreeSet<OpId>,
+    /// Members to which the write must be sent again.
+    waiting: BTreeSet<usize>,
+    pub(crate) converge_until: Nanos,
+    /// The member that restarts once clients have stopped.
+    pub(crate) late: Option<usize>,
+    returning: Option<Returning>,
+}
+
+/// A member that catches up over a slow link.
+#[derive(Debug)]
+struct Returning {
+    member: usize,
+    until: Nanos,
+    /// The commit index at the last check.
+    committed: LogIndex,
+}
+
+impl LivenessChecks {
+    /// Whether this member catches up over a slow link. Its clients may time out.
+    pub fn is_returning(&self, member: usize) -> bool {
+        self.returning.as_ref().is_some_and(|returning| returning.member == member)
+    }
+
+    pub fn on_write(&mut self, invoked: Nanos, now: Nanos) {
+        if self.since.is_some_and(|since| invoked >= since) {
+            self.first_write.get_or_insert(now);
+        }
+    }
+
+    /// Begins the standing cut. Every running member gets a write, because any of them may reach a quorum.
+    pub fn begin_cut(&mut self, world: &mut World, sessions: &mut Sessions) {
+        let timeout = world.parameters.election;
+        let fault = world.schedule.standing_cut.clone().expect("only then is there such a phase");
+        world.fault_counters.fired(fault.class());
+        world.disturb(CUT, &fault);
+        self.since = Some(world.now);
+        self.term = world.members.max_term();
+        for member in 0..world.members.len() {
+            if world.members[member].process.is_some() {
+                sessions.probe(world, member);
+            }
+        }
+        world.after(TIMEOUTS_MAX * timeout, Event::Phase(Phase::CutJudged));
+    }
+
+    /// From now on there must be a leader, and every running member must accept a write in time.
+    pub fn require_service(&mut self, world: &mut World, sessions: &mut Sessions) {
+        let led = world.members.alive().filter(|member| world.members[*member].leads()).count();
+        if led == 0 {
+            world.checks.report(Checker::Liveness, || {
+                format!("no leader within {TIMEOUTS_MAX} election timeouts after all faults were healed")
+            });
+        }
+        world.alive_since = Some(world.now);
+        self.waiting = world.members.alive().collect();
+        for member in self.waiting.clone() {
+            self.on_probe(world, sessions, member);
+        }
+    }
+
+    /// A leader with a diverged state steps down, which changes the term.
+    pub fn has_diverged_recently(world: &World, memory_rot: &MemoryRotState) -> bool {
+        let recently = 2 * STEADY_TIMEOUTS * world.parameters.election;
+        memory_rot.last_divergence.is_some_and(|at| at + recently > world.now)
+    }
+
+    pub fn plan_stop(&mut self, world: &mut World) {
+        let stop = (world.now + SECOND).max(RUN_MIN.saturating_sub(3 * SECOND));
+        let stop = self.plan_late_return(world, stop);
+        world.at(stop, Event::Phase(Phase::Stopping));
+    }
+
+    /// See [`crate::faults::schedule::Schedule::slow_return`].
+    pub fn begin_slow_return(&mut self, control: &mut Control<'_>) -> bool {
+        let Some(SlowReturn { member, state_ms, delay_ms }) = control.world.schedule.slow_return else {
+            return false;
+        };
+        let all_run = control.world.members.alive().count() >= control.world.members.current().len()
+            && control.world.members.voters().len() >= 3;
+        if !all_run || !control.world.members.is_member(member) {
+            return false;
+        }
+        control.world.fault_counters.fired(FaultClass::SlowReturn);
+        // Clients write about twenty entries a second, half of them with a value. No member could catch up
+        // over a slower link.
+        let slowest = 10_000 + 25 * control.world.parameters.workload.value_bytes;
+        let bytes_per_second = (control.world.members[member].store.bytes() * 1_000 / state_ms).max(slowest);
+        control.world.network.slow_down(Some(SlowLink {
+            to: member,
+            bytes_per_second,
+            delay: delay_ms * MILLISECOND,
+        }));
+        let away = control.world.parameters.limits.absent_after.as_nanos() as Nanos + SECOND;
+        self.returning = Some(Returning {
+            member,
+            until: control.world.now + away + RETURN_MAX,
+            committed: control.world.checks.committed(),
+        });
+        control.kill(member, Some(away));
+        true
+    }
+
+    /// Whether the member has applied what was committed at the last check.
+    pub fn has_returned(&mut self, cluster: &mut ClusterView<'_>) -> bool {
+        let committed = cluster.checks.committed();
+        let returning = self.returning.as_mut().expect("only then");
+        let goal = std::mem::replace(&mut returning.committed, committed);
+        let (member, until) = (returning.member, returning.until);
+        let applied = cluster.members[member].process.as_ref().map(|process| process.view.applied().index);
+        if applied < Some(goal) && cluster.now > until {
+            cluster.checks.report(Checker::Liveness, || {
+                format!(
+                    "member {member} with its slow link does not catch up: it has applied {applied:?} of \
+                     {goal}"
+                )
+            });
+        }
+        applied >= Some(goal)
+    }
+
+    /// See [`crate::faults::schedule::Schedule::late_return`]. Returns the time at which clients stop.
+    fn plan_late_return(&mut self, world: &mut World, stop: Nanos) -> Nanos {
+        // Needs three voters: if one of two voters is down, the other has no quorum.
+        let all_run = world.members.alive().count() >= world.members.current().len()
+            && world.members.voters().len() >= 3;
+        let Some(member) =
+            world.schedule.late_return.filter(|member| all_run && world.members.is_member(*member))
+        else {
+            return stop;
+        };
+        world.fault_counters.fired(FaultClass::LateReturn);
+        self.late = Some(member);
+        let absent_after = world.parameters.limits.absent_after.as_nanos() as Nanos;
+        let away = absent_after
+            + Rng::new(world.schedule.seed, Purpose::Snapshot, 0).between(SECOND / 2, 3 * SECOND);
+        let (stop, incarnation) = (stop.max(world.now + away), world.members[member].incarnation);
+        world.at(stop - away, Event::Die { member, incarnation, down: FOREVER });
+        stop
+    }
+
+    pub fn check_cut(&self, world: &mut World) {
+        let (since, before) = (self.since.expect("it was cut"), self.term);
+        let reach = Self::best_reach(world);
+        if reach * 2 <= world.members.current().len() {
+            // Nothing is guaranteed if the live members have no quorum.
+            return;
+        }
+        if self.first_write.is_none() {
+            world.checks.report(Checker::Liveness, || {
+                format!(
+                    "cut since {:.3} s: one member reaches {reach}, but no write succeeded within \
+                     {TIMEOUTS_MAX} election timeouts",
+                    since as f64 / 1e9
+                )
+            });
+        }
+        let grown = world.members.max_term().0.saturating_sub(before.0);
+        if grown > TERMS_MAX {
+            world.checks.report(Checker::Liveness, || {
+                format!("the term grew by {grown} under a cut that leaves one member a quorum")
+            });
+        }
+    }
+
+    /// The number of live members that the best connected one reaches, itself included.
+    fn best_reach(world: &World) -> usize {
+        let alive: Vec<usize> = world.members.alive().collect();
+        let reaches = |a: usize, b: usize| {
+            a == b || (world.network.cut(a, b).is_none() && world.network.cut(b, a).is_none())
+        };
+        alive.iter().map(|a| alive.iter().filter(|b| reaches(*a, **b)).count()).max().unwrap_or(0)
+    }
+
+    pub fn on_probed(
+        &mut self,
+        world: &mut World,
+        memory_rot: &MemoryRotState,
+        sessions: &mut Sessions,
+        op: OpId,
+        outcome: &Outcome,
+    ) {
+        let member =
+            usize::try_from(op / 1_000_000).expect("small") - crate::clients::sessions::PROBES as usize;
+        if world.phase == Phase::Cut && !matches!(outcome, Outcome::Ok { .. }) {
+            // The write may have been rejected because there is no leader, so send it again.
+            sessions.probe(world, member);
+        }
+        if !self.probes.remove(&op) {
+            return;
+        }
+        match outcome {
+            Outcome::Ok { .. } => {}
+            // A full store stays full until an operator makes room, so this rejection is correct.
+            Outcome::Refused(Refused::Other(why)) if why == "NoSpace" => {}
+            Outcome::Refused(Refused::Other(why))
+                if why.starts_with("TooManyRequests") || why == "Diverged" =>
+            {
+                self.waiting.insert(member);
+                world.after(PROBE_PAUSE, Event::Probe { member });
+            }
+            // A member with a diverged state drops its pending requests.
+            Outcome::Unknown if memory_rot.last_divergence.is_some() => {
+                self.waiting.insert(member);
+                world.after(PROBE_PAUSE, Event::Probe { member });
+            }
+            Outcome::Refused(_) | Outcome::Unknown => {
+                world.checks.report(Checker::Liveness, || {
+                    format!("member {member} rejects a write, although all faults are healed: {outcome:?}")
+                });
+            }
+        }
+        if self.probes.is_empty() && self.waiting.is_empty() {
+            world.after(0, Event::Phase(Phase::Accepted));
+        }
+    }
+
+    /// Sends a write to a member. Reports a violation if the member has not accepted one in time.
+    pub fn on_probe(&mut self, world: &mut World, sessions: &mut Sessions, member: usize) {
+        let since = world.alive_since.expect("only then");
+        if world.now > since + TIMEOUTS_MAX * world.parameters.election {
+            let text = || {
+                format!(
+                    "member {member} has rejected every write for {TIMEOUTS_MAX} election timeouts, although \
+                     all faults are healed"
+                )
+            };
+            return world.checks.report(Checker::Liveness, text);
+        }
+        self.waiting.remove(&member);
+        let op = sessions.probe(world, member);
+        self.probes.insert(op);
+    }
+
+    /// Once all members run the same release, the cluster must use everything that this release supports.
+    pub fn unfinished_upgrade(world: &World) -> Option<String> {
+        let members = world.members.current();
+        let supported = members.iter().map(|member| world.feature_level(*member)).min()?;
+        let lags = |member: usize| {
+            let process = world.members[member].process.as_ref();
+            process.is_some_and(|process| process.view.feature_levels().cluster() < supported)
+        };
+        let all_run = members.iter().all(|member| world.members[*member].process.is_some());
+        let member = members.iter().copied().find(|member| lags(*member)).filter(|_| all_run)?;
+        Some(format!("all members support feature level {supported}, but member {member} does not use it"))
+    }
+
+    /// A request without a response is a violation if it was sent after all faults were healed.
+    pub fn check_silence(&self, cluster: &mut ClusterView<'_>, op: OpId, member: usize, invoked: Nanos) {
+        if cluster.members.is_member(member)
+            && !self.is_returning(member)
+            && cluster.alive_since.is_some_and(|alive_since| invoked >= alive_since)
+        {
+            cluster.checks.report(Checker::Liveness, || {
+                format!(
+                    "operation {op}, sent to member {member} at {:.3} s, was not answered, although all \
+                     faults are healed",
+                    invoked as f64 / 1e9
+                )
+            });
+        }
+    }
+}

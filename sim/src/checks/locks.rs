@@ -1,0 +1,152 @@
+//! Checks locks and elections.
+//!
+//! Four rules are checked. A response that grants a lock or names a leader must match the state at the
+//! response's revision. A write with a fencing token never follows a write with a newer one. An owner keeps
+//! its queue key until it releases the lock or its lease ends, even if it abandons another call for the same
+//! lock. After all faults are healed, the first client in the queue is notified.
+
+use crate::checks::invariants::Checker;
+use crate::checks::situations::Situation;
+use crate::checks::view::ClusterView;
+use crate::clients::locks::{Claim, NAME};
+use crate::clients::sessions::Sessions;
+use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
+use crate::member::members::Members;
+use bytes::Bytes;
+use quorate_checker::history::OpId;
+use quorate_core::command;
+use quorate_core::kv::lock_queue::{self, below, leader_query, prefix};
+use quorate_core::types::Revision;
+use std::collections::BTreeMap;
+
+/// After all faults are healed, the first client in the queue must be notified within this time, plus the
+/// time that the state machine may stall.
+const NOTIFICATION_DELAY_MAX: Nanos = 3 * SECOND;
+/// A client that takes longer than this to read each response of its watch may fall behind by itself.
+const SLOW_READER: Nanos = 100 * MILLISECOND;
+
+/// The waiting clients, and the first one in the queue.
+#[derive(Debug, Default)]
+pub(crate) struct LockChecks {
+    /// The member at which each queue key waits, and its watch.
+    waiting: BTreeMap<Bytes, (usize, OpId)>,
+    first: Option<(Bytes, Nanos)>,
+    seen: Revision,
+}
+
+impl LockChecks {
+    pub fn on_claim(&mut self, cluster: &mut ClusterView<'_>, claim: Claim) {
+        match claim {
+            Claim::Waits { member, key, watch } => {
+                self.waiting.insert(key, (member, watch));
+            }
+            Claim::Ends { key } => drop(self.waiting.remove(&key)),
+            Claim::Owns { created, revision } => {
+                let Some(first) = cluster.members.first_at(revision) else { return };
+                if first.as_ref().map(|first| first.create_revision()) != Some(created) {
+                    let first = first.map_or_else(
+                        || "nobody".into(),
+                        |first| format!("the client that queued at {}", first.create_revision()),
+                    );
+                    cluster.checks.report(Checker::Locks, || {
+                        format!(
+                            "the client that queued at {created} got the lock at revision {revision}, but \
+                             {first} is first in the queue"
+                        )
+                    });
+                }
+            }
+            Claim::Wrote { created, before } if before > created.0 => {
+                cluster.checks.report(Checker::Locks, || {
+                    format!(
+                        "the lock owner that queued at {created} wrote after the one that queued at {before}"
+                    )
+                });
+            }
+            Claim::Wrote { .. } => {}
+            Claim::Robbed { created } => cluster.checks.report(Checker::Locks, || {
+                format!("the lock owner that queued at {created} lost its key to a call that it abandoned")
+            }),
+            Claim::Leads { leader, after } => {
+                let modified = leader.kv.mod_revision();
+                // The observer may have seen the leader's key as it was written, or as it is at this
+                // revision.
+                let (Some(then), Some(input)) =
+                    (cluster.members.first_at(modified), cluster.members.first_at(leader.revision))
+                else {
+                    return;
+                };
+                let is_true = [then, input].into_iter().flatten().any(|first| first == leader.kv);
+                if !is_true || (leader.kv.create_revision(), modified) <= after {
+                    cluster.checks.report(Checker::Locks, || {
+                        format!(
+                            "an observer was told in state {} that {:?} leads, after {after:?}",
+                            leader.revision,
+                            leader.kv.decode()
+                        )
+                    });
+                }
+            }
+        }
+    }
+
+    /// A client that waits for a lock, and the member at which it waits.
+    pub fn waiting_client(&self, members: &Members) -> Option<(&Bytes, usize)> {
+        self.waiting
+            .iter()
+            .map(|(key, (member, _))| (key, *member))
+            .find(|(_, member)| members.is_member(*member))
+    }
+
+    /// A member has published a new state. After all faults are healed, the first client in its queue must be
+    /// notified.
+    pub fn on_published(&mut self, cluster: &mut ClusterView<'_>, sessions: &Sessions, member: usize) {
+        let Some(process) =
+            cluster.members[member].process.as_ref().filter(|process| process.view.revision() > self.seen)
+        else {
+            return;
+        };
+        self.seen = process.view.revision();
+        let first = process
+            .view
+            .read_txn(&leader_query(NAME))
+            .ok()
+            .and_then(|reply| lock_queue::leader(&reply))
+            .map(|leader| leader.kv.key());
+        let is_same = self.first.as_ref().map(|(key, _)| key) == first.as_ref();
+        if !is_same {
+            self.first = first.map(|key| (key, cluster.now));
+        }
+        let (Some((key, since)), Some(healed)) = (&self.first, cluster.alive_since) else {
+            return;
+        };
+        let Some((waits_at, watch)) = self.waiting.get(key).copied() else { return };
+        let is_slow = sessions.watches.get(&watch).is_some_and(|watch| watch.drain_delay > SLOW_READER);
+        if is_slow {
+            return cluster.fault_counters.reached(Situation::SlowReaderIsFirst);
+        }
+        if !cluster.members.is_member(waits_at) {
+            return;
+        }
+        let delay = cluster.now.saturating_sub((*since).max(healed));
+        if delay > NOTIFICATION_DELAY_MAX + 2 * cluster.parameters.apply_stall {
+            let key = key.clone();
+            cluster.checks.report(Checker::Locks, || {
+                format!(
+                    "{key:?} is first in the queue, but its client, which waits at member {waits_at}, was \
+                     not notified"
+                )
+            });
+        }
+    }
+}
+
+impl Members {
+    /// The first key in the queue at a revision. `None`: no running member can read that revision any more.
+    fn first_at(&self, revision: Revision) -> Option<Option<quorate_core::kv::mvcc::EncodedKeyValue>> {
+        let range = command::Range { range: below(&prefix(NAME)), revision, ..command::Range::default() };
+        let mut views = self.iter().filter_map(|host| Some(&host.process.as_ref()?.view));
+        let queue = views.find_map(|view| view.range(&range).ok())?;
+        Some(queue.kvs.into_iter().min_by_key(quorate_core::kv::mvcc::EncodedKeyValue::create_revision))
+    }
+}

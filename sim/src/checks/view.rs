@@ -1,0 +1,23 @@
+//! The view that a check has of the world.
+
+use crate::checks::invariants::Checks;
+use crate::engine::clock::Nanos;
+use crate::engine::event::Phase;
+use crate::engine::parameters::Parameters;
+use crate::engine::trace::Trace;
+use crate::faults::schedule::Schedule;
+use crate::member::host::FaultCounters;
+use crate::member::members::Members;
+
+/// With this view, a check can report. It cannot change a member, plan an event or use the world's randomness.
+pub(crate) struct ClusterView<'a> {
+    pub now: Nanos,
+    pub phase: Phase,
+    pub alive_since: Option<Nanos>,
+    pub members: &'a Members,
+    pub schedule: &'a Schedule,
+    pub parameters: &'a Parameters,
+    pub trace: &'a Trace,
+    pub checks: &'a mut Checks,
+    pub fault_counters: &'a mut FaultCounters,
+}

@@ -1,0 +1,124 @@
+//! Passes each response to the client, operator or check that waits for it.
+
+use crate::checks::invariants::Checker;
+use crate::clients::convert;
+use crate::clients::workload::ActionResult;
+use crate::engine::simulation::Simulation;
+use crate::faults::control::control;
+use crate::faults::schedule::FaultClass;
+use crate::member::host::Compacting;
+use quorate_checker::history::{OpId, Outcome, Refused, Response};
+use quorate_core::command::RequestError;
+use quorate_core::member::{LocalRequestId, MemberReply};
+
+impl Simulation {
+    /// Every request gets exactly one response.
+    pub fn on_answer(
+        &mut self,
+        member: usize,
+        local_id: LocalRequestId,
+        answer: Result<MemberReply, RequestError>,
+    ) {
+        let process = self.world.members.process_mut(member);
+        let Some(pending) = process.pending.remove(&local_id) else {
+            return self.world.checks.report(Checker::Health, || {
+                format!("member {member} answers {local_id}, which is unknown or already answered")
+            });
+        };
+        if let Err(RequestError::TooManyRequests(_)) = answer
+            && self.world.parameters.tiny
+        {
+            self.world.fault_counters.mattered(FaultClass::Tiny);
+        }
+        if pending.exceeds_quota && answer.is_ok() {
+            return self.world.checks.report(Checker::Quota, || {
+                format!("member {member} accepted {local_id}, which exceeds the quota of its state store")
+            });
+        }
+        if let Some((call, called)) = pending.call {
+            self.leases.on_answer(&mut self.world.view(), call, called, &answer);
+        }
+        let Some(op) = pending.op.filter(|_| !pending.cancelled) else { return };
+        if crate::clients::v2::is_op(op) {
+            return self.frontend().on_v2_answer(member, op, pending, answer);
+        }
+        if crate::faults::operator::is_op(op) {
+            return self.operator.on_answer(&mut self.world, op, answer);
+        }
+        if crate::checks::maintenance::is_op(op) {
+            return self.maintenance.on_answer(&mut self.world, answer);
+        }
+        if crate::member::joining::is_op(op) {
+            return self.on_roster_read(op, answer);
+        }
+        let answer = match answer {
+            Ok(MemberReply::Applied(reply)) => match self.frontend().complete(member, reply) {
+                Ok(reply) => Ok(MemberReply::Applied(reply)),
+                // The client discards an incomplete response.
+                Err(_) => return self.world.reply(op, Outcome::Unknown),
+            },
+            other => other,
+        };
+        let outcome = match answer {
+            Ok(MemberReply::Applied(reply)) => match convert::response(&reply) {
+                Some(response) => Outcome::Ok { response, rank: pending.rank.map(|rank| rank.0) },
+                None => {
+                    return self
+                        .world
+                        .checks
+                        .report(Checker::Health, || format!("{local_id} got the response {reply:?}"));
+                }
+            },
+            Ok(MemberReply::Ready) => return self.frontend().serve(member, op, pending),
+            Ok(MemberReply::Lease(time)) => {
+                let seconds = time.map(|time| (time.ttl_s, time.remaining_s));
+                Outcome::Ok { response: Response::LeaseTime { seconds }, rank: None }
+            }
+            Ok(MemberReply::Transferred) => unreachable!("only the simulator itself transfers leadership"),
+            Err(RequestError::OutcomeUnknown { .. }) => Outcome::Unknown,
+            Err(error) => Outcome::Refused(convert::refused(&error)),
+        };
+        match pending.compacts.filter(|_| matches!(outcome, Outcome::Ok { .. })) {
+            Some(revision) => {
+                let process = self.world.members.process_mut(member);
+                process.compacting.push(Compacting { op, revision, outcome });
+            }
+            None => self.world.reply(op, outcome),
+        }
+    }
+
+    pub fn on_reply(&mut self, op: OpId, outcome: Outcome) {
+        let Some(operation) = self.sessions.ops.remove(&op) else { return };
+        self.sessions.record_return(&mut self.world, op, &outcome);
+        match &outcome {
+            Outcome::Ok { response, .. } => {
+                self.sessions.completed += 1;
+                if matches!(response, Response::Put { .. }) {
+                    self.liveness.on_write(operation.invoked, self.world.now);
+                }
+            }
+            Outcome::Refused(Refused::Compacted) if self.world.now < self.sessions.compaction_until => {
+                self.world.fault_counters.mattered(FaultClass::Compaction)
+            }
+            Outcome::Refused(_) | Outcome::Unknown => {}
+        }
+        match operation.client {
+            Some(client) => self.frontend().resume_client(client, ActionResult::Outcome(outcome)),
+            None => {
+                self.measurement.on_write(control!(self), op, &outcome);
+                self.liveness.on_probed(&mut self.world, &self.memory_rot, &mut self.sessions, op, &outcome);
+            }
+        }
+    }
+
+    pub fn on_give_up(&mut self, op: OpId, leaves: bool) {
+        let Some(operation) = self.sessions.ops.get(&op) else { return };
+        let (member, incarnation, local_id, invoked) =
+            (operation.member, operation.incarnation, operation.local_id, operation.invoked);
+        self.frontend().cancel(member, incarnation, local_id);
+        if !leaves {
+            self.liveness.check_silence(&mut self.world.view(), op, member, invoked);
+        }
+        self.on_reply(op, Outcome::Unknown);
+    }
+}

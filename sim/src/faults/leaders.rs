@@ -1,0 +1,75 @@
+//! Faults that wait for an election: storms of kills, and transfers of the leadership.
+
+use crate::engine::clock::{MILLISECOND, Nanos};
+use crate::engine::event::Event;
+use crate::engine::world::World;
+use crate::faults::schedule::{Fault, FaultClass};
+use quorate_core::member::Body;
+
+/// In a storm ([`Fault::Storm`]), each new leader is killed soon after its election. The number of appends
+/// with entries that it can still send is drawn below this bound.
+const STORM_APPENDS: u64 = 4;
+
+#[derive(Debug, Default)]
+pub(crate) struct LeaderFaults {
+    /// How many more new leaders will be killed, and the maximum delay after each election.
+    pub(crate) storm: (u64, Nanos),
+    storm_victims: u64,
+    transfer_to: Option<(usize, Nanos)>,
+}
+
+impl LeaderFaults {
+    /// During a storm, kills a leader shortly after its election.
+    fn kill_new_leader(&mut self, world: &mut World, member: usize) {
+        if self.storm.0 == 0 {
+            return;
+        }
+        self.storm.0 -= 1;
+        if world.members.iter().any(|host| !host.faults.slow.is_empty()) {
+            world.fault_counters.fired(FaultClass::SlowStorm);
+        }
+        self.storm_victims += 1;
+        if self.storm_victims > 1 {
+            world.fault_counters.mattered(FaultClass::Storm);
+        }
+        let host = &mut world.members[member];
+        let (incarnation, at) = (host.incarnation, host.rng.below(self.storm.1));
+        let down = host.rng.long_tail(20 * MILLISECOND, 1_500 * MILLISECOND);
+        let appends_left = host.rng.below(STORM_APPENDS);
+        if let Some(process) = host.process.as_mut() {
+            process.appends_left = Some(appends_left);
+        }
+        world.after(at, Event::Die { member, incarnation, down });
+    }
+
+    pub fn begin_storm(&mut self, world: &mut World, times: u64, most_ms: u64) {
+        self.storm = (times, most_ms * MILLISECOND);
+        self.storm_victims = 0;
+        let leader = (0..world.members.len()).find(|member| world.members[*member].leads());
+        if let Some(member) = leader {
+            self.kill_new_leader(world, member);
+        }
+    }
+
+    pub fn transfer(&mut self, world: &mut World, item: usize, target: usize, deaf_ms: u64) {
+        let id = world.members[target].id;
+        let leads = |member: &usize| world.members[*member].leads() && *member != target;
+        let Some(leader) = (0..world.members.len()).find(leads) else { return };
+        self.transfer_to = Some((target, world.now + 2 * world.parameters.election));
+        let body = if world.rng.permille(500) { Body::Transfer(id) } else { Body::HandOver };
+        world.send_internal_request(leader, body);
+        if deaf_ms > 0 {
+            world.fault_counters.fired(FaultClass::OneWay);
+            world.disturb(item as u64, &Fault::OneWay { member: leader, inbound: true, ms: deaf_ms });
+            world.after(deaf_ms * MILLISECOND, Event::FaultEnd { item });
+        }
+    }
+
+    pub fn on_elected(&mut self, world: &mut World, member: usize) {
+        self.kill_new_leader(world, member);
+        if self.transfer_to.is_some_and(|(target, until)| target == member && until >= world.now) {
+            world.fault_counters.mattered(FaultClass::Transfer);
+            self.transfer_to = None;
+        }
+    }
+}
