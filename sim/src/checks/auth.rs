@@ -132,7 +132,7 @@ impl AuthChecks {
             let member = *self.rng.pick(&alive);
             let view = Arc::clone(&world.members.process(member).view);
             let command = Command::Auth(some_change(view.auth(), &mut self.rng));
-            world.trace.log(world.now, || format!("the operator asks member {member} for {command:?}"));
+            world.log(|| format!("the operator asks member {member} for {command:?}"));
             let prepared = prepare(self.root(), &command);
             world.send_internal_request(member, Body::Propose(prepared));
         }
@@ -144,7 +144,7 @@ impl AuthChecks {
     /// the faults, are sent by root.
     pub fn caller(
         &mut self,
-        cluster: &mut ClusterView<'_>,
+        cluster: &mut ClusterView,
         cells: &mut Cells,
         member: usize,
         op: OpId,
@@ -182,7 +182,7 @@ impl AuthChecks {
     /// A user logs in or uses an earlier token. The member finds the caller from the token, as in production.
     fn token_caller(
         &mut self,
-        cluster: &mut ClusterView<'_>,
+        cluster: &mut ClusterView,
         member: usize,
         auth: &Auth,
         applied: LogIndex,
@@ -196,9 +196,9 @@ impl AuthChecks {
         let (caller, rules) = (auth.caller(name, issued), self.rules_at(applied));
         let expected = rules.caller(name, issued.0);
         if caller != expected && !cluster.members[member].left_behind {
-            cluster.checks.report(Checker::Auth, || {
-                format!("member {member} accepts a token of {name} as {caller:?} instead of {expected:?}")
-            });
+            let text =
+                format!("member {member} accepts a token of {name} as {caller:?} instead of {expected:?}");
+            cluster.checks.report(Checker::Auth, text);
         }
         let kind = match caller {
             _ if rules.user(name).is_some_and(|user| user.0 > issued.0) => CallerKind::FormerUser,
@@ -213,7 +213,7 @@ impl AuthChecks {
     }
 
     /// Records a committed command. Returns whether its caller has the permission for it.
-    pub fn on_committed(
+    pub fn on_commit(
         &mut self,
         schedule: &Schedule,
         index: LogIndex,
@@ -243,7 +243,7 @@ impl AuthChecks {
     /// Compares a command that a member applied or rejected with the rules.
     pub fn check_applied(
         &self,
-        cluster: &mut ClusterView<'_>,
+        cluster: &mut ClusterView,
         member: usize,
         index: LogIndex,
         refused: Option<&ApplyError>,
@@ -254,17 +254,15 @@ impl AuthChecks {
         };
         match verdict {
             Some(Verdict::Forbidden) if refused.is_none() => {
-                cluster.checks.report(Checker::Auth, || {
-                    format!("member {member} executes entry {index}, which is forbidden to its caller")
-                });
+                let text =
+                    format!("member {member} executes entry {index}, which is forbidden to its caller");
+                cluster.checks.report(Checker::Auth, text);
             }
             Some(Verdict::Allowed) if matches!(refused, Some(ApplyError::Auth(_))) => {
-                cluster.checks.report(Checker::Auth, || {
-                    format!(
-                        "member {member} rejects entry {index}, which is allowed to its caller: \
-                             {refused:?}"
-                    )
-                });
+                let text = format!(
+                    "member {member} rejects entry {index}, which is allowed to its caller: {refused:?}"
+                );
+                cluster.checks.report(Checker::Auth, text);
             }
             _ => {}
         }
@@ -272,12 +270,7 @@ impl AuthChecks {
 
     /// An ordinary user may revoke a lease only with the permission to write all its keys. `None` if the
     /// entry is no revocation, or if the published state is not the one directly before the entry.
-    fn revocation_verdict(
-        &self,
-        cluster: &ClusterView<'_>,
-        member: usize,
-        index: LogIndex,
-    ) -> Option<Verdict> {
+    fn revocation_verdict(&self, cluster: &ClusterView, member: usize, index: LogIndex) -> Option<Verdict> {
         let host = &cluster.members[member];
         host.process.as_ref().filter(|process| process.view.applied().index.next() == index)?;
         let (command, header) = decode_with_header(cluster.checks.committed_command(index)?.2).ok()?;
@@ -287,26 +280,14 @@ impl AuthChecks {
         Some(Verdict::of(attached.all(|kv| self.rules_at(index).allows(header.caller, &kv.key, true))))
     }
 
-    pub fn check_response(
-        &self,
-        cluster: &mut ClusterView<'_>,
-        member: usize,
-        op: OpId,
-        response: &Response,
-    ) {
+    pub fn check_response(&self, cluster: &mut ClusterView, member: usize, op: OpId, response: &Response) {
         let mut keys = Vec::new();
         shown(response, &mut keys);
-        self.check_shown_keys(cluster, member, op, &keys);
+        self.check_keys(cluster, member, op, &keys);
     }
 
     /// Checks the keys that a member returns for an operation against the rules at its newest state.
-    pub fn check_shown_keys<K: AsRef<[u8]>>(
-        &self,
-        cluster: &mut ClusterView<'_>,
-        member: usize,
-        op: OpId,
-        keys: &[K],
-    ) {
+    pub fn check_keys(&self, cluster: &mut ClusterView, member: usize, op: OpId, keys: &[impl AsRef<[u8]>]) {
         if !cluster.schedule.authenticates {
             return;
         }
@@ -314,12 +295,11 @@ impl AuthChecks {
         let rules = self.rules_at(applied);
         if let Some(key) = keys.iter().map(AsRef::as_ref).find(|key| !rules.allows(caller, key, false)) {
             let key = String::from_utf8_lossy(key).into_owned();
-            cluster.checks.report(Checker::Auth, || {
-                format!(
-                    "member {member} returns {key} to {caller:?} for operation {op}, without read permission \
-                     after entry {applied}"
-                )
-            });
+            let text = format!(
+                "member {member} returns {key} to {caller:?} for operation {op}, without read permission \
+                 after entry {applied}"
+            );
+            cluster.checks.report(Checker::Auth, text);
         }
     }
 }

@@ -21,14 +21,8 @@ fn advance_ms_max(elapsed: Nanos, drift_ppm: u64) -> u64 {
 impl ClusterTimeCheck {
     /// Checks the cluster time of a committed entry. Within a term it advances no faster than a drifting
     /// clock, even if wall clocks jump.
-    pub fn on_committed(
-        &mut self,
-        cluster: &mut ClusterView<'_>,
-        promoted: (Term, Nanos),
-        term: Term,
-        time: WallMs,
-    ) {
-        let (newest, since) = promoted;
+    pub fn check(&mut self, cluster: &mut ClusterView, leader: (Term, Nanos), term: Term, time: WallMs) {
+        let (newest, since) = leader;
         if term != newest {
             return;
         }
@@ -38,12 +32,10 @@ impl ClusterTimeCheck {
         let (_, first) = self.time;
         let passed = advance_ms_max(cluster.now - since, cluster.schedule.drift_ppm());
         if time.0 > first.0 + passed {
-            let text = || {
-                format!(
-                    "the cluster time went from {} to {} within {passed} ms of term {term}",
-                    first.0, time.0
-                )
-            };
+            let text = format!(
+                "the cluster time went from {} to {} within {passed} ms of term {term}",
+                first.0, time.0
+            );
             cluster.checks.report(Checker::V2, text);
         }
     }

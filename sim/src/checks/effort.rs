@@ -45,50 +45,42 @@ impl EffortChecks {
         self.turns[member] = [Turns::default(); 2];
     }
 
-    pub fn on_turn(&mut self, cluster: &mut ClusterView<'_>, member: usize, half: Half, now: Monotonic) {
+    pub fn on_turn(&mut self, cluster: &mut ClusterView, member: usize, half: Half, now: Monotonic) {
         let deadline = cluster.members.process(member).deadline(half);
         let turns = &mut self.turns[member][half as usize];
         if !turns.count(cluster.now, now, deadline) {
-            cluster.checks.report(Checker::Effort, || {
-                format!("the {half:?} half of member {member} is in an endless loop: {turns:?}")
-            });
+            let text = format!("the {half:?} half of member {member} is in an endless loop: {turns:?}");
+            cluster.checks.report(Checker::Effort, text);
         }
     }
 
     /// Once every member of the healed cluster serves, an established leader must stay until it is killed,
     /// or until the operator begins the maintenance.
-    pub fn check_step_down(
-        cluster: &mut ClusterView<'_>,
-        promoted: (Term, Nanos),
-        member: usize,
-        term: Term,
-    ) {
+    pub fn check_step_down(cluster: &mut ClusterView, promoted: (Term, Nanos), member: usize, term: Term) {
         let is_established = promoted.1 + cluster.parameters.election <= cluster.now;
         let running =
             cluster.members.voters().into_iter().filter(|voter| cluster.members[*voter].process.is_some());
         let has_quorum = running.count() * 2 > cluster.members.voters().len();
         if cluster.phase >= Phase::Accepted && is_established && has_quorum {
-            cluster.checks.report(Checker::Effort, || {
-                format!("leader {member} steps down in term {term}, although it reaches a quorum")
-            });
+            let text = format!("leader {member} steps down in term {term}, although it reaches a quorum");
+            cluster.checks.report(Checker::Effort, text);
         }
     }
 
     /// The target of a leadership transfer may campaign only once it has the committed entries durably.
     /// Otherwise it deposes the leader and loses the election.
-    pub fn check_successor(cluster: &mut ClusterView<'_>, member: usize, to: MemberId) {
+    pub fn check_successor(cluster: &mut ClusterView, member: usize, to: MemberId) {
         let process = cluster.members.process(member);
         let has = process.acknowledged.get(&to).map_or(LogIndex(0), |newest| newest.index);
         let status = process.log.status();
         if status.leader == Some(status.member) && has < status.committed {
             let successor = index_of(to);
-            cluster.checks.report(Checker::Effort, || {
-                format!(
-                    "leader {member} has committed entry {}, but tells member {successor} to campaign, which \
-                     has only acknowledged entry {has}",
-                    status.committed
-                )
-            });
+            let text = format!(
+                "leader {member} has committed entry {}, but tells member {successor} to campaign, which \
+                 has only acknowledged entry {has}",
+                status.committed
+            );
+            cluster.checks.report(Checker::Effort, text);
         }
     }
 
@@ -105,21 +97,19 @@ impl EffortChecks {
 
     /// A member gets a snapshot only if it may need an entry before `first`, the oldest one that its leader
     /// can send. A removed member needs none.
-    pub fn check_snapshot_need(cluster: &mut ClusterView<'_>, member: usize, to: MemberId, first: LogIndex) {
+    pub fn check_snapshot_need(cluster: &mut ClusterView, member: usize, to: MemberId, first: LogIndex) {
         let process = cluster.members.process(member);
         let LogId { term, index: has } = process.acknowledged.get(&to).copied().unwrap_or_default();
         let receiver = index_of(to);
         if !process.log.consensus().configuration().contains(to) {
-            cluster.checks.report(Checker::Effort, || {
-                format!("leader {member} sends a snapshot to member {receiver}, which it has removed")
-            });
+            let text = format!("leader {member} sends a snapshot to member {receiver}, which it has removed");
+            cluster.checks.report(Checker::Effort, text);
         } else if term == process.log.status().term && has.next() >= first {
-            cluster.checks.report(Checker::Effort, || {
-                format!(
-                    "leader {member} sends a snapshot to member {receiver}, which has acknowledged entry \
-                     {has}, although it can send entries from {first} on"
-                )
-            });
+            let text = format!(
+                "leader {member} sends a snapshot to member {receiver}, which has acknowledged entry \
+                 {has}, although it can send entries from {first} on"
+            );
+            cluster.checks.report(Checker::Effort, text);
         }
     }
 }

@@ -18,6 +18,7 @@ mod vote_once;
 pub use membership::is_quorum;
 
 use crate::engine::clock::Nanos;
+use crate::engine::listed::listed;
 use crate::engine::trace::Hash128;
 use bytes::Bytes;
 use mirror::Mirror;
@@ -30,92 +31,58 @@ use std::{
     str::FromStr,
 };
 
-/// The checks that can find a violation. Each can be ignored, to see whether another check finds it, too.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Checker {
-    ElectionSafety,
-    LogMatching,
-    LeaderCompleteness,
-    StateMachineSafety,
-    CommittedIsDurable,
-    AppliedAtMostCommitted,
-    VoteOnce,
-    DurableLogSurvives,
-    RevisionMonotone,
-    ReadSeesCommitted,
-    /// A member stopped, or rejected messages of a correct member, without a fault that explains it.
-    Health,
-    /// An assertion in the code failed.
-    Assertion,
-    Linearizability,
-    Watch,
-    Digests,
-    Liveness,
-    /// A member accepted a write beyond its quota.
-    Quota,
-    StateBehindLog,
-    IncarnationGate,
-    /// A response of the v2 API contradicts the log.
-    V2,
-    /// A lease expired too early or too late, or a response about a lease was not true at any moment of its
-    /// call.
-    Leases,
-    /// A member lists other members than the log, or a response to a membership change contradicts the log.
-    Membership,
-    /// Auto-compaction removed history too early or too late.
-    Retention,
-    /// Two clients own one lock, or the first waiter is not notified.
-    Locks,
-    /// The chunks of a range differ from what was announced.
-    Chunks,
-    /// A member executed a forbidden command, rejected an allowed one, or returned a key without permission.
-    Auth,
-    /// A learner was promoted before it had caught up.
-    Promotion,
-    /// A member could not start again, although it had time to repair the damage that it has found.
-    Repair,
-    /// A member did needless work: an election, a snapshot, or turns without progress.
-    Effort,
-    /// A write or the replacement of a killed leader took longer than necessary.
-    Latency,
-    /// A healthy cluster gave a wrong response to a request of its operator.
-    Maintenance,
-}
-
-impl Checker {
-    pub const ALL: [Self; 31] = [
-        Self::ElectionSafety,
-        Self::LogMatching,
-        Self::LeaderCompleteness,
-        Self::StateMachineSafety,
-        Self::CommittedIsDurable,
-        Self::AppliedAtMostCommitted,
-        Self::VoteOnce,
-        Self::DurableLogSurvives,
-        Self::RevisionMonotone,
-        Self::ReadSeesCommitted,
-        Self::Health,
-        Self::Assertion,
-        Self::Linearizability,
-        Self::Watch,
-        Self::Digests,
-        Self::Liveness,
-        Self::Quota,
-        Self::StateBehindLog,
-        Self::IncarnationGate,
-        Self::V2,
-        Self::Leases,
-        Self::Membership,
-        Self::Retention,
-        Self::Locks,
-        Self::Chunks,
-        Self::Auth,
-        Self::Promotion,
-        Self::Repair,
-        Self::Effort,
-        Self::Latency,
-        Self::Maintenance,
-    ];
+listed! {
+    /// The checks that can find a violation. Each can be ignored, to see whether another check finds it.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+    pub enum Checker {
+        ElectionSafety,
+        LogMatching,
+        LeaderCompleteness,
+        StateMachineSafety,
+        CommittedIsDurable,
+        AppliedAtMostCommitted,
+        VoteOnce,
+        DurableLogSurvives,
+        RevisionMonotone,
+        ReadSeesCommitted,
+        /// A member stopped, or rejected messages of a correct member, without a fault that explains it.
+        Health,
+        /// An assertion in the code failed.
+        Assertion,
+        Linearizability,
+        Watch,
+        Digests,
+        Liveness,
+        /// A member accepted a write beyond its quota.
+        Quota,
+        StateBehindLog,
+        IncarnationGate,
+        /// A response of the v2 API contradicts the log.
+        V2,
+        /// A lease expired too early or too late, or a response about a lease was not true at any moment of
+        /// its call.
+        Leases,
+        /// A list of members, or a response to a membership change, contradicts the log.
+        Membership,
+        /// Auto-compaction removed history too early or too late.
+        Retention,
+        /// Two clients own one lock, or the first waiter is not notified.
+        Locks,
+        /// The chunks of a range differ from what was announced.
+        Chunks,
+        /// A member executed a forbidden command, rejected an allowed one, or returned a forbidden key.
+        Auth,
+        /// A learner was promoted before it had caught up.
+        Promotion,
+        /// A member could not start again, although it had time to repair the damage that it has found.
+        Repair,
+        /// A member did needless work: an election, a snapshot, or turns without progress.
+        Effort,
+        /// A write or the replacement of a killed leader took longer than necessary.
+        Latency,
+        /// A healthy cluster gave a wrong response to a request of its operator.
+        Maintenance,
+    }
 }
 
 impl fmt::Display for Checker {
@@ -127,12 +94,11 @@ impl fmt::Display for Checker {
 impl FromStr for Checker {
     type Err = String;
     fn from_str(name: &str) -> Result<Self, String> {
-        Self::ALL.into_iter().find(|checker| checker.to_string().eq_ignore_ascii_case(name)).ok_or_else(
-            || {
-                let names: Vec<_> = Self::ALL.iter().map(ToString::to_string).collect();
-                format!("no check is named {name}; there are {}", names.join(", "))
-            },
-        )
+        let is_named = |checker: &Self| checker.to_string().eq_ignore_ascii_case(name);
+        Self::ALL.iter().copied().find(is_named).ok_or_else(|| {
+            let names: Vec<_> = Self::ALL.iter().map(ToString::to_string).collect();
+            format!("no check is named {name}; there are {}", names.join(", "))
+        })
     }
 }
 
@@ -284,15 +250,15 @@ impl Checks {
         self.found.take()
     }
 
-    pub fn report(&mut self, checker: Checker, text: impl FnOnce() -> String) {
+    pub fn report(&mut self, checker: Checker, text: String) {
         if self.ignored != Some(checker) && self.found.is_none() {
-            self.found = Some((checker, text()));
+            self.found = Some((checker, text));
         }
     }
 
     fn note(&mut self, found: CheckResult) {
         if let Err((checker, text)) = found {
-            self.report(checker, || text);
+            self.report(checker, text);
         }
     }
 

@@ -78,16 +78,13 @@ impl Measurement {
         *self = Self::Write { op: sessions.probe(world, leader), sent: world.now, attempt };
     }
 
-    pub fn on_write(&mut self, control: &mut Control<'_>, answered: OpId, outcome: &Outcome) {
+    pub fn on_write(&mut self, control: &mut Control, answered: OpId, outcome: &Outcome) {
         let Self::Write { op, sent, attempt } = *self else { return };
         let took = control.world.now - sent;
         if answered != op {
             return;
         }
-        control
-            .world
-            .trace
-            .log(control.world.now, || format!("measured: a write takes {} ms", took / MILLISECOND));
+        control.world.log(|| format!("measured: a write takes {} ms", took / MILLISECOND));
         // A full store rejects the write.
         if took <= WRITE_MAX || !matches!(outcome, Outcome::Ok { .. }) {
             return self.measure_failover(control, 1);
@@ -97,17 +94,16 @@ impl Measurement {
             *self = Self::Pause { attempt };
             return control.world.after(WRITE_PAUSE, Event::Phase(Phase::Measuring));
         }
-        control.world.checks.report(Checker::Latency, || {
-            let [took, round_trip, sync] = [took, 2 * ONE_WAY, SYNC].map(|time| time / MILLISECOND);
-            format!(
-                "{ATTEMPTS_MAX} writes at an idle leader were too slow; the last took {took} ms, with round \
-                 trips of {round_trip} ms and syncs of {sync} ms"
-            )
-        });
+        let [took, round_trip, sync] = [took, 2 * ONE_WAY, SYNC].map(|time| time / MILLISECOND);
+        let text = format!(
+            "{ATTEMPTS_MAX} writes at an idle leader were too slow; the last took {took} ms, with round \
+             trips of {round_trip} ms and syncs of {sync} ms"
+        );
+        control.world.checks.report(Checker::Latency, text);
         self.end(control.world);
     }
 
-    fn measure_failover(&mut self, control: &mut Control<'_>, attempt: u32) {
+    fn measure_failover(&mut self, control: &mut Control, attempt: u32) {
         let voters = control.world.members.voters();
         let may_lead = |voter: &usize| control.world.members[*voter].is_intact();
         let can_spare_one = voters.len() >= 3 && voters.iter().all(may_lead);
@@ -122,13 +118,13 @@ impl Measurement {
     pub fn on_elected(&mut self, world: &mut World) {
         if let Self::Failover { killed, is_fast, .. } = self {
             let took = world.now - *killed;
-            world.trace.log(world.now, || format!("measured: a new leader after {} ms", took / MILLISECOND));
+            world.log(|| format!("measured: a new leader after {} ms", took / MILLISECOND));
             *is_fast |= took <= world.parameters.election / 2;
         }
     }
 
     /// The pause after a write or a kill is over.
-    pub fn resume(&mut self, control: &mut Control<'_>) {
+    pub fn resume(&mut self, control: &mut Control) {
         let attempt = match *self {
             Self::Pause { attempt } => {
                 return self.measure_write(control.world, control.sessions, attempt + 1);
@@ -139,9 +135,9 @@ impl Measurement {
         if attempt < ATTEMPTS_MAX {
             return self.measure_failover(control, attempt + 1);
         }
-        control.world.checks.report(Checker::Latency, || {
-            format!("none of {ATTEMPTS_MAX} killed leaders was replaced within half an election timeout")
-        });
+        let text =
+            format!("none of {ATTEMPTS_MAX} killed leaders was replaced within half an election timeout");
+        control.world.checks.report(Checker::Latency, text);
         self.end(control.world);
     }
 

@@ -87,13 +87,7 @@ impl LeaseChecks {
         Ok(())
     }
 
-    pub fn on_committed(
-        &mut self,
-        cluster: &mut ClusterView<'_>,
-        index: LogIndex,
-        term: Term,
-        command: &Command,
-    ) {
+    pub fn on_commit(&mut self, cluster: &mut ClusterView, index: LogIndex, term: Term, command: &Command) {
         if matches!(command, Command::LeaseExpire(_))
             && cluster.members.iter().any(|host| host.leads() && host.clock.drift_ppm() != 0)
         {
@@ -103,7 +97,7 @@ impl LeaseChecks {
         Self::note(cluster, found);
     }
 
-    pub fn check(&mut self, cluster: &mut ClusterView<'_>) {
+    pub fn check(&mut self, cluster: &mut ClusterView) {
         let found = self.oracle.overdue(cluster.now);
         Self::note(cluster, found);
     }
@@ -116,7 +110,7 @@ impl LeaseChecks {
 
     pub fn on_answer(
         &mut self,
-        cluster: &mut ClusterView<'_>,
+        cluster: &mut ClusterView,
         call: LeaseCall,
         called: Nanos,
         answer: &Result<MemberReply, RequestError>,
@@ -127,12 +121,10 @@ impl LeaseChecks {
         };
         let oracle = &mut self.oracle;
         let found = match (call, time) {
-            (LeaseCall::KeepAlive(lease), time) => oracle.keepalive_answered(
-                lease.0,
-                called,
-                cluster.now,
-                time.map(|time| time.map(|(ttl_s, _)| ttl_s)),
-            ),
+            (LeaseCall::KeepAlive(lease), time) => {
+                let ttl_s = time.map(|time| time.map(|(ttl_s, _)| ttl_s));
+                oracle.keepalive_answered(lease.0, called, cluster.now, ttl_s)
+            }
             (LeaseCall::TimeToLive(lease), Some(time)) => {
                 oracle.time_to_live_answered(lease.0, called, cluster.now, time)
             }
@@ -141,9 +133,9 @@ impl LeaseChecks {
         Self::note(cluster, found);
     }
 
-    fn note(cluster: &mut ClusterView<'_>, found: Result<(), String>) {
+    fn note(cluster: &mut ClusterView, found: Result<(), String>) {
         if let Err(text) = found {
-            cluster.checks.report(Checker::Leases, || text);
+            cluster.checks.report(Checker::Leases, text);
         }
     }
 }

@@ -11,6 +11,7 @@ use crate::engine::world::World;
 use crate::faults::control::Control;
 use crate::faults::memory_rot::MemoryRotState;
 use crate::faults::schedule::{FaultClass, SlowReturn};
+use crate::member::members::Members;
 use quorate_checker::history::{OpId, Outcome, Refused};
 use quorate_core::types::{LogIndex, Term};
 use std::collections::BTreeSet;
@@ -90,9 +91,9 @@ impl LivenessChecks {
     pub fn require_service(&mut self, world: &mut World, sessions: &mut Sessions) {
         let led = world.members.alive().filter(|member| world.members[*member].leads()).count();
         if led == 0 {
-            world.checks.report(Checker::Liveness, || {
-                format!("no leader within {TIMEOUTS_MAX} election timeouts after all faults were healed")
-            });
+            let text =
+                format!("no leader within {TIMEOUTS_MAX} election timeouts after all faults were healed");
+            world.checks.report(Checker::Liveness, text);
         }
         world.alive_since = Some(world.now);
         self.waiting = world.members.alive().collect();
@@ -114,60 +115,47 @@ impl LivenessChecks {
     }
 
     /// See [`crate::faults::schedule::Schedule::slow_return`].
-    pub fn begin_slow_return(&mut self, control: &mut Control<'_>) -> bool {
-        let Some(SlowReturn { member, state_ms, delay_ms }) = control.world.schedule.slow_return else {
+    pub fn begin_slow_return(&mut self, control: &mut Control) -> bool {
+        let world = &mut *control.world;
+        let Some(SlowReturn { member, state_ms, delay_ms }) = world.schedule.slow_return else {
             return false;
         };
-        let all_run = control.world.members.alive().count() >= control.world.members.current().len()
-            && control.world.members.voters().len() >= 3;
-        if !all_run || !control.world.members.is_member(member) {
+        if !can_spare(&world.members, member) {
             return false;
         }
-        control.world.fault_counters.fired(FaultClass::SlowReturn);
+        world.fault_counters.fired(FaultClass::SlowReturn);
         // Clients write about twenty entries a second, half of them with a value. No member could catch up
         // over a slower link.
-        let slowest = 10_000 + 25 * control.world.parameters.workload.value_bytes;
-        let bytes_per_second = (control.world.members[member].store.bytes() * 1_000 / state_ms).max(slowest);
-        control.world.network.slow_down(Some(SlowLink {
-            to: member,
-            bytes_per_second,
-            delay: delay_ms * MILLISECOND,
-        }));
-        let away = control.world.parameters.limits.absent_after.as_nanos() as Nanos + SECOND;
-        self.returning = Some(Returning {
-            member,
-            until: control.world.now + away + RETURN_MAX,
-            committed: control.world.checks.committed(),
-        });
+        let slowest = 10_000 + 25 * world.parameters.workload.value_bytes;
+        let bytes_per_second = (world.members[member].store.bytes() * 1_000 / state_ms).max(slowest);
+        let link = SlowLink { to: member, bytes_per_second, delay: delay_ms * MILLISECOND };
+        world.network.slow_down(Some(link));
+        let away = world.parameters.limits.absent_after.as_nanos() as Nanos + SECOND;
+        let until = world.now + away + RETURN_MAX;
+        self.returning = Some(Returning { member, until, committed: world.checks.committed() });
         control.kill(member, Some(away));
         true
     }
 
     /// Whether the member has applied what was committed at the last check.
-    pub fn has_returned(&mut self, cluster: &mut ClusterView<'_>) -> bool {
+    pub fn has_returned(&mut self, cluster: &mut ClusterView) -> bool {
         let committed = cluster.checks.committed();
         let returning = self.returning.as_mut().expect("only then");
         let goal = std::mem::replace(&mut returning.committed, committed);
         let (member, until) = (returning.member, returning.until);
         let applied = cluster.members[member].process.as_ref().map(|process| process.view.applied().index);
         if applied < Some(goal) && cluster.now > until {
-            cluster.checks.report(Checker::Liveness, || {
-                format!(
-                    "member {member} with its slow link does not catch up: it has applied {applied:?} of \
-                     {goal}"
-                )
-            });
+            let text = format!(
+                "member {member} with its slow link does not catch up: it has applied {applied:?} of {goal}"
+            );
+            cluster.checks.report(Checker::Liveness, text);
         }
         applied >= Some(goal)
     }
 
     /// See [`crate::faults::schedule::Schedule::late_return`]. Returns the time at which clients stop.
     fn plan_late_return(&mut self, world: &mut World, stop: Nanos) -> Nanos {
-        // Needs three voters: if one of two voters is down, the other has no quorum.
-        let all_run = world.members.alive().count() >= world.members.current().len()
-            && world.members.voters().len() >= 3;
-        let Some(member) =
-            world.schedule.late_return.filter(|member| all_run && world.members.is_member(*member))
+        let Some(member) = world.schedule.late_return.filter(|member| can_spare(&world.members, *member))
         else {
             return stop;
         };
@@ -189,19 +177,17 @@ impl LivenessChecks {
             return;
         }
         if self.first_write.is_none() {
-            world.checks.report(Checker::Liveness, || {
-                format!(
-                    "cut since {:.3} s: one member reaches {reach}, but no write succeeded within \
-                     {TIMEOUTS_MAX} election timeouts",
-                    since as f64 / 1e9
-                )
-            });
+            let text = format!(
+                "cut since {:.3} s: one member reaches {reach}, but no write succeeded within \
+                 {TIMEOUTS_MAX} election timeouts",
+                since as f64 / 1e9
+            );
+            world.checks.report(Checker::Liveness, text);
         }
         let grown = world.members.max_term().0.saturating_sub(before.0);
         if grown > TERMS_MAX {
-            world.checks.report(Checker::Liveness, || {
-                format!("the term grew by {grown} under a cut that leaves one member a quorum")
-            });
+            let text = format!("the term grew by {grown} under a cut that leaves one member a quorum");
+            world.checks.report(Checker::Liveness, text);
         }
     }
 
@@ -247,9 +233,9 @@ impl LivenessChecks {
                 world.after(PROBE_PAUSE, Event::Probe { member });
             }
             Outcome::Refused(_) | Outcome::Unknown => {
-                world.checks.report(Checker::Liveness, || {
-                    format!("member {member} rejects a write, although all faults are healed: {outcome:?}")
-                });
+                let text =
+                    format!("member {member} rejects a write, although all faults are healed: {outcome:?}");
+                world.checks.report(Checker::Liveness, text);
             }
         }
         if self.probes.is_empty() && self.waiting.is_empty() {
@@ -261,12 +247,10 @@ impl LivenessChecks {
     pub fn on_probe(&mut self, world: &mut World, sessions: &mut Sessions, member: usize) {
         let since = world.alive_since.expect("only then");
         if world.now > since + TIMEOUTS_MAX * world.parameters.election {
-            let text = || {
-                format!(
-                    "member {member} has rejected every write for {TIMEOUTS_MAX} election timeouts, although \
-                     all faults are healed"
-                )
-            };
+            let text = format!(
+                "member {member} has rejected every write for {TIMEOUTS_MAX} election timeouts, although \
+                 all faults are healed"
+            );
             return world.checks.report(Checker::Liveness, text);
         }
         self.waiting.remove(&member);
@@ -288,18 +272,23 @@ impl LivenessChecks {
     }
 
     /// A request without a response is a violation if it was sent after all faults were healed.
-    pub fn check_silence(&self, cluster: &mut ClusterView<'_>, op: OpId, member: usize, invoked: Nanos) {
+    pub fn check_silence(&self, cluster: &mut ClusterView, op: OpId, member: usize, invoked: Nanos) {
         if cluster.members.is_member(member)
             && !self.is_returning(member)
             && cluster.alive_since.is_some_and(|alive_since| invoked >= alive_since)
         {
-            cluster.checks.report(Checker::Liveness, || {
-                format!(
-                    "operation {op}, sent to member {member} at {:.3} s, was not answered, although all \
-                     faults are healed",
-                    invoked as f64 / 1e9
-                )
-            });
+            let text = format!(
+                "operation {op}, sent to member {member} at {:.3} s, was not answered, although all \
+                 faults are healed",
+                invoked as f64 / 1e9
+            );
+            cluster.checks.report(Checker::Liveness, text);
         }
     }
+}
+
+/// Needs three voters: if one of two voters is down, the other has no quorum.
+fn can_spare(members: &Members, member: usize) -> bool {
+    let all_run = members.alive().count() >= members.current().len();
+    all_run && members.voters().len() >= 3 && members.is_member(member)
 }

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use quorate_checker::history::OpId;
 use quorate_core::command;
 use quorate_core::kv::lock_queue::{self, below, leader_query, prefix};
+use quorate_core::kv::mvcc::EncodedKeyValue;
 use quorate_core::types::Revision;
 use std::collections::BTreeMap;
 
@@ -35,7 +36,7 @@ pub(crate) struct LockChecks {
 }
 
 impl LockChecks {
-    pub fn on_claim(&mut self, cluster: &mut ClusterView<'_>, claim: Claim) {
+    pub fn on_claim(&mut self, cluster: &mut ClusterView, claim: Claim) {
         match claim {
             Claim::Waits { member, key, watch } => {
                 self.waiting.insert(key, (member, watch));
@@ -48,25 +49,26 @@ impl LockChecks {
                         || "nobody".into(),
                         |first| format!("the client that queued at {}", first.create_revision()),
                     );
-                    cluster.checks.report(Checker::Locks, || {
-                        format!(
-                            "the client that queued at {created} got the lock at revision {revision}, but \
-                             {first} is first in the queue"
-                        )
-                    });
+                    let text = format!(
+                        "the client that queued at {created} got the lock at revision {revision}, but \
+                         {first} is first in the queue"
+                    );
+                    cluster.checks.report(Checker::Locks, text);
                 }
             }
             Claim::Wrote { created, before } if before > created.0 => {
-                cluster.checks.report(Checker::Locks, || {
-                    format!(
-                        "the lock owner that queued at {created} wrote after the one that queued at {before}"
-                    )
-                });
+                let text = format!(
+                    "the lock owner that queued at {created} wrote after the one that queued at {before}"
+                );
+                cluster.checks.report(Checker::Locks, text);
             }
             Claim::Wrote { .. } => {}
-            Claim::Robbed { created } => cluster.checks.report(Checker::Locks, || {
-                format!("the lock owner that queued at {created} lost its key to a call that it abandoned")
-            }),
+            Claim::Robbed { created } => {
+                let text = format!(
+                    "the lock owner that queued at {created} lost its key to a call that it abandoned"
+                );
+                cluster.checks.report(Checker::Locks, text);
+            }
             Claim::Leads { leader, after } => {
                 let modified = leader.kv.mod_revision();
                 // The observer may have seen the leader's key as it was written, or as it is at this
@@ -78,13 +80,12 @@ impl LockChecks {
                 };
                 let is_true = [then, input].into_iter().flatten().any(|first| first == leader.kv);
                 if !is_true || (leader.kv.create_revision(), modified) <= after {
-                    cluster.checks.report(Checker::Locks, || {
-                        format!(
-                            "an observer was told in state {} that {:?} leads, after {after:?}",
-                            leader.revision,
-                            leader.kv.decode()
-                        )
-                    });
+                    let text = format!(
+                        "an observer was told in state {} that {:?} leads, after {after:?}",
+                        leader.revision,
+                        leader.kv.decode()
+                    );
+                    cluster.checks.report(Checker::Locks, text);
                 }
             }
         }
@@ -92,34 +93,26 @@ impl LockChecks {
 
     /// A client that waits for a lock, and the member at which it waits.
     pub fn waiting_client(&self, members: &Members) -> Option<(&Bytes, usize)> {
-        self.waiting
-            .iter()
-            .map(|(key, (member, _))| (key, *member))
-            .find(|(_, member)| members.is_member(*member))
+        let mut waiting = self.waiting.iter().map(|(key, (member, _))| (key, *member));
+        waiting.find(|(_, member)| members.is_member(*member))
     }
 
     /// A member has published a new state. After all faults are healed, the first client in its queue must be
     /// notified.
-    pub fn on_published(&mut self, cluster: &mut ClusterView<'_>, sessions: &Sessions, member: usize) {
+    pub fn on_published(&mut self, cluster: &mut ClusterView, sessions: &Sessions, member: usize) {
         let Some(process) =
             cluster.members[member].process.as_ref().filter(|process| process.view.revision() > self.seen)
         else {
             return;
         };
         self.seen = process.view.revision();
-        let first = process
-            .view
-            .read_txn(&leader_query(NAME))
-            .ok()
-            .and_then(|reply| lock_queue::leader(&reply))
-            .map(|leader| leader.kv.key());
+        let reply = process.view.read_txn(&leader_query(NAME)).ok();
+        let first = reply.and_then(|reply| lock_queue::leader(&reply)).map(|leader| leader.kv.key());
         let is_same = self.first.as_ref().map(|(key, _)| key) == first.as_ref();
         if !is_same {
             self.first = first.map(|key| (key, cluster.now));
         }
-        let (Some((key, since)), Some(healed)) = (&self.first, cluster.alive_since) else {
-            return;
-        };
+        let (Some((key, since)), Some(healed)) = (&self.first, cluster.alive_since) else { return };
         let Some((waits_at, watch)) = self.waiting.get(key).copied() else { return };
         let is_slow = sessions.watches.get(&watch).is_some_and(|watch| watch.drain_delay > SLOW_READER);
         if is_slow {
@@ -130,23 +123,21 @@ impl LockChecks {
         }
         let delay = cluster.now.saturating_sub((*since).max(healed));
         if delay > NOTIFICATION_DELAY_MAX + 2 * cluster.parameters.apply_stall {
-            let key = key.clone();
-            cluster.checks.report(Checker::Locks, || {
-                format!(
-                    "{key:?} is first in the queue, but its client, which waits at member {waits_at}, was \
-                     not notified"
-                )
-            });
+            let text = format!(
+                "{key:?} is first in the queue, but its client, which waits at member {waits_at}, was \
+                 not notified"
+            );
+            cluster.checks.report(Checker::Locks, text);
         }
     }
 }
 
 impl Members {
     /// The first key in the queue at a revision. `None`: no running member can read that revision any more.
-    fn first_at(&self, revision: Revision) -> Option<Option<quorate_core::kv::mvcc::EncodedKeyValue>> {
+    fn first_at(&self, revision: Revision) -> Option<Option<EncodedKeyValue>> {
         let range = command::Range { range: below(&prefix(NAME)), revision, ..command::Range::default() };
         let mut views = self.iter().filter_map(|host| Some(&host.process.as_ref()?.view));
         let queue = views.find_map(|view| view.range(&range).ok())?;
-        Some(queue.kvs.into_iter().min_by_key(quorate_core::kv::mvcc::EncodedKeyValue::create_revision))
+        Some(queue.kvs.into_iter().min_by_key(EncodedKeyValue::create_revision))
     }
 }

@@ -165,13 +165,8 @@ impl Maintenance {
         change: MembershipChange,
         expected: Result<(), ChangeError>,
     ) {
-        self.plan_request(
-            world,
-            at,
-            change.to_string(),
-            Body::Reconfigure(change),
-            expected.map_err(Into::into),
-        );
+        let text = change.to_string();
+        self.plan_request(world, at, text, Body::Reconfigure(change), expected.map_err(Into::into));
     }
 
     /// Plans a request at a random one of the members `at`.
@@ -194,7 +189,7 @@ impl Maintenance {
             None => return world.after(0, Event::Phase(Phase::Stopping)),
             Some(Step::Ask { member, text, body, .. }) => {
                 let (member, body) = (*member, body.clone());
-                world.trace.log(world.now, || format!("the operator asks member {member} to {text}"));
+                world.log(|| format!("the operator asks member {member} to {text}"));
                 let op = sessions.next_world_op(CLIENT);
                 if world.members[member].process.is_none() {
                     return self.on_answer(world, Err(RequestError::Stopped));
@@ -218,13 +213,12 @@ impl Maintenance {
         };
         let answer = answer.map(drop);
         if answer != expected {
-            world.checks.report(Checker::Maintenance, || {
-                let [answer, expected] = [answer, expected]
-                    .map(|result| result.map_or_else(|error| format!("{error:?}"), |()| "success".into()));
-                format!(
-                    "member {member} was asked to {text}, and answers with {answer} instead of {expected}"
-                )
-            });
+            let [answer, expected] = [answer, expected]
+                .map(|result| result.map_or_else(|error| format!("{error:?}"), |()| "success".into()));
+            let text = format!(
+                "member {member} was asked to {text}, and answers with {answer} instead of {expected}"
+            );
+            world.checks.report(Checker::Maintenance, text);
         }
         world.after(0, Event::Phase(Phase::Maintaining));
     }

@@ -61,14 +61,14 @@ impl RepairChecks {
             && host.disk.rotten().all(is_overdue)
             && let Err((_, why)) = world.read_log(member, process.view.applied().index)
         {
-            world.checks.report(Checker::Repair, || {
-                format!("member {member} had time to repair its log, but could not start again: {why}")
-            });
+            let text =
+                format!("member {member} had time to repair its log, but could not start again: {why}");
+            world.checks.report(Checker::Repair, text);
         }
     }
 
     /// A member reports a damaged segment. Only a fault in this very segment explains that.
-    pub fn on_log_damaged(&mut self, cluster: &mut ClusterView<'_>, member: usize, segment: SegmentId) {
+    pub fn on_log_damaged(&mut self, cluster: &mut ClusterView, member: usize, segment: SegmentId) {
         let (host, process) = (&cluster.members[member], cluster.members.process(member));
         let end = process.log.consensus().last().index;
         self.damaged[member].entry(segment).or_insert(Repair { end, steps: 0, stepped: 0 });
@@ -77,9 +77,9 @@ impl RepairChecks {
         } else if process.failed_reads.contains(&segment) {
             cluster.fault_counters.mattered(FaultClass::ReadError);
         } else {
-            cluster.checks.report(Checker::Health, || {
-                format!("member {member} finds segment {segment} damaged, although it has no flipped bit")
-            });
+            let text =
+                format!("member {member} finds segment {segment} damaged, although it has no flipped bit");
+            cluster.checks.report(Checker::Health, text);
         }
     }
 }

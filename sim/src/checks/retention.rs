@@ -76,7 +76,7 @@ impl RetentionChecks {
     }
 
     /// After healing: the leader must have removed the history that is too old.
-    pub fn check(&self, cluster: &mut ClusterView<'_>, promoted: (Term, Nanos)) {
+    pub fn check(&self, cluster: &mut ClusterView, promoted: (Term, Nanos)) {
         let Some(leader) = cluster.members.alive().find(|member| cluster.members[*member].leads()) else {
             return;
         };
@@ -90,25 +90,23 @@ impl RetentionChecks {
         let compacted = cluster.members.process(leader).view.compact_revision();
         // Before the first compaction, the compact revision is -1. Revision 0 is the empty store.
         if compacted.0.max(0) < compacted_before {
-            cluster.checks.report(Checker::Retention, || {
-                format!(
-                    "leader {leader} still has history from revision {compacted} on, but must have compacted \
-                     to {compacted_before}"
-                )
-            });
+            let text = format!(
+                "leader {leader} still has history from revision {compacted} on, but must have compacted \
+                 to {compacted_before}"
+            );
+            cluster.checks.report(Checker::Retention, text);
         }
     }
 
     /// Checks a committed compaction that no client requested.
-    pub fn on_auto_compaction(&self, cluster: &mut ClusterView<'_>, revision: Revision) {
+    pub fn on_auto_compaction(&self, cluster: &mut ClusterView, revision: Revision) {
         let retained_from = self.retained_from(cluster.parameters.member.retention, cluster.now);
         if revision.0 > retained_from {
-            cluster.checks.report(Checker::Retention, || {
-                format!(
-                    "auto-compaction removes history before revision {revision}, but must keep it from \
-                     {retained_from} on"
-                )
-            });
+            let text = format!(
+                "auto-compaction removes history before revision {revision}, but must keep it from \
+                 {retained_from} on"
+            );
+            cluster.checks.report(Checker::Retention, text);
         }
     }
 }

@@ -8,8 +8,9 @@ use crate::engine::trace::Trace;
 use crate::faults::schedule::Schedule;
 use crate::member::host::FaultCounters;
 use crate::member::members::Members;
+use quorate_core::types::{LogIndex, Revision};
 
-/// With this view, a check can report. It cannot change a member, plan an event or use the world's randomness.
+/// With this view, a check can report. It cannot change a member, plan an event or draw from the world.
 pub(crate) struct ClusterView<'a> {
     pub now: Nanos,
     pub phase: Phase,
@@ -20,4 +21,13 @@ pub(crate) struct ClusterView<'a> {
     pub trace: &'a Trace,
     pub checks: &'a mut Checks,
     pub fault_counters: &'a mut FaultCounters,
+}
+
+/// A member has published a new state.
+#[derive(Clone, Copy)]
+pub(crate) struct Published {
+    pub member: usize,
+    pub revision: Revision,
+    pub applied: LogIndex,
+    pub digest: u128,
 }

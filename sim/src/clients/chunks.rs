@@ -30,7 +30,7 @@ impl Frontend<'_> {
         let may = may_read(&view, self.auth.caller_of(op), &chunked.range.range);
         let sent = may.and_then(|()| self.read_chunks(member, || chunked.send(&view, bytes)));
         let keys: Vec<_> = chunked.kvs[before..].iter().map(|kv| &kv.key).collect();
-        self.auth.check_shown_keys(&mut self.world.view(), member, op, &keys);
+        self.auth.check_keys(&mut self.world.view(), member, op, &keys);
         match sent {
             Ok(()) => {}
             Err(error) if chunked.kvs.is_empty() => {
@@ -66,17 +66,11 @@ impl Frontend<'_> {
         let planned = self.world.members[member].store.fail_read(0);
         let result = read();
         self.world.members[member].store.fail_read(planned);
-        let has_rot = || {
-            self.world
-                .schedule
-                .faults
-                .iter()
-                .any(|item| matches!(item.fault, Fault::RowRot { .. } | Fault::MemoryRot { .. }))
-        };
+        let is_rot = |fault: &Fault| matches!(fault, Fault::RowRot { .. } | Fault::MemoryRot { .. });
+        let has_rot = || self.world.schedule.faults.iter().any(|item| is_rot(&item.fault));
         if matches!(result, Err(RequestError::StorageFailed)) && !has_rot() {
-            self.world.checks.report(Checker::Chunks, || {
-                format!("the chunks of member {member} differ from their announced size")
-            });
+            let text = format!("the chunks of member {member} differ from their announced size");
+            self.world.checks.report(Checker::Chunks, text);
         }
         result
     }

@@ -16,12 +16,11 @@ impl Frontend<'_> {
             process.compacting.extract_if(.., |compacting| compacting.revision <= finished).collect();
         let Some(revision) = done.iter().map(|compacting| compacting.revision).max() else { return };
         if let Some(oldest) = process.state.view().uncompacted(revision) {
-            self.world.checks.report(Checker::Retention, || {
-                format!(
-                    "member {member} has finished the physical compaction at {revision}, but still has \
-                     the change {oldest}"
-                )
-            });
+            let text = format!(
+                "member {member} has finished the physical compaction at {revision}, but still has \
+                 the change {oldest}"
+            );
+            self.world.checks.report(Checker::Retention, text);
         }
         for Compacting { op, outcome, .. } in done {
             self.world.reply(op, outcome);

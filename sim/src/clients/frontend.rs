@@ -46,11 +46,7 @@ pub(crate) struct Client {
 }
 
 /// Checks the read permission, as every read does first.
-pub(crate) fn may_read(
-    view: &View<MemoryStore>,
-    caller: Caller,
-    range: &KeyRange,
-) -> Result<(), RequestError> {
+pub fn may_read(view: &View<MemoryStore>, caller: Caller, range: &KeyRange) -> Result<(), RequestError> {
     Ok(view.auth().check_read(caller, range)?)
 }
 
@@ -100,19 +96,14 @@ impl Frontend<'_> {
     fn on_action(&mut self, client: usize, action: Action) {
         let at_ns = self.world.now;
         if !matches!(action, Action::Sleep(_) | Action::Until(_) | Action::Delivery { .. }) {
-            self.world.trace.record_step(|| ScriptStep {
-                at_ns,
-                client,
-                action: Some(action.clone()),
-                signal: None,
-            });
+            let step = || ScriptStep { at_ns, client, action: Some(action.clone()), signal: None };
+            self.world.trace.record_step(step);
         }
         match action {
             Action::Sleep(time) => self.plan_timer(client, time.max(1)),
             Action::Until(at) => self.plan_timer(client, at.saturating_sub(self.world.now)),
             Action::Call { member, op, request } => {
-                let name = client as u32;
-                self.sessions.invoke(self.world, Some(client), name, member, op, request);
+                self.sessions.invoke(self.world, Some(client), member, op, request);
             }
             Action::Watch { member, op, request } => self.open_watch(client, member, op, request),
             Action::V2 { member, op, call } => self.invoke_v2(client, member, op, call),
@@ -129,11 +120,9 @@ impl Frontend<'_> {
 
     pub fn on_timer(&mut self, client: usize, number: u64) {
         if self.clients[client].timer == number {
-            let waits_for_delivery = self
-                .sessions
-                .watches
-                .values()
-                .any(|stream| stream.client == client && stream.created && !stream.ended);
+            let mut watches = self.sessions.watches.values();
+            let waits_for_delivery =
+                watches.any(|stream| stream.client == client && stream.created && !stream.ended);
             let answer = if waits_for_delivery { ActionResult::Delivery(None) } else { ActionResult::Slept };
             self.resume_client(client, answer);
         }
@@ -250,9 +239,8 @@ impl Frontend<'_> {
         let Some(member) = self.world.members.alive().next() else { return self.on_quota_exceeded() };
         let revision =
             self.clients.iter().map(|client| client.port.mailbox.borrow().revision).max().unwrap_or_default();
-        let name = PROBES + member as u32;
-        let op = self.sessions.next_world_op(name);
-        self.sessions.invoke(self.world, None, name, member, op, Request::Compact { revision });
+        let op = self.sessions.next_world_op(PROBES + member as u32);
+        self.sessions.invoke(self.world, None, member, op, Request::Compact { revision });
         self.world.after(SECOND, Event::Disarm);
     }
 
@@ -278,15 +266,14 @@ impl Frontend<'_> {
 
     /// The client no longer waits for the response to this request.
     pub fn cancel(&mut self, member: usize, incarnation: u64, local_id: Option<LocalRequestId>) {
+        let world = &mut *self.world;
         if let Some(local_id) = local_id
-            && self.world.members[member].incarnation == incarnation
-            && let Some(pending) = self.world.members[member]
-                .process
-                .as_mut()
-                .and_then(|process| process.pending.get_mut(&local_id))
+            && world.members[member].incarnation == incarnation
+            && let Some(pending) =
+                world.members[member].process.as_mut().and_then(|process| process.pending.get_mut(&local_id))
         {
             pending.cancelled = true;
-            self.world.send_to_log_half(member, LogInput::Cancel(local_id));
+            world.send_to_log_half(member, LogInput::Cancel(local_id));
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::checks::invariants::Checker;
 use crate::clients::convert;
+use crate::clients::sessions::Operation;
 use crate::clients::workload::ActionResult;
 use crate::engine::simulation::Simulation;
 use crate::faults::control::control;
@@ -21,9 +22,8 @@ impl Simulation {
     ) {
         let process = self.world.members.process_mut(member);
         let Some(pending) = process.pending.remove(&local_id) else {
-            return self.world.checks.report(Checker::Health, || {
-                format!("member {member} answers {local_id}, which is unknown or already answered")
-            });
+            let text = format!("member {member} answers {local_id}, which is unknown or already answered");
+            return self.world.checks.report(Checker::Health, text);
         };
         if let Err(RequestError::TooManyRequests(_)) = answer
             && self.world.parameters.tiny
@@ -31,9 +31,9 @@ impl Simulation {
             self.world.fault_counters.mattered(FaultClass::Tiny);
         }
         if pending.exceeds_quota && answer.is_ok() {
-            return self.world.checks.report(Checker::Quota, || {
-                format!("member {member} accepted {local_id}, which exceeds the quota of its state store")
-            });
+            let text =
+                format!("member {member} accepted {local_id}, which exceeds the quota of its state store");
+            return self.world.checks.report(Checker::Quota, text);
         }
         if let Some((call, called)) = pending.call {
             self.leases.on_answer(&mut self.world.view(), call, called, &answer);
@@ -63,10 +63,8 @@ impl Simulation {
             Ok(MemberReply::Applied(reply)) => match convert::response(&reply) {
                 Some(response) => Outcome::Ok { response, rank: pending.rank.map(|rank| rank.0) },
                 None => {
-                    return self
-                        .world
-                        .checks
-                        .report(Checker::Health, || format!("{local_id} got the response {reply:?}"));
+                    let text = format!("{local_id} got the response {reply:?}");
+                    return self.world.checks.report(Checker::Health, text);
                 }
             },
             Ok(MemberReply::Ready) => return self.frontend().serve(member, op, pending),
@@ -112,9 +110,8 @@ impl Simulation {
     }
 
     pub fn on_give_up(&mut self, op: OpId, leaves: bool) {
-        let Some(operation) = self.sessions.ops.get(&op) else { return };
-        let (member, incarnation, local_id, invoked) =
-            (operation.member, operation.incarnation, operation.local_id, operation.invoked);
+        let operation = self.sessions.ops.get(&op);
+        let Some(&Operation { member, incarnation, local_id, invoked, .. }) = operation else { return };
         self.frontend().cancel(member, incarnation, local_id);
         if !leaves {
             self.liveness.check_silence(&mut self.world.view(), op, member, invoked);

@@ -69,12 +69,12 @@ impl Sessions {
         &mut self,
         world: &mut World,
         client: Option<usize>,
-        name: u32,
         member: usize,
         op: OpId,
         request: Request,
     ) {
         world.trace.record(|recording| recording.add_call(world.now, member, op, &request));
+        let name = client.map_or(PROBES + member as u32, |client| client as u32);
         self.record_call(world, name, member, op, request.clone());
         self.invoked += 1;
         let incarnation = world.members[member].incarnation;
@@ -104,20 +104,18 @@ impl Sessions {
     }
 
     pub fn put_as_world(&mut self, world: &mut World, member: usize, key: Vec<u8>) -> OpId {
-        let name = PROBES + member as u32;
-        let op = self.next_world_op(name);
+        let op = self.next_world_op(PROBES + member as u32);
         let put =
             quorate_checker::history::Put { key, value: op.to_string().into_bytes(), ..Default::default() };
-        self.invoke(world, None, name, member, op, Request::Put(put));
+        self.invoke(world, None, member, op, Request::Put(put));
         op
     }
 
     /// A linearizable read by the simulator itself.
     pub fn read_as_world(&mut self, world: &mut World, member: usize) {
-        let name = PROBES + member as u32;
-        let op = self.next_world_op(name);
+        let op = self.next_world_op(PROBES + member as u32);
         let range = quorate_checker::history::Range { keys: Keys::one(*b"probe"), ..Default::default() };
-        self.invoke(world, None, name, member, op, Request::Range(range));
+        self.invoke(world, None, member, op, Request::Range(range));
     }
 
     /// For the checker, an auto-compaction is an operation without a response.
@@ -139,7 +137,7 @@ impl World {
 }
 
 /// A watch and its stream.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Stream {
     pub(crate) client: usize,
     pub(crate) member: usize,

@@ -18,24 +18,20 @@ use quorate_core::member::{Body, LogInput, MemberReply, Request as MemberRequest
 
 impl Frontend<'_> {
     pub fn invoke_v2(&mut self, client: usize, member: usize, op: OpId, call: V2Call) {
-        self.world
-            .trace
-            .record(|recording| recording.add_call(self.world.now, member, op, &words::debug(&call)));
-        let leaves = matches!(call, V2Call::Wait { .. })
-            || self.world.rng.permille(self.world.parameters.cancel_permille);
-        let max_wait = if leaves {
-            self.world.rng.long_tail(MILLISECOND, 4 * SECOND)
-        } else {
-            self.world.parameters.max_wait
-        };
-        let incarnation = self.world.members[member].incarnation;
-        let (called, invoked) = (self.v2.next_moment(), self.world.now);
+        let world = &mut *self.world;
+        world.trace.record(|recording| recording.add_call(world.now, member, op, &words::debug(&call)));
+        let leaves =
+            matches!(call, V2Call::Wait { .. }) || world.rng.permille(world.parameters.cancel_permille);
+        let max_wait =
+            if leaves { world.rng.long_tail(MILLISECOND, 4 * SECOND) } else { world.parameters.max_wait };
+        let incarnation = world.members[member].incarnation;
+        let (called, invoked) = (self.v2.next_moment(), world.now);
         let operation =
             Operation { client, member, incarnation, call, invoked, local_id: None, called, ended: None };
         self.v2.ops.insert(op, operation);
-        let latency = self.world.client_latency();
-        self.world.after(latency, Event::V2Request { op });
-        self.world.after(max_wait, Event::V2GiveUp { op, leaves });
+        let latency = world.client_latency();
+        world.after(latency, Event::V2Request { op });
+        world.after(max_wait, Event::V2GiveUp { op, leaves });
     }
 
     pub fn on_v2_request(&mut self, op: OpId) {
@@ -64,11 +60,9 @@ impl Frontend<'_> {
                 return self.world.reply_v2(op, Outcome::Refused(RequestError::Diverged));
             }
             V2Call::Get { path, recursive, quorum: false } => {
-                let outcome = Outcome::Got {
-                    index: process.view.v2_index(),
-                    listing: process.view.v2_get(&path, recursive, u64::MAX),
-                };
-                return self.world.reply_v2(op, outcome);
+                let (index, listing) =
+                    (process.view.v2_index(), process.view.v2_get(&path, recursive, u64::MAX));
+                return self.world.reply_v2(op, Outcome::Got { index, listing });
             }
             V2Call::Wait { point, from } => {
                 let from = if from == 0 { process.view.v2_index() + 1 } else { from };
@@ -90,17 +84,10 @@ impl Frontend<'_> {
         let Some(process) = self.world.members[member].process.as_mut() else { return };
         let mut events = Vec::new();
         process.v2_waiting.retain_mut(|waiting| {
-            match process.view.v2_next_event(&waiting.point, &mut waiting.from) {
-                Ok(None) => true,
-                Ok(Some(event)) => {
-                    events.push((waiting.op, Ok((*event).clone())));
-                    false
-                }
-                Err(error) => {
-                    events.push((waiting.op, Err(error)));
-                    false
-                }
-            }
+            let next = process.view.v2_next_event(&waiting.point, &mut waiting.from);
+            let Some(told) = next.transpose() else { return true };
+            events.push((waiting.op, told.map(|event| (*event).clone())));
+            false
         });
         for (op, events) in events {
             self.world.reply_v2(op, Outcome::Told(events));
@@ -133,10 +120,8 @@ impl Frontend<'_> {
                 }
             }
             Ok(answer) => {
-                return self
-                    .world
-                    .checks
-                    .report(Checker::Health, || format!("v2 operation {op} got the response {answer:?}"));
+                let text = format!("v2 operation {op} got the response {answer:?}");
+                return self.world.checks.report(Checker::Health, text);
             }
             Err(RequestError::OutcomeUnknown { .. }) => Outcome::Unknown,
             Err(error) => Outcome::Refused(error),
@@ -145,6 +130,7 @@ impl Frontend<'_> {
     }
 
     pub fn on_v2_reply(&mut self, op: OpId, outcome: Outcome) {
+        let world = &mut *self.world;
         let moment = self.v2.next_moment();
         let operation = self.v2.ops.get_mut(&op).expect("it was asked");
         if operation.ended.is_some() {
@@ -152,9 +138,7 @@ impl Frontend<'_> {
         }
         operation.ended = Some((moment, outcome.clone()));
         let client = operation.client;
-        self.world
-            .trace
-            .record(|recording| recording.add_return(self.world.now, op, &words::debug(&outcome)));
+        world.trace.record(|recording| recording.add_return(world.now, op, &words::debug(&outcome)));
         self.resume_client(client, ActionResult::V2(outcome));
     }
 }
@@ -172,8 +156,7 @@ impl Simulation {
         if operation.ended.is_some() {
             return;
         }
-        let (member, incarnation, local_id, invoked) =
-            (operation.member, operation.incarnation, operation.local_id, operation.invoked);
+        let Operation { member, incarnation, local_id, invoked, .. } = *operation;
         if let Some(process) = self.world.members[member].process.as_mut() {
             process.v2_waiting.retain(|waiting| waiting.op != op);
         }

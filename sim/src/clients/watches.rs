@@ -13,7 +13,6 @@ use quorate_checker::history::{Delivery, OpId, Outcome, Record, Refused, Request
 use quorate_core::types::{Monotonic, StreamId, WatchId};
 use quorate_core::watch::{Canceled, HubEffect, HubInput, WatchRequest, WatchResponse};
 use quorate_testkit::MemoryStore;
-use std::collections::VecDeque;
 
 /// How many of a thousand watches join a stream that has other watches, if the member has one.
 const SHARED_PERMILLE: u64 = 500;
@@ -30,18 +29,13 @@ impl Frontend<'_> {
             member,
             incarnation: self.world.members[member].incarnation,
             stream: StreamId(self.sessions.next_stream),
-            id: WatchId(0),
             request: Some(request),
-            created: false,
-            ended: false,
-            fragments: Vec::new(),
-            deliveries: VecDeque::new(),
-            in_order: 0,
             drain_delay: if self.world.rng.permille(300) {
                 self.world.rng.long_tail(MILLISECOND, 2 * SECOND)
             } else {
                 MILLISECOND
             },
+            ..Stream::default()
         };
         self.sessions.watches.insert(op, stream);
         let latency = self.world.client_latency();
@@ -66,16 +60,12 @@ impl Frontend<'_> {
         let is_shared = self.share_stream(member, op);
         let Stream { stream, id, request, .. } = &self.sessions.watches[&op];
         let (stream, id, request) = (*stream, *id, request.clone().expect("a watch is opened once"));
+        let asked = Request::Watch(request.clone());
+        let caller = self.auth.caller(&mut self.world.view(), &mut self.sessions.cells, member, op, &asked);
         let sent = WatchRequest {
             progress_notify: op.is_multiple_of(2),
             fragment: op.is_multiple_of(3),
-            caller: self.auth.caller(
-                &mut self.world.view(),
-                &mut self.sessions.cells,
-                member,
-                op,
-                &Request::Watch(request.clone()),
-            ),
+            caller,
             watch: id,
             ..convert::watch(&request)
         };
@@ -125,9 +115,8 @@ impl Frontend<'_> {
         };
         self.step_hub(member, input);
         if close && self.watches_on(member, stream).any(|(open, _)| open == id) {
-            self.world.checks.report(Checker::Watch, || {
-                format!("member {member} does not confirm that watch {op} is cancelled")
-            });
+            let text = format!("member {member} does not confirm that watch {op} is cancelled");
+            self.world.checks.report(Checker::Watch, text);
         }
     }
 
@@ -152,18 +141,16 @@ impl Frontend<'_> {
         hub.step(now, input, &mut out);
         hub.flush(now, &mut out);
         if hub.deadline() < now.monotonic {
-            self.world.checks.report(Checker::Effort, || {
-                format!("the watch hub of member {member} keeps an expired deadline")
-            });
+            let text = format!("the watch hub of member {member} keeps an expired deadline");
+            self.world.checks.report(Checker::Effort, text);
         }
         self.after_hub(member, out);
     }
 
     pub fn on_hub_wake(&mut self, member: usize) {
-        let host = &mut self.world.members[member];
-        host.process.as_mut().expect("runs").hub_wake_planned = None;
-        let now = host.clock.now(self.world.now);
-        let process = host.process.as_mut().expect("runs");
+        let now = self.world.members[member].clock.now(self.world.now);
+        let process = self.world.members.process_mut(member);
+        process.hub_wake_planned = None;
         if process.hub.deadline() <= now.monotonic {
             self.step_hub(member, HubInput::<MemoryStore>::Wake);
         } else {
@@ -199,9 +186,9 @@ impl Frontend<'_> {
         };
         let receivers: Vec<(WatchId, OpId)> = self.watches_on(member, stream).filter(concerns).collect();
         let Some((_, first)) = receivers.first() else {
-            return self.world.checks.report(Checker::Watch, || {
-                format!("member {member} responds for watch {}, which is not on the stream", response.watch)
-            });
+            let text =
+                format!("member {member} responds for watch {}, which is not on the stream", response.watch);
+            return self.world.checks.report(Checker::Watch, text);
         };
         if let Some(Canceled::TooManyWatches(_)) = response.canceled {
             self.check_watch_limits(member, stream);
@@ -213,7 +200,7 @@ impl Frontend<'_> {
         self.world.after(latency + delay, Event::WatchDrained { member, incarnation, stream, bytes });
         let keys: Vec<_> = response.events.iter().map(|event| event.kv.key()).collect();
         for (id, op) in receivers {
-            self.auth.check_shown_keys(&mut self.world.view(), member, op, &keys);
+            self.auth.check_keys(&mut self.world.view(), member, op, &keys);
             if response.canceled.is_some() {
                 self.world.members.process_mut(member).watches.remove(&(stream, id));
             }
@@ -229,12 +216,11 @@ impl Frontend<'_> {
         let on_hub = self.world.members.process(member).watches.len();
         let (on_stream, limits) = (self.watches_on(member, stream).count(), &self.world.parameters.hub);
         if on_stream <= limits.stream_watches && on_hub <= limits.hub_watches {
-            self.world.checks.report(Checker::Watch, || {
-                format!(
-                    "member {member} rejects a watch as one too many, although its stream has only \
-                     {on_stream} and its hub {on_hub}"
-                )
-            });
+            let text = format!(
+                "member {member} rejects a watch as one too many, although its stream has only \
+                 {on_stream} and its hub {on_hub}"
+            );
+            self.world.checks.report(Checker::Watch, text);
         }
     }
 
@@ -252,9 +238,8 @@ impl Frontend<'_> {
             delivery = Some(Delivery::Closed);
         } else if let Some(canceled) = &response.canceled {
             let Canceled::Compacted(compacted) = canceled else {
-                return self.world.checks.report(Checker::Watch, || {
-                    format!("watch {op} was cancelled without a reason: {canceled:?}")
-                });
+                let text = format!("watch {op} was cancelled without a reason: {canceled:?}");
+                return self.world.checks.report(Checker::Watch, text);
             };
             if self.world.now < self.sessions.compaction_until {
                 self.world.fault_counters.mattered(FaultClass::Compaction);
@@ -291,11 +276,8 @@ impl Frontend<'_> {
 
     fn deliver(&mut self, op: OpId, delivery: Delivery) {
         self.world.trace.record(|recording| recording.add_delivery(self.world.now, op, &delivery));
-        self.sessions.history.push(Record::Delivered {
-            watch: op,
-            at: self.world.now,
-            delivery: delivery.clone(),
-        });
+        let record = Record::Delivered { watch: op, at: self.world.now, delivery: delivery.clone() };
+        self.sessions.history.push(record);
         let stream = self.sessions.watches.get_mut(&op).expect("a watch");
         let client = stream.client;
         stream.deliveries.push_back(delivery);
@@ -311,11 +293,10 @@ impl Frontend<'_> {
         stream.ended = true;
         match last {
             Some(delivery) => self.deliver(op, delivery),
-            None => self.sessions.history.push(Record::Delivered {
-                watch: op,
-                at: self.world.now,
-                delivery: Delivery::Closed,
-            }),
+            None => {
+                let closed = Record::Delivered { watch: op, at: self.world.now, delivery: Delivery::Closed };
+                self.sessions.history.push(closed);
+            }
         }
     }
 

@@ -87,12 +87,11 @@ impl Simulation {
         }
         let (before, after) = (self.liveness.term, self.world.members.max_term());
         if before != after && !LivenessChecks::has_diverged_recently(&self.world, &self.memory_rot) {
-            self.world.checks.report(Checker::Liveness, || {
-                format!(
-                    "all members serve, but within {STEADY_TIMEOUTS} election timeouts term {before} \
-                     became {after}"
-                )
-            });
+            let text = format!(
+                "all members serve, but within {STEADY_TIMEOUTS} election timeouts term {before} \
+                 became {after}"
+            );
+            self.world.checks.report(Checker::Liveness, text);
         }
         if self.liveness.begin_slow_return(control!(self)) {
             self.world.after(RETURN_CHECK_PAUSE, Event::Phase(Phase::Returning));
@@ -104,19 +103,17 @@ impl Simulation {
 
     /// Waits until all leases have expired and all members agree.
     fn converge(&mut self) {
-        let timeout = self.world.parameters.election;
+        let patience = TIMEOUTS_MAX * self.world.parameters.election + self.world.parameters.max_wait;
         self.retention.check(&mut self.world.view(), self.leases.promoted);
         // Leases still expire by themselves, so the members keep changing.
         if self.leases.oracle.count() > 0 {
             self.leases.check(&mut self.world.view());
-            self.liveness.converge_until =
-                self.world.now + TIMEOUTS_MAX * timeout + self.world.parameters.max_wait;
+            self.liveness.converge_until = self.world.now + patience;
             return self.world.after(200 * MILLISECOND, Event::Phase(Phase::Converging));
         }
         if let Some(member) = self.liveness.late.take() {
             self.world.restart_after(member, QUIET);
-            self.liveness.converge_until =
-                self.world.now + QUIET + TIMEOUTS_MAX * timeout + self.world.parameters.max_wait;
+            self.liveness.converge_until = self.world.now + QUIET + patience;
             return self.world.after(QUIET + SECOND, Event::Phase(Phase::Converging));
         }
         let Some(difference) = self.difference() else {
@@ -131,25 +128,25 @@ impl Simulation {
         if self.world.now < self.liveness.converge_until {
             self.world.after(200 * MILLISECOND, Event::Phase(Phase::Converging));
         } else {
-            self.world.checks.report(Checker::Liveness, || {
-                format!("all faults are healed and clients have stopped, but {difference}")
-            });
+            let text = format!("all faults are healed and clients have stopped, but {difference}");
+            self.world.checks.report(Checker::Liveness, text);
         }
     }
 
     /// Why the members do not agree yet; `None` if they do.
     fn difference(&self) -> Option<String> {
+        let world = &self.world;
         if let Some((op, operation)) = self.sessions.ops.first_key_value() {
             return Some(format!("operation {op} at member {} is not answered", operation.member));
         }
-        if let Some((key, member)) = self.locks.waiting_client(&self.world.members) {
+        if let Some((key, member)) = self.locks.waiting_client(&world.members) {
             return Some(format!(
                 "the client with queue key {key:?} still waits for its lock at member {member}"
             ));
         }
-        let committed = self.world.checks.committed();
-        for member in self.world.members.alive() {
-            let process = self.world.members.process(member);
+        let committed = world.checks.committed();
+        for member in world.members.alive() {
+            let process = world.members.process(member);
             let (status, applied) = (process.log.status(), process.view.applied().index);
             if applied != committed || status.committed != committed {
                 return Some(format!(
@@ -161,27 +158,21 @@ impl Simulation {
                 return Some(format!("member {member} has not answered its request {local_id}"));
             }
         }
-        let is_down = |member: &usize| {
-            self.world.members[*member].process.is_none() && !self.world.members[*member].lost
-        };
-        if let Some(member) = self
-            .world
-            .members
-            .current()
-            .into_iter()
-            .find(is_down)
-            .filter(|_| self.world.schedule.reconfigures())
+        let is_down =
+            |member: &usize| world.members[*member].process.is_none() && !world.members[*member].lost;
+        if let Some(member) =
+            world.members.current().into_iter().find(is_down).filter(|_| world.schedule.reconfigures())
         {
             return Some(format!("member {member} does not run"));
         }
-        if self.world.members.alive().count() * 2 <= self.world.members.current().len() {
+        if world.members.alive().count() * 2 <= world.members.current().len() {
             return Some("most members are down".into());
         }
-        LivenessChecks::unfinished_upgrade(&self.world)
-            .or_else(|| self.world.members.stuck_compaction())
-            .or_else(|| self.memory_rot.diverged_member(&self.world.members))
-            .or_else(|| EffortChecks::overdue_sync(&self.world))
-            .or_else(|| self.maintenance.missing_alarm(&self.world.members))
+        LivenessChecks::unfinished_upgrade(world)
+            .or_else(|| world.members.stuck_compaction())
+            .or_else(|| self.memory_rot.diverged_member(&world.members))
+            .or_else(|| EffortChecks::overdue_sync(world))
+            .or_else(|| self.maintenance.missing_alarm(&world.members))
     }
 
     /// At the end of a run, all members must have equal states.
@@ -190,13 +181,9 @@ impl Simulation {
             // The run ended because only an operator could repair the cluster.
             return None;
         }
-        if let Some(text) = self
-            .operator
-            .check_membership_changes(&self.world, &self.sessions.proposed)
-            .err()
-            .or_else(|| Continued::running_left_behind(&self.world.members))
-        {
-            self.world.checks.report(Checker::Membership, || text);
+        let wrong_change = self.operator.check_membership_changes(&self.world, &self.sessions).err();
+        if let Some(text) = wrong_change.or_else(|| Continued::running_left_behind(&self.world.members)) {
+            self.world.checks.report(Checker::Membership, text);
         }
         DigestChecks::compare_final_states(&mut self.world.view(), &self.memory_rot);
         self.world.checks.found()

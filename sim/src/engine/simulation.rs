@@ -206,7 +206,11 @@ impl Simulation {
         let violation = self.run_events().or_else(|| self.check_final_states());
         let violation = violation.map(|(checker, text)| Violation { checker, at: self.world.now, text });
         self.world.trace.hash.mix(self.world.checks.committed().0);
-        let is_quiet = self.world.phase == Phase::Judged;
+        let (is_quiet, founders) = (self.world.phase == Phase::Judged, self.world.schedule.members);
+        let open = self.sessions.watches.iter().filter(|(_, watch)| is_quiet && !watch.ended);
+        // A member of the lost cluster never learns of later changes.
+        let open = open.filter(|(_, watch)| !self.world.members[watch.member].left_behind);
+        let open = open.map(|(op, _)| *op).collect();
         Outcomes {
             violation,
             hash: self.world.trace.hash,
@@ -219,21 +223,8 @@ impl Simulation {
             cells: self.sessions.cells,
             recorded: Recorded {
                 witness: witness(&self.world.checks, &self.sessions.proposed, &self.auth.denied),
-                open: self
-                    .sessions
-                    .watches
-                    .iter()
-                    .filter(|(_, watch)| is_quiet && !watch.ended)
-                    // A member of the lost cluster never learns of later changes.
-                    .filter(|(_, watch)| !self.world.members[watch.member].left_behind)
-                    .map(|(op, _)| *op)
-                    .collect(),
-                v2: recorded(
-                    &self.world.checks,
-                    &self.sessions.proposed,
-                    self.v2,
-                    self.world.schedule.members,
-                ),
+                open,
+                v2: recorded(&self.world.checks, &self.sessions.proposed, self.v2, founders),
                 history: self.sessions.history,
             },
             undecided: None,
@@ -282,8 +273,7 @@ impl Simulation {
             if let Some(found) = self.world.checks.found() {
                 return Some(found);
             }
-            if self.world.done || self.world.schedule.horizon.is_some_and(|horizon| self.world.now > horizon)
-            {
+            if self.world.done || self.world.schedule.horizon.is_some_and(|horizon| at > horizon) {
                 return None;
             }
             if self.world.now > WORLD_END {
@@ -305,44 +295,45 @@ impl Simulation {
     }
 
     fn dispatch(&mut self, event: Event) {
+        let world = &mut self.world;
         match event {
             Event::Arrive { to, envelope, number, copy, late } => {
-                self.world.on_arrive(to, envelope, number, copy, late)
+                world.on_arrive(to, envelope, number, copy, late)
             }
-            Event::PeerClosed { member, peer, .. } => self.world.on_peer_closed(member, peer),
+            Event::PeerClosed { member, peer, .. } => world.on_peer_closed(member, peer),
             Event::RequestPlace { member, of, .. } => self.on_place_request(member, of),
-            Event::GiveUpJoining { member, .. } => self.world.on_give_up_joining(member),
+            Event::GiveUpJoining { member, .. } => world.on_give_up_joining(member),
             Event::RunLog { member, .. } => self.take_log_turn(member),
             Event::LogEffects { member, .. } => self.on_log_effects(member),
             Event::RunState { member, .. } => self.take_state_turn(member),
             Event::StateEffects { member, .. } => self.on_state_effects(member),
-            Event::Wake { member, half, .. } => self.world.on_wake(member, half),
+            Event::Wake { member, half, .. } => world.on_wake(member, half),
             Event::HubWake { member, .. } => self.frontend().on_hub_wake(member),
             Event::DiskDone { member, .. } => self.on_disk_done(member),
-            Event::StoreDone { member, .. } => self.world.on_store_done(member),
+            Event::StoreDone { member, .. } => world.on_store_done(member),
             Event::LogRead { member, segment, offset, length, .. } => {
-                self.world.on_log_read(member, segment, offset, length)
+                world.on_log_read(member, segment, offset, length)
             }
             Event::ReadChunk { member, read, .. } => {
-                self.world.send_to_state_half(member, StateInput::ChunkRead(read.run()))
+                world.send_to_state_half(member, StateInput::ChunkRead(read.run()))
             }
             Event::Die { member, incarnation, down } => {
-                if self.world.members[member].incarnation == incarnation {
+                if world.members[member].incarnation == incarnation {
                     control!(self).kill(member, Some(down));
                 }
             }
             Event::Restart { member, incarnation } => {
-                if self.world.members[member].incarnation == incarnation {
+                if world.members[member].incarnation == incarnation {
                     self.start(member, None);
                 }
             }
             Event::Operate => control!(self).on_operate(),
-            Event::Authorize => self.auth.on_authorize(&mut self.world),
-            Event::Rejoin => self.world.network.remove_disturbance(OPERATOR_CUT),
-            Event::Intrude => self.continued.on_intrusion(&mut self.world),
+            Event::Authorize => self.auth.on_authorize(world),
+            Event::Rejoin => world.network.remove_disturbance(OPERATOR_CUT),
+            Event::Intrude => self.continued.on_intrusion(world),
             Event::Move { member, moves } => control!(self).on_move(member, moves),
             Event::CheckRemoval { member, .. } => control!(self).on_removal_check(member),
-            Event::Publish { member, .. } => self.world.on_publish_name(member),
+            Event::Publish { member, .. } => world.on_publish_name(member),
             Event::Request { op } => self.frontend().on_request(op),
             Event::Reply { op, outcome } => self.on_reply(op, *outcome),
             Event::GiveUp { op, leaves } => self.on_give_up(op, leaves),
@@ -352,7 +343,7 @@ impl Simulation {
             Event::V2GiveUp { op, leaves } => self.on_v2_give_up(op, leaves),
             Event::Relief => self.frontend().on_relief(),
             Event::Disarm => self.frontend().on_disarm(),
-            Event::Probe { member } => self.liveness.on_probe(&mut self.world, &mut self.sessions, member),
+            Event::Probe { member } => self.liveness.on_probe(world, &mut self.sessions, member),
             Event::Timer { client, number } => self.frontend().on_timer(client, number),
             Event::WatchOpen { op } => self.frontend().on_watch_open(op),
             Event::WatchResponse { op, response } => self.frontend().on_watch_response(op, &response),
@@ -361,9 +352,7 @@ impl Simulation {
             }
             Event::WatchSignal { op, close } => self.frontend().on_watch_signal(op, close),
             Event::WatchBroken { op } => self.frontend().on_watch_broken(op),
-            Event::Rot { item, tries } => {
-                self.memory_rot.on_rot(&mut self.world, &mut self.sessions, item, tries)
-            }
+            Event::Rot { item, tries } => self.memory_rot.on_rot(world, &mut self.sessions, item, tries),
             Event::Fault { item } => self.on_fault(item),
             Event::FaultEnd { item } => self.on_fault_end(item),
             Event::Aim { item, step } => self.aims.on_step(control!(self), item, step),

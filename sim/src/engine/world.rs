@@ -86,6 +86,11 @@ impl World {
         ClusterView { now, phase, alive_since, members, schedule, parameters, trace, checks, fault_counters }
     }
 
+    /// Adds a line if the trace is recorded.
+    pub fn log(&self, line: impl FnOnce() -> String) {
+        self.trace.log(self.now, line);
+    }
+
     pub fn after(&mut self, delay: Nanos, event: Event) {
         self.at(self.now + delay, event);
     }

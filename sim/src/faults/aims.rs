@@ -82,12 +82,10 @@ pub(crate) fn draw(seed: u64, members: usize, faults: &mut Vec<ScheduledFault>) 
 }
 
 impl Aims {
-    pub fn on_step(&mut self, control: &mut Control<'_>, item: usize, step: AimStep) {
+    pub fn on_step(&mut self, control: &mut Control, item: usize, step: AimStep) {
         let Some(aiming) = self.active.as_ref().filter(|aiming| aiming.item == item) else {
-            if matches!(step, AimStep::Begin)
-                && control.world.phase == Phase::Chaos
-                && !self.begin(control, item)
-            {
+            let is_due = matches!(step, AimStep::Begin) && control.world.phase == Phase::Chaos;
+            if is_due && !self.begin(control, item) {
                 control.world.after(RETRY_PAUSE, Event::Aim { item, step });
             }
             return;
@@ -103,9 +101,8 @@ impl Aims {
             AimStep::Reconnect => Self::isolate(control.world, item, &companions),
             AimStep::Transfer => {
                 if let Some(current) = control.world.members.leader() {
-                    control
-                        .world
-                        .send_internal_request(current, Body::Transfer(control.world.members[leader].id));
+                    let body = Body::Transfer(control.world.members[leader].id);
+                    control.world.send_internal_request(current, body);
                 }
             }
             AimStep::Depose => {
@@ -124,39 +121,31 @@ impl Aims {
     }
 
     /// Returns false if the cluster is not in the starting position.
-    fn begin(&mut self, control: &mut Control<'_>, item: usize) -> bool {
-        let Fault::Aim(aim) = control.world.schedule.faults[item].fault else {
-            unreachable!("only for aims")
-        };
-        let Some(leader) = control.world.members.leader().filter(|_| self.active.is_none()) else {
-            return false;
-        };
-        let follows = |voter: &usize| *voter != leader && control.world.members[*voter].process.is_some();
-        let mut followers: Vec<usize> = control.world.members.voters().into_iter().filter(follows).collect();
+    fn begin(&mut self, control: &mut Control, item: usize) -> bool {
+        let world = &mut *control.world;
+        let Fault::Aim(aim) = world.schedule.faults[item].fault else { unreachable!("only for aims") };
+        let Some(leader) = world.members.leader().filter(|_| self.active.is_none()) else { return false };
+        let follows = |voter: &usize| *voter != leader && world.members[*voter].process.is_some();
+        let mut followers: Vec<usize> = world.members.voters().into_iter().filter(follows).collect();
         let may_begin = match aim {
-            Aim::RivalChanges { .. } => {
-                followers.len() >= 3 && control.operator.may_remove_voter(control.world)
-            }
+            Aim::RivalChanges { .. } => followers.len() >= 3 && control.operator.may_remove_voter(world),
             _ => followers.len() >= 2,
         };
         if !may_begin {
             return false;
         }
-        let first = control.world.rng.below(followers.len() as u64) as usize;
+        let first = world.rng.below(followers.len() as u64) as usize;
         followers.rotate_left(first);
-        control.world.trace.log(control.world.now, || {
+        world.log(|| {
             format!("{aim:?} begins at leader {leader}, followers {}", names(followers.iter().copied()))
         });
-        let timeout = control.world.parameters.election;
+        let timeout = world.parameters.election;
         let mut steps = vec![(AIM_TIMEOUTS * timeout, AimStep::End)];
         match aim {
             Aim::RivalChanges { removes_itself } => {
                 Self::isolate(control.world, item, &[leader]);
-                control.operator.request_removal(
-                    control.world,
-                    leader,
-                    if removes_itself { leader } else { followers[0] },
-                );
+                let removed = if removes_itself { leader } else { followers[0] };
+                control.operator.request_removal(control.world, leader, removed);
             }
             // Leaves a bare majority, so that every candidate needs the vote of the first follower.
             Aim::TwoVotes => {
@@ -277,7 +266,7 @@ impl Aims {
 
     /// Replaces the cut of the aim by one between these members and all others.
     fn isolate(world: &mut World, item: usize, side: &[usize]) {
-        world.trace.log(world.now, || format!("cut off: {}", names(side.iter().copied())));
+        world.log(|| format!("cut off: {}", names(side.iter().copied())));
         let (id, class) = (item as u64, FaultClass::Symmetric);
         let links = links(world.members.len(), |a, b| side.contains(&a) != side.contains(&b));
         world.fault_counters.fired(class);

@@ -13,7 +13,7 @@ use crate::faults::schedule::FaultClass;
 use crate::member::handshake::REMOVAL_CHECK_PAUSE;
 use crate::member::host::Process;
 use crate::member::store::StoreCrash;
-use quorate_checker::history::{OpId, Outcome};
+use quorate_checker::history::Outcome;
 use quorate_core::command::RequestError;
 
 /// How many of a thousand process deaths are power failures; the second constant applies to processes that
@@ -21,7 +21,7 @@ use quorate_core::command::RequestError;
 const POWER_LOSS_PERMILLE: u64 = 800;
 const POWER_LOSS_AFTER_FAILURE_PERMILLE: u64 = 200;
 
-/// The world, and everybody who may wait for a response of a process that is killed.
+/// The world, and every part that may wait for a response of a process that is killed.
 pub(crate) struct Control<'a> {
     pub world: &'a mut World,
     pub sessions: &'a mut Sessions,
@@ -70,7 +70,6 @@ impl Control<'_> {
         if power_lost && let Some((_, store)) = &mut host.receiving {
             store.crash(&mut host.store_rng, false);
         }
-        let incarnation = host.incarnation;
         if disk.crashes_that_mattered > before.crashes_that_mattered {
             self.world.fault_counters.fired(FaultClass::Torn);
         }
@@ -80,9 +79,7 @@ impl Control<'_> {
                 self.world.fault_counters.mattered(FaultClass::SplitWrite);
             }
         }
-        if let StoreCrash::WillNotOpen = store {
-            self.world.members[member].has_lost_store = true;
-        }
+        self.world.members[member].has_lost_store |= matches!(store, StoreCrash::WillNotOpen);
         self.world.trace.record(|recording| recording.add_death(self.world.now, member, power_lost));
         self.world.checks.on_crash(member);
         self.break_connections(&process);
@@ -92,7 +89,7 @@ impl Control<'_> {
             .retain(|event| matches!(event, Event::Request { .. } | Event::WatchOpen { .. }));
         self.world.unpark(member);
         if let Some(down) = down {
-            self.world.after(down, Event::Restart { member, incarnation });
+            self.world.restart_after(member, down);
         }
         true
     }
@@ -135,9 +132,7 @@ impl Control<'_> {
             let down = self.world.members[member].rng.long_tail(20 * MILLISECOND, 2 * SECOND);
             self.world.members[member].moves = moves;
             if !self.kill(member, Some(down)) {
-                self.world
-                    .trace
-                    .log(self.world.now, || format!("member {member} will be at address {moves}"));
+                self.world.log(|| format!("member {member} will be at address {moves}"));
             }
         }
     }
@@ -187,9 +182,8 @@ impl Control<'_> {
     /// A removed member stops itself. Sometimes its operator starts it again.
     pub fn on_removed(&mut self, member: usize) {
         if self.world.members.is_member(member) {
-            return self.world.checks.report(Checker::Membership, || {
-                format!("member {member} stops because it was removed, but it is a member")
-            });
+            let text = format!("member {member} stops because it was removed, but it is a member");
+            return self.world.checks.report(Checker::Membership, text);
         }
         let host = &mut self.world.members[member];
         let again = host.rng.permille(300).then(|| host.rng.long_tail(50 * MILLISECOND, 3 * SECOND));
@@ -201,14 +195,9 @@ impl Control<'_> {
         for (call, called) in process.pending.values().filter_map(|pending| pending.call) {
             self.leases.on_answer(&mut self.world.view(), call, called, &Err(RequestError::Stopped));
         }
-        let ops: Vec<OpId> = process
-            .pending
-            .values()
-            .filter(|pending| !pending.cancelled)
-            .filter_map(|pending| pending.op)
-            .chain(process.compacting.iter().map(|compacting| compacting.op))
-            .collect();
-        for op in ops {
+        let open = process.pending.values().filter(|pending| !pending.cancelled);
+        let compacting = process.compacting.iter().map(|compacting| compacting.op);
+        for op in open.filter_map(|pending| pending.op).chain(compacting) {
             if crate::clients::v2::is_op(op) {
                 self.world.reply_v2(op, crate::clients::v2::Outcome::Unknown);
             } else if crate::faults::operator::is_op(op) {
@@ -225,8 +214,7 @@ impl Control<'_> {
         for waiting in &process.v2_waiting {
             self.world.reply_v2(waiting.op, crate::clients::v2::Outcome::Unknown);
         }
-        let watches: Vec<OpId> = process.watches.values().copied().collect();
-        for op in watches {
+        for &op in process.watches.values() {
             self.world.after(5 * MILLISECOND, Event::WatchBroken { op });
         }
     }

@@ -43,67 +43,162 @@ pub(crate) fn links_of(fault: &Fault, members: usize) -> Links {
 
 impl Simulation {
     pub fn on_fault(&mut self, item: usize) {
-        let fault = self.world.schedule.faults[item].fault.clone();
+        let world = &mut self.world;
+        let fault = world.schedule.faults[item].fault.clone();
         let class = fault.class();
-        self.world
-            .trace
-            .record(|recording| recording.add_fault(self.world.now, &fault, &self.world.schedule));
-        self.sessions.history.push(Record::Fault { at: self.world.now, what: format!("{fault:?}") });
-        self.world.fault_counters.fired(class);
+        world.trace.record(|recording| recording.add_fault(world.now, &fault, &world.schedule));
+        self.sessions.history.push(Record::Fault { at: world.now, what: format!("{fault:?}") });
+        world.fault_counters.fired(class);
         match fault {
-            Fault::Kill { .. }
-            | Fault::KillAll { .. }
-            | Fault::Pause { .. }
-            | Fault::SlowCpu { .. }
-            | Fault::Stutter { .. }
-            | Fault::KillTogether { .. } => control!(self).inject_process_fault(item, &fault),
-            Fault::SlowDisk { .. }
-            | Fault::FsyncError { .. }
-            | Fault::DiskFull { .. }
-            | Fault::BitRot { .. }
-            | Fault::LogRot { .. }
-            | Fault::ReadError { .. }
-            | Fault::ApplyReadError { .. }
-            | Fault::RowRot { .. }
-            | Fault::JournalRot { .. }
-            | Fault::LoseSync { .. }
-            | Fault::Wipe { .. }
-            | Fault::Shortage { .. }
-            | Fault::Mislay { .. }
-            | Fault::LoseStates { .. } => control!(self).inject_storage_fault(&self.memory_rot, item, &fault),
-            Fault::ClockDrift { .. }
-            | Fault::ClockOffset { .. }
-            | Fault::LeaseDrift { .. }
-            | Fault::ClockStrobe { .. }
-            | Fault::ClockStep { .. } => control!(self).inject_clock_fault(item, &fault),
-            Fault::MemoryRot { .. } => MemoryRotState::begin(&mut self.world, &mut self.sessions, item),
+            Fault::Kill { member, down_ms, at_write: true } => {
+                if world.members[member].process.is_some() {
+                    world.members[member].faults.kill_at_write = Some(down_ms * MILLISECOND);
+                }
+            }
+            Fault::Kill { member, down_ms, at_write: false } => {
+                if world.members.is_busy(member) {
+                    world.fault_counters.mattered(class);
+                }
+                control!(self).kill(member, Some(down_ms * MILLISECOND));
+            }
+            Fault::KillAll { down_ms } => {
+                if !self.sessions.ops.is_empty() {
+                    self.world.fault_counters.mattered(class);
+                }
+                for member in 0..self.world.members.len() {
+                    let down =
+                        down_ms * MILLISECOND + self.world.members[member].rng.below(200 * MILLISECOND);
+                    control!(self).kill(member, Some(down));
+                }
+            }
+            Fault::Pause { member, ms } => {
+                if world.members[member].leads() {
+                    world.fault_counters.mattered(class);
+                }
+                world.members[member].paused += 1;
+                world.after(ms * MILLISECOND, Event::FaultEnd { item });
+            }
+            Fault::SlowCpu { member, turn_us, ms } => {
+                world.members[member].faults.turn_delays.push((item, turn_us * 1_000));
+                world.after(ms * MILLISECOND, Event::FaultEnd { item });
+            }
+            Fault::Stutter { member, gap_us, ms } => {
+                world.members[member].faults.stutter = Some(gap_us * 1_000);
+                world.after(ms * MILLISECOND, Event::FaultEnd { item });
+            }
+            Fault::KillTogether { side, within_ms, down_ms } => {
+                let struck: Vec<usize> =
+                    (0..world.members.len()).filter(|member| (side >> member) & 1 == 1).collect();
+                let writes = |member: &usize| {
+                    world.members[*member].process.as_ref().is_some_and(|process| !process.writes.is_empty())
+                };
+                if struck.iter().copied().filter(writes).count() > 1 {
+                    world.fault_counters.mattered(class);
+                }
+                for member in struck {
+                    let host = &mut world.members[member];
+                    let (at, incarnation) = (host.rng.below(within_ms * MILLISECOND), host.incarnation);
+                    world.after(at, Event::Die { member, incarnation, down: down_ms * MILLISECOND });
+                }
+            }
+            Fault::SlowDisk { member, sync_ms, ms } => {
+                world.members[member].faults.slow.push((item, sync_ms * MILLISECOND));
+                world.after(ms * MILLISECOND, Event::FaultEnd { item });
+            }
+            Fault::FsyncError { member, down_ms } => {
+                world.members[member].faults.fail_next_sync = Some(down_ms * MILLISECOND)
+            }
+            Fault::DiskFull { member, ms } => {
+                world.members[member].faults.full += 1;
+                world.after(ms * MILLISECOND, Event::FaultEnd { item });
+            }
+            Fault::BitRot { member, down_ms } => {
+                control!(self).kill(member, Some(down_ms * MILLISECOND));
+                control!(self).rot_log(member);
+            }
+            Fault::LogRot { member } => control!(self).rot_log(member),
+            Fault::ReadError { member, reads } => drop(world.members[member].store.fail_read(reads + 1)),
+            Fault::ApplyReadError { member } => world.members[member].faults.fail_next_apply = true,
+            Fault::RowRot { member } => {
+                let host = &mut world.members[member];
+                let row = host.store.rot_row(&mut host.store_rng);
+                world.log(|| format!("a row of member {member} rots: {row:?}"));
+            }
+            Fault::JournalRot { member, down_ms } => {
+                let host = &mut world.members[member];
+                let rot = host.store.rot_journal(&mut host.store_rng);
+                world.log(|| format!("the journal of member {member} rots: {rot:?}"));
+                if rot != JournalRot::Nothing {
+                    world.fault_counters.mattered(class);
+                }
+                control!(self).kill(member, Some(down_ms * MILLISECOND));
+            }
+            Fault::LoseSync { member, down_ms, at_release: true } => {
+                world.members[member].faults.lose_sync_at_release = Some(down_ms * MILLISECOND)
+            }
+            Fault::LoseSync { member, down_ms, at_release: false } => {
+                control!(self).lose_newest_sync(&self.memory_rot, member, down_ms * MILLISECOND)
+            }
+            Fault::Wipe { member, down_ms } => {
+                control!(self).kill(member, Some(down_ms * MILLISECOND));
+                self.world.members[member].wipe();
+                self.world.checks.on_wiped(member);
+            }
+            Fault::Shortage { member, down_ms, ms } => {
+                control!(self).kill(member, Some(down_ms * MILLISECOND));
+                self.world.members[member].faults.short += 1;
+                self.world.after((down_ms + ms) * MILLISECOND, Event::FaultEnd { item });
+            }
+            Fault::Mislay { member, directory, down_ms } => {
+                control!(self).kill(member, Some(down_ms * MILLISECOND));
+                control!(self).mislay(&self.memory_rot, member, directory);
+            }
+            Fault::LoseStates { spared, lag_ms, .. } => {
+                control!(self).begin_losing_states(item, spared, lag_ms)
+            }
+            Fault::ClockDrift { member, ppm, ms } => {
+                world.members[member].clock.set_drift(world.now, ppm);
+                world.after(ms * MILLISECOND, Event::FaultEnd { item });
+                control!(self).replan_wake(member);
+            }
+            Fault::ClockOffset { member, wall_ms } | Fault::ClockStep { member, wall_ms } => {
+                world.members[member].clock.step_wall(wall_ms);
+                world.members[member].wall_fault = Some(class);
+            }
+            Fault::LeaseDrift { ppm, ms } => {
+                for member in 0..self.world.members.len() {
+                    let ppm = if member.is_multiple_of(2) { ppm.cast_signed() } else { -ppm.cast_signed() };
+                    control!(self).set_drift(member, ppm);
+                }
+                self.world.after(ms * MILLISECOND, Event::FaultEnd { item });
+            }
+            Fault::ClockStrobe { member, wall_ms, period_ms, ms } => {
+                world.members[member].clock.strobe_wall(world.now, wall_ms, period_ms * MILLISECOND);
+                world.members[member].wall_fault = Some(class);
+                world.after(ms * MILLISECOND, Event::FaultEnd { item });
+            }
+            Fault::MemoryRot { .. } => MemoryRotState::begin(world, &mut self.sessions, item),
             Fault::Compaction { times } => {
-                self.sessions.compaction_until = self.world.now + COMPACTION_MATTERS;
+                self.sessions.compaction_until = world.now + COMPACTION_MATTERS;
                 for _ in 0..times {
-                    let client = self.world.rng.below(u64::from(crate::clients::workload::CLIENTS)) as usize;
+                    let client = world.rng.below(u64::from(crate::clients::workload::CLIENTS)) as usize;
                     self.clients[client].port.mailbox.borrow_mut().compactions += 1;
                 }
             }
-            Fault::Transfer { target, deaf_ms } => {
-                self.leader_faults.transfer(&mut self.world, item, target, deaf_ms)
-            }
-            Fault::SnapshotCut { ms } => self.snapshot_faults.arm(&mut self.world, item, class, 0, ms),
-            Fault::SnapshotFlip => self.snapshot_faults.arm(&mut self.world, item, class, 0, 0),
-            Fault::SenderKill { down_ms } => {
-                self.snapshot_faults.arm(&mut self.world, item, class, 0, down_ms)
-            }
+            Fault::Transfer { target, deaf_ms } => self.leader_faults.transfer(world, item, target, deaf_ms),
+            Fault::SnapshotCut { ms } => self.snapshot_faults.arm(world, item, class, 0, ms),
+            Fault::SnapshotFlip => self.snapshot_faults.arm(world, item, class, 0, 0),
+            Fault::SenderKill { down_ms } => self.snapshot_faults.arm(world, item, class, 0, down_ms),
             Fault::ReceiverKill { phase, down_ms } => {
-                self.snapshot_faults.arm(&mut self.world, item, class, phase, down_ms)
+                self.snapshot_faults.arm(world, item, class, phase, down_ms)
             }
-            Fault::Storm { times, most_ms } => {
-                self.leader_faults.begin_storm(&mut self.world, times, most_ms)
-            }
+            Fault::Storm { times, most_ms } => self.leader_faults.begin_storm(world, times, most_ms),
             Fault::OldCopy { member, down_ms } => {
                 self.old_copies.begin(control!(self), item, member, down_ms * MILLISECOND)
             }
             Fault::Tiny => {}
             Fault::Aim(_) => self.aims.on_step(control!(self), item, AimStep::Begin),
-            Fault::Reconfigure(change) => self.operator.order(&mut self.world, change),
+            Fault::Reconfigure(change) => self.operator.order(world, change),
             Fault::OneWay { ms, .. }
             | Fault::Symmetric { ms, .. }
             | Fault::Bridge { ms, .. }
@@ -113,66 +208,60 @@ impl Simulation {
             | Fault::Duplicate { ms, .. }
             | Fault::Reorder { ms, .. }
             | Fault::DelayTail { ms, .. } => {
-                self.world.disturb(item as u64, &fault);
-                self.world.after(ms * MILLISECOND, Event::FaultEnd { item });
+                world.disturb(item as u64, &fault);
+                world.after(ms * MILLISECOND, Event::FaultEnd { item });
             }
         }
     }
 
     pub fn on_fault_end(&mut self, item: usize) {
-        if self.world.phase != Phase::Chaos {
+        let world = &mut self.world;
+        if world.phase != Phase::Chaos {
             // [`Self::heal`] has already ended the fault.
             return;
         }
-        let fault = self.world.schedule.faults[item].fault.clone();
+        let fault = world.schedule.faults[item].fault.clone();
         match fault {
             Fault::Pause { member, .. } => control!(self).resume(member),
-            Fault::SlowDisk { member, .. } => {
-                self.world.members[member].faults.slow.retain(|slow| slow.0 != item)
-            }
-            Fault::DiskFull { member, .. } => self.world.members[member].faults.full -= 1,
-            Fault::Shortage { member, .. } => self.world.members[member].faults.short -= 1,
-            Fault::ClockDrift { member, .. } => {
-                self.world.members[member].clock.set_drift(self.world.now, 0);
-                control!(self).replan_wake(member);
-            }
+            Fault::SlowDisk { member, .. } => world.members[member].faults.slow.retain(|slow| slow.0 != item),
+            Fault::DiskFull { member, .. } => world.members[member].faults.full -= 1,
+            Fault::Shortage { member, .. } => world.members[member].faults.short -= 1,
+            Fault::ClockDrift { member, .. } => control!(self).set_drift(member, 0),
             Fault::LeaseDrift { .. } => {
                 for member in 0..self.world.members.len() {
-                    self.world.members[member].clock.set_drift(self.world.now, 0);
-                    control!(self).replan_wake(member);
+                    control!(self).set_drift(member, 0);
                 }
             }
-            Fault::Stutter { member, .. } => self.world.members[member].faults.stutter = None,
+            Fault::Stutter { member, .. } => world.members[member].faults.stutter = None,
             Fault::ClockStrobe { member, .. } => control!(self).end_strobe(member),
             Fault::SlowCpu { member, .. } => {
-                self.world.members[member].faults.turn_delays.retain(|turn_delay| turn_delay.0 != item)
+                world.members[member].faults.turn_delays.retain(|turn_delay| turn_delay.0 != item)
             }
             Fault::OldCopy { member, down_ms } => {
-                self.old_copies.start(&mut self.world, item, member, down_ms * MILLISECOND)
+                self.old_copies.start(world, item, member, down_ms * MILLISECOND)
             }
             Fault::LoseStates { spared, down_ms, .. } => {
                 control!(self).lose_states(&self.memory_rot, item, spared, down_ms * MILLISECOND)
             }
-            _ => self.world.network.remove_disturbance(item as u64),
+            _ => world.network.remove_disturbance(item as u64),
         }
     }
 
     /// Ends all faults and restarts every member that can run.
     pub fn heal(&mut self) {
-        self.world.trace.log(self.world.now, || "all faults are healed".into());
+        self.world.log(|| "all faults are healed".into());
         self.world.network.remove_disturbances();
         self.leader_faults.storm = (0, 0);
         self.aims.active = None;
         self.snapshot_faults.disarm();
         for member in 0..self.world.members.len() {
-            let now = self.world.now;
             let host = &mut self.world.members[member];
             if let Some(process) = host.process.as_mut() {
                 process.appends_left = None;
             }
             host.faults = HostFaults::default();
             host.store.fail_read(0);
-            host.clock.set_drift(now, 0);
+            host.clock.set_drift(self.world.now, 0);
             control!(self).end_strobe(member);
             let host = &mut self.world.members[member];
             if host.paused > 0 {
@@ -193,163 +282,9 @@ impl Simulation {
 }
 
 impl Control<'_> {
-    /// Kills, pauses and slows processes.
-    fn inject_process_fault(&mut self, item: usize, fault: &Fault) {
-        let class = fault.class();
-        match *fault {
-            Fault::Kill { member, down_ms, at_write: true } => {
-                if self.world.members[member].process.is_some() {
-                    self.world.members[member].faults.kill_at_write = Some(down_ms * MILLISECOND);
-                }
-            }
-            Fault::Kill { member, down_ms, at_write: false } => {
-                if self.world.members.is_busy(member) {
-                    self.world.fault_counters.mattered(class);
-                }
-                self.kill(member, Some(down_ms * MILLISECOND));
-            }
-            Fault::KillAll { down_ms } => {
-                if !self.sessions.ops.is_empty() {
-                    self.world.fault_counters.mattered(class);
-                }
-                for member in 0..self.world.members.len() {
-                    let down =
-                        down_ms * MILLISECOND + self.world.members[member].rng.below(200 * MILLISECOND);
-                    self.kill(member, Some(down));
-                }
-            }
-            Fault::Pause { member, ms } => {
-                if self.world.members[member].leads() {
-                    self.world.fault_counters.mattered(class);
-                }
-                self.world.members[member].paused += 1;
-                self.world.after(ms * MILLISECOND, Event::FaultEnd { item });
-            }
-            Fault::SlowCpu { member, turn_us, ms } => {
-                self.world.members[member].faults.turn_delays.push((item, turn_us * 1_000));
-                self.world.after(ms * MILLISECOND, Event::FaultEnd { item });
-            }
-            Fault::Stutter { member, gap_us, ms } => {
-                self.world.members[member].faults.stutter = Some(gap_us * 1_000);
-                self.world.after(ms * MILLISECOND, Event::FaultEnd { item });
-            }
-            Fault::KillTogether { side, within_ms, down_ms } => {
-                let struck: Vec<usize> =
-                    (0..self.world.members.len()).filter(|member| (side >> member) & 1 == 1).collect();
-                let writes = |member: &usize| {
-                    self.world.members[*member]
-                        .process
-                        .as_ref()
-                        .is_some_and(|process| !process.writes.is_empty())
-                };
-                if struck.iter().copied().filter(writes).count() > 1 {
-                    self.world.fault_counters.mattered(class);
-                }
-                for member in struck {
-                    let host = &mut self.world.members[member];
-                    let (at, incarnation) = (host.rng.below(within_ms * MILLISECOND), host.incarnation);
-                    self.world.after(at, Event::Die { member, incarnation, down: down_ms * MILLISECOND });
-                }
-            }
-            _ => unreachable!("{fault:?} is injected elsewhere"),
-        }
-    }
-
-    /// Faults of disks, of stored data, and of access to files.
-    fn inject_storage_fault(&mut self, memory_rot: &MemoryRotState, item: usize, fault: &Fault) {
-        let class = fault.class();
-        match *fault {
-            Fault::SlowDisk { member, sync_ms, ms } => {
-                self.world.members[member].faults.slow.push((item, sync_ms * MILLISECOND));
-                self.world.after(ms * MILLISECOND, Event::FaultEnd { item });
-            }
-            Fault::FsyncError { member, down_ms } => {
-                self.world.members[member].faults.fail_next_sync = Some(down_ms * MILLISECOND)
-            }
-            Fault::DiskFull { member, ms } => {
-                self.world.members[member].faults.full += 1;
-                self.world.after(ms * MILLISECOND, Event::FaultEnd { item });
-            }
-            Fault::BitRot { member, down_ms } => {
-                self.kill(member, Some(down_ms * MILLISECOND));
-                self.rot_log(member);
-            }
-            Fault::LogRot { member } => self.rot_log(member),
-            Fault::ReadError { member, reads } => drop(self.world.members[member].store.fail_read(reads + 1)),
-            Fault::ApplyReadError { member } => self.world.members[member].faults.fail_next_apply = true,
-            Fault::RowRot { member } => {
-                let host = &mut self.world.members[member];
-                let row = host.store.rot_row(&mut host.store_rng);
-                self.world.trace.log(self.world.now, || format!("a row of member {member} rots: {row:?}"));
-            }
-            Fault::JournalRot { member, down_ms } => {
-                let host = &mut self.world.members[member];
-                let rot = host.store.rot_journal(&mut host.store_rng);
-                self.world
-                    .trace
-                    .log(self.world.now, || format!("the journal of member {member} rots: {rot:?}"));
-                if rot != JournalRot::Nothing {
-                    self.world.fault_counters.mattered(class);
-                }
-                self.kill(member, Some(down_ms * MILLISECOND));
-            }
-            Fault::LoseSync { member, down_ms, at_release: true } => {
-                self.world.members[member].faults.lose_sync_at_release = Some(down_ms * MILLISECOND)
-            }
-            Fault::LoseSync { member, down_ms, at_release: false } => {
-                self.lose_newest_sync(memory_rot, member, down_ms * MILLISECOND)
-            }
-            Fault::Wipe { member, down_ms } => {
-                self.kill(member, Some(down_ms * MILLISECOND));
-                self.world.members[member].wipe();
-                self.world.checks.on_wiped(member);
-            }
-            Fault::Shortage { member, down_ms, ms } => {
-                self.kill(member, Some(down_ms * MILLISECOND));
-                self.world.members[member].faults.short += 1;
-                self.world.after((down_ms + ms) * MILLISECOND, Event::FaultEnd { item });
-            }
-            Fault::Mislay { member, directory, down_ms } => {
-                self.kill(member, Some(down_ms * MILLISECOND));
-                self.mislay(memory_rot, member, directory);
-            }
-            Fault::LoseStates { spared, lag_ms, .. } => self.begin_losing_states(item, spared, lag_ms),
-            _ => unreachable!("{fault:?} is injected elsewhere"),
-        }
-    }
-
-    /// Changes the rate or the time of clocks.
-    fn inject_clock_fault(&mut self, item: usize, fault: &Fault) {
-        let class = fault.class();
-        match *fault {
-            Fault::ClockDrift { member, ppm, ms } => {
-                self.world.members[member].clock.set_drift(self.world.now, ppm);
-                self.world.after(ms * MILLISECOND, Event::FaultEnd { item });
-                self.replan_wake(member);
-            }
-            Fault::ClockOffset { member, wall_ms } | Fault::ClockStep { member, wall_ms } => {
-                self.world.members[member].clock.step_wall(wall_ms);
-                self.world.members[member].wall_fault = Some(class);
-            }
-            Fault::LeaseDrift { ppm, ms } => {
-                for member in 0..self.world.members.len() {
-                    let ppm = if member.is_multiple_of(2) { ppm.cast_signed() } else { -ppm.cast_signed() };
-                    self.world.members[member].clock.set_drift(self.world.now, ppm);
-                    self.replan_wake(member);
-                }
-                self.world.after(ms * MILLISECOND, Event::FaultEnd { item });
-            }
-            Fault::ClockStrobe { member, wall_ms, period_ms, ms } => {
-                self.world.members[member].clock.strobe_wall(
-                    self.world.now,
-                    wall_ms,
-                    period_ms * MILLISECOND,
-                );
-                self.world.members[member].wall_fault = Some(class);
-                self.world.after(ms * MILLISECOND, Event::FaultEnd { item });
-            }
-            _ => unreachable!("{fault:?} is injected elsewhere"),
-        }
+    fn set_drift(&mut self, member: usize, ppm: i64) {
+        self.world.members[member].clock.set_drift(self.world.now, ppm);
+        self.replan_wake(member);
     }
 
     fn end_strobe(&mut self, member: usize) {
@@ -388,7 +323,7 @@ impl Control<'_> {
     fn rot_log(&mut self, member: usize) {
         let host = &mut self.world.members[member];
         let flipped = host.disk.rot(host.disk_rng.stream(), host.proven);
-        self.world.trace.log(self.world.now, || format!("a bit of member {member} flipped at {flipped:?}"));
+        self.world.log(|| format!("a bit of member {member} flipped at {flipped:?}"));
     }
 }
 
@@ -417,10 +352,8 @@ impl Members {
     fn links_among(&self, fault: &Fault) -> Links {
         let members = self.current();
         let cut = links_of(fault, members.len());
-        let pairs = members
-            .iter()
-            .enumerate()
-            .flat_map(|(a, from)| members.iter().enumerate().map(move |(b, to)| (a, b, *from, *to)));
+        let numbered = || members.iter().copied().enumerate();
+        let pairs = numbered().flat_map(|(a, from)| numbered().map(move |(b, to)| (a, b, from, to)));
         pairs
             .filter(|(a, b, ..)| cut & link(*a, *b) != 0)
             .fold(0, |set, (_, _, from, to)| set | link(from, to))

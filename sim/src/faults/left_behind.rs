@@ -4,7 +4,7 @@
 //! must stop.
 
 use crate::checks::invariants::Checker;
-use crate::checks::view::ClusterView;
+use crate::checks::view::{ClusterView, Published};
 use crate::engine::clock::{Nanos, SECOND};
 use crate::engine::event::Event;
 use crate::engine::world::World;
@@ -32,21 +32,15 @@ pub(crate) struct Continued {
 impl Continued {
     /// After the recovery, every revision must be newer than all that clients have seen. Otherwise, one
     /// revision would have two contents.
-    pub fn on_published(
-        &self,
-        cluster: &mut ClusterView<'_>,
-        member: usize,
-        revision: Revision,
-        applied: LogIndex,
-    ) {
+    pub fn on_published(&self, cluster: &mut ClusterView, published: Published) {
+        let Published { member, revision, applied, .. } = published;
         let Some(newest) = self.newest else { return };
         if applied >= self.ends.1 && revision <= newest && !cluster.members[member].left_behind {
-            cluster.checks.report(Checker::RevisionMonotone, || {
-                format!(
-                    "member {member} is at revision {revision} after the recovery, but clients have seen \
-                     revision {newest} of the lost cluster"
-                )
-            });
+            let text = format!(
+                "member {member} is at revision {revision} after the recovery, but clients have seen \
+                 revision {newest} of the lost cluster"
+            );
+            cluster.checks.report(Checker::RevisionMonotone, text);
         }
     }
 
@@ -55,11 +49,13 @@ impl Continued {
         let Some(copy) = &self.copy else { return };
         for member in world.members.alive().collect::<Vec<_>>() {
             match world.check_hello(member, copy) {
-                Ok(()) => world.checks.report(Checker::Membership, || {
-                    format!("member {member} accepts a process with the data from before the recovery")
-                }),
+                Ok(()) => {
+                    let text =
+                        format!("member {member} accepts a process with the data from before the recovery");
+                    world.checks.report(Checker::Membership, text);
+                }
                 Err(error) => {
-                    world.trace.log(world.now, || format!("member {member} rejects the old copy: {error}"));
+                    world.log(|| format!("member {member} rejects the old copy: {error}"));
                     world.fault_counters.mattered(FaultClass::LostQuorum);
                 }
             }

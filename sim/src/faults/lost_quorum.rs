@@ -117,10 +117,9 @@ struct Found {
 impl Simulation {
     /// Copies the data that the loss leaves. `None` if an operator could not recover the cluster.
     pub fn copy_remains(&mut self, at: Nanos) -> Option<Box<Remains>> {
-        let is_unsynced = |member| {
-            self.world.checks.log_end(member).index > LogIndex(0)
-                && !self.world.checks.has_durable_log(member)
-        };
+        let checks = &self.world.checks;
+        let is_unsynced =
+            |member| checks.log_end(member).index > LogIndex(0) && !checks.has_durable_log(member);
         if self.world.members.current().into_iter().any(is_unsynced) {
             self.world.fault_counters.reached(Situation::LossBeforeFirstWrite);
         }
@@ -161,7 +160,7 @@ impl Simulation {
         for index in (1..=end.0).map(LogIndex) {
             let Some((term, request, command)) = self.world.checks.committed_command(index) else { continue };
             let Ok((command, header)) = decode_with_header(command) else { continue };
-            if !self.auth.on_committed(&self.world.schedule, index, header.caller, &command) {
+            if !self.auth.on_commit(&self.world.schedule, index, header.caller, &command) {
                 continue;
             }
             self.leases.inherit(index, term, &command);
@@ -204,9 +203,7 @@ impl Remains {
             sim.world.members[member] = host;
             Self::stop_copy(&mut sim.world, member);
         }
-        sim.world.trace.log(self.at, || {
-            format!("the quorum is lost: only the disks of {} are left", names(spared.clone()))
-        });
+        sim.world.log(|| format!("the quorum is lost: only the disks of {} are left", names(spared.clone())));
         let release = release(&self.facts, self.schedule.members, sim.world.parameters.upgrades, &mut rng);
         (sim.world.release, sim.continued.newest) = (Some(release), Some(self.newest));
 
@@ -214,7 +211,7 @@ impl Remains {
             spared.iter().filter_map(|member| Self::survey(&mut sim.world, *member)).collect();
         let survivors: Vec<Survivor> = found.iter().map(|found| found.survivor.clone()).collect();
         let choice = choose(&survivors, &BTreeMap::new(), None);
-        sim.world.trace.log(self.at, || format!("the operator's choice among {survivors:?}: {choice:?}"));
+        sim.world.log(|| format!("the operator's choice among {survivors:?}: {choice:?}"));
         let is_accepted =
             |reason: &Objection| matches!(reason, Objection::Learner | Objection::Repairable(_));
         let position = match choice {
@@ -224,7 +221,7 @@ impl Remains {
             Err(error) => panic!("members of one cluster, each once: {error}"),
         };
         if let Err(text) = check_choice(&self.facts, &found, position) {
-            sim.world.checks.report(Checker::DurableLogSurvives, || text);
+            sim.world.checks.report(Checker::DurableLogSurvives, text);
         }
         let chosen = found.swap_remove(position);
         let survivor = index_of(chosen.survivor.member);
@@ -246,13 +243,9 @@ impl Remains {
             return Some(sim);
         };
         let members = newest_members(&log, state.configuration()).cloned().unwrap_or_default();
-        sim.world.trace.log(self.at, || {
-            format!(
-                "member {survivor} of cluster {} continues as cluster {}",
-                sim.world.cluster, log.identity.cluster
-            )
-        });
-        sim.world.cluster = log.identity.cluster;
+        let (old, new) = (sim.world.cluster, log.identity.cluster);
+        sim.world.log(|| format!("member {survivor} of cluster {old} continues as cluster {new}"));
+        sim.world.cluster = new;
         if self.facts.log_length(survivor) > end.index.0 {
             sim.world.fault_counters.reached(Situation::SurvivorLostEntries);
         }
@@ -300,12 +293,9 @@ impl Remains {
         // A power cut may leave nothing of a log whose first write is not durable yet.
         let has_log = |member: usize| world.checks.has_durable_log(member) && end(member).index > LogIndex(0);
         let is_intact = |member: &usize| world.members[*member].is_intact() && has_log(*member);
-        let (mut voters, learners): (Vec<usize>, Vec<usize>) = world
-            .members
-            .current()
-            .into_iter()
-            .filter(is_intact)
-            .partition(|member| world.members.voters().contains(member));
+        let intact = world.members.current().into_iter().filter(is_intact);
+        let (mut voters, learners): (Vec<usize>, Vec<usize>) =
+            intact.partition(|member| world.members.voters().contains(member));
         for at in 0..voters.len() {
             let other = at + rng.below((voters.len() - at) as u64) as usize;
             voters.swap(at, other);
@@ -355,9 +345,8 @@ impl Remains {
         let log = match world.read_log(member, applied.index) {
             Ok(log) => log,
             Err((_, why)) => {
-                world.checks.report(Checker::DurableLogSurvives, || {
-                    format!("the log of the intact member {member} cannot be read: {why}")
-                });
+                let text = format!("the log of the intact member {member} cannot be read: {why}");
+                world.checks.report(Checker::DurableLogSurvives, text);
                 return None;
             }
         };
@@ -368,9 +357,8 @@ impl Remains {
         let state = match world.open_machine(member, &log) {
             Ok(state) => state,
             Err(failed) => {
-                world.checks.report(Checker::Health, || {
-                    format!("the state of the intact member {member} cannot be opened: {failed}")
-                });
+                let text = format!("the state of the intact member {member} cannot be opened: {failed}");
+                world.checks.report(Checker::Health, text);
                 return None;
             }
         };
@@ -402,7 +390,7 @@ impl Remains {
                     continue;
                 }
                 Err(error) => {
-                    world.checks.report(Checker::Health, || format!("member {member}: {error}"));
+                    world.checks.report(Checker::Health, format!("member {member}: {error}"));
                     return None;
                 }
             }
@@ -415,7 +403,7 @@ impl Remains {
             if !is_interrupted {
                 return Some(found);
             }
-            world.trace.log(world.now, || format!("the recovery of member {member} is interrupted"));
+            world.log(|| format!("the recovery of member {member} is interrupted"));
             Self::stop_copy(world, member);
             found = Self::survey(world, member)?;
         }

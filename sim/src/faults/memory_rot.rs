@@ -52,8 +52,8 @@ impl MemoryRotState {
         if !host.process.as_mut().is_some_and(|process| process.state.rot(&key(item), rot)) {
             return world.after(ROT_DELAY, Event::Rot { item, tries: tries + 1 });
         }
-        world.trace.log(world.now, || format!("{rot:?} rots in the memory of member {member}"));
         host.diverged = true;
+        world.log(|| format!("{rot:?} rots in the memory of member {member}"));
         self.any = true;
         if !of_value {
             // Writes the key again: its next version inherits the error from the damaged index entry.
@@ -70,7 +70,7 @@ impl MemoryRotState {
     }
 
     pub fn on_digest_event(&mut self, world: &mut World, member: usize, event: &DigestEvent) {
-        world.trace.log(world.now, || format!("member {member}: {event}"));
+        world.log(|| format!("member {member}: {event}"));
         self.last_divergence = Some(world.now);
         match event {
             DigestEvent::Unreadable(reason) => {
@@ -78,9 +78,8 @@ impl MemoryRotState {
                 if world.fault_counters.note_failed_read(reason).is_none()
                     && !self.is_rotten_index(&world.members, member, reason)
                 {
-                    world.checks.report(Checker::Digests, || {
-                        format!("member {member} cannot read its state without a fault: {reason}")
-                    });
+                    let text = format!("member {member} cannot read its state without a fault: {reason}");
+                    world.checks.report(Checker::Digests, text);
                 }
             }
             // The members that could decide which state is right are down. The cluster waits for an operator,
@@ -92,14 +91,13 @@ impl MemoryRotState {
             }
             DigestEvent::Diverged(_) if world.members[member].unreadable => {}
             DigestEvent::Diverged(of) => {
-                world.checks.report(Checker::Digests, || {
-                    format!("member {member} has diverged without a fault: {of}")
-                });
+                let text = format!("member {member} has diverged without a fault: {of}");
+                world.checks.report(Checker::Digests, text);
             }
             DigestEvent::Undecided(of) => {
-                world.checks.report(Checker::Digests, || {
-                    format!("member {member} finds no quorum for a state, although there is one: {of}")
-                });
+                let text =
+                    format!("member {member} finds no quorum for a state, although there is one: {of}");
+                world.checks.report(Checker::Digests, text);
             }
         }
     }

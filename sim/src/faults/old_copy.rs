@@ -57,7 +57,7 @@ impl OldCopies {
     }
 
     /// Kills the member and plans starts on the copy that was made before its last start.
-    pub fn begin(&mut self, control: &mut Control<'_>, item: usize, member: usize, down: Nanos) {
+    pub fn begin(&mut self, control: &mut Control, item: usize, member: usize, down: Nanos) {
         let host = &control.world.members[member];
         let Some(begun) = host.process.as_ref().map(|process| process.connections.begun()) else { return };
         let is_informed = |other: &usize| {
@@ -97,12 +97,11 @@ impl OldCopies {
             }
             match world.check_hello(other, &peer) {
                 Ok(()) => {
-                    return world.checks.report(Checker::Membership, || {
-                        format!("member {other} accepts member {member} with an old copy of its data")
-                    });
+                    let text = format!("member {other} accepts member {member} with an old copy of its data");
+                    return world.checks.report(Checker::Membership, text);
                 }
                 Err(error) => {
-                    world.trace.log(world.now, || format!("member {other} rejects the old copy: {error}"));
+                    world.log(|| format!("member {other} rejects the old copy: {error}"));
                     world.fault_counters.mattered(FaultClass::OldCopy);
                 }
             }

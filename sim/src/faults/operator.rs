@@ -6,6 +6,7 @@
 //! until it certainly cannot be made.
 
 use crate::checks::invariants::Checker;
+use crate::clients::sessions::Sessions;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::event::Event;
 use crate::engine::network::{MEMBERS_MAX, links};
@@ -18,7 +19,7 @@ use quorate_checker::history::OpId;
 use quorate_core::command::{Member as Listed, Reply, RequestError};
 use quorate_core::consensus::{Configuration, MembershipChange};
 use quorate_core::member::{Body, MemberReply};
-use quorate_core::types::{LogIndex, MemberId, RequestId};
+use quorate_core::types::{LogIndex, MemberId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Client number of the operator. It is part of every operation id.
@@ -102,12 +103,8 @@ impl Operator {
     /// Sometimes a second operator removes another member at the same moment.
     fn concurrent_removal(world: &mut World, change: &MembershipChange) -> Option<MembershipChange> {
         let MembershipChange::Remove(removed) = change else { return None };
-        let others: Vec<usize> = world
-            .members
-            .voters()
-            .into_iter()
-            .filter(|member| world.members[*member].id != *removed)
-            .collect();
+        let mut others = world.members.voters();
+        others.retain(|member| world.members[*member].id != *removed);
         let also = others.len() > 2 && !world.members[index_of(*removed)].lost && world.rng.permille(500);
         also.then(|| MembershipChange::Remove(world.members[*world.rng.pick(&others)].id))
     }
@@ -143,7 +140,7 @@ impl Operator {
     fn request_change(&mut self, world: &mut World, member: usize, change: MembershipChange) -> OpId {
         self.ops += 1;
         let op = OPERATOR_CLIENT * 1_000_000 + self.ops;
-        world.trace.log(world.now, || format!("the operator asks member {member}, operation {op}: {change}"));
+        world.log(|| format!("the operator asks member {member}, operation {op}: {change}"));
         world.submit(member, Some(op), None, Body::Reconfigure(change));
         op
     }
@@ -159,8 +156,7 @@ impl Operator {
         let pick = |number: u64| voters[number as usize % voters.len()];
         match *order {
             Change::Grow { learner } => {
-                let Some(slot) = Self::add_hosts(world, 1).pop() else { return Vec::new() };
-                let (member, peer_urls) = slot;
+                let Some((member, peer_urls)) = Self::add_hosts(world, 1).pop() else { return Vec::new() };
                 let add = MembershipChange::Add { member, peer_urls, learner };
                 if learner { vec![add, MembershipChange::Promote(member)] } else { vec![add] }
             }
@@ -172,19 +168,14 @@ impl Operator {
             }
             Change::Move { voter } => {
                 let host = &world.members[pick(voter)];
-                vec![MembershipChange::Update {
-                    member: host.id,
-                    peer_urls: peer_urls(host.id, host.moves + 1),
-                }]
+                let peer_urls = peer_urls(host.id, host.moves + 1);
+                vec![MembershipChange::Update { member: host.id, peer_urls }]
             }
             Change::Swap { voter } => {
                 let removed: BTreeSet<MemberId> =
                     [voter, voter + 1].map(|number| world.members[pick(number)].id).into();
-                let added: BTreeMap<_, _> = if voters.len() < 3 {
-                    BTreeMap::new()
-                } else {
-                    Self::add_hosts(world, 2).into_iter().collect()
-                };
+                let count = if voters.len() < 3 { 0 } else { 2 };
+                let added: BTreeMap<_, _> = Self::add_hosts(world, count).into_iter().collect();
                 if added.is_empty() {
                     return Vec::new();
                 }
@@ -205,7 +196,7 @@ impl Operator {
                     return Vec::new();
                 }
                 let Some((anew, peer_urls)) = Self::add_hosts(world, 1).pop() else { return Vec::new() };
-                world.trace.log(world.now, || format!("the disk of member {member} is replaced"));
+                world.log(|| format!("the disk of member {member} is replaced"));
                 let add = MembershipChange::Add { member: anew, peer_urls, learner: false };
                 vec![MembershipChange::Remove(world.members[member].id), add]
             }
@@ -217,9 +208,7 @@ impl Operator {
     pub fn is_settled(&self, world: &World) -> bool {
         let agrees = |member: usize| {
             let process = world.members[member].process.as_ref();
-            process.is_some_and(|process| {
-                *process.log.consensus().configuration() == world.members.configuration
-            })
+            process.is_some_and(|run| *run.log.consensus().configuration() == world.members.configuration)
         };
         world.now >= self.certain_from
             && !world.members.configuration.is_joint()
@@ -243,13 +232,12 @@ impl Operator {
         let outcome = match answer {
             Ok(MemberReply::Applied(Reply::Members(members))) => Ok(members),
             Ok(answer) => {
-                return world.checks.report(Checker::Membership, || {
-                    format!("a membership change got the response {answer:?}")
-                });
+                let text = format!("a membership change got the response {answer:?}");
+                return world.checks.report(Checker::Membership, text);
             }
             Err(error) => Err(error),
         };
-        world.trace.log(world.now, || format!("operation {op} ends: {outcome:?}"));
+        world.log(|| format!("operation {op} ends: {outcome:?}"));
         if self.requested != Some(op) {
             self.outcomes.insert(op, outcome);
             return;
@@ -281,9 +269,7 @@ impl Operator {
     pub fn follow_members(&mut self, world: &mut World) {
         while self.known < world.checks.committed() {
             self.known = self.known.next();
-            let Some(configuration) = world.checks.configuration_at(self.known).cloned() else {
-                continue;
-            };
+            let Some(configuration) = world.checks.configuration_at(self.known).cloned() else { continue };
             let before = std::mem::replace(&mut world.members.configuration, configuration);
             Self::note_change(world, &before);
             self.check_promotions(world, &before);
@@ -317,19 +303,17 @@ impl Operator {
             let member = index_of(*learner);
             let has = world.checks.durable_committed(member);
             if has.0 * 10 < entry.previous().0 * PROMOTION_TENTHS {
-                world.checks.report(Checker::Promotion, || {
-                    format!(
-                        "entry {entry} promotes member {member}, which has only the entries through {has}"
-                    )
-                });
+                let text = format!(
+                    "entry {entry} promotes member {member}, which has only the entries through {has}"
+                );
+                world.checks.report(Checker::Promotion, text);
             }
         }
     }
 
     fn note_change(world: &mut World, before: &Configuration) {
-        let (now, removed) = (&world.members.configuration, |member: &Member| {
-            !world.members.configuration.contains(member.id)
-        });
+        let now = &world.members.configuration;
+        let removed = |member: &Member| !now.contains(member.id);
         let class = if now.is_joint() {
             FaultClass::Swap
         } else if now.members() == before.members() && now.peer_urls != before.peer_urls {
@@ -339,10 +323,9 @@ impl Operator {
         } else {
             FaultClass::Reconfigure
         };
-        let is_cut = world
-            .members
-            .alive()
-            .any(|a| world.members.alive().any(|b| a != b && world.network.cut(a, b).is_some()));
+        let members = &world.members;
+        let is_cut =
+            members.alive().any(|a| members.alive().any(|b| a != b && world.network.cut(a, b).is_some()));
         if class != FaultClass::Reconfigure || is_cut {
             world.fault_counters.mattered(class);
         }
@@ -350,14 +333,10 @@ impl Operator {
 
     /// Compares the responses to membership changes with the log: a successful change is in the log once,
     /// with the members that the response listed, and a rejected one is not in the log.
-    pub fn check_membership_changes(
-        &self,
-        world: &World,
-        proposed: &BTreeMap<RequestId, OpId>,
-    ) -> Result<(), String> {
+    pub fn check_membership_changes(&self, world: &World, sessions: &Sessions) -> Result<(), String> {
         let mut logged = BTreeSet::new();
         for (index, (request, configuration)) in world.checks.configurations() {
-            let Some(op) = request.as_ref().and_then(|request| proposed.get(request)) else {
+            let Some(op) = request.as_ref().and_then(|request| sessions.proposed.get(request)) else {
                 continue;
             };
             if !logged.insert(*op) {
@@ -375,11 +354,8 @@ impl Operator {
                     let listed: BTreeMap<_, _> = listed.iter().map(of).collect();
                     let staying = configuration.without_outgoing();
                     let is_learner = |id: &MemberId| staying.learners.contains(id);
-                    let expected = staying
-                        .peer_urls
-                        .iter()
-                        .map(|(id, urls)| (*id, (urls.clone(), is_learner(id))))
-                        .collect();
+                    let urls = staying.peer_urls.iter();
+                    let expected = urls.map(|(id, urls)| (*id, (urls.clone(), is_learner(id)))).collect();
                     if listed != expected {
                         return Err(format!("change {op} returned {listed:?}, but the log has {expected:?}"));
                     }

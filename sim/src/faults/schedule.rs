@@ -12,6 +12,7 @@
 
 use crate::clients::script::ScriptStep;
 use crate::engine::clock::{MILLISECOND, Nanos};
+use crate::engine::listed::listed;
 use crate::engine::network::MEMBERS_MAX;
 use crate::engine::randomness::Redraw;
 use serde::{Deserialize, Serialize};
@@ -288,147 +289,85 @@ pub enum Change {
     },
 }
 
-/// Classes in which faults are counted.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-#[repr(u8)]
-pub enum FaultClass {
-    Kill,
-    /// A kill that left a torn or reordered tail in the log.
-    Torn,
-    /// A kill during a write to the log.
-    SplitWrite,
-    KillAll,
-    Storm,
-    /// A leader killed by a storm while a disk is slow.
-    SlowStorm,
-    Pause,
-    OneWay,
-    Symmetric,
-    Bridge,
-    Star,
-    Chain,
-    Loss,
-    Duplicate,
-    Reorder,
-    DelayTail,
-    SlowDisk,
-    FsyncError,
-    DiskFull,
-    BitRot,
-    LogRot,
-    ReadError,
-    RowRot,
-    MemoryRot,
-    JournalRot,
-    LoseSync,
-    ClockDrift,
-    ClockOffset,
-    ClockStep,
-    Compaction,
-    Transfer,
-    Tiny,
-    /// The quota of the state store is small in this run.
-    Quota,
-    /// A member was so far behind that it needed a snapshot.
-    Snapshot,
-    SnapshotCut,
-    SnapshotFlip,
-    SenderKill,
-    ReceiverKill,
-    LeaseDrift,
-    ClockStrobe,
-    SlowCpu,
-    Stutter,
-    RivalChanges,
-    TwoVotes,
-    LateAcks,
-    LateForwards,
-    OldReplies,
-    DeposedRead,
-    KillTogether,
-    Wipe,
-    Shortage,
-    Mislay,
-    OldCopy,
-    LoseStates,
-    /// A member missed the last writes and restarted after clients had stopped.
-    LateReturn,
-    /// A member with a slow link caught up while clients continued to write.
-    SlowReturn,
-    /// Members were added, promoted or removed.
-    Reconfigure,
-    Move,
-    Swap,
-    Replace,
-    /// A majority of the voters lost its disks for good, and the best survivor continued alone.
-    LostQuorum,
+listed! {
+    /// Classes in which faults are counted.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+    #[repr(u8)]
+    pub enum FaultClass {
+        Kill,
+        /// A kill that left a torn or reordered tail in the log.
+        Torn,
+        /// A kill during a write to the log.
+        SplitWrite,
+        KillAll,
+        Storm,
+        /// A leader killed by a storm while a disk is slow.
+        SlowStorm,
+        Pause,
+        OneWay,
+        Symmetric,
+        Bridge,
+        Star,
+        Chain,
+        Loss,
+        Duplicate,
+        Reorder,
+        DelayTail,
+        SlowDisk,
+        FsyncError,
+        DiskFull,
+        BitRot,
+        LogRot,
+        ReadError,
+        RowRot,
+        MemoryRot,
+        JournalRot,
+        LoseSync,
+        ClockDrift,
+        ClockOffset,
+        ClockStep,
+        Compaction,
+        Transfer,
+        Tiny,
+        /// The quota of the state store is small in this run.
+        Quota,
+        /// A member was so far behind that it needed a snapshot.
+        Snapshot,
+        SnapshotCut,
+        SnapshotFlip,
+        SenderKill,
+        ReceiverKill,
+        LeaseDrift,
+        ClockStrobe,
+        SlowCpu,
+        Stutter,
+        RivalChanges,
+        TwoVotes,
+        LateAcks,
+        LateForwards,
+        OldReplies,
+        DeposedRead,
+        KillTogether,
+        Wipe,
+        Shortage,
+        Mislay,
+        OldCopy,
+        LoseStates,
+        /// A member missed the last writes and restarted after clients had stopped.
+        LateReturn,
+        /// A member with a slow link caught up while clients continued to write.
+        SlowReturn,
+        /// Members were added, promoted or removed.
+        Reconfigure,
+        Move,
+        Swap,
+        Replace,
+        /// A majority of the voters lost its disks for good, and the best survivor continued alone.
+        LostQuorum,
+    }
 }
 
 impl FaultClass {
-    pub const ALL: &[Self] = &[
-        Self::Kill,
-        Self::Torn,
-        Self::SplitWrite,
-        Self::KillAll,
-        Self::Storm,
-        Self::SlowStorm,
-        Self::Pause,
-        Self::OneWay,
-        Self::Symmetric,
-        Self::Bridge,
-        Self::Star,
-        Self::Chain,
-        Self::Loss,
-        Self::Duplicate,
-        Self::Reorder,
-        Self::DelayTail,
-        Self::SlowDisk,
-        Self::FsyncError,
-        Self::DiskFull,
-        Self::BitRot,
-        Self::LogRot,
-        Self::ReadError,
-        Self::RowRot,
-        Self::MemoryRot,
-        Self::JournalRot,
-        Self::LoseSync,
-        Self::ClockDrift,
-        Self::ClockOffset,
-        Self::ClockStep,
-        Self::Compaction,
-        Self::Transfer,
-        Self::Tiny,
-        Self::Quota,
-        Self::Snapshot,
-        Self::SnapshotCut,
-        Self::SnapshotFlip,
-        Self::SenderKill,
-        Self::ReceiverKill,
-        Self::LeaseDrift,
-        Self::ClockStrobe,
-        Self::SlowCpu,
-        Self::Stutter,
-        Self::RivalChanges,
-        Self::TwoVotes,
-        Self::LateAcks,
-        Self::LateForwards,
-        Self::OldReplies,
-        Self::DeposedRead,
-        Self::KillTogether,
-        Self::Wipe,
-        Self::Shortage,
-        Self::Mislay,
-        Self::OldCopy,
-        Self::LoseStates,
-        Self::LateReturn,
-        Self::SlowReturn,
-        Self::Reconfigure,
-        Self::Move,
-        Self::Swap,
-        Self::Replace,
-        Self::LostQuorum,
-    ];
-
     #[must_use]
     pub const fn is_cut(self) -> bool {
         matches!(

@@ -120,7 +120,7 @@ impl SnapshotFaults {
         member: usize,
         event: &SnapshotEvent,
     ) {
-        world.trace.log(world.now, || format!("member {member}: {event}"));
+        world.log(|| format!("member {member}: {event}"));
         match event {
             SnapshotEvent::Sending { .. } => {
                 world.fault_counters.fired(FaultClass::Snapshot);
@@ -141,16 +141,14 @@ impl SnapshotFaults {
             }
             SnapshotEvent::ReceivedBad { what, .. } => {
                 if !self.flipped {
-                    world.checks.report(Checker::Health, || {
-                        format!("member {member} received a damaged snapshot without a fault: {what}")
-                    });
+                    let text = format!("member {member} received a damaged snapshot without a fault: {what}");
+                    world.checks.report(Checker::Health, text);
                 }
                 world.fault_counters.mattered(FaultClass::SnapshotFlip);
             }
             SnapshotEvent::NotStored { reason } => {
-                world
-                    .checks
-                    .report(Checker::Health, || format!("member {member} cannot store a snapshot: {reason}"));
+                let text = format!("member {member} cannot store a snapshot: {reason}");
+                world.checks.report(Checker::Health, text);
             }
             SnapshotEvent::SentChunk { .. }
             | SnapshotEvent::SendingEnded { .. }

@@ -68,9 +68,8 @@ impl Simulation {
                     break;
                 }
                 Err(bad) => {
-                    return self.world.checks.report(Checker::Health, || {
-                        format!("member {member} requests an impossible disk operation: {bad}")
-                    });
+                    let text = format!("member {member} requests an impossible disk operation: {bad}");
+                    return self.world.checks.report(Checker::Health, text);
                 }
             }
         }
@@ -114,9 +113,8 @@ impl Simulation {
             }
             (Ok(()), _) => {}
             (Err(bad), _) => {
-                return self.world.checks.report(Checker::Health, || {
-                    format!("member {member} requests an impossible disk operation: {bad}")
-                });
+                let text = format!("member {member} requests an impossible disk operation: {bad}");
+                return self.world.checks.report(Checker::Health, text);
             }
         }
         if write.ops.is_empty() {

@@ -65,16 +65,16 @@ impl World {
             return false;
         }
         if self.members[from].left_behind != self.members[to].left_behind {
-            self.checks.report(Checker::Membership, || {
-                format!("members {from} and {to} are connected, but one of them belongs to the lost cluster")
-            });
+            let text =
+                format!("members {from} and {to} are connected, but one of them belongs to the lost cluster");
+            self.checks.report(Checker::Membership, text);
         }
         let now = self.members[to].clock.now(self.now).monotonic;
-        let accepting = self.members.connections_mut(to);
+        let accepting = &mut self.members.process_mut(to).connections;
         accepting.admission.opened(&ours, Channel::Control, now);
         accepting.addresses.connected(ours.member, &own_urls);
         accepting.accepted.insert(ours.member, ours);
-        self.members.connections_mut(from).open.insert(theirs.member, theirs);
+        self.members.process_mut(from).connections.open.insert(theirs.member, theirs);
         true
     }
 
@@ -130,12 +130,10 @@ impl World {
                 self.send_to_log_half(member, LogInput::Banned(rejection.to_string()))
             }
             rejection if rejection.is_final() => {
-                self.checks.report(Checker::Membership, || {
-                    format!(
-                        "member {member} has all its data, but other members reject it permanently: \
-                         {rejection}"
-                    )
-                });
+                let text = format!(
+                    "member {member} has all its data, but other members reject it permanently: {rejection}"
+                );
+                self.checks.report(Checker::Membership, text);
             }
             _ => {}
         }
@@ -145,7 +143,7 @@ impl World {
     pub fn on_message_from(&mut self, member: usize, from: usize) {
         if let Some(peer) = self.members.connections(from).map(|connections| connections.identity.clone()) {
             let now = self.members[member].clock.now(self.now).monotonic;
-            self.members.connections_mut(member).admission.heard(&peer, now);
+            self.members.process_mut(member).connections.admission.heard(&peer, now);
         }
     }
 
@@ -161,11 +159,8 @@ impl World {
             // Others reject a member that has a name but starts without data.
             return self.after(REMOVAL_CHECK_PAUSE, Event::Publish { member, incarnation });
         }
-        let command = Command::Publish(MemberAttributes {
-            member: id,
-            name: format!("m{id}"),
-            client_urls: Vec::new(),
-        });
+        let attributes = MemberAttributes { member: id, name: format!("m{id}"), client_urls: Vec::new() };
+        let command = Command::Publish(attributes);
         self.send_internal_request(member, Body::Propose(prepare(Caller::Anonymous, &command)));
         self.after(NAME_PAUSE, Event::Publish { member, incarnation });
     }

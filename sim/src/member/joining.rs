@@ -69,9 +69,8 @@ impl World {
             _ => None,
         };
         if let JoinError::Wiped(_) = error {
-            return self.checks.report(Checker::Membership, || {
-                format!("member {member} never had data, but cannot join: {error}")
-            });
+            let text = format!("member {member} never had data, but cannot join: {error}");
+            return self.checks.report(Checker::Membership, text);
         }
         // Events for the ended process are ignored.
         host.incarnation += 1;
@@ -116,10 +115,7 @@ impl Simulation {
             return self.on_place_answer(member, of, Err("it does not answer".into()));
         }
         let roster = self.world.logged_roster(of);
-        let has_leader = self.world.members[of]
-            .process
-            .as_ref()
-            .is_some_and(|process| process.log.status().leader.is_some());
+        let has_leader = self.world.members.process(of).log.status().leader.is_some();
         if roster.needs_no_quorum(has_leader) {
             return self.on_place_answer(member, of, Ok(self.world.members.describe(of, &roster)));
         }
@@ -159,7 +155,7 @@ impl Simulation {
         let host = &mut self.world.members[member];
         host.joining = None;
         if place.identity != (Identity { cluster: self.world.cluster, member: host.id }) {
-            let text = || format!("member {member} joins as {:?}", place.identity);
+            let text = format!("member {member} joins as {:?}", place.identity);
             return self.world.checks.report(Checker::Membership, text);
         }
         self.start(member, Some(place));

@@ -79,10 +79,6 @@ impl Members {
         self[member].process.as_ref().map(|process| &process.connections)
     }
 
-    pub fn connections_mut(&mut self, member: usize) -> &mut Connections {
-        &mut self.process_mut(member).connections
-    }
-
     pub fn knows_address(&self, member: usize, other: usize) -> bool {
         let other = &self[other];
         let there = peer_urls(other.id, other.moves);

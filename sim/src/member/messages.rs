@@ -48,68 +48,61 @@ impl World {
 
 impl Simulation {
     pub fn send(&mut self, member: usize, mut envelope: Envelope) {
-        let reported = self.world.members.process(member).reported;
-        self.world.checks.on_sent(member, reported, &envelope);
+        let world = &mut self.world;
+        let reported = world.members.process(member).reported;
+        world.checks.on_sent(member, reported, &envelope);
         if envelope.message == Message::Raft(RaftMessage::TimeoutNow) {
-            EffortChecks::check_successor(&mut self.world.view(), member, envelope.to);
+            EffortChecks::check_successor(&mut world.view(), member, envelope.to);
         }
         let to = index_of(envelope.to);
-        if to >= self.world.members.len() {
+        if to >= world.members.len() {
             return;
         }
         // Messages on a cut link are counted as lost by [`crate::engine::network::Network::send`].
-        if self.world.network.cut(member, to).is_none() && !self.world.connects(member, to) {
-            return self
-                .world
+        if world.network.cut(member, to).is_none() && !world.connects(member, to) {
+            return world
                 .trace
-                .record(|recording| recording.add_lost_message(self.world.now, &envelope, "no connection"));
+                .record(|recording| recording.add_lost_message(world.now, &envelope, "no connection"));
         }
         if let Message::Raft(RaftMessage::Append { entries, .. }) = &envelope.message
-            && self.world.parameters.tiny
-            && entries.len() >= self.world.parameters.limits.append_entries
+            && world.parameters.tiny
+            && entries.len() >= world.parameters.limits.append_entries
         {
-            self.world.fault_counters.mattered(FaultClass::Tiny);
+            world.fault_counters.mattered(FaultClass::Tiny);
         }
         if let Message::Raft(RaftMessage::Append { entries, .. }) = &envelope.message
             && !entries.is_empty()
             && let Some(left) =
-                self.world.members[member].process.as_mut().and_then(|process| process.appends_left.as_mut())
+                world.members[member].process.as_mut().and_then(|process| process.appends_left.as_mut())
         {
             if *left == 0 {
-                self.world
-                    .trace
-                    .record(|recording| recording.add_lost_message(self.world.now, &envelope, "lost"));
+                world.trace.record(|recording| recording.add_lost_message(world.now, &envelope, "lost"));
                 return;
             }
             *left -= 1;
         }
-        if self.aims.on_message(&mut self.world, member, to, &envelope) {
-            return self
-                .world
-                .trace
-                .log(self.world.now, || format!("{member} -> {to}: held back: {envelope}"));
+        if self.aims.on_message(world, member, to, &envelope) {
+            return world.log(|| format!("{member} -> {to}: held back: {envelope}"));
         }
-        self.snapshot_faults.on_message(&mut self.world, member, to, &mut envelope);
-        let leaves = self.world.now + self.measurement.network_delay();
+        self.snapshot_faults.on_message(world, member, to, &mut envelope);
+        let leaves = world.now + self.measurement.network_delay();
         let transmission =
-            self.world.network.send(leaves, member, to, envelope.bytes(), envelope.message.is_bulk());
+            world.network.send(leaves, member, to, envelope.bytes(), envelope.message.is_bulk());
         let significant = is_significant(&envelope.message);
         if let Some(class) = transmission.cause.filter(|_| {
-            significant && transmission.arrivals[0].is_none() && self.world.members[to].process.is_some()
+            significant && transmission.arrivals[0].is_none() && world.members[to].process.is_some()
         }) {
-            self.world.fault_counters.mattered(class);
+            world.fault_counters.mattered(class);
         }
         let late = transmission.cause == Some(FaultClass::DelayTail)
-            && transmission.arrivals[0]
-                .is_some_and(|at| at - self.world.now > self.world.parameters.heartbeat);
-        self.world.trace.record(|recording| recording.add_message(self.world.now, &envelope, &transmission));
+            && transmission.arrivals[0].is_some_and(|at| at - world.now > world.parameters.heartbeat);
+        world.trace.record(|recording| recording.add_message(world.now, &envelope, &transmission));
         let number = transmission.number;
         if let Some(at) = transmission.arrivals[1] {
-            self.world
-                .at(at, Event::Arrive { to, envelope: envelope.clone(), number, copy: true, late: false });
+            world.at(at, Event::Arrive { to, envelope: envelope.clone(), number, copy: true, late: false });
         }
         if let Some(at) = transmission.arrivals[0] {
-            self.world.at(at, Event::Arrive { to, envelope, number, copy: false, late });
+            world.at(at, Event::Arrive { to, envelope, number, copy: false, late });
         }
     }
 }

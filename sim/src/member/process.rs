@@ -3,6 +3,7 @@
 use crate::checks::effort::EffortChecks;
 use crate::checks::invariants::Checker;
 use crate::checks::liveness::LivenessChecks;
+use crate::checks::view::Published;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::event::Event;
 use crate::engine::simulation::Simulation;
@@ -270,12 +271,12 @@ impl Simulation {
                 return;
             }
             if let Some(time) = time {
-                self.cluster_time.on_committed(&mut self.world.view(), self.leases.promoted, term, time);
+                self.cluster_time.check(&mut self.world.view(), self.leases.promoted, term, time);
             }
-            if !self.auth.on_committed(&self.world.schedule, self.followed, caller, &command) {
+            if !self.auth.on_commit(&self.world.schedule, self.followed, caller, &command) {
                 continue;
             }
-            self.leases.on_committed(&mut self.world.view(), self.followed, term, &command);
+            self.leases.on_commit(&mut self.world.view(), self.followed, term, &command);
             if let Command::Compact(compact) = command
                 && !self.sessions.proposed.contains_key(&request)
             {
@@ -325,13 +326,10 @@ impl Simulation {
                 let delay = self.world.members[member].store_rng.long_tail(100_000, 10 * MILLISECOND);
                 self.world.after(delay, Event::ReadChunk { member, incarnation, read: Box::new(read) });
             }
-            StateEffect::Snapshot(event) => self.snapshot_faults.on_event(
-                &mut self.world,
-                &self.liveness,
-                &mut self.memory_rot,
-                member,
-                &event,
-            ),
+            StateEffect::Snapshot(event) => {
+                let Self { snapshot_faults, world, liveness, memory_rot, .. } = self;
+                snapshot_faults.on_event(world, liveness, memory_rot, member, &event);
+            }
             StateEffect::Digest(event) => self.memory_rot.on_digest_event(&mut self.world, member, &event),
             StateEffect::Fatal(reason) => {
                 self.world.members[member].store.is_suspect = true;
@@ -355,9 +353,9 @@ impl Simulation {
             // The peer was started for a membership change that was truncated, so it is not a member.
             MemberEvent::InvalidMessage { peer, .. } if !self.world.members.is_member(index_of(peer)) => {}
             MemberEvent::InvalidMessage { peer, reason } => {
-                self.world.checks.report(Checker::Health, || {
-                    format!("member {member} rejects a message of n{peer}, which is correct: {reason}")
-                });
+                let text =
+                    format!("member {member} rejects a message of n{peer}, which is correct: {reason}");
+                self.world.checks.report(Checker::Health, text);
             }
             MemberEvent::LogDamaged(segment) => {
                 self.repairs.on_log_damaged(&mut self.world.view(), member, segment)
@@ -397,7 +395,7 @@ impl Simulation {
             None if self.world.parameters.upgrades && !self.world.members.is_member(member) => {
                 control!(self).on_removed(member)
             }
-            None => self.world.checks.report(Checker::Health, || format!("member {member} stops: {reason}")),
+            None => self.world.checks.report(Checker::Health, format!("member {member} stops: {reason}")),
         }
     }
 
@@ -422,9 +420,10 @@ impl Simulation {
         self.world.trace.hash.mix(digest as u64);
         self.world.checks.on_published(member, revision, applied, view.configuration());
         self.retention.on_published(revision, self.world.now);
-        self.continued.on_published(&mut self.world.view(), member, revision, applied.index);
+        let published = Published { member, revision, applied: applied.index, digest };
+        self.continued.on_published(&mut self.world.view(), published);
         if self.memory_rot.is_comparable(&self.world.members, member) {
-            self.digests.on_published(&mut self.world.view(), member, applied.index, digest);
+            self.digests.on_published(&mut self.world.view(), published);
         }
         self.world.members.process_mut(member).view = Arc::clone(&view);
         self.frontend().step_hub(member, HubInput::<MemoryStore>::Published(view));

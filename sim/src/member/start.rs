@@ -134,9 +134,7 @@ impl Simulation {
             start::decide(log.as_ref().map_or_else(|(found, _)| *found, LogFound::of), found, others);
         if !matches!(decision, Start::GoOn | Start::BeginAsNew) {
             let log = log.as_ref().map(LogFound::of);
-            self.world.trace.log(self.world.now, || {
-                format!("member {member} finds state {found:?}, log {log:?}: {decision:?}")
-            });
+            self.world.log(|| format!("member {member} finds state {found:?}, log {log:?}: {decision:?}"));
         }
         if let Start::Reject(refused) = decision {
             return self.world.on_start_refused(member, refused, &log.err().map(|(_, why)| why), &state);
@@ -179,9 +177,7 @@ impl Simulation {
         configuration: Configuration,
     ) {
         if let Some(tail) = &recovered.torn_tail {
-            self.world.trace.log(self.world.now, || {
-                format!("member {member} truncates a torn tail of its log: {tail:?}")
-            });
+            self.world.log(|| format!("member {member} truncates a torn tail of its log: {tail:?}"));
             self.world.fault_counters.mattered(FaultClass::Torn);
         }
         let needs_copy = OldCopies::needs_copy(&self.world.schedule, member);
@@ -232,18 +228,14 @@ impl Simulation {
 
 impl World {
     pub fn open_machine(&self, member: usize, log: &Recovered) -> Result<Machine<MemoryStore>, ReadFailed> {
-        let host = &self.members[member];
+        let (host, limits) = (&self.members[member], &self.parameters.machine);
         Machine::open(
             MachineSettings {
                 member: log.identity.member,
                 incarnation: log.incarnation,
                 limits: MachineLimits {
                     feature_level: self.feature_level(member),
-                    checked_bytes: if host.store.is_suspect {
-                        u64::MAX
-                    } else {
-                        self.parameters.machine.checked_bytes
-                    },
+                    checked_bytes: if host.store.is_suspect { u64::MAX } else { limits.checked_bytes },
                     ..self.parameters.machine
                 },
             },
@@ -292,13 +284,12 @@ impl World {
                 true
             }
             found => {
-                self.checks.report(Checker::StateBehindLog, || {
-                    format!(
-                        "the log of member {member} continues from state {}, but the member has {:?}",
-                        recovered.state,
-                        found.map(|found| found.0)
-                    )
-                });
+                let text = format!(
+                    "the log of member {member} continues from state {}, but the member has {:?}",
+                    recovered.state,
+                    found.map(|found| found.0)
+                );
+                self.checks.report(Checker::StateBehindLog, text);
                 false
             }
         }
@@ -365,9 +356,8 @@ impl World {
             return true;
         }
         let checker = if found == StateFound::Damaged { Checker::Health } else { Checker::StateBehindLog };
-        self.checks.report(checker, || {
-            format!("member {member} discards its state without a fault: {found:?}, {state:?}")
-        });
+        let text = format!("member {member} discards its state without a fault: {found:?}, {state:?}");
+        self.checks.report(checker, text);
         false
     }
 
@@ -384,21 +374,15 @@ impl World {
             .log(self.now, || format!("member {member} does not start: {refused:?}, {log:?}, {state:?}"));
         let host = &mut self.members[member];
         let mislaid = std::mem::take(&mut host.mislaid);
-        let was_mislaid = mislaid.log.is_some() || mislaid.state.is_some();
+        let (was_mislaid, failed) = (mislaid.is_any(), state.as_ref().err());
         match refused {
             StartError::LogUnreadable | StartError::StateUnreadable => {
                 host.mislaid = mislaid;
                 if host.faults.short > 0 {
                     self.fault_counters.mattered(FaultClass::Shortage);
-                } else if state
-                    .as_ref()
-                    .err()
-                    .and_then(|failed| self.fault_counters.note_failed_read(failed.reason()))
-                    .is_none()
-                {
-                    return self.checks.report(Checker::Health, || {
-                        format!("member {member} cannot read its state without a fault: {state:?}")
-                    });
+                } else if failed.and_then(|of| self.fault_counters.note_failed_read(of.reason())).is_none() {
+                    let text = format!("member {member} cannot read its state without a fault: {state:?}");
+                    return self.checks.report(Checker::Health, text);
                 }
             }
             StartError::StateLost => {
@@ -415,9 +399,8 @@ impl World {
                 self.fault_counters.mattered(FaultClass::Mislay);
             }
             StartError::LogTooShort => {
-                return self.checks.report(Checker::StateBehindLog, || {
-                    format!("member {member} has applied {state:?}, beyond the end of its log")
-                });
+                let text = format!("member {member} has applied {state:?}, beyond the end of its log");
+                return self.checks.report(Checker::StateBehindLog, text);
             }
             StartError::LogDamaged | StartError::LogMissing | StartError::LogUnfinished
                 if host.disk.has_rot() =>
@@ -427,7 +410,7 @@ impl World {
             }
             StartError::LogDamaged | StartError::LogMissing | StartError::LogUnfinished => {
                 let text =
-                    || format!("member {member} rejects its log, although it has no flipped bit: {log:?}");
+                    format!("member {member} rejects its log, although it has no flipped bit: {log:?}");
                 return self.checks.report(Checker::DurableLogSurvives, text);
             }
         }

@@ -21,7 +21,7 @@ impl Simulation {
                         "member {member} stores its state at {applied} before write {after} is durable; \
                          durable is {reported}"
                     );
-                    self.world.checks.report(Checker::CommittedIsDurable, || text);
+                    self.world.checks.report(Checker::CommittedIsDurable, text);
                 }
                 self.world.checks.on_persist(member, applied);
                 StoreTask::Persist(number, batch)

@@ -29,7 +29,7 @@ fn recording_does_not_change_a_run() {
 
 #[test]
 fn every_check_has_its_promise_in_words() {
-    let silent = Checker::ALL.into_iter().filter(|checker| promises::of(*checker) == promises::GENERAL);
+    let silent = Checker::ALL.iter().copied().filter(|checker| promises::of(*checker) == promises::GENERAL);
     assert_eq!(silent.collect::<Vec<_>>(), [], "add rows to PROMISES in sim/src/story/promises.rs");
 }
 
