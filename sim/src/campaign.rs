@@ -21,7 +21,7 @@ use crate::explore;
 use crate::faults::nemesis;
 use crate::faults::schedule::Schedule;
 use crate::recording::words;
-use crate::story::Story;
+use crate::report::Report;
 use anstream::{eprintln, print, println};
 use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -161,24 +161,24 @@ fn run_one(schedule: &Schedule, arguments: &Arguments) -> Result<u8, String> {
     Ok(if outcomes.undecided.is_some() { UNDECIDED } else { CLEAN })
 }
 
-/// Prints and writes as much of a run's story as the arguments request, and at least a violation.
+/// Prints and writes as much of a run's report as the arguments request, and at least a violation.
 fn tell(schedule: &Schedule, outcomes: &Outcomes, arguments: &Arguments) -> Result<(), String> {
     let has_failed = outcomes.violation.is_some();
     if !has_failed && !arguments.explain && arguments.report.is_none() && arguments.trace == 0 {
         return Ok(());
     }
     let options = check_options(arguments);
-    let mut story = Story::of(schedule, options, outcomes, command(arguments, schedule));
+    let mut report = Report::of(schedule, options, outcomes, command(arguments, schedule));
     if let Some(runs) = arguments.inevitable {
-        story.measure_odds(schedule, options, runs, arguments.jobs);
+        report.measure_odds(schedule, options, runs, arguments.jobs);
     }
-    story.last_notes(arguments.trace).iter().for_each(|note| println!("{note}"));
-    if arguments.explain || story.odds.is_some() {
-        print!("{}", story.explanation());
+    report.last_notes(arguments.trace).iter().for_each(|note| println!("{note}"));
+    if arguments.explain || report.odds.is_some() {
+        print!("{}", report.explanation());
     } else if has_failed {
-        print!("{}", story.summary());
+        print!("{}", report.summary());
     }
-    arguments.report.iter().try_for_each(|file| write(file, &story.page()))
+    arguments.report.iter().try_for_each(|file| write(file, &report.page()))
 }
 
 fn is_deterministic(schedule: &Schedule, options: CheckOptions, outcomes: &Outcomes) -> bool {

@@ -1,7 +1,6 @@
 //! Faults: the schedule that lists them, the nemesis that draws the schedule from a seed, and the code that
 //! injects the faults.
 
-pub mod aims;
 pub mod control;
 pub mod inject;
 pub mod leaders;
@@ -12,5 +11,6 @@ pub mod memory_rot;
 pub mod nemesis;
 pub mod old_copy;
 pub mod operator;
+pub mod scenarios;
 pub mod schedule;
 pub mod snapshots;

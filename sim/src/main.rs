@@ -9,7 +9,7 @@
 //! - `campaign`: the command line, many seeds in parallel, mutants, shrinking, and exports
 //! - `explore`: every state of three consensus actors within a small scope
 //! - `recording`: the events of a run in words, on request
-//! - `story`: the explanation of a run from its recording, as text and as a page
+//! - `report`: the explanation of a run from its recording, as text and as a page
 
 // `clippy.toml` has rules for hosts, so it applies only to `member`, and not to tests.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
@@ -32,7 +32,7 @@ mod member;
 #[cfg(madsim)]
 mod recording;
 #[cfg(madsim)]
-mod story;
+mod report;
 #[cfg(all(test, madsim))]
 mod tests;
 

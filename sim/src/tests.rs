@@ -364,7 +364,7 @@ fn rare_situations_are_reached_and_raise_no_false_alarm() {
 }
 
 #[test]
-fn every_aim_creates_its_situation() {
+fn every_scenario_creates_its_situation() {
     use FaultClass::{DeposedRead, LateAcks, LateForwards, OldReplies, RivalChanges, Stutter, TwoVotes};
     check_matter(
         neighbours("aims"),

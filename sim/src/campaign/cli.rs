@@ -8,7 +8,7 @@ use std::{ops::Range, path::PathBuf, time::Duration};
 /// Simulate clusters with faults on virtual time, and check every guarantee
 ///
 /// Runs Raft, the state machine and the watch hub with simulated clocks, disks and network. A failing seed
-/// prints the broken promise, the facts that contradict it, and the command that reproduces it.
+/// prints the broken property, the facts that contradict it, and the command that reproduces it.
 ///
 /// Exit code: 0 no violation, 1 violation, 2 wrong usage, 3 no violation, but a history could not be decided
 /// (only with --search), a shard is missing (only with --merge), or a scope is too large (only with
@@ -66,13 +66,13 @@ pub struct Arguments {
     /// Print the last LINES events of a single run
     #[arg(long, value_name = "LINES", default_value_t = 0)]
     pub trace: usize,
-    /// Print the story of a single run, or of the first failing seed: the violation and its causes
+    /// Print the report of a single run, or of the first failing seed: the violation and its causes
     #[arg(long, conflicts_with_all = ["mutants", "merge"])]
     pub explain: bool,
-    /// Write the story of --explain to a self-contained HTML page with a timeline
+    /// Write the report of --explain to a self-contained HTML page with a timeline
     #[arg(long, value_name = "FILE", conflicts_with_all = ["mutants", "merge"])]
     pub report: Option<PathBuf>,
-    /// Add to the story when the violation became inevitable: repeat the run RUNS times with new random
+    /// Add to the report when the violation became inevitable: repeat the run RUNS times with new random
     /// numbers from each of 20 times on
     #[arg(long, value_name = "RUNS", num_args = 0..=1, default_missing_value = "50")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..), conflicts_with_all = ["mutants", "merge"])]

@@ -100,11 +100,10 @@ impl LockChecks {
     /// A member has published a new state. After all faults are healed, the first client in its queue must be
     /// notified.
     pub fn on_published(&mut self, cluster: &mut ClusterView, sessions: &Sessions, member: usize) {
-        let Some(process) =
-            cluster.members[member].process.as_ref().filter(|process| process.view.revision() > self.seen)
-        else {
+        let process = cluster.members.process(member);
+        if process.view.revision() <= self.seen {
             return;
-        };
+        }
         self.seen = process.view.revision();
         let reply = process.view.read_txn(&leader_query(NAME)).ok();
         let first = reply.and_then(|reply| lock_queue::leader(&reply)).map(|leader| leader.kv.key());

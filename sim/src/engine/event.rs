@@ -12,7 +12,7 @@ use quorate_testkit::MemoryStore;
 
 /// A step of a script that happens at a planned time.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum AimStep {
+pub(crate) enum Step {
     Begin,
     /// The leader and its companions are cut off from the other members.
     Isolate,
@@ -72,7 +72,7 @@ pub(crate) enum Event {
     Rot { item: usize, tries: u64 },
     Fault { item: usize },
     FaultEnd { item: usize },
-    Aim { item: usize, step: AimStep },
+    Scenario { item: usize, step: Step },
     Phase(Phase),
 }
 
@@ -133,7 +133,7 @@ impl Event {
             Self::Phase(phase) => 24 ^ (*phase as u64) << 8,
             Self::StateEffects { .. } => 25,
             Self::LogEffects { .. } => 46,
-            Self::Aim { item, .. } => 47 ^ (*item as u64) << 8,
+            Self::Scenario { item, .. } => 47 ^ (*item as u64) << 8,
             Self::Relief => 27,
             Self::Disarm => 28,
             Self::V2Request { op } => 30 ^ op << 8,

@@ -27,7 +27,7 @@ pub enum Purpose {
     OldCopy = 15,
     LostQuorum = 16,
     LostStates = 17,
-    Aim = 18,
+    Scenario = 18,
 }
 
 /// A moment lasts 2 to this power of nanoseconds, about a millisecond.

@@ -25,7 +25,6 @@ use crate::engine::event::{Event, Phase};
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::trace::{Hash128, SharedTraceLog};
 use crate::engine::world::World;
-use crate::faults::aims::Aims;
 use crate::faults::control::control;
 use crate::faults::leaders::LeaderFaults;
 use crate::faults::left_behind::Continued;
@@ -33,6 +32,7 @@ use crate::faults::lost_quorum::Remains;
 use crate::faults::memory_rot::MemoryRotState;
 use crate::faults::old_copy::OldCopies;
 use crate::faults::operator::{OPERATOR_CUT, Operator};
+use crate::faults::scenarios::Scenarios;
 use crate::faults::schedule::{FaultClass, Schedule};
 use crate::faults::snapshots::SnapshotFaults;
 use crate::member::host::FaultCounters;
@@ -63,7 +63,7 @@ pub(crate) struct Simulation {
     pub measurement: Measurement,
     pub repairs: RepairChecks,
     pub retention: RetentionChecks,
-    pub aims: Aims,
+    pub scenarios: Scenarios,
     pub continued: Continued,
     pub leader_faults: LeaderFaults,
     pub memory_rot: MemoryRotState,
@@ -165,7 +165,7 @@ impl Simulation {
             measurement: Measurement::default(),
             repairs: RepairChecks::default(),
             retention: RetentionChecks::new(&world.schedule),
-            aims: Aims::default(),
+            scenarios: Scenarios::default(),
             continued: Continued::default(),
             leader_faults: LeaderFaults::default(),
             memory_rot: MemoryRotState::default(),
@@ -355,7 +355,7 @@ impl Simulation {
             Event::Rot { item, tries } => self.memory_rot.on_rot(world, &mut self.sessions, item, tries),
             Event::Fault { item } => self.on_fault(item),
             Event::FaultEnd { item } => self.on_fault_end(item),
-            Event::Aim { item, step } => self.aims.on_step(control!(self), item, step),
+            Event::Scenario { item, step } => self.scenarios.on_step(control!(self), item, step),
             Event::Phase(phase) => self.on_phase(phase),
         }
     }

@@ -1,7 +1,7 @@
 //! Injects the faults of a schedule, and ends them.
 
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
-use crate::engine::event::{AimStep, Event, Phase};
+use crate::engine::event::{Event, Phase, Step};
 use crate::engine::network::{Disturbance, Links, MEMBERS_MAX, link, links};
 use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
@@ -197,7 +197,7 @@ impl Simulation {
                 self.old_copies.begin(control!(self), item, member, down_ms * MILLISECOND)
             }
             Fault::Tiny => {}
-            Fault::Aim(_) => self.aims.on_step(control!(self), item, AimStep::Begin),
+            Fault::Aim(_) => self.scenarios.on_step(control!(self), item, Step::Begin),
             Fault::Reconfigure(change) => self.operator.order(world, change),
             Fault::OneWay { ms, .. }
             | Fault::Symmetric { ms, .. }
@@ -252,7 +252,7 @@ impl Simulation {
         self.world.log(|| "all faults are healed".into());
         self.world.network.remove_disturbances();
         self.leader_faults.storm = (0, 0);
-        self.aims.active = None;
+        self.scenarios.active = None;
         self.snapshot_faults.disarm();
         for member in 0..self.world.members.len() {
             let host = &mut self.world.members[member];

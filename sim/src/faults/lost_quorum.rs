@@ -6,7 +6,7 @@
 //! world begins with the copies. So the loss does not disturb the first world, and both worlds have all
 //! checks.
 //!
-//! The second world checks these promises, too:
+//! The second world checks these properties, too:
 //!
 //! - The new cluster has every committed entry that any survivor had. Its log continues that of the best
 //!   survivor.
@@ -29,7 +29,7 @@ use crate::engine::simulation::Simulation;
 use crate::engine::trace::SharedTraceLog;
 use crate::engine::world::World;
 use crate::faults::operator;
-use crate::faults::schedule::{Aim, Change, Fault, FaultClass, Schedule, ScheduledFault};
+use crate::faults::schedule::{Change, Fault, FaultClass, Scenario, Schedule, ScheduledFault};
 use crate::member::connections::Connections;
 use crate::member::host::Member;
 use crate::member::members::{index_of, peer_urls};
@@ -78,7 +78,7 @@ pub(crate) fn draw(seed: u64, faults: &[ScheduledFault]) -> Option<u64> {
     }
     let cuts: Vec<u64> =
         faults.iter().filter(|item| item.fault.class().is_cut()).map(|item| item.at_ms).collect();
-    let own_removal = Fault::Aim(Aim::RivalChanges { removes_itself: true });
+    let own_removal = Fault::Aim(Scenario::RivalChanges { removes_itself: true });
     Some(if rng.permille(FOUNDERS_PERMILLE) {
         rng.below(300)
     } else if let Some(item) = faults.iter().find(|item| item.fault == own_removal) {

@@ -4,7 +4,7 @@
 use crate::engine::randomness::{Purpose, Rng};
 use crate::faults::schedule::{Fault, Schedule, ScheduledFault, SlowReturn};
 use crate::faults::snapshots::RECEIVER_PHASES;
-use crate::faults::{aims, lost_quorum, lost_states, old_copy, operator};
+use crate::faults::{lost_quorum, lost_states, old_copy, operator, scenarios};
 use crate::member::start;
 
 const CHAOS_BEGIN_MS: u64 = 2_000;
@@ -89,7 +89,7 @@ pub fn schedule(seed: u64) -> Schedule {
     } else if rng.permille(ROTTING_PERMILLE) {
         keep_rotting(&mut rng, &condemned, &mut faults);
     }
-    aims::draw(seed, members, &mut faults);
+    scenarios::draw(seed, members, &mut faults);
     start::draw(seed, members, &condemned, &mut faults);
     old_copy::draw(seed, members, &mut faults);
     let lost_quorum_ms = lost_quorum::draw(seed, &faults);

@@ -172,8 +172,7 @@ impl Operator {
                 vec![MembershipChange::Update { member: host.id, peer_urls }]
             }
             Change::Swap { voter } => {
-                let removed: BTreeSet<MemberId> =
-                    [voter, voter + 1].map(|number| world.members[pick(number)].id).into();
+                let removed = BTreeSet::from([voter, voter + 1].map(|number| world.members[pick(number)].id));
                 let count = if voters.len() < 3 { 0 } else { 2 };
                 let added: BTreeMap<_, _> = Self::add_hosts(world, count).into_iter().collect();
                 if added.is_empty() {

@@ -213,8 +213,8 @@ pub enum Fault {
         gap_us: u64,
         ms: u64,
     },
-    /// A scripted situation, from the next moment at which there is a leader.
-    Aim(Aim),
+    /// A scenario, from the next moment at which there is a leader. Saved schedules use this name.
+    Aim(Scenario),
     /// The members in `side` (one bit each) die one after another within `within_ms`.
     KillTogether {
         side: u64,
@@ -504,7 +504,7 @@ impl Fault {
             Self::ClockStrobe { .. } => FaultClass::ClockStrobe,
             Self::SlowCpu { .. } => FaultClass::SlowCpu,
             Self::Stutter { .. } => FaultClass::Stutter,
-            Self::Aim(aim) => aim.class(),
+            Self::Aim(scenario) => scenario.class(),
             Self::KillTogether { .. } => FaultClass::KillTogether,
             Self::Wipe { .. } => FaultClass::Wipe,
             Self::Shortage { .. } => FaultClass::Shortage,
@@ -644,7 +644,7 @@ pub struct Schedule {
     /// The mutant that this schedule finds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mutant: Option<String>,
-    /// Set only while [`crate::story::odds`] repeats a run.
+    /// Set only while [`crate::report::odds`] repeats a run.
     #[serde(skip)]
     pub redraw: Option<Redraw>,
     /// The run ends at this time. Set only while a failing run is repeated many times.
@@ -762,7 +762,7 @@ impl Schedule {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Aim {
+pub enum Scenario {
     /// Two leaders in a row are each cut off and asked to remove a member. With four voters, the quorums of
     /// the two results do not overlap. `removes_itself`: the first leader is asked to remove itself.
     RivalChanges { removes_itself: bool },
@@ -781,7 +781,7 @@ pub enum Aim {
     DeposedRead,
 }
 
-impl Aim {
+impl Scenario {
     pub const fn class(self) -> FaultClass {
         match self {
             Self::RivalChanges { .. } => FaultClass::RivalChanges,

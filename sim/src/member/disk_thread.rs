@@ -90,7 +90,7 @@ impl Simulation {
             self.world.fault_counters.mattered(FaultClass::Kill);
             self.world.after(at, Event::Die { member, incarnation, down });
         }
-        time += self.aims.on_sync(&mut self.world, member);
+        time += self.scenarios.on_sync(&mut self.world, member);
         self.world.after(time, Event::DiskDone { member, incarnation });
     }
 

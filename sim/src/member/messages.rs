@@ -81,7 +81,7 @@ impl Simulation {
             }
             *left -= 1;
         }
-        if self.aims.on_message(world, member, to, &envelope) {
+        if self.scenarios.on_message(world, member, to, &envelope) {
             return world.log(|| format!("{member} -> {to}: held back: {envelope}"));
         }
         self.snapshot_faults.on_message(world, member, to, &mut envelope);

@@ -403,7 +403,7 @@ impl Simulation {
         if role == Role::Leader {
             self.leases.on_promoted(term, self.world.now);
             self.measurement.on_elected(&mut self.world);
-            self.aims.on_elected(&mut self.world, &mut self.operator, member);
+            self.scenarios.on_elected(&mut self.world, &mut self.operator, member);
             self.leader_faults.on_elected(&mut self.world, member);
             if let Some(class) = self.world.members[member].wall_fault {
                 self.world.fault_counters.mattered(class);

@@ -1,13 +1,13 @@
-//! A story as text for a terminal.
+//! A report as text for a terminal.
 
 use super::odds::Odds;
-use super::{LETTERS_MAX, Story};
+use super::{LETTERS_MAX, Report};
 use crate::recording::{Note, Sample, words};
 
 /// The width of a bar for 100 %.
 const BAR: usize = 25;
 
-impl Story {
+impl Report {
     /// The verdict and the facts.
     #[must_use]
     pub fn summary(&self) -> String {
@@ -39,7 +39,7 @@ impl Story {
             "{}\n{}\n{}{}{}",
             self.title.to_uppercase(),
             self.setting,
-            section("The promise", &indent(&self.promise)),
+            section("The promise", &indent(&self.property)),
             section(&self.heading_of_verdict(), &indent(&self.verdict)),
             section("The facts", &facts)
         )

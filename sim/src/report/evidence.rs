@@ -1,6 +1,6 @@
-//! The thread of a story: the notes that name the subjects of a verdict, and the facts among them.
+//! The evidence of a report: the notes that name the subjects of a verdict, and the facts among them.
 
-use super::promises::Focus;
+use super::properties::Focus;
 use super::subjects::{self, Subject};
 use crate::engine::clock::SECOND;
 use crate::recording::{Kind, Lane, Note, Recording, Topic, words};
@@ -13,7 +13,7 @@ const NOTES_MAX: usize = 14;
 /// The number of notes for a subject of minor interest, such as a key.
 const FEW: usize = 3;
 
-pub(super) struct Thread<'a> {
+pub(super) struct Evidence<'a> {
     /// The notes up to the violation.
     pub(super) notes: &'a [Note],
     pub(super) focus: Focus,
@@ -23,7 +23,7 @@ pub(super) struct Thread<'a> {
     pub(super) facts: BTreeSet<usize>,
 }
 
-impl<'a> Thread<'a> {
+impl<'a> Evidence<'a> {
     /// `texts` name the members involved.
     pub(super) fn new(notes: &'a [Note], focus: Focus, texts: [&str; 2]) -> Self {
         let members = texts.into_iter().flat_map(words::members).collect();
@@ -220,7 +220,7 @@ impl<'a> Thread<'a> {
         Some(place + self.notes[place..].iter().position(is_outcome)?)
     }
 
-    /// Adds the last steps of the clients that have queued with the keys of the thread.
+    /// Adds the last steps of the clients that have queued with the keys of the evidence.
     fn follow_lock_keys(&mut self) {
         let named = self.places.iter().flat_map(|place| subjects::named(&self.notes[*place].text));
         let keys: Vec<Subject> = named

@@ -1,4 +1,4 @@
-//! Tests of stories. They hold for any schedule, so a new fault does not change them.
+//! Tests of reports. They hold for any schedule, so a new fault does not change them.
 
 use super::*;
 use crate::engine::clock::SECOND;
@@ -11,9 +11,9 @@ fn quiet() -> Schedule {
     Schedule { seed: 1, members: 3, chaos_end_ms: 5_000, ..Schedule::default() }
 }
 
-fn story_of(schedule: &Schedule) -> Story {
+fn report_of(schedule: &Schedule) -> Report {
     let options = CheckOptions::default();
-    Story::of(schedule, options, &run(schedule, options, None), "the command".into())
+    Report::of(schedule, options, &run(schedule, options, None), "the command".into())
 }
 
 #[test]
@@ -28,9 +28,10 @@ fn recording_does_not_change_a_run() {
 }
 
 #[test]
-fn every_check_has_its_promise_in_words() {
-    let silent = Checker::ALL.iter().copied().filter(|checker| promises::of(*checker) == promises::GENERAL);
-    assert_eq!(silent.collect::<Vec<_>>(), [], "add rows to PROMISES in sim/src/story/promises.rs");
+fn every_check_has_its_property_in_words() {
+    let silent =
+        Checker::ALL.iter().copied().filter(|checker| properties::of(*checker) == properties::GENERAL);
+    assert_eq!(silent.collect::<Vec<_>>(), [], "add rows to PROPERTIES in sim/src/report/properties.rs");
 }
 
 #[test]
@@ -55,14 +56,14 @@ fn the_facts_are_both_entries_and_their_leaders() {
 
 #[test]
 fn a_page_stands_alone_and_ends_with_the_command() {
-    let mut story = story_of(&quiet());
-    assert!(story.explanation().starts_with("NO PROMISE WAS BROKEN\n"));
-    assert!(story.explanation().ends_with("To reproduce: the command\n"));
-    assert!(!story.recording.notes.iter().any(|note| note.kind == Kind::Anomaly));
+    let mut report = report_of(&quiet());
+    assert!(report.explanation().starts_with("NO PROMISE WAS BROKEN\n"));
+    assert!(report.explanation().ends_with("To reproduce: the command\n"));
+    assert!(!report.recording.notes.iter().any(|note| note.kind == Kind::Anomaly));
 
-    story.verdict = "</script><img src=x>".into();
-    story.recording.add(0, Lane::Cluster, Kind::Milestone, story.verdict.clone());
-    let page = story.page();
+    report.verdict = "</script><img src=x>".into();
+    report.recording.add(0, Lane::Cluster, Kind::Milestone, report.verdict.clone());
+    let page = report.page();
     assert_eq!((page.matches("<script").count(), page.matches("</script").count()), (3, 3));
     assert!(!page.contains("<img") && !page.contains("<link") && !page.contains("<script src"));
     assert_eq!(page.matches("the command").count(), 1);

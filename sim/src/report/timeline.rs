@@ -1,6 +1,6 @@
 //! The data of a page's timeline, as `page.js` reads it.
 
-use super::{LETTERS_MAX, Story};
+use super::{LETTERS_MAX, Report};
 use crate::engine::clock::Nanos;
 use crate::recording::{Kind, Lane, Note, Sample, Topic, words};
 use quorate_core::consensus::Role;
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The page has only this many messages and routine steps of members: those just before the violation.
 const ROUTINE_MAX: usize = 12_000;
 
-impl Story {
+impl Report {
     /// The data of the timeline, and the states of the members.
     pub(super) fn timeline(&self) -> Value {
         let (notes, end) = (&self.recording.notes, self.recording.now);

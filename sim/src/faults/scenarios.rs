@@ -1,43 +1,46 @@
-//! Aimed situations. Random faults rarely create them, because several things must happen in the right order
-//! within milliseconds. An aim waits for a leader and then follows a script that reacts to elections,
-//! messages and syncs. Only one aim is active at a time; all other faults continue.
+//! Scenarios. Random faults rarely create them, because several things must happen in the right order
+//! within milliseconds. A scenario waits for a leader and then follows a script that reacts to elections,
+//! messages and syncs. Only one scenario is active at a time; all other faults continue.
 
 use crate::engine::clock::{MILLISECOND, Nanos};
-use crate::engine::event::{AimStep, Event, Phase};
+use crate::engine::event::{Event, Phase, Step};
 use crate::engine::network::links;
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::world::World;
 use crate::faults::control::Control;
 use crate::faults::operator::Operator;
-use crate::faults::schedule::{Aim, Change, Fault, FaultClass, ScheduledFault};
+use crate::faults::schedule::Scenario::{
+    DeposedRead, LateAcks, LateForwards, OldReplies, RivalChanges, TwoVotes,
+};
+use crate::faults::schedule::{Change, Fault, FaultClass, Scenario, ScheduledFault};
 use crate::member::members::index_of;
 use crate::recording::words::names;
 use quorate_core::consensus::{Envelope, ForwardMessage, LeaseMessage, Message, RaftMessage, ReadMessage};
 use quorate_core::member::Body;
 use quorate_core::types::{ReadId, WriteNumber};
 
-/// How many of a thousand runs have aims.
-const AIMING_PERMILLE: u64 = 600;
-const AIMS_MS: (u64, u64) = (3_000, 38_000);
-/// An aim ends after this many election timeouts.
-const AIM_TIMEOUTS: Nanos = 8;
-/// Pause before an aim looks again for its starting position.
+/// How many of a thousand runs have scenarios.
+const SCENARIO_PERMILLE: u64 = 600;
+const SCENARIOS_MS: (u64, u64) = (3_000, 38_000);
+/// A scenario ends after this many election timeouts.
+const SCENARIO_TIMEOUTS: Nanos = 8;
+/// Pause before a scenario looks again for its starting position.
 const RETRY_PAUSE: Nanos = 300 * MILLISECOND;
 /// Longer than a round trip with a sync in a healthy cluster.
 const MOMENT: Nanos = 20 * MILLISECOND;
-/// The maximum number of messages that an aim keeps.
+/// The maximum number of messages that a scenario keeps.
 const KEPT_MAX: usize = 256;
 
 #[derive(Debug, Default)]
-pub(crate) struct Aims {
-    pub(crate) active: Option<Aiming>,
+pub(crate) struct Scenarios {
+    pub(crate) active: Option<Active>,
 }
 
-/// The active aim.
+/// The active scenario.
 #[derive(Debug)]
-pub(crate) struct Aiming {
+pub(crate) struct Active {
     item: usize,
-    aim: Aim,
+    scenario: Scenario,
     /// The leader at the beginning, and the other running voters in random order.
     leader: usize,
     followers: Vec<usize>,
@@ -49,17 +52,17 @@ pub(crate) struct Aiming {
     kept: Vec<Envelope>,
 }
 
-impl Aiming {
+impl Active {
     /// The followers that are a minority together with the leader.
     fn companions(&self) -> &[usize] {
         &self.followers[..self.followers.len() / 2 - 1]
     }
 }
 
-/// Adds aims to some runs, with a random stream of their own.
+/// Adds scenarios to some runs, with a random stream of their own.
 pub(crate) fn draw(seed: u64, members: usize, faults: &mut Vec<ScheduledFault>) {
-    let mut rng = Rng::new(seed, Purpose::Aim, 0);
-    if !rng.permille(AIMING_PERMILLE) {
+    let mut rng = Rng::new(seed, Purpose::Scenario, 0);
+    if !rng.permille(SCENARIO_PERMILLE) {
         return;
     }
     let reconfigures = faults.iter().any(|item| matches!(item.fault, Fault::Reconfigure(_)));
@@ -67,68 +70,68 @@ pub(crate) fn draw(seed: u64, members: usize, faults: &mut Vec<ScheduledFault>) 
     if reconfigures {
         let to_four = if members < 4 { Change::Grow { learner: false } } else { Change::Shrink { voter: 0 } };
         add(1_500, Fault::Reconfigure(to_four));
-        add(rng.between(3_000, 6_000), Fault::Aim(Aim::RivalChanges { removes_itself: rng.permille(400) }));
+        let at_ms = rng.between(3_000, 6_000);
+        add(at_ms, Fault::Aim(RivalChanges { removes_itself: rng.permille(400) }));
     }
     for _ in 0..rng.between(1, 4) {
-        let at_ms = rng.between(AIMS_MS.0, AIMS_MS.1);
-        let aim =
-            *rng.pick(&[Aim::TwoVotes, Aim::LateAcks, Aim::LateForwards, Aim::OldReplies, Aim::DeposedRead]);
-        if aim == Aim::DeposedRead && reconfigures {
+        let at_ms = rng.between(SCENARIOS_MS.0, SCENARIOS_MS.1);
+        let scenario = *rng.pick(&[TwoVotes, LateAcks, LateForwards, OldReplies, DeposedRead]);
+        if scenario == DeposedRead && reconfigures {
             add(at_ms - rng.below(20), Fault::Reconfigure(Change::Swap { voter: rng.below(60) }));
         }
-        add(at_ms, Fault::Aim(aim));
+        add(at_ms, Fault::Aim(scenario));
     }
     faults.sort_by_key(|item| item.at_ms);
 }
 
-impl Aims {
-    pub fn on_step(&mut self, control: &mut Control, item: usize, step: AimStep) {
-        let Some(aiming) = self.active.as_ref().filter(|aiming| aiming.item == item) else {
-            let is_due = matches!(step, AimStep::Begin) && control.world.phase == Phase::Chaos;
+impl Scenarios {
+    pub fn on_step(&mut self, control: &mut Control, item: usize, step: Step) {
+        let Some(active) = self.active.as_ref().filter(|active| active.item == item) else {
+            let is_due = matches!(step, Step::Begin) && control.world.phase == Phase::Chaos;
             if is_due && !self.begin(control, item) {
-                control.world.after(RETRY_PAUSE, Event::Aim { item, step });
+                control.world.after(RETRY_PAUSE, Event::Scenario { item, step });
             }
             return;
         };
         let (leader, follower, companions) =
-            (aiming.leader, aiming.followers[0], aiming.companions().to_vec());
+            (active.leader, active.followers[0], active.companions().to_vec());
         match step {
-            AimStep::Begin => unreachable!("an aim begins once"),
-            AimStep::Isolate => {
+            Step::Begin => unreachable!("a scenario begins once"),
+            Step::Isolate => {
                 Self::isolate(control.world, item, &[&[leader][..], &companions].concat());
                 control.sessions.probe(control.world, leader);
             }
-            AimStep::Reconnect => Self::isolate(control.world, item, &companions),
-            AimStep::Transfer => {
+            Step::Reconnect => Self::isolate(control.world, item, &companions),
+            Step::Transfer => {
                 if let Some(current) = control.world.members.leader() {
                     let body = Body::Transfer(control.world.members[leader].id);
                     control.world.send_internal_request(current, body);
                 }
             }
-            AimStep::Depose => {
+            Step::Depose => {
                 control.world.close_connections(leader);
                 Self::isolate(control.world, item, &[leader]);
             }
-            AimStep::Read => {
-                if aiming.is_replaced && control.world.members[leader].leads() {
+            Step::Read => {
+                if active.is_replaced && control.world.members[leader].leads() {
                     control.world.fault_counters.mattered(FaultClass::DeposedRead);
                 }
                 control.sessions.read_as_world(control.world, leader);
             }
-            AimStep::KillFollower => drop(control.kill(follower, Some(MOMENT))),
-            AimStep::End => self.end(control.world),
+            Step::KillFollower => drop(control.kill(follower, Some(MOMENT))),
+            Step::End => self.end(control.world),
         }
     }
 
     /// Returns false if the cluster is not in the starting position.
     fn begin(&mut self, control: &mut Control, item: usize) -> bool {
         let world = &mut *control.world;
-        let Fault::Aim(aim) = world.schedule.faults[item].fault else { unreachable!("only for aims") };
+        let Fault::Aim(scenario) = world.schedule.faults[item].fault else { unreachable!("no scenario") };
         let Some(leader) = world.members.leader().filter(|_| self.active.is_none()) else { return false };
         let follows = |voter: &usize| *voter != leader && world.members[*voter].process.is_some();
         let mut followers: Vec<usize> = world.members.voters().into_iter().filter(follows).collect();
-        let may_begin = match aim {
-            Aim::RivalChanges { .. } => followers.len() >= 3 && control.operator.may_remove_voter(world),
+        let may_begin = match scenario {
+            RivalChanges { .. } => followers.len() >= 3 && control.operator.may_remove_voter(world),
             _ => followers.len() >= 2,
         };
         if !may_begin {
@@ -137,72 +140,73 @@ impl Aims {
         let first = world.rng.below(followers.len() as u64) as usize;
         followers.rotate_left(first);
         world.log(|| {
-            format!("{aim:?} begins at leader {leader}, followers {}", names(followers.iter().copied()))
+            format!("{scenario:?} begins at leader {leader}, followers {}", names(followers.iter().copied()))
         });
         let timeout = world.parameters.election;
-        let mut steps = vec![(AIM_TIMEOUTS * timeout, AimStep::End)];
-        match aim {
-            Aim::RivalChanges { removes_itself } => {
+        let mut steps = vec![(SCENARIO_TIMEOUTS * timeout, Step::End)];
+        match scenario {
+            RivalChanges { removes_itself } => {
                 Self::isolate(control.world, item, &[leader]);
                 let removed = if removes_itself { leader } else { followers[0] };
                 control.operator.request_removal(control.world, leader, removed);
             }
             // Leaves a bare majority, so that every candidate needs the vote of the first follower.
-            Aim::TwoVotes => {
+            TwoVotes => {
                 for member in
                     followers.iter().skip(control.world.members.voters().len() / 2 + 1).chain([&leader])
                 {
-                    control.kill(*member, Some(AIM_TIMEOUTS / 2 * timeout));
+                    control.kill(*member, Some(SCENARIO_TIMEOUTS / 2 * timeout));
                 }
             }
-            Aim::LateAcks => steps.push((5 * MOMENT, AimStep::Isolate)),
-            Aim::LateForwards => {}
-            Aim::OldReplies => {
-                steps.extend([0, AIM_TIMEOUTS / 2].map(|at| (at * timeout, AimStep::KillFollower)))
+            LateAcks => steps.push((5 * MOMENT, Step::Isolate)),
+            LateForwards => {}
+            OldReplies => {
+                steps.extend([0, SCENARIO_TIMEOUTS / 2].map(|at| (at * timeout, Step::KillFollower)))
             }
             // The leader steps down after one election timeout without responses.
-            Aim::DeposedRead => {
+            DeposedRead => {
                 control.sessions.read_as_world(control.world, leader);
                 let late = timeout * 2 / 3;
-                steps = vec![(MOMENT, AimStep::Depose), (late, AimStep::Read), (late + MOMENT, AimStep::End)];
+                steps = vec![(MOMENT, Step::Depose), (late, Step::Read), (late + MOMENT, Step::End)];
             }
         }
         for (delay, step) in steps {
-            control.world.after(delay, Event::Aim { item, step });
+            control.world.after(delay, Event::Scenario { item, step });
         }
         let kept = Vec::new();
-        self.active = Some(Aiming { item, aim, leader, followers, is_replaced: false, stalled: None, kept });
+        self.active =
+            Some(Active { item, scenario, leader, followers, is_replaced: false, stalled: None, kept });
         true
     }
 
-    /// Heals the cut of the aim, and delivers the messages that it has kept.
+    /// Heals the cut of the scenario, and delivers the messages that it has kept.
     fn end(&mut self, world: &mut World) {
-        let Aiming { item, aim, kept, .. } = self.active.take().expect("an aim is active");
+        let Active { item, scenario, kept, .. } = self.active.take().expect("a scenario is active");
         world.network.remove_disturbance(item as u64);
-        if aim == Aim::LateForwards && !kept.is_empty() {
+        if scenario == LateForwards && !kept.is_empty() {
             world.fault_counters.mattered(FaultClass::LateForwards);
         }
         Self::deliver_late(world, kept);
     }
 
     pub fn on_elected(&mut self, world: &mut World, operator: &mut Operator, member: usize) {
-        let Some(aiming) = &mut self.active else { return };
-        let (item, leader, timeout) = (aiming.item, aiming.leader, world.parameters.election);
-        let is_second = member != leader && !std::mem::replace(&mut aiming.is_replaced, true);
-        match aiming.aim {
+        let Some(active) = &mut self.active else { return };
+        let (item, leader, timeout) = (active.item, active.leader, world.parameters.election);
+        let is_second = member != leader && !std::mem::replace(&mut active.is_replaced, true);
+        match active.scenario {
             // The companion is the member that the first leader removes, or any other if that one leads.
-            Aim::RivalChanges { .. } if is_second => {
+            RivalChanges { .. } if is_second => {
                 let companion =
-                    *aiming.followers.iter().find(|other| **other != member).expect("three followers");
+                    *active.followers.iter().find(|other| **other != member).expect("three followers");
                 Self::isolate(world, item, &[member, companion]);
                 operator.request_removal(world, member, leader);
                 world.fault_counters.mattered(FaultClass::RivalChanges);
             }
-            Aim::LateAcks if is_second => {
-                world.after(timeout / 2, Event::Aim { item, step: AimStep::Reconnect });
-                world.after(timeout, Event::Aim { item, step: AimStep::Transfer });
+            LateAcks if is_second => {
+                world.after(timeout / 2, Event::Scenario { item, step: Step::Reconnect });
+                world.after(timeout, Event::Scenario { item, step: Step::Transfer });
             }
-            Aim::LateAcks if member == leader && !aiming.kept.is_empty() => {
+            LateAcks if member == leader && !active.kept.is_empty() => {
                 world.fault_counters.mattered(FaultClass::LateAcks);
                 self.end(world);
             }
@@ -210,32 +214,28 @@ impl Aims {
         }
     }
 
-    /// Keeps a message that the aim needs. Returns true if the message must not be sent now.
+    /// Keeps a message that the scenario needs. Returns true if the message must not be sent now.
     pub fn on_message(&mut self, world: &mut World, from: usize, to: usize, envelope: &Envelope) -> bool {
-        let Some(aiming) = self.active.as_mut().filter(|_| world.network.cut(from, to).is_none()) else {
+        let Some(active) = self.active.as_mut().filter(|_| world.network.cut(from, to).is_none()) else {
             return false;
         };
-        let is_kept = match (aiming.aim, &envelope.message) {
-            (Aim::LateAcks, Message::Raft(RaftMessage::Appended { .. })) | (Aim::DeposedRead, _) => {
-                to == aiming.leader
-            }
-            (Aim::LateForwards, Message::Forward(ForwardMessage::Request(_) | ForwardMessage::Change(_))) => {
-                true
-            }
-            (Aim::OldReplies, message) => to == aiming.followers[0] && !answered(message).is_empty(),
+        let is_kept = match (active.scenario, &envelope.message) {
+            (LateAcks, Message::Raft(RaftMessage::Appended { .. })) | (DeposedRead, _) => to == active.leader,
+            (LateForwards, Message::Forward(ForwardMessage::Request(_) | ForwardMessage::Change(_))) => true,
+            (OldReplies, message) => to == active.followers[0] && !answered(message).is_empty(),
             _ => false,
         };
-        if is_kept && aiming.kept.len() < KEPT_MAX {
-            aiming.kept.push(envelope.clone());
+        if is_kept && active.kept.len() < KEPT_MAX {
+            active.kept.push(envelope.clone());
         }
-        let is_held = is_kept && aiming.aim == Aim::DeposedRead;
-        if aiming.aim == Aim::OldReplies {
+        let is_held = is_kept && active.scenario == DeposedRead;
+        if active.scenario == OldReplies {
             let reuses = |old: &ReadId| {
                 let is_like = |new: &ReadId| (new.member, new.sequence) == (old.member, old.sequence);
                 asked(&envelope.message).iter().any(|new| is_like(new) && new != old)
             };
             let old: Vec<Envelope> =
-                aiming.kept.extract_if(.., |reply| answered(&reply.message).iter().any(reuses)).collect();
+                active.kept.extract_if(.., |reply| answered(&reply.message).iter().any(reuses)).collect();
             if !old.is_empty() {
                 world.fault_counters.mattered(FaultClass::OldReplies);
             }
@@ -248,11 +248,11 @@ impl Aims {
     pub fn on_sync(&mut self, world: &mut World, member: usize) -> Nanos {
         let host = &world.members[member];
         let write = host.process.as_ref().and_then(|process| process.writes.front()).expect("it writes");
-        let is_voter = |aiming: &&mut Aiming| aiming.aim == Aim::TwoVotes && aiming.followers[0] == member;
-        let Some(aiming) = self.active.as_mut().filter(is_voter).filter(|_| write.carries.hard_state) else {
+        let is_voter = |active: &&mut Active| active.scenario == TwoVotes && active.followers[0] == member;
+        let Some(active) = self.active.as_mut().filter(is_voter).filter(|_| write.carries.hard_state) else {
             return 0;
         };
-        match aiming.stalled.replace(write.number) {
+        match active.stalled.replace(write.number) {
             None => 2 * world.parameters.election,
             Some(first) if first != write.number && write.begun + MOMENT < world.now => {
                 world.fault_counters.mattered(FaultClass::TwoVotes);
@@ -264,7 +264,7 @@ impl Aims {
         }
     }
 
-    /// Replaces the cut of the aim by one between these members and all others.
+    /// Replaces the cut of the scenario by one between these members and all others.
     fn isolate(world: &mut World, item: usize, side: &[usize]) {
         world.log(|| format!("cut off: {}", names(side.iter().copied())));
         let (id, class) = (item as u64, FaultClass::Symmetric);

@@ -3,7 +3,7 @@
 //! The run is repeated with its faults, but with other random numbers from some time on. Before the decisive
 //! moment, most of these runs escape the violation. After it, none does.
 
-use super::Story;
+use super::Report;
 use crate::campaign::run_each;
 use crate::checks::history::CheckOptions;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
@@ -74,7 +74,7 @@ impl Odds {
     }
 }
 
-impl Story {
+impl Report {
     /// Does nothing if the run has no violation.
     pub fn measure_odds(&mut self, schedule: &Schedule, options: CheckOptions, runs: u16, jobs: u16) {
         let Some(checker) = self.checker else { return };
@@ -96,7 +96,7 @@ impl Story {
         bar.finish_and_clear();
     }
 
-    /// The events of the story during the largest step; if there is none, the last events of that time.
+    /// The events of the report during the largest step; if there is none, the last events of that time.
     pub(super) fn notes_of_step(&self, odds: &Odds) -> impl Iterator<Item = &Note> {
         let is_during = |note: &&Note| odds.step().is_some_and(|(from, to)| (from..=to).contains(&note.at));
         let mut notes: Vec<&Note> = self.notes(&self.selection.events).filter(is_during).collect();

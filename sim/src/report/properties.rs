@@ -1,9 +1,9 @@
-//! The promise behind each check, in plain words.
+//! The property behind each check, in plain words.
 
 use crate::checks::invariants::Checker;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Promise {
+pub(super) struct Property {
     pub(super) focus: Focus,
     pub(super) broken: &'static str,
     pub(super) rule: &'static str,
@@ -27,16 +27,19 @@ pub(super) enum Focus {
     Cluster,
 }
 
-/// For a check that has no row in [`PROMISES`].
-pub(super) const GENERAL: Promise =
-    Promise { focus: Focus::Cluster, broken: "A check has failed", rule: "Every check passes in every run." };
+/// For a check that has no row in [`PROPERTIES`].
+pub(super) const GENERAL: Property = Property {
+    focus: Focus::Cluster,
+    broken: "A check has failed",
+    rule: "Every check passes in every run.",
+};
 
-pub(super) fn of(checker: Checker) -> Promise {
-    let row = PROMISES.iter().find(|(of, ..)| *of == checker);
-    row.map_or(GENERAL, |&(_, focus, broken, rule)| Promise { focus, broken, rule })
+pub(super) fn of(checker: Checker) -> Property {
+    let row = PROPERTIES.iter().find(|(of, ..)| *of == checker);
+    row.map_or(GENERAL, |&(_, focus, broken, rule)| Property { focus, broken, rule })
 }
 
-const PROMISES: &[(Checker, Focus, &str, &str)] = &[
+const PROPERTIES: &[(Checker, Focus, &str, &str)] = &[
     (
         Checker::ElectionSafety,
         Focus::Log,

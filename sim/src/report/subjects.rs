@@ -2,7 +2,7 @@
 //!
 //! They are read from the words, so a new check needs no code here if its verdict uses the same nouns.
 
-use super::promises::Focus;
+use super::properties::Focus;
 use crate::recording::words;
 
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -1,11 +1,11 @@
 //! Selects the few notes of a run that explain its verdict.
 //!
 //! The verdict names subjects: entries, operations, leases. Notes that name the same subjects are the
-//! *thread* of the story. Faults, crashes and elections around this thread are its *context*.
+//! *evidence* of the report. Faults, crashes and elections around this evidence are its *context*.
 
-use super::promises::{self, Focus};
+use super::evidence::Evidence;
+use super::properties::{self, Focus};
 use super::subjects::{self, Subject};
-use super::thread::Thread;
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{Nanos, SECOND};
 use crate::recording::{Kind, Lane, Note, Recording, Topic};
@@ -22,11 +22,11 @@ const LEAD: Nanos = 4 * SECOND;
 pub(super) struct Selection {
     /// The time of the violation. For a history, this is the time of the wrong response.
     pub(super) moment: Nanos,
-    /// The notes that contradict each other or the promise.
+    /// The notes that contradict each other or the property.
     pub(super) facts: BTreeSet<usize>,
     /// Facts that are no events.
     pub(super) remarks: Vec<String>,
-    /// The thread, with the facts, and its context.
+    /// The evidence, with the facts, and its context.
     pub(super) events: BTreeSet<usize>,
     pub(super) last: BTreeSet<usize>,
 }
@@ -34,7 +34,7 @@ pub(super) struct Selection {
 impl Selection {
     pub(super) fn of(recording: &Recording, checker: Option<Checker>, verdict: &str) -> Self {
         let Some(checker) = checker else { return Self::of_passed(recording) };
-        let focus = promises::of(checker).focus;
+        let focus = properties::of(checker).focus;
         // A verdict about a history ends with the neighbours of the entry in the log.
         let claim = verdict.split("\n  the log around").next().unwrap_or_default();
         let turn =
@@ -47,19 +47,19 @@ impl Selection {
         let moment = response.map_or(recording.now, |place| notes[place].at);
         let mut remarks = Vec::from_iter(turn.map(str::to_owned));
 
-        let mut thread =
-            Thread::new(notes, focus, [claim, turn.and_then(|turn| turn.split(' ').next()).unwrap_or("")]);
-        thread.follow_verdict(&subjects, response);
+        let mut evidence =
+            Evidence::new(notes, focus, [claim, turn.and_then(|turn| turn.split(' ').next()).unwrap_or("")]);
+        evidence.follow_verdict(&subjects, response);
         if focus == Focus::Auth {
-            remarks.extend(thread.follow_user(recording, &subjects));
+            remarks.extend(evidence.follow_user(recording, &subjects));
         }
-        let events = &context(&thread, recording.loss, moment) | &thread.places;
+        let events = &context(&evidence, recording.loss, moment) | &evidence.places;
         if focus == Focus::Request {
             let own =
-                recording.samples_at(moment).into_iter().filter(|of| thread.members.contains(&of.member));
-            thread.members.extend(own.filter_map(|sample| sample.leader).collect::<Vec<_>>());
+                recording.samples_at(moment).into_iter().filter(|of| evidence.members.contains(&of.member));
+            evidence.members.extend(own.filter_map(|sample| sample.leader).collect::<Vec<_>>());
         }
-        Self { moment, last: last_steps(&thread), facts: thread.facts, remarks, events }
+        Self { moment, last: last_steps(&evidence), facts: evidence.facts, remarks, events }
     }
 
     fn of_passed(recording: &Recording) -> Self {
@@ -91,63 +91,64 @@ fn wrong_response(notes: &[Note], checker: Checker, subjects: &[Subject]) -> Opt
 }
 
 /// Faults, crashes and leaders from shortly before the facts on, and the last ones of the members involved.
-fn context(thread: &Thread<'_>, loss: Option<Nanos>, moment: Nanos) -> BTreeSet<usize> {
-    let begin = thread.facts.first().map_or(moment, |place| thread.notes[*place].at).saturating_sub(LEAD);
-    let is_wide = matches!(thread.focus, Focus::Log | Focus::Cluster | Focus::Request);
+fn context(evidence: &Evidence<'_>, loss: Option<Nanos>, moment: Nanos) -> BTreeSet<usize> {
+    let begin = evidence.facts.first().map_or(moment, |place| evidence.notes[*place].at).saturating_sub(LEAD);
+    let is_wide = matches!(evidence.focus, Focus::Log | Focus::Cluster | Focus::Request);
     let is_context = |note: &Note| match note.kind {
-        Kind::Fault { until } => until.unwrap_or(note.at) >= begin && (is_wide || thread.concerns(note)),
+        Kind::Fault { until } => until.unwrap_or(note.at) >= begin && (is_wide || evidence.concerns(note)),
         _ if note.at < begin => false,
-        Kind::Restart => is_wide || thread.concerns(note),
-        Kind::Milestone => thread.concerns(note),
+        Kind::Restart => is_wide || evidence.concerns(note),
+        Kind::Milestone => evidence.concerns(note),
         Kind::Proposal => is_wide && note.text.contains(": membership change"),
         _ => false,
     };
     let mut context: BTreeSet<usize> =
-        thread.thin_out(thread.find(is_context), 2).take(CONTEXT_MAX).collect();
-    let leaders = thread.find(|note| note.kind == Kind::Leadership && note.at >= begin).count();
-    context.extend(thread.find(|note| note.kind == Kind::Leadership).take((leaders + 1).min(CONTEXT_MAX)));
-    context.extend(thread.find(|note| note.kind == Kind::Milestone && Some(note.at) == loss));
-    if thread.focus == Focus::Cluster {
-        context.extend(thread.find(|note| note.lane == Lane::Cluster).take(3));
+        evidence.thin_out(evidence.find(is_context), 2).take(CONTEXT_MAX).collect();
+    let leaders = evidence.find(|note| note.kind == Kind::Leadership && note.at >= begin).count();
+    context.extend(evidence.find(|note| note.kind == Kind::Leadership).take((leaders + 1).min(CONTEXT_MAX)));
+    context.extend(evidence.find(|note| note.kind == Kind::Milestone && Some(note.at) == loss));
+    if evidence.focus == Focus::Cluster {
+        context.extend(evidence.find(|note| note.lane == Lane::Cluster).take(3));
     }
-    if thread.focus != Focus::Log {
-        for lane in thread.members.iter().map(|member| Lane::Member(*member)) {
+    if evidence.focus != Focus::Log {
+        for lane in evidence.members.iter().map(|member| Lane::Member(*member)) {
             // The first start is no news.
             let is_own = |note: &Note| note.lane == lane && note.at > SECOND / 10;
-            context.extend(thread.find(|note| is_own(note) && note.kind == Kind::Restart).take(2));
-            context
-                .extend(thread.find(|note| is_own(note) && matches!(note.kind, Kind::Fault { .. })).take(2));
+            context.extend(evidence.find(|note| is_own(note) && note.kind == Kind::Restart).take(2));
+            context.extend(
+                evidence.find(|note| is_own(note) && matches!(note.kind, Kind::Fault { .. })).take(2),
+            );
         }
     }
     context
 }
 
 /// The last steps of the members involved that can matter for this kind of violation.
-fn last_steps(thread: &Thread<'_>) -> BTreeSet<usize> {
+fn last_steps(evidence: &Evidence<'_>) -> BTreeSet<usize> {
     use Focus::{Auth, Cluster, Log, Request, Revisions, State, Storage};
-    let is_step = |note: &Note| match (thread.focus, note.kind) {
+    let is_step = |note: &Note| match (evidence.focus, note.kind) {
         (Revisions, _) => note.text.contains(" \"l/") || note.text.contains("compact"),
         (_, Kind::Fault { .. }) => false,
         (_, Kind::Call(_) | Kind::Return(_) | Kind::Delivery(_)) => false,
-        (Cluster, Kind::Service) => note.text.contains(" error ") && thread.concerns(note),
+        (Cluster, Kind::Service) => note.text.contains(" error ") && evidence.concerns(note),
         (_, Kind::Service) | (Log | Request | Auth | Cluster, Kind::Store) => false,
-        (Cluster, Kind::Message { .. }) => thread.concerns(note),
+        (Cluster, Kind::Message { .. }) => evidence.concerns(note),
         (_, Kind::Message { topic: Topic::Digest, .. }) | (State | Auth, Kind::Message { .. }) => false,
         (Storage, Kind::Message { topic, arrival, .. }) => {
-            topic != Topic::Heartbeat && arrival.is_some() && thread.concerns(note)
+            topic != Topic::Heartbeat && arrival.is_some() && evidence.concerns(note)
         }
         (Log, Kind::Message { arrival: None, .. }) => {
-            thread.concerns(note) && !note.text.contains("(no connection)")
+            evidence.concerns(note) && !note.text.contains("(no connection)")
         }
-        _ => thread.concerns(note),
+        _ => evidence.concerns(note),
     };
-    let places = (0..thread.notes.len()).rev();
-    let steps = places.filter(|place| thread.places.contains(place) || is_step(&thread.notes[*place]));
+    let places = (0..evidence.notes.len()).rev();
+    let steps = places.filter(|place| evidence.places.contains(place) || is_step(&evidence.notes[*place]));
     // A cluster without progress repeats itself, so one note of each sort shows all that it does.
-    let similar_max = match thread.focus {
+    let similar_max = match evidence.focus {
         Cluster => 1,
         Request => 4,
         _ => 2,
     };
-    thread.thin_out(steps, similar_max).take(LAST_MAX).collect()
+    evidence.thin_out(steps, similar_max).take(LAST_MAX).collect()
 }

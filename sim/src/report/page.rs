@@ -1,8 +1,8 @@
-//! A story as one HTML page that loads nothing else. The text needs no script; the timeline does.
+//! A report as one HTML page that loads nothing else. The text needs no script; the timeline does.
 
 use super::odds::Odds;
 use super::timeline::{ms, tone};
-use super::{LETTERS_MAX, Story};
+use super::{LETTERS_MAX, Report};
 use crate::engine::clock::Nanos;
 use crate::recording::{Note, Sample, words};
 
@@ -10,11 +10,11 @@ const TIMELINE: &str = include_str!("../../../web/console/timeline.js");
 const SCRIPT: &str = include_str!("page.js");
 const STYLE: &str = include_str!("page.css");
 
-impl Story {
+impl Report {
     #[must_use]
     pub fn page(&self) -> String {
-        let [title, setting, promise, verdict, command] =
-            [&self.title, &self.setting, &self.promise, &self.verdict, &self.command]
+        let [title, setting, property, verdict, command] =
+            [&self.title, &self.setting, &self.property, &self.verdict, &self.command]
                 .map(|text| escape(text));
         let tone = if self.checker.is_some() { "bad" } else { "good" };
         let remarks =
@@ -37,7 +37,7 @@ impl Story {
             include_str!("page.html"),
             title = title,
             setting = setting,
-            promise = promise,
+            property = property,
             verdict = verdict,
             command = command,
             tone = tone,

@@ -1,12 +1,12 @@
-//! The story of a run: the broken promise, the facts that contradict it, and the events that led there.
+//! The report of a run: the broken property, the facts that contradict it, and the events that led there.
 
+mod evidence;
 pub mod odds;
 mod page;
-mod promises;
+mod properties;
 mod selection;
 mod subjects;
 mod terminal;
-mod thread;
 mod timeline;
 
 use crate::checks::history::{CheckOptions, CheckOutcome, check_history};
@@ -26,11 +26,11 @@ use std::sync::{Arc, PoisonError};
 const LETTERS_MAX: usize = 240;
 
 #[derive(Debug)]
-pub struct Story {
-    /// One sentence: the broken promise, or that none was broken.
+pub struct Report {
+    /// One sentence: the broken property, or that none was broken.
     title: String,
     /// The rule that holds in a correct cluster.
-    promise: String,
+    property: String,
     /// The words of the check that failed.
     verdict: String,
     /// The size and the settings of the cluster.
@@ -45,16 +45,16 @@ pub struct Story {
     command: String,
 }
 
-impl Story {
+impl Report {
     /// Runs the schedule again, and records it. `expected`: the outcome of the run without a recording.
     #[must_use]
     pub fn of(schedule: &Schedule, options: CheckOptions, expected: &Outcomes, command: String) -> Self {
         let (outcomes, recording) = record(schedule, options);
         let violation = outcomes.violation.as_ref();
-        let (title, promise, mut verdict) = match violation {
+        let (title, property, mut verdict) = match violation {
             Some(Violation { checker, text, .. }) => {
-                let promise = promises::of(*checker);
-                (promise.broken.into(), promise.rule.into(), words::plain(text))
+                let property = properties::of(*checker);
+                (property.broken.into(), property.rule.into(), words::plain(text))
             }
             None => passed(&outcomes),
         };
@@ -66,7 +66,7 @@ impl Story {
             verdict += &format!("\nThe run was not repeatable. Please report this. At first it had: {first}");
         }
         let (moment, setting) = (selection.moment, setting(schedule));
-        Self { title, promise, verdict, setting, moment, checker, recording, selection, odds: None, command }
+        Self { title, property, verdict, setting, moment, checker, recording, selection, odds: None, command }
     }
 
     /// The last events of the run.
@@ -122,14 +122,14 @@ fn break_lines(verdict: &str) -> String {
     verdict.lines().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// The title, the promise and the verdict of a run without a violation.
+/// The title, the property and the verdict of a run without a violation.
 fn passed(outcomes: &Outcomes) -> (String, String, String) {
     let Outcomes { operations, elections, .. } = outcomes;
     let counts = format!("no violation in {operations} operations and {elections} elections");
-    let promise = "The invariants hold after every step, and every response fits the committed log.".into();
+    let property = "The invariants hold after every step, and every response fits the committed log.".into();
     match &outcomes.undecided {
-        Some(text) => ("The history could not be decided".into(), promise, format!("{counts}, but {text}")),
-        None => ("No promise was broken".into(), promise, counts),
+        Some(text) => ("The history could not be decided".into(), property, format!("{counts}, but {text}")),
+        None => ("No promise was broken".into(), property, counts),
     }
 }
 
