@@ -129,7 +129,7 @@ fn passed(outcomes: &Outcomes) -> (String, String, String) {
     let property = "The invariants hold after every step, and every response fits the committed log.".into();
     match &outcomes.undecided {
         Some(text) => ("The history could not be decided".into(), property, format!("{counts}, but {text}")),
-        None => ("No promise was broken".into(), property, counts),
+        None => ("No property was broken".into(), property, counts),
     }
 }
 

@@ -367,7 +367,7 @@ fn rare_situations_are_reached_and_raise_no_false_alarm() {
 fn every_scenario_creates_its_situation() {
     use FaultClass::{DeposedRead, LateAcks, LateForwards, OldReplies, RivalChanges, Stutter, TwoVotes};
     check_matter(
-        neighbours("aims"),
+        neighbours("scenarios"),
         &[RivalChanges, TwoVotes, LateAcks, LateForwards, OldReplies, DeposedRead, Stutter],
     );
 }

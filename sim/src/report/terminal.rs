@@ -39,7 +39,7 @@ impl Report {
             "{}\n{}\n{}{}{}",
             self.title.to_uppercase(),
             self.setting,
-            section("The promise", &indent(&self.property)),
+            section("The property", &indent(&self.property)),
             section(&self.heading_of_verdict(), &indent(&self.verdict)),
             section("The facts", &facts)
         )

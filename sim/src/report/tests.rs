@@ -57,7 +57,7 @@ fn the_facts_are_both_entries_and_their_leaders() {
 #[test]
 fn a_page_stands_alone_and_ends_with_the_command() {
     let mut report = report_of(&quiet());
-    assert!(report.explanation().starts_with("NO PROMISE WAS BROKEN\n"));
+    assert!(report.explanation().starts_with("NO PROPERTY WAS BROKEN\n"));
     assert!(report.explanation().ends_with("To reproduce: the command\n"));
     assert!(!report.recording.notes.iter().any(|note| note.kind == Kind::Anomaly));
 
