@@ -3,8 +3,10 @@
 pub mod connections;
 pub mod disk;
 pub mod disk_thread;
+pub mod handshake;
 pub mod host;
 pub mod joining;
+pub mod members;
 pub mod messages;
 pub mod process;
 pub mod start;

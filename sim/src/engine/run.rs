@@ -1,11 +1,11 @@
 //! Runs one seed in a new thread inside a madsim runtime. Returns its outcome, or the assertion that ended
 //! it.
 
-use crate::checks::history::{CheckOptions, CheckOutcome, Recorded, check_history};
+use crate::checks::history::{CheckOptions, CheckOutcome, check_history};
 use crate::checks::invariants::{Checker, Violation};
 use crate::engine::clock::Nanos;
-use crate::engine::trace::{Hash128, SharedTraceLog};
-use crate::engine::world::{Outcomes, World};
+use crate::engine::simulation::{Outcomes, Simulation};
+use crate::engine::trace::SharedTraceLog;
 use crate::faults::schedule::Schedule;
 use std::{cell::RefCell, panic, sync::Once, thread};
 
@@ -46,7 +46,7 @@ pub fn run(schedule: &Schedule, options: CheckOptions, log: Option<SharedTraceLo
         // Caught inside the runtime, which would otherwise add its own text to the panic.
         let result = runtime.block_on(async move {
             panic::catch_unwind(panic::AssertUnwindSafe(|| {
-                World::new(schedule, ignored, log.clone()).run().recover(ignored, log)
+                Simulation::new(schedule, ignored, log.clone()).run().recover(ignored, log)
             }))
         });
         let result = result.and_then(|outcomes| {
@@ -62,21 +62,7 @@ pub fn run(schedule: &Schedule, options: CheckOptions, log: Option<SharedTraceLo
             at: Nanos::MAX,
             text,
         });
-        Outcomes {
-            violation,
-            hash: Hash128::default(),
-            operations: 0,
-            completed: 0,
-            elections: 0,
-            events: 0,
-            simulated: 0,
-            fault_counters: crate::member::host::FaultCounters::default(),
-            cells: crate::clients::coverage::Cells::default(),
-            recorded: Recorded::default(),
-            undecided: None,
-            remains: None,
-            recorded_after: None,
-        }
+        Outcomes { violation, ..Outcomes::default() }
     })
 }
 

@@ -12,9 +12,9 @@
 
 use crate::clients::script::ScriptStep;
 use crate::engine::clock::{MILLISECOND, Nanos};
+use crate::engine::listed::listed;
 use crate::engine::network::MEMBERS_MAX;
 use crate::engine::randomness::Redraw;
-use crate::faults::aims::Aim;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::{fmt, path::Path};
@@ -213,8 +213,8 @@ pub enum Fault {
         gap_us: u64,
         ms: u64,
     },
-    /// A scripted situation, from the next moment at which there is a leader.
-    Aim(Aim),
+    /// A scenario, from the next moment at which there is a leader. Saved schedules use this name.
+    Aim(Scenario),
     /// The members in `side` (one bit each) die one after another within `within_ms`.
     KillTogether {
         side: u64,
@@ -289,147 +289,85 @@ pub enum Change {
     },
 }
 
-/// Classes in which faults are counted.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-#[repr(u8)]
-pub enum FaultClass {
-    Kill,
-    /// A kill that left a torn or reordered tail in the log.
-    Torn,
-    /// A kill during a write to the log.
-    SplitWrite,
-    KillAll,
-    Storm,
-    /// A leader killed by a storm while a disk is slow.
-    SlowStorm,
-    Pause,
-    OneWay,
-    Symmetric,
-    Bridge,
-    Star,
-    Chain,
-    Loss,
-    Duplicate,
-    Reorder,
-    DelayTail,
-    SlowDisk,
-    FsyncError,
-    DiskFull,
-    BitRot,
-    LogRot,
-    ReadError,
-    RowRot,
-    MemoryRot,
-    JournalRot,
-    LoseSync,
-    ClockDrift,
-    ClockOffset,
-    ClockStep,
-    Compaction,
-    Transfer,
-    Tiny,
-    /// The quota of the state store is small in this run.
-    Quota,
-    /// A member was so far behind that it needed a snapshot.
-    Snapshot,
-    SnapshotCut,
-    SnapshotFlip,
-    SenderKill,
-    ReceiverKill,
-    LeaseDrift,
-    ClockStrobe,
-    SlowCpu,
-    Stutter,
-    RivalChanges,
-    TwoVotes,
-    LateAcks,
-    LateForwards,
-    OldReplies,
-    DeposedRead,
-    KillTogether,
-    Wipe,
-    Shortage,
-    Mislay,
-    OldCopy,
-    LoseStates,
-    /// A member missed the last writes and restarted after clients had stopped.
-    LateReturn,
-    /// A member with a slow link caught up while clients continued to write.
-    SlowReturn,
-    /// Members were added, promoted or removed.
-    Reconfigure,
-    Move,
-    Swap,
-    Replace,
-    /// A majority of the voters lost its disks for good, and the best survivor continued alone.
-    LostQuorum,
+listed! {
+    /// Classes in which faults are counted.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+    #[repr(u8)]
+    pub enum FaultClass {
+        Kill,
+        /// A kill that left a torn or reordered tail in the log.
+        Torn,
+        /// A kill during a write to the log.
+        SplitWrite,
+        KillAll,
+        Storm,
+        /// A leader killed by a storm while a disk is slow.
+        SlowStorm,
+        Pause,
+        OneWay,
+        Symmetric,
+        Bridge,
+        Star,
+        Chain,
+        Loss,
+        Duplicate,
+        Reorder,
+        DelayTail,
+        SlowDisk,
+        FsyncError,
+        DiskFull,
+        BitRot,
+        LogRot,
+        ReadError,
+        RowRot,
+        MemoryRot,
+        JournalRot,
+        LoseSync,
+        ClockDrift,
+        ClockOffset,
+        ClockStep,
+        Compaction,
+        Transfer,
+        Tiny,
+        /// The quota of the state store is small in this run.
+        Quota,
+        /// A member was so far behind that it needed a snapshot.
+        Snapshot,
+        SnapshotCut,
+        SnapshotFlip,
+        SenderKill,
+        ReceiverKill,
+        LeaseDrift,
+        ClockStrobe,
+        SlowCpu,
+        Stutter,
+        RivalChanges,
+        TwoVotes,
+        LateAcks,
+        LateForwards,
+        OldReplies,
+        DeposedRead,
+        KillTogether,
+        Wipe,
+        Shortage,
+        Mislay,
+        OldCopy,
+        LoseStates,
+        /// A member missed the last writes and restarted after clients had stopped.
+        LateReturn,
+        /// A member with a slow link caught up while clients continued to write.
+        SlowReturn,
+        /// Members were added, promoted or removed.
+        Reconfigure,
+        Move,
+        Swap,
+        Replace,
+        /// A majority of the voters lost its disks for good, and the best survivor continued alone.
+        LostQuorum,
+    }
 }
 
 impl FaultClass {
-    pub const ALL: &[Self] = &[
-        Self::Kill,
-        Self::Torn,
-        Self::SplitWrite,
-        Self::KillAll,
-        Self::Storm,
-        Self::SlowStorm,
-        Self::Pause,
-        Self::OneWay,
-        Self::Symmetric,
-        Self::Bridge,
-        Self::Star,
-        Self::Chain,
-        Self::Loss,
-        Self::Duplicate,
-        Self::Reorder,
-        Self::DelayTail,
-        Self::SlowDisk,
-        Self::FsyncError,
-        Self::DiskFull,
-        Self::BitRot,
-        Self::LogRot,
-        Self::ReadError,
-        Self::RowRot,
-        Self::MemoryRot,
-        Self::JournalRot,
-        Self::LoseSync,
-        Self::ClockDrift,
-        Self::ClockOffset,
-        Self::ClockStep,
-        Self::Compaction,
-        Self::Transfer,
-        Self::Tiny,
-        Self::Quota,
-        Self::Snapshot,
-        Self::SnapshotCut,
-        Self::SnapshotFlip,
-        Self::SenderKill,
-        Self::ReceiverKill,
-        Self::LeaseDrift,
-        Self::ClockStrobe,
-        Self::SlowCpu,
-        Self::Stutter,
-        Self::RivalChanges,
-        Self::TwoVotes,
-        Self::LateAcks,
-        Self::LateForwards,
-        Self::OldReplies,
-        Self::DeposedRead,
-        Self::KillTogether,
-        Self::Wipe,
-        Self::Shortage,
-        Self::Mislay,
-        Self::OldCopy,
-        Self::LoseStates,
-        Self::LateReturn,
-        Self::SlowReturn,
-        Self::Reconfigure,
-        Self::Move,
-        Self::Swap,
-        Self::Replace,
-        Self::LostQuorum,
-    ];
-
     #[must_use]
     pub const fn is_cut(self) -> bool {
         matches!(
@@ -566,7 +504,7 @@ impl Fault {
             Self::ClockStrobe { .. } => FaultClass::ClockStrobe,
             Self::SlowCpu { .. } => FaultClass::SlowCpu,
             Self::Stutter { .. } => FaultClass::Stutter,
-            Self::Aim(aim) => aim.class(),
+            Self::Aim(scenario) => scenario.class(),
             Self::KillTogether { .. } => FaultClass::KillTogether,
             Self::Wipe { .. } => FaultClass::Wipe,
             Self::Shortage { .. } => FaultClass::Shortage,
@@ -706,7 +644,7 @@ pub struct Schedule {
     /// The mutant that this schedule finds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mutant: Option<String>,
-    /// Set only while [`crate::story::odds`] repeats a run.
+    /// Set only while [`crate::report::odds`] repeats a run.
     #[serde(skip)]
     pub redraw: Option<Redraw>,
     /// The run ends at this time. Set only while a failing run is repeated many times.
@@ -819,6 +757,39 @@ impl Schedule {
                 Err(format!("there is no member {member}: there are {most}, counted from 0"))
             }
             _ => Ok(()),
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Scenario {
+    /// Two leaders in a row are each cut off and asked to remove a member. With four voters, the quorums of
+    /// the two results do not overlap. `removes_itself`: the first leader is asked to remove itself.
+    RivalChanges { removes_itself: bool },
+    /// A member votes again while the sync of its first vote stalls, and dies before the second is durable.
+    TwoVotes,
+    /// A leader loses its uncommitted entries, leads again, and gets the acknowledgements of its earlier
+    /// term.
+    LateAcks,
+    /// Copies of forwarded requests arrive seconds later.
+    LateForwards,
+    /// A follower restarts twice, and gets the replies to its earlier process when it uses their numbers
+    /// again.
+    OldReplies,
+    /// A leader begins a round of reads and is replaced without knowing it. It gets another read, and then
+    /// the responses to the round.
+    DeposedRead,
+}
+
+impl Scenario {
+    pub const fn class(self) -> FaultClass {
+        match self {
+            Self::RivalChanges { .. } => FaultClass::RivalChanges,
+            Self::TwoVotes => FaultClass::TwoVotes,
+            Self::LateAcks => FaultClass::LateAcks,
+            Self::LateForwards => FaultClass::LateForwards,
+            Self::OldReplies => FaultClass::OldReplies,
+            Self::DeposedRead => FaultClass::DeposedRead,
         }
     }
 }
