@@ -84,6 +84,18 @@ async fn bulk_work_pauses_only_while_many_small_requests_suffer() {
     assert_eq!(bulk_seconds(20, 1, Duration::from_secs(4)).await, 23);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_flood_of_writes_enters_the_log_gradually_after_its_pacing() {
+    let (limits, until) = (limits(), Instant::now() + Duration::from_millis(500));
+    let write = || limits.turn((Pool::LargeWrites, LARGE_WRITES_BYTES / 4), None, until);
+    let first = write().await;
+    (0..20).for_each(|_| limits.observe_small(true, HOUR));
+    drop(first);
+    let both = futures::future::join(write(), write());
+    assert!(tokio::time::timeout(Duration::from_millis(900), both).await.is_err());
+    join_all([write(), write(), write()]).await;
+}
+
 #[tokio::test]
 async fn endless_work_takes_turns_and_ends_when_its_caller_leaves() {
     let (limits, (alive, mut all_ended)) = (limits(), tokio::sync::mpsc::channel::<()>(1));
