@@ -392,7 +392,9 @@ impl<B: Backend> Service<B> {
         bytes: usize,
         call: &Call,
     ) -> Result<(Option<Turn>, Reservation), RequestError> {
+        // The pauses of writes shrink as their time runs out, so they are paced twice as long as reads.
         let (limits, until) = (self.server.limits(), call.paced_until(WRITE_TIME));
+        let until = until + (until.into_std() - call.begun);
         let mut place = std::pin::pin!(async {
             let turn = limits.turn((Pool::LargeWrites, bytes), call.connection.as_ref(), until);
             (if is_large { Some(turn.await) } else { None }, pending.wait_for(bytes).await)

@@ -32,9 +32,6 @@ const EARNED_US_MAX: u64 = 20 * EARNED_US;
 pub(crate) const PAUSE_TURNS_MAX: usize = 7;
 /// The longest pause. A piece can take long for other reasons than its work, such as an election.
 pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(250);
-/// After its pacing, a write counts this many times for as long again. Otherwise, a whole flood would enter the
-/// log at the same moment.
-const NARROWING: usize = 4;
 
 #[derive(Debug)]
 pub(super) struct Pace {
@@ -64,8 +61,8 @@ impl Pace {
 pub(crate) struct Turn {
     gate: Option<OwnedMutexGuard<Instant>>,
     begun: Instant,
-    /// A write counts twice, because the state store does as much work for it later.
-    weight: u32,
+    /// For a write: the end of its pacing.
+    write_until: Option<Instant>,
     _reserved: Reservation,
 }
 
@@ -100,13 +97,9 @@ impl Limits {
         paced_until: Instant,
     ) -> Turn {
         let (pace, mut gate) = (&self.pace, None);
-        let yields_until =
-            |end| Instant::now() < end && pace.earned_until_us.load(Relaxed) > pace.now_us() + EARNED_US_MIN;
-        let narrow_until = paced_until + paced_until.saturating_duration_since(Instant::now());
-        let share =
-            || amount * if pool == Pool::LargeWrites && yields_until(narrow_until) { NARROWING } else { 1 };
-        let mut reserved = self.claim(pool, connection).wait_for(share()).await;
-        if yields_until(paced_until) {
+        let mut reserved = self.claim(pool, connection).wait_for(amount).await;
+        if Instant::now() < paced_until && pace.earned_until_us.load(Relaxed) > pace.now_us() + EARNED_US_MIN
+        {
             // Work that is not paced passes meanwhile.
             reserved.resize(0);
             self.rejections.add_delay(Limit::Pacing);
@@ -118,13 +111,12 @@ impl Limits {
                 gate
             };
             gate = timeout_at(paced_until, enter).await.ok();
-            reserved = reserved.wait_for(share()).await;
+            reserved = reserved.wait_for(amount).await;
         }
-        reserved.resize(share());
         Turn {
             gate,
             begun: Instant::now(),
-            weight: 1 + u32::from(pool == Pool::LargeWrites),
+            write_until: (pool == Pool::LargeWrites).then_some(paced_until),
             _reserved: reserved,
         }
     }
@@ -133,8 +125,15 @@ impl Limits {
 impl Drop for Turn {
     fn drop(&mut self) {
         if let Some(gate) = &mut self.gate {
-            let waiting = (Arc::strong_count(OwnedMutexGuard::mutex(gate)) - 2).min(PAUSE_TURNS_MAX);
-            **gate = Instant::now() + (self.begun.elapsed() * self.weight * waiting as u32).min(PAUSE_MAX);
+            let (waiting, now) = (Arc::strong_count(OwnedMutexGuard::mutex(gate)) - 2, Instant::now());
+            let mut pause = (now - self.begun) * waiting.min(PAUSE_TURNS_MAX) as u32;
+            if let Some(until) = self.write_until {
+                // A write counts twice, because the state store does as much work for it later. But the line
+                // must move in time, or all its writes would enter the log together when their pacing ends.
+                let slot = until.saturating_duration_since(self.begun) / (waiting as u32 + 1);
+                pause = (2 * pause).min(slot.saturating_sub(now - self.begun));
+            }
+            **gate = now + pause.min(PAUSE_MAX);
         }
     }
 }

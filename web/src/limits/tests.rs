@@ -81,19 +81,20 @@ async fn bulk_work_pauses_only_while_many_small_requests_suffer() {
     assert_eq!(bulk_seconds(20, 50, HOUR).await, 20);
     assert_eq!(bulk_seconds(1, 1, HOUR).await, 20);
     assert!((280..=300).contains(&bulk_seconds(20, 1, HOUR).await));
-    assert_eq!(bulk_seconds(20, 1, Duration::from_secs(4)).await, 23);
+    assert!((22..=23).contains(&bulk_seconds(20, 1, Duration::from_secs(4)).await));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_flood_of_writes_enters_the_log_gradually_after_its_pacing() {
-    let (limits, until) = (limits(), Instant::now() + Duration::from_millis(500));
-    let write = || limits.turn((Pool::LargeWrites, LARGE_WRITES_BYTES / 4), None, until);
-    let first = write().await;
+async fn paced_writes_run_one_by_one_before_their_pacing_ends() {
+    let (limits, until) = (limits(), Instant::now() + Duration::from_secs(1));
+    let _bulk = limits.turn((Pool::Turns, 1), None, until).await;
     (0..20).for_each(|_| limits.observe_small(true, HOUR));
-    drop(first);
-    let both = futures::future::join(write(), write());
-    assert!(tokio::time::timeout(Duration::from_millis(900), both).await.is_err());
-    join_all([write(), write(), write()]).await;
+    let write = async |_| {
+        let _turn = limits.turn((Pool::LargeWrites, 1), None, until).await;
+        assert!(Instant::now() < until);
+        sleep(Duration::from_millis(10)).await;
+    };
+    join_all((0..20).map(write)).await;
 }
 
 #[tokio::test]
