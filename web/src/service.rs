@@ -95,7 +95,7 @@ const COPIES: u64 = 4;
 pub(crate) const WHOLE_RESPONSE_BYTES: usize = 2 << 20;
 /// A linearizable read that takes longer counts as slow. etcd asks the leader again after this time.
 const SLOW_READ: Duration = Duration::from_millis(500);
-/// A request is paced during 1/N of its time, where N is this number.
+/// A read is paced during 1/N of its time, where N is this number.
 const PACED_PART: u32 = 3;
 /// The time of a write without a deadline: etcd's default timeout.
 const WRITE_TIME: Duration = Duration::from_secs(7);
