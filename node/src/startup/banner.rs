@@ -1,4 +1,4 @@
-//! The first steps for a person who has started a member on a terminal, without settings.
+//! The first steps, printed when a member starts on a terminal without settings.
 
 use quorate_config::{Config, LogFormat};
 use std::io::{self, Write as _};
