@@ -130,6 +130,17 @@ export const claims = {
     }
   },
 
+  async 'the rates of a busy prefix match the size of its puts'() {
+    const page = await open('top?by=written&all=1');
+    const row = page.getByRole('row', { name: '/figures/busy/' });
+    await until(async () => {
+      await put('/figures/busy/key', 'x'.repeat(10 << 10));
+      const [, requests] = /%\s+([\d.]+)\/s/.exec(await row.innerText());
+      const [written, read] = await amounts(row);
+      return isNear(written / requests, 10 << 10, 0.25) && read === 0;
+    });
+  },
+
   async 'folders, keys, leases and queues show the figures of known data'() {
     await putAll([1, 2, 3, 4].map((at) => [`/figures/sized/${at}`, randomBytes(100 << 10)]));
     const { ID } = await call('v3/lease/grant', { TTL: 9000 });

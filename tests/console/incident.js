@@ -14,6 +14,11 @@ export const claims = {
     );
     await sees(verdict(page).locator('.callout:is(.warn, .bad)', { has: cause }), /Next step: \S/);
     await page.getByRole('figure', { name: 'Writes' }).waitFor();
+    if (kind === 'slow_disk') {
+      // Each fsync of m1 takes at least 400 ms.
+      const slow = /([4-9]\d\d ms|[\d.]+ s)/.source;
+      await sees(page.getByRole('region', { name: 'Member m1' }), new RegExp(`^${slow} · longest ${slow}$`));
+    }
     if (settings.screenshots) await inspect(page, `incident-${kind}`, { fullPage: true });
   },
 };

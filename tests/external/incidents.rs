@@ -62,7 +62,14 @@ async fn slow_and_hung_disks_are_named_until_they_recover() -> Result<()> {
 #[tokio::test]
 async fn a_slow_link_is_named() -> Result<()> {
     let incident = slow_link().await?;
+    // As follower or as leader, m3 needs a message from a peer for each linearizable read.
+    let reader = incident.cluster.members[2].client.reconnected();
+    let _reads = Load::start(Pace::PerSecond(5), async move |_, _| {
+        reader.get("key").await?;
+        Ok(())
+    });
     incident.assert_status().await?;
+    incident.assert_charted("m3", "read_ms", 200.0).await?;
     incident.assert_charted("m1", "round_trip_ms", 200.0).await
 }
 
@@ -126,7 +133,7 @@ pub async fn slow_disk() -> Result<Incident> {
     ))
 }
 
-/// A proxy at the peer URL of m3 delays its responses.
+/// A proxy at the peer URL of m3 delays all messages to m3.
 pub async fn slow_link() -> Result<Incident> {
     let mut cluster = Cluster::prepare(Server::Quorate, 3, &[])?;
     let (advertised, hidden) = (cluster.members[2].peer.clone(), free_address()?);
@@ -144,11 +151,11 @@ pub async fn slow_link() -> Result<Incident> {
 async fn relay(peer: TcpStream, target: String) -> io::Result<()> {
     let (mut from_peer, mut to_peer) = peer.into_split();
     let (mut from_member, mut to_member) = TcpStream::connect(target).await?.into_split();
-    tokio::spawn(async move { tokio::io::copy(&mut from_peer, &mut to_member).await });
+    tokio::spawn(async move { tokio::io::copy(&mut from_member, &mut to_peer).await });
     let mut buffer = vec![0; 1 << 20];
-    while let length @ 1.. = from_member.read(&mut buffer).await? {
+    while let length @ 1.. = from_peer.read(&mut buffer).await? {
         tokio::time::sleep(LINK_DELAY).await;
-        to_peer.write_all(&buffer[..length]).await?;
+        to_member.write_all(&buffer[..length]).await?;
     }
     Ok(())
 }
