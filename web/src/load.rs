@@ -130,7 +130,7 @@ impl Load {
     fn ranking_at(&self, now: Duration, by: Measure, auth: &Auth) -> Ranking {
         let (_, prefixes) = self.rows(now, by, |period| &period.prefixes, |of| (of.text(), of.is_v2));
         let (total, clients) = self.clients(now, by, auth);
-        Ranking { total, prefixes, clients, auth_version: Ranking::auth_version(auth) }
+        Ranking { total, prefixes, clients }
     }
 
     /// The name of the client, and its rate.
@@ -220,7 +220,7 @@ mod tests {
         steady();
         std::thread::scope(|scope| drop(scope.spawn(|| count(&load, 104_000, "/c/d", 7))));
         let at = |s| load.ranking_at(Duration::from_secs(s), Measure::Requests, &Auth::default());
-        let Ranking { total, prefixes, clients, .. } = at(105);
+        let Ranking { total, prefixes, clients } = at(105);
         assert_eq!((prefixes[0].requests_per_s, prefixes[0].written_bytes_per_s), (10.0, 70.0));
         assert_eq!((total.requests, clients[0].requests, prefixes.len()), (351, 351, 2));
         assert!(at(140).prefixes.is_empty());

@@ -11,7 +11,7 @@ use crate::{
     load::ranking::Measure,
     observations::{
         json::{HexId, now_ms, unix_ms},
-        reports::{Gathered, Report},
+        reports::{AuthVersion, Gathered, Report},
         symptoms::Symptoms,
     },
     service::Service,
@@ -40,9 +40,20 @@ pub(super) enum Detail {
     Events,
     FineSamples,
     CoarseSamples,
-    MostRequests,
-    MostWritten,
-    MostRead,
+    Ranking(Measure),
+}
+
+impl Detail {
+    /// The index of the last reports with this detail.
+    fn slot(self) -> usize {
+        match self {
+            Self::Symptoms => 0,
+            Self::Events => 1,
+            Self::FineSamples => 2,
+            Self::CoarseSamples => 3,
+            Self::Ranking(by) => 4 + by as usize,
+        }
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -62,14 +73,15 @@ enum Topic {
 
 /// The reports of all members. The times of their events are on this member's clock.
 pub(super) async fn gather<B: Backend>(service: &Service<B>, detail: Detail) -> Arc<Gathered> {
-    let mut last = service.server.reports().last[detail as usize].lock().await;
+    let mut last = service.server.reports().last[detail.slot()].lock().await;
     if let Some((_, gathered)) = last.as_ref().filter(|(at, _)| at.elapsed() < REPORTS_FRESH) {
         return Arc::clone(gathered);
     }
     let report = async |member: Member| {
         let asked_ms = now_ms();
         let report = ask::<_, Report>(service, &member, Topic::Report { detail }, REPORT_TIMEOUT).await;
-        (member.id, report.map(|report| on_own_clock(report, asked_ms, now_ms())))
+        let own = AuthVersion::of(service.backend.current().auth());
+        (member.id, report.map(|report| on_own_clock(report.visible_at(own), asked_ms, now_ms())))
     };
     let members = service.backend.current().members();
     let gathered = Arc::new(join_all(members.into_iter().map(report)).await.into_iter().collect());
@@ -150,12 +162,6 @@ fn report<B: Backend>(service: &Service<B>, detail: Detail) -> Report {
     let (status, view, now_ms) = (service.backend.status(), service.backend.current(), now_ms());
     let observations = service.server.observations();
     let (fsync_median_us, fsync_longest_us) = observations.syncs_us().unzip();
-    let ranked_by = match detail {
-        Detail::MostRequests => Some(Measure::Requests),
-        Detail::MostWritten => Some(Measure::Written),
-        Detail::MostRead => Some(Measure::Read),
-        _ => None,
-    };
     Report {
         version: env!("CARGO_PKG_VERSION").into(),
         now_ms,
@@ -179,7 +185,11 @@ fn report<B: Backend>(service: &Service<B>, detail: Detail) -> Report {
             }
             _ => Vec::new(),
         },
-        ranking: ranked_by.map(|by| service.server.load().ranking(by, view.auth())),
+        ranking: match detail {
+            Detail::Ranking(by) => Some(service.server.load().ranking(by, view.auth())),
+            _ => None,
+        },
+        auth_version: AuthVersion::of(view.auth()),
         symptoms: if detail == Detail::Symptoms {
             symptoms(service, status.quota_bytes)
         } else {

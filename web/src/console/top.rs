@@ -25,12 +25,7 @@ audited!("console/top" TopRequest: READS);
 
 pub(super) async fn list<B: Backend>(service: Service<B>, request: TopRequest, call: Call) -> Served {
     service.require_root(&call)?;
-    let detail = match request.by {
-        Measure::Requests => Detail::MostRequests,
-        Measure::Written => Detail::MostWritten,
-        Measure::Read => Detail::MostRead,
-    };
-    let reports = reports::gather(&service, detail).await;
+    let reports = reports::gather(&service, Detail::Ranking(request.by)).await;
     let view = service.backend.current();
     // The users may have changed in the meantime.
     view.auth().check_root(call.context.caller)?;
@@ -38,18 +33,17 @@ pub(super) async fn list<B: Backend>(service: Service<B>, request: TopRequest, c
     for member in view.members() {
         let Some(report) = reports.get(&member.id) else { continue };
         let error = match report.as_ref().map(|report| report.ranking.as_ref()) {
-            Ok(Some(ranking)) if ranking.auth_version <= Ranking::auth_version(view.auth()) => {
+            Ok(Some(ranking)) => {
                 parts.push(ranking);
                 continue;
             }
-            Ok(Some(_)) => "the asked member lacks the newest users and roles; ask another member",
-            Ok(None) => "the member reports no load",
+            Ok(None) => "the asked member lacks the newest users and roles; ask another member",
             Err(error) => error.as_str(),
         };
         let name = if member.name.is_empty() { member.id.to_string() } else { member.name };
         missing.push(json!({ "id": HexId(member.id), "name": name, "error": error }));
     }
-    let Ranking { total, prefixes, clients, .. } = Ranking::sum(&parts, request.by);
+    let Ranking { total, prefixes, clients } = Ranking::sum(&parts, request.by);
     Ok(WithPermit::free(
         json!({ "total": total, "prefixes": prefixes, "clients": clients, "missing": missing }),
     ))

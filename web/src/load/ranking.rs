@@ -1,14 +1,13 @@
 //! The busiest prefixes and clients of one member, or of several.
 
 use super::sketch::Counts;
-use quorate_core::kv::auth::Auth;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// Prefixes in a ranking, and as many clients.
 pub(crate) const RANKED_MAX: usize = 100;
 
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Measure {
     #[default]
@@ -24,8 +23,6 @@ pub(crate) struct Ranking {
     pub total: Row,
     pub prefixes: Vec<Row>,
     pub clients: Vec<Row>,
-    /// A member with older users must not show this ranking, because its caller may no longer be root.
-    pub auth_version: (u64, bool),
 }
 
 /// Members count over different spans, so each computes its own rates.
@@ -44,11 +41,6 @@ pub(crate) struct Row {
 }
 
 impl Ranking {
-    /// Enabling authentication does not raise its revision.
-    pub fn auth_version(auth: &Auth) -> (u64, bool) {
-        (auth.revision().0, auth.is_enabled())
-    }
-
     pub fn sum(parts: &[&Self], by: Measure) -> Self {
         let mut total = Row::default();
         parts.iter().for_each(|part| total.include(&part.total));
@@ -56,7 +48,6 @@ impl Ranking {
             total,
             prefixes: busiest(parts.iter().flat_map(|part| &part.prefixes).cloned().collect(), by),
             clients: busiest(parts.iter().flat_map(|part| &part.clients).cloned().collect(), by),
-            ..Self::default()
         }
     }
 }

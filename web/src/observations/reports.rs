@@ -3,7 +3,7 @@
 use super::{TimedEvent, json::HexId, samples::Sample, symptoms::Symptoms};
 use crate::load::ranking::Ranking;
 use futures::future::BoxFuture;
-use quorate_core::types::MemberId;
+use quorate_core::{kv::auth::Auth, types::MemberId};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::{
@@ -46,14 +46,44 @@ pub(crate) struct Report {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ranking: Option<Ranking>,
     pub symptoms: Symptoms,
+    pub auth_version: AuthVersion,
+}
+
+/// Orders the states of users and roles.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct AuthVersion {
+    revision: u64,
+    /// Enabling authentication does not raise the revision.
+    is_enabled: bool,
+}
+
+impl AuthVersion {
+    pub fn of(auth: &Auth) -> Self {
+        Self { revision: auth.revision().0, is_enabled: auth.is_enabled() }
+    }
 }
 
 impl Report {
+    /// The part that another member may show. If that member has older users, it cannot know whether its caller
+    /// is still root, or needs a login by now.
+    pub fn visible_at(mut self, other: AuthVersion) -> Self {
+        if other < self.auth_version {
+            self.ranking = None;
+            self.symptoms.busiest_client = None;
+            self.symptoms.busiest_writer = None;
+            if self.auth_version.is_enabled && !other.is_enabled {
+                self.events.clear();
+            }
+        }
+        self
+    }
+
     /// The fields that every user may see: the symptoms name clients.
     pub fn public(&self) -> Value {
         let mut report = json!(self);
         if let Some(fields) = report.as_object_mut() {
             fields.remove("symptoms");
+            fields.remove("auth_version");
         }
         report
     }
@@ -75,5 +105,34 @@ pub(crate) struct Reports {
 impl fmt::Debug for Reports {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Reports").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::observations::Event;
+
+    #[test]
+    fn a_member_with_older_users_shows_no_clients_of_others() {
+        let client = Some(("user bob".to_owned(), 1.0));
+        let report = Report {
+            auth_version: AuthVersion { revision: 5, is_enabled: true },
+            events: vec![TimedEvent { at_ms: 0, event: Event::Started }],
+            ranking: Some(Ranking::default()),
+            symptoms: Symptoms {
+                busiest_client: client.clone(),
+                busiest_writer: client,
+                ..Symptoms::default()
+            },
+            ..Report::default()
+        };
+        let shown = |revision, is_enabled| {
+            let text = json!(report.clone().visible_at(AuthVersion { revision, is_enabled })).to_string();
+            ["bob", "ranking", "events"].map(|part| text.contains(part))
+        };
+        assert_eq!(shown(5, true), [true; 3]);
+        assert_eq!(shown(4, true), [false, false, true]);
+        assert_eq!(shown(5, false), [false; 3]);
     }
 }
