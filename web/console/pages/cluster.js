@@ -77,8 +77,9 @@ function verdict({ level, title, summary, findings }) {
 /** @param {ClusterMember} member @param {Cluster} cluster @param {Session} session */
 function card(member, cluster, session) {
   const { id, name, status, may_stop } = member;
+  const absence = member.client_urls.length > 0 ? badge('bad', 'no answer') : badge('warn', 'not started');
   const role = !status
-    ? badge('bad', 'no answer')
+    ? absence
     : id === cluster.leader
       ? badge('accent', 'leader')
       : member.is_learner

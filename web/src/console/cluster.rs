@@ -46,7 +46,9 @@ pub(super) async fn status<B: Backend>(service: Service<B>, _: ClusterRequest, c
     };
     let leader = health.leader();
     let is_root = service.require_root(&call).is_ok();
-    let verdict = judge(&Evidence { health: &health, alarms: view.alarms().to_vec(), is_root });
+    let unstarted =
+        members.iter().filter(|member| member.client_urls.is_empty()).map(|member| member.id).collect();
+    let verdict = judge(&Evidence { health: &health, alarms: view.alarms().to_vec(), unstarted, is_root });
     let members = members.iter().filter_map(|member| Some((member, reports.get(&member.id)?)));
     let members = members.map(|(member, report)| {
         let lag = report.as_ref().ok().zip(leader);

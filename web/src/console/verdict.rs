@@ -29,6 +29,7 @@ pub(super) fn judge(evidence: &Evidence<'_>) -> Verdict {
     let checks = [
         availability::no_leader(evidence),
         availability::members_down(evidence),
+        availability::members_unstarted(evidence),
         availability::diverged(evidence),
         speed::slow_disks(evidence),
         availability::disconnected(evidence),

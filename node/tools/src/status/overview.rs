@@ -105,6 +105,7 @@ impl Overview {
     fn row(&self, member: &Member) -> Vec<String> {
         let status = member.status.as_ref();
         let role = match status {
+            None if member.client_urls.is_empty() => "not started",
             None => "no answer",
             Some(_) if self.leader.as_ref() == Some(&member.id) => "leader",
             Some(_) if member.is_learner => "learner",

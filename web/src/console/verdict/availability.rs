@@ -37,19 +37,35 @@ fn silent(evidence: &Evidence<'_>, members: &[MemberId]) -> String {
     format!("{} {} not answer", evidence.list(members), plural(members, "does", "do"))
 }
 
-pub(super) fn members_down(evidence: &Evidence<'_>) -> Option<Finding> {
-    let down = Some(evidence.down()).filter(|down| !down.is_empty())?;
-    let margin = match evidence.spare_voters(&[])? {
-        _ if !down.iter().any(|id| evidence.health.configuration.is_voter(*id)) => {
+/// A sentence about further failures; `None` without a majority.
+fn margin(evidence: &Evidence<'_>) -> Option<String> {
+    Some(match evidence.spare_voters(&[])? {
+        _ if !evidence.down().iter().any(|id| evidence.health.configuration.is_voter(*id)) => {
             "All voters answer.".to_owned()
         }
         0 => "The cluster stops if one more voter fails.".to_owned(),
         spare => format!("The cluster stops if {} more voters fail.", spare + 1),
-    };
+    })
+}
+
+pub(super) fn members_down(evidence: &Evidence<'_>) -> Option<Finding> {
+    let mut down = evidence.down();
+    down.retain(|id| !evidence.unstarted.contains(id));
     let next_step = "Start each missing member, or read its log and check its network. Replace a member that is \
                      lost for good: `quorate member remove`, then `quorate member add`.";
-    let cause = format!("{}. {margin}", silent(evidence, &down));
-    Some(Finding::new(Kind::MemberDown, evidence.names(&down), cause, next_step))
+    let cause = format!("{}. {}", silent(evidence, &down), margin(evidence)?);
+    (!down.is_empty()).then(|| Finding::new(Kind::MemberDown, evidence.names(&down), cause, next_step))
+}
+
+pub(super) fn members_unstarted(evidence: &Evidence<'_>) -> Option<Finding> {
+    let mut members = evidence.down();
+    members.retain(|id| evidence.unstarted.contains(id));
+    let (names, verb) = (evidence.list(&members), plural(&members, "has", "have"));
+    let cause = format!("{names} {verb} not started yet. {}", margin(evidence)?);
+    let next_step = "Start each new member. If it runs, read its log and compare its peer URLs with `quorate member \
+                     list`. If it was added by mistake, run `quorate member remove`.";
+    (!members.is_empty())
+        .then(|| Finding::new(Kind::MemberUnstarted, evidence.names(&members), cause, next_step))
 }
 
 pub(super) fn diverged(evidence: &Evidence<'_>) -> Option<Finding> {

@@ -14,6 +14,8 @@ pub(super) const SLOW_LINK_MS: f64 = 100.0;
 pub(in crate::console) struct Evidence<'a> {
     pub health: &'a Health<'a>,
     pub alarms: Vec<Alarm>,
+    /// The members that have never published their client URLs.
+    pub unstarted: Vec<MemberId>,
     /// Whether the caller may see the names of clients.
     pub is_root: bool,
 }

@@ -17,6 +17,7 @@ use quorate_core::{
 struct Case {
     reports: Gathered,
     alarms: Vec<Alarm>,
+    unstarted: Vec<MemberId>,
     is_root: bool,
 }
 
@@ -48,6 +49,7 @@ fn busy() -> Case {
     Case {
         reports: (1..=3).map(|id| (MemberId(id), Ok(report(id)))).collect(),
         alarms: Vec::new(),
+        unstarted: Vec::new(),
         is_root: true,
     }
 }
@@ -75,7 +77,12 @@ impl Case {
         let name = |id: MemberId| format!("m{}", id.0);
         let health =
             Health { configuration: &configuration, reports: &self.reports, asked: MemberId(1), name: &name };
-        judge(&Evidence { health: &health, alarms: self.alarms, is_root: self.is_root })
+        judge(&Evidence {
+            health: &health,
+            alarms: self.alarms,
+            unstarted: self.unstarted,
+            is_root: self.is_root,
+        })
     }
 
     #[track_caller]
@@ -107,6 +114,12 @@ fn missing_members_are_named() {
     busy().silent(2).finds(Level::Critical, &[Kind::NoLeader, Kind::MemberDown], "has not elected");
     let alone = busy().with(&[1], |report| report.leader = Some(HexId(MemberId(1)))).silent(2).silent(3);
     alone.finds(Level::Critical, &[Kind::NoLeader], "m2 and m3 do not answer");
+}
+
+#[test]
+fn a_member_that_has_never_started_is_not_reported_as_down() {
+    let added = Case { unstarted: vec![MemberId(3)], ..busy() }.silent(3);
+    added.finds(Level::Warning, &[Kind::MemberUnstarted], "m3 has not started yet. The cluster stops if one");
 }
 
 #[test]
