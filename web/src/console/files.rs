@@ -4,7 +4,7 @@ use crate::http::gzip;
 use actix_web::{
     HttpRequest, HttpResponse,
     guard::{self, GuardContext},
-    http::header::{ACCEPT, ContentEncoding, ETAG, IF_NONE_MATCH},
+    http::header::{ACCEPT, ContentEncoding, ETAG, IF_NONE_MATCH, LOCATION},
     web::{self, ServiceConfig},
 };
 use ring::digest::{self, SHA256};
@@ -77,6 +77,13 @@ pub(super) fn configure(config: &mut ServiceConfig) {
         };
         let serve = move |request: HttpRequest| std::future::ready(file(&request, index));
         config.service(resource.guard(guard::Get()).to(serve));
+    }
+    // The targets are relative, because a proxy may serve the console below a path.
+    for (path, page) in [("/console", "./"), ("/console/", "../")] {
+        let redirect =
+            move || std::future::ready(HttpResponse::Found().insert_header((LOCATION, page)).finish());
+        config
+            .service(web::resource(path).guard(guard::Get()).guard(guard::fn_guard(wants_html)).to(redirect));
     }
 }
 

@@ -74,7 +74,10 @@ where
             Err((request, HttpResponse::Ok().finish()))
         } else if is_forged(options, &request) {
             Err((request, error_response(&ApiError::CrossOrigin)))
-        } else if is_early && request.path() != "/" && !request.path().starts_with("/console/") {
+        } else if is_early
+            && !matches!(request.path(), "/" | "/console")
+            && !request.path().starts_with("/console/")
+        {
             Err((request, error_response(&ApiError::from(RequestError::NoLeader))))
         } else {
             Ok(service.call(request))

@@ -74,6 +74,16 @@ async fn only_browsers_get_the_page() {
 }
 
 #[actix_rt::test]
+async fn the_path_console_leads_browsers_to_the_page() {
+    let (local, server) = (Local::new(), server(Options::default()));
+    for (path, target) in [("/console", "./"), ("/console/", "../")] {
+        let (status, headers, _) = send(&local, &server, page().uri(path)).await;
+        assert_eq!((status, headers.get("Location").unwrap().to_str().unwrap()), (302, target));
+        assert_eq!(send(&local, &server, TestRequest::get().uri(path)).await.0, 404);
+    }
+}
+
+#[actix_rt::test]
 async fn the_console_is_off_by_its_flag_and_without_the_gateway() {
     for options in
         [Options { console: false, ..Options::default() }, Options { gateway: false, ..Options::default() }]

@@ -8,7 +8,7 @@ use tokio::{
 };
 
 /// The beginnings of the console's requests. The API checks each request of such a connection again.
-const CONSOLE: [&[u8]; 3] = [b"GET / ", b"GET /console/", b"POST /console/"];
+const CONSOLE: [&[u8]; 3] = [b"GET / ", b"GET /console", b"POST /console/"];
 /// A waiting connection is read up to this size, to detect a client that has left.
 const HELD_BYTES: usize = 4 << 10;
 
