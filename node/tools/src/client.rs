@@ -107,7 +107,9 @@ pub struct Connection {
     #[arg(long, value_name = "BYTES", env = "ETCDCTL_MAX_RECV_BYTES")]
     max_recv_bytes: Option<usize>,
     /// Print the endpoints to standard error
-    #[arg(long, env = "ETCDCTL_DEBUG", value_parser = boolean)]
+    #[arg(long, value_name = "BOOLEAN", env = "ETCDCTL_DEBUG", default_value_t = false)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(action = clap::ArgAction::Set, value_parser = boolean)]
     debug: bool,
 }
 

@@ -86,6 +86,16 @@ pub fn plain_switches(mut tree: &Command, words: Vec<OsString>) -> Vec<OsString>
 mod tests {
     use super::*;
 
+    /// Otherwise `--switch=false` would be dropped, and the variable would apply.
+    #[test]
+    fn every_switch_with_a_variable_takes_a_value() {
+        let tree = crate::command();
+        let all = tree.get_subcommands().flat_map(|command| command.get_subcommands().chain([command]));
+        for option in all.flat_map(Command::get_arguments).filter(|option| option.get_env().is_some()) {
+            assert!(option.get_action().takes_values(), "{}", option.get_id());
+        }
+    }
+
     #[test]
     fn flags_may_precede_the_command_and_have_the_forms_of_go() {
         let tree = crate::command();

@@ -45,7 +45,9 @@ pub enum Request {
 #[derive(Args, Clone, Copy, Debug)]
 pub struct Selection {
     /// Use the client URLs of all members instead of only --endpoints
-    #[arg(long, env = "ETCDCTL_CLUSTER", value_parser = boolean)]
+    #[arg(long, value_name = "BOOLEAN", env = "ETCDCTL_CLUSTER", default_value_t = false)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(action = clap::ArgAction::Set, value_parser = boolean)]
     cluster: bool,
 }
 

@@ -45,7 +45,9 @@ pub struct Style {
     #[arg(value_parser = parse_format, display_order = 100)]
     write_out: Format,
     /// Print keys, values and IDs in hexadecimal
-    #[arg(long, env = "ETCDCTL_HEX", value_parser = boolean, display_order = 100)]
+    #[arg(long, value_name = "BOOLEAN", env = "ETCDCTL_HEX", default_value_t = false, display_order = 100)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(action = clap::ArgAction::Set, value_parser = boolean)]
     pub hex: bool,
 }
 
