@@ -5,6 +5,7 @@ mod file_size_limit;
 mod help;
 mod member_names;
 mod metrics_page;
+mod password;
 #[path = "../../../../tests/src/ports.rs"]
 mod ports;
 mod thread_names;
