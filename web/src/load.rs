@@ -114,7 +114,7 @@ impl Load {
         }
         let mut whole = Counts::default();
         keys.visit(outcome, &mut |_, counts| whole += counts);
-        whole.requests = 1;
+        whole.requests = u64::from(!matches!(outcome, Outcome::Events(_)));
         period.total += whole;
         let (request, writes) = (period.total.requests, whole.written_bytes > 0);
         period.clients.add(&sender, sender.digest(self.seed), request, writes, whole);

@@ -44,6 +44,28 @@ async fn top_adds_up_all_members_and_works_without_a_leader() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test]
+async fn top_counts_a_watch_once_and_its_events_as_read_bytes() -> Result<()> {
+    let cluster = Cluster::start(Server::Quorate, 1, &[]).await?;
+    let mut attempt = 0;
+    eventually("top shows one watch and one put", async || {
+        attempt += 1;
+        let key = format!("/watched/a{attempt:03}/");
+        let (mut watcher, _) = cluster.watch(message::watch(&key, "")).await?;
+        cluster.set(&key, &"x".repeat(5_000)).await?;
+        watcher.next().await?;
+        let (_, top) = cluster.post("/console/api/top", r#"{"by":"read"}"#)?;
+        let is_ours = |row: &Value| {
+            row["name"] == key
+                && row["requests"] == 2
+                && matches!(row["read_bytes"].as_u64(), Some(5_000..5_100))
+        };
+        ensure!(top["prefixes"].as_array().is_some_and(|rows| rows.iter().any(is_ours)), "{top}");
+        Ok(())
+    })
+    .await
+}
+
 /// Checks that only a user can look at the first member. Returns a token for diagnosis.
 async fn diagnose(cluster: &Cluster, shell: &Shell) -> Result<String> {
     let top = async || shell.run("top --user root:secret").await.map(Some);

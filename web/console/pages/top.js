@@ -54,7 +54,7 @@ export function top(page) {
         facts(rates(total), 'tiles'),
         prefixes.length > 0 && section('Prefixes', ranking('Prefix', prefixes, prefix)),
         clients.length > 0 && section('Clients', ranking('Client', clients, clientName)),
-        clients.length === 0 && empty(idle, 'Watches and renewals of leases are not counted.'),
+        clients.length === 0 && empty(idle, 'Renewals of leases are not counted.'),
       ];
     }),
   ];

@@ -9,6 +9,10 @@ use crate::{
     call_record::CallRecord,
     grpc::{convert, watch_memory::WatchMemory},
     limits::{client::ClientId, connection::Connection},
+    load::{
+        Sender,
+        keys::{Keys, Outcome},
+    },
     metrics::counters::GaugeShare,
     proto::{
         encoded,
@@ -24,7 +28,7 @@ use futures::{
 use quorate_core::{
     command::RequestError,
     types::WatchId,
-    watch::{Canceled, WatchLimit, WatchRequest},
+    watch::{Canceled, WatchEvent, WatchLimit, WatchRequest},
 };
 use std::sync::Arc;
 use tokio::{
@@ -36,6 +40,8 @@ use tonic::Status;
 
 /// As in etcd, a stream with `hasleader` ends after this number of election timeouts without a leader.
 const LEADERLESS_TIMEOUTS: u32 = 3;
+/// A stream adds its events to the load in portions of this size, so that a small event takes no lock.
+const PORTION_BYTES: usize = 2 << 10;
 
 /// Responses of a watch stream.
 pub(crate) type WatchResponses = BoxStream<'static, Result<encoded::WatchResponse, Status>>;
@@ -65,6 +71,8 @@ pub(crate) fn watch_responses<B: Backend>(
     let stream = WatchStream {
         service: service.clone(),
         client: call.connection.as_ref().map(Connection::client_id),
+        watcher: Sender::new(call.context.caller, call.address()),
+        uncounted_bytes: 0,
         _sender: sender,
         receiver,
         invalid_request: Some(invalid_request),
@@ -86,6 +94,9 @@ pub(crate) fn watch_responses<B: Backend>(
 struct WatchStream<B: Backend> {
     service: Service<B>,
     client: Option<ClientId>,
+    watcher: Sender,
+    /// Less than [`PORTION_BYTES`].
+    uncounted_bytes: usize,
     /// Dropping the sender closes the stream at the hub.
     _sender: WatchSender,
     receiver: WatchReceiver,
@@ -144,6 +155,7 @@ impl<B: Backend> WatchStream<B> {
                 response = self.receiver.responses.recv(), if !is_stopping => {
                     let response = response.ok_or(ApiError::from(RequestError::Stopped))?;
                     self.taken_bytes = response.bytes();
+                    self.count_events(&response.events);
                     self.created += u64::from(response.created);
                     if response.created != response.canceled.is_some() {
                         self.open_watches.add(if response.created { 1 } else { -1 });
@@ -170,6 +182,18 @@ impl<B: Backend> WatchStream<B> {
                 }
                 error = self.stopping.wait() => return Err(error.into()),
             }
+        }
+    }
+
+    /// A portion counts under the key of its last event.
+    fn count_events(&mut self, events: &[WatchEvent]) {
+        let bytes = |event: &WatchEvent| event.kv.0.len() + event.prev_kv.as_ref().map_or(0, |kv| kv.0.len());
+        self.uncounted_bytes += events.iter().map(bytes).sum::<usize>();
+        if self.uncounted_bytes >= PORTION_BYTES
+            && let Some(last) = events.last()
+        {
+            let portion = Outcome::Events(std::mem::take(&mut self.uncounted_bytes) as u64);
+            self.service.server.load().begin(self.watcher, Keys::at(&last.kv.key())).end(portion);
         }
     }
 }
@@ -230,6 +254,7 @@ async fn read_requests<B: Backend>(
         let request = match request {
             Some(RequestUnion::CreateRequest(create)) => {
                 creates_before += 1;
+                service.count(Keys::at(&create.key), &call).end(Outcome::Read(0));
                 if let Some(record) = call.record.of_request(&create) {
                     let _ = record_sender.send(record);
                 }

@@ -24,6 +24,8 @@ pub(crate) enum Outcome<'a> {
     /// The request has succeeded, and returns this many bytes of keys and values.
     Read(u64),
     Txn(&'a TxnReply),
+    /// A watch has sent this many bytes of keys and values. That is no further request.
+    Events(u64),
 }
 
 impl Keys {
@@ -74,6 +76,9 @@ impl Keys {
             (Self::None, _) => {}
             (Self::One(prefix, written), Outcome::Read(read_bytes)) => {
                 visit(prefix, Counts { requests: 1, written_bytes: *written as u64, read_bytes });
+            }
+            (Self::One(prefix, _), Outcome::Events(read_bytes)) => {
+                visit(prefix, Counts { read_bytes, ..Counts::default() });
             }
             (Self::One(prefix, _), _) => visit(prefix, Counts { requests: 1, ..Counts::default() }),
             (Self::Txn { ops, failure_at }, Outcome::Txn(reply)) if !reply.responses.is_empty() => {

@@ -47,7 +47,7 @@ impl<L> Default for Sketch<L> {
 }
 
 impl<L: Copy> Sketch<L> {
-    /// `digest` identifies the label. `request` is a number above 0: all parts of a request count as one.
+    /// `digest` identifies the label. All parts with the same number `request` count as one request.
     pub fn add(&mut self, label: &L, digest: u64, request: u64, writes: bool, counts: Counts) {
         let set = &mut self.0[digest as usize % (SETS / 2) * 2 + usize::from(writes)];
         let found = set.iter().position(|entry| entry.digest == digest);
@@ -59,7 +59,7 @@ impl<L: Copy> Sketch<L> {
             set.len() - 1
         });
         let entry = &mut set[at];
-        let requests = u64::from(entry.last_request != request);
+        let requests = if entry.last_request == request { 0 } else { counts.requests };
         entry.last_request = request;
         entry.counts += Counts { requests, ..counts };
         entry.weight += requests * REQUEST_WEIGHT + counts.written_bytes + counts.read_bytes;

@@ -4,6 +4,10 @@
 use crate::{
     backend::Backend,
     http::response_body::ResponseBody,
+    load::{
+        keys::{Keys, Outcome},
+        prefix::Prefix,
+    },
     metrics::counters::GaugeShare,
     server_context::Stopping,
     service::{Call, Service},
@@ -46,6 +50,7 @@ pub(super) fn respond<B: Backend>(
     access: (Caller, Access),
 ) -> Result<HttpResponse, Error> {
     service.server.metrics().counters.v2_watch_requests.inc();
+    service.count(keys(&point), &call).end(Outcome::Read(0));
     let changes = service.backend.v2_changes();
     let view = service.backend.current();
     let index = view.v2_index();
@@ -74,6 +79,10 @@ pub(super) fn respond<B: Backend>(
     })))
 }
 
+fn keys(point: &WatchPoint) -> Keys {
+    Keys::One(Prefix::of_v2(point.path.or_slash()), 0)
+}
+
 impl<B: Backend> Watcher<B> {
     async fn next(&mut self) -> Option<Bytes> {
         loop {
@@ -95,6 +104,7 @@ impl<B: Backend> Watcher<B> {
                 Ok(Some(event)) => {
                     self.is_over = !self.stream;
                     let permit = self.service.permit(event.bytes(), &self.call).await.ok()?;
+                    self.service.count(keys(&self.point), &self.call).end(Outcome::Events(event.bytes()));
                     self.line = Some(ResponseBody::new(EventJson::event(&event).line(), permit));
                     continue;
                 }
