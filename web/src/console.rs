@@ -16,6 +16,7 @@ pub(crate) mod reports;
 mod requests;
 pub(crate) mod sampler;
 pub(crate) mod search;
+pub(crate) mod size;
 mod stopping;
 mod top;
 mod users;

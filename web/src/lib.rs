@@ -34,7 +34,7 @@ mod v2;
 
 pub use audit::AuditLog;
 pub use auth::tokens::{JsonTokens, SignMethod, TOKEN_KEY_BYTES};
-pub use console::{CONSOLE_ENDPOINTS, sampler::keep_samples};
+pub use console::{CONSOLE_ENDPOINTS, sampler::keep_samples, size::size_text};
 pub use events::{FailedLogin, LogControl, ServerEvent};
 pub use grpc::{ResponseBody, Routes};
 pub use http::middleware::handle_http;

@@ -10,7 +10,8 @@ use crate::{
 };
 use anyhow::Result;
 use clap::{Args, ValueEnum};
-use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use indicatif::{ProgressBar, ProgressStyle};
+use quorate_web::size_text;
 use std::{cell::Cell, fmt::Write as _, path::PathBuf, process::ExitCode};
 
 /// The directory cannot be checked.
@@ -94,12 +95,12 @@ fn show(found: &Report) -> String {
     if log.last_index > 0 {
         let written = log.last_write.as_ref().map(|at| format!(", last written at {at}")).unwrap_or_default();
         let LogReport { segments, last_index, last_term, .. } = log;
-        let _ = write!(text, "log: {segments} files, {}; ", HumanBytes(log.disk_bytes));
+        let _ = write!(text, "log: {segments} files, {}; ", size_text(log.disk_bytes));
         let _ = writeln!(text, "the last entry is {last_index} of term {last_term}{written}");
     }
     if state.revision > 0 {
         let StateReport { applied_index, revision, rows, leases, .. } = state;
-        let _ = write!(text, "state: {}; entry {applied_index} applied, ", HumanBytes(state.disk_bytes));
+        let _ = write!(text, "state: {}; entry {applied_index} applied, ", size_text(state.disk_bytes));
         let _ = writeln!(text, "revision {revision}, {rows} rows, {leases} leases");
     }
     for finding in &found.findings {

@@ -97,6 +97,22 @@ pub(crate) fn framed_table(header: &[&str], rows: impl IntoIterator<Item = Vec<S
     table.lines().filter(|line| has_rows || !line.starts_with('├')).map(|line| line + "\n").collect()
 }
 
+/// Bytes with a decimal unit, as etcd's tools print them: two digits at least.
+pub(crate) fn etcd_size(bytes: u64) -> String {
+    const UNITS: [&str; 6] = ["B", "kB", "MB", "GB", "TB", "PB"];
+    if bytes < 10 {
+        return format!("{bytes} B");
+    }
+    let mut unit = 0;
+    let mut value = bytes as f64;
+    while value >= 1_000.0 && unit + 1 < UNITS.len() {
+        value /= 1_000.0;
+        unit += 1;
+    }
+    let value = (value * 10.0 + 0.5).floor() / 10.0;
+    if value < 10.0 { format!("{value:.1} {}", UNITS[unit]) } else { format!("{value:.0} {}", UNITS[unit]) }
+}
+
 pub(crate) fn print_completions(shell: clap_complete::Shell, mut command: clap::Command) -> Result<()> {
     let (name, mut script) = (command.get_name().to_owned(), Vec::new());
     clap_complete::generate(shell, &mut command, name, &mut script);

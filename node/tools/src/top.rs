@@ -6,10 +6,10 @@ use crate::{
         console::{Console, ConsoleError},
     },
     output::{self, Format, Outcome, print, report, table},
-    snapshot::status::human,
     status::HOME,
 };
 use clap::{Args, ValueEnum};
+use quorate_web::size_text;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::{io::IsTerminal as _, process::ExitCode, time::Duration};
@@ -119,7 +119,7 @@ impl Row {
     }
 
     fn cells(&self) -> [String; 3] {
-        let size = |bytes: f64| human(bytes.ceil() as u64);
+        let size = |bytes: f64| size_text(bytes.ceil() as u64);
         let decimals = if self.requests_per_s < 10.0 { 2 } else { 0 };
         [
             format!("{:.decimals$}", self.requests_per_s),

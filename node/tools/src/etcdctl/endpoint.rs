@@ -8,8 +8,7 @@ use super::{
 use crate::{
     client::{Client, boolean, call::rpc, requests::only},
     failure::{BAD_ARGUMENTS, FAILED, Failure},
-    output::report,
-    snapshot::status::human,
+    output::{etcd_size, report},
 };
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
@@ -264,10 +263,10 @@ fn status_row(address: &str, status: &StatusResponse) -> Vec<String> {
         format!("{id:x}"),
         status.version.clone(),
         status.storage_version.clone(),
-        human(status.db_size as u64),
-        human(status.db_size_in_use as u64),
+        etcd_size(status.db_size as u64),
+        etcd_size(status.db_size_in_use as u64),
         format!("{}%", 100 - status.db_size_in_use * 100 / status.db_size.max(1)),
-        human(status.db_size_quota as u64),
+        etcd_size(status.db_size_quota as u64),
         (status.leader == id).to_string(),
         status.is_learner.to_string(),
         status.raft_term.to_string(),

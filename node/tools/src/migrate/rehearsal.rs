@@ -3,7 +3,6 @@
 use crate::{client::root_cause, offline::etcd_data};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures::future::try_join_all;
-use indicatif::HumanBytes;
 use quorate_config::Config;
 use quorate_node::{
     import::etcd_data::MemberReport,
@@ -15,7 +14,7 @@ use quorate_node::{
     storage::{encryption::master_keys, space::file_system},
     url::Url,
 };
-use quorate_web::V2Access;
+use quorate_web::{V2Access, size_text};
 use serde_json::{Value, json};
 use std::{io, path::PathBuf, time::Duration};
 use tokio::time::{sleep, timeout};
@@ -213,8 +212,8 @@ fn check_space(config: &Config, data_bytes: u64) -> Result<()> {
             disk.free_bytes >= needed,
             "{} has {} free, but needs {}. Free space, or run `quorate compaction` and `quorate defrag`",
             path.display(),
-            HumanBytes(disk.free_bytes),
-            HumanBytes(needed)
+            size_text(disk.free_bytes),
+            size_text(needed)
         );
     }
     Ok(())

@@ -4,7 +4,7 @@ use super::{
     format::{Cell, Format, show},
     spans::Contents,
 };
-use crate::output::print;
+use crate::output::{etcd_size, print};
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use quorate_etcd::{Database, Summary};
@@ -51,23 +51,7 @@ fn cells(Summary { hash, revision, keys, bytes, version }: Summary) -> [Cell; 5]
         Cell::new("hash", "Hash", "HASH", hash).shown_as(format!("{hash:x}")),
         Cell::new("revision", "Revision", "REVISION", revision.0),
         Cell::new("totalKey", "Keys", "TOTAL KEYS", keys),
-        Cell::new("totalSize", "Size", "TOTAL SIZE", bytes).shown_as(human(bytes)),
+        Cell::new("totalSize", "Size", "TOTAL SIZE", bytes).shown_as(etcd_size(bytes)),
         Cell::new("version", "Version", "VERSION", version),
     ]
-}
-
-/// Bytes with a decimal unit, as etcd's tools print them: two digits at least.
-pub fn human(bytes: u64) -> String {
-    const UNITS: [&str; 6] = ["B", "kB", "MB", "GB", "TB", "PB"];
-    if bytes < 10 {
-        return format!("{bytes} B");
-    }
-    let mut unit = 0;
-    let mut value = bytes as f64;
-    while value >= 1_000.0 && unit + 1 < UNITS.len() {
-        value /= 1_000.0;
-        unit += 1;
-    }
-    let value = (value * 10.0 + 0.5).floor() / 10.0;
-    if value < 10.0 { format!("{value:.1} {}", UNITS[unit]) } else { format!("{value:.0} {}", UNITS[unit]) }
 }

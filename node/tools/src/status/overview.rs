@@ -1,7 +1,7 @@
 //! The output of `quorate status`. Its fields are a part of the console's endpoint `cluster`.
 
 use crate::output::table;
-use indicatif::HumanBytes;
+use quorate_web::size_text;
 use serde::{Deserialize, Serialize};
 
 #[derive(Serialize, Deserialize)]
@@ -119,7 +119,7 @@ impl Overview {
             role.into(),
             known(status.map(|status| status.version.clone())),
             known(member.lag.map(|lag| lag.to_string())),
-            known(status.map(|status| HumanBytes(status.db_bytes.unsigned_abs()).to_string())),
+            known(status.map(|status| size_text(status.db_bytes.unsigned_abs()))),
             member.client_urls.join(","),
         ]
     }

@@ -2,9 +2,9 @@
 
 use super::{
     evidence::Evidence,
-    finding::{Finding, Kind, duration, size},
+    finding::{Finding, Kind, duration},
 };
-use crate::observations::reports::Report;
+use crate::{console::size::size_text, observations::reports::Report};
 use quorate_core::command::AlarmKind;
 
 /// Shares of the quota.
@@ -21,7 +21,7 @@ pub(super) fn quota(evidence: &Evidence<'_>) -> Option<Finding> {
     });
     let worst = evidence.worst(&members, share)?;
     let (names, percent, quota) =
-        (evidence.list(&members), share(worst) * 100.0, size(worst.quota_bytes as f64));
+        (evidence.list(&members), share(worst) * 100.0, size_text(worst.quota_bytes.unsigned_abs()));
     let mut cause = format!("The data of {names} uses {percent:.0} % of the quota of {quota}.");
     if let Some(left_s) =
         evidence.answers().filter_map(|(_, report)| report.symptoms.full_in_s).reduce(f64::min)

@@ -1,8 +1,8 @@
 //! The input of a verdict, and the questions that several checks have about it.
 
-use super::finding::{list, size};
+use super::finding::list;
 use crate::{
-    console::stopping::Health,
+    console::{size::size_text, stopping::Health},
     observations::{json::HexId, reports::Report},
 };
 use quorate_core::{command::Alarm, types::MemberId};
@@ -109,7 +109,11 @@ impl Evidence<'_> {
         let writers = self.answers().filter_map(|(_, report)| report.symptoms.busiest_writer.as_ref());
         match writers.max_by(|one, other| one.1.total_cmp(&other.1)) {
             Some((name, rate)) if *rate >= bytes_per_s_min => {
-                format!(" The busiest writer is {}, with {} per second.", self.client(name), size(*rate))
+                format!(
+                    " The busiest writer is {}, with {} per second.",
+                    self.client(name),
+                    size_text(*rate as u64)
+                )
             }
             _ => String::new(),
         }

@@ -83,15 +83,8 @@ pub(super) fn plural<T>(items: &[T], one: &'static str, several: &'static str) -
 }
 
 pub(super) fn duration(ms: f64) -> String {
-    scaled(ms, &[(86_400e3, "days"), (3_600e3, "hours"), (60e3, "minutes"), (1e3, "s")], "ms")
-}
-
-pub(super) fn size(bytes: f64) -> String {
-    scaled(bytes, &[(1_073_741_824.0, "GiB"), (1_048_576.0, "MiB"), (1_024.0, "KiB")], "bytes")
-}
-
-fn scaled(value: f64, units: &[(f64, &'static str)], smallest: &'static str) -> String {
-    let (factor, unit) =
-        units.iter().copied().find(|(factor, _)| value >= 2.0 * factor).unwrap_or((1.0, smallest));
-    format!("{:.0} {unit}", value / factor)
+    let units = [(86_400e3, "days"), (3_600e3, "hours"), (60e3, "minutes"), (1e3, "s")];
+    let (factor, unit): (f64, &str) =
+        units.into_iter().find(|&(factor, _)| ms / 2.0 >= factor).unwrap_or((1.0, "ms"));
+    format!("{:.0} {unit}", ms / factor)
 }
