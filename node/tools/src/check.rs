@@ -6,10 +6,10 @@ use crate::{
         inspect::inspect,
         report::{LogReport, Report, StateReport},
     },
-    output::{Outcome, json, print, report},
+    output::{Format, Outcome, json, print, report, yaml},
 };
 use anyhow::Result;
-use clap::{Args, ValueEnum};
+use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate_web::size_text;
 use std::{cell::Cell, fmt::Write as _, path::PathBuf, process::ExitCode};
@@ -29,17 +29,9 @@ pub struct Options {
     /// File with the master keys, if the member runs with --encryption-key-file
     #[arg(long, value_name = "FILE")]
     encryption_key_file: Option<PathBuf>,
-    /// Output format
-    #[arg(short, long, value_enum, default_value_t = Format::Simple)]
+    /// Output format. `quorate recover` on another machine reads the JSON
+    #[arg(short, long, value_name = "FORMAT", value_enum, default_value_t = Format::Table)]
     write_out: Format,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-enum Format {
-    /// Text for people
-    Simple,
-    /// JSON, also for `quorate recover` on another machine
-    Json,
 }
 
 pub fn run(options: &Options) -> Outcome {
@@ -56,8 +48,9 @@ pub fn run(options: &Options) -> Outcome {
         }
     };
     print(&match options.write_out {
-        Format::Simple => show(&found),
+        Format::Table => show(&found),
         Format::Json => json(&found)?,
+        Format::Yaml => yaml(&found)?,
     })?;
     Ok(if found.is_damaged() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }

@@ -3,11 +3,10 @@
 
 use crate::{
     command_line::{commands_first, plain_switches},
-    etcdctl::version,
+    etcdctl::{page::Format, version},
     failure::{BAD_ARGUMENTS, FAILED, UNSUPPORTED, usage_code},
     output::{print_completions, print_line, report},
     snapshot::{
-        format::Format,
         hashkv,
         restore::{self, BadFlags},
         status,

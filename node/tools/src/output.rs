@@ -18,7 +18,7 @@ pub(crate) type Outcome = Result<ExitCode>;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum Format {
-    /// Aligned columns
+    /// Text for people
     #[value(alias = "simple")]
     Table,
     /// JSON

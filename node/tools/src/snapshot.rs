@@ -3,16 +3,15 @@
 //!
 //! Flags and output are those of `etcdutl`.
 
-pub(super) mod format;
+mod format;
 pub(super) mod hashkv;
 pub(super) mod restore;
 pub mod save;
 mod spans;
 pub(super) mod status;
 
-use crate::{client::Connection, output::Outcome};
+use crate::{client::Connection, etcdctl::page::Format, output::Outcome};
 use clap::Subcommand;
-use format::Format;
 use quorate_node::storage::keep_files_private;
 use std::process::ExitCode;
 

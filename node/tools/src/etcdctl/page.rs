@@ -10,7 +10,7 @@ use crate::{
     output::framed_table,
 };
 use anyhow::Result;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use prost::Message;
 use quorate_web::proto::{
     etcdserverpb::{CompactionResponse, ResponseHeader},
@@ -22,12 +22,15 @@ use std::{
     io::{self, BufWriter, Stdout, Write as _},
 };
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// The formats of etcd's tools.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Format {
     Simple,
     Json,
     Table,
     Fields,
+    /// Only [`Style`] accepts this format, because commands on files have no response to encode.
+    #[value(skip)]
     Protobuf,
 }
 

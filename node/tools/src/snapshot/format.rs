@@ -1,18 +1,7 @@
 //! Prints named values in the output formats of `etcdutl`.
 
-use crate::output::framed_table;
-use clap::ValueEnum;
+use crate::{etcdctl::page::Format, output::framed_table};
 use serde_json::Value;
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-pub enum Format {
-    /// One line with comma-separated values
-    Simple,
-    /// A line for each value
-    Fields,
-    Json,
-    Table,
-}
 
 /// A value with its name in each format.
 #[derive(Debug)]
@@ -52,7 +41,7 @@ pub fn show(cells: &[Cell], format: Format) -> String {
         cells.iter().map(part).collect::<Vec<String>>().join(between)
     };
     match format {
-        Format::Simple => join(&|cell| cell.text.clone(), ", ") + "\n",
+        Format::Simple | Format::Protobuf => join(&|cell| cell.text.clone(), ", ") + "\n",
         Format::Fields => join(&|Cell { label, value, .. }| format!("\"{label}\" : {}\n", plain(value)), ""),
         // The order of keys is that of etcdutl.
         Format::Json => {

@@ -1,7 +1,7 @@
 //! Computes the hash that etcd returns for the keys in a snapshot. The file is only read.
 
-use super::format::{Cell, Format, show};
-use crate::output::print;
+use super::format::{Cell, show};
+use crate::{etcdctl::page::Format, output::print};
 use anyhow::{Result, anyhow};
 use clap::Args;
 use quorate_core::types::Revision;

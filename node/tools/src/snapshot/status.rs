@@ -1,10 +1,13 @@
 //! Verifies a snapshot and prints a summary.
 
 use super::{
-    format::{Cell, Format, show},
+    format::{Cell, show},
     spans::Contents,
 };
-use crate::output::{etcd_size, print};
+use crate::{
+    etcdctl::page::Format,
+    output::{etcd_size, print},
+};
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use quorate_etcd::{Database, Summary};
