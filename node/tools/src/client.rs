@@ -132,7 +132,13 @@ impl Connection {
         Ok(())
     }
 
-    /// As [`Self::discover`] and [`Client::new`], with etcdctl's exit code for invalid options.
+    /// A client for the given or the discovered endpoints.
+    pub async fn client(&mut self) -> Result<Client> {
+        Box::pin(self.discover()).await?;
+        Client::new(self)
+    }
+
+    /// As [`Self::client`], with etcdctl's exit code for invalid options.
     pub async fn open(mut self) -> Result<Client> {
         Box::pin(self.discover()).await?;
         Ok(Client::new(&self).map_err(|error| Failure::new(BAD_ARGUMENTS, format!("{error:#}")))?)
@@ -147,7 +153,7 @@ impl Connection {
     ///
     /// # Errors
     /// The domain has no usable record.
-    pub async fn discover(&mut self) -> Result<()> {
+    async fn discover(&mut self) -> Result<()> {
         if self.discovery_srv.is_empty() {
             return Ok(());
         }

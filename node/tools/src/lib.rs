@@ -30,7 +30,7 @@ mod status;
 mod top;
 
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use client::{Client, Connection};
+use client::Connection;
 use command_line::{commands_first, help, plain_switches};
 use etcdctl::{page::Style, program::Program};
 use output::Outcome;
@@ -164,36 +164,25 @@ async fn perform(parsed: &ArgMatches, is_etcdctl: bool) -> Outcome {
     if help::uses(&names, "user") && io::stdin().is_terminal() {
         connection.ask_password()?;
     }
-    let command = match Arguments::from_arg_matches(parsed)?.command {
+    match Arguments::from_arg_matches(parsed)?.command {
         ClientCommand::Etcdctl(command) => {
-            return etcdctl::run(connection, Style::from_arg_matches(innermost)?, command).await;
+            etcdctl::run(connection, Style::from_arg_matches(innermost)?, command).await
         }
-        ClientCommand::Snapshot(request) => return Box::pin(snapshot::run(&connection, request)).await,
-        ClientCommand::Check(options) => return check::run(&options),
-        ClientCommand::Recover(options) => return recover::run(&connection, options).await,
-        ClientCommand::Demo(options) => return Box::pin(demo::run(options)).await,
-        ClientCommand::Status(options) => return Box::pin(status::run(&connection, options)).await,
-        command => command,
-    };
-    connection.discover().await?;
-    let client = Client::new(&connection)?;
-    match command {
-        ClientCommand::Lock(options) => lock::run(&client, options).await,
-        ClientCommand::Elect(options) => elect::run(&client, options).await,
-        ClientCommand::Queue(request) => queue::run(&client, request).await,
-        ClientCommand::Service(request) => service::run(&client, request).await,
-        ClientCommand::Publish(request) => message::publish(&client, request).await,
-        ClientCommand::Subscribe(request) => message::subscribe(&client, request).await,
-        ClientCommand::Barrier(request) => barrier::run(&client, request).await,
-        ClientCommand::Etcdctl(_) | ClientCommand::Snapshot(_) | ClientCommand::Status(_) => {
-            unreachable!("they build their own client")
-        }
-        ClientCommand::Top(options) => top::run(&client, options).await,
+        ClientCommand::Lock(options) => lock::run(&connection.client().await?, options).await,
+        ClientCommand::Elect(options) => elect::run(&connection.client().await?, options).await,
+        ClientCommand::Queue(request) => queue::run(&connection.client().await?, request).await,
+        ClientCommand::Service(request) => service::run(&connection.client().await?, request).await,
+        ClientCommand::Publish(request) => message::publish(&connection.client().await?, request).await,
+        ClientCommand::Subscribe(request) => message::subscribe(&connection.client().await?, request).await,
+        ClientCommand::Barrier(request) => barrier::run(&connection.client().await?, request).await,
+        ClientCommand::Top(options) => top::run(&connection.client().await?, options).await,
+        ClientCommand::Backup(options) => backup::run(&connection.client().await?, options).await,
+        ClientCommand::Snapshot(request) => Box::pin(snapshot::run(&connection, request)).await,
+        ClientCommand::Status(options) => Box::pin(status::run(&connection, options)).await,
         ClientCommand::Migrate(options) => migrate::run(&connection, options).await,
-        ClientCommand::Backup(options) => backup::run(&client, options).await,
-        ClientCommand::Check(_) | ClientCommand::Recover(_) | ClientCommand::Demo(_) => {
-            unreachable!("they need no client")
-        }
+        ClientCommand::Recover(options) => recover::run(&connection, options).await,
+        ClientCommand::Check(options) => check::run(&options),
+        ClientCommand::Demo(options) => Box::pin(demo::run(options)).await,
         ClientCommand::Completions { shell } => {
             output::print_completions(shell, manual::program())?;
             Ok(ExitCode::SUCCESS)
