@@ -15,6 +15,7 @@ use std::{
     cell::Cell,
     error::Error,
     fs,
+    future::ready,
     rc::Rc,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
@@ -29,7 +30,7 @@ use tonic::{
 
 /// A member that does not answer within this time is considered lost.
 pub const ANSWER_LIMIT: Duration = Duration::from_secs(5);
-/// Pause before the next member is asked.
+/// Pause before the next member is asked, once all have failed.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Interval of HTTP/2 pings. etcd disconnects clients that ping more often than every 5 s.
 pub const KEEPALIVE: Duration = Duration::from_secs(6);
@@ -350,63 +351,84 @@ impl Client {
     ///
     /// # Errors
     /// As [`Self::ask`].
-    pub async fn wait<T>(&self, request: impl AsyncFn(Channel) -> Result<T, Status>) -> Result<T, Status> {
-        let Members { all, next, .. } = &*self.0;
+    pub fn wait<T>(
+        &self,
+        request: impl AsyncFn(Channel) -> Result<T, Status>,
+    ) -> impl Future<Output = Result<T, Status>> {
         let began = Instant::now();
+        self.repeat(
+            |_| ready(Ok(())),
+            request,
+            move |status, number| self.check_patience(&status, number, began),
+        )
+    }
+
+    /// Sends a request to the members in turn, each time after `probe` has succeeded there. `allow_retry` gets
+    /// each temporary error with the number of its member for [`Self::member`].
+    ///
+    /// # Errors
+    /// A member rejects the request, or `allow_retry` fails.
+    pub async fn repeat<T, Probing: Future<Output = Result<(), Status>>>(
+        &self,
+        probe: impl Fn(Channel) -> Probing,
+        request: impl AsyncFn(Channel) -> Result<T, Status>,
+        mut allow_retry: impl FnMut(Status, usize) -> Result<(), Status>,
+    ) -> Result<T, Status> {
+        let Members { all, next, last_answer, .. } = &*self.0;
+        let mut failures = 0;
         loop {
             let (number, asked) = (next.get(), Instant::now());
-            let (_, channel) = &all[number % all.len()];
-            match self.ask_member(channel, &request).await {
-                Ok(answer) => {
-                    self.heard();
-                    return Ok(answer);
-                }
-                Err(status) => self.prepare_retry(status, number, began, asked)?,
+            let (_, channel) = self.member(number);
+            let answer = match probe(channel.clone()).await {
+                Ok(()) => self.ask_member(channel, &request).await,
+                Err(status) => Err(status),
+            };
+            // A member that answered during the request was reachable until now.
+            if answer.is_ok() || last_answer.get() > asked {
+                self.heard();
             }
-            sleep(PAUSE).await;
+            match answer {
+                Err(status) if is_temporary(&status) || status.message() == IS_LEARNER && all.len() > 1 => {
+                    allow_retry(status, number)?;
+                }
+                answer => return answer,
+            }
+            // If several requests to one member fail, only the first one selects the next member.
+            next.set(next.get().max(number + 1));
+            failures += 1;
+            if failures >= all.len() {
+                sleep(PAUSE).await;
+            }
         }
     }
 
-    /// Selects the next member after the member `number` has failed, or returns the final error. `began` and
-    /// `asked` are the times of the first and of the last attempt.
-    fn prepare_retry(
-        &self,
-        status: Status,
-        number: usize,
-        began: Instant,
-        asked: Instant,
-    ) -> Result<(), Status> {
+    /// A member with its address. After the last member, the numbers continue with the first.
+    pub fn member(&self, number: usize) -> &(String, Channel) {
+        &self.0.all[number % self.0.all.len()]
+    }
+
+    /// Reports that the member `number` has failed, or returns the final error. `began` is the time of the
+    /// first attempt.
+    fn check_patience(&self, status: &Status, number: usize, began: Instant) -> Result<(), Status> {
         let Members { all, next, last_answer, last_warning, .. } = &*self.0;
         let Settings { patience, warn, .. } = self.settings();
-        let (address, _) = &all[number % all.len()];
-        // A member that answered during the request was reachable until now.
-        if last_answer.get() > asked {
-            self.heard();
-        }
-        let needs_voter = status.message() == IS_LEARNER && all.len() > 1;
-        if !is_temporary(&status) && !needs_voter {
-            return Err(status);
-        }
+        let (address, _) = self.member(number);
         if last_answer.get().max(began).elapsed() >= *patience {
             return Err(Status::unavailable(format!(
                 "no member answered for {} s (--patience); last error from {address}: {}",
                 patience.as_secs(),
-                cause(&status)
+                cause(status)
             )));
         }
-        // If several requests to one member fail, only the first one selects the next member.
-        if next.get() == number {
-            next.set(number + 1);
-            // One message until a member answers again.
-            if last_warning.get().is_none_or(|warned| warned < last_answer.get()) {
-                last_warning.set(Some(Instant::now()));
-                let next_step = if all.len() == 1 {
-                    "trying again"
-                } else {
-                    &format!("trying {}", all[(number + 1) % all.len()].0)
-                };
-                warn(address, &cause(&status), next_step);
-            }
+        // One message until a member answers again.
+        if next.get() == number && last_warning.get().is_none_or(|warned| warned < last_answer.get()) {
+            last_warning.set(Some(Instant::now()));
+            let next_step = if all.len() == 1 {
+                "trying again"
+            } else {
+                &format!("trying {}", self.member(number + 1).0)
+            };
+            warn(address, &cause(status), next_step);
         }
         Ok(())
     }

@@ -204,8 +204,6 @@ impl Connection {
 pub struct Client {
     cluster: client::Client,
     connection: Rc<Connection>,
-    /// The index of the member that [`Self::call`] tries first.
-    turn: Cell<usize>,
     /// For etcd 3.4: the revision of users at which authentication was seen enabled.
     enabled_at: Cell<Option<AuthRevision>>,
 }
@@ -228,12 +226,7 @@ impl Client {
         if connection.debug {
             report(format_args!("ETCDCTL_ENDPOINTS={}", connection.endpoints.join(",")));
         }
-        Ok(Self {
-            cluster,
-            connection: Rc::new(connection.clone()),
-            turn: Cell::new(0),
-            enabled_at: Cell::new(None),
-        })
+        Ok(Self { cluster, connection: Rc::new(connection.clone()), enabled_at: Cell::new(None) })
     }
 
     /// A client with the same options for a single endpoint.

@@ -1,20 +1,18 @@
 //! One request within `--command-timeout`. Unlike the writes of recipes, an arbitrary write cannot detect its
 //! own earlier execution, so it is sent only once, to a member that has just responded.
 
-use super::{Channel, Client, is_temporary};
+use super::{Channel, Client};
 use crate::failure::{BAD_CONNECTION, FAILED, Failure};
 use prost::Message;
 use quorate_node::client::{IS_LEARNER, cause};
 use quorate_web::proto::health::{HealthCheckRequest, health_client::HealthClient};
 use std::{cell::Cell, error::Error as _, time::Duration};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tonic::Status;
 
 /// The defaults of etcdctl.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause after all endpoints have failed.
-const PAUSE: Duration = Duration::from_millis(100);
 /// The beginning of the error after `--command-timeout`. Scripts search for these words of etcdctl.
 pub const TIMED_OUT: &str = "context deadline exceeded";
 
@@ -60,39 +58,26 @@ impl Client {
             return Err(Failure::new(FAILED, text));
         }
         let limit = self.connection.command_timeout.unwrap_or(COMMAND_TIMEOUT);
-        let (members, is_sent, mut last_error) = (self.members(), Cell::new(false), String::new());
+        let (is_sent, mut last_error) = (Cell::new(false), String::new());
         let attempt = async |channel: Channel| {
             is_sent.set(true);
             Box::pin(send(channel, request.clone())).await
         };
-        let attempts = async {
-            loop {
-                let (address, channel) = &members[self.turn.get()];
-                let answer = match Box::pin(self.probe(channel, limit)).await {
-                    Ok(()) => Box::pin(self.ask_member(channel, &attempt)).await,
-                    Err(status) => Err(status),
-                };
-                let status = match answer {
-                    Ok(response) => return Ok(response),
-                    Err(status) => status,
-                };
-                let may_repeat = if status.message() == IS_LEARNER {
-                    members.len() > 1
-                } else {
-                    is_temporary(&status) && (effect == Effect::Read || !is_sent.get())
-                };
-                if !may_repeat {
-                    return Err(status);
-                }
-                is_sent.set(false);
-                last_error = format!("; last error from {address}: {}", cause(&status));
-                self.turn.set((self.turn.get() + 1) % members.len());
-                if self.turn.get() == 0 {
-                    sleep(PAUSE).await;
-                }
+        let allow_retry = |status: Status, number: usize| {
+            let is_final = if status.message() == IS_LEARNER {
+                self.members().len() == 1
+            } else {
+                effect == Effect::Write && is_sent.get()
+            };
+            if is_final {
+                return Err(status);
             }
+            is_sent.set(false);
+            last_error = format!("; last error from {}: {}", self.member(number).0, cause(&status));
+            Ok(())
         };
-        let ended = timeout(limit, attempts).await;
+        let probe = move |channel: Channel| Box::pin(self.probe(channel, limit));
+        let ended = timeout(limit, Box::pin(self.repeat(probe, attempt, allow_retry))).await;
         let (mut text, is_unknown) = match ended {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(status)) => (cause(&status), status.source().is_some()),
@@ -106,12 +91,12 @@ impl Client {
     }
 
     /// Fails if the member does not respond within its share of the time `limit`.
-    async fn probe(&self, channel: &Channel, limit: Duration) -> Result<(), Status> {
+    async fn probe(&self, channel: Channel, limit: Duration) -> Result<(), Status> {
         let share = match self.members().len() {
             1 => Duration::MAX,
             count => self.connection.dial_timeout.unwrap_or(DIAL_TIMEOUT).min(limit / count as u32),
         };
-        let mut health = HealthClient::new(channel.clone());
+        let mut health = HealthClient::new(channel);
         match timeout(share, health.check(HealthCheckRequest::default())).await {
             // Only errors of the transport have a source.
             Ok(Err(status)) if status.source().is_some() => Err(Status::unavailable(cause(&status))),
