@@ -56,6 +56,7 @@ pub const LIMIT_CONSTANTS: &[(&str, &dyn core::fmt::Debug)] = named_constants! {
     crate::consensus::senders => AHEAD_MAX;
     crate::cluster::joining => JOIN_TIMEOUT;
     crate::machine::compaction_hashes => KEPT_MAX PENDING_MAX;
+    crate::machine::previous => PREVIOUS_BYTES_MAX;
     crate::member::agreement => KEPT_MAX;
     crate::member::auto_compaction => SEEN_MAX;
     crate::member::disk => EXHAUSTED_BYTES RESERVE_BYTES RESERVE_BYTES_MIN;

@@ -43,7 +43,7 @@ use crate::command::RequestError;
 use crate::command::limit::Limit;
 use crate::kv::auth::{Auth, AuthError, Caller, NO_AUTH};
 use crate::kv::mvcc::{EncodedKeyValue, Event, EventKind};
-use crate::machine::View;
+use crate::machine::{PreviousValue, View};
 use crate::storage::StateReader;
 use crate::types::{KeyRange, Revision, StreamId, WatchId};
 use alloc::{sync::Arc, vec::Vec};
@@ -148,7 +148,7 @@ pub trait History {
     ///
     /// # Errors
     /// As [`Self::events`].
-    fn before(&self, events: &[&Event], bytes: usize) -> Result<Vec<Option<EncodedKeyValue>>, RequestError>;
+    fn before(&self, events: &[&Event], bytes: usize) -> Result<Vec<Option<PreviousValue>>, RequestError>;
     /// As [`View::auth`].
     fn auth(&self) -> &Auth {
         &NO_AUTH
@@ -168,7 +168,7 @@ impl<R: StateReader> History for View<R> {
     fn events(&self, after: Revision, limit: usize, bytes: usize) -> Result<Vec<Event>, RequestError> {
         Self::events(self, after, limit, bytes)
     }
-    fn before(&self, events: &[&Event], bytes: usize) -> Result<Vec<Option<EncodedKeyValue>>, RequestError> {
+    fn before(&self, events: &[&Event], bytes: usize) -> Result<Vec<Option<PreviousValue>>, RequestError> {
         Self::before(self, events, bytes)
     }
     fn auth(&self) -> &Auth {
@@ -288,6 +288,8 @@ pub struct WatchEvent {
     pub kind: EventKind,
     pub kv: EncodedKeyValue,
     pub prev_kv: Option<EncodedKeyValue>,
+    /// Above 0: the size of a previous key-value that the host reads, see [`PreviousValue::Unread`].
+    pub unread_bytes: u32,
 }
 
 impl WatchEvent {
@@ -295,6 +297,6 @@ impl WatchEvent {
     #[must_use]
     pub fn bytes(&self) -> usize {
         const FLAT: usize = 16;
-        FLAT + self.kv.0.len() + self.prev_kv.as_ref().map_or(0, |kv| kv.0.len())
+        FLAT + self.kv.0.len() + self.prev_kv.as_ref().map_or(0, |kv| kv.0.len()) + self.unread_bytes as usize
     }
 }

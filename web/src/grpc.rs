@@ -22,6 +22,7 @@ pub(crate) mod rpc_permit;
 pub(crate) mod timeout;
 pub(crate) mod watch;
 pub(crate) mod watch_memory;
+mod watch_slices;
 
 pub(crate) use methods::routes;
 pub use responses::ResponseBody;

@@ -10,7 +10,6 @@ use crate::kv::auth::{Auth, AuthChange, AuthError, Caller};
 use crate::kv::lease::{Lease, LeaseCounts};
 use crate::kv::mvcc::cost::{self, Older};
 use crate::kv::mvcc::hash::RunningHash;
-use crate::kv::mvcc::index::Version;
 use crate::kv::mvcc::scrub::hash_kv;
 use crate::kv::mvcc::stop::Stop;
 use crate::kv::mvcc::store::{KeyBounds, Store};
@@ -453,39 +452,6 @@ impl<R: StateReader> View<R> {
     pub fn events(&self, after: Revision, limit: usize, bytes: usize) -> Result<Vec<Event>, RequestError> {
         self.check_not_diverged()?;
         self.store.events(after.next(), limit, bytes).map_err(unreadable)
-    }
-
-    /// The version of each event's key at the revision before the event. `None` if the key did not exist then, or
-    /// that revision is compacted. Each result owns its bytes. Stops at the end of a revision after `bytes` of
-    /// key-values, so the result may be shorter than `events`.
-    ///
-    /// # Errors
-    /// The state is diverged or unreadable.
-    pub fn before(
-        &self,
-        events: &[&Event],
-        bytes: usize,
-    ) -> Result<Vec<Option<EncodedKeyValue>>, RequestError> {
-        self.check_not_diverged()?;
-        let (mut found, mut sum, mut last) = (Vec::new(), 0, Revision::default());
-        for event in events {
-            if core::mem::replace(&mut last, event.id.main) != last && sum >= bytes.max(1) {
-                break;
-            }
-            let revision = Revision(last.0 - 1);
-            let record = self.store.index.get(&event.key).filter(|_| revision >= self.store.compact_revision);
-            let version = record.and_then(|record| record.live_at(revision));
-            sum += version.map_or(0, |version| version.length as usize);
-            found.push(record.zip(version));
-        }
-        let existing: Vec<_> = found.iter().flatten().copied().collect();
-        let mut rows = self.store.rows(&existing).map_err(unreadable)?.into_iter();
-        // A value that was decompressed has its own allocation already.
-        let mut own = |version: Version| {
-            let kv = rows.next()?;
-            Some(if version.saved > 0 { kv } else { EncodedKeyValue(Bytes::copy_from_slice(&kv.0)) })
-        };
-        Ok(found.iter().map(|found| own(found.as_ref()?.1)).collect())
     }
 
     /// A hash over the key-values readable at the compact revision and every later change up to `revision` (0

@@ -11,6 +11,7 @@ use super::{
 use crate::command::RequestError;
 use crate::kv::auth::Auth;
 use crate::kv::mvcc::{EncodedKeyValue, Event, EventKind};
+use crate::machine::PreviousValue;
 use crate::types::{Monotonic, Now, Revision, RevisionId, StreamId, WatchId};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -81,7 +82,7 @@ fn decompress(matched: &[Matched<'_>], events: &[Event]) -> Result<Vec<EncodedKe
 
 /// The previous key-values that watches requested, by index of the event.
 struct Previous {
-    versions: BTreeMap<usize, EncodedKeyValue>,
+    versions: BTreeMap<usize, PreviousValue>,
     bytes: usize,
     /// Index of the first event that was not processed.
     end: usize,
@@ -625,7 +626,7 @@ impl<H: History> WatchHub<H> {
             unread.map_or(events.len(), |unread| events.partition_point(|event| event.id.main < unread));
         let versions: BTreeMap<_, _> =
             places.into_iter().zip(read).filter_map(|(place, kv)| Some((place, kv?))).collect();
-        Ok(Previous { bytes: versions.values().map(|kv| kv.0.len()).sum(), versions, end })
+        Ok(Previous { bytes: versions.values().map(PreviousValue::bytes).sum(), versions, end })
     }
 
     /// Groups the events at these indexes into responses.
@@ -633,13 +634,17 @@ impl<H: History> WatchHub<H> {
         places: &[usize],
         prev_kv: bool,
         events: &[Event],
-        (current, previous): (&[EncodedKeyValue], &BTreeMap<usize, EncodedKeyValue>),
+        (current, previous): (&[EncodedKeyValue], &BTreeMap<usize, PreviousValue>),
         limits: ChunkLimits,
     ) -> Vec<EventChunk> {
         let event_at = |&place: &usize| {
             let Event { id, kind, .. } = &events[place];
-            let prev_kv = if prev_kv { previous.get(&place).cloned() } else { None };
-            (id.main, WatchEvent { kind: *kind, kv: current[place].clone(), prev_kv })
+            let (prev_kv, unread_bytes) = match previous.get(&place).filter(|_| prev_kv) {
+                Some(PreviousValue::Read(kv)) => (Some(kv.clone()), 0),
+                Some(PreviousValue::Unread(bytes)) => (None, *bytes),
+                None => (None, 0),
+            };
+            (id.main, WatchEvent { kind: *kind, kv: current[place].clone(), prev_kv, unread_bytes })
         };
         chunks(places.iter().map(event_at).collect(), limits)
     }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use quorate_core::command::RequestError;
 use quorate_core::kv::mvcc::{EncodedKeyValue, Event, EventKind};
+use quorate_core::machine::PreviousValue;
 use quorate_core::types::{KeyRange, Monotonic, Now, Revision, RevisionId, StreamId, WallMs, WatchId};
 use quorate_core::watch::{History, HubEffect, HubLimits, WatchHub, WatchInput, WatchRequest, WatchResponse};
 use std::{
@@ -130,7 +131,7 @@ impl History for Log {
         Ok(found)
     }
 
-    fn before(&self, events: &[&Event], bytes: usize) -> Result<Vec<Option<EncodedKeyValue>>, RequestError> {
+    fn before(&self, events: &[&Event], bytes: usize) -> Result<Vec<Option<PreviousValue>>, RequestError> {
         let (mut found, mut sum) = (Vec::new(), 0);
         for changes in events.chunk_by(|one, next| one.id.main == next.id.main) {
             for event in changes {
@@ -139,7 +140,7 @@ impl History for Log {
                     kv => kv?,
                 };
                 sum += kv.as_ref().map_or(0, |kv| kv.0.len());
-                found.push(kv);
+                found.push(kv.map(PreviousValue::Read));
             }
             if sum >= bytes.max(1) {
                 break;

@@ -122,7 +122,7 @@ impl Run {
     fn expected_event(&self, watch: &ModelWatch, event: &Event) -> WatchEvent {
         let before = || self.view.at(&event.key, Revision(event.id.main.0 - 1)).unwrap_or_default();
         let prev_kv = if watch.request.prev_kv { before() } else { None };
-        WatchEvent { kind: event.kind, kv: event.kv.clone().into_plain().unwrap(), prev_kv }
+        WatchEvent { kind: event.kind, kv: event.kv.clone().into_plain().unwrap(), prev_kv, unread_bytes: 0 }
     }
 
     /// Whether the limits make the hub wait for the stream. `self.streams` must not have this stream.

@@ -367,7 +367,7 @@ pub fn event(event: &WatchEvent) -> history::Event {
 #[must_use]
 pub fn watch_event(event: &history::Event) -> WatchEvent {
     let kind = if event.deleted { EventKind::Delete } else { EventKind::Put };
-    WatchEvent { kind, kv: encoded(&event.kv), prev_kv: None }
+    WatchEvent { kind, kv: encoded(&event.kv), prev_kv: None, unread_bytes: 0 }
 }
 
 #[must_use]

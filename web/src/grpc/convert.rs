@@ -274,7 +274,7 @@ pub(crate) fn watch_response(status: &Status, response: &WatchResponse) -> encod
     }
 }
 
-fn event(event: &WatchEvent) -> encoded::Event {
+pub(super) fn event(event: &WatchEvent) -> encoded::Event {
     let kind = match event.kind {
         EventKind::Put => EventType::Put,
         EventKind::Delete => EventType::Delete,

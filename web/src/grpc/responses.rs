@@ -30,7 +30,16 @@ const FRAME_BYTES: usize = 64 << 10;
 /// Waiting messages of a stream are joined into one buffer until it has this size.
 const BATCH_BYTES: usize = 32 << 10;
 /// The number of the field `events` in a watch response.
-const EVENTS_FIELD: u32 = 11;
+pub(super) const EVENTS_FIELD: u32 = 11;
+
+/// A watch response, or a part of one that is sent in slices.
+pub(crate) enum WatchPart {
+    Whole(WatchResponse),
+    /// Pieces follow. In protobuf, they have this size together.
+    Begin(u64),
+    /// Protobuf for gRPC, and JSON for the gateway.
+    Piece(Bytes),
+}
 
 /// The messages that an RPC sends.
 #[derive(Default)]
@@ -107,7 +116,7 @@ impl Responses {
 
     /// As [`Self::many`]. A revision may have any size, and watchers share its events. So the events of a large
     /// message are encoded only when the transport asks for them.
-    pub fn of_watch(mut messages: BoxStream<'static, Result<WatchResponse, Status>>) -> Self {
+    pub fn of_watch(mut messages: BoxStream<'static, Result<WatchPart, Status>>) -> Self {
         let mut unsent = Vec::<Event>::new().into_iter();
         let next = move |context: &mut Context<'_>, buffer: &mut Vec<u8>| {
             if let Some(event) = unsent.next() {
@@ -118,7 +127,17 @@ impl Responses {
             unsent = Vec::new().into_iter();
             let message = ready!(messages.poll_next_unpin(context));
             Poll::Ready(message.map(|message| {
-                let mut message = message?;
+                let mut message = match message? {
+                    WatchPart::Whole(message) => message,
+                    WatchPart::Begin(length) => {
+                        buffer.extend_from_slice(&prefix(length)?);
+                        return Ok(Some(ResponsePermit::default()));
+                    }
+                    WatchPart::Piece(piece) => {
+                        buffer.extend_from_slice(&piece);
+                        return Ok(None);
+                    }
+                };
                 let length = message.encoded_len();
                 let prefix = prefix(length as u64)?;
                 if length > FRAME_BYTES {
@@ -279,7 +298,8 @@ mod tests {
         let (messages, mut expected, mut sent) =
             ([1, 200, 0, 200].map(response), Vec::new(), Vec::<u8>::new());
         messages.iter().for_each(|message| append(message, &mut expected).unwrap());
-        let mut responses = Responses::of_watch(futures::stream::iter(messages).map(Ok).boxed());
+        let mut responses =
+            Responses::of_watch(futures::stream::iter(messages).map(WatchPart::Whole).map(Ok).boxed());
         let mut context = Context::from_waker(std::task::Waker::noop());
         while let Poll::Ready(Some(frame)) = responses.poll_bytes(&mut context, &CallRecord::default()) {
             assert!(responses.first.is_empty(), "more than one frame is encoded");

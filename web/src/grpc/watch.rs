@@ -3,28 +3,27 @@
 use crate::{
     api_error::ApiError,
     backend::{
-        Backend,
+        Backend, Source,
         watch_stream::{WatchReceiver, WatchSender, WatchStreamRequest},
     },
     call_record::CallRecord,
-    grpc::{convert, watch_memory::WatchMemory},
-    limits::{client::ClientId, connection::Connection},
+    grpc::{convert, responses::WatchPart, watch_memory::WatchMemory, watch_slices::watch_slices},
+    limits::connection::Connection,
     metrics::counters::GaugeShare,
-    proto::{
-        encoded,
-        etcdserverpb::{self as pb, watch_request::RequestUnion},
-    },
+    proto::etcdserverpb::{self as pb, watch_request::RequestUnion},
     server_context::Stopping,
     service::{Call, Service},
 };
+use bytes::Bytes;
 use futures::{
     Stream, StreamExt as _, pin_mut,
     stream::{self, BoxStream},
 };
 use quorate_core::{
     command::RequestError,
+    machine::View,
     types::WatchId,
-    watch::{Canceled, WatchLimit, WatchRequest},
+    watch::{Canceled, WatchLimit, WatchRequest, WatchResponse},
 };
 use std::sync::Arc;
 use tokio::{
@@ -38,7 +37,7 @@ use tonic::Status;
 const LEADERLESS_TIMEOUTS: u32 = 3;
 
 /// Responses of a watch stream.
-pub(crate) type WatchResponses = BoxStream<'static, Result<encoded::WatchResponse, Status>>;
+pub(crate) type WatchResponses = BoxStream<'static, Result<WatchPart, Status>>;
 
 /// Serves one stream. It continues after the end of `requests`, because clients may send one request and then
 /// only listen.
@@ -64,7 +63,10 @@ pub(crate) fn watch_responses<B: Backend>(
     ));
     let stream = WatchStream {
         service: service.clone(),
-        client: call.connection.as_ref().map(Connection::client_id),
+        connection: call.connection.clone(),
+        source: call.context.source,
+        pieces: None,
+        view: None,
         _sender: sender,
         receiver,
         invalid_request: Some(invalid_request),
@@ -85,7 +87,12 @@ pub(crate) fn watch_responses<B: Backend>(
 /// Responses of a stream on their way to the transport.
 struct WatchStream<B: Backend> {
     service: Service<B>,
-    client: Option<ClientId>,
+    connection: Option<Connection>,
+    source: Source,
+    /// The rest of a response that is sent in slices.
+    pieces: Option<BoxStream<'static, Result<Bytes, ApiError>>>,
+    /// The state with the unread previous key-values of the next fragment.
+    view: Option<Arc<View<B::Reader>>>,
     /// Dropping the sender closes the stream at the hub.
     _sender: WatchSender,
     receiver: WatchReceiver,
@@ -123,7 +130,13 @@ pub(super) struct Leaderless<B> {
 
 impl<B: Backend> WatchStream<B> {
     /// The stream is boxed, because it moves in and out for each response.
-    async fn next(mut self: Box<Self>) -> Result<Option<(encoded::WatchResponse, Box<Self>)>, Status> {
+    async fn next(mut self: Box<Self>) -> Result<Option<(WatchPart, Box<Self>)>, Status> {
+        if let Some(mut pieces) = self.pieces.take()
+            && let Some(piece) = pieces.next().await
+        {
+            self.pieces = Some(pieces);
+            return Ok(Some((WatchPart::Piece(piece?), self)));
+        }
         if self.taken_bytes > 0 {
             self.receiver.drained.add(std::mem::take(&mut self.taken_bytes));
         }
@@ -144,6 +157,9 @@ impl<B: Backend> WatchStream<B> {
                 response = self.receiver.responses.recv(), if !is_stopping => {
                     let response = response.ok_or(ApiError::from(RequestError::Stopped))?;
                     self.taken_bytes = response.bytes();
+                    if self.view.is_some() || response.events.iter().any(|event| event.unread_bytes > 0) {
+                        return Ok(Some((self.begin_slices(response), self)));
+                    }
                     self.created += u64::from(response.created);
                     if response.created != response.canceled.is_some() {
                         self.open_watches.add(if response.created { 1 } else { -1 });
@@ -153,7 +169,8 @@ impl<B: Backend> WatchStream<B> {
                         Some(_) => self.memory.remove(),
                     }
                     if let Some(Canceled::TooManyWatches(limit)) = response.canceled {
-                        self.service.server.limits().rejections.add(limit.limit(), self.client);
+                        let client = self.connection.as_ref().map(Connection::client_id);
+                        self.service.server.limits().rejections.add(limit.limit(), client);
                     }
                     let message = convert::watch_response(&self.service.backend.status(), &response);
                     if response.created && let Ok(record) = self.records.try_recv() {
@@ -166,11 +183,26 @@ impl<B: Backend> WatchStream<B> {
                             None => record.succeeded(),
                         }
                     }
-                    return Ok(Some((message, self)));
+                    return Ok(Some((WatchPart::Whole(message), self)));
                 }
                 error = self.stopping.wait() => return Err(error.into()),
             }
         }
+    }
+
+    /// All fragments of a revision read from one state, so that a compaction does not cut them short.
+    fn begin_slices(&mut self, response: WatchResponse) -> WatchPart {
+        let view = self.view.take().unwrap_or_else(|| self.service.backend.current());
+        self.view = response.fragment.then(|| Arc::clone(&view));
+        let WatchResponse { store_revision: revision, watch, fragment, events, .. } = response;
+        let head = WatchResponse { revision, watch, fragment, ..WatchResponse::default() };
+        let head = convert::watch_response(&self.service.backend.status(), &head);
+        let slices = watch_slices(view, &head, events, self.source == Source::Gateway);
+        let begin = WatchPart::Begin(slices.bytes);
+        // The response is paced as a read of its own, because the stream may have any age and deadline.
+        self.pieces =
+            Some(slices.frames(&self.service, &Call::anonymous(self.source, self.connection.as_ref())));
+        begin
     }
 }
 

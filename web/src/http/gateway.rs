@@ -4,8 +4,12 @@ mod handler;
 pub(crate) mod stream;
 
 use crate::{
-    api_error::ApiError, backend::Backend, grpc::watch::watch_responses, limits::permit::WithPermit,
-    proto::etcdserverpb as pb, service::Service,
+    api_error::ApiError,
+    backend::Backend,
+    grpc::{responses::WatchPart, watch::watch_responses},
+    limits::permit::WithPermit,
+    proto::etcdserverpb as pb,
+    service::Service,
 };
 use actix_web::{
     Resource,
@@ -122,8 +126,14 @@ fn resources<B: Backend>(service: &Service<B>) -> Vec<Resource> {
 fn watch<B: Backend>(service: &Service<B>) -> Resource {
     stream_rpc("/watch", service, |service, requests, call| {
         let responses = watch_responses(service, requests, call)?;
-        let pieces =
-            |response| futures::stream::iter(watch_line(response, WHOLE_LINE_BYTES).map(Ok::<_, Status>));
+        let pieces = |part| {
+            let (whole, piece) = match part {
+                WatchPart::Whole(response) => (Some(watch_line(response, WHOLE_LINE_BYTES)), None),
+                WatchPart::Begin(_) => (None, None),
+                WatchPart::Piece(piece) => (None, Some(piece)),
+            };
+            futures::stream::iter(whole.into_iter().flatten().chain(piece).map(Ok::<_, Status>))
+        };
         Ok(responses.map_ok(pieces).try_flatten().boxed())
     })
 }

@@ -10,7 +10,7 @@ use std::{
 };
 
 /// Size of a piece in bytes.
-const PIECE_BYTES: usize = 64 << 10;
+pub(crate) const PIECE_BYTES: usize = 64 << 10;
 
 /// Sends a response in pieces and holds its permit until the last one. The transport copies each piece into
 /// its buffer and asks for the next one only when the buffer has room; a single piece would fill the buffer
@@ -26,8 +26,8 @@ impl ResponseBody {
     }
 
     /// Returns `None` at the end.
-    pub fn next_piece(&mut self) -> Option<Bytes> {
-        let size = self.rest.len().min(PIECE_BYTES);
+    pub fn next_piece(&mut self, bytes_max: usize) -> Option<Bytes> {
+        let size = self.rest.len().min(bytes_max);
         let piece = self.rest.split_to(size);
         (size > 0).then(|| self.permit.attach(piece))
     }
@@ -41,6 +41,6 @@ impl MessageBody for ResponseBody {
     }
 
     fn poll_next(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Bytes, Infallible>>> {
-        Poll::Ready(self.next_piece().map(Ok))
+        Poll::Ready(self.next_piece(PIECE_BYTES).map(Ok))
     }
 }

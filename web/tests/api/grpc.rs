@@ -15,6 +15,7 @@ use quorate_web::{
             watch_request::RequestUnion,
         },
         health::{HealthCheckRequest, health_client::HealthClient},
+        mvccpb::KeyValue,
     },
 };
 use std::time::Duration;
@@ -572,7 +573,8 @@ impl Watching {
         if has_leader {
             request.metadata_mut().insert("hasleader", "true".parse().expect("ascii"));
         }
-        let answers = WatchClient::new(routes(local)).watch(request).await.expect("opened").into_inner();
+        let mut client = WatchClient::new(routes(local)).max_decoding_message_size(usize::MAX);
+        let answers = client.watch(request).await.expect("opened").into_inner();
         Self { requests, answers }
     }
 
@@ -595,6 +597,47 @@ impl Watching {
 
 fn watch_everything() -> pb::WatchCreateRequest {
     pb::WatchCreateRequest { range_end: Bytes::from_static(b"\0"), ..Default::default() }
+}
+
+/// Puts values of 1 MiB, deletes them in the revision `count + 2`, and returns them.
+pub(crate) async fn delete_large(local: &Local, count: usize) -> Vec<KeyValue> {
+    for key in 0..count {
+        kv(local).put(put(&key.to_string(), &"v".repeat(1 << 20))).await.expect("put");
+    }
+    let all = pb::DeleteRangeRequest { key: "\0".into(), range_end: "\0".into(), prev_kv: true };
+    kv(local).delete_range(all).await.expect("deleted").into_inner().prev_kvs
+}
+
+#[tokio::test]
+async fn large_previous_values_are_read_once_their_response_begins() {
+    let local = Local::new();
+    let deleted = delete_large(&local, 4).await;
+    let watch = async |fragment: bool| {
+        let mut watching = Watching::open(&local, false).await;
+        let request =
+            pb::WatchCreateRequest { prev_kv: true, start_revision: 6, fragment, ..watch_everything() };
+        watching.create(request).await;
+        watching
+    };
+    let previous = |response: pb::WatchResponse| {
+        assert_eq!(response.header.expect("set").revision, 6);
+        Vec::from_iter(response.events.into_iter().filter_map(|event| event.prev_kv))
+    };
+    assert!(previous(watch(false).await.next_response().await) == deleted);
+
+    let mut watching = watch(true).await;
+    let second = pb::WatchCreateRequest { prev_kv: true, start_revision: 6, ..watch_everything() };
+    watching.send(RequestUnion::CreateRequest(second)).await;
+    let mut received = previous(watching.next_response().await);
+    kv(&local).compact(pb::CompactionRequest { revision: 6, physical: true }).await.expect("compacted");
+    for has_more in [true, true, false] {
+        let response = watching.next_response().await;
+        assert_eq!(response.fragment, has_more);
+        received.extend(previous(response));
+    }
+    assert!(received == deleted && watching.next_response().await.created);
+    let late = watching.next_response().await;
+    assert!(late.events.len() == 4 && previous(late).is_empty());
 }
 
 #[tokio::test]

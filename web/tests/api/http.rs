@@ -347,6 +347,27 @@ async fn a_json_watch_accepts_several_requests_in_one_body() {
     assert_eq!((&second[0]["created"], &second[1]["canceled"]), (&json!(true), &json!(true)));
 }
 
+#[actix_rt::test]
+async fn a_json_watch_gets_large_previous_values_in_one_line() {
+    for (count, is_one_chunk) in [(4, true), (8, false)] {
+        let (local, server) = (Local::new(), ServerContext::new(Options::default(), Registry::default()));
+        let deleted = crate::grpc::delete_large(&local, count).await;
+        let app = test::init_service(App::new().configure(configure_http(local, &server))).await;
+        let create = json!({ "range_end": "AA==", "prev_kv": true, "start_revision": count + 2 });
+        let request = TestRequest::post().uri("/v3/watch").set_json(json!({ "create_request": create }));
+        let mut body = Box::pin(test::call_service(&app, request.to_request()).await.into_body());
+        let mut after_created = stream::poll_fn(|context| body.as_mut().poll_next(context)).skip(1);
+        let mut chunks = Vec::<Bytes>::new();
+        while !chunks.last().is_some_and(|chunk| chunk.ends_with(b"\n")) {
+            chunks.push(after_created.next().await.expect("open").expect("served"));
+        }
+        assert_eq!(chunks.len() == 1, is_one_chunk);
+        let line: Value = serde_json::from_slice(&chunks.concat()).expect("JSON");
+        let events = line["result"]["events"].as_array().expect("events");
+        assert!(events.iter().map(|event| event["prev_kv"].clone()).eq(deleted.iter().map(|kv| json!(kv))));
+    }
+}
+
 /// Sends streams of requests that end with an invalid one, and compares the result of each line.
 #[actix_rt::test]
 async fn requests_before_an_invalid_one_are_answered_first() {

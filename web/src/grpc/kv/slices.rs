@@ -5,7 +5,7 @@ use crate::{
     api_error::ApiError,
     backend::Backend,
     grpc::convert,
-    http::response_body::ResponseBody,
+    http::response_body::{PIECE_BYTES, ResponseBody},
     limits::{
         UNCOUNTED_BYTES,
         permit::WithPermit,
@@ -49,11 +49,17 @@ pub(crate) struct Slices {
     read_bytes: u64,
     /// Memory for the order of the first part.
     sorting: Option<Reservation>,
+    /// Whether the transport must get the response in one piece.
+    is_whole: bool,
 }
+
+/// Appends up to about so many bytes of a response to a slice. Returns whether they were the last ones.
+type Encoder = dyn FnMut(usize, &mut Vec<u8>) -> Result<bool, RequestError> + Send + Sync;
 
 enum Part {
     Encoded(Bytes),
     Unread(Box<Unread>, Format),
+    Encoder(Box<Encoder>),
 }
 
 #[derive(Clone, Copy)]
@@ -64,6 +70,11 @@ enum Format {
 }
 
 impl Slices {
+    /// A response that is no reply to an op. The other arguments are the fields with their names.
+    pub fn of_encoder(encoder: Box<Encoder>, bytes: u64, largest_bytes: u64, is_whole: bool) -> Self {
+        Self { parts: [Part::Encoder(encoder)].into(), bytes, largest_bytes, is_whole, ..Self::default() }
+    }
+
     /// A protobuf message is the concatenation of its fields, in any order.
     pub fn protobuf(header: Option<ResponseHeader>, mut reply: OpReply) -> Self {
         let mut slices = Self::default();
@@ -122,6 +133,7 @@ impl Slices {
     fn push(&mut self, part: Part) {
         match &part {
             Part::Encoded(bytes) => self.bytes += bytes.len() as u64,
+            Part::Encoder(_) => {}
             Part::Unread(unread, format) => {
                 // Base64 adds a third.
                 let thirds = if matches!(format, Format::Json) { 4 } else { 3 };
@@ -138,9 +150,10 @@ impl Slices {
         service: &Service<B>,
         call: &Call,
     ) -> BoxStream<'static, Result<Bytes, ApiError>> {
-        let pieces = |WithPermit { response, permit }| {
+        let piece_bytes = if self.is_whole { usize::MAX } else { PIECE_BYTES };
+        let pieces = move |WithPermit { response, permit }| {
             let mut slice = ResponseBody::new(response, permit);
-            stream::iter(std::iter::from_fn(move || slice.next_piece().map(Ok)))
+            stream::iter(std::iter::from_fn(move || slice.next_piece(piece_bytes).map(Ok)))
         };
         self.stream(service, call, SLICE_BYTES).map_ok(pieces).try_flatten().boxed()
     }
@@ -173,6 +186,7 @@ impl Slices {
         }
         let room = limits.claim(Pool::Responses, connection).room();
         let (bytes, whole_bytes) = ((room / SLICE_PART).clamp(SLICE_BYTES_MIN, bytes_max), self.bytes);
+        let bytes = if self.is_whole { usize::MAX / 2 } else { bytes };
         let most = whole_bytes.min(bytes as u64 + self.largest_bytes) as usize;
         let mut reserved = limits.reserve_response(connection, most, whole_bytes).await;
         // A read that is too far behind to meet its deadline gains nothing by an end of its pacing.
@@ -230,6 +244,11 @@ impl Slices {
                         continue;
                     }
                     self.sorting = None;
+                }
+                Some(Part::Encoder(encode)) if slice.len() < bytes => {
+                    if !encode((bytes - slice.len()).min(SLICE_BYTES as usize), slice)? {
+                        continue;
+                    }
                 }
                 _ => break,
             }
