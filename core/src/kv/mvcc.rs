@@ -58,7 +58,7 @@ pub(crate) mod stop;
 pub(crate) mod store;
 pub(crate) mod tree;
 pub(crate) mod txn;
-mod unread;
+pub(crate) mod unread;
 
 pub use cleaning::{Cleaning, CleaningLimits, Part, Rewrite};
 pub use hash::RunningHash;

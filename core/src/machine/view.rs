@@ -13,6 +13,7 @@ use crate::kv::mvcc::hash::RunningHash;
 use crate::kv::mvcc::scrub::hash_kv;
 use crate::kv::mvcc::stop::Stop;
 use crate::kv::mvcc::store::{KeyBounds, Store};
+use crate::kv::mvcc::unread::resume;
 use crate::kv::mvcc::{EncodedKeyValue, Event, KvHash, Meter, OpCounts, Unread, at_once, read, sort, txn};
 use crate::storage::{ReadFailed, StateReader};
 use crate::types::entry::Configuration;
@@ -413,6 +414,17 @@ impl<R: StateReader> View<R> {
         }
     }
 
+    /// Evaluates the [`OpReply::deferred`] ranges of a reply of this member, in the slices of `meter`. Each sees the
+    /// state at its place in its txn. A compaction does not make it fail.
+    ///
+    /// # Errors
+    /// The state is diverged or unreadable.
+    pub async fn resume(&self, mut reply: OpReply, mut meter: Meter) -> Result<OpReply, RequestError> {
+        self.check_not_diverged()?;
+        resume(&self.store, &mut reply, &mut meter).await.map_err(unreadable)?;
+        Ok(reply)
+    }
+
     /// The next key-values of a reply of this member: at least one, and none after the one that reaches `bytes`.
     /// Call it on the newest view, while [`Unread::bytes`] is above 0. A compaction does not make it fail.
     ///
@@ -433,6 +445,9 @@ impl<R: StateReader> View<R> {
     /// # Errors
     /// As [`Self::read_chunk`].
     pub fn complete(&self, mut reply: OpReply) -> Result<OpReply, RequestError> {
+        if !reply.deferred().is_empty() {
+            reply = at_once(self.resume(reply, Meter::unlimited()))?;
+        }
         reply.fill(&mut |mut unread| {
             let mut kvs = Vec::new();
             while unread.bytes() > 0 {

@@ -468,7 +468,8 @@ impl World {
 
     /// Checks that replies can be completed after later writes and compactions.
     fn read_in_chunks(&mut self) {
-        for (mut begun, whole) in std::mem::take(&mut self.begun) {
+        for (begun, whole) in std::mem::take(&mut self.begun) {
+            let mut begun = at_once(self.view.resume(begun, Meter::new(500, 0))).unwrap();
             let filled = begun.fill(&mut |mut unread| {
                 let (mut kvs, bytes) = (Vec::new(), unread.bytes() / self.chance().pick([1, 3, 40]));
                 while unread.bytes() > 0 {

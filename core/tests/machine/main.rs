@@ -8,6 +8,7 @@ mod backup;
 mod browse;
 mod compaction;
 mod confirmed_log;
+mod deferred;
 mod encoding;
 mod equals_a_model;
 mod events;

@@ -16,7 +16,7 @@ use crate::{
     record::Record,
     service::{Call, INLINE_BYTES, SLICE_BYTES, Service, UNPACED_SLICES, WHOLE_RESPONSE_BYTES},
 };
-use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::BoxFuture};
 use prost::Message as _;
 use quorate_core::{
     command::{Compact, Op, OpReply, Range, RequestError, Txn},
@@ -67,12 +67,23 @@ impl<B: Backend> Service<B> {
         if let Some(reply) = view.read(&op, meter).now_or_never() {
             return Ok(reply?);
         }
-        let sort_bytes = view.sort_bytes(&op) as usize;
+        let (sort_bytes, meter) =
+            (view.sort_bytes(&op), Meter::new(SLICE_BYTES, reply_bytes.min(UNCOUNTED_BYTES as u64)));
+        self.read_in_turns(sort_bytes as usize, call, async move { view.read(&op, meter).await }.boxed())
+            .await
+    }
+
+    async fn read_in_turns(
+        &self,
+        sort_bytes: usize,
+        call: &Call,
+        read: BoxFuture<'static, Result<OpReply, RequestError>>,
+    ) -> Result<OpReply, ApiError> {
         let pool = if sort_bytes > WHOLE_RESPONSE_BYTES { Pool::Results } else { Pool::Responses };
-        let sorting = limits.claim(pool, connection);
+        let sorting = self.server.limits().claim(pool, call.connection.as_ref());
         let work = async move {
             let _sorting = sorting.wait_for(sort_bytes).await;
-            view.read(&op, Meter::new(SLICE_BYTES, reply_bytes.min(UNCOUNTED_BYTES as u64))).await
+            read.await
         };
         Ok(Box::pin(call.in_turns(&self.server, UNPACED_SLICES..u64::MAX, work.boxed())).await??)
     }
@@ -154,10 +165,16 @@ impl<B: Backend> Service<B> {
 
     /// Runs a validated transaction. `bytes`: size of the request.
     pub(super) async fn run_txn(&self, txn: Txn, bytes: usize, call: &Call) -> Result<OpReply, ApiError> {
-        match read_only_consistency(&txn) {
-            Some(consistency) => self.read_txn(txn, consistency, call).await,
-            None => Ok(OpReply::Txn(self.propose(txn, bytes, call).await?)),
+        if let Some(consistency) = read_only_consistency(&txn) {
+            return self.read_txn(txn, consistency, call).await;
         }
+        let mut reply = OpReply::Txn(self.propose(txn, bytes, call).await?);
+        let sort_bytes =
+            reply.deferred().iter().filter_map(|range| Some(range.unread.as_ref()?.sort_bytes())).max();
+        let Some(sort_bytes) = sort_bytes else { return Ok(reply) };
+        let (view, meter) = (self.backend.current(), Meter::new(SLICE_BYTES, UNCOUNTED_BYTES as u64));
+        self.read_in_turns(sort_bytes as usize, call, async move { view.resume(reply, meter).await }.boxed())
+            .await
     }
 
     pub(crate) async fn compact(

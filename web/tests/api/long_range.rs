@@ -5,7 +5,10 @@ use crate::transport::{Routes, grpc_routes};
 use prometheus_client::registry::Registry;
 use quorate_web::{
     Options, ServerContext,
-    proto::etcdserverpb::{CompactionRequest, PutRequest, RangeRequest, RangeResponse, kv_client::KvClient},
+    proto::etcdserverpb::{
+        CompactionRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
+        kv_client::KvClient, request_op::Request, response_op::Response,
+    },
 };
 
 /// A member with one value of 1 MiB and many small ones.
@@ -65,4 +68,17 @@ async fn long_ranges_show_one_revision_and_can_be_sorted() {
     kv.compact(CompactionRequest { revision: 90, physical: true }).await.expect("compacted");
     let error = kv.range(RangeRequest { revision: 60, ..all() }).await.expect_err("gone");
     assert_eq!(error.message(), "etcdserver: mvcc: required revision has been compacted");
+}
+
+#[tokio::test]
+async fn a_write_returns_the_top_of_a_long_sorted_range() {
+    let mut kv = filled().await;
+    let top = RangeRequest { sort_target: 4, sort_order: 1, limit: 3, ..all() };
+    let put = PutRequest { key: "key-new".into(), ..PutRequest::default() };
+    let ops = [Request::RequestPut(put), Request::RequestRange(top.clone())];
+    let success = ops.map(|op| RequestOp { request: Some(op) }).into();
+    let txn = kv.txn(TxnRequest { success, ..TxnRequest::default() }).await.expect("served").into_inner();
+    let Some(Response::ResponseRange(inner)) = &txn.responses[1].response else { panic!("no range") };
+    let alone = kv.range(top).await.expect("served").into_inner();
+    assert_eq!((&inner.kvs, inner.more, inner.count), (&alone.kvs, true, 101));
 }

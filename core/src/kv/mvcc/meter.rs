@@ -53,11 +53,16 @@ impl Meter {
     }
 }
 
+/// Runs a read, unless it needs a second slice.
+pub(super) fn in_one_slice<T>(read: impl Future<Output = T>) -> Poll<T> {
+    pin!(read).poll(&mut Context::from_waker(Waker::noop()))
+}
+
 /// Runs all slices of a read.
 pub fn at_once<T>(read: impl Future<Output = T>) -> T {
     let mut read = pin!(read);
     loop {
-        if let Poll::Ready(result) = read.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+        if let Poll::Ready(result) = in_one_slice(read.as_mut()) {
             return result;
         }
     }

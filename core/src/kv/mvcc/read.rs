@@ -65,7 +65,7 @@ pub(crate) async fn range<R: StateReader>(
 
 impl<R: StateReader> Selection<'_, R> {
     /// Measures the key-values with the index, and reads them if they all fit into the reply.
-    async fn add_to(&self, reply: &mut RangeReply, meter: &mut Meter) -> Result<(), ReadFailed> {
+    pub async fn add_to(&self, reply: &mut RangeReply, meter: &mut Meter) -> Result<(), ReadFailed> {
         let (limit, is_by_key) = (limit(self.request), self.request.sort_target == SortTarget::Key);
         let (mut size, mut found, mut ranked) = (Size::default(), Vec::new(), Vec::new());
         // Unless the limit cuts the range, the order does not change the size.

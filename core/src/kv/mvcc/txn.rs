@@ -3,12 +3,13 @@
 
 use super::EncodedKeyValue;
 use super::index::KeyRecord;
-use super::meter::{KEY_WORK_BYTES, Meter, ROW_WORK_BYTES, at_once};
+use super::meter::{KEY_WORK_BYTES, Meter, ROW_WORK_BYTES, at_once, in_one_slice};
 use super::read::range;
 use super::recorder::Recorder;
 use super::revision_id::last_of;
 use super::stop::Stop;
 use super::store::{KeyBounds, Store};
+use super::unread::defer;
 use crate::command::walk::{Branches, Visitor, walk};
 use crate::command::{
     ApplyError, Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply, Op, OpReply, Put,
@@ -20,6 +21,10 @@ use crate::types::{KeyRange, LeaseId, Revision, RevisionId};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::cmp::Ordering;
+use core::task::Poll;
+
+/// The ranges of a command may do the work of reading this many bytes while other writes wait.
+pub(crate) const APPLY_READ_BYTES: u64 = 2 << 20;
 
 /// The results of the compares: first those of the txn itself, then those of each nested txn that is
 /// executed, in order.
@@ -183,6 +188,8 @@ pub(crate) struct TxnWriter<'a, R: StateReader> {
     next: RevisionId,
     /// `Some` if this member replies to the client. Ranges and previous values are read only then.
     reply: Option<Meter>,
+    /// Whether a range has exceeded [`APPLY_READ_BYTES`].
+    defers: bool,
 }
 
 impl<'a, R: StateReader> TxnWriter<'a, R> {
@@ -193,13 +200,23 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
         reply_bytes: Option<u64>,
     ) -> Self {
         let next = RevisionId { main: store.revision.next(), sub: 0 };
-        Self { store, recorder, values, next, reply: reply_bytes.map(|bytes| Meter::new(u64::MAX, bytes)) }
+        let reply = reply_bytes.map(|bytes| Meter::new(APPLY_READ_BYTES, bytes));
+        Self { store, recorder, values, next, reply, defers: false }
     }
 
     /// Reads the state after the changes so far.
-    fn range(&mut self, request: &Range) -> Result<RangeReply, Stop> {
+    fn range(&mut self, request: &Range, may_defer: bool) -> Result<RangeReply, Stop> {
         let Some(meter) = &mut self.reply else { return Ok(RangeReply::default()) };
-        let mut reply = at_once(range(self.store, request, meter))?;
+        let mut reply = if !may_defer {
+            at_once(range(self.store, request, meter))?
+        } else if !self.defers
+            && let Poll::Ready(reply) = in_one_slice(range(self.store, request, meter))
+        {
+            reply?
+        } else {
+            self.defers = true;
+            defer(self.store, request)?
+        };
         if let Some(unread) = &mut reply.unread
             && unread.through == last_of(self.next.main)
         {
@@ -213,7 +230,8 @@ impl<'a, R: StateReader> TxnWriter<'a, R> {
         if !is_wanted || key.is_empty() {
             return Ok(RangeReply::default());
         }
-        self.range(&Range { range: KeyRange { key: key.clone(), end: end.clone() }, ..Range::default() })
+        let range = KeyRange { key: key.clone(), end: end.clone() };
+        self.range(&Range { range, ..Range::default() }, false)
     }
 
     pub fn put(&mut self, put: &Put) -> Result<PutReply, Stop> {
@@ -314,7 +332,7 @@ impl<R: StateReader> Visitor<'_> for Run<'_, '_, R> {
         let reply = match op {
             Op::Range(request) if self.writer.reply.is_some() => {
                 self.writer.store.counts.ranges += 1;
-                OpReply::Range(self.writer.range(request)?)
+                OpReply::Range(self.writer.range(request, true)?)
             }
             Op::Range(_) | Op::Txn(_) => return Ok(()),
             Op::Put(put) => OpReply::Put(self.writer.put(put)?),

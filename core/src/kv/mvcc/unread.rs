@@ -1,12 +1,13 @@
 //! The key-values that did not fit into a reply. They are read in chunks while the client receives them.
 
 use super::EncodedKeyValue;
-use super::meter::{KEY_WORK_BYTES, Meter};
+use super::meter::{KEY_WORK_BYTES, Meter, at_once};
 use super::read::{self, Selection, field_bytes};
-use super::revision_id::after;
+use super::revision_id::{after, last_of};
 use super::sort::{self, Ranked};
+use super::stop::Stop;
 use super::store::{KeyBounds, Store, successor};
-use crate::command::{OpReply, Range, SortTarget};
+use crate::command::{OpReply, Range, RangeReply, SortTarget};
 use crate::storage::{Direction, ReadFailed, StateReader};
 use crate::types::{Revision, RevisionId};
 use alloc::{boxed::Box, collections::VecDeque, sync::Arc, vec::Vec};
@@ -27,6 +28,8 @@ pub struct Unread {
     bytes: u64,
     largest_bytes: u64,
     sort_bytes: u64,
+    /// The sizes are not known yet, see [`defer`].
+    is_deferred: bool,
     /// The rest of another order than by key, from the first chunk on.
     order: VecDeque<Ranked>,
     /// The newest [`Store`] known to have the key-values. Its type is erased, so that replies need no parameter.
@@ -50,7 +53,8 @@ impl Unread {
             *bound = Bytes::copy_from_slice(bound);
         }
         let (sort_bytes, order) = (sort::memory_bytes(of.store, &rest), VecDeque::new());
-        Box::new(Self { rest, through: of.through, bytes, largest_bytes, sort_bytes, order, store: None })
+        let (through, is_deferred) = (of.through, false);
+        Box::new(Self { rest, through, bytes, largest_bytes, sort_bytes, is_deferred, order, store: None })
     }
 
     /// The exact size of the rest as protobuf fields, each with a tag of one byte. 0 after the last chunk.
@@ -132,7 +136,50 @@ impl Unread {
     }
 }
 
+/// Only checks and counts a range. [`resume`] finds its key-values and `more`, while no write waits for that.
+pub(super) fn defer<R: StateReader>(store: &Store<R>, request: &Range) -> Result<RangeReply, Stop> {
+    let counting = Range { count_only: true, ..request.clone() };
+    let mut reply = at_once(read::range(store, &counting, &mut Meter::unlimited()))?;
+    if !request.count_only && reply.count > 0 {
+        let (bounds, through) = (KeyBounds::of(&request.range), last_of(store.readable(request.revision)?));
+        reply.unread.insert(Unread::new(&Selection { store, request, bounds, through }, 0, 0)).is_deferred =
+            true;
+    }
+    Ok(reply)
+}
+
+/// Evaluates the deferred ranges of a reply.
+pub(crate) async fn resume<R: StateReader>(
+    newest: &Store<R>,
+    reply: &mut OpReply,
+    meter: &mut Meter,
+) -> Result<(), ReadFailed> {
+    for reply in reply.deferred() {
+        let mut deferred = reply.unread.take().expect("a deferred range is unread");
+        let store = deferred.store(newest);
+        let (request, through) = (&deferred.rest, deferred.through);
+        let selection = Selection { store: &*store, request, bounds: KeyBounds::of(&request.range), through };
+        selection.add_to(reply, meter).await?;
+        if let Some(unread) = &mut reply.unread {
+            unread.store.clone_from(&deferred.store);
+        }
+    }
+    Ok(())
+}
+
 impl OpReply {
+    /// The ranges of a write that were too long to evaluate while it was applied. If there are any, the reply
+    /// needs [`crate::machine::View::resume`] before any other use.
+    pub fn deferred(&mut self) -> Vec<&mut RangeReply> {
+        match self {
+            Self::Range(reply) if reply.unread.as_ref().is_some_and(|unread| unread.is_deferred) => {
+                alloc::vec![reply]
+            }
+            Self::Txn(reply) => reply.responses.iter_mut().flat_map(Self::deferred).collect(),
+            _ => Vec::new(),
+        }
+    }
+
     /// Whether the reply contains all its key-values.
     #[must_use]
     pub fn is_complete(&self) -> bool {
