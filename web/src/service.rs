@@ -95,12 +95,14 @@ const COPIES: u64 = 4;
 pub(crate) const WHOLE_RESPONSE_BYTES: usize = 2 << 20;
 /// A linearizable read that takes longer counts as slow. etcd asks the leader again after this time.
 const SLOW_READ: Duration = Duration::from_millis(500);
-/// A read is paced during 1/N of its time, where N is this number.
-const PACED_PART: u32 = 3;
 /// The time of a write without a deadline: etcd's default timeout.
 const WRITE_TIME: Duration = Duration::from_secs(7);
 /// The time of a gRPC read without a deadline.
 const READ_TIME: Duration = Duration::from_secs(60);
+/// The time of a call without a deadline, and the thirds of its time during which a call is paced.
+const READ_PACING: (Duration, u32) = (READ_TIME, 1);
+/// The pauses of writes shrink as their time runs out, so they are paced twice as long as reads.
+const WRITE_PACING: (Duration, u32) = (WRITE_TIME, 2);
 
 impl Call {
     /// `metadata` returns a value by its lower-case name. `timeout` is the one that the client has set.
@@ -156,11 +158,11 @@ impl Call {
     }
 
     /// `default`: the time of a gRPC call without a deadline.
-    fn paced_until(&self, default: Duration) -> tokio::time::Instant {
+    fn paced_until(&self, (default, thirds): (Duration, u32)) -> tokio::time::Instant {
         // An HTTP client does not send its timeout, which may be short.
         let default = if matches!(self.context.source, Source::Gateway) { WRITE_TIME } else { default };
         let time = self.context.deadline.map_or(default, |deadline| deadline - self.begun);
-        (self.begun + time / PACED_PART).into()
+        (self.begun + time / 3 * thirds).into()
     }
 
     /// Ends `work` at the deadline of the call.
@@ -192,7 +194,7 @@ impl Call {
         paced_slices: std::ops::Range<u64>,
         work: BoxFuture<'static, T>,
     ) -> Result<T, ApiError> {
-        let pacing = (paced_slices, self.paced_until(READ_TIME));
+        let pacing = (paced_slices, self.paced_until(READ_PACING));
         self.unless_left(Arc::clone(server.limits()).in_turns(self.connection.clone(), pacing, work)).await
     }
 
@@ -392,9 +394,7 @@ impl<B: Backend> Service<B> {
         bytes: usize,
         call: &Call,
     ) -> Result<(Option<Turn>, Reservation), RequestError> {
-        // The pauses of writes shrink as their time runs out, so they are paced twice as long as reads.
-        let (limits, until) = (self.server.limits(), call.paced_until(WRITE_TIME));
-        let until = until + (until.into_std() - call.begun);
+        let (limits, until) = (self.server.limits(), call.paced_until(WRITE_PACING));
         let mut place = std::pin::pin!(async {
             let turn = limits.turn((Pool::LargeWrites, bytes), call.connection.as_ref(), until);
             (if is_large { Some(turn.await) } else { None }, pending.wait_for(bytes).await)
@@ -517,7 +517,7 @@ mod tests {
     fn http_reads_without_a_deadline_are_paced_briefly() {
         let paced_s = |source| {
             let call = Call::anonymous(source, None);
-            (call.paced_until(READ_TIME).into_std() - call.begun).as_secs()
+            (call.paced_until(READ_PACING).into_std() - call.begun).as_secs()
         };
         assert_eq!([Source::Gateway, Source::Grpc].map(paced_s), [2, 20]);
     }

@@ -96,7 +96,7 @@ impl Limits {
         connection: Option<&Connection>,
         paced_until: Instant,
     ) -> Turn {
-        let (pace, mut gate) = (&self.pace, None);
+        let (pace, is_write, mut gate) = (&self.pace, pool == Pool::LargeWrites, None);
         let mut reserved = self.claim(pool, connection).wait_for(amount).await;
         if Instant::now() < paced_until && pace.earned_until_us.load(Relaxed) > pace.now_us() + EARNED_US_MIN
         {
@@ -104,7 +104,7 @@ impl Limits {
             reserved.resize(0);
             self.rejections.add_delay(Limit::Pacing);
             let enter = async {
-                let gate = Arc::clone(&pace.gates[usize::from(pool == Pool::LargeWrites)]).lock_owned().await;
+                let gate = Arc::clone(&pace.gates[usize::from(is_write)]).lock_owned().await;
                 if *gate > Instant::now() {
                     sleep_until(*gate).await;
                 }
@@ -113,12 +113,8 @@ impl Limits {
             gate = timeout_at(paced_until, enter).await.ok();
             reserved = reserved.wait_for(amount).await;
         }
-        Turn {
-            gate,
-            begun: Instant::now(),
-            write_until: (pool == Pool::LargeWrites).then_some(paced_until),
-            _reserved: reserved,
-        }
+        let write_until = is_write.then_some(paced_until);
+        Turn { gate, begun: Instant::now(), write_until, _reserved: reserved }
     }
 }
 

@@ -88,26 +88,22 @@ impl Rejections {
 /// The limit that has caused an error.
 fn limit_of(error: &ApiError) -> Option<Limit> {
     Some(match error {
-        ApiError::Request(error) | ApiError::Relayed(error) => return limit_of_request(error),
+        ApiError::Request(error) | ApiError::Relayed(error) => match error {
+            RequestError::TooManyRequests(limit) => *limit,
+            RequestError::TooLarge(_) => Limit::FieldBytes,
+            RequestError::TooManyOps => Limit::TxnOps,
+            RequestError::TooManyKeys => Limit::CommandKeys,
+            RequestError::LeaseTtlTooLarge => Limit::LeaseTtl,
+            RequestError::RequestTooLarge => Limit::RequestBytes,
+            RequestError::TooManyLearners => Limit::Learners,
+            RequestError::NoSpace => Limit::Quota,
+            _ => return None,
+        },
         ApiError::ReceivedTooLarge { .. } | ApiError::DecompressedTooLarge { .. } => Limit::RequestBytes,
         ApiError::ResponseTooLarge { .. } => Limit::OneResponse,
         ApiError::BodyStalled(_) => Limit::ReceiveTimeout,
         ApiError::MetadataTooLarge(_) => Limit::MetadataBytes,
         ApiError::PasswordTooLong => Limit::PasswordBytes,
-        _ => return None,
-    })
-}
-
-fn limit_of_request(error: &RequestError) -> Option<Limit> {
-    Some(match error {
-        RequestError::TooManyRequests(limit) => *limit,
-        RequestError::TooLarge(_) => Limit::FieldBytes,
-        RequestError::TooManyOps => Limit::TxnOps,
-        RequestError::TooManyKeys => Limit::CommandKeys,
-        RequestError::LeaseTtlTooLarge => Limit::LeaseTtl,
-        RequestError::RequestTooLarge => Limit::RequestBytes,
-        RequestError::TooManyLearners => Limit::Learners,
-        RequestError::NoSpace => Limit::Quota,
         _ => return None,
     })
 }
