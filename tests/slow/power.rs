@@ -2,9 +2,12 @@
 //! moment and restart. No acknowledged write may be lost. The variable `QUORATE_SEED` selects the times of
 //! the cuts and the lost data.
 
+mod recording;
 mod supply;
+mod sync_points;
 mod tests;
 mod undo;
+mod workload;
 
 use harness::{
     fixture::SMALL_MEMORY,
@@ -17,7 +20,7 @@ use rand_core::{RngCore, SeedableRng};
 use std::{fs, os::unix::process::ExitStatusExt, path::PathBuf};
 use supply::PowerSupply;
 use tokio::time::sleep;
-use undo::{Losses, close_notes, cut_power};
+use undo::{CURRENT, Losses, close_notes, cut_power};
 
 /// A small memory budget, so that tables are written and cleaned continuously.
 const FLAGS: [&str; 3] = [WHOLE_LOG, "--snapshot-count=1000", SMALL_MEMORY];
@@ -29,9 +32,6 @@ const AFTER_FAILURE: Duration = Duration::from_secs(2);
 const EXIT_LIMIT: Duration = Duration::from_secs(15);
 /// Number of clusters without syncs, of which one must lose data. A cut may leave all data by chance.
 const UNSYNCED_CLUSTERS_MAX: usize = 5;
-/// Renaming a file to this name makes fjall's list of tables current. If a run sees no such rename, it does
-/// not observe all file operations.
-const CURRENT: &str = "current";
 
 #[tokio::test]
 async fn power_cuts_lose_no_acknowledged_write() -> Result<()> {
@@ -69,20 +69,19 @@ fn random() -> Result<ChaCha8Rng> {
     Ok(ChaCha8Rng::seed_from_u64(harness::seed()?))
 }
 
-/// The first cluster counts the syncs of a run. Each later cluster loses power at or after one of these
-/// syncs, and then once more at a random time.
+/// The first cluster counts the syncs of a run. In each later cluster one of these syncs fails. The cluster
+/// loses power after that, and once more at a random time. [`sync_points`] has the cuts during a sync.
 async fn cut_repeatedly(is_encrypted: bool) -> Result<()> {
     let (mut random, mut rack, start) = (random()?, Rack::new(&[], is_encrypted)?, Instant::now());
     let mut losses = rack.cut(Cut::Late, &mut random).await?;
     let (syncs, run_time) = (rack.supply.syncs()?, start.elapsed());
     rack.recover().await?;
-    let clusters = sized(2, 25);
+    let clusters = sized(1, 8);
     for number in 0..clusters {
-        // Distributes the cuts evenly over all syncs.
+        // Distributes the failures evenly over all syncs.
         let sync = (syncs * (2 * number + 1) / (2 * clusters)).max(1);
-        let first = if number % 2 == 0 { Cut::Sync(sync) } else { Cut::AfterFailure(sync) };
         let mut rack = Rack::new(&[], is_encrypted)?;
-        for cut in [first, Cut::After(run_time * (random.next_u32() % 1000) / 1000)] {
+        for cut in [Cut::AfterFailure(sync), Cut::After(run_time * (random.next_u32() % 1000) / 1000)] {
             losses.add(rack.cut(cut, &mut random).await?);
         }
         rack.recover().await?;
@@ -99,10 +98,8 @@ async fn cut_repeatedly(is_encrypted: bool) -> Result<()> {
 /// Time of a power cut.
 #[derive(Clone, Copy, Debug)]
 enum Cut {
-    /// At the sync with this number, counted over all members. The sync itself does not happen.
-    Sync(u64),
-    /// The sync with this number fails. Its member exits and restarts, and the power is cut [`AFTER_FAILURE`]
-    /// later.
+    /// The sync with this number, counted over all members, fails. Its member exits and restarts, and the
+    /// power is cut [`AFTER_FAILURE`] later.
     AfterFailure(u64),
     /// At this time after the start of the members.
     After(Duration),
@@ -124,7 +121,7 @@ impl Rack {
         if is_encrypted {
             cluster.encrypt()?;
         }
-        let supply = PowerSupply::new(cluster.folder())?;
+        let supply = PowerSupply::new()?;
         for member in &mut cluster.members {
             member.data_dir.push("data");
             member.set("--data-dir", &member.data_dir.display().to_string());
@@ -144,8 +141,7 @@ impl Rack {
     async fn cut(&mut self, cut: Cut, random: &mut ChaCha8Rng) -> Result<Losses> {
         let Self { cluster: Cluster { members, .. }, history, supply } = self;
         match cut {
-            Cut::After(_) | Cut::Late => supply.cut_at(0)?,
-            Cut::Sync(sync) => supply.cut_at(sync)?,
+            Cut::After(_) | Cut::Late => supply.reset()?,
             Cut::AfterFailure(sync) => supply.fail_at(sync)?,
         }
         members.iter_mut().try_for_each(Member::spawn)?;
@@ -157,7 +153,6 @@ impl Rack {
                 history.progress(WRITES).await?;
                 sleep(Duration::from_secs(sized(0, 7))).await;
             }
-            Cut::Sync(_) => _ = eventually("the power is cut at a sync", ended).await?,
             Cut::AfterFailure(sync) => {
                 eventually("a sync fails", async || Ok(supply.syncs()? >= sync)).await?;
                 // If the failed sync concerned a file that was only being prepared, the member continues
@@ -168,7 +163,7 @@ impl Rack {
                     history.recorder.end_incarnation(member);
                     history.recorder.fault("failed sync");
                     if !close_notes(&undo)? {
-                        losses.add(cut_power(&disk, &undo, CURRENT, random)?);
+                        losses.add(cut_power(&disk, &undo, random)?);
                     }
                     members[member].spawn()?;
                 }
@@ -183,7 +178,7 @@ impl Rack {
             let is_cut = status.signal() == Some(Signal::SIGKILL as i32);
             ensure!(is_cut, "{} exited with {status} before the cut; {}", member.name, member.last_lines());
             let [disk, undo] = folders(member);
-            losses.add(cut_power(&disk, &undo, CURRENT, random)?);
+            losses.add(cut_power(&disk, &undo, random)?);
         }
         println!("{cut:?}: {losses:?}");
         Ok(losses)
@@ -191,7 +186,7 @@ impl Rack {
 
     /// Starts the members after the last cut, and checks the history.
     async fn recover(mut self) -> Result<()> {
-        self.supply.cut_at(0)?;
+        self.supply.reset()?;
         self.cluster.start_all().await?;
         self.history.progress(sized(100, 500)).await?;
         self.history.check(&mut self.cluster).await.map(drop)

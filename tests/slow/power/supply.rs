@@ -7,38 +7,45 @@ use std::{
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
 };
+use tempfile::TempDir;
 
 const SOURCE: &str = include_str!("unsynced.c");
 
 /// The compiled library `unsynced.c`, and the file that controls it.
 #[derive(Debug)]
 pub struct PowerSupply {
+    /// Lies below `target`, because a temporary folder in memory may forbid programs.
+    pub folder: TempDir,
     library: PathBuf,
     switch: PathBuf,
 }
 
 impl PowerSupply {
-    /// Compiles the library into a folder.
+    /// Compiles the library.
     ///
     /// # Errors
     /// There is no C compiler, or the folder is not writable.
-    pub fn new(folder: &Path) -> Result<Self> {
-        let library = folder.join("unsynced.so");
+    pub fn new() -> Result<Self> {
+        let folder = TempDir::new_in(env!("CARGO_TARGET_TMPDIR"))?;
+        let [library, switch] = ["unsynced.so", "switch"].map(|name| folder.path().join(name));
         compile(SOURCE, &["-shared", "-fPIC", "-pthread"], &library)?;
-        let supply = Self { library, switch: folder.join("switch") };
-        supply.cut_at(0)?;
+        let supply = Self { folder, library, switch };
+        supply.reset()?;
         Ok(supply)
     }
 
-    /// Resets the counter of syncs, which all processes share. The process that requests the sync with this
-    /// number is killed before the sync happens, and the others at their next file change. 0 disables the
-    /// cut.
-    pub fn cut_at(&self, sync: u64) -> std::io::Result<()> {
-        fs::write(&self.switch, [0, sync, 0].map(u64::to_le_bytes).concat())
+    /// Restores the power, and resets the counter of syncs, which all processes share. No process may run.
+    pub fn reset(&self) -> std::io::Result<()> {
+        self.fail_at(0)
     }
 
-    /// Resets the counter of syncs. The sync with this number fails, and later syncs do not write the
-    /// affected data.
+    /// Kills each process before its next file change. Unlike a signal, this never separates a change from
+    /// its note.
+    pub fn cut(&self) -> std::io::Result<()> {
+        File::options().write(true).open(&self.switch)?.write_all_at(&[1], 8)
+    }
+
+    /// As [`Self::reset`]. The sync with this number fails, and later syncs do not write the affected data.
     pub fn fail_at(&self, sync: u64) -> std::io::Result<()> {
         fs::write(&self.switch, [0, 0, sync].map(u64::to_le_bytes).concat())
     }

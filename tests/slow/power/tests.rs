@@ -1,7 +1,10 @@
 //! Cuts the power of small C programs, and checks that the remaining files are exactly the possible states of
 //! a disk.
 
-use super::{supply::PowerSupply, undo::cut_power};
+use super::{
+    supply::PowerSupply,
+    undo::{NOTES, Rewinder, cut_power},
+};
 use harness::programs::compile;
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
@@ -52,7 +55,6 @@ static void die(void) { kill(getpid(), SIGKILL); }
 "#;
 
 struct Program {
-    folder: TempDir,
     supply: PowerSupply,
     /// A folder in memory, where syncs are fast. Programs may not be executable there.
     disks: TempDir,
@@ -60,16 +62,15 @@ struct Program {
 
 impl Program {
     fn new(main: &str) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let supply = PowerSupply::new(folder.path()).unwrap();
+        let supply = PowerSupply::new().unwrap();
         let text = format!("{PRELUDE}\nint main(void) {{\n{main}\n}}\n");
         compile(
             &text,
             &["-pthread", "-Wno-unused-function", "-Wno-unused-result"],
-            &folder.path().join("program"),
+            &supply.folder.path().join("program"),
         )
         .unwrap();
-        Self { folder, supply, disks: tempfile::tempdir_in("/dev/shm").unwrap() }
+        Self { supply, disks: tempfile::tempdir_in("/dev/shm").unwrap() }
     }
 
     fn places(&self) -> (PathBuf, PathBuf) {
@@ -82,22 +83,19 @@ impl Program {
             let _ = fs::remove_dir_all(folder);
             fs::create_dir(folder).unwrap();
         }
-        let mut command = Command::new(self.folder.path().join("program"));
+        let mut command = Command::new(self.supply.folder.path().join("program"));
         command.current_dir(&disk).env_clear().envs(self.supply.environment(&disk, &undo)).output().unwrap()
     }
 
     /// All states of the disk after a power cut: every file with the letters of its sectors, `.` for zeros.
-    fn states(&self, cut_at: u64) -> BTreeSet<String> {
-        self.states_with(|| self.supply.cut_at(cut_at))
-    }
-
-    fn states_with(&self, arm: impl Fn() -> std::io::Result<()>) -> BTreeSet<String> {
+    /// The sync with the number `failing` fails, or none with 0.
+    fn states(&self, failing: u64) -> BTreeSet<String> {
         let state = |seed| {
-            arm().unwrap();
+            self.supply.fail_at(failing).unwrap();
             let output = self.run();
             assert_eq!(output.status.signal(), Some(9), "{output:?}");
             let (disk, undo) = self.places();
-            cut_power(&disk, &undo, "current", &mut ChaCha8Rng::seed_from_u64(seed)).unwrap();
+            cut_power(&disk, &undo, &mut ChaCha8Rng::seed_from_u64(seed)).unwrap();
             let mut state = Vec::new();
             describe(&disk, "", &mut state);
             state.join(" ")
@@ -159,7 +157,7 @@ fn failed_syncs_lose_data_that_is_not_written_again() {
         let program = Program::new(&format!(
             r#"int f = durable("f", "aa"); put(f, "b", 0); fsync(f); put(f, "c", 1); {again} fsync(f); die();"#
         ));
-        let found = program.states_with(|| program.supply.fail_at(3));
+        let found = program.states(3);
         assert_eq!(found.into_iter().collect::<Vec<_>>(), states);
     }
 }
@@ -239,15 +237,30 @@ fn writes_through_o_dsync_are_durable() {
 }
 
 #[test]
-fn power_is_cut_before_the_selected_sync() {
+fn a_rewound_disk_has_the_states_of_each_earlier_sync() {
     let program = Program::new(
-        r#"int f = durable("f", "a"); for (;;) { put(f, "b", 0); fsync(f); put(f, "c", 0); fsync(f); }"#,
+        r#"int f = durable("f", "a"); put(f, "b", 0); fsync(f);
+        ftruncate(f, 0); fsync(f); rename("f", "g"); sync_names("."); unlink("g"); die();"#,
     );
-    // `durable` syncs the file and its directory.
-    let states = |cut_at| program.states(cut_at).into_iter().collect::<Vec<_>>();
-    assert_eq!(states(3), ["f=a", "f=b"]);
-    assert_eq!(program.supply.syncs().unwrap(), 3);
-    assert_eq!(states(4), ["f=b", "f=c"]);
+    program.run();
+    let (disk, undo) = program.places();
+    let notes = fs::read(undo.join(NOTES)).unwrap();
+    let [copies, target] = ["copies", "target"].map(|name| program.disks.path().join(name));
+    let mut rewinder = Rewinder::new(&disk, &undo, &notes, &copies).unwrap();
+    let mut found = Vec::new();
+    for position in rewinder.sync_points().into_iter().rev() {
+        rewinder.rewind(position).unwrap();
+        let state = |seed| {
+            rewinder.cut_power(&target, &mut ChaCha8Rng::seed_from_u64(seed)).unwrap();
+            let mut state = Vec::new();
+            describe(&target, "", &mut state);
+            fs::remove_dir_all(&target).unwrap();
+            state.join(" ")
+        };
+        let states: BTreeSet<String> = (0..CUTS).map(state).collect();
+        found.insert(0, Vec::from_iter(states).join("|"));
+    }
+    assert_eq!(found, ["|f=|f=.|f=a", "|f=a", "f=a|f=b", "f=|f=b", "f=|g=", "|g="]);
 }
 
 #[test]

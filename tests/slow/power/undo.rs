@@ -7,9 +7,13 @@
 //! content. Changes of a failed sync are always undone unless they were written again, because the page cache
 //! considers them written.
 
+mod rewinder;
+
+pub use rewinder::Rewinder;
+
 use rand_core::RngCore;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
     ffi::OsString,
     fs::{self, DirBuilder, File},
     io,
@@ -22,12 +26,17 @@ use std::{
 
 const SECTOR: u64 = 512;
 /// File with the recorded changes, in the undo folder.
-const NOTES: &str = "notes";
+pub const NOTES: &str = "notes";
+/// Renaming a file to this name makes fjall's list of tables current. If a run sees no such rename, it does
+/// not observe all file operations.
+pub const CURRENT: &str = "current";
 /// Sizes of `struct note` and `struct change` in `unsynced.c`.
 const NOTE_BYTES: usize = 48;
 const CHANGE_BYTES: usize = 24 + 256;
 
 type Inode = u64;
+/// Links or copies a file to a new path.
+type PlaceFile = fn(&Path, &Path) -> io::Result<()>;
 
 /// Changes that a power cut has undone, and related counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -35,7 +44,7 @@ pub struct Losses {
     pub sectors: u64,
     pub lengths: u64,
     pub names: u64,
-    /// Number of renames to the watched name, undone or not.
+    /// Number of renames to [`CURRENT`], undone or not.
     pub renames_seen: u64,
     /// Number of removed tables of fjall, undone or not.
     pub tables_removed: u64,
@@ -75,6 +84,50 @@ enum NextSync {
     Failed,
     /// No sync followed.
     Missing,
+}
+
+/// For each inode, the positions in the notes up to which it was synced.
+#[derive(Debug, Default)]
+struct Syncs {
+    succeeded: BTreeSet<(Inode, u64)>,
+    failed: BTreeSet<(Inode, u64)>,
+}
+
+impl Syncs {
+    fn of(notes: &[Note]) -> Self {
+        let mut syncs = Self::default();
+        for note in notes {
+            if let Kind::Sync { failed } = note.kind {
+                let set = if failed { &mut syncs.failed } else { &mut syncs.succeeded };
+                set.insert((note.inode, note.offset));
+            }
+        }
+        syncs
+    }
+
+    /// The first successful and the first failed sync that cover a change at `place`.
+    fn after(&self, inode: Inode, place: u64) -> [Option<u64>; 2] {
+        [&self.succeeded, &self.failed]
+            .map(|set| set.range((inode, place + 1)..=(inode, u64::MAX)).next().map(|(_, until)| *until))
+    }
+
+    fn next_after(&self, note: &Note) -> NextSync {
+        match self.after(note.inode, note.place) {
+            [None, None] => NextSync::Missing,
+            [Some(succeeded), failed] if failed.is_none_or(|failed| succeeded <= failed) => {
+                NextSync::Succeeded
+            }
+            _ => NextSync::Failed,
+        }
+    }
+
+    fn has_succeeded(&self, inode: Inode, place: u64) -> bool {
+        matches!(self.after(inode, place), [Some(_), _])
+    }
+
+    fn has_ever_failed(&self, inode: Inode) -> bool {
+        matches!(self.after(inode, 0), [_, Some(_)])
+    }
 }
 
 #[derive(Debug)]
@@ -138,13 +191,23 @@ impl<'a> Change<'a> {
 }
 
 /// All names in a folder, and a path to each file.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Tree {
+    root: Inode,
     directories: BTreeMap<Inode, BTreeMap<OsString, Inode>>,
     files: BTreeMap<Inode, PathBuf>,
 }
 
 impl Tree {
+    /// Includes the deleted files, which are in `undo`.
+    fn of(disk: &Path, undo: &Path) -> io::Result<Self> {
+        let mut tree = Self { root: fs::metadata(disk)?.ino(), ..Self::default() };
+        tree.read(undo)?;
+        tree.files.retain(|_, path| !path.ends_with(NOTES));
+        tree.read(disk)?;
+        Ok(tree)
+    }
+
     fn read(&mut self, folder: &Path) -> io::Result<()> {
         let mut names = BTreeMap::new();
         for entry in fs::read_dir(folder)? {
@@ -184,16 +247,20 @@ impl Tree {
         }
     }
 
-    /// Creates a folder with these names, using hard links to the files.
-    fn build(&self, inode: Inode, folder: &Path) -> io::Result<()> {
+    /// Creates a folder with these names, and returns the new paths of its files.
+    fn build(&self, inode: Inode, folder: &Path, place: PlaceFile) -> io::Result<BTreeMap<Inode, PathBuf>> {
         DirBuilder::new().mode(0o700).create(folder)?;
+        let mut files = BTreeMap::new();
         for (name, inode) in self.directories.get(&inode).into_iter().flatten() {
-            match self.files.get(inode) {
-                Some(file) => fs::hard_link(file, folder.join(name))?,
-                None => self.build(*inode, &folder.join(name))?,
+            let path = folder.join(name);
+            if let Some(file) = self.files.get(inode) {
+                place(file, &path)?;
+                files.insert(*inode, path);
+            } else {
+                files.extend(self.build(*inode, &path, place)?);
             }
         }
-        Ok(())
+        Ok(files)
     }
 }
 
@@ -244,6 +311,8 @@ impl Content {
         let end = (note.offset + note.count).min(self.reach).min(self.file.metadata()?.len());
         let mut bytes = vec![0; usize::try_from(end.saturating_sub(note.offset)).map_err(io::Error::other)?];
         self.file.read_exact_at(&mut bytes, note.offset)?;
+        let mut previous = vec![0; bytes.len().max(note.kept.len())];
+        previous[..note.kept.len()].copy_from_slice(note.kept);
         let mut at = note.offset;
         while at < end {
             let next = (at / SECTOR + 1) * SECTOR;
@@ -252,10 +321,8 @@ impl Content {
                     self.survived.insert(at / SECTOR);
                 } else {
                     losses.sectors += 1;
-                    for place in at..next.min(end) {
-                        let place = usize::try_from(place - note.offset).map_err(io::Error::other)?;
-                        bytes[place] = note.kept.get(place).copied().unwrap_or(0);
-                    }
+                    let [from, to] = [at, next.min(end)].map(|place| (place - note.offset) as usize);
+                    bytes[from..to].copy_from_slice(&previous[from..to]);
                 }
             }
             at = next;
@@ -319,82 +386,89 @@ pub fn close_notes(undo: &Path) -> io::Result<bool> {
 }
 
 /// Cuts the power of a disk after its process has ended. Afterwards `undo` is empty and all remaining data on
-/// the disk is durable. Renames to `name` are counted.
+/// the disk is durable.
 ///
 /// # Errors
 /// Errors of the file system.
-pub fn cut_power(disk: &Path, undo: &Path, name: &str, random: &mut impl RngCore) -> io::Result<Losses> {
-    let bytes = fs::read(undo.join(NOTES))?;
-    let notes = read_notes(&bytes);
-    let root = fs::metadata(disk)?.ino();
-    let mut tree = Tree::default();
-    tree.read(undo)?;
-    tree.read(disk)?;
-    let mut syncs: BTreeMap<Inode, BTreeSet<(u64, bool)>> = BTreeMap::new();
-    for note in &notes {
-        if let Kind::Sync { failed } = note.kind {
-            syncs.entry(note.inode).or_default().insert((note.offset, failed));
-        }
-    }
-    let sync_after = |inode: Inode, place| syncs.get(&inode)?.range((place + 1, false)..).next();
-    let mut losses = Losses::default();
-    let mut contents: BTreeMap<Inode, Content> = BTreeMap::new();
+pub fn cut_power(disk: &Path, undo: &Path, random: &mut impl RngCore) -> io::Result<Losses> {
+    let (bytes, after) = (fs::read(undo.join(NOTES))?, disk.with_extension("after"));
+    let link: PlaceFile = |source, target| fs::hard_link(source, target);
+    let losses = build_remains(Tree::of(disk, undo)?, &read_notes(&bytes), &after, link, random)?;
+    fs::remove_dir_all(disk)?;
+    fs::rename(&after, disk)?;
+    fs::remove_dir_all(undo)?;
+    fs::create_dir(undo)?;
+    Ok(losses)
+}
+
+/// Creates the folder `target` with the files that remain if the power is cut after the last note.
+fn build_remains(
+    mut tree: Tree,
+    notes: &[Note],
+    target: &Path,
+    place: PlaceFile,
+    random: &mut impl RngCore,
+) -> io::Result<Losses> {
+    let syncs = Syncs::of(notes);
     // Each cut has its own probability, including losing everything and losing nothing.
     let quarters = random.next_u64() % 5;
     let mut chance = Chance { random, quarters };
+    let mut losses = lose_names(&mut tree, notes, &syncs, &mut chance);
+    let files = tree.build(tree.root, target, place)?;
+    losses.add(lose_data(&files, notes, &syncs, &mut chance)?);
+    Ok(losses)
+}
+
+fn lose_names(
+    tree: &mut Tree,
+    notes: &[Note],
+    syncs: &Syncs,
+    chance: &mut Chance<'_, impl RngCore>,
+) -> Losses {
+    let mut losses = Losses::default();
     for note in notes.iter().rev() {
-        let is_durable = |inode: &Inode| {
-            syncs
-                .get(inode)
-                .is_some_and(|syncs| syncs.iter().any(|(until, failed)| !failed && note.place < *until))
+        let Kind::Names(changes) = &note.kind else { continue };
+        losses.renames_seen += u64::from(changes.len() == 2 && changes[1].name == CURRENT.as_bytes());
+        let is_removal = changes.len() == 1 && changes[0].after == 0;
+        losses.tables_removed += u64::from(is_removal && changes[0].name.iter().all(u8::is_ascii_digit));
+        let is_durable = changes.iter().any(|change| syncs.has_succeeded(change.directory, note.place));
+        if !is_durable && tree.can_undo(changes) && !chance.survives() {
+            losses.names += 1;
+            tree.undo(changes);
+        }
+    }
+    losses
+}
+
+fn lose_data(
+    files: &BTreeMap<Inode, PathBuf>,
+    notes: &[Note],
+    syncs: &Syncs,
+    chance: &mut Chance<'_, impl RngCore>,
+) -> io::Result<Losses> {
+    let mut losses = Losses::default();
+    let mut contents: BTreeMap<Inode, Content> = BTreeMap::new();
+    for note in notes.iter().rev().filter(|note| matches!(note.kind, Kind::Data | Kind::Length)) {
+        let Some(path) = files.get(&note.inode) else { continue };
+        let next_sync = syncs.next_after(note);
+        if next_sync == NextSync::Succeeded && !syncs.has_ever_failed(note.inode) {
+            continue;
+        }
+        let content = match contents.entry(note.inode) {
+            Entry::Occupied(open) => open.into_mut(),
+            Entry::Vacant(new) => new.insert(Content::open(path)?),
         };
-        let next_sync = match sync_after(note.inode, note.place) {
-            Some((_, false)) => NextSync::Succeeded,
-            Some((_, true)) => NextSync::Failed,
-            None => NextSync::Missing,
-        };
-        match &note.kind {
-            Kind::Sync { .. } => {}
-            Kind::Names(changes) => {
-                losses.renames_seen += u64::from(changes.len() == 2 && changes[1].name == name.as_bytes());
-                let is_removal = changes.len() == 1 && changes[0].after == 0;
-                losses.tables_removed +=
-                    u64::from(is_removal && changes[0].name.iter().all(u8::is_ascii_digit));
-                let is_durable = changes.iter().any(|change| is_durable(&change.directory));
-                if !is_durable && tree.can_undo(changes) && !chance.survives() {
-                    losses.names += 1;
-                    tree.undo(changes);
-                }
-            }
-            Kind::Data | Kind::Length
-                if next_sync == NextSync::Succeeded
-                    && syncs[&note.inode].iter().all(|(_, failed)| !failed) => {}
-            Kind::Data | Kind::Length => {
-                let content = match contents.entry(note.inode) {
-                    std::collections::btree_map::Entry::Occupied(open) => open.into_mut(),
-                    std::collections::btree_map::Entry::Vacant(new) => {
-                        new.insert(Content::open(&tree.files[&note.inode])?)
-                    }
-                };
-                let quarters = if next_sync == NextSync::Failed { 0 } else { chance.quarters };
-                let mut chance = Chance { random: &mut *chance.random, quarters };
-                match note.kind {
-                    Kind::Data if next_sync == NextSync::Succeeded => content.settle(note),
-                    _ if next_sync == NextSync::Succeeded => {}
-                    Kind::Data => content.undo_data(note, &mut chance, &mut losses)?,
-                    _ => content.undo_length(note, &mut chance, &mut losses)?,
-                }
-            }
+        let quarters = if next_sync == NextSync::Failed { 0 } else { chance.quarters };
+        let mut chance = Chance { random: &mut *chance.random, quarters };
+        match note.kind {
+            Kind::Data if next_sync == NextSync::Succeeded => content.settle(note),
+            _ if next_sync == NextSync::Succeeded => {}
+            Kind::Data => content.undo_data(note, &mut chance, &mut losses)?,
+            _ => content.undo_length(note, &mut chance, &mut losses)?,
         }
     }
     for content in contents.into_values() {
         content.file.set_len(content.length)?;
     }
-    let after = disk.with_extension("after");
-    tree.build(root, &after)?;
-    fs::remove_dir_all(disk)?;
-    fs::rename(&after, disk)?;
-    fs::remove_dir_all(undo)?;
-    fs::create_dir(undo)?;
     Ok(losses)
 }

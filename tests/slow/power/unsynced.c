@@ -9,7 +9,7 @@
 //
 // POWER_DISK is the folder that represents the disk. POWER_UNDO is the folder for the records, on the same
 // file system. POWER_SWITCH is a file with three numbers that all members share: the number of syncs so far,
-// the sync at which the power is cut, and the sync that fails. If a process restarts without a power cut, it
+// whether the power is cut, and the sync that fails. If a process restarts without a power cut, it
 // continues the existing records.
 
 #define _GNU_SOURCE
@@ -65,7 +65,7 @@ struct change {
 static char disk[PATH_MAX];
 static int undo, notes;
 static uint64_t noted;
-static struct { uint64_t syncs, cut_at, fail_at; } *power;
+static struct { uint64_t syncs, is_cut, fail_at; } *power;
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 
 static _Noreturn void fail(const char *what, long number) {
@@ -75,16 +75,12 @@ static _Noreturn void fail(const char *what, long number) {
     abort();
 }
 
-static void check_power(void) {
-    if (power->cut_at && __atomic_load_n(&power->syncs, __ATOMIC_SEQ_CST) >= power->cut_at) {
+static void begin(void) {
+    pthread_mutex_lock(&lock);
+    if (__atomic_load_n(&power->is_cut, __ATOMIC_SEQ_CST)) {
         kill(getpid(), SIGKILL);
         for (;;) pause();
     }
-}
-
-static void begin(void) {
-    pthread_mutex_lock(&lock);
-    check_power();
 }
 
 static void end(void) { pthread_mutex_unlock(&lock); }
@@ -133,7 +129,6 @@ static long sync_file(long number, int file) {
     if (!is_ours(file) || fstat(file, &found)) return CALL(number, file, 0, 0, 0);
     begin();
     uint64_t place = __atomic_add_fetch(&power->syncs, 1, __ATOMIC_SEQ_CST);
-    check_power();
     struct note note = {.kind = place == power->fail_at ? FAILED_SYNC : SYNC, .inode = found.st_ino, .offset = noted};
     if (note.kind == FAILED_SYNC) put(&note, sizeof note);
     end();
