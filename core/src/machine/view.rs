@@ -420,7 +420,7 @@ impl<R: StateReader> View<R> {
     /// # Errors
     /// The state is diverged or unreadable.
     pub async fn resume(&self, mut reply: OpReply, mut meter: Meter) -> Result<OpReply, RequestError> {
-        self.check_not_diverged()?;
+        self.check_reply_readable()?;
         resume(&self.store, &mut reply, &mut meter).await.map_err(unreadable)?;
         Ok(reply)
     }
@@ -436,8 +436,13 @@ impl<R: StateReader> View<R> {
         bytes: u64,
         meter: &mut Meter,
     ) -> Result<Vec<EncodedKeyValue>, RequestError> {
-        self.check_not_diverged()?;
+        self.check_reply_readable()?;
         unread.read(&self.store, bytes, meter).await.map_err(unreadable)
+    }
+
+    /// The reply may belong to an applied write, and `Diverged` would tell the client that it had no effect.
+    fn check_reply_readable(&self) -> Result<(), RequestError> {
+        self.check_not_diverged().map_err(|_| RequestError::StorageFailed)
     }
 
     /// Reads all that is unread in a reply, at once.
