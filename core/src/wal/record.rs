@@ -139,6 +139,14 @@ pub fn is_blank(segment: SegmentId, front: &[u8]) -> bool {
     read_preamble(segment, front) == Preamble::Blank
 }
 
+/// The segment that the preamble of a file names, whatever the name of the file is.
+pub(super) fn written_as(front: &[u8]) -> Option<SegmentId> {
+    [0, BLOCK].into_iter().find_map(|at| {
+        let segment = SegmentId(u64_at(front.get(at..at + PREAMBLE)?, 16));
+        matches!(read_copy(segment, front, at), PreambleCopy::Own(..)).then_some(segment)
+    })
+}
+
 enum PreambleCopy {
     Own(SegmentTag, u8),
     /// Zeros, an earlier use of the file, or damaged.

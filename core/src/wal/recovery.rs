@@ -22,7 +22,7 @@ use super::planner::FIRST_SEGMENT_BYTES;
 use super::planner::{HardState, InitialState, Planner, Resume};
 use super::record::{
     LogPosition, Preamble, RECORDS_START, ReadRecord, SegmentTag, holds_mark, preamble, read, read_preamble,
-    scan, segment_file_name,
+    scan, segment_file_name, written_as,
 };
 use super::{Cipher, Identity, Record, Recovered, SegmentHeader, WalDamage, WalSettings};
 use crate::storage::WalOp;
@@ -127,8 +127,7 @@ impl Recovery {
                         "the preamble is missing, but synced records follow it".into(),
                     ));
                 }
-                self.spares.push_back(bytes.len() as u64);
-                return Ok(());
+                return self.add_spare(segment, bytes.len() as u64, &bytes);
             }
             Preamble::Damaged(tag) => {
                 let records = bytes.get(RECORDS_START..).unwrap_or_default();
@@ -153,7 +152,7 @@ impl Recovery {
         Ok(())
     }
 
-    /// As [`Self::segment`] for a file that [`super::is_blank`], without its content.
+    /// As [`Self::segment`] for a file that [`super::is_blank`], with only its beginning.
     ///
     /// # Errors
     /// As [`Self::segment`].
@@ -161,10 +160,22 @@ impl Recovery {
     /// # Panics
     /// If [`Self::identity`] is not known yet. The content of such a file tells an unfinished first start
     /// from a damaged log.
-    pub fn blank(&mut self, segment: SegmentId, length: u64) -> Result<(), WalDamage> {
+    pub fn blank(&mut self, segment: SegmentId, length: u64, front: &[u8]) -> Result<(), WalDamage> {
         assert!(self.identity.is_some(), "the blank file {segment} comes before the log");
         self.check_order(segment)?;
         self.check_length(segment, length)?;
+        self.add_spare(segment, length, front)
+    }
+
+    /// A reused file has the content of an older segment. With that of a newer one, it is the end of the log under
+    /// a wrong name.
+    fn add_spare(&mut self, segment: SegmentId, length: u64, front: &[u8]) -> Result<(), WalDamage> {
+        if let (Some(written), Some((newest, _))) = (written_as(front), self.newest)
+            && written > newest.segment
+        {
+            let what = format!("the file has the content of {}", segment_file_name(written));
+            return Err(corrupt(LogPosition { segment, offset: 0 }, what));
+        }
         self.spares.push_back(length);
         Ok(())
     }

@@ -58,7 +58,7 @@ impl Disk {
         for (segment, bytes) in &self.files {
             // Like a host, so that all tests of damage also cover files of which only the preamble is read.
             if recovery.identity().is_some() && is_blank(*segment, &bytes[..RECORDS_START.min(bytes.len())]) {
-                recovery.blank(*segment, bytes.len() as u64)?;
+                recovery.blank(*segment, bytes.len() as u64, bytes)?;
             } else {
                 recovery.segment(*segment, &Bytes::copy_from_slice(bytes))?;
             }

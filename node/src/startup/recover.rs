@@ -484,6 +484,7 @@ enum Content {
     /// A file without a preamble, usually a spare one. Only its beginning was read.
     Blank {
         length: u64,
+        front: Vec<u8>,
     },
 }
 
@@ -493,7 +494,7 @@ impl Content {
         let mut bytes = Vec::new();
         (&file).take(RECORDS_START as u64).read_to_end(&mut bytes)?;
         if is_blank(segment, &bytes) {
-            return Ok(Self::Blank { length: file.metadata()?.len() });
+            return Ok(Self::Blank { length: file.metadata()?.len(), front: bytes });
         }
         (&file).read_to_end(&mut bytes)?;
         Ok(Self::Whole(bytes.into()))
@@ -563,8 +564,8 @@ fn read_log(
         let content = contents.recv().unwrap_or_else(|error| Err(io::Error::other(error)));
         let bytes = match content.map_err(unreadable)? {
             Content::Whole(bytes) => bytes,
-            Content::Blank { length } if recovery.identity().is_some() => {
-                recovery.blank(*segment, length).map_err(LogError::Damaged)?;
+            Content::Blank { length, front } if recovery.identity().is_some() => {
+                recovery.blank(*segment, length, &front).map_err(LogError::Damaged)?;
                 continue;
             }
             Content::Blank { .. } => fs::read(path).map_err(unreadable)?.into(),

@@ -331,6 +331,18 @@ fn missing_segment_is_named() {
 }
 
 #[test]
+fn the_newest_segment_under_another_name_is_no_spare_file() {
+    let (mut disk, last, _) = long_log();
+    let spare = vec![0; disk.files[&last].len()];
+    disk.files.insert(last.next(), spare);
+    for other in disk.files.keys().filter(|other| **other != last) {
+        let mut swapped = disk.clone();
+        swapped.files.extend([(last, disk.files[other].clone()), (*other, disk.files[&last].clone())]);
+        assert!(matches!(swapped.recover(), Err(WalDamage::Corrupt { .. })), "swapped with {other}");
+    }
+}
+
+#[test]
 fn foreign_file_is_named() {
     let (mut disk, ..) = long_log();
     disk.files.insert(SegmentId(4), vec![0x55; 8_192]);
