@@ -170,8 +170,8 @@ impl Recovery {
     /// A reused file has the content of an older segment. With that of a newer one, it is the end of the log under
     /// a wrong name.
     fn add_spare(&mut self, segment: SegmentId, length: u64, front: &[u8]) -> Result<(), WalDamage> {
-        if let (Some(written), Some((newest, _))) = (written_as(front), self.newest)
-            && written > newest.segment
+        if let Some(written) = written_as(front).filter(|_| self.identity.is_some())
+            && written > self.content.segment
         {
             let what = format!("the file has the content of {}", segment_file_name(written));
             return Err(corrupt(LogPosition { segment, offset: 0 }, what));
