@@ -1,13 +1,15 @@
-//! The engine: virtual time, the queue of events, seeded randomness, and the phases of a run.
+//! The engine: the tasks and nodes of madsim, events, seeded randomness, and the phases of a run.
 
 pub mod clock;
 pub mod event;
 pub mod listed;
 pub mod network;
+pub mod nodes;
 pub mod parameters;
 pub mod phases;
 pub mod randomness;
 pub mod run;
 pub mod simulation;
+pub mod tasks;
 pub mod trace;
 pub mod world;

@@ -1,7 +1,7 @@
 //! Simulates whole clusters: the production actors on virtual time, with faults, and with checks after every
 //! step.
 //!
-//! - `engine`: virtual time, the queue of events, seeded randomness, the network, and the phases of a run
+//! - `engine`: the tasks and nodes of madsim, seeded randomness, the network, and the phases of a run
 //! - `member`: hosts that run the production actors on simulated disks
 //! - `clients`: the workload, and the sessions and watches of clients
 //! - `faults`: the schedule of a seed, and the injection of its faults

@@ -197,10 +197,7 @@ impl Maintenance {
                 return world.submit(member, Some(op), None, body);
             }
             Some(&Step::Pause(member)) => world.members[member].paused += 1,
-            Some(&Step::Resume(member)) => {
-                world.members[member].paused -= 1;
-                world.unpark(member);
-            }
+            Some(&Step::Resume(member)) => world.members[member].paused -= 1,
             Some(Step::Wait) => delay = 2 * world.parameters.election,
         }
         self.steps.pop_front();

@@ -102,69 +102,10 @@ impl Event {
             _ => None,
         }
     }
-
-    pub(crate) fn kind(&self) -> u64 {
-        match self {
-            Self::Arrive { .. } => 1,
-            Self::PeerClosed { .. } => 2,
-            Self::RunLog { .. } => 3,
-            Self::RequestPlace { of, .. } => 43 ^ (*of as u64) << 8,
-            Self::GiveUpJoining { .. } => 44,
-            Self::RunState { .. } => 4,
-            Self::Wake { half: Half::Log, .. } => 5,
-            Self::Wake { half: Half::State, .. } => 26,
-            Self::HubWake { .. } => 7,
-            Self::DiskDone { .. } => 8,
-            Self::StoreDone { .. } => 9,
-            Self::LogRead { .. } => 10,
-            Self::Die { .. } => 11,
-            Self::Restart { .. } => 12,
-            Self::Request { op } => 13 ^ op << 8,
-            Self::Reply { op, outcome } => 14 ^ op << 8 ^ outcome_hash(outcome) << 40,
-            Self::GiveUp { op, .. } => 15 ^ op << 8,
-            Self::Timer { client, .. } => 16 ^ (*client as u64) << 8,
-            Self::WatchOpen { op } => 17 ^ op << 8,
-            Self::WatchResponse { op, response } => 18 ^ op << 8 ^ response.revision.0.cast_unsigned() << 40,
-            Self::WatchDrained { stream, .. } => 19 ^ stream.0 << 8,
-            Self::WatchSignal { op, .. } => 20 ^ op << 8,
-            Self::WatchBroken { op } => 21 ^ op << 8,
-            Self::Fault { item } => 22 ^ (*item as u64) << 8,
-            Self::FaultEnd { item } => 23 ^ (*item as u64) << 8,
-            Self::Phase(phase) => 24 ^ (*phase as u64) << 8,
-            Self::StateEffects { .. } => 25,
-            Self::LogEffects { .. } => 46,
-            Self::Scenario { item, .. } => 47 ^ (*item as u64) << 8,
-            Self::Relief => 27,
-            Self::Disarm => 28,
-            Self::V2Request { op } => 30 ^ op << 8,
-            Self::V2Reply { op, .. } => 31 ^ op << 8,
-            Self::V2GiveUp { op, .. } => 32 ^ op << 8,
-            Self::ReadChunk { .. } => 33,
-            Self::Operate => 34,
-            Self::Rejoin => 40,
-            Self::Intrude => 45,
-            Self::Authorize => 41,
-            Self::Move { member, moves } => 35 ^ (*member as u64) << 8 ^ moves << 16,
-            Self::CheckRemoval { .. } => 36,
-            Self::Publish { .. } => 37,
-            Self::Chunk { op, .. } => 39 ^ op << 8,
-            Self::Rot { item, .. } => 38 ^ (*item as u64) << 8,
-            Self::Probe { member } => 29 ^ (*member as u64) << 8,
-        }
-    }
-}
-
-fn outcome_hash(outcome: &Outcome) -> u64 {
-    match outcome {
-        Outcome::Ok { response, .. } => 4 ^ response.revision().cast_unsigned() << 3,
-        Outcome::Refused(_) => 2,
-        Outcome::Unknown => 3,
-    }
 }
 
 /// The phases of a run: faults, in some runs a standing cut, healing, and the final checks.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-#[repr(u64)]
 pub(crate) enum Phase {
     Chaos,
     /// All faults are healed before the standing cut, so that it meets a working cluster.

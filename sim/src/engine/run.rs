@@ -1,10 +1,10 @@
-//! Runs one seed in a new thread inside a madsim runtime. Returns its outcome, or the assertion that ended
-//! it.
+//! Runs one seed in a new thread. Returns its outcome, or the assertion that ended it.
 
 use crate::checks::history::{CheckOptions, CheckOutcome, check_history};
 use crate::checks::invariants::{Checker, Violation};
 use crate::engine::clock::Nanos;
 use crate::engine::simulation::{Outcomes, Simulation};
+use crate::engine::tasks::block_on;
 use crate::engine::trace::SharedTraceLog;
 use crate::faults::schedule::Schedule;
 use std::{cell::RefCell, panic, sync::Once, thread};
@@ -42,16 +42,11 @@ pub fn run(schedule: &Schedule, options: CheckOptions, log: Option<SharedTraceLo
     let seed = schedule.seed;
     // The standard library seeds hash maps once per thread, so only a new thread is repeatable.
     let thread = thread::Builder::new().name(SEED_THREAD.into()).spawn(move || {
-        let runtime = madsim::runtime::Runtime::with_seed_and_config(seed, madsim::Config::default());
-        // Caught inside the runtime, which would otherwise add its own text to the panic.
-        let result = runtime.block_on(async move {
-            panic::catch_unwind(panic::AssertUnwindSafe(|| {
-                Simulation::new(schedule, ignored, log.clone()).run().recover(ignored, log)
-            }))
-        });
-        let result = result.and_then(|outcomes| {
-            panic::catch_unwind(panic::AssertUnwindSafe(|| check_recorded(outcomes, options)))
-        });
+        let result = panic::catch_unwind(panic::AssertUnwindSafe(|| {
+            let first = block_on(seed, async { Simulation::new(schedule, ignored, log.clone()).run().await });
+            // The second world begins before the end of the first, so it needs a new clock.
+            check_recorded(block_on(seed, first.recover(ignored, log)), options)
+        }));
         result.map_err(|_| PANIC.with(|place| place.borrow_mut().take()).unwrap_or_else(|| "panic".into()))
     });
     let result =

@@ -23,6 +23,7 @@ use crate::clients::workload::{CLIENTS, Port, WATCHERS, observe, operate};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::event::{Event, Phase};
 use crate::engine::randomness::{Purpose, Rng};
+use crate::engine::tasks;
 use crate::engine::trace::{Hash128, SharedTraceLog};
 use crate::engine::world::World;
 use crate::faults::control::control;
@@ -40,11 +41,12 @@ use crate::recording::Observer;
 use quorate_core::member::{LogEffect, StateInput};
 use quorate_core::types::LogIndex;
 use quorate_core::watch::HubInput;
-use std::{future::Future, pin::Pin, rc::Rc};
+use std::{cell::RefCell, future::Future, hash::Hash, ops::ControlFlow, pin::Pin, rc::Rc};
+use tokio::sync::oneshot;
 
 /// A run that has not ended by then is stuck.
 const WORLD_END: Nanos = 240 * SECOND;
-/// More events than this at one moment mean an endless loop.
+/// More events than this in one millisecond mean an endless loop.
 const EVENTS_AT_ONCE_MAX: u64 = 200_000;
 
 pub(crate) struct Simulation {
@@ -77,6 +79,7 @@ pub(crate) struct Simulation {
     remains: Option<Box<Remains>>,
     pub log_effects: Vec<LogEffect>,
     events: u64,
+    events_at_once: u64,
 }
 
 /// The outcome of a run.
@@ -116,12 +119,11 @@ impl Outcomes {
     }
 
     /// If the quorum was lost, runs the recovery and the new cluster.
-    #[must_use]
-    pub fn recover(mut self, ignored: Option<Checker>, trace_log: Option<SharedTraceLog>) -> Self {
+    pub async fn recover(mut self, ignored: Option<Checker>, trace_log: Option<SharedTraceLog>) -> Self {
         if let Some(remains) = self.remains.take().filter(|_| self.violation.is_none()) {
             let loss = remains.at();
             if let Some(second) = remains.recover(ignored, trace_log) {
-                self.add(second.run(), loss);
+                self.add(second.run().await, loss);
             }
         }
         self
@@ -177,6 +179,7 @@ impl Simulation {
             remains: None,
             log_effects: Vec::new(),
             events: 0,
+            events_at_once: 0,
             world,
         }
     }
@@ -187,7 +190,8 @@ impl Simulation {
     }
 
     /// Runs the world to its end, or to the first violation.
-    pub fn run(mut self) -> Outcomes {
+    pub async fn run(mut self) -> Outcomes {
+        tasks::begin_at(self.world.now);
         for member in 0..self.world.members.len() {
             let delay = self.world.members[member].rng.below(50 * MILLISECOND);
             self.world.after(delay, Event::Restart { member, incarnation: 0 });
@@ -203,7 +207,24 @@ impl Simulation {
         for client in 0..self.clients.len() {
             self.frontend().poll(client);
         }
-        let violation = self.run_events().or_else(|| self.check_final_states());
+        let (end, ended) = oneshot::channel();
+        let shared = Rc::new(RefCell::new(self));
+        let (simulation, end) = (Rc::downgrade(&shared), RefCell::new(Some(end)));
+        shared.borrow().world.nodes.handle_with(move |at, node, event| {
+            let Some(simulation) = simulation.upgrade().filter(|_| end.borrow().is_some()) else { return };
+            let flow = simulation.borrow_mut().handle(at, node, event);
+            if let ControlFlow::Break(violation) = flow
+                && let Some(end) = end.take()
+            {
+                let _ = end.send(violation);
+            }
+        });
+        let violation = ended.await.expect("the nodes keep their handler");
+        Rc::into_inner(shared).expect("no event is being handled").into_inner().finish(violation)
+    }
+
+    fn finish(mut self, violation: Option<(Checker, String)>) -> Outcomes {
+        let violation = violation.or_else(|| self.check_final_states());
         let violation = violation.map(|(checker, text)| Violation { checker, at: self.world.now, text });
         self.world.trace.hash.mix(self.world.checks.committed().0);
         let (is_quiet, founders) = (self.world.phase == Phase::Judged, self.world.schedule.members);
@@ -233,54 +254,57 @@ impl Simulation {
         }
     }
 
-    fn run_events(&mut self) -> Option<(Checker, String)> {
-        let mut at_once = 0;
-        while let Some((at, event)) = self.world.next_event() {
-            at_once = if at > self.world.now { 0 } else { at_once + 1 };
-            if at_once > EVENTS_AT_ONCE_MAX {
-                return Some((Checker::Liveness, format!("endless loop at {event:?}")));
+    /// Handles an event in the task of a node. Breaks at the end of the run, with the violation if any.
+    fn handle(
+        &mut self,
+        at: Nanos,
+        node: Option<usize>,
+        event: Event,
+    ) -> ControlFlow<Option<(Checker, String)>> {
+        let process = self.process_of(&event);
+        if let Some((member, incarnation)) = process {
+            if incarnation.is_some_and(|incarnation| incarnation != self.world.members[member].incarnation) {
+                return ControlFlow::Continue(());
             }
-            if at >= self.loss {
-                self.remains = self.copy_remains(self.loss);
-                self.loss = Nanos::MAX;
-            }
-            self.world.now = at;
-            let place = self.world.schedule.redraw.map_or(at, |redraw| redraw.shift(at));
-            self.world.rng.seek(place);
-            self.world.network.seek(place);
-            self.world.members.iter_mut().for_each(|host| host.seek(place));
-            self.events += 1;
-            self.world.trace.hash.mix(at);
-            self.world.trace.hash.mix(event.kind());
-            let process = self.process_of(&event);
-            if let Some((member, incarnation)) = process {
-                self.world.trace.hash.mix(member as u64);
-                let host = &self.world.members[member];
-                if incarnation.is_some_and(|incarnation| incarnation != host.incarnation) {
-                    continue;
-                }
-                if host.paused > 0 && host.process.is_some() {
-                    self.world.park(member, event);
-                    continue;
-                }
-            }
-            self.world.trace.record(|recording| (recording.now, recording.turn) = (at, None));
-            if let Some((member, _)) = process {
-                self.record_at(member, |observer| observer.on_event(&event));
-            }
-            self.dispatch(event);
-            self.record_members();
-            if let Some(found) = self.world.checks.found() {
-                return Some(found);
-            }
-            if self.world.done || self.world.schedule.horizon.is_some_and(|horizon| at > horizon) {
-                return None;
-            }
-            if self.world.now > WORLD_END {
-                return Some((Checker::Liveness, "the run does not end".into()));
+            if node != Some(member) {
+                self.world.nodes.plan(at, Some(member), event);
+                return ControlFlow::Continue(());
             }
         }
-        Some((Checker::Liveness, "no events are left".into()))
+        let is_later = at / MILLISECOND > self.world.now / MILLISECOND;
+        self.events_at_once = if is_later { 0 } else { self.events_at_once + 1 };
+        if self.events_at_once > EVENTS_AT_ONCE_MAX {
+            return ControlFlow::Break(Some((Checker::Liveness, format!("endless loop at {event:?}"))));
+        }
+        if at >= self.loss {
+            self.remains = self.copy_remains(self.loss);
+            self.loss = Nanos::MAX;
+        }
+        self.world.now = at;
+        let place = self.world.schedule.redraw.map_or(at, |redraw| redraw.shift(at));
+        self.world.rng.seek(place);
+        self.world.network.seek(place);
+        self.world.members.iter_mut().for_each(|host| host.seek(place));
+        self.events += 1;
+        (at, node, std::mem::discriminant(&event)).hash(&mut self.world.trace.hash);
+        self.world.trace.record(|recording| (recording.now, recording.turn) = (at, None));
+        if let Some((member, _)) = process {
+            self.record_at(member, |observer| observer.on_event(&event));
+        }
+        self.dispatch(event);
+        self.world.apply_pauses();
+        self.record_members();
+        let found = self.world.checks.found();
+        if found.is_some()
+            || self.world.done
+            || self.world.schedule.horizon.is_some_and(|horizon| at > horizon)
+        {
+            return ControlFlow::Break(found);
+        }
+        if at > WORLD_END {
+            return ControlFlow::Break(Some((Checker::Liveness, "the run does not end".into())));
+        }
+        ControlFlow::Continue(())
     }
 
     /// See [`Event::runs_in`].

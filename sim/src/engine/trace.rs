@@ -42,6 +42,16 @@ impl Hash128 {
     }
 }
 
+impl std::hash::Hasher for Hash128 {
+    fn write(&mut self, bytes: &[u8]) {
+        self.mix_bytes(bytes);
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
 impl fmt::Display for Hash128 {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}{:016x}", self.0, self.1)

@@ -1,17 +1,15 @@
-//! The simulated world: the queue of events, the clock, the members and the network.
-//!
-//! The virtual clock is the simulator's own. The madsim runtime around a run only intercepts the clocks,
-//! threads and randomness of the standard library, so that an accidental use cannot make two runs differ.
+//! The simulated world: the time, the nodes, the members and the network.
 
 use crate::checks::invariants::{Checker, Checks};
 use crate::checks::view::ClusterView;
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::event::{Event, Phase};
 use crate::engine::network::Network;
+use crate::engine::nodes::Nodes;
 use crate::engine::parameters::Parameters;
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::trace::{SharedTraceLog, Trace};
-use crate::faults::schedule::{FaultClass, Schedule};
+use crate::faults::schedule::Schedule;
 use crate::member::host::{FaultCounters, Member};
 use crate::member::members::{CLUSTER, Members, peer_urls};
 use quorate_checker::history::OpId;
@@ -19,20 +17,12 @@ use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::member::{Body, LogInput, Request, StateInput};
 use quorate_core::types::{ClusterId, MemberId, Monotonic};
 use quorate_testkit::MemoryStore;
-use std::collections::{BinaryHeap, VecDeque};
-use std::{cell::Cell, cmp::Reverse, rc::Rc};
-
-/// The maximum number of messages held for a paused process. Further messages are dropped, as full sockets
-/// would block their senders.
-const PARKED_MAX: usize = 20_000;
+use std::{cell::Cell, rc::Rc};
 
 pub(crate) struct World {
+    /// The time of madsim's clock during the current event.
     pub now: Nanos,
-    heap: BinaryHeap<Reverse<(Nanos, u64, usize)>>,
-    slots: Vec<Option<Event>>,
-    free: Vec<usize>,
-    sequence: u64,
-    pub parked: Vec<VecDeque<Event>>,
+    pub nodes: Nodes,
     pub schedule: Schedule,
     pub parameters: Parameters,
     pub members: Members,
@@ -58,11 +48,7 @@ impl World {
         let (seed, count) = (schedule.seed, schedule.members);
         Self {
             now: 0,
-            heap: BinaryHeap::new(),
-            slots: Vec::new(),
-            free: Vec::new(),
-            sequence: 0,
-            parked: (0..count).map(|_| VecDeque::new()).collect(),
+            nodes: Nodes::new(count),
             parameters: Parameters::draw(&schedule),
             members: Members::new(seed, count),
             network: Network::new(seed),
@@ -96,32 +82,16 @@ impl World {
     }
 
     pub fn at(&mut self, at: Nanos, event: Event) {
-        let slot = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(None);
-            self.slots.len() - 1
-        });
-        self.slots[slot] = Some(event);
-        self.sequence += 1;
-        self.heap.push(Reverse((at.max(self.now), self.sequence, slot)));
+        self.nodes.plan(at.max(self.now), event.runs_in().map(|(member, _)| member), event);
     }
 
-    pub fn park(&mut self, member: usize, event: Event) {
-        if let Event::Arrive { envelope, .. } = &event
-            && crate::engine::network::is_significant(&envelope.message)
-        {
-            self.fault_counters.mattered(FaultClass::Pause);
-        }
-        let is_own = !matches!(event, Event::Arrive { .. });
-        if is_own || self.parked[member].len() < PARKED_MAX {
-            self.parked[member].push_back(event);
-        }
-    }
-
-    /// Delivers the events that were held for a paused process, if it still runs.
-    pub fn unpark(&mut self, member: usize) {
-        self.members[member].running_since = Some(self.now);
-        for event in std::mem::take(&mut self.parked[member]) {
-            self.after(0, event);
+    /// Pauses and resumes nodes. A pause begins only once the member has a process.
+    pub fn apply_pauses(&mut self) {
+        for (member, host) in self.members.iter_mut().enumerate() {
+            let is_paused = host.paused > 0 && host.process.is_some();
+            if self.nodes.set_paused(member, is_paused) && !is_paused {
+                host.running_since = Some(self.now);
+            }
         }
     }
 
@@ -136,12 +106,6 @@ impl World {
         let local_id = process.open_ticket(op, None, self.checks.committed());
         let request = Request { local_id, deadline, require_leader: false, body };
         self.send_to_log_half(member, LogInput::Client(request));
-    }
-
-    pub fn next_event(&mut self) -> Option<(Nanos, Event)> {
-        let Reverse((at, _, slot)) = self.heap.pop()?;
-        self.free.push(slot);
-        Some((at, self.slots[slot].take().expect("each slot is planned once")))
     }
 
     /// The member is beyond repair and stays down.
@@ -203,7 +167,7 @@ impl World {
         let host = Member::new(self.schedule.seed, self.members.len());
         let slot = (host.id, peer_urls(host.id, 0));
         self.members.push(host);
-        self.parked.push(VecDeque::new());
+        self.nodes.add_member();
         self.checks.add_member();
         self.slots_for_clients.set(self.members.len());
         slot

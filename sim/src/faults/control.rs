@@ -85,9 +85,7 @@ impl Control<'_> {
         self.break_connections(&process);
         self.world.network.close_connections(member);
         self.world.close_connections(member);
-        self.world.parked[member]
-            .retain(|event| matches!(event, Event::Request { .. } | Event::WatchOpen { .. }));
-        self.world.unpark(member);
+        self.world.nodes.kill(member);
         if let Some(down) = down {
             self.world.restart_after(member, down);
         }

@@ -222,7 +222,7 @@ impl Simulation {
         }
         let fault = world.schedule.faults[item].fault.clone();
         match fault {
-            Fault::Pause { member, .. } => control!(self).resume(member),
+            Fault::Pause { member, .. } => world.members[member].paused -= 1,
             Fault::SlowDisk { member, .. } => world.members[member].faults.slow.retain(|slow| slow.0 != item),
             Fault::DiskFull { member, .. } => world.members[member].faults.full -= 1,
             Fault::Shortage { member, .. } => world.members[member].faults.short -= 1,
@@ -263,11 +263,7 @@ impl Simulation {
             host.store.fail_read(0);
             host.clock.set_drift(self.world.now, 0);
             control!(self).end_strobe(member);
-            let host = &mut self.world.members[member];
-            if host.paused > 0 {
-                host.paused = 0;
-                self.world.unpark(member);
-            }
+            self.world.members[member].paused = 0;
             if self.world.members[member].store.has_rot() {
                 // The operator restarts the member, which then checks everything that it has stored.
                 self.world.members[member].store.is_suspect = true;
@@ -291,13 +287,6 @@ impl Control<'_> {
         let host = &mut self.world.members[member];
         host.clock.end_strobe();
         host.wall_fault.take_if(|class| *class == FaultClass::ClockStrobe);
-    }
-
-    fn resume(&mut self, member: usize) {
-        self.world.members[member].paused -= 1;
-        if self.world.members[member].paused == 0 {
-            self.world.unpark(member);
-        }
     }
 
     /// Plans the next wake-up again after the rate of a member's clock has changed.

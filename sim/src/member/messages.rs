@@ -94,6 +94,9 @@ impl Simulation {
         }) {
             world.fault_counters.mattered(class);
         }
+        if significant && world.members[to].paused > 0 && transmission.arrivals[0].is_some() {
+            world.fault_counters.mattered(FaultClass::Pause);
+        }
         let late = transmission.cause == Some(FaultClass::DelayTail)
             && transmission.arrivals[0].is_some_and(|at| at - world.now > world.parameters.heartbeat);
         world.trace.record(|recording| recording.add_message(world.now, &envelope, &transmission));
