@@ -11,10 +11,8 @@
 mod clocks;
 pub(crate) mod connection;
 pub(crate) mod frame;
-pub(crate) mod hello;
 mod peer_tls;
 mod peers;
-pub(crate) mod queue;
 mod reach;
 #[cfg(test)]
 mod tests;
@@ -30,10 +28,11 @@ pub use peer_tls::PeerTls;
 use peers::Peers;
 use quorate_core::{
     cluster::admission::{Addresses, Admission, OwnLog, Roster},
-    consensus::{Configuration, Envelope, ForwardMessage, Message, Proposal},
+    consensus::{Configuration, Envelope},
     types::{ClusterId, Incarnation, MemberId},
 };
 use quorate_web::Observations;
+pub(crate) use quorate_wire::hello;
 use std::{
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -96,9 +95,6 @@ pub(crate) struct PeerSettings {
     pub tls: PeerTls,
 }
 
-/// Forwarded proposals are split so that no frame is much larger than this.
-const FORWARD_BYTES: usize = 1 << 20;
-
 /// Connections to all other members.
 #[derive(Clone)]
 pub(crate) struct Transport(Arc<Inner>);
@@ -154,17 +150,8 @@ impl Transport {
 
     /// Queues a message. A message to an unknown member is dropped.
     pub fn send(&self, envelope: Envelope) {
-        let peers = self.peers();
-        let Some(peer) = peers.get(envelope.to) else { return };
-        match envelope.message {
-            Message::Forward(ForwardMessage::Request(proposals)) => {
-                for part in split(proposals) {
-                    let message = Message::Forward(ForwardMessage::Request(part));
-                    peer.bulk.push(Envelope { message, ..envelope });
-                }
-            }
-            _ if envelope.message.is_bulk() => peer.bulk.push(envelope),
-            _ => peer.control.push(envelope),
+        if let Some(peer) = self.peers().get(envelope.to) {
+            peer.queues.push(envelope);
         }
     }
 
@@ -204,18 +191,4 @@ impl Transport {
             log_end: settings.own_log.lock().unwrap_or_else(PoisonError::into_inner).proven(),
         }
     }
-}
-
-fn split(proposals: Vec<Proposal>) -> Vec<Vec<Proposal>> {
-    let mut parts = vec![Vec::new()];
-    let mut bytes = 0;
-    for proposal in proposals {
-        if bytes > 0 && bytes + proposal.command.len() > FORWARD_BYTES {
-            parts.push(Vec::new());
-            bytes = 0;
-        }
-        bytes += proposal.command.len();
-        parts.last_mut().expect("one part at least").push(proposal);
-    }
-    parts
 }

@@ -2,13 +2,12 @@
 
 use super::{
     PeerEvent, Transport,
-    frame::{FRAME_BYTES, Frame, FrameReader, ReadError},
+    frame::{FrameReader, ReadError},
     hello::{
         Channel, ClusterReply, Hello, HelloReply, MAGIC, MEMBERS_REQUEST, PROTOCOL, PeerIdentity,
-        PeerRejection, QUESTION, Question,
+        PeerRejection, QUESTION, Question, check_answerer,
     },
     peer_tls::PeerTls,
-    queue::Queue,
 };
 use crate::{
     clock::Clock,
@@ -23,11 +22,15 @@ use crate::{
 };
 use prometheus_client::metrics::counter::Counter;
 use quorate_core::{
-    cluster::admission::{AdmissionError, REMOVED},
+    cluster::admission::REMOVED,
     storage::codec::{self, FrameError},
     types::MemberId,
 };
 use quorate_web::{Event, HexId, Observations};
+use quorate_wire::{
+    frame::{FRAME_BYTES, Frame},
+    queue::Queue,
+};
 use serde::{Serialize, de::DeserializeOwned};
 use socket2::SockRef;
 use std::{
@@ -289,22 +292,13 @@ async fn handshake(
     channel: Channel,
 ) -> Result<(Stream, PeerIdentity), End> {
     let mut stream = transport.0.settings.tls.connect(urls, transport.stall()).await?;
-    let mut out = MAGIC.to_vec();
     let peer_urls = transport.peers().addresses.own_urls();
     let time = Some(transport.0.settings.clocks.own());
     let hello = Hello { from: transport.identity(), to: member, channel, peer_urls, time };
-    codec::encode(PROTOCOL, &hello, &mut out);
-    write_all(&mut stream, &out, transport.stall()).await?;
+    write_all(&mut stream, &hello.opening(), transport.stall()).await?;
     let reply: HelloReply = transport.hello_reader().read(&mut stream).await?.body;
     let HelloReply::Accepted(peer) = reply else { return Err(End::Reply(reply)) };
-    let admitted = if peer.member == member {
-        transport.admit(&peer, &[])
-    } else {
-        Err(PeerRejection::Rejected(format!(
-            "member {} answered at a URL of member {member}; check the peer URLs with `quorate member list`",
-            peer.member
-        )))
-    };
+    let admitted = check_answerer(&peer, member).and_then(|()| transport.admit(&peer, &[]));
     if let Err(rejection) = admitted {
         let _ = close_with(transport, &mut stream, Frame::Leave(rejection.clone().into_reply())).await;
         return Err(End::Rejection(rejection));
@@ -450,20 +444,10 @@ async fn accept_hello(
         Ok(Err(end)) => return Err(end),
         Err(_) => return Err(End::Foreign("no data received in time")),
     };
-    let admitted = if let Err(reason) = certificate {
-        Err(PeerRejection::Rejected(reason.to_string()))
-    } else if hello.to == settings.member {
-        transport.admit(&hello.from, &hello.peer_urls)
-    } else if hello.from.cluster != settings.cluster {
-        // Another cluster token changes the IDs of the members, too.
-        let (member, ours, theirs) = (hello.from.member, settings.cluster, hello.from.cluster);
-        Err(PeerRejection::Rejected(AdmissionError::OtherCluster { member, ours, theirs }.to_string()))
-    } else {
-        Err(PeerRejection::Rejected(format!(
-            "this URL belongs to member {}, not to member {}; check the peer URLs with `quorate member list`",
-            settings.member, hello.to
-        )))
-    };
+    let admitted = certificate
+        .map_err(|reason| PeerRejection::Rejected(reason.to_string()))
+        .and_then(|()| hello.check_receiver(settings.cluster, settings.member))
+        .and_then(|()| transport.admit(&hello.from, &hello.peer_urls));
     if let Err(rejection) = admitted {
         close_with(transport, &mut stream, rejection.clone().into_reply()).await?;
         return Err(End::Rejection(rejection));
@@ -600,8 +584,8 @@ async fn receive(
             Err(error) => return error.into(),
         };
         received_bytes.inc_by(received.bytes as u64);
-        if received.body.is_oversized() {
-            return End::Foreign("received a command that exceeds the size limit");
+        if let Err(reason) = received.body.check(peer.member) {
+            return End::Foreign(reason);
         }
         let frame = received.body;
         transport.admission().heard(peer, Clock.now().monotonic);
@@ -614,9 +598,6 @@ async fn receive(
                 if let Err(error) = write_all(stream, &[PONG], transport.stall()).await {
                     return End::Io(error);
                 }
-            }
-            Frame::Message(envelope) if envelope.from != peer.member => {
-                return End::Foreign("received a message with the ID of another member");
             }
             Frame::Message(envelope) => {
                 settings.traffic.appends_received.count(&envelope.message);

@@ -1,14 +1,9 @@
-//! The frames between members. A frame is read without trusting its announced length.
+//! Reads frames from a connection, within limits of time and memory.
 
-use super::hello::{HelloReply, PROTOCOL};
 use crate::limits::byte_budget::ByteBudget;
-use bytes::{Buf, BytesMut};
-use quorate_core::{
-    command::COMMAND_BYTES,
-    consensus::{Envelope, ForwardMessage, Message},
-    storage::codec::{self, FrameError},
-};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use quorate_core::storage::codec::FrameError;
+use quorate_wire::frame::{FRAME_BYTES, FrameBuffer, LARGE_FRAME_BYTES};
+use serde::de::DeserializeOwned;
 use std::{io, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncReadExt},
@@ -16,36 +11,8 @@ use tokio::{
     time::timeout,
 };
 
-/// Maximum size of a frame. It does not depend on flags, so that all members can receive every entry that one
-/// member appends. It is the maximum size of a command plus room for the fields around it.
-pub const FRAME_BYTES: usize = COMMAND_BYTES + (16 << 20);
-/// Frames above this size share [`RECEIVE_BYTES`], and their buffer is released after use.
-pub const LARGE_FRAME_BYTES: usize = 2 << 20;
-/// Minimum buffer for a read.
-const READ_BYTES: usize = 16 << 10;
 /// Budget for large frames being received on all connections.
 pub const RECEIVE_BYTES: usize = FRAME_BYTES;
-
-/// A message after the hello. New variants are appended.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) enum Frame {
-    Ping,
-    Message(Envelope),
-    Leave(HelloReply),
-}
-
-impl Frame {
-    /// Whether the frame contains a command above the maximum size. Members of this release never send one,
-    /// because not all members could receive it in an entry.
-    pub(super) fn is_oversized(&self) -> bool {
-        let Self::Message(Envelope { message: Message::Forward(ForwardMessage::Request(proposals)), .. }) =
-            self
-        else {
-            return false;
-        };
-        proposals.iter().any(|proposal| proposal.command.len() > COMMAND_BYTES)
-    }
-}
 
 /// The reason why no frame could be read.
 #[derive(Debug)]
@@ -71,7 +38,7 @@ pub(super) struct Received<T> {
 
 /// Reads frames from one connection.
 pub(super) struct FrameReader {
-    buffer: BytesMut,
+    buffer: FrameBuffer,
     limit: usize,
     /// A connection on which no byte arrives for this time is closed.
     silence: Duration,
@@ -80,7 +47,7 @@ pub(super) struct FrameReader {
 
 impl FrameReader {
     pub(super) fn new(limit: usize, silence: Duration, receiving: Arc<ByteBudget>) -> Self {
-        Self { buffer: BytesMut::new(), limit, silence, receiving }
+        Self { buffer: FrameBuffer::default(), limit, silence, receiving }
     }
 
     /// Called after the hello: from then on, frames may be larger and less frequent.
@@ -95,15 +62,11 @@ impl FrameReader {
         expected: &[u8],
     ) -> Result<Result<(), u8>, ReadError> {
         loop {
-            let seen = self.buffer.len().min(expected.len());
-            if self.buffer[..seen] != expected[..seen] {
-                return Ok(Err(self.buffer[0]));
+            match self.buffer.skip(expected) {
+                Ok(true) => return Ok(Ok(())),
+                Ok(false) => self.fill(stream).await?,
+                Err(first) => return Ok(Err(first)),
             }
-            if seen == expected.len() {
-                self.buffer.advance(seen);
-                return Ok(Ok(()));
-            }
-            self.fill(stream).await?;
         }
     }
 
@@ -113,22 +76,13 @@ impl FrameReader {
     ) -> Result<Received<T>, ReadError> {
         let mut share = None;
         loop {
-            match codec::decode::<T>(PROTOCOL, &self.buffer, self.limit) {
-                Ok((body, taken)) => {
-                    self.buffer.advance(taken);
-                    if self.buffer.is_empty() && taken > LARGE_FRAME_BYTES {
-                        self.buffer = BytesMut::new();
-                    }
-                    return Ok(Received { body, bytes: taken, _share: share });
-                }
+            match self.buffer.take::<T>(self.limit) {
+                Ok((body, bytes)) => return Ok(Received { body, bytes, _share: share }),
                 Err(FrameError::Short { needed }) => {
                     if needed > LARGE_FRAME_BYTES && share.is_none() {
                         share = Some(self.receiving.take(needed as u64).await);
                     }
-                    // The buffer grows with the received bytes, not with the announced length, so that a
-                    // client cannot reserve memory without sending data.
-                    let missing = (needed - self.buffer.len()).max(READ_BYTES);
-                    self.buffer.reserve(missing.min(self.buffer.len().max(LARGE_FRAME_BYTES)));
+                    self.buffer.reserve(needed);
                     self.fill(stream).await?;
                 }
                 Err(error) => return Err(ReadError::Frame(error)),
@@ -137,8 +91,9 @@ impl FrameReader {
     }
 
     async fn fill(&mut self, stream: &mut (impl AsyncRead + Unpin)) -> Result<(), ReadError> {
-        let read =
-            timeout(self.silence, stream.read_buf(&mut self.buffer)).await.map_err(io::Error::from)??;
+        let read = timeout(self.silence, stream.read_buf(&mut self.buffer.bytes))
+            .await
+            .map_err(io::Error::from)??;
         if read == 0 { Err(ReadError::Closed) } else { Ok(()) }
     }
 }
@@ -148,8 +103,14 @@ mod tests {
     use super::*;
     use futures::FutureExt as _;
     use quorate_core::{
-        consensus::{Proposal, RaftMessage},
+        command::COMMAND_BYTES,
+        consensus::{Envelope, ForwardMessage, Message, Proposal, RaftMessage},
+        storage::codec,
         types::{Incarnation, LogIndex, MemberId, RequestId, Term},
+    };
+    use quorate_wire::{
+        frame::Frame,
+        hello::{HelloReply, PROTOCOL},
     };
 
     const SILENCE: Duration = Duration::from_secs(600);
@@ -191,8 +152,8 @@ mod tests {
 
     #[test]
     fn a_frame_with_the_largest_command_is_not_oversized() {
-        assert!(!forward(COMMAND_BYTES).is_oversized());
-        assert!(forward(COMMAND_BYTES + 1).is_oversized());
+        assert!(forward(COMMAND_BYTES).check(MemberId(1)).is_ok());
+        assert!(forward(COMMAND_BYTES + 1).check(MemberId(1)).is_err());
         assert!(encoded(&forward(COMMAND_BYTES)).len() < FRAME_BYTES);
     }
 
@@ -201,7 +162,11 @@ mod tests {
         let mut reader = reader(RECEIVE_BYTES);
         let announced = [&u32::try_from(FRAME_BYTES).unwrap().to_le_bytes()[..], &[0; 60]].concat();
         assert!(matches!(reader.read::<Frame>(&mut &announced[..]).await, Err(ReadError::Closed)));
-        assert!(reader.buffer.capacity() <= 2 * LARGE_FRAME_BYTES, "{}", reader.buffer.capacity());
+        assert!(
+            reader.buffer.bytes.capacity() <= 2 * LARGE_FRAME_BYTES,
+            "{}",
+            reader.buffer.bytes.capacity()
+        );
     }
 
     #[tokio::test]
@@ -217,6 +182,6 @@ mod tests {
         );
         drop(received);
         assert!(reader.receiving.take(share).now_or_never().is_some());
-        assert_eq!(reader.buffer.capacity(), 0);
+        assert_eq!(reader.buffer.bytes.capacity(), 0);
     }
 }

@@ -1,8 +1,9 @@
 //! The peers to which this member connects, and their addresses.
 
-use super::{Transport, connection, hello::Channel, queue::Queue};
+use super::{Transport, connection, hello::Channel};
 use crate::url::{Address, Url};
 use quorate_core::{cluster::admission::Addresses, consensus::Configuration, types::MemberId};
+use quorate_wire::queue::{Queue, Queues};
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
@@ -18,8 +19,7 @@ pub(super) struct Peers {
 
 #[derive(Debug)]
 pub(super) struct Peer {
-    pub(super) control: Arc<Queue>,
-    pub(super) bulk: Arc<Queue>,
+    pub(super) queues: Queues,
     addresses: watch::Sender<Vec<Url>>,
     _tasks: [AbortOnDropHandle<()>; 2],
 }
@@ -73,15 +73,15 @@ impl Peers {
 
 impl Peer {
     fn dial(member: MemberId, addresses: Vec<Url>, transport: &Transport) -> Self {
-        let (control, bulk) = (Arc::new(Queue::default()), Arc::new(Queue::default()));
+        let queues = Queues::default();
         let addresses = watch::Sender::new(addresses);
         let dial = |channel, queue: &Arc<Queue>| {
             let (transport, addresses, queue) = (transport.clone(), addresses.subscribe(), Arc::clone(queue));
             let task = tokio::spawn(connection::dial(transport, member, addresses, channel, queue));
             AbortOnDropHandle::new(task)
         };
-        let tasks = [dial(Channel::Control, &control), dial(Channel::Bulk, &bulk)];
-        Self { control, bulk, addresses, _tasks: tasks }
+        let tasks = [dial(Channel::Control, &queues.control), dial(Channel::Bulk, &queues.bulk)];
+        Self { queues, addresses, _tasks: tasks }
     }
 }
 

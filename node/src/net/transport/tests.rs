@@ -1,5 +1,4 @@
 use super::{
-    frame::{FRAME_BYTES, Frame},
     hello::{Channel, ClusterReply, Hello, HelloReply, MAGIC, PROTOCOL},
     *,
 };
@@ -8,10 +7,11 @@ use quorate_config::tls::{Allowed, TlsSettings};
 use quorate_core::{
     cluster::admission::Announced,
     command::COMMAND_BYTES,
-    consensus::RaftMessage,
+    consensus::{ForwardMessage, Message, Proposal, RaftMessage},
     storage::codec,
     types::{LogId, LogIndex, Now, RequestId, Term, WallMs},
 };
+use quorate_wire::frame::{FRAME_BYTES, Frame};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
     net::{TcpSocket, TcpStream},

@@ -20,8 +20,7 @@ const CONSTANTS: &[(&str, &dyn Debug)] = quorate_core::named_constants! {
     crate::net::tls::files => FILE_BYTES_MAX;
     crate::net::tls::trust => DESCRIBED_CHARS_MAX;
     crate::net::transport::connection => ANSWER_TIMEOUT HELLO_BYTES HELLO_TIMEOUT PINGS_MAX SILENCES_MAX;
-    crate::net::transport::frame => FRAME_BYTES LARGE_FRAME_BYTES RECEIVE_BYTES;
-    crate::net::transport::queue => QUEUE_BYTES QUEUE_MESSAGES;
+    crate::net::transport::frame => RECEIVE_BYTES;
     crate::storage::encryption::data_key => OPENING_MAX;
     crate::storage::encryption::master_keys => FILE_BYTES_MAX;
     crate::storage::wal => KEPT_LOG_ALARM_BYTES QUEUED_WRITES;
@@ -30,6 +29,8 @@ const CONSTANTS: &[(&str, &dyn Debug)] = quorate_core::named_constants! {
     crate::telemetry::throttle => REJECTIONS_BURST REJECTIONS_INTERVAL;
     quorate_config => MAX_REQUEST_BYTES_CEILING;
     quorate_config::memory => BUDGET_LEAST_BYTES DEFAULT_MOST_BYTES;
+    quorate_wire::frame => FRAME_BYTES LARGE_FRAME_BYTES;
+    quorate_wire::queue => QUEUE_BYTES QUEUE_MESSAGES;
 };
 
 /// Lists fields with their values: `Type in settings => field field;`.

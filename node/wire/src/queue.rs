@@ -1,20 +1,62 @@
 //! Messages waiting for a connection to a peer. Raft tolerates lost messages, so a full queue drops the
 //! oldest message instead of growing or blocking.
 
-use quorate_core::consensus::Envelope;
+use quorate_core::consensus::{Envelope, ForwardMessage, Message, Proposal};
 use std::{
     collections::VecDeque,
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
 };
 use tokio::sync::Notify;
 
 /// Maximum number of messages in a queue.
-pub(crate) const QUEUE_MESSAGES: usize = 16_384;
+pub const QUEUE_MESSAGES: usize = 16_384;
 /// Approximate maximum size of a queue. It is above the flow-control window of the consensus actor.
-pub(crate) const QUEUE_BYTES: usize = 64 << 20;
+pub const QUEUE_BYTES: usize = 64 << 20;
+/// Forwarded proposals are split so that no frame is much larger than this.
+const FORWARD_BYTES: usize = 1 << 20;
 
+/// The queues of the two connections to a peer.
 #[derive(Debug, Default)]
-pub(super) struct Queue {
+pub struct Queues {
+    /// Small messages, which must never wait behind bulk data.
+    pub control: Arc<Queue>,
+    /// See [`Message::is_bulk`].
+    pub bulk: Arc<Queue>,
+}
+
+impl Queues {
+    /// Adds a message to the queue of its connection.
+    pub fn push(&self, envelope: Envelope) {
+        match envelope.message {
+            Message::Forward(ForwardMessage::Request(proposals)) => {
+                for part in split(proposals) {
+                    let message = Message::Forward(ForwardMessage::Request(part));
+                    self.bulk.push(Envelope { message, ..envelope });
+                }
+            }
+            _ if envelope.message.is_bulk() => self.bulk.push(envelope),
+            _ => self.control.push(envelope),
+        }
+    }
+}
+
+fn split(proposals: Vec<Proposal>) -> Vec<Vec<Proposal>> {
+    let mut parts = vec![Vec::new()];
+    let mut bytes = 0;
+    for proposal in proposals {
+        if bytes > 0 && bytes + proposal.command.len() > FORWARD_BYTES {
+            parts.push(Vec::new());
+            bytes = 0;
+        }
+        bytes += proposal.command.len();
+        parts.last_mut().expect("one part at least").push(proposal);
+    }
+    parts
+}
+
+/// The messages for one connection.
+#[derive(Debug, Default)]
+pub struct Queue {
     waiting: Mutex<Waiting>,
     arrived: Notify,
 }
@@ -27,7 +69,7 @@ struct Waiting {
 }
 
 impl Queue {
-    pub(super) fn push(&self, envelope: Envelope) {
+    fn push(&self, envelope: Envelope) {
         let bytes = envelope.bytes();
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         while waiting.messages.len() >= QUEUE_MESSAGES
@@ -44,7 +86,7 @@ impl Queue {
     }
 
     /// Waits for messages, and removes at least one and at most about `bytes`.
-    pub(super) async fn take(&self, bytes: usize) -> Vec<Envelope> {
+    pub async fn take(&self, bytes: usize) -> Vec<Envelope> {
         loop {
             let taken = self.take_now(bytes);
             if !taken.is_empty() {
@@ -54,7 +96,8 @@ impl Queue {
         }
     }
 
-    fn take_now(&self, limit: usize) -> Vec<Envelope> {
+    /// Removes at most about `limit` bytes of messages, without waiting.
+    pub fn take_now(&self, limit: usize) -> Vec<Envelope> {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         let mut taken = Vec::new();
         let mut sum = 0;
@@ -69,7 +112,7 @@ impl Queue {
     }
 
     /// Discards all messages, because they were addressed to a connection that has ended.
-    pub(super) fn clear(&self) {
+    pub fn clear(&self) {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         waiting.messages.clear();
         waiting.bytes = 0;

@@ -13,7 +13,8 @@ pub use quorate_core::cluster::{
 };
 use quorate_core::{
     cluster::admission::{AdmissionError, REMOVED},
-    types::{MemberId, WallMs},
+    storage::codec,
+    types::{ClusterId, MemberId, WallMs},
 };
 use serde::{Deserialize, Serialize};
 
@@ -26,7 +27,9 @@ pub const QUESTION: &[u8; 8] = b"QUORATE=";
 /// The version of the frames on a peer connection.
 pub const PROTOCOL: u8 = 1;
 
+/// The first frame of a connection: its sender, the expected receiver, and the kind of its traffic.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
 pub struct Hello {
     pub from: PeerIdentity,
     pub to: MemberId,
@@ -37,17 +40,64 @@ pub struct Hello {
     pub time: Option<WallMs>,
 }
 
+impl Hello {
+    /// The first bytes of the connection.
+    #[must_use]
+    pub fn opening(&self) -> Vec<u8> {
+        let mut out = MAGIC.to_vec();
+        codec::encode(PROTOCOL, self, &mut out);
+        out
+    }
+
+    /// Checks that the hello is meant for the member that has received it.
+    ///
+    /// # Errors
+    /// The sender expects a different member at this address.
+    pub fn check_receiver(&self, ours: ClusterId, receiver: MemberId) -> Result<(), PeerRejection> {
+        if self.to == receiver {
+            return Ok(());
+        }
+        let (member, theirs) = (self.from.member, self.from.cluster);
+        Err(PeerRejection::Rejected(if theirs == ours {
+            format!(
+                "this URL belongs to member {receiver}, not to member {}; check the peer URLs with `quorate \
+                 member list`",
+                self.to
+            )
+        } else {
+            // Another cluster token changes the IDs of the members, too.
+            AdmissionError::OtherCluster { member, ours, theirs }.to_string()
+        }))
+    }
+}
+
+/// Checks that the expected member has accepted a hello.
+///
+/// # Errors
+/// A different member has answered.
+pub fn check_answerer(peer: &PeerIdentity, expected: MemberId) -> Result<(), PeerRejection> {
+    if peer.member == expected {
+        return Ok(());
+    }
+    Err(PeerRejection::Rejected(format!(
+        "member {} answered at a URL of member {expected}; check the peer URLs with `quorate member list`",
+        peer.member
+    )))
+}
+
 /// A question of the web console.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Question {
     /// The URLs of the sender, for the check of its certificate.
     pub peer_urls: Vec<String>,
+    /// Only the console knows this format.
     pub body: Vec<u8>,
 }
 
 /// The response to a hello. Either side also sends it before it closes a connection.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum HelloReply {
+    /// The identity of the process that accepts the connection.
     Accepted(PeerIdentity),
     /// Rejected for now.
     Rejected(String),
@@ -57,8 +107,9 @@ pub enum HelloReply {
     Removed,
 }
 
-/// The reason why a connection is rejected.
+/// The reason why a connection is rejected, with the variants of [`HelloReply`].
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the description of the type explains its variants")]
 pub enum PeerRejection {
     #[error("{0}")]
     Rejected(String),
@@ -79,7 +130,9 @@ impl From<AdmissionError> for PeerRejection {
 }
 
 impl PeerRejection {
-    pub(super) fn into_reply(self) -> HelloReply {
+    /// The reply that informs the rejected process.
+    #[must_use]
+    pub fn into_reply(self) -> HelloReply {
         match self {
             Self::Rejected(reason) => HelloReply::Rejected(reason),
             Self::Banned(reason) => HelloReply::Banned(reason),
@@ -93,8 +146,7 @@ mod tests {
     use super::*;
     use quorate_core::{
         cluster::admission::{ClusterMember, ClusterMembers},
-        storage::codec,
-        types::{ClusterId, Incarnation, LogId, LogIndex, Term},
+        types::{Incarnation, LogId, LogIndex, Term},
     };
 
     fn identity() -> PeerIdentity {
@@ -128,7 +180,7 @@ mod tests {
             peer_urls: vec!["http://a:1".into()],
             time: Some(WallMs(0x1234)),
         };
-        insta::assert_snapshot!(hex(&[&MAGIC[..], &encoded(&hello)].concat()), @"51554f524154450a2e000000e9c6cf200188ef99abc5e88c9111aab30205302e312e3003ccf7020102ac02eebb0301010a687474703a2f2f613a3101b424");
+        insta::assert_snapshot!(hex(&hello.opening()), @"51554f524154450a2e000000e9c6cf200188ef99abc5e88c9111aab30205302e312e3003ccf7020102ac02eebb0301010a687474703a2f2f613a3101b424");
         insta::assert_snapshot!(hex(&encoded(&HelloReply::Accepted(identity()))), @"1c000000385a44c9010088ef99abc5e88c9111aab30205302e312e3003ccf7020102ac02");
         insta::assert_snapshot!(hex(&encoded(&HelloReply::Rejected("no".into()))), @"05000000e6f9dba40101026e6f");
         insta::assert_snapshot!(hex(&encoded(&HelloReply::Banned("no".into()))), @"05000000df70f9c60102026e6f");
