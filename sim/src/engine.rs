@@ -12,4 +12,5 @@ pub mod run;
 pub mod simulation;
 pub mod tasks;
 pub mod trace;
+pub mod wire;
 pub mod world;

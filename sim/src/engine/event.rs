@@ -2,6 +2,7 @@
 
 use crate::clients::v2;
 use crate::engine::clock::Nanos;
+use crate::engine::network::Packet;
 use crate::member::host::Half;
 use quorate_checker::history::{OpId, Outcome};
 use quorate_core::consensus::Envelope;
@@ -31,6 +32,8 @@ pub(crate) enum Step {
 #[derive(Debug)]
 pub(crate) enum Event {
     Arrive { to: usize, envelope: Envelope, number: u64, copy: bool, late: bool },
+    Packet(Packet),
+    Dial { member: usize, incarnation: u64 },
     PeerClosed { member: usize, incarnation: u64, peer: MemberId },
     RequestPlace { member: usize, incarnation: u64, of: usize },
     GiveUpJoining { member: usize, incarnation: u64 },
@@ -81,8 +84,9 @@ impl Event {
     /// clients, only their sessions know the member.
     pub(crate) fn runs_in(&self) -> Option<(usize, Option<u64>)> {
         match self {
-            Self::Arrive { to, .. } => Some((*to, None)),
+            Self::Arrive { to, .. } | Self::Packet(Packet { to, .. }) => Some((*to, None)),
             Self::PeerClosed { member, incarnation, .. }
+            | Self::Dial { member, incarnation }
             | Self::RequestPlace { member, incarnation, .. }
             | Self::GiveUpJoining { member, incarnation }
             | Self::RunLog { member, incarnation }

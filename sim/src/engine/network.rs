@@ -1,11 +1,11 @@
-//! The network between members. Each direction of each link has its own latency and disturbances.
+//! Draws the fate of each packet between members. Each direction of each link has its own latency and
+//! disturbances.
 
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::randomness::{Purpose, Rng};
 use crate::faults::schedule::FaultClass;
-use quorate_core::consensus::{
-    DigestMessage, Envelope, ForwardMessage, LeaseMessage, Message, RaftMessage, ReadMessage, SnapshotMessage,
-};
+use bytes::Bytes;
+use quorate_core::consensus::{Message, RaftMessage};
 
 /// The maximum number of members in a run, including removed ones. Each directed link is a bit of a `u128`.
 pub const MEMBERS_MAX: usize = 11;
@@ -33,6 +33,31 @@ pub fn links(members: usize, apart: impl Fn(usize, usize) -> bool) -> Links {
         }
     }
     set
+}
+
+/// One write to a connection.
+#[derive(Debug)]
+pub struct Packet {
+    pub from: usize,
+    pub to: usize,
+    pub content: Content,
+    pub bytes: Bytes,
+}
+
+/// The facts that a real process knows from the connection on which the bytes arrive.
+#[derive(Clone, Copy, Debug)]
+pub enum Content {
+    /// A step of a handshake between these incarnations of sender and receiver.
+    Handshake(Greeting, [u64; 2]),
+    /// The fields only serve to count faults.
+    Message { number: u64, copy: bool, late: bool },
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Greeting {
+    Hello,
+    Reply,
+    Leave,
 }
 
 /// A temporary fault of some links.
@@ -67,6 +92,14 @@ pub struct Transmission {
     pub number: u64,
     /// The fault that lost or delayed the message.
     pub cause: Option<FaultClass>,
+}
+
+impl Transmission {
+    /// The arrival times to pass to madsim. It also gets a packet on a cut link, which its partition drops.
+    pub fn datagrams(self) -> impl Iterator<Item = Nanos> {
+        let is_cut = self.cause.is_some_and(|class| class.is_cut());
+        self.arrivals.into_iter().flatten().chain(is_cut.then_some(0))
+    }
 }
 
 #[derive(Debug)]
@@ -154,6 +187,11 @@ impl Network {
         self.disturbances.iter().find(|d| d.class.is_cut() && d.links & link(from, to) != 0).map(|d| d.class)
     }
 
+    #[must_use]
+    pub fn cuts(&self) -> Links {
+        self.disturbances.iter().filter(|d| d.class.is_cut()).fold(0, |set, d| set | d.links)
+    }
+
     pub fn send(&mut self, now: Nanos, from: usize, to: usize, bytes: usize, is_bulk: bool) -> Transmission {
         let at = connection(from, to, is_bulk);
         self.sent[at] += 1;
@@ -212,62 +250,6 @@ impl Network {
         let overtaken = number < *newest;
         *newest = number.max(*newest);
         overtaken
-    }
-}
-
-/// Mixes the parts of a message that distinguish two runs into the trace hash.
-pub fn digest(envelope: &Envelope, mix: &mut impl FnMut(u64)) {
-    mix(envelope.from.0 << 32 ^ envelope.to.0);
-    mix(envelope.term.0);
-    match &envelope.message {
-        Message::Raft(RaftMessage::Append { previous, entries, commit, round }) => {
-            mix(1);
-            mix(previous.index.0);
-            mix(entries.last().map_or(0, |entry| entry.id.index.0 << 20 ^ entry.id.term.0));
-            mix(commit.0 ^ round << 32);
-        }
-        Message::Raft(RaftMessage::Appended { matched, round }) => mix(2 ^ matched.0 << 8 ^ round << 40),
-        Message::Raft(RaftMessage::AppendRejected { previous, hint, .. }) => {
-            mix(3 ^ previous.index.0 << 8 ^ hint.index.0 << 40)
-        }
-        Message::Raft(RaftMessage::Heartbeat { commit, round, .. }) => mix(4 ^ commit.0 << 8 ^ round << 40),
-        Message::Raft(RaftMessage::HeartbeatReply { round }) => mix(5 ^ round << 8),
-        Message::Raft(RaftMessage::PreVote { end }) => mix(6 ^ end.index.0 << 8),
-        Message::Raft(RaftMessage::PreVoteReply { granted }) => mix(7 ^ u64::from(*granted) << 8),
-        Message::Raft(RaftMessage::RequestVote { end, transfer }) => {
-            mix(8 ^ end.index.0 << 8 ^ u64::from(*transfer) << 60)
-        }
-        Message::Raft(RaftMessage::Vote { granted }) => mix(9 ^ u64::from(*granted) << 8),
-        Message::Forward(ForwardMessage::Request(proposals)) => mix(10 ^ (proposals.len() as u64) << 8),
-        Message::Forward(ForwardMessage::Rejected { requests, .. }) => mix(11 ^ (requests.len() as u64) << 8),
-        Message::Forward(ForwardMessage::Change(reconfiguration)) => {
-            mix(21 ^ reconfiguration.request.sequence << 8)
-        }
-        Message::Lease(LeaseMessage::Request(calls)) => mix(18 ^ (calls.len() as u64) << 8),
-        Message::Lease(LeaseMessage::Reply(answers)) => mix(19 ^ (answers.len() as u64) << 8),
-        Message::Lease(LeaseMessage::Rejected(ids)) => mix(20 ^ (ids.len() as u64) << 8),
-        Message::Read(ReadMessage::Request(reads)) => mix(12 ^ (reads.len() as u64) << 8),
-        Message::Read(ReadMessage::Reply { reads, index }) => {
-            mix(13 ^ (reads.len() as u64) << 8 ^ index.0 << 32)
-        }
-        Message::Read(ReadMessage::Rejected { reads }) => mix(14 ^ (reads.len() as u64) << 8),
-        Message::Raft(RaftMessage::TimeoutNow) => mix(15),
-        Message::Snapshot(SnapshotMessage::Offer(snapshot)) => {
-            mix(16 ^ snapshot.id.number << 8 ^ snapshot.last.index.0 << 32)
-        }
-        Message::Snapshot(SnapshotMessage::Fetch { snapshot, run, after }) => {
-            mix(17
-                ^ snapshot.number << 8
-                ^ run << 16
-                ^ (after.as_ref().map_or(0, |row| row.key.len()) as u64) << 32);
-        }
-        Message::Snapshot(SnapshotMessage::Chunk { chunk, .. }) => mix(18 ^ u64::from(chunk.checksum) << 8),
-        Message::Snapshot(SnapshotMessage::Over { snapshot }) => mix(19 ^ snapshot.number << 8),
-        Message::Snapshot(SnapshotMessage::Gone { snapshot }) => mix(20 ^ snapshot.number << 8),
-        Message::Snapshot(SnapshotMessage::Want { first }) => mix(21 ^ first.0 << 8),
-        Message::Snapshot(SnapshotMessage::Lost { released }) => mix(23 ^ released.index.0 << 8),
-        Message::Digest(DigestMessage::Is { digest, .. }) => mix(*digest as u64),
-        Message::Digest(DigestMessage::Take { revision }) => mix(22 ^ revision.0.cast_unsigned() << 8),
     }
 }
 

@@ -324,6 +324,8 @@ impl Simulation {
             Event::Arrive { to, envelope, number, copy, late } => {
                 world.on_arrive(to, envelope, number, copy, late)
             }
+            Event::Packet(packet) => self.on_packet(&packet),
+            Event::Dial { member, .. } => world.on_dial(member),
             Event::PeerClosed { member, peer, .. } => world.on_peer_closed(member, peer),
             Event::RequestPlace { member, of, .. } => self.on_place_request(member, of),
             Event::GiveUpJoining { member, .. } => world.on_give_up_joining(member),

@@ -81,7 +81,8 @@ pub fn begin_at(at: Nanos) {
     madsim::time::advance(Duration::from_secs(at));
 }
 
-fn until(clock: &TimeHandle, at: Nanos) -> Duration {
+/// The distance to a time on madsim's clock.
+pub fn until(clock: &TimeHandle, at: Nanos) -> Duration {
     Duration::from_secs(at.min(SLEEP_MAX)).saturating_sub(clock.elapsed())
 }
 

@@ -5,10 +5,11 @@ use crate::checks::view::ClusterView;
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::event::{Event, Phase};
 use crate::engine::network::Network;
-use crate::engine::nodes::Nodes;
+use crate::engine::nodes::{Nodes, post};
 use crate::engine::parameters::Parameters;
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::trace::{SharedTraceLog, Trace};
+use crate::engine::wire::Wire;
 use crate::faults::schedule::Schedule;
 use crate::member::host::{FaultCounters, Member};
 use crate::member::members::{CLUSTER, Members, peer_urls};
@@ -27,6 +28,7 @@ pub(crate) struct World {
     pub parameters: Parameters,
     pub members: Members,
     pub network: Network,
+    pub wire: Wire,
     pub rng: Rng,
     pub checks: Checks,
     /// The number of members that clients know.
@@ -52,6 +54,7 @@ impl World {
             parameters: Parameters::draw(&schedule),
             members: Members::new(seed, count),
             network: Network::new(seed),
+            wire: Wire::new(|packet| post(Event::Packet(packet))),
             rng: Rng::new(seed, Purpose::Latency, 0),
             checks: Checks::new(count, ignored),
             slots_for_clients: Rc::new(Cell::new(count)),

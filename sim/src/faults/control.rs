@@ -135,18 +135,13 @@ impl Control<'_> {
         }
     }
 
-    /// As in production, a process connects to the members that it knows, even if it has nothing to send. So
-    /// it learns that it was removed or left behind.
+    /// In production, the connections of a removed member end at its next ping. It dials again, and so learns
+    /// of its removal.
     pub fn on_removal_check(&mut self, member: usize) {
         if self.world.members.is_member(member) {
             return;
         }
-        if let Some(rejection) = self.world.dismissal(member) {
-            if self.world.members[member].left_behind && self.world.members[member].state_lost {
-                self.world.fault_counters.reached(Situation::LeftBehindWithoutState);
-            }
-            return self.world.reject(member, &rejection);
-        }
+        (0..self.world.members.len()).for_each(|other| self.world.dial(member, other));
         // All members that the process knows have moved or left, so the operator must stop it.
         if self.world.phase != Phase::Chaos
             && !self.world.members.alive().any(|other| self.world.members.knows_address(member, other))

@@ -4,11 +4,12 @@ use crate::engine::clock::Nanos;
 use crate::member::members::peer_urls;
 use quorate_core::cluster::admission::{Addresses, Admission, Announced, Channel, OwnLog, PeerIdentity};
 use quorate_core::command::Command;
-use quorate_core::consensus::Configuration;
+use quorate_core::consensus::{Configuration, Envelope};
 use quorate_core::machine::View;
 use quorate_core::types::{ClusterId, LogId, LogIndex, MemberId, Monotonic};
 use quorate_core::wal::Recovered;
 use quorate_testkit::MemoryStore;
+use quorate_wire::queue::Queues;
 use std::{collections::BTreeMap, time::Duration};
 
 /// The knowledge of a process about other members.
@@ -23,6 +24,7 @@ pub struct Connections {
     /// Processes to which this one has connected, and processes that have connected to it.
     pub(super) open: BTreeMap<MemberId, PeerIdentity>,
     pub(super) accepted: BTreeMap<MemberId, PeerIdentity>,
+    pub(super) queues: BTreeMap<MemberId, Queues>,
 }
 
 impl Connections {
@@ -54,6 +56,7 @@ impl Connections {
             announced: Announced::in_log(&log.entries),
             open: BTreeMap::new(),
             accepted: BTreeMap::new(),
+            queues: BTreeMap::new(),
         }
     }
 
@@ -91,6 +94,12 @@ impl Connections {
         let due = self.own_log.confirm(view, durable, now);
         self.identity.log_end = self.own_log.proven();
         due
+    }
+
+    /// Empties the queues for a peer.
+    pub fn take_queued(&self, peer: MemberId) -> impl Iterator<Item = Envelope> + use<> {
+        let take = |queues: &Queues| [queues.control.take_now(usize::MAX), queues.bulk.take_now(usize::MAX)];
+        self.queues.get(&peer).map(take).unwrap_or_default().into_iter().flatten()
     }
 
     /// The process of another member has ended, and its connections with it.

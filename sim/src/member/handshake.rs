@@ -1,81 +1,107 @@
-//! Connections between members. A process connects when it has something to send. First both sides check each
-//! other with the admission code of production.
+//! Connections between members. A process dials every peer that it knows. Both sides check each other with the
+//! hello and the admission of production.
 
 use crate::checks::invariants::Checker;
 use crate::checks::situations::Situation;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::event::{Event, Phase};
+use crate::engine::network::{Content, Greeting, Packet};
 use crate::engine::world::World;
 use crate::member::connections::Connections;
+use bytes::Bytes;
 use quorate_core::cluster::admission::{AdmissionError, Channel, PeerIdentity, Roster};
 use quorate_core::command::{Command, MemberAttributes, prepare};
 use quorate_core::kv::auth::Caller;
 use quorate_core::member::{Body, LogInput};
+use quorate_core::storage::codec::encoded;
+use quorate_wire::frame::Frame;
+use quorate_wire::hello::{Hello, HelloReply, MAGIC, PROTOCOL, PeerRejection, check_answerer};
 
 /// How often a removed member tries to reach others that know of its removal.
 pub(crate) const REMOVAL_CHECK_PAUSE: Nanos = 200 * MILLISECOND;
 /// Pause before a member publishes its name again.
 const NAME_PAUSE: Nanos = SECOND;
+/// How often per election timeout a process dials the peers to which it has no connection.
+const DIALS_PER_TIMEOUT: u64 = 5;
 
 impl World {
-    /// Whether a message can get from one member to another: their processes are connected, or can connect
-    /// now.
-    pub fn connects(&mut self, from: usize, to: usize) -> bool {
-        match (self.members.connections(from), self.members.connections(to)) {
-            (_, None) => false,
-            // Messages that a process sent before it ended still arrive, even at a later process of the
-            // receiver. But they must not get around the admission that keeps a wiped member out.
-            (None, _) if self.members[to].wiped => {
-                self.fault_counters.reached(Situation::LateMessageAtWipedMember);
-                false
+    pub fn on_dial(&mut self, member: usize) {
+        for to in 0..self.members.len() {
+            if !self.members.is_connected(member, to) {
+                for lost in self.members.process(member).connections.take_queued(self.members[to].id) {
+                    self.trace
+                        .record(|recording| recording.add_lost_message(self.now, &lost, "no connection"));
+                }
+                self.dial(member, to);
             }
-            (None, _) => true,
-            (Some(sender), Some(receiver)) => {
-                let connected = sender.open.get(&receiver.identity.member);
-                connected.is_some_and(|peer| peer.process == receiver.identity.process)
-                    || self.connect(from, to)
-            }
+        }
+        let incarnation = self.members[member].incarnation;
+        self.after(self.parameters.election / DIALS_PER_TIMEOUT, Event::Dial { member, incarnation });
+    }
+
+    /// Sends a hello if the receiver listens at an address that the sender knows.
+    pub fn dial(&mut self, from: usize, to: usize) {
+        let is_open =
+            |member: usize| self.members[member].process.as_ref().is_some_and(|run| run.log.is_open());
+        if from != to && is_open(from) && is_open(to) && self.members.knows_address(from, to) {
+            let own = &self.members.process(from).connections;
+            let (id, peer_urls) = (self.members[to].id, own.addresses.own_urls());
+            let hello = Hello {
+                from: own.identity.clone(),
+                to: id,
+                channel: Channel::Control,
+                peer_urls,
+                time: None,
+            };
+            self.greet(from, to, Greeting::Hello, &Bytes::from(hello.opening()));
         }
     }
 
-    fn connect(&mut self, from: usize, to: usize) -> bool {
-        if self.network.cut(from, to).or(self.network.cut(to, from)).is_some() {
-            return false;
+    fn greet(&mut self, from: usize, to: usize, greeting: Greeting, bytes: &Bytes) {
+        let content = Content::Handshake(greeting, [from, to].map(|member| self.members[member].incarnation));
+        let transmission = self.network.send(self.now, from, to, bytes.len(), false);
+        for at in transmission.datagrams() {
+            self.wire.send(Packet { from, to, content, bytes: bytes.clone() }, at, self.network.cuts());
         }
-        // If the sender does not know the receiver's address, the receiver may connect first and announce
-        // this address.
-        let is_found = self.members.knows_address(from, to)
-            || (self.members.knows_address(to, from)
-                && self.connects(to, from)
-                && self.members.knows_address(from, to));
-        if !is_found {
-            return false;
+    }
+
+    pub fn on_hello(&mut self, member: usize, from: usize, bytes: &[u8]) {
+        let hello: Hello = self.wire.read(MAGIC, bytes, self.now);
+        let own = self.members.process(member).connections.identity.clone();
+        let admit = |()| self.check_peer(member, &hello.from, &hello.peer_urls).map_err(PeerRejection::from);
+        let admitted = hello.check_receiver(own.cluster, own.member).and_then(admit);
+        if let Err(rejection) = admitted {
+            return self.greet(member, from, Greeting::Reply, &encoded(PROTOCOL, &rejection.into_reply()));
         }
-        let (Some(sender), Some(receiver)) = (self.members.connections(from), self.members.connections(to))
-        else {
-            return false;
-        };
-        let (ours, theirs, own_urls) =
-            (sender.identity.clone(), receiver.identity.clone(), sender.addresses.own_urls());
-        let admitted = self.check_peer(to, &ours, &own_urls).map_err(|rejection| (from, rejection));
-        let admitted =
-            admitted.and_then(|()| self.check_peer(from, &theirs, &[]).map_err(|rejection| (to, rejection)));
-        if let Err((rejected, rejection)) = admitted {
-            self.reject(rejected, &rejection);
-            return false;
+        let now = self.members[member].clock.now(self.now).monotonic;
+        let connections = &mut self.members.process_mut(member).connections;
+        // A repeated hello replaces the earlier connection.
+        if let Some(earlier) = connections.accepted.insert(hello.from.member, hello.from.clone()) {
+            connections.admission.closed(&earlier, hello.channel);
         }
-        if self.members[from].left_behind != self.members[to].left_behind {
-            let text =
-                format!("members {from} and {to} are connected, but one of them belongs to the lost cluster");
+        connections.admission.opened(&hello.from, hello.channel, now);
+        connections.addresses.connected(hello.from.member, &hello.peer_urls);
+        self.greet(member, from, Greeting::Reply, &encoded(PROTOCOL, &HelloReply::Accepted(own)));
+        if !self.members.is_connected(member, from) {
+            self.dial(member, from);
+        }
+    }
+
+    pub fn on_hello_reply(&mut self, member: usize, from: usize, reply: HelloReply) {
+        let HelloReply::Accepted(peer) = reply else { return self.on_rejected(member, reply) };
+        let admit = |()| self.check_peer(member, &peer, &[]).map_err(PeerRejection::from);
+        let admitted = check_answerer(&peer, self.members[from].id).and_then(admit);
+        if let Err(rejection) = admitted {
+            let leave = encoded(PROTOCOL, &Frame::Leave(rejection.into_reply()));
+            return self.greet(member, from, Greeting::Leave, &leave);
+        }
+        if self.members[member].left_behind != self.members[from].left_behind {
+            let text = format!(
+                "members {member} and {from} are connected, but one of them belongs to the lost cluster"
+            );
             self.checks.report(Checker::Membership, text);
         }
-        let now = self.members[to].clock.now(self.now).monotonic;
-        let accepting = &mut self.members.process_mut(to).connections;
-        accepting.admission.opened(&ours, Channel::Control, now);
-        accepting.addresses.connected(ours.member, &own_urls);
-        accepting.accepted.insert(ours.member, ours);
-        self.members.process_mut(from).connections.open.insert(theirs.member, theirs);
-        true
+        self.members.process_mut(member).connections.open.insert(peer.member, peer);
     }
 
     /// The members according to one member's state and log.
@@ -95,19 +121,6 @@ impl World {
         self.check_peer(member, &peer.identity, &peer.addresses.own_urls())
     }
 
-    /// The answer of the first reachable member that rejects this process as removed or left behind.
-    pub fn dismissal(&self, member: usize) -> Option<AdmissionError> {
-        let own = self.members.connections(member)?;
-        let is_reachable = |other: &usize| {
-            let is_cut = self.network.cut(member, *other).or(self.network.cut(*other, member)).is_some();
-            *other != member && !is_cut && self.members.knows_address(member, *other)
-        };
-        let mut rejections = (0..self.members.len())
-            .filter(is_reachable)
-            .filter_map(|other| self.check_hello(other, own).err());
-        rejections.find(|error| matches!(error, AdmissionError::Removed | AdmissionError::LeftBehind { .. }))
-    }
-
     fn check_peer(
         &self,
         member: usize,
@@ -119,23 +132,29 @@ impl World {
         connections.admission.check(peer, peer_urls, &self.roster(member), now)
     }
 
-    /// Tells a process why another member rejects it.
-    pub fn reject(&mut self, member: usize, rejection: &AdmissionError) {
-        self.trace.log(self.now, || format!("member {member} is refused: {rejection}"));
-        match rejection {
-            AdmissionError::Removed | AdmissionError::LeftBehind { .. } => {
-                self.send_to_log_half(member, LogInput::Removed)
+    pub fn on_rejected(&mut self, member: usize, reply: HelloReply) {
+        self.log(|| format!("member {member} is refused: {reply:?}"));
+        let host = &self.members[member];
+        match reply {
+            HelloReply::Removed => {
+                if host.left_behind && host.state_lost {
+                    self.fault_counters.reached(Situation::LeftBehindWithoutState);
+                }
+                self.send_to_log_half(member, LogInput::Removed);
             }
-            AdmissionError::Wiped(_) if self.members[member].wiped => {
-                self.send_to_log_half(member, LogInput::Banned(rejection.to_string()))
+            // A late hello can get a ban for a process that is no longer fresh, and must ignore it.
+            HelloReply::Banned(reason)
+                if host.wiped || !self.members.process(member).connections.is_fresh() =>
+            {
+                self.send_to_log_half(member, LogInput::Banned(reason))
             }
-            rejection if rejection.is_final() => {
+            HelloReply::Banned(reason) => {
                 let text = format!(
-                    "member {member} has all its data, but other members reject it permanently: {rejection}"
+                    "member {member} has all its data, but other members reject it permanently: {reason}"
                 );
                 self.checks.report(Checker::Membership, text);
             }
-            _ => {}
+            HelloReply::Accepted(_) | HelloReply::Rejected(_) => {}
         }
     }
 

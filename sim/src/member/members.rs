@@ -79,6 +79,16 @@ impl Members {
         self[member].process.as_ref().map(|process| &process.connections)
     }
 
+    /// Whether the current processes of both members have accepted a connection in this direction.
+    pub fn is_connected(&self, from: usize, to: usize) -> bool {
+        let (Some(sender), Some(receiver)) = (self.connections(from), self.connections(to)) else {
+            return false;
+        };
+        [(&sender.open, &receiver.identity), (&receiver.accepted, &sender.identity)]
+            .iter()
+            .all(|(known, peer)| known.get(&peer.member).is_some_and(|known| known.process == peer.process))
+    }
+
     pub fn knows_address(&self, member: usize, other: usize) -> bool {
         let other = &self[other];
         let there = peer_urls(other.id, other.moves);

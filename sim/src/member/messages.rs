@@ -1,23 +1,32 @@
 //! Sends messages between members and delivers them.
 
 use crate::checks::effort::EffortChecks;
-use crate::engine::event::Event;
-use crate::engine::network::{digest, is_significant};
+use crate::checks::situations::Situation;
+use crate::engine::network::{Content, Greeting, Packet, is_significant};
 use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
 use crate::faults::schedule::FaultClass;
 use crate::member::members::index_of;
 use quorate_core::consensus::{Envelope, Message, RaftMessage};
 use quorate_core::member::LogInput;
+use quorate_core::storage::codec::encoded;
 use quorate_core::types::MemberId;
+use quorate_wire::{frame::Frame, hello::PROTOCOL};
+
+/// The first bytes of a packet have the checksum of all others.
+const HASHED_BYTES: usize = 16;
 
 impl World {
     pub fn on_arrive(&mut self, to: usize, envelope: Envelope, number: u64, copy: bool, late: bool) {
         let from = index_of(envelope.from);
         let overtaken = self.network.arrive(from, to, envelope.message.is_bulk(), number);
-        digest(&envelope, &mut |word| self.trace.hash.mix(word));
-        if !self.connects(from, to) {
+        if self.members[to].process.is_none() {
             return;
+        }
+        // Messages still arrive after their connection has ended, even at a later process of the receiver. But
+        // they must not get around the admission that keeps a wiped member out.
+        if self.members[to].wiped && !self.members.is_connected(from, to) {
+            return self.fault_counters.reached(Situation::LateMessageAtWipedMember);
         }
         self.on_message_from(to, from);
         let significant = is_significant(&envelope.message);
@@ -47,7 +56,34 @@ impl World {
 }
 
 impl Simulation {
-    pub fn send(&mut self, member: usize, mut envelope: Envelope) {
+    pub fn on_packet(&mut self, packet: &Packet) {
+        let (world, from, to, bytes) = (&mut self.world, packet.from, packet.to, &packet.bytes[..]);
+        world.trace.hash.mix_bytes(&bytes[..bytes.len().min(HASHED_BYTES)]);
+        let current = [from, to].map(|member| world.members[member].incarnation);
+        match packet.content {
+            // The connection has ended with one of its processes.
+            Content::Handshake(_, incarnations) if incarnations != current => {}
+            Content::Handshake(Greeting::Hello, _) => world.on_hello(to, from, bytes),
+            Content::Handshake(Greeting::Reply, _) => {
+                let reply = world.wire.read(&[], bytes, world.now);
+                world.on_hello_reply(to, from, reply);
+                self.flush_queues(to, from);
+            }
+            content => {
+                let frame: Frame = world.wire.read(&[], bytes, world.now);
+                assert_eq!(frame.check(world.members[from].id), Ok(()), "a frame of member {from}");
+                match (frame, content) {
+                    (Frame::Message(envelope), Content::Message { number, copy, late }) => {
+                        world.on_arrive(to, envelope, number, copy, late)
+                    }
+                    (Frame::Leave(reply), _) => world.on_rejected(to, reply),
+                    (frame, _) => panic!("member {from} has not sent {frame:?}"),
+                }
+            }
+        }
+    }
+
+    pub fn send(&mut self, member: usize, envelope: Envelope) {
         let world = &mut self.world;
         let reported = world.members.process(member).reported;
         world.checks.on_sent(member, reported, &envelope);
@@ -58,12 +94,25 @@ impl Simulation {
         if to >= world.members.len() {
             return;
         }
-        // Messages on a cut link are counted as lost by [`crate::engine::network::Network::send`].
-        if world.network.cut(member, to).is_none() && !world.connects(member, to) {
+        if world.members[to].process.is_none() {
             return world
                 .trace
                 .record(|recording| recording.add_lost_message(world.now, &envelope, "no connection"));
         }
+        world.members.process_mut(member).connections.queues.entry(envelope.to).or_default().push(envelope);
+        self.flush_queues(member, to);
+    }
+
+    fn flush_queues(&mut self, member: usize, to: usize) {
+        let members = &self.world.members;
+        if members.is_connected(member, to) {
+            let queued = members.process(member).connections.take_queued(members[to].id);
+            queued.for_each(|envelope| self.write_frame(member, to, envelope));
+        }
+    }
+
+    fn write_frame(&mut self, member: usize, to: usize, mut envelope: Envelope) {
+        let world = &mut self.world;
         if let Message::Raft(RaftMessage::Append { entries, .. }) = &envelope.message
             && world.parameters.tiny
             && entries.len() >= world.parameters.limits.append_entries
@@ -100,12 +149,14 @@ impl Simulation {
         let late = transmission.cause == Some(FaultClass::DelayTail)
             && transmission.arrivals[0].is_some_and(|at| at - world.now > world.parameters.heartbeat);
         world.trace.record(|recording| recording.add_message(world.now, &envelope, &transmission));
-        let number = transmission.number;
-        if let Some(at) = transmission.arrivals[1] {
-            world.at(at, Event::Arrive { to, envelope: envelope.clone(), number, copy: true, late: false });
-        }
-        if let Some(at) = transmission.arrivals[0] {
-            world.at(at, Event::Arrive { to, envelope, number, copy: false, late });
+        let bytes = encoded(PROTOCOL, &Frame::Message(envelope));
+        for (at, copy) in transmission.datagrams().zip([false, true]) {
+            let content = Content::Message { number: transmission.number, copy, late: late && !copy };
+            world.wire.send(
+                Packet { from: member, to, content, bytes: bytes.clone() },
+                at,
+                world.network.cuts(),
+            );
         }
     }
 }

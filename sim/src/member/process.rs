@@ -364,7 +364,11 @@ impl Simulation {
             MemberEvent::QuotaExceeded { .. } if self.maintenance.has_begun => {}
             MemberEvent::QuotaExceeded { .. } => self.frontend().on_quota_exceeded(),
             MemberEvent::Removed => control!(self).on_removed(member),
-            MemberEvent::Opened => self.world.on_publish_name(member),
+            MemberEvent::Opened => {
+                self.world
+                    .after(0, Event::Dial { member, incarnation: self.world.members[member].incarnation });
+                self.world.on_publish_name(member);
+            }
             MemberEvent::NoLongerFresh => self.world.members.process_mut(member).connections.lose_freshness(),
             MemberEvent::BanIgnored(_)
             | MemberEvent::HandingOver { .. }
