@@ -83,7 +83,7 @@ impl FrameBuffer {
         Ok((body, taken))
     }
 
-    /// Makes room for the next read of an incomplete frame. The buffer grows with the received bytes, not with
+    /// Makes room for the next read of an incomplete frame. The buffer grows with received bytes, not with
     /// the announced length, so that a client cannot reserve memory without sending data.
     #[inline]
     pub fn reserve(&mut self, needed: usize) {

@@ -1,4 +1,4 @@
-//! Connections between members. A process dials every peer that it knows. Both sides check each other with the
+//! Connections between members. A process dials every known peer. Both sides check each other with the
 //! hello and the admission of production.
 
 use crate::checks::invariants::Checker;

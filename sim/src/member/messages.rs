@@ -23,7 +23,7 @@ impl World {
         if self.members[to].process.is_none() {
             return;
         }
-        // Messages still arrive after their connection has ended, even at a later process of the receiver. But
+        // Messages still arrive after their connection ends, even at a later process of the receiver. But
         // they must not get around the admission that keeps a wiped member out.
         if self.members[to].wiped && !self.members.is_connected(from, to) {
             return self.fault_counters.reached(Situation::LateMessageAtWipedMember);
