@@ -26,6 +26,7 @@ mod ops;
 mod options;
 pub mod proto;
 mod record;
+mod runtime;
 mod server_context;
 mod service;
 mod spans;
@@ -51,6 +52,7 @@ pub use options::{
     METADATA_BYTES, Options, SNAPSHOTS_MAX, STREAM_BYTES, Versions, cors::Cors, hosts::Hosts,
     v2_access::V2Access,
 };
+pub use runtime::Runtime;
 pub use server_context::ServerContext;
 pub use service::ETCD_RELEASE;
 pub use spans::{FindSync, SpanSource};
@@ -63,6 +65,13 @@ use actix_web::web::ServiceConfig;
 #[must_use]
 pub fn grpc_routes<B: Backend>(backend: B, server: &ServerContext) -> Routes {
     grpc::routes(Service::new(backend, server.clone()))
+}
+
+/// Only the services KV, Watch, Lease, Lock and Election. The simulator needs no others, and compiles faster
+/// without them.
+#[must_use]
+pub fn grpc_data_routes<B: Backend>(backend: B, server: &ServerContext) -> Routes {
+    grpc::data_routes(Service::new(backend, server.clone()))
 }
 
 /// Configures an `actix_web::App` that serves only metrics and health checks (`--listen-metrics-urls`).

@@ -12,18 +12,15 @@ mod tests;
 mod turns;
 
 use crate::options::{Options, SNAPSHOTS_MAX, STREAM_BYTES};
+use crate::runtime;
 use client::Clients;
 use futures::future::BoxFuture;
 use pace::Pace;
 use pool::{Account, POOLS, Pool, Waiters};
 use rejections::Rejections;
 use search_turn::SearchTurn;
-use std::{num::NonZero, sync::Arc, thread::available_parallelism};
-use tokio::{
-    sync::{Mutex, OwnedSemaphorePermit, Semaphore},
-    task::JoinError,
-};
-use tokio_util::task::AbortOnDropHandle;
+use std::sync::{Arc, atomic::Ordering};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
 /// A partly received request must end within [`Options::receive_timeout`], or receive at least this many
 /// bytes in that time.
@@ -63,7 +60,7 @@ impl Limits {
             accounts: Default::default(),
             waiters: Default::default(),
             pace: Pace::new(),
-            processors: available_parallelism().map_or(1, NonZero::get),
+            processors: runtime::processors(),
             snapshots: Arc::new(Semaphore::new(SNAPSHOTS_MAX)),
         }
     }
@@ -84,6 +81,11 @@ impl Limits {
         }
     }
 
+    /// The reserved amount of each pool, in the order of [`Pool`].
+    pub fn held(&self) -> impl Iterator<Item = usize> {
+        self.accounts.iter().map(|account| account.held.load(Ordering::Relaxed))
+    }
+
     /// Admits the download of a snapshot; `None` if [`SNAPSHOTS_MAX`] are running.
     pub fn try_snapshot(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.snapshots).try_acquire_owned().ok()
@@ -93,14 +95,5 @@ impl Limits {
 /// Runs `work` in a task of its own, until the result is dropped. A transport stops polling a response that is
 /// not read, and that must not block a line in which the response waits.
 pub(crate) fn spawned<T: Send + 'static>(work: BoxFuture<'static, T>) -> impl Future<Output = T> + Send {
-    joined(AbortOnDropHandle::new(tokio::spawn(work)))
-}
-
-async fn joined<T>(task: impl Future<Output = Result<T, JoinError>>) -> T {
-    match task.await.map_err(JoinError::try_into_panic) {
-        Ok(result) => result,
-        Err(Ok(panic)) => std::panic::resume_unwind(panic),
-        // The runtime is ending, and drops the caller too.
-        Err(Err(_)) => std::future::pending().await,
-    }
+    runtime::spawn_owned(work)
 }

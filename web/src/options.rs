@@ -58,6 +58,8 @@ pub struct Options {
     pub lease_seed: u64,
     /// Memory for responses, from reading the store until the transport has sent them.
     pub response_bytes: usize,
+    /// Lowers the size of the slices of a response, so that the simulator gets many slices from few keys.
+    pub slice_bytes_max: usize,
     /// A connection is closed if the client reads nothing of a large response for this long.
     pub response_timeout: Duration,
     /// Memory for results that cannot be made in slices. Requests with very many parts have as much again.
@@ -104,6 +106,7 @@ impl Default for Options {
             lease_ttl_min_s: 2,
             lease_seed: 0,
             response_bytes: 256 << 20,
+            slice_bytes_max: usize::MAX,
             response_timeout: Duration::from_secs(30),
             result_bytes: 48 << 20,
             received_bytes: 256 << 20,

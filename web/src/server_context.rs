@@ -159,6 +159,22 @@ impl ServerContext {
         &self.0.options
     }
 
+    /// Describes each reservation and gauge that is not zero. There is none once all clients have left.
+    #[must_use]
+    pub fn in_use(&self) -> Vec<String> {
+        let (limits, counters) = (&self.0.limits, &self.0.metrics.counters);
+        let gauges = [
+            ("connected clients", limits.clients.connected().len() as i64),
+            ("watch streams", counters.watch_streams.get()),
+            ("watchers", counters.watchers.get()),
+            ("v2 watchers", counters.v2_watchers.get()),
+        ];
+        let gauges = gauges.into_iter().filter(|(_, count)| *count != 0);
+        let pools = limits.held().enumerate().filter(|(_, held)| *held != 0);
+        let pools = pools.map(|(pool, held)| format!("{held} reserved in pool {pool}"));
+        gauges.map(|(name, count)| format!("{count} {name}")).chain(pools).collect()
+    }
+
     /// Counts an error that a client receives, if a limit has caused it.
     pub(crate) fn counted(&self, error: impl Into<ApiError>, connection: Option<&Connection>) -> ApiError {
         let error = error.into();

@@ -24,6 +24,7 @@ use crate::{
     metrics::{request_kind::RequestKind, slow_request::KeyPrefix},
     proto::etcdserverpb::{ResponseHeader, TxnRequest},
     record::Record,
+    runtime::{sleep, timeout_at},
     server_context::ServerContext,
 };
 use actix_web::{
@@ -169,7 +170,7 @@ impl Call {
         work: F,
     ) -> impl Future<Output = F::Output> {
         match deadline {
-            Some(deadline) => tokio::time::timeout_at(deadline.into(), work)
+            Some(deadline) => timeout_at(deadline.into(), work)
                 .map(|done| done.unwrap_or(Err(ApiError::DeadlineExceeded)))
                 .left_future(),
             None => work.right_future(),
@@ -300,7 +301,7 @@ impl<B: Backend> Service<B> {
         let checked = if is_dense { Err(RequestError::TooManyOps.into()) } else { self.require_user(&call) };
         if let Err(error) = checked {
             call.record.reject_unparsed(TxnRequest::METHOD, &error);
-            tokio::time::sleep(REJECTION_PAUSE).await;
+            sleep(REJECTION_PAUSE).await;
             return Err(error);
         }
         let decoded = self.server.limits().claim(Pool::Txns, call.connection.as_ref());
@@ -401,7 +402,7 @@ impl<B: Backend> Service<B> {
         });
         let mut check_at = call.begun + WRITE_TIME;
         loop {
-            match call.unless_left(tokio::time::timeout_at(check_at.into(), &mut place)).await {
+            match call.unless_left(timeout_at(check_at.into(), &mut place)).await {
                 Ok(Ok(place)) => return Ok(place),
                 Ok(Err(_)) if self.backend.status().raft.leader.is_some() => {
                     check_at = Instant::now() + WRITE_TIME

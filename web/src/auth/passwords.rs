@@ -2,6 +2,7 @@
 //! hashes run on blocking threads, one at a time, and correct passwords are remembered.
 
 use crate::limits::{Limits, connection::Connection, pool::Pool};
+use crate::runtime::spawn_blocking;
 use quorate_core::command::RequestError;
 use ring::{hmac, rand::SystemRandom};
 use std::{
@@ -96,6 +97,7 @@ impl Passwords {
         let turns = self.limits.claim(Pool::PasswordTurns, connection).wait_for(1);
         let turns = match connection {
             Some(connection) => tokio::select! {
+                biased;
                 turns = turns => turns,
                 // The client does not receive the error.
                 () = connection.disconnected() => return Err(RequestError::timed_out()),
@@ -103,11 +105,11 @@ impl Passwords {
             None => turns.await,
         };
         // The permits move into the task, because the task keeps running if the request is cancelled.
-        let working = tokio::task::spawn_blocking(move || {
+        let working = spawn_blocking(move || {
             let _until_then = (places, turns);
             work()
         });
-        working.await.map_err(|_| RequestError::Stopped)
+        Ok(working.await)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Channels between a watch stream of the API and the hub that serves its watches.
 
+use crate::runtime::spawn;
 use prometheus_client::{
     metrics::{counter::Counter, gauge::Gauge},
     registry::Registry,
@@ -186,7 +187,7 @@ impl Drained {
     }
 }
 
-/// Opens a stream at a hub. Must be called in a tokio runtime, because it spawns the task that connects the
+/// Opens a stream at a hub. Must be called in a runtime, because it spawns the task that connects the
 /// two.
 #[must_use]
 pub fn open(
@@ -197,7 +198,7 @@ pub fn open(
     let (sender, requests) = mpsc::channel(STREAM_REQUESTS);
     let (responses, receiver) = responses(metrics);
     let drained = Arc::new(Drained::default());
-    tokio::spawn(carry(hub, stream, responses, requests, Arc::clone(&drained)));
+    spawn(carry(hub, stream, responses, requests, Arc::clone(&drained)));
     (WatchSender(sender), WatchReceiver { responses: receiver, drained })
 }
 

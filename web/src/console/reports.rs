@@ -14,6 +14,7 @@ use crate::{
         reports::{Gathered, Report},
         symptoms::Symptoms,
     },
+    runtime::{spawn_blocking, timeout},
     service::Service,
 };
 use futures::future::join_all;
@@ -23,7 +24,6 @@ use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
-use tokio::time::timeout;
 
 /// Time for the report of another member.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -133,7 +133,7 @@ pub(crate) async fn answer<B: Backend>(service: &Service<B>, question: &[u8]) ->
             let service = service.clone();
             // The host's thread for peers also sends heartbeats, and there may be thousands of events.
             let encoded = move || encode(&Ok::<_, ()>(report(&service, detail)));
-            tokio::task::spawn_blocking(encoded).await.unwrap_or_else(|error| reject(error.to_string()))
+            spawn_blocking(encoded).await
         }
         Topic::TransferTo(target) => {
             let transferred = service.backend.transfer(target.0, Context::internal(None)).await;

@@ -6,11 +6,12 @@ use crate::{
         json::{HexId, milliseconds, now_ms},
         samples::{FINE_STEP_MS, Pings, Reading, Timed},
     },
+    runtime::sleep,
     server_context::ServerContext,
 };
 use quorate_core::command::limit::Limit;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 /// The limits that reject valid requests because the member has too much work.
 const OVERLOAD: [Limit; 12] = [

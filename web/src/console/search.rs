@@ -10,6 +10,7 @@ use crate::{
     audit::subject::audited,
     backend::{Backend, Consistency},
     limits::permit::WithPermit,
+    runtime::sleep_until,
     service::{Call, Service},
 };
 use memchr::memmem::Finder;
@@ -23,7 +24,7 @@ use std::{
     thread::{self, available_parallelism},
     time::Duration,
 };
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 /// While the member applies writes, all searches together use at most this percentage of its processors.
 pub(crate) const SEARCH_CPU_PERCENT: u32 = 5;

@@ -114,9 +114,10 @@ impl<B: Backend> Service<B> {
         let state = (leaders, Leaderless::of(self, call), self.server.stopping());
         let responses = stream::try_unfold(state, |(mut leaders, mut leaderless, mut stopping)| async move {
             let response = tokio::select! {
-                response = leaders.next() => response,
+                biased;
                 error = leaderless.wait_too_long() => Err(error),
                 error = stopping.wait() => Err(error),
+                response = leaders.next() => response,
             };
             Ok(Some((response?, (leaders, leaderless, stopping))))
         });

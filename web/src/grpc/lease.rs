@@ -85,8 +85,10 @@ impl<B: Backend> Service<B> {
             .buffered(KEEP_ALIVES_AHEAD);
         let state = (responses.boxed(), self.server.stopping());
         let until_stop = stream::try_unfold(state, |(mut responses, mut stopping)| async move {
+            let is_stopping = stopping.has_begun();
             let response = tokio::select! {
-                response = responses.next() => response.transpose(),
+                biased;
+                response = responses.next(), if !is_stopping => response.transpose(),
                 error = stopping.wait() => Err(Status::from(error)),
             };
             Ok(response?.map(|response| (response, (responses, stopping))))

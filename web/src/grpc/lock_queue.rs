@@ -7,6 +7,7 @@ use crate::{
         watch_stream::{WatchReceiver, WatchSender, WatchStreamRequest},
     },
     proto::etcdserverpb as pb,
+    runtime::{sleep_until, spawn},
     service::{Call, Service},
 };
 use bytes::Bytes;
@@ -20,7 +21,7 @@ use quorate_core::{
     watch::{Canceled, WatchEvent, WatchRequest},
 };
 use std::{collections::VecDeque, time::Instant};
-use tokio::{sync::oneshot, time::sleep_until};
+use tokio::sync::oneshot;
 
 /// Attempts to remove a queue key. If all fail, the key is deleted when its lease ends.
 pub(crate) const LEAVE_ATTEMPTS: usize = 3;
@@ -40,7 +41,7 @@ impl<B: Backend> Service<B> {
         call: &Call,
     ) -> Result<Option<Ownership>, ApiError> {
         let (sender, receiver) = oneshot::channel();
-        tokio::spawn(self.clone().wait_in_queue(acquisition, call.clone(), sender));
+        spawn(self.clone().wait_in_queue(acquisition, call.clone(), sender));
         // The task ends without a result only when the process stops.
         receiver.await.unwrap_or_else(|_| Err(RequestError::Stopped.into()))
     }
@@ -99,6 +100,7 @@ impl<B: Backend> Service<B> {
     async fn wait_for_end<T>(&self, caller: &mut oneshot::Sender<T>, call: &Call) -> ApiError {
         let mut stopping = self.server.stopping();
         tokio::select! {
+            biased;
             () = caller.closed() => ApiError::ClientDisconnected,
             () = call.disconnected() => ApiError::ClientDisconnected,
             () = until(call.context.deadline) => ApiError::DeadlineExceeded,

@@ -23,50 +23,60 @@ use std::{pin::Pin, sync::Arc};
 
 pub(crate) fn routes<B: Backend>(service: Service<B>) -> Routes {
     let service = Arc::new(service);
-    Routes::new(service.server.clone(), |rpc| method(&service, rpc))
+    Routes::new(service.server.clone(), |rpc| {
+        data_method(&service, rpc).unwrap_or_else(|| other_method(&service, rpc))
+    })
 }
 
-/// # Panics
-/// If an RPC of `proto/` has no row here.
-fn method<B: Backend>(service: &Arc<Service<B>>, rpc: RpcId) -> Method {
-    /// An RPC with one request. The expression is its result, as [`Responses`].
-    macro_rules! rpc {
-        (|$service:ident, $request:tt $(: $type:ty)?, $call:ident| $result:expr) => {
-            one_request(service, |$service, $request $(: $type)?, $call| async move { Ok($result) })
-        };
-    }
-    /// An RPC with one request and a small response. A type after the method stands for a request without
-    /// fields.
-    macro_rules! unary {
-        ($method:ident) => {
-            rpc!(|service, request, call| one(&service.$method(request, &call).await?)?)
-        };
-        ($method:ident, $type:ty) => {
-            rpc!(|service, _: $type, call| one(&service.$method(&call).await?)?)
-        };
-    }
-    /// An RPC whose response may have any number of key-values.
-    macro_rules! keys {
-        ($method:ident) => {
-            rpc!(|service, request, call| service.respond(service.$method(request, &call).await?, &call)?)
-        };
-    }
-    match rpc.name() {
-        "etcdserverpb.KV/Range" => keys!(range),
+pub(crate) fn data_routes<B: Backend>(service: Service<B>) -> Routes {
+    let service = Arc::new(service);
+    let missing = || Method::OneRequest(Box::new(|_, _| Err(ApiError::UnknownMethod)));
+    Routes::new(service.server.clone(), |rpc| data_method(&service, rpc).unwrap_or_else(missing))
+}
+
+/// An RPC with one request. The expression is its result, as [`Responses`].
+macro_rules! rpc {
+    (|$service:ident, $request:tt $(: $type:ty)?, $call:ident| $result:expr) => {
+        one_request($service, |$service, $request $(: $type)?, $call| async move { Ok($result) })
+    };
+}
+
+/// An RPC with one request and a small response. A type after the method stands for a request without
+/// fields.
+macro_rules! unary {
+    ($service:ident.$method:ident) => {
+        rpc!(|$service, request, call| one(&$service.$method(request, &call).await?)?)
+    };
+    ($service:ident.$method:ident, $type:ty) => {
+        rpc!(|$service, _: $type, call| one(&$service.$method(&call).await?)?)
+    };
+}
+
+/// An RPC whose response may have any number of key-values.
+macro_rules! keys {
+    ($service:ident.$method:ident) => {
+        rpc!(|$service, request, call| $service.respond($service.$method(request, &call).await?, &call)?)
+    };
+}
+
+/// The RPCs for keys, leases and locks.
+fn data_method<B: Backend>(service: &Arc<Service<B>>, rpc: RpcId) -> Option<Method> {
+    Some(match rpc.name() {
+        "etcdserverpb.KV/Range" => keys!(service.range),
         "etcdserverpb.KV/RangeStream" => {
             rpc!(|service, request, call| service.range_stream(request, &call).await?)
         }
-        "etcdserverpb.KV/Put" => keys!(put),
-        "etcdserverpb.KV/DeleteRange" => keys!(delete_range),
-        "etcdserverpb.KV/Txn" => keys!(txn),
-        "etcdserverpb.KV/Compact" => unary!(compact),
+        "etcdserverpb.KV/Put" => keys!(service.put),
+        "etcdserverpb.KV/DeleteRange" => keys!(service.delete_range),
+        "etcdserverpb.KV/Txn" => keys!(service.txn),
+        "etcdserverpb.KV/Compact" => unary!(service.compact),
 
         "etcdserverpb.Watch/Watch" => many_requests(service, |service, requests, call| async move {
             Ok(Responses::of_watch(watch_responses(&service, requests.decoded(), &call)?))
         }),
 
-        "etcdserverpb.Lease/LeaseGrant" => unary!(lease_grant),
-        "etcdserverpb.Lease/LeaseRevoke" => unary!(lease_revoke),
+        "etcdserverpb.Lease/LeaseGrant" => unary!(service.lease_grant),
+        "etcdserverpb.Lease/LeaseRevoke" => unary!(service.lease_revoke),
         "etcdserverpb.Lease/LeaseKeepAlive" => many_requests(service, |service, requests, call| async move {
             let mut responses = service.lease_keep_alive(requests.decoded(), &call)?.peekable();
             // As in etcd, the headers are sent with the first response. Most clients send one request in each
@@ -81,55 +91,63 @@ fn method<B: Backend>(service: &Arc<Service<B>>, rpc: RpcId) -> Method {
             rpc!(|service, _: pb::LeaseLeasesRequest, call| large(service.lease_leases(&call).await?)?)
         }
 
-        "etcdserverpb.Cluster/MemberAdd" => unary!(member_add),
-        "etcdserverpb.Cluster/MemberRemove" => unary!(member_remove),
-        "etcdserverpb.Cluster/MemberUpdate" => unary!(member_update),
-        "etcdserverpb.Cluster/MemberList" => unary!(member_list),
-        "etcdserverpb.Cluster/MemberPromote" => unary!(member_promote),
+        "v3lockpb.Lock/Lock" => unary!(service.lock),
+        "v3lockpb.Lock/Unlock" => unary!(service.unlock),
 
-        "etcdserverpb.Maintenance/Alarm" => unary!(alarm),
-        "etcdserverpb.Maintenance/Status" => unary!(status, pb::StatusRequest),
-        "etcdserverpb.Maintenance/Defragment" => unary!(defragment, pb::DefragmentRequest),
-        "etcdserverpb.Maintenance/Hash" => unary!(hash, pb::HashRequest),
-        "etcdserverpb.Maintenance/HashKV" => unary!(hash_kv),
+        "v3electionpb.Election/Campaign" => unary!(service.campaign),
+        "v3electionpb.Election/Proclaim" => unary!(service.proclaim),
+        "v3electionpb.Election/Leader" => unary!(service.leader),
+        "v3electionpb.Election/Observe" => {
+            rpc!(|service, request, call| Responses::many(service.observe(&request, &call)?))
+        }
+        "v3electionpb.Election/Resign" => unary!(service.resign),
+
+        _ => return None,
+    })
+}
+
+/// # Panics
+/// If an RPC of `proto/` has no row here.
+fn other_method<B: Backend>(service: &Arc<Service<B>>, rpc: RpcId) -> Method {
+    match rpc.name() {
+        "etcdserverpb.Cluster/MemberAdd" => unary!(service.member_add),
+        "etcdserverpb.Cluster/MemberRemove" => unary!(service.member_remove),
+        "etcdserverpb.Cluster/MemberUpdate" => unary!(service.member_update),
+        "etcdserverpb.Cluster/MemberList" => unary!(service.member_list),
+        "etcdserverpb.Cluster/MemberPromote" => unary!(service.member_promote),
+
+        "etcdserverpb.Maintenance/Alarm" => unary!(service.alarm),
+        "etcdserverpb.Maintenance/Status" => unary!(service.status, pb::StatusRequest),
+        "etcdserverpb.Maintenance/Defragment" => unary!(service.defragment, pb::DefragmentRequest),
+        "etcdserverpb.Maintenance/Hash" => unary!(service.hash, pb::HashRequest),
+        "etcdserverpb.Maintenance/HashKV" => unary!(service.hash_kv),
         "etcdserverpb.Maintenance/Snapshot" => {
             rpc!(|service, _: pb::SnapshotRequest, call| Responses::many(service.snapshot(&call).await?))
         }
-        "etcdserverpb.Maintenance/MoveLeader" => unary!(move_leader),
-        "etcdserverpb.Maintenance/Downgrade" => unary!(downgrade),
+        "etcdserverpb.Maintenance/MoveLeader" => unary!(service.move_leader),
+        "etcdserverpb.Maintenance/Downgrade" => unary!(service.downgrade),
 
-        "etcdserverpb.Auth/AuthEnable" => unary!(auth_enable, pb::AuthEnableRequest),
-        "etcdserverpb.Auth/AuthDisable" => unary!(auth_disable, pb::AuthDisableRequest),
-        "etcdserverpb.Auth/AuthStatus" => unary!(auth_status, pb::AuthStatusRequest),
-        "etcdserverpb.Auth/Authenticate" => unary!(authenticate),
-        "etcdserverpb.Auth/UserAdd" => unary!(user_add),
-        "etcdserverpb.Auth/UserGet" => unary!(user_get),
-        "etcdserverpb.Auth/UserList" => unary!(user_list, pb::AuthUserListRequest),
-        "etcdserverpb.Auth/UserDelete" => unary!(user_delete),
-        "etcdserverpb.Auth/UserChangePassword" => unary!(user_change_password),
-        "etcdserverpb.Auth/UserGrantRole" => unary!(user_grant_role),
-        "etcdserverpb.Auth/UserRevokeRole" => unary!(user_revoke_role),
-        "etcdserverpb.Auth/RoleAdd" => unary!(role_add),
-        "etcdserverpb.Auth/RoleGet" => unary!(role_get),
-        "etcdserverpb.Auth/RoleList" => unary!(role_list, pb::AuthRoleListRequest),
-        "etcdserverpb.Auth/RoleDelete" => unary!(role_delete),
-        "etcdserverpb.Auth/RoleGrantPermission" => unary!(role_grant_permission),
-        "etcdserverpb.Auth/RoleRevokePermission" => unary!(role_revoke_permission),
+        "etcdserverpb.Auth/AuthEnable" => unary!(service.auth_enable, pb::AuthEnableRequest),
+        "etcdserverpb.Auth/AuthDisable" => unary!(service.auth_disable, pb::AuthDisableRequest),
+        "etcdserverpb.Auth/AuthStatus" => unary!(service.auth_status, pb::AuthStatusRequest),
+        "etcdserverpb.Auth/Authenticate" => unary!(service.authenticate),
+        "etcdserverpb.Auth/UserAdd" => unary!(service.user_add),
+        "etcdserverpb.Auth/UserGet" => unary!(service.user_get),
+        "etcdserverpb.Auth/UserList" => unary!(service.user_list, pb::AuthUserListRequest),
+        "etcdserverpb.Auth/UserDelete" => unary!(service.user_delete),
+        "etcdserverpb.Auth/UserChangePassword" => unary!(service.user_change_password),
+        "etcdserverpb.Auth/UserGrantRole" => unary!(service.user_grant_role),
+        "etcdserverpb.Auth/UserRevokeRole" => unary!(service.user_revoke_role),
+        "etcdserverpb.Auth/RoleAdd" => unary!(service.role_add),
+        "etcdserverpb.Auth/RoleGet" => unary!(service.role_get),
+        "etcdserverpb.Auth/RoleList" => unary!(service.role_list, pb::AuthRoleListRequest),
+        "etcdserverpb.Auth/RoleDelete" => unary!(service.role_delete),
+        "etcdserverpb.Auth/RoleGrantPermission" => unary!(service.role_grant_permission),
+        "etcdserverpb.Auth/RoleRevokePermission" => unary!(service.role_revoke_permission),
 
         "quoratepb.Backup/V2Rows" => {
             rpc!(|service, request, call| Responses::many(service.v2_rows(request, &call)?))
         }
-
-        "v3lockpb.Lock/Lock" => unary!(lock),
-        "v3lockpb.Lock/Unlock" => unary!(unlock),
-
-        "v3electionpb.Election/Campaign" => unary!(campaign),
-        "v3electionpb.Election/Proclaim" => unary!(proclaim),
-        "v3electionpb.Election/Leader" => unary!(leader),
-        "v3electionpb.Election/Observe" => {
-            rpc!(|service, request, call| Responses::many(service.observe(&request, &call)?))
-        }
-        "v3electionpb.Election/Resign" => unary!(resign),
 
         "grpc.health.v1.Health/Check" => {
             probe(service, |service, request| one(&service.check_health(&request)?))

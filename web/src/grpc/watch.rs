@@ -14,6 +14,7 @@ use crate::{
         encoded,
         etcdserverpb::{self as pb, watch_request::RequestUnion},
     },
+    runtime::{Sleep, Task, sleep, spawn_owned},
     server_context::Stopping,
     service::{Call, Service},
 };
@@ -26,12 +27,8 @@ use quorate_core::{
     types::WatchId,
     watch::{Canceled, WatchLimit, WatchRequest},
 };
-use std::sync::Arc;
-use tokio::{
-    sync::{mpsc, oneshot},
-    time::{self, Interval, MissedTickBehavior},
-};
-use tokio_util::task::AbortOnDropHandle;
+use std::{pin::Pin, sync::Arc, time::Duration};
+use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
 /// As in etcd, a stream with `hasleader` ends after this number of election timeouts without a leader.
@@ -53,7 +50,7 @@ pub(crate) fn watch_responses<B: Backend>(
     // Bounded by the number of watches without a response, which the hub limits.
     let (record_sender, records) = mpsc::unbounded_channel();
     let memory = Arc::new(WatchMemory::new(service.server.limits(), call.connection.as_ref()));
-    let reader = tokio::spawn(read_requests(
+    let reader = spawn_owned(read_requests(
         service.clone(),
         call.clone(),
         requests,
@@ -72,7 +69,7 @@ pub(crate) fn watch_responses<B: Backend>(
         created: 0,
         records,
         memory,
-        _reader: AbortOnDropHandle::new(reader),
+        _reader: reader,
         leaderless: Leaderless::of(service, call),
         taken_bytes: 0,
         stopping: service.server.stopping(),
@@ -97,7 +94,7 @@ struct WatchStream<B: Backend> {
     /// Records of the watches without a response, in order.
     records: mpsc::UnboundedReceiver<CallRecord>,
     memory: Arc<WatchMemory>,
-    _reader: AbortOnDropHandle<()>,
+    _reader: Task<()>,
     leaderless: Leaderless<B>,
     /// Size of the latest response. The transport has sent it when it asks for the next one.
     taken_bytes: usize,
@@ -117,7 +114,8 @@ struct InvalidRequest {
 pub(super) struct Leaderless<B> {
     backend: B,
     /// `None` if the stream continues without a leader.
-    ticks: Option<Interval>,
+    tick: Option<Pin<Box<Sleep>>>,
+    interval: Duration,
     count: u32,
 }
 
@@ -176,19 +174,17 @@ impl<B: Backend> WatchStream<B> {
 
 impl<B: Backend> Leaderless<B> {
     pub fn of(service: &Service<B>, call: &Call) -> Self {
-        let ticks = call.context.require_leader.then(|| {
-            let mut ticks = time::interval(service.server.options().election_timeout);
-            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            ticks
-        });
-        Self { backend: service.backend.clone(), ticks, count: 0 }
+        let tick = call.context.require_leader.then(|| Box::pin(sleep(Duration::ZERO)));
+        let interval = service.server.options().election_timeout;
+        Self { backend: service.backend.clone(), tick, interval, count: 0 }
     }
 
     /// Cancelling the wait keeps the count.
     pub async fn wait_too_long(&mut self) -> ApiError {
-        let Some(ticks) = &mut self.ticks else { return std::future::pending().await };
+        let Some(tick) = &mut self.tick else { return std::future::pending().await };
         while self.count < LEADERLESS_TIMEOUTS {
-            ticks.tick().await;
+            tick.as_mut().await;
+            tick.set(sleep(self.interval));
             self.count = if self.backend.status().raft.leader.is_some() { 0 } else { self.count + 1 };
         }
         RequestError::NoLeader.into()

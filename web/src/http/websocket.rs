@@ -9,6 +9,7 @@ use crate::{
     http::cross_origin,
     limits::connection::Connection,
     options::{Options, cors::Cors},
+    runtime::sleep,
 };
 use actix_web::{
     FromRequest as _, HttpRequest, HttpResponse,
@@ -38,7 +39,7 @@ use std::{
     task::{Context, Poll, ready},
     time::Duration,
 };
-use tokio::{sync::mpsc, time::sleep};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
 use tungstenite::{

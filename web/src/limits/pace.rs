@@ -8,6 +8,7 @@ use super::{
     connection::Connection,
     pool::{Pool, Reservation},
 };
+use crate::runtime::{sleep_until, timeout_at};
 use quorate_core::command::limit::Limit;
 use std::{
     sync::{
@@ -18,7 +19,7 @@ use std::{
 };
 use tokio::{
     sync::{Mutex, OwnedMutexGuard},
-    time::{Instant, sleep_until, timeout_at},
+    time::Instant,
 };
 
 /// A small request suffers if it takes this many times as long as without bulk work.

@@ -5,6 +5,7 @@ use super::{
     connection::Connection,
     pool::{Pool, Reservation},
 };
+use crate::runtime::{Task, spawn_owned};
 use bytes::Bytes;
 use quorate_core::command::limit::Limit;
 use std::{
@@ -14,7 +15,6 @@ use std::{
     },
     time::{Duration, Instant},
 };
-use tokio_util::task::AbortOnDropHandle;
 
 /// A connection never waits for this much memory for responses, as it has its own buffers anyway.
 pub(crate) const CONNECTION_RESPONSE_BYTES: usize = 128 << 10;
@@ -32,7 +32,7 @@ struct Held {
     timeout: Duration,
     /// Number of parts that the transport has released.
     sent_parts: AtomicU64,
-    watchdog: OnceLock<AbortOnDropHandle<()>>,
+    watchdog: OnceLock<Task<()>>,
 }
 
 impl Limits {
@@ -78,7 +78,7 @@ impl ResponsePermit {
     /// connection, which is the only way to make the transport release them.
     pub fn attach(&self, bytes: Bytes) -> Bytes {
         let Some(held) = &self.0 else { return bytes };
-        held.watchdog.get_or_init(|| AbortOnDropHandle::new(tokio::spawn(watch(Arc::downgrade(held)))));
+        held.watchdog.get_or_init(|| spawn_owned(watch(Arc::downgrade(held))));
         Bytes::from_owner(Part { bytes, held: Arc::clone(held) })
     }
 }

@@ -5,6 +5,7 @@
 //! packet switches", 1998). The last reservation may overdraw a pool, so that a large one never starves.
 
 use super::{Limits, client::Client, connection::Connection, spawned};
+use crate::runtime::{sleep_until, timeout};
 use quorate_core::command::{RequestError, limit::Limit};
 use std::{
     sync::{
@@ -15,7 +16,7 @@ use std::{
 };
 use tokio::{
     sync::{Mutex, Notify},
-    time::{Instant, sleep_until, timeout},
+    time::Instant,
 };
 
 /// A client gets more while it holds less than this multiple of what is free.

@@ -1,12 +1,13 @@
 //! Runs long work on other threads than the workers, one slice in each turn.
 
 use super::{Limits, connection::Connection, pool::Pool, spawned};
+use crate::runtime::spawn_blocking;
 use std::{
     ops::Range,
     sync::Arc,
     task::{Context, Poll, Wake, Waker},
 };
-use tokio::{sync::Notify, task::spawn_blocking, time::Instant};
+use tokio::{sync::Notify, time::Instant};
 
 struct Woken(Notify);
 
@@ -35,7 +36,7 @@ impl Limits {
                     let _turn = turn;
                     (work.as_mut().poll(&mut Context::from_waker(&waker)), work)
                 });
-                match super::joined(slice).await {
+                match slice.await {
                     (Poll::Ready(result), _) => return result,
                     (Poll::Pending, rest) => (work, number) = (rest, number + 1),
                 }

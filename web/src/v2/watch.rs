@@ -102,9 +102,10 @@ impl<B: Backend> Watcher<B> {
                 Err(_) => return None,
             }
             tokio::select! {
-                changed = self.changes.changed() => changed.ok()?,
+                biased;
                 _ = self.stopping.wait() => return None,
                 () = self.call.disconnected() => return None,
+                changed = self.changes.changed() => changed.ok()?,
             }
         }
     }

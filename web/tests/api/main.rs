@@ -1,5 +1,7 @@
 //! The client API over a member in this process, with the real state machine and the real watch hub.
 
+#![allow(clippy::disallowed_methods, reason = "these tests run on tokio, and play the member")]
+
 mod audit;
 mod auth;
 mod console;

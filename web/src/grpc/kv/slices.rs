@@ -173,6 +173,7 @@ impl Slices {
         }
         let room = limits.claim(Pool::Responses, connection).room();
         let (bytes, whole_bytes) = ((room / SLICE_PART).clamp(SLICE_BYTES_MIN, bytes_max), self.bytes);
+        let bytes = bytes.min(limits.options.slice_bytes_max);
         let most = whole_bytes.min(bytes as u64 + self.largest_bytes) as usize;
         let mut reserved = limits.reserve_response(connection, most, whole_bytes).await;
         // A read that is too far behind to meet its deadline gains nothing by an end of its pacing.

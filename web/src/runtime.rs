@@ -1,0 +1,159 @@
+//! Timers and tasks of the handlers. They are tokio's, unless the simulator has replaced them on its thread.
+//!
+//! `clippy.toml` forbids tokio's functions elsewhere. A `select!` in a handler must be `biased`, because a seed
+//! does not determine tokio's random order.
+
+#![allow(clippy::disallowed_methods, reason = "the one place that calls tokio")]
+
+use futures::{
+    FutureExt as _,
+    future::{BoxFuture, Either, select},
+};
+use std::{
+    cell::Cell,
+    num::NonZero,
+    pin::Pin,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+use tokio::{sync::oneshot, task::JoinError, time::Instant};
+use tokio_util::task::AbortOnDropHandle;
+
+/// A replacement for tokio. Handlers still read the clocks of the standard library.
+#[derive(Clone, Copy, Debug)]
+pub struct Runtime {
+    /// Starts a task. Blocking work is a task, too.
+    pub spawn: fn(BoxFuture<'static, ()>),
+    /// Starts a timer.
+    pub sleep: fn(Duration) -> BoxFuture<'static, ()>,
+}
+
+thread_local! {
+    static REPLACEMENT: Cell<Option<Runtime>> = const { Cell::new(None) };
+}
+
+impl Runtime {
+    /// From now on, handlers on the calling thread use this runtime.
+    pub fn replace_tokio(self) {
+        REPLACEMENT.set(Some(self));
+    }
+
+    fn start<T: Send + 'static>(self, work: BoxFuture<'static, T>) -> Task<T> {
+        let (mut owner, result) = oneshot::channel();
+        (self.spawn)(Box::pin(async move {
+            let done = tokio::select! {
+                biased;
+                () = owner.closed() => return,
+                done = work => done,
+            };
+            let _ = owner.send(done);
+        }));
+        Task::Replaced(result)
+    }
+
+    fn sleep_until(self, deadline: Instant) -> BoxFuture<'static, ()> {
+        (self.sleep)(deadline.saturating_duration_since(Instant::now()))
+    }
+}
+
+/// The result of a task. Dropping it aborts the task.
+#[derive(Debug)]
+pub(crate) enum Task<T> {
+    Tokio(AbortOnDropHandle<T>),
+    Replaced(oneshot::Receiver<T>),
+    /// The runtime is ending, and drops the owner, too.
+    Lost,
+}
+
+impl<T> Future for Task<T> {
+    type Output = T;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
+        let result = match &mut *self {
+            Self::Tokio(task) => match ready!(task.poll_unpin(context)).map_err(JoinError::try_into_panic) {
+                Err(Ok(panic)) => std::panic::resume_unwind(panic),
+                result => result.ok(),
+            },
+            Self::Replaced(result) => ready!(result.poll_unpin(context)).ok(),
+            Self::Lost => None,
+        };
+        if result.is_none() {
+            *self = Self::Lost;
+        }
+        result.map_or(Poll::Pending, Poll::Ready)
+    }
+}
+
+pub(crate) type Sleep = Either<tokio::time::Sleep, BoxFuture<'static, ()>>;
+
+/// The error of a timeout.
+#[derive(Debug)]
+pub(crate) struct Elapsed;
+
+/// Starts a task that runs to its end.
+pub(crate) fn spawn(work: impl Future<Output = ()> + Send + 'static) {
+    match REPLACEMENT.get() {
+        None => drop(tokio::spawn(work)),
+        Some(runtime) => (runtime.spawn)(Box::pin(work)),
+    }
+}
+
+pub(crate) fn spawn_owned<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Task<T> {
+    match REPLACEMENT.get() {
+        None => Task::Tokio(AbortOnDropHandle::new(tokio::spawn(work))),
+        Some(runtime) => runtime.start(Box::pin(work)),
+    }
+}
+
+/// Once the work has begun, it cannot be aborted.
+pub(crate) fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Task<T> {
+    match REPLACEMENT.get() {
+        None => Task::Tokio(AbortOnDropHandle::new(tokio::task::spawn_blocking(work))),
+        Some(runtime) => runtime.start(Box::pin(async move { work() })),
+    }
+}
+
+/// The number of threads that can run at once.
+pub(crate) fn processors() -> usize {
+    match REPLACEMENT.get() {
+        None => std::thread::available_parallelism().map_or(1, NonZero::get),
+        Some(_) => 1,
+    }
+}
+
+pub(crate) fn sleep(time: Duration) -> Sleep {
+    match REPLACEMENT.get() {
+        None => Either::Left(tokio::time::sleep(time)),
+        Some(runtime) => Either::Right((runtime.sleep)(time)),
+    }
+}
+
+pub(crate) fn sleep_until(deadline: Instant) -> Sleep {
+    match REPLACEMENT.get() {
+        None => Either::Left(tokio::time::sleep_until(deadline)),
+        Some(runtime) => Either::Right(runtime.sleep_until(deadline)),
+    }
+}
+
+pub(crate) fn timeout<F: Future>(
+    time: Duration,
+    work: F,
+) -> impl Future<Output = Result<F::Output, Elapsed>> {
+    timeout_at(Instant::now() + time, work)
+}
+
+/// Not an `async fn`, whose future would have room for `work` twice.
+pub(crate) fn timeout_at<F: Future>(
+    deadline: Instant,
+    work: F,
+) -> impl Future<Output = Result<F::Output, Elapsed>> {
+    match REPLACEMENT.get() {
+        None => Either::Left(tokio::time::timeout_at(deadline, work).map(|done| done.map_err(|_| Elapsed))),
+        Some(runtime) => {
+            Either::Right(select(Box::pin(work), runtime.sleep_until(deadline)).map(|first| match first {
+                Either::Left((done, _)) => Ok(done),
+                Either::Right(_) => Err(Elapsed),
+            }))
+        }
+    }
+}
