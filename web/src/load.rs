@@ -8,6 +8,7 @@ pub(crate) mod prefix;
 pub(crate) mod ranking;
 pub(crate) mod sketch;
 
+use crate::runtime;
 use keys::{Keys, Outcome};
 use prefix::Prefix;
 use quorate_core::kv::auth::{Auth, Caller, UserId};
@@ -74,7 +75,7 @@ pub(crate) struct Counting<'a> {
 impl Counting<'_> {
     pub fn end(&mut self, outcome: Outcome<'_>) {
         if let Some(load) = self.load.take() {
-            load.count(load.started.elapsed(), self.sender, &self.keys, outcome);
+            load.count(runtime::now().duration_since(load.started), self.sender, &self.keys, outcome);
         }
     }
 }
@@ -88,7 +89,7 @@ impl Drop for Counting<'_> {
 impl Default for Load {
     fn default() -> Self {
         let shards = (0..SHARDS).map(|_| Shard::default()).collect();
-        Self { started: Instant::now(), seed: RandomState::new().hash_one(0_u8), shards }
+        Self { started: runtime::now(), seed: RandomState::new().hash_one(0_u8), shards }
     }
 }
 
@@ -124,7 +125,7 @@ impl Load {
     }
 
     pub fn ranking(&self, by: Measure, auth: &Auth) -> Ranking {
-        self.ranking_at(self.started.elapsed(), by, auth)
+        self.ranking_at(runtime::now().duration_since(self.started), by, auth)
     }
 
     fn ranking_at(&self, now: Duration, by: Measure, auth: &Auth) -> Ranking {
@@ -135,7 +136,7 @@ impl Load {
 
     /// The name of the client, and its rate.
     pub fn busiest_client(&self, by: Measure, auth: &Auth) -> Option<(String, f64)> {
-        let (_, clients) = self.clients(self.started.elapsed(), by, auth);
+        let (_, clients) = self.clients(runtime::now().duration_since(self.started), by, auth);
         clients.first().map(|row| (row.name.clone(), row.rate(by)))
     }
 

@@ -9,6 +9,7 @@ use crate::{
         request_kind::RequestKind,
         slow_request::{KeyPrefix, RequestOutcome, SlowRequest},
     },
+    runtime::now,
     server_context::ServerContext,
     service::Call,
 };
@@ -38,7 +39,7 @@ impl<'a> Record<'a> {
             server,
             call,
             label,
-            begun: Instant::now(),
+            begun: now(),
             range_begun: None,
             timeline: None,
             revision: None,
@@ -60,7 +61,7 @@ impl Drop for Record<'_> {
         }
 
         let Some((kind, key)) = self.label else { return };
-        let ended = Instant::now();
+        let ended = now();
         let took = ended - self.begun;
         if let Some(timeline) = timeline {
             call.record.add_spans(|spans| spans.add_phases(took, timeline, kind.is_read()));

@@ -1,4 +1,4 @@
-//! Timers and tasks of the handlers. They are tokio's, unless the simulator has replaced them on its thread.
+//! The clock, timers and tasks of the handlers. They are tokio's, unless the simulator has replaced them.
 //!
 //! `clippy.toml` forbids tokio's functions elsewhere. A `select!` in a handler must be `biased`, because a seed
 //! does not determine tokio's random order.
@@ -19,9 +19,11 @@ use std::{
 use tokio::{sync::oneshot, task::JoinError, time::Instant};
 use tokio_util::task::AbortOnDropHandle;
 
-/// A replacement for tokio. Handlers still read the clocks of the standard library.
+/// A replacement for tokio. Times that are only reported may still come from the standard library.
 #[derive(Clone, Copy, Debug)]
 pub struct Runtime {
+    /// Reads the monotonic clock.
+    pub now: fn() -> std::time::Instant,
     /// Starts a task. Blocking work is a task, too.
     pub spawn: fn(BoxFuture<'static, ()>),
     /// Starts a timer.
@@ -52,7 +54,7 @@ impl Runtime {
     }
 
     fn sleep_until(self, deadline: Instant) -> BoxFuture<'static, ()> {
-        (self.sleep)(deadline.saturating_duration_since(Instant::now()))
+        (self.sleep)(deadline.saturating_duration_since(timer_now()))
     }
 }
 
@@ -89,6 +91,16 @@ pub(crate) type Sleep = Either<tokio::time::Sleep, BoxFuture<'static, ()>>;
 /// The error of a timeout.
 #[derive(Debug)]
 pub(crate) struct Elapsed;
+
+#[inline]
+pub(crate) fn now() -> std::time::Instant {
+    REPLACEMENT.get().map_or_else(std::time::Instant::now, |runtime| (runtime.now)())
+}
+
+/// As [`now`], on the clock of tokio's timers, which tests can pause.
+pub(crate) fn timer_now() -> Instant {
+    REPLACEMENT.get().map_or_else(Instant::now, |runtime| (runtime.now)().into())
+}
 
 /// Starts a task that runs to its end.
 pub(crate) fn spawn(work: impl Future<Output = ()> + Send + 'static) {
@@ -139,7 +151,7 @@ pub(crate) fn timeout<F: Future>(
     time: Duration,
     work: F,
 ) -> impl Future<Output = Result<F::Output, Elapsed>> {
-    timeout_at(Instant::now() + time, work)
+    timeout_at(timer_now() + time, work)
 }
 
 /// Not an `async fn`, whose future would have room for `work` twice.

@@ -24,7 +24,7 @@ use crate::{
     metrics::{request_kind::RequestKind, slow_request::KeyPrefix},
     proto::etcdserverpb::{ResponseHeader, TxnRequest},
     record::Record,
-    runtime::{sleep, timeout_at},
+    runtime::{now, sleep, timeout_at},
     server_context::ServerContext,
 };
 use actix_web::{
@@ -114,9 +114,9 @@ impl Call {
         if metadata("client-api-version").is_some_and(|version| str::from_utf8(version).is_err()) {
             return Err(ApiError::InvalidClientApiVersion);
         }
-        let begun = Instant::now();
+        let begun = now();
         let deadline = timeout.and_then(|timeout| begun.checked_add(timeout));
-        if deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+        if deadline.is_some_and(|deadline| deadline <= now()) {
             return Err(ApiError::DeadlineExceeded);
         }
         let require_leader = metadata("hasleader") == Some(b"true");
@@ -149,7 +149,7 @@ impl Call {
 
     /// `DeadlineExceeded` if the caller's own deadline has passed, otherwise `error`.
     fn timeout_error(&self, error: RequestError) -> ApiError {
-        if self.context.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+        if self.context.deadline.is_some_and(|deadline| deadline <= now()) {
             ApiError::DeadlineExceeded
         } else {
             error.into()
@@ -373,10 +373,10 @@ impl<B: Backend> Service<B> {
             false => (None, pending),
         };
         let (context, mut timeline) = (Context { request_bytes: bytes, ..call.context }, Timeline::default());
-        let begun = Instant::now();
+        let begun = now();
         let result = self.backend.propose(command, context, &mut timeline).await;
         if !is_large && result.is_ok() {
-            limits.observe_small(true, begun.elapsed());
+            limits.observe_small(true, now().duration_since(begun));
         }
         record.timeline = Some(timeline);
         counting.end(result.as_ref().map_or(Outcome::Failed, Outcome::of_reply));
@@ -404,9 +404,7 @@ impl<B: Backend> Service<B> {
         loop {
             match call.unless_left(timeout_at(check_at.into(), &mut place)).await {
                 Ok(Ok(place)) => return Ok(place),
-                Ok(Err(_)) if self.backend.status().raft.leader.is_some() => {
-                    check_at = Instant::now() + WRITE_TIME
-                }
+                Ok(Err(_)) if self.backend.status().raft.leader.is_some() => check_at = now() + WRITE_TIME,
                 _ => return Err(RequestError::timed_out()),
             }
         }
@@ -444,7 +442,9 @@ impl<B: Backend> Service<B> {
             record.timeline = Some(timeline);
             let counters = &self.server.metrics().counters;
             match &view {
-                Ok(_) => drop(counters.reads_slow.inc_by((record.begun.elapsed() > SLOW_READ).into())),
+                Ok(_) => {
+                    drop(counters.reads_slow.inc_by((now().duration_since(record.begun) > SLOW_READ).into()))
+                }
                 Err(RequestError::TimedOut { .. } | RequestError::NoLeader | RequestError::LeaderChanged) => {
                     counters.reads_failed.inc();
                 }

@@ -6,12 +6,11 @@ use crate::{
         json::{HexId, milliseconds, now_ms},
         samples::{FINE_STEP_MS, Pings, Reading, Timed},
     },
-    runtime::sleep,
+    runtime::{sleep, timer_now},
     server_context::ServerContext,
 };
 use quorate_core::command::limit::Limit;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// The limits that reject valid requests because the member has too much work.
 const OVERLOAD: [Limit; 12] = [
@@ -32,7 +31,7 @@ const OVERLOAD: [Limit; 12] = [
 /// Records the samples of this member, and never returns. `memory_bytes` returns its resident memory.
 pub async fn keep_samples<B: Backend>(backend: B, server: ServerContext, memory_bytes: fn() -> Option<u64>) {
     // Steps follow the wall clock of the start, so that all members read their counters at the same times.
-    let (started_ms, started) = (now_ms(), Instant::now());
+    let (started_ms, started) = (now_ms(), timer_now());
     let mut committed = backend.status().raft.committed;
     loop {
         let raft = backend.status().raft;
@@ -40,7 +39,7 @@ pub async fn keep_samples<B: Backend>(backend: B, server: ServerContext, memory_
         let is_current = raft.leader.is_some() && backend.current().applied().index >= committed;
         server.observations().sample_revision(backend.current().revision(), is_current);
         committed = raft.committed;
-        let at_ms = started_ms + milliseconds(started.elapsed());
+        let at_ms = started_ms + milliseconds(timer_now().duration_since(started));
         let (reading, pings) = (read(&backend, &server, at_ms, memory_bytes()), pings(&backend));
         server.observations().samples().add(reading, pings);
         sleep(Duration::from_millis(FINE_STEP_MS - at_ms % FINE_STEP_MS)).await;

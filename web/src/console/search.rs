@@ -10,7 +10,7 @@ use crate::{
     audit::subject::audited,
     backend::{Backend, Consistency},
     limits::permit::WithPermit,
-    runtime::sleep_until,
+    runtime::{sleep_until, timer_now},
     service::{Call, Service},
 };
 use memchr::memmem::Finder;
@@ -24,7 +24,6 @@ use std::{
     thread::{self, available_parallelism},
     time::Duration,
 };
-use tokio::time::Instant;
 
 /// While the member applies writes, all searches together use at most this percentage of its processors.
 pub(crate) const SEARCH_CPU_PERCENT: u32 = 5;
@@ -59,7 +58,7 @@ pub(super) async fn slice<B: Backend>(service: Service<B>, request: SearchReques
         sleep_until(until).await;
     }
     let view = service.view(Consistency::Serializable, &call).await?;
-    let (scope, begun) = (view.scope(call.context.caller, prefix.0)?, Instant::now());
+    let (scope, begun) = (view.scope(call.context.caller, prefix.0)?, timer_now());
     let search = move |view: &View<B::Reader>| {
         let (slice, cpu) = in_background(|| view.search(&scope, in_values, cursor, &mut finder(&text)))?;
         Ok((slice?, cpu))

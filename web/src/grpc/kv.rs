@@ -14,6 +14,7 @@ use crate::{
         etcdserverpb as pb,
     },
     record::Record,
+    runtime::now,
     service::{Call, INLINE_BYTES, SLICE_BYTES, Service, UNPACED_SLICES, WHOLE_RESPONSE_BYTES},
 };
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
@@ -25,7 +26,7 @@ use quorate_core::{
     types::Revision,
 };
 use slices::Slices;
-use std::{sync::Arc, time::Instant};
+use std::sync::Arc;
 use tonic::Status;
 
 /// A chunk of a `RangeStream` ends at the latest with the key-value that reaches this size.
@@ -38,7 +39,7 @@ impl<B: Backend> Service<B> {
         let mut counting = self.count(Keys::at(&range.range.key), call);
         let reply = async {
             let view = self.range_view(&range, &mut record).await?;
-            let range_begun = *record.range_begun.insert(Instant::now());
+            let range_begun = *record.range_begun.insert(now());
             let waited = (!range.serializable).then(|| range_begun - call.begun);
             let reply = self.evaluate(view, Op::Range(range), INLINE_BYTES, call).await?;
             // Long lists must not cause their own pacing.

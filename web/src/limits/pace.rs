@@ -8,7 +8,7 @@ use super::{
     connection::Connection,
     pool::{Pool, Reservation},
 };
-use crate::runtime::{sleep_until, timeout_at};
+use crate::runtime::{sleep_until, timeout_at, timer_now};
 use quorate_core::command::limit::Limit;
 use std::{
     sync::{
@@ -47,13 +47,13 @@ pub(super) struct Pace {
 
 impl Pace {
     pub fn new() -> Self {
-        let start = Instant::now();
+        let start = timer_now();
         let gates = [(); 2].map(|()| Arc::new(Mutex::new(start)));
         Self { start, usual_us: [1_000.into(), 1_000.into()], earned_until_us: 0.into(), gates }
     }
 
     fn now_us(&self) -> u64 {
-        self.start.elapsed().as_micros() as u64
+        timer_now().duration_since(self.start).as_micros() as u64
     }
 }
 
@@ -99,14 +99,13 @@ impl Limits {
     ) -> Turn {
         let (pace, mut gate) = (&self.pace, None);
         let mut reserved = self.claim(pool, connection).wait_for(amount).await;
-        if Instant::now() < paced_until && pace.earned_until_us.load(Relaxed) > pace.now_us() + EARNED_US_MIN
-        {
+        if timer_now() < paced_until && pace.earned_until_us.load(Relaxed) > pace.now_us() + EARNED_US_MIN {
             // Work that is not paced passes meanwhile.
             reserved.resize(0);
             self.rejections.add_delay(Limit::Pacing);
             let enter = async {
                 let gate = Arc::clone(&pace.gates[usize::from(pool == Pool::LargeWrites)]).lock_owned().await;
-                if *gate > Instant::now() {
+                if *gate > timer_now() {
                     sleep_until(*gate).await;
                 }
                 gate
@@ -116,7 +115,7 @@ impl Limits {
         }
         Turn {
             gate,
-            begun: Instant::now(),
+            begun: timer_now(),
             write_until: (pool == Pool::LargeWrites).then_some(paced_until),
             _reserved: reserved,
         }
@@ -126,7 +125,7 @@ impl Limits {
 impl Drop for Turn {
     fn drop(&mut self) {
         if let Some(gate) = &mut self.gate {
-            let (waiting, now) = (Arc::strong_count(OwnedMutexGuard::mutex(gate)) - 2, Instant::now());
+            let (waiting, now) = (Arc::strong_count(OwnedMutexGuard::mutex(gate)) - 2, timer_now());
             let mut pause = (now - self.begun) * waiting.min(PAUSE_TURNS_MAX) as u32;
             if let Some(until) = self.write_until {
                 // A write counts twice, because the state store does as much work for it later. But the line

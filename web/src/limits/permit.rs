@@ -5,7 +5,7 @@ use super::{
     connection::Connection,
     pool::{Pool, Reservation},
 };
-use crate::runtime::{Task, spawn_owned};
+use crate::runtime::{Task, now, spawn_owned};
 use bytes::Bytes;
 use quorate_core::command::limit::Limit;
 use std::{
@@ -13,7 +13,7 @@ use std::{
         Arc, OnceLock, Weak,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 /// A connection never waits for this much memory for responses, as it has its own buffers anyway.
@@ -84,15 +84,15 @@ impl ResponsePermit {
 }
 
 async fn watch(watched: Weak<Held>) {
-    let (mut before, mut sent_at) = (None, Instant::now());
+    let (mut before, mut sent_at) = (None, now());
     while let Some(held) = watched.upgrade() {
         let Some(connection) = held.reserved.connection() else { return };
         let (parts, written) = (held.sent_parts.load(Relaxed), connection.written_bytes());
         match before.replace((parts, written)).filter(|before| before.0 == parts) {
-            None => sent_at = Instant::now(),
+            None => sent_at = now(),
             Some(before)
                 if written - before.1 >= PROGRESS_BYTES as u64
-                    && sent_at.elapsed() < held.timeout * BUSY_TIMEOUTS => {}
+                    && now().duration_since(sent_at) < held.timeout * BUSY_TIMEOUTS => {}
             Some(_) => return connection.close_for(Limit::ResponseTimeout, CLIENT_DOES_NOT_READ),
         }
         let patience = held.reserved.patience(held.timeout);

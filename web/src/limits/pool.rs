@@ -5,7 +5,7 @@
 //! packet switches", 1998). The last reservation may overdraw a pool, so that a large one never starves.
 
 use super::{Limits, client::Client, connection::Connection, spawned};
-use crate::runtime::{sleep_until, timeout};
+use crate::runtime::{sleep_until, timeout, timer_now};
 use quorate_core::command::{RequestError, limit::Limit};
 use std::{
     sync::{
@@ -14,10 +14,7 @@ use std::{
     },
     time::Duration,
 };
-use tokio::{
-    sync::{Mutex, Notify},
-    time::Instant,
-};
+use tokio::sync::{Mutex, Notify};
 
 /// A client gets more while it holds less than this multiple of what is free.
 const CLIENT_FACTOR: usize = 3;
@@ -179,17 +176,17 @@ impl Reservation {
         let (waiters, mut places) = (&self.limits.waiters[self.pool as usize], Vec::new());
         let _counted = Arc::clone(&waiters.count);
         for level @ (account, _) in self.accounts() {
-            let entered = Instant::now();
+            let entered = timer_now();
             account.is_stuck.fetch_and(account.line.try_lock().is_err(), SeqCst);
             places.push(account.line.lock().await);
             // A request reserves before its bytes arrive, so a line that moves slowly is suspect, too.
-            let since = if self.pool == Pool::Requests { entered } else { Instant::now() };
+            let since = if self.pool == Pool::Requests { entered } else { timer_now() };
             loop {
                 let freed = waiters.freed.notified();
                 if account.held.load(SeqCst) == 0 || self.room_in(level) > 0 {
                     break;
                 }
-                account.is_stuck.fetch_or(since.elapsed() >= STUCK_AFTER, SeqCst);
+                account.is_stuck.fetch_or(timer_now().duration_since(since) >= STUCK_AFTER, SeqCst);
                 let _ = timeout(STUCK_AFTER, freed).await;
             }
         }
@@ -214,15 +211,13 @@ impl Reservation {
 
     /// The time that the owner has to make progress: `longest`, or less if other connections are stuck.
     pub fn patience(&self, longest: Duration) -> impl Future<Output = ()> + Send + use<> {
-        let (mut this, end) = (self.empty(), Instant::now() + longest);
+        let (mut this, end) = (self.empty(), timer_now() + longest);
         this.pool = if self.pool == Pool::Spare { Pool::Responses } else { self.pool };
         let is_stuck = |account: &Account| account.is_stuck.load(SeqCst) && account.line.try_lock().is_err();
         async move {
             loop {
-                sleep_until(end.min(Instant::now() + STUCK_AFTER)).await;
-                if Instant::now() >= end
-                    || this.accounts().rev().take(2).any(|(account, _)| is_stuck(account))
-                {
+                sleep_until(end.min(timer_now() + STUCK_AFTER)).await;
+                if timer_now() >= end || this.accounts().rev().take(2).any(|(account, _)| is_stuck(account)) {
                     return;
                 }
             }

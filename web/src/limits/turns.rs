@@ -1,7 +1,7 @@
 //! Runs long work on other threads than the workers, one slice in each turn.
 
 use super::{Limits, connection::Connection, pool::Pool, spawned};
-use crate::runtime::spawn_blocking;
+use crate::runtime::{spawn_blocking, timer_now};
 use std::{
     ops::Range,
     sync::Arc,
@@ -29,7 +29,7 @@ impl Limits {
         spawned(Box::pin(async move {
             let (woken, mut number) = (Arc::new(Woken(Notify::new())), 0);
             loop {
-                let paced_until = if paced.contains(&number) { paced_until } else { Instant::now() };
+                let paced_until = if paced.contains(&number) { paced_until } else { timer_now() };
                 let turn = self.turn((Pool::Turns, 1), connection.as_ref(), paced_until).await;
                 let waker = Waker::from(Arc::clone(&woken));
                 let slice = spawn_blocking(move || {

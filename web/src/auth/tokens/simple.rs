@@ -4,6 +4,7 @@
 //! members share in the Raft log. So it stays valid after a restart, and a login writes nothing to the log.
 //! Each use extends the token's lifetime, but only on the member that receives the request.
 
+use crate::runtime;
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use quorate_core::{
     kv::auth::{Auth, AuthRevision, User, UserId},
@@ -77,7 +78,7 @@ impl SimpleTokens {
 
     /// Whether a token has not expired. If so, this counts as a use.
     fn is_fresh(&self, tag: Tag, age: Duration) -> bool {
-        let now = Instant::now();
+        let now = runtime::now();
         let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
         let is_fresh =
             age <= self.ttl || used.get(&tag).is_some_and(|last| now.duration_since(*last) <= self.ttl);

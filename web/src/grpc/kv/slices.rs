@@ -13,6 +13,7 @@ use crate::{
         spawned,
     },
     proto::{etcdserverpb::ResponseHeader, mvccpb::KeyValue},
+    runtime::now,
     service::{Call, INLINE_BYTES, SLICE_BYTES, Service, UNPACED_SLICES},
 };
 use bytes::Bytes;
@@ -177,12 +178,12 @@ impl Slices {
         let most = whole_bytes.min(bytes as u64 + self.largest_bytes) as usize;
         let mut reserved = limits.reserve_response(connection, most, whole_bytes).await;
         // A read that is too far behind to meet its deadline gains nothing by an end of its pacing.
-        let rate = (self.read_bytes + most as u64) as f64
-            / self.begun.get_or_insert_with(Instant::now).elapsed().as_secs_f64();
+        let begun = *self.begun.get_or_insert_with(now);
+        let rate = (self.read_bytes + most as u64) as f64 / (now() - begun).as_secs_f64();
         let needed_s = whole_bytes.saturating_sub(self.read_bytes) as f64 / rate / limits.unpaced_speedup();
         call.context
             .deadline
-            .take_if(|deadline| deadline.saturating_duration_since(Instant::now()).as_secs_f64() < needed_s);
+            .take_if(|deadline| deadline.saturating_duration_since(now()).as_secs_f64() < needed_s);
         let backend = service.backend.clone();
         let mut work = Box::pin(async move {
             let mut slice = Vec::with_capacity(most);
