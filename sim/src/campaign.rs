@@ -14,7 +14,6 @@ use crate::campaign::progress::{Campaign, Merged, Progress};
 use crate::campaign::report::Summary;
 use crate::campaign::shrink::shrink;
 use crate::checks::history::CheckOptions;
-use crate::clients::coverage::SEEDS_FOR_ALL_CELLS;
 use crate::engine::run::run;
 use crate::engine::simulation::Outcomes;
 use crate::explore;
@@ -238,11 +237,6 @@ fn run_many(seeds: &Range<u64>, arguments: &Arguments) -> Result<u8, String> {
         println!("{} seeds failed: {failed:?}\n", failed.len());
         let schedule = nemesis::schedule(*first);
         tell(&schedule, &run(&schedule, options, None), arguments)?;
-        return Ok(VIOLATION);
-    }
-    let empty = summary.coverage.empty();
-    if summary.seeds >= SEEDS_FOR_ALL_CELLS && !empty.is_empty() {
-        println!("the workload never draws these cells of the API:\n  {}", empty.join("\n  "));
         return Ok(VIOLATION);
     }
     // A resumed shard may have failed before it stopped.

@@ -1,17 +1,23 @@
-//! Simulated clients, and their sessions with members.
+//! Simulated clients, and the handlers of `web` that serve them.
 
-pub mod chunked;
-pub mod chunks;
+pub mod backend;
+pub mod calls;
 pub mod compactions;
 pub mod convert;
-pub mod coverage;
+pub mod effect;
 pub mod frontend;
+pub mod handlers;
+pub mod hub;
+pub mod lock_calls;
 pub mod locks;
 pub mod requests;
 pub mod responses;
+pub mod rpc;
 pub mod script;
 pub mod sessions;
+pub mod tokens;
 pub mod v2;
 pub mod v2_frontend;
 pub mod watches;
+pub mod worker;
 pub mod workload;

@@ -348,7 +348,6 @@ fn rare_situations_are_reached_and_raise_no_false_alarm() {
         Situation::LossBeforeFirstWrite,
         Situation::RemovedMemberKnowsNobody,
         Situation::SlowMeasuredWrite,
-        Situation::SlowReaderIsFirst,
         Situation::SparedMemberHasNoState,
         Situation::SurvivorLostEntries,
         Situation::SurvivorWithFullDisk,

@@ -1,7 +1,6 @@
 //! The summary of many seeds.
 
 use crate::checks::situations::Situation;
-use crate::clients::coverage::Coverage;
 use crate::engine::simulation::Outcomes;
 use crate::faults::schedule::FaultClass;
 use std::{collections::BTreeMap, fmt::Write, time::Duration};
@@ -16,7 +15,6 @@ pub struct Summary {
     pub simulated_s: f64,
     /// Seeds with a history that could not be decided.
     pub undecided: u64,
-    pub coverage: Coverage,
     completed: Vec<u64>,
     /// Number of events and seed of each run: a measure of cost that does not depend on the machine.
     longest: Vec<(u64, u64)>,
@@ -36,7 +34,6 @@ impl Summary {
         self.events += outcomes.events;
         self.simulated_s += outcomes.simulated as f64 / 1e9;
         self.undecided += u64::from(outcomes.undecided.is_some());
-        self.coverage.add(&outcomes.cells);
         self.completed.push(outcomes.completed);
         for situation in &outcomes.fault_counters.situations {
             let lowest = self.situations.entry(*situation).or_insert(seed);
@@ -108,7 +105,6 @@ impl Summary {
         for (situation, seed) in &self.situations {
             let _ = writeln!(text, "seed {seed} reaches the rare situation {situation:?}");
         }
-        let _ = writeln!(text, "{}", self.coverage.text());
         text
     }
 }

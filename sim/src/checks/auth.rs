@@ -7,23 +7,20 @@ mod rules;
 
 use crate::checks::invariants::Checker;
 use crate::checks::view::ClusterView;
-use crate::clients::convert;
-use crate::clients::coverage::{CallerKind, Cells};
 use crate::clients::requests::{KEYS, LONG_LEASES};
+use crate::clients::tokens;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::event::{Event, Phase};
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::world::World;
 use crate::faults::schedule::Schedule;
-use quorate_checker::history::{Key, OpId, Range, Request, Response};
-use quorate_core::command::{ApplyError, Command, decode_with_header, prepare};
-use quorate_core::kv::auth::{
-    Auth, AuthChange, AuthRevision, Caller, Permission, PermissionKind, ROOT, UserId,
-};
+use quorate_checker::history::{Key, OpId, Request, Response};
+use quorate_core::command::{ApplyError, Command, Range, decode_with_header, prepare};
+use quorate_core::kv::auth::{Auth, AuthChange, Caller, Permission, PermissionKind, ROOT, UserId};
 use quorate_core::machine::ApplyObserver;
 use quorate_core::member::Body;
 use quorate_core::types::{KeyRange, LogIndex};
-use rules::{Rules, Verdict};
+use rules::{NOBODY, Rules, Verdict};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, PoisonError},
@@ -33,6 +30,8 @@ const USERS: [&str; 3] = ["u0", "u1", "u2"];
 const ROLES: [&str; 3] = ["r0", "r1", "r2"];
 /// How many of a thousand requests for shared keys are not sent by root.
 const USERS_PERMILLE: u64 = 400;
+/// The auth revision in the token of root, which so never gets old.
+const ROOT_REVISION: u64 = 1 << 40;
 /// The latest time of the first change.
 const BEGIN_MAX: Nanos = 25 * SECOND;
 
@@ -60,9 +59,9 @@ pub(crate) struct AuthChecks {
     /// Committed commands that members rejected for lack of permission.
     pub(crate) denied: BTreeSet<LogIndex>,
     /// The caller of each operation.
-    callers: BTreeMap<OpId, Caller>,
-    /// The revision at which each user has logged in last.
-    tokens: BTreeMap<&'static str, AuthRevision>,
+    pub(crate) callers: BTreeMap<OpId, Caller>,
+    /// The id of each user at its last login, and the auth revision.
+    tokens: BTreeMap<&'static str, (UserId, u64)>,
     applied: Applied,
     /// The newest command that any member has applied.
     decided: LogIndex,
@@ -140,72 +139,65 @@ impl AuthChecks {
         world.after(pause, Event::Authorize);
     }
 
-    /// Draws the caller of a request. Requests for other than shared keys and leases, and all requests after
-    /// the faults, are sent by root.
-    pub fn caller(
+    /// Draws the token of a request. Lock calls (`None`), requests for other than shared keys and leases, and all
+    /// requests after the faults are sent by root.
+    pub fn token(
         &mut self,
         cluster: &mut ClusterView,
-        cells: &mut Cells,
         member: usize,
         op: OpId,
-        request: &Request,
-    ) -> Caller {
-        let process = cluster.members[member].process.as_ref().filter(|_| cluster.schedule.authenticates);
-        let Some(view) = process.map(|process| Arc::clone(&process.view)) else { return Caller::Anonymous };
-        let is_shared = match *request {
+        request: Option<&Request>,
+    ) -> Option<String> {
+        if !cluster.schedule.authenticates {
+            return None;
+        }
+        let is_shared = request.is_some_and(|request| match *request {
             Request::LeaseGrant { lease, .. } => lease < LONG_LEASES,
             // After a lost quorum, the checks must know the effect of entries that no member has applied.
             Request::LeaseRevoke { .. } => cluster.schedule.lost_quorum_ms.is_none(),
             _ => first_key(request).is_some_and(|key| key.starts_with(b"k")),
-        };
+        });
         self.rng.seek(cluster.now);
         let is_root = cluster.phase != Phase::Chaos || !is_shared || !self.rng.permille(USERS_PERMILLE);
-        let (caller, kind) = match self.rng.below(20) {
-            _ if is_root => (self.root(), CallerKind::Root),
-            0 => (Caller::InvalidToken, CallerKind::InvalidToken),
-            1 => (Caller::Anonymous, CallerKind::Anonymous),
-            // Sometimes a user that was deleted.
-            2..=4 => {
-                let newest = self.rules_at(LogIndex(u64::MAX)).revision;
-                (Caller::User(UserId(self.rng.between(2, newest + 1))), CallerKind::User)
+        let (caller, token) = match (self.rng.below(20), self.root()) {
+            (_, root @ Caller::User(id)) if is_root => {
+                (root, Some(tokens::sign(cluster.schedule.seed, ROOT, id, ROOT_REVISION)))
             }
-            _ => self.token_caller(cluster, member, view.auth(), view.applied().index),
+            (0, _) | (_, Caller::Anonymous) => (Caller::Anonymous, None),
+            (1, _) => (Caller::InvalidToken, Some("forged".into())),
+            _ => self.user_token(cluster.schedule.seed, cluster.members.process(member).view.applied().index),
         };
-        if view.auth().is_enabled() {
-            cells.on_caller(request, kind);
-        }
         self.callers.insert(op, caller);
         cluster.trace.record(|recording| recording.add_caller(cluster.now, member, op, caller));
-        caller
+        token
     }
 
-    /// A user logs in or uses an earlier token. The member finds the caller from the token, as in production.
-    fn token_caller(
-        &mut self,
-        cluster: &mut ClusterView,
-        member: usize,
-        auth: &Auth,
-        applied: LogIndex,
-    ) -> (Caller, CallerKind) {
+    /// A user logs in or uses an earlier token. Also returns the caller that the token stands for.
+    fn user_token(&mut self, seed: u64, applied: LogIndex) -> (Caller, Option<String>) {
         let name = *self.rng.pick(&USERS);
-        let earlier = *self.tokens.entry(name).or_insert(auth.revision());
-        let issued = if self.rng.permille(300) { earlier } else { auth.revision() };
-        if self.rng.permille(100) {
-            self.tokens.insert(name, issued);
+        let rules = self.rules_at(applied);
+        let fresh = (rules.user(name).unwrap_or(NOBODY), rules.revision);
+        let earlier = *self.tokens.entry(name).or_insert(fresh);
+        let (id, issued) = if self.rng.permille(300) { earlier } else { fresh };
+        if id != NOBODY && self.rng.permille(100) {
+            self.tokens.insert(name, (id, issued));
         }
-        let (caller, rules) = (auth.caller(name, issued), self.rules_at(applied));
-        let expected = rules.caller(name, issued.0);
-        if caller != expected && !cluster.members[member].left_behind {
-            let text =
-                format!("member {member} accepts a token of {name} as {caller:?} instead of {expected:?}");
+        let caller = match self.rules_at(applied).caller(name, issued) {
+            caller if tokens::are_json(seed) => caller,
+            // A simple token does not get old when other users or roles change.
+            Caller::User(known) | Caller::OldToken(known) if known == id && id != NOBODY => Caller::User(id),
+            _ => Caller::InvalidToken,
+        };
+        (caller, Some(tokens::sign(seed, name, id, issued)))
+    }
+
+    /// A handler finds the caller that the token stands for, or none while authentication is disabled.
+    pub fn check_caller(&self, cluster: &mut ClusterView, member: usize, op: OpId, caller: Caller) {
+        let Some(&expected) = self.callers.get(&op) else { return };
+        if ![expected, Caller::Anonymous].contains(&caller) && !cluster.members[member].left_behind {
+            let text = format!("member {member} serves operation {op} as {caller:?} instead of {expected:?}");
             cluster.checks.report(Checker::Auth, text);
         }
-        let kind = match caller {
-            _ if rules.user(name).is_some_and(|user| user.0 > issued.0) => CallerKind::FormerUser,
-            Caller::OldToken(_) => CallerKind::OldToken,
-            _ => CallerKind::User,
-        };
-        (caller, kind)
     }
 
     pub fn caller_of(&self, op: OpId) -> Caller {
@@ -275,8 +267,9 @@ impl AuthChecks {
         host.process.as_ref().filter(|process| process.view.applied().index.next() == index)?;
         let (command, header) = decode_with_header(cluster.checks.committed_command(index)?.2).ok()?;
         let Command::LeaseRevoke(revoke) = command else { return None };
-        let all = host.peek(&convert::range(&Range::default()))?;
-        let mut attached = all.kvs.iter().map(convert::key_value).filter(|kv| kv.lease == revoke.lease.0);
+        let range = KeyRange { key: "\0".into(), end: "\0".into() };
+        let all = host.peek(&Range { range, ..Range::default() })?;
+        let mut attached = all.kvs.iter().map(|kv| kv.decode()).filter(|kv| kv.lease == revoke.lease);
         Some(Verdict::of(attached.all(|kv| self.rules_at(index).allows(header.caller, &kv.key, true))))
     }
 
@@ -351,7 +344,7 @@ fn some_change(auth: &Auth, rng: &mut Rng) -> AuthChange {
         return AuthChange::GrantRole { user: ROOT.into(), role: ROOT.into() };
     }
     if !auth.is_enabled() && rng.permille(300) {
-        return AuthChange::Enable { token_key: b"key"[..].into() };
+        return AuthChange::Enable { token_key: tokens::KEY.into() };
     }
     let Some(account) = auth.user(&user) else {
         return AuthChange::AddUser { name: user, password_hash: None };

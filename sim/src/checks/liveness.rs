@@ -210,7 +210,9 @@ impl LivenessChecks {
     ) {
         let member =
             usize::try_from(op / 1_000_000).expect("small") - crate::clients::sessions::PROBES as usize;
-        if world.phase == Phase::Cut && !matches!(outcome, Outcome::Ok { .. }) {
+        // As in etcd, a learner accepts no writes.
+        let is_learner = matches!(outcome, Outcome::Refused(Refused::Other(why)) if why == "Learner");
+        if world.phase == Phase::Cut && !is_learner && !matches!(outcome, Outcome::Ok { .. }) {
             // The write may have been rejected because there is no leader, so send it again.
             sessions.probe(world, member);
         }
@@ -220,7 +222,7 @@ impl LivenessChecks {
         match outcome {
             Outcome::Ok { .. } => {}
             // A full store stays full until an operator makes room, so this rejection is correct.
-            Outcome::Refused(Refused::Other(why)) if why == "NoSpace" => {}
+            Outcome::Refused(Refused::Other(why)) if why == "NoSpace" || is_learner => {}
             Outcome::Refused(Refused::Other(why))
                 if why.starts_with("TooManyRequests") || why == "Diverged" =>
             {

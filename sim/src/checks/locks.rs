@@ -6,14 +6,11 @@
 //! lock. After all faults are healed, the first client in the queue is notified.
 
 use crate::checks::invariants::Checker;
-use crate::checks::situations::Situation;
 use crate::checks::view::ClusterView;
 use crate::clients::locks::{Claim, NAME};
-use crate::clients::sessions::Sessions;
-use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
+use crate::engine::clock::{Nanos, SECOND};
 use crate::member::members::Members;
 use bytes::Bytes;
-use quorate_checker::history::OpId;
 use quorate_core::command;
 use quorate_core::kv::lock_queue::{self, below, leader_query, prefix};
 use quorate_core::kv::mvcc::EncodedKeyValue;
@@ -23,14 +20,12 @@ use std::collections::BTreeMap;
 /// After all faults are healed, the first client in the queue must be notified within this time, plus the
 /// time that the state machine may stall.
 const NOTIFICATION_DELAY_MAX: Nanos = 3 * SECOND;
-/// A client that takes longer than this to read each response of its watch may fall behind by itself.
-const SLOW_READER: Nanos = 100 * MILLISECOND;
 
 /// The waiting clients, and the first one in the queue.
 #[derive(Debug, Default)]
 pub(crate) struct LockChecks {
-    /// The member at which each queue key waits, and its watch.
-    waiting: BTreeMap<Bytes, (usize, OpId)>,
+    /// The member at which each queue key waits.
+    waiting: BTreeMap<Bytes, usize>,
     first: Option<(Bytes, Nanos)>,
     seen: Revision,
 }
@@ -38,8 +33,8 @@ pub(crate) struct LockChecks {
 impl LockChecks {
     pub fn on_claim(&mut self, cluster: &mut ClusterView, claim: Claim) {
         match claim {
-            Claim::Waits { member, key, watch } => {
-                self.waiting.insert(key, (member, watch));
+            Claim::Waits { member, key } => {
+                self.waiting.insert(key, member);
             }
             Claim::Ends { key } => drop(self.waiting.remove(&key)),
             Claim::Owns { created, revision } => {
@@ -93,13 +88,13 @@ impl LockChecks {
 
     /// A client that waits for a lock, and the member at which it waits.
     pub fn waiting_client(&self, members: &Members) -> Option<(&Bytes, usize)> {
-        let mut waiting = self.waiting.iter().map(|(key, (member, _))| (key, *member));
+        let mut waiting = self.waiting.iter().map(|(key, member)| (key, *member));
         waiting.find(|(_, member)| members.is_member(*member))
     }
 
     /// A member has published a new state. After all faults are healed, the first client in its queue must be
     /// notified.
-    pub fn on_published(&mut self, cluster: &mut ClusterView, sessions: &Sessions, member: usize) {
+    pub fn on_published(&mut self, cluster: &mut ClusterView, member: usize) {
         let process = cluster.members.process(member);
         if process.view.revision() <= self.seen {
             return;
@@ -112,11 +107,7 @@ impl LockChecks {
             self.first = first.map(|key| (key, cluster.now));
         }
         let (Some((key, since)), Some(healed)) = (&self.first, cluster.alive_since) else { return };
-        let Some((waits_at, watch)) = self.waiting.get(key).copied() else { return };
-        let is_slow = sessions.watches.get(&watch).is_some_and(|watch| watch.drain_delay > SLOW_READER);
-        if is_slow {
-            return cluster.fault_counters.reached(Situation::SlowReaderIsFirst);
-        }
+        let Some(waits_at) = self.waiting.get(key).copied() else { return };
         if !cluster.members.is_member(waits_at) {
             return;
         }

@@ -6,8 +6,6 @@
 pub enum Situation {
     /// A message of a dead process arrives at a member with a wiped disk.
     LateMessageAtWipedMember,
-    /// After the faults, the first client in a lock queue still waits, and reads its watch slowly.
-    SlowReaderIsFirst,
     /// All members that a removed member knows have left or moved.
     RemovedMemberKnowsNobody,
     /// A member that was left behind has no state, so it sends no message by itself.

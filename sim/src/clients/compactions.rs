@@ -22,9 +22,8 @@ impl Frontend<'_> {
             );
             self.world.checks.report(Checker::Retention, text);
         }
-        for Compacting { op, outcome, .. } in done {
-            self.world.reply(op, outcome);
-        }
+        drop(done);
+        self.run_handlers(member);
     }
 }
 

@@ -1,32 +1,30 @@
-//! Runs the clients, and serves their requests as the API handlers of a member do.
+//! Runs the clients, and passes their requests to the handlers of a member.
 
 use crate::checks::auth::AuthChecks;
 use crate::checks::leases::LeaseChecks;
 use crate::checks::locks::LockChecks;
-use crate::clients::convert::{self, Route};
+use crate::clients::calls::{CallOptions, call};
+use crate::clients::effect::{Effect, emit};
 use crate::clients::script::ScriptStep;
-use crate::clients::sessions::{PROBES, Sessions};
+use crate::clients::sessions::{Operation, PROBES, Sessions};
 use crate::clients::v2;
+use crate::clients::worker::Worker;
 use crate::clients::workload::{Action, ActionResult, Port, Signal};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::event::{Event, Phase};
+use crate::engine::nodes::post;
 use crate::engine::world::World;
 use crate::faults::schedule::FaultClass;
-use crate::member::host::PendingRequest;
-use quorate_checker::history::{OpId, Outcome, Refused, Request, Response};
-use quorate_core::command::{
-    Alarm, AlarmChange, AlarmKind, Command, OpReply, RequestError, prepare, validate,
-};
+use futures::future::{FutureExt as _, LocalBoxFuture};
+use quorate_checker::history::{OpId, Outcome, Refused, Request};
+use quorate_core::command::{Alarm, AlarmChange, AlarmKind, Command, prepare};
 use quorate_core::kv::auth::Caller;
-use quorate_core::machine::View;
-use quorate_core::member::{Body, LocalRequestId, LogInput, Request as MemberRequest};
-use quorate_core::types::{KeyRange, Revision};
-use quorate_testkit::MemoryStore;
-use std::task::{Context, Waker};
-use std::{future::Future, pin::Pin};
+use quorate_core::member::{Body, LocalRequestId, LogInput};
+use std::rc::Rc;
+use tokio::sync::Notify;
 
-/// The maximum number of operations in a txn: etcd's default.
-const TXN_OPS_MAX: usize = 128;
+/// The longest pause of a client between two slices of a response.
+const SLICE_PAUSE_MAX: Nanos = 40 * MILLISECOND;
 
 /// The world, its clients, and the checks of their responses.
 pub(crate) struct Frontend<'a> {
@@ -41,31 +39,35 @@ pub(crate) struct Frontend<'a> {
 
 pub(crate) struct Client {
     pub(crate) port: Port,
-    pub(crate) task: Option<Pin<Box<dyn Future<Output = ()>>>>,
-    pub(crate) timer: u64,
+    has_result: Rc<Notify>,
+    timer: u64,
 }
 
-/// Checks the read permission, as every read does first.
-pub fn may_read(view: &View<MemoryStore>, caller: Caller, range: &KeyRange) -> Result<(), RequestError> {
-    Ok(view.auth().check_read(caller, range)?)
-}
-
-fn outcome_of(answer: Result<Response, RequestError>) -> Outcome {
-    match answer {
-        Ok(response) => Outcome::Ok { response, rank: None },
-        Err(error) => Outcome::Refused(convert::refused(&error)),
+impl Client {
+    /// Runs the workload on a node of its own.
+    pub fn start(
+        world: &World,
+        client: usize,
+        port: Port,
+        mut workload: LocalBoxFuture<'static, ()>,
+    ) -> Self {
+        let has_result = Rc::new(Notify::new());
+        let resumed = Rc::clone(&has_result);
+        world.nodes.spawn_client(async move {
+            while (&mut workload).now_or_never().is_none() {
+                post(Event::Mail { client });
+                resumed.notified().await;
+            }
+            post(Event::Mail { client });
+        });
+        Self { port, has_result, timer: 0 }
     }
 }
 
 impl Frontend<'_> {
-    /// Runs a client until it waits again.
-    pub fn poll(&mut self, client: usize) {
-        let Some(mut task) = self.clients[client].task.take() else { return };
-        let mut context = Context::from_waker(Waker::noop());
-        if task.as_mut().poll(&mut context).is_pending() {
-            self.clients[client].task = Some(task);
-        }
-        let mailbox = std::rc::Rc::clone(&self.clients[client].port.mailbox);
+    /// A client waits again, or has ended.
+    pub fn on_mail(&mut self, client: usize) {
+        let mailbox = Rc::clone(&self.clients[client].port.mailbox);
         let claims = std::mem::take(&mut mailbox.borrow_mut().claims);
         for claim in claims {
             self.locks.on_claim(&mut self.world.view(), claim);
@@ -85,7 +87,7 @@ impl Frontend<'_> {
     pub fn resume_client(&mut self, client: usize, result: ActionResult) {
         self.clients[client].port.mailbox.borrow_mut().result = Some(result);
         self.clients[client].timer += 1;
-        self.poll(client);
+        self.clients[client].has_result.notify_one();
     }
 
     fn plan_timer(&mut self, client: usize, delay: Nanos) {
@@ -107,14 +109,8 @@ impl Frontend<'_> {
             }
             Action::Watch { member, op, request } => self.open_watch(client, member, op, request),
             Action::V2 { member, op, call } => self.invoke_v2(client, member, op, call),
-            Action::Delivery { watch, max_wait } => {
-                let ready =
-                    self.sessions.watches.get_mut(&watch).and_then(|stream| stream.deliveries.pop_front());
-                match ready {
-                    Some(delivery) => self.resume_client(client, ActionResult::Delivery(Some(delivery))),
-                    None => self.plan_timer(client, max_wait),
-                }
-            }
+            Action::Lock { member, op, call } => self.invoke_lock(client, member, op, call),
+            Action::Delivery { max_wait, .. } => self.plan_timer(client, max_wait),
         }
     }
 
@@ -129,99 +125,50 @@ impl Frontend<'_> {
     }
 
     pub fn on_request(&mut self, op: OpId) {
-        let Some(operation) = self.sessions.ops.get_mut(&op) else { return };
-        let (member, incarnation, deadline) = (operation.member, operation.incarnation, operation.deadline);
-        let request = operation.request.take().expect("a request arrives once");
-        let caller = self.auth.caller(&mut self.world.view(), &mut self.sessions.cells, member, op, &request);
-        let compacts = self.count_cells(member, op, &request);
-        let host = &mut self.world.members[member];
-        let alive = incarnation == host.incarnation;
-        // A new member serves no clients before it has applied the founding configuration.
-        let founders = self.world.schedule.members as u64;
-        let Some(process) =
-            host.process.as_mut().filter(|process| alive && process.view.applied().index.0 >= founders)
-        else {
+        let Some(&Operation { member, incarnation, deadline, .. }) = self.sessions.ops.get(&op) else {
+            return;
+        };
+        if !self.serves(member, incarnation) {
             return self.world.reply(op, Outcome::Refused(Refused::Other("connection refused".into())));
-        };
-        let (body, route) = match convert::route(&request) {
-            Route::Range(range) if range.serializable => {
-                let answer =
-                    may_read(&process.view, caller, &range.range).and_then(|()| process.view.range(&range));
-                return self.reply_read(member, op, answer.map(|reply| convert::range_response(&reply)));
-            }
-            Route::Propose(command) => {
-                if let Err(error) =
-                    validate(&command, TXN_OPS_MAX).and_then(|()| process.view.check_cost(&command))
-                {
-                    return self.world.reply(op, Outcome::Refused(convert::refused(&error)));
-                }
-                // Half of the requests are checked only when they are applied.
-                if op.is_multiple_of(2)
-                    && let Err(error) = process.view.check_may(caller, &command)
-                {
-                    return self.world.reply(op, Outcome::Refused(convert::refused(&error)));
-                }
-                (Body::Propose(prepare(caller, &command)), None)
-            }
-            Route::Lease(call) => (Body::Lease(call), None),
-            read => (Body::Read, Some(read)),
-        };
-        let call = if let Body::Lease(call) = body { Some((call, self.world.now)) } else { None };
-        let local_id = process.open_ticket(Some(op), route, self.world.checks.committed());
-        let pending = process.pending.get_mut(&local_id).expect("just opened");
-        (pending.call, pending.compacts) = (call, compacts);
-        self.sessions.ops.get_mut(&op).expect("just seen").local_id = Some(local_id);
-        let now = host.clock.now(self.world.now).monotonic;
-        let deadline = deadline.map(|after| now + std::time::Duration::from_nanos(after));
-        let request = MemberRequest { local_id, deadline, require_leader: op.is_multiple_of(16), body };
-        self.world.send_to_log_half(member, LogInput::Client(request));
-        if let Some((call, _)) = call {
-            self.leases.on_call(self.world.now, call);
         }
-    }
-
-    /// Records the options of a request. Returns its revision if it is a physical compaction.
-    fn count_cells(&mut self, member: usize, op: OpId, request: &Request) -> Option<Revision> {
-        let host = Some(&self.world.members[member]).filter(|host| host.process.is_some())?;
-        let Request::Compact { revision } = *request else {
-            self.sessions.cells.on_request(request, host, false);
-            return None;
+        let operation = self.sessions.ops.get_mut(&op).expect("just seen");
+        let request = operation.request.take().expect("a request arrives once");
+        let applied = self.world.members.process(member).view.applied().index;
+        operation.read_at = request.is_serializable().then_some(applied);
+        let token = self.auth.token(&mut self.world.view(), member, op, Some(&request));
+        let options = CallOptions {
+            streams_range: op.is_multiple_of(3),
+            // With tiny slices, this takes longer than a healed cluster may let a client wait.
+            compacts_physically: self.world.phase == Phase::Chaos && !op.is_multiple_of(3),
+            pause: self.world.rng.long_tail(MILLISECOND, SLICE_PAUSE_MAX),
         };
-        // With tiny slices, a physical compaction takes longer than a healed cluster may let a client wait.
-        let physical = self.world.phase == Phase::Chaos && !op.is_multiple_of(3);
-        self.sessions.cells.on_compaction(revision, physical, host);
-        physical.then_some(Revision(revision))
+        let channel = self.worker(member).connect(op, token, deadline);
+        self.begin_call(member, op, call(channel, request, options).map(Effect::Reply));
     }
 
-    /// Serves a confirmed read from the newest published view.
-    pub fn serve(&mut self, member: usize, op: OpId, pending: PendingRequest) {
-        let caller = self.auth.caller_of(op);
-        let view = &self.world.members.process(member).view;
-        self.world.checks.on_read_answered(member, op, pending.committed, view.applied().index);
-        let answer = match pending.route {
-            Some(Route::Range(range)) if op.is_multiple_of(3) => {
-                return self.begin_chunks(member, op, range);
-            }
-            Some(Route::Range(range)) => {
-                let answer = may_read(view, caller, &range.range).and_then(|()| view.range(&range));
-                answer.map(|reply| convert::range_response(&reply))
-            }
-            Some(Route::ReadTxn(txn)) => {
-                let answer = view.check_may_read(caller, &txn).and_then(|()| view.read_txn(&txn));
-                answer.map(|reply| convert::op_response(&OpReply::Txn(reply)))
-            }
-            Some(Route::Propose(_) | Route::Lease(_) | Route::V2Get { .. }) | None => {
-                unreachable!("not a read of this kind")
-            }
-        };
-        self.reply_read(member, op, answer);
+    /// A new member serves no clients before it has applied the founding configuration.
+    pub fn serves(&self, member: usize, incarnation: u64) -> bool {
+        let (host, founders) = (&self.world.members[member], self.world.schedule.members as u64);
+        let process = host.process.as_ref().filter(|_| host.incarnation == incarnation);
+        process.is_some_and(|process| process.view.applied().index.0 >= founders)
     }
 
-    fn reply_read(&mut self, member: usize, op: OpId, answer: Result<Response, RequestError>) {
-        if let Ok(response) = &answer {
-            self.auth.check_response(&mut self.world.view(), member, op, response);
+    pub fn worker(&mut self, member: usize) -> &mut Worker {
+        &mut self.world.members.process_mut(member).worker
+    }
+
+    /// `call` returns its last effect.
+    pub fn begin_call(&mut self, member: usize, op: OpId, call: impl Future<Output = Effect> + 'static) {
+        self.worker(member).begin_call(op, call.map(emit).boxed_local());
+        self.run_handlers(member);
+    }
+
+    /// The member notices that the client of a call has left.
+    pub fn on_leave(&mut self, member: usize, op: OpId) {
+        if let Some(process) = &mut self.world.members[member].process {
+            process.worker.drop_call(op);
+            self.run_handlers(member);
         }
-        self.world.reply(op, outcome_of(answer));
     }
 
     /// The quota has rejected a write: an operator makes room after a while.

@@ -1,4 +1,4 @@
-//! Draws the requests of clients. [`crate::clients::coverage`] counts which parts of the API they reach.
+//! Draws the requests of clients.
 
 use crate::clients::workload::WorkloadShape;
 use crate::engine::randomness::{Purpose, Rng};

@@ -1,13 +1,12 @@
 //! Passes each response to the client, operator or check that waits for it.
 
 use crate::checks::invariants::Checker;
-use crate::clients::convert;
 use crate::clients::sessions::Operation;
 use crate::clients::workload::ActionResult;
+use crate::engine::event::Event;
 use crate::engine::simulation::Simulation;
 use crate::faults::control::control;
 use crate::faults::schedule::FaultClass;
-use crate::member::host::Compacting;
 use quorate_checker::history::{OpId, Outcome, Refused, Response};
 use quorate_core::command::RequestError;
 use quorate_core::member::{LocalRequestId, MemberReply};
@@ -51,37 +50,17 @@ impl Simulation {
         if crate::member::joining::is_op(op) {
             return self.on_roster_read(op, answer);
         }
-        let answer = match answer {
-            Ok(MemberReply::Applied(reply)) => match self.frontend().complete(member, reply) {
-                Ok(reply) => Ok(MemberReply::Applied(reply)),
-                // The client discards an incomplete response.
-                Err(_) => return self.world.reply(op, Outcome::Unknown),
-            },
-            other => other,
-        };
-        let outcome = match answer {
-            Ok(MemberReply::Applied(reply)) => match convert::response(&reply) {
-                Some(response) => Outcome::Ok { response, rank: pending.rank.map(|rank| rank.0) },
-                None => {
-                    let text = format!("{local_id} got the response {reply:?}");
-                    return self.world.checks.report(Checker::Health, text);
-                }
-            },
-            Ok(MemberReply::Ready) => return self.frontend().serve(member, op, pending),
-            Ok(MemberReply::Lease(time)) => {
-                let seconds = time.map(|time| (time.ttl_s, time.remaining_s));
-                Outcome::Ok { response: Response::LeaseTime { seconds }, rank: None }
-            }
-            Ok(MemberReply::Transferred) => unreachable!("only the simulator itself transfers leadership"),
-            Err(RequestError::OutcomeUnknown { .. }) => Outcome::Unknown,
-            Err(error) => Outcome::Refused(convert::refused(&error)),
-        };
-        match pending.compacts.filter(|_| matches!(outcome, Outcome::Ok { .. })) {
-            Some(revision) => {
-                let process = self.world.members.process_mut(member);
-                process.compacting.push(Compacting { op, revision, outcome });
-            }
-            None => self.world.reply(op, outcome),
+        let applied = self.world.members.process(member).view.applied().index;
+        let is_read = matches!(answer, Ok(MemberReply::Ready));
+        if is_read {
+            self.world.checks.on_read_answered(member, op, pending.committed, applied);
+        }
+        if let Some(operation) = self.sessions.ops.get_mut(&op) {
+            (operation.read_at, operation.rank) = (is_read.then_some(applied), pending.rank);
+        }
+        if let Some(handler) = self.world.members.process_mut(member).worker.replies.remove(&local_id) {
+            let _ = handler.send(answer);
+            self.frontend().run_handlers(member);
         }
     }
 
@@ -91,6 +70,7 @@ impl Simulation {
         match &outcome {
             Outcome::Ok { response, .. } => {
                 self.sessions.completed += 1;
+                self.world.trace.hash.mix(response.revision().cast_unsigned());
                 if matches!(response, Response::Put { .. }) {
                     self.liveness.on_write(operation.invoked, self.world.now);
                 }
@@ -111,8 +91,8 @@ impl Simulation {
 
     pub fn on_give_up(&mut self, op: OpId, leaves: bool) {
         let operation = self.sessions.ops.get(&op);
-        let Some(&Operation { member, incarnation, local_id, invoked, .. }) = operation else { return };
-        self.frontend().cancel(member, incarnation, local_id);
+        let Some(&Operation { member, invoked, .. }) = operation else { return };
+        self.world.after(0, Event::Leave { member, op });
         if !leaves {
             self.liveness.check_silence(&mut self.world.view(), op, member, invoked);
         }

@@ -22,9 +22,12 @@ impl ScriptStep {
     #[must_use]
     pub const fn member(&self) -> Option<usize> {
         match self.action {
-            Some(Action::Call { member, .. } | Action::Watch { member, .. } | Action::V2 { member, .. }) => {
-                Some(member)
-            }
+            Some(
+                Action::Call { member, .. }
+                | Action::Watch { member, .. }
+                | Action::V2 { member, .. }
+                | Action::Lock { member, .. },
+            ) => Some(member),
             _ => None,
         }
     }

@@ -1,14 +1,13 @@
 //! Sessions of clients with members: requests, responses, watch streams, and the recorded history.
 
-use crate::clients::coverage::Cells;
+use crate::clients::locks::{LockCall, LockReply};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::event::Event;
 use crate::engine::world::World;
 use crate::member::members::index_of;
-use quorate_checker::history::{Delivery, Event as Change, Keys, OpId, Outcome, Record, Request, Watch};
-use quorate_core::member::LocalRequestId;
-use quorate_core::types::{RequestId, Revision, StreamId, WatchId};
-use std::collections::{BTreeMap, VecDeque};
+use quorate_checker::history::{Event as Change, Keys, OpId, Outcome, Record, Request, Watch};
+use quorate_core::types::{LogIndex, RequestId, Revision};
+use std::collections::BTreeMap;
 
 /// Client numbers from here on belong to the simulator itself, which tests whether members serve.
 pub(crate) const PROBES: u32 = 1_000;
@@ -24,7 +23,21 @@ pub(crate) struct Operation {
     pub(crate) invoked: Nanos,
     /// The deadline that the client has set, relative to the arrival; `None`: none.
     pub(crate) deadline: Option<Nanos>,
-    pub(crate) local_id: Option<LocalRequestId>,
+    /// The applied index of the state that a read has seen.
+    pub(crate) read_at: Option<LogIndex>,
+    /// The log index of a write.
+    pub(crate) rank: Option<LogIndex>,
+}
+
+/// A call of Lock or Election. It stays known after its end, because its handler may still run.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LockOperation {
+    pub(crate) client: usize,
+    pub(crate) member: usize,
+    pub(crate) call: LockCall,
+    /// The fencing token from an earlier call with the same lease.
+    pub(crate) owned: Option<Revision>,
+    pub(crate) ended: bool,
 }
 
 #[derive(Debug, Default)]
@@ -38,8 +51,9 @@ pub(crate) struct Sessions {
     attached: BTreeMap<u32, (usize, u64)>,
     pub(crate) invoked: u64,
     pub(crate) completed: u64,
-    pub(crate) cells: Cells,
-    pub(crate) next_stream: u64,
+    pub(crate) locks: BTreeMap<OpId, LockOperation>,
+    /// The newest fencing token that the client of each lease has received.
+    pub(crate) fencing_tokens: BTreeMap<i64, Revision>,
     probes: u64,
     pub(crate) relief_planned: bool,
     /// Until this time, reads and watches that fail as compacted count as effects of the fault `Compaction`.
@@ -85,7 +99,8 @@ impl Sessions {
         let max_wait =
             if leaves { world.rng.long_tail(MILLISECOND, 2 * SECOND) } else { world.parameters.max_wait };
         let (request, invoked) = (Some(request), world.now);
-        let operation = Operation { client, member, incarnation, request, invoked, deadline, local_id: None };
+        let operation =
+            Operation { client, member, incarnation, request, invoked, deadline, read_at: None, rank: None };
         self.ops.insert(op, operation);
         let latency = world.client_latency();
         world.after(latency, Event::Request { op });
@@ -120,12 +135,34 @@ impl Sessions {
 
     /// For the checker, an auto-compaction is an operation without a response.
     pub fn record_auto_compaction(&mut self, now: Nanos, request: RequestId, revision: Revision) {
-        let client = PROBES + index_of(request.member) as u32;
-        let op = self.next_world_op(client);
         let compact = Request::Compact { revision: revision.0 };
-        self.history.push(Record::Invoke { op, client, at: now, request: compact });
-        self.history.push(Record::Return { op, at: now, outcome: Outcome::Unknown });
+        let op = self.record_unanswered(now, index_of(request.member), compact);
         self.proposed.insert(request, op);
+    }
+
+    /// Adds a write that a member makes itself.
+    pub fn record_unanswered(&mut self, at: Nanos, member: usize, request: Request) -> OpId {
+        let client = PROBES + member as u32;
+        let op = self.next_world_op(client);
+        self.history.push(Record::Invoke { op, client, at, request });
+        self.history.push(Record::Return { op, at, outcome: Outcome::Unknown });
+        op
+    }
+
+    pub fn watch(&mut self, op: OpId) -> &mut Stream {
+        self.watches.get_mut(&op).expect("a watch")
+    }
+
+    /// The connection of a call or of a watch stream breaks.
+    pub fn break_call(&mut self, world: &mut World, op: OpId) {
+        let at = world.now + world.client_latency();
+        match self.watches.get_mut(&op) {
+            Some(stream) => world.at(stream.next_arrival(at), Event::WatchBroken { op }),
+            None if self.locks.contains_key(&op) => {
+                world.at(at, Event::LockReply { op, reply: LockReply::Failed })
+            }
+            None => world.reply(op, Outcome::Unknown),
+        }
     }
 }
 
@@ -142,17 +179,24 @@ pub(crate) struct Stream {
     pub(crate) client: usize,
     pub(crate) member: usize,
     pub(crate) incarnation: u64,
-    pub(crate) stream: StreamId,
-    pub(crate) id: WatchId,
-    /// `None` once the hub has handled the request.
-    pub(crate) request: Option<Watch>,
+    /// The watch that has opened the stream. Only that one lists the `watches` of the stream.
+    pub(crate) first: OpId,
+    pub(crate) watches: Vec<OpId>,
+    pub(crate) id: i64,
+    pub(crate) request: Watch,
     pub(crate) created: bool,
     /// The stream is broken or cancelled, so later responses are ignored.
     pub(crate) ended: bool,
     /// Events of a fragmented response that is not complete yet.
     pub(crate) fragments: Vec<Change>,
-    pub(crate) deliveries: VecDeque<Delivery>,
     /// The newest arrival on this stream. Later responses arrive after it.
     pub(crate) in_order: Nanos,
     pub(crate) drain_delay: Nanos,
+}
+
+impl Stream {
+    pub fn next_arrival(&mut self, earliest: Nanos) -> Nanos {
+        self.in_order = earliest.max(self.in_order + 1);
+        self.in_order
+    }
 }

@@ -1,35 +1,34 @@
-//! Watches of clients: their streams, deliveries, and the hub of the member that serves them.
+//! The watches of clients: their streams and deliveries.
 
 use crate::checks::invariants::Checker;
-use crate::clients::convert;
+use crate::clients::effect::{Effect, Hold, wait_for};
 use crate::clients::frontend::Frontend;
+use crate::clients::rpc::decode;
 use crate::clients::sessions::Stream;
 use crate::clients::workload::{ActionResult, Signal};
 use crate::engine::clock::{MILLISECOND, SECOND};
 use crate::engine::event::{Event, Phase};
 use crate::faults::schedule::FaultClass;
-use crate::member::host::Process;
+use prost::Message as _;
 use quorate_checker::history::{Delivery, OpId, Outcome, Record, Refused, Request, Response, Watch};
-use quorate_core::types::{Monotonic, StreamId, WatchId};
-use quorate_core::watch::{Canceled, HubEffect, HubInput, WatchRequest, WatchResponse};
-use quorate_testkit::MemoryStore;
+use quorate_web::proto::etcdserverpb::{self as pb, WatchResponse, watch_request::RequestUnion};
+use quorate_wire::{from_event, revision_of, to_watch};
 
 /// How many of a thousand watches join a stream that has other watches, if the member has one.
 const SHARED_PERMILLE: u64 = 500;
 /// The watch id of responses that concern the whole stream or no watch.
-const NO_WATCH: WatchId = WatchId(-1);
+const NO_WATCH: i64 = -1;
 
 impl Frontend<'_> {
     pub fn open_watch(&mut self, client: usize, member: usize, op: OpId, request: Watch) {
         self.world.trace.record(|recording| recording.add_call(self.world.now, member, op, &request));
         self.sessions.record_call(self.world, client as u32, member, op, Request::Watch(request.clone()));
-        self.sessions.next_stream += 1;
         let stream = Stream {
             client,
             member,
             incarnation: self.world.members[member].incarnation,
-            stream: StreamId(self.sessions.next_stream),
-            request: Some(request),
+            first: op,
+            request,
             drain_delay: if self.world.rng.permille(300) {
                 self.world.rng.long_tail(MILLISECOND, 2 * SECOND)
             } else {
@@ -42,274 +41,174 @@ impl Frontend<'_> {
         self.world.after(latency, Event::WatchOpen { op });
     }
 
-    /// The member of a watch, if the watch has not ended and the member serves clients.
-    fn live(&self, op: OpId) -> Option<usize> {
-        let stream = self.sessions.watches.get(&op).filter(|stream| !stream.ended)?;
-        let host = &self.world.members[stream.member];
-        let founders = self.world.schedule.members as u64;
-        let serves = |process: &Process| process.log.is_open() && process.view.applied().index.0 >= founders;
-        host.process.as_ref().filter(|process| host.incarnation == stream.incarnation && serves(process))?;
-        Some(stream.member)
-    }
-
+    /// Sometimes a watch joins the stream of another one, as in etcd's client. Such a watch chooses its id; the
+    /// first watch of a stream gets 0 from the hub.
     pub fn on_watch_open(&mut self, op: OpId) {
-        let Some(member) = self.live(op) else {
-            let latency = self.world.client_latency();
-            return self.world.after(latency, Event::WatchBroken { op });
-        };
-        let is_shared = self.share_stream(member, op);
-        let Stream { stream, id, request, .. } = &self.sessions.watches[&op];
-        let (stream, id, request) = (*stream, *id, request.clone().expect("a watch is opened once"));
-        let asked = Request::Watch(request.clone());
-        let caller = self.auth.caller(&mut self.world.view(), &mut self.sessions.cells, member, op, &asked);
-        let sent = WatchRequest {
+        let Stream { member, incarnation, .. } = self.sessions.watches[&op];
+        if !self.serves(member, incarnation) || !self.world.members.process(member).log.is_open() {
+            self.sessions.watch(op).watches.push(op);
+            return self.sessions.break_call(self.world, op);
+        }
+        let open = &self.world.members.process(member).worker.client_streams;
+        let other = open.keys().nth(self.world.rng.below(open.len() as u64) as usize).copied();
+        let other = other.filter(|_| self.world.rng.permille(SHARED_PERMILLE));
+        self.sessions.watch(other.unwrap_or(op)).watches.push(op);
+        let watch = self.sessions.watch(op);
+        (watch.first, watch.id) = other.map_or((op, 0), |first| (first, op.cast_signed()));
+        let create = pb::WatchCreateRequest {
             progress_notify: op.is_multiple_of(2),
             fragment: op.is_multiple_of(3),
-            caller,
-            watch: id,
-            ..convert::watch(&request)
+            watch_id: watch.id,
+            ..to_watch(&watch.request)
         };
-        self.sessions.cells.on_watch(&request, &sent, is_shared, &self.world.members[member]);
-        if !is_shared {
-            self.step_hub(member, HubInput::<MemoryStore>::Open(stream));
+        if other.is_none() {
+            self.open_stream(member, op);
         }
-        self.world.members.process_mut(member).watches.insert((stream, id), op);
-        self.step_hub(member, HubInput::<MemoryStore>::Create(stream, sent));
-        self.sessions.watches.get_mut(&op).expect("just seen").request = None;
+        self.send_watch_request(op, RequestUnion::CreateRequest(create));
     }
 
-    /// Sometimes moves a new watch to the stream of another one, as etcd's client does for the watches of one
-    /// process. Such a watch chooses its id; the first watch of a stream gets 0 from the hub.
-    fn share_stream(&mut self, member: usize, op: OpId) -> bool {
-        let open = &self.world.members.process(member).watches;
-        let other = open.values().nth(self.world.rng.below(open.len() as u64) as usize);
-        let Some(other) = other.filter(|_| self.world.rng.permille(SHARED_PERMILLE)) else { return false };
-        let Stream { stream, drain_delay, .. } = self.sessions.watches[other];
-        let watch = self.sessions.watches.get_mut(&op).expect("it is being opened");
-        (watch.stream, watch.id, watch.drain_delay) = (stream, WatchId(op.cast_signed()), drain_delay);
-        true
+    fn open_stream(&mut self, member: usize, op: OpId) {
+        let request = Request::Watch(self.sessions.watch(op).request.clone());
+        let token = self.auth.token(&mut self.world.view(), member, op, Some(&request));
+        let (sender, requests) = futures::channel::mpsc::unbounded();
+        self.worker(member).client_streams.insert(op, sender);
+        let channel = self.worker(member).connect(op, token, None);
+        self.begin_call(member, op, async move {
+            if let Ok(mut responses) = channel.open("/etcdserverpb.Watch/Watch", Box::pin(requests)).await {
+                while let Ok(Some(messages)) = responses.read().await {
+                    wait_for(|hold| Effect::Watched(messages.into_iter().map(decode).collect(), hold)).await;
+                }
+            }
+            Effect::StreamEnded
+        });
     }
 
-    /// The watches that the hub of a member has on a stream.
-    fn watches_on(&self, member: usize, stream: StreamId) -> impl Iterator<Item = (WatchId, OpId)> {
-        let watches = &self.world.members.process(member).watches;
-        watches.range((stream, NO_WATCH)..=(stream, WatchId(i64::MAX))).map(|((_, id), op)| (*id, *op))
+    /// Does nothing if the stream of the watch has ended.
+    fn send_watch_request(&mut self, op: OpId, request: RequestUnion) {
+        let Stream { member, first, .. } = self.sessions.watches[&op];
+        let process = self.world.members[member].process.as_ref();
+        if let Some(stream) = process.and_then(|process| process.worker.client_streams.get(&first)) {
+            let _ = stream.unbounded_send(pb::WatchRequest { request_union: Some(request) }.encode_to_vec());
+            self.run_handlers(member);
+        }
     }
 
     pub fn on_watch_signal(&mut self, op: OpId, close: bool) {
-        let Some(&Stream { member, incarnation, stream, id, .. }) = self.sessions.watches.get(&op) else {
-            return;
-        };
-        if self.world.members[member].incarnation != incarnation
-            || self.world.members[member].process.is_none()
-        {
-            return;
-        }
-        let input = if !close {
-            HubInput::Progress(stream)
-        } else if self.watches_on(member, stream).any(|(other, _)| other != id) {
-            HubInput::Cancel(stream, id)
+        let watches = &self.sessions.watches;
+        let Some(&Stream { member, first, id: watch_id, .. }) = watches.get(&op) else { return };
+        if !close {
+            self.send_watch_request(op, RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
+        } else if watches[&first].watches.iter().all(|other| watches[other].ended) {
+            self.on_leave(member, first);
         } else {
-            self.world.members.process_mut(member).watches.remove(&(stream, id));
-            HubInput::Close(stream)
-        };
-        self.step_hub(member, input);
-        if close && self.watches_on(member, stream).any(|(open, _)| open == id) {
-            let text = format!("member {member} does not confirm that watch {op} is cancelled");
-            self.world.checks.report(Checker::Watch, text);
+            self.send_watch_request(op, RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id }));
         }
     }
 
     pub fn on_signal(&mut self, signal: Signal) {
-        let latency = self.world.client_latency();
-        match signal {
-            Signal::Progress { watch } => {
-                self.world.after(latency, Event::WatchSignal { op: watch, close: false })
-            }
-            Signal::Close { watch } => {
-                self.end_watch(watch, None);
-                self.world.after(latency, Event::WatchSignal { op: watch, close: true });
-            }
-        }
-    }
-
-    pub fn step_hub(&mut self, member: usize, input: HubInput<MemoryStore>) {
-        let mut out = Vec::new();
-        let host = &mut self.world.members[member];
-        let now = host.clock.now(self.world.now);
-        let hub = &mut host.process.as_mut().expect("runs").hub;
-        hub.step(now, input, &mut out);
-        hub.flush(now, &mut out);
-        if hub.deadline() < now.monotonic {
-            let text = format!("the watch hub of member {member} keeps an expired deadline");
-            self.world.checks.report(Checker::Effort, text);
-        }
-        self.after_hub(member, out);
-    }
-
-    pub fn on_hub_wake(&mut self, member: usize) {
-        let now = self.world.members[member].clock.now(self.world.now);
-        let process = self.world.members.process_mut(member);
-        process.hub_wake_planned = None;
-        if process.hub.deadline() <= now.monotonic {
-            self.step_hub(member, HubInput::<MemoryStore>::Wake);
-        } else {
-            self.after_hub(member, Vec::new());
-        }
-    }
-
-    fn after_hub(&mut self, member: usize, effects: Vec<HubEffect>) {
-        for HubEffect { stream, response } in effects {
-            self.send_on_stream(member, stream, &response);
-        }
-        let host = &mut self.world.members[member];
-        let incarnation = host.incarnation;
-        let process = host.process.as_mut().expect("runs");
-        let deadline = process.hub.deadline();
-        if deadline == Monotonic::NEVER {
+        let (Signal::Progress { watch } | Signal::Close { watch }) = signal;
+        if self.sessions.watches.get(&watch).is_none_or(|watch| watch.ended) {
             return;
         }
-        let Some(at) = host.clock.when(deadline) else { return };
-        let at = at.max(self.world.now + 300_000);
-        if process.hub_wake_planned.is_none_or(|planned| planned > at) {
-            process.hub_wake_planned = Some(at);
-            self.world.at(at, Event::HubWake { member, incarnation });
+        let close = matches!(signal, Signal::Close { .. });
+        if close {
+            self.sessions.history.push(Record::Delivered {
+                watch,
+                at: self.world.now,
+                delivery: Delivery::Closed,
+            });
         }
+        self.signal(watch, close);
     }
 
-    /// Sends a response to the watches that it concerns. Progress concerns all watches of the stream.
-    fn send_on_stream(&mut self, member: usize, stream: StreamId, response: &WatchResponse) {
-        let concerns = |(id, op): &(WatchId, OpId)| match response.watch {
-            NO_WATCH if response.created => self.sessions.watches[op].request.is_some(),
-            NO_WATCH => true,
-            watch => watch == *id,
-        };
-        let receivers: Vec<(WatchId, OpId)> = self.watches_on(member, stream).filter(concerns).collect();
-        let Some((_, first)) = receivers.first() else {
-            let text =
-                format!("member {member} responds for watch {}, which is not on the stream", response.watch);
-            return self.world.checks.report(Checker::Watch, text);
-        };
-        if let Some(Canceled::TooManyWatches(_)) = response.canceled {
-            self.check_watch_limits(member, stream);
-        }
+    fn signal(&mut self, op: OpId, close: bool) {
+        self.sessions.watch(op).ended |= close;
         let latency = self.world.client_latency();
-        let is_quick = self.world.phase >= Phase::Stopping;
-        let delay = if is_quick { MILLISECOND } else { self.sessions.watches[first].drain_delay };
-        let (incarnation, bytes) = (self.world.members[member].incarnation, response.bytes());
-        self.world.after(latency + delay, Event::WatchDrained { member, incarnation, stream, bytes });
-        let keys: Vec<_> = response.events.iter().map(|event| event.kv.key()).collect();
-        for (id, op) in receivers {
-            self.auth.check_keys(&mut self.world.view(), member, op, &keys);
-            if response.canceled.is_some() {
-                self.world.members.process_mut(member).watches.remove(&(stream, id));
+        self.world.after(latency, Event::WatchSignal { op, close });
+    }
+
+    /// Passes the responses of a stream to its client, which reads the next ones after a delay.
+    pub fn on_watched(&mut self, op: OpId, responses: Vec<WatchResponse>, hold: Hold) {
+        let (latency, stream) = (self.world.client_latency(), self.sessions.watch(op));
+        let is_quick = self.world.phase >= Phase::Stopping || responses.is_empty();
+        let delay = if is_quick { MILLISECOND } else { stream.drain_delay };
+        for response in responses {
+            let at = stream.next_arrival(self.world.now + latency);
+            self.world.at(at, Event::WatchResponse { op, response: Box::new(response) });
+        }
+        let Stream { member, incarnation, .. } = *stream;
+        self.world.after(delay, Event::Release { member, incarnation, hold });
+    }
+
+    /// Watches are created in the order of their requests. Progress concerns all watches of the stream.
+    pub fn on_stream_response(&mut self, first: OpId, response: &WatchResponse) {
+        let revision = revision_of(response.header.as_ref());
+        self.world.trace.hash.mix(revision.cast_unsigned());
+        for op in self.sessions.watch(first).watches.clone() {
+            let Stream { id, created, ended, .. } = self.sessions.watches[&op];
+            if response.created && !created {
+                let outcome = match response.canceled {
+                    true => Outcome::Refused(Refused::Other(response.cancel_reason.clone())),
+                    false => Outcome::Ok { response: Response::Watch { revision }, rank: None },
+                };
+                return self.on_created(op, outcome);
             }
-            let watch = self.sessions.watches.get_mut(&op).expect("streams are of watches");
-            watch.in_order = (watch.in_order + 1).max(self.world.now + latency);
-            let at = watch.in_order;
-            self.world.at(at, Event::WatchResponse { op, response: Box::new(response.clone()) });
+            if !response.created && created && !ended && [id, NO_WATCH].contains(&response.watch_id) {
+                self.on_watch_response(op, revision, response);
+            }
         }
     }
 
-    /// A watch is rejected as one too many only if it exceeds the limit of its stream or of the hub.
-    fn check_watch_limits(&mut self, member: usize, stream: StreamId) {
-        let on_hub = self.world.members.process(member).watches.len();
-        let (on_stream, limits) = (self.watches_on(member, stream).count(), &self.world.parameters.hub);
-        if on_stream <= limits.stream_watches && on_hub <= limits.hub_watches {
-            let text = format!(
-                "member {member} rejects a watch as one too many, although its stream has only \
-                 {on_stream} and its hub {on_hub}"
-            );
-            self.world.checks.report(Checker::Watch, text);
+    fn on_created(&mut self, op: OpId, outcome: Outcome) {
+        self.sessions.watch(op).created = true;
+        self.sessions.record_return(self.world, op, &outcome);
+        if matches!(outcome, Outcome::Refused(_)) {
+            self.signal(op, true);
         }
+        self.resume_client(self.sessions.watches[&op].client, ActionResult::Outcome(outcome));
     }
 
-    pub fn on_watch_response(&mut self, op: OpId, response: &WatchResponse) {
-        let Some(stream) = self.sessions.watches.get_mut(&op).filter(|stream| !stream.ended) else { return };
-        let client = stream.client;
-        let revision = response.revision.0;
-        let mut delivery = None;
-        if response.created {
-            stream.created = true;
-            if let Some(Canceled::TooManyWatches(_)) = response.canceled {
-                self.world.fault_counters.mattered(FaultClass::Tiny);
+    fn on_watch_response(&mut self, op: OpId, revision: i64, response: &WatchResponse) {
+        let fragments = &mut self.sessions.watch(op).fragments;
+        fragments.extend(response.events.iter().cloned().map(from_event));
+        let delivery = match response.canceled {
+            false if response.fragment => return,
+            false if fragments.is_empty() => Delivery::Progress { revision },
+            false => Delivery::Events { revision, events: std::mem::take(fragments) },
+            true if response.compact_revision > 0 => {
+                if self.world.now < self.sessions.compaction_until {
+                    self.world.fault_counters.mattered(FaultClass::Compaction);
+                }
+                Delivery::Compacted { compact_revision: response.compact_revision }
             }
-        } else if let Some(Canceled::Forbidden(_)) = &response.canceled {
-            delivery = Some(Delivery::Closed);
-        } else if let Some(canceled) = &response.canceled {
-            let Canceled::Compacted(compacted) = canceled else {
-                let text = format!("watch {op} was cancelled without a reason: {canceled:?}");
+            // The caller has lost its permission.
+            true if response.cancel_reason.starts_with("rpc error") => Delivery::Closed,
+            true => {
+                let text = format!("watch {op} was cancelled without a reason: {:?}", response.cancel_reason);
                 return self.world.checks.report(Checker::Watch, text);
-            };
-            if self.world.now < self.sessions.compaction_until {
-                self.world.fault_counters.mattered(FaultClass::Compaction);
             }
-            delivery = Some(Delivery::Compacted { compact_revision: compacted.0 });
-        } else if response.events.is_empty() && !response.fragment && stream.fragments.is_empty() {
-            delivery = Some(Delivery::Progress { revision });
-        } else {
-            stream.fragments.extend(response.events.iter().map(convert::event));
-            if !response.fragment {
-                delivery = Some(Delivery::Events { revision, events: std::mem::take(&mut stream.fragments) });
-            }
-        }
-        if response.created {
-            let outcome = if response.canceled.is_some() {
-                Outcome::Refused(Refused::Other(format!("{:?}", response.canceled)))
-            } else {
-                Outcome::Ok { response: Response::Watch { revision }, rank: None }
-            };
-            self.sessions.record_return(self.world, op, &outcome);
-            if matches!(outcome, Outcome::Refused(_)) {
-                self.sessions.watches.get_mut(&op).expect("just seen").ended = true;
-            }
-            return self.resume_client(client, ActionResult::Outcome(outcome));
-        }
-        if let Some(delivery) = delivery {
-            if let Delivery::Compacted { .. } | Delivery::Closed = delivery {
-                self.end_watch(op, Some(delivery));
-            } else {
-                self.deliver(op, delivery);
-            }
-        }
+        };
+        self.deliver(op, delivery);
     }
 
+    /// A watching client waits for nothing else once its watch is open.
     fn deliver(&mut self, op: OpId, delivery: Delivery) {
+        if let Delivery::Compacted { .. } | Delivery::Closed = delivery {
+            self.signal(op, true);
+        }
         self.world.trace.record(|recording| recording.add_delivery(self.world.now, op, &delivery));
         let record = Record::Delivered { watch: op, at: self.world.now, delivery: delivery.clone() };
         self.sessions.history.push(record);
-        let stream = self.sessions.watches.get_mut(&op).expect("a watch");
-        let client = stream.client;
-        stream.deliveries.push_back(delivery);
-        // A watching client waits for nothing else once its watch is open.
-        if let Some(delivery) = stream.deliveries.pop_front() {
-            self.resume_client(client, ActionResult::Delivery(Some(delivery)));
-        }
+        self.resume_client(self.sessions.watches[&op].client, ActionResult::Delivery(Some(delivery)));
     }
 
-    /// Ends the watch for its client: with `last` as the final delivery, or because the client has closed it.
-    fn end_watch(&mut self, op: OpId, last: Option<Delivery>) {
-        let Some(stream) = self.sessions.watches.get_mut(&op).filter(|stream| !stream.ended) else { return };
-        stream.ended = true;
-        match last {
-            Some(delivery) => self.deliver(op, delivery),
-            None => {
-                let closed = Record::Delivered { watch: op, at: self.world.now, delivery: Delivery::Closed };
-                self.sessions.history.push(closed);
+    pub fn on_stream_broken(&mut self, first: OpId) {
+        for op in self.sessions.watch(first).watches.clone() {
+            match self.sessions.watches[&op] {
+                Stream { ended: true, .. } => {}
+                Stream { created: true, .. } => self.deliver(op, Delivery::Closed),
+                _ => self.on_created(op, Outcome::Refused(Refused::Other("connection refused".into()))),
             }
-        }
-    }
-
-    pub fn on_watch_broken(&mut self, op: OpId) {
-        let Some(stream) = self.sessions.watches.get_mut(&op).filter(|stream| !stream.ended) else { return };
-        if stream.created {
-            self.end_watch(op, Some(Delivery::Closed));
-        } else {
-            stream.ended = true;
-            let client = stream.client;
-            let outcome = Outcome::Refused(Refused::Other("connection refused".into()));
-            self.sessions.record_return(self.world, op, &outcome);
-            self.resume_client(client, ActionResult::Outcome(outcome));
         }
     }
 }

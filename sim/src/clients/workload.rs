@@ -1,7 +1,7 @@
 //! The workload of clients. Each client is a future that waits only for the simulated world, through its
 //! [`Port`].
 
-use crate::clients::locks::{Claim, use_lock};
+use crate::clients::locks::{Claim, LockCall, LockReply, use_lock};
 use crate::clients::requests::{LONG_LEASES, RequestDraw, Seen, lease_request, new_watch};
 use crate::clients::v2;
 use crate::engine::clock::{MILLISECOND, Nanos};
@@ -47,6 +47,11 @@ pub enum Action {
         op: OpId,
         call: v2::V2Call,
     },
+    Lock {
+        member: usize,
+        op: OpId,
+        call: LockCall,
+    },
     /// Waits for the next delivery of a watch, at most for `max_wait`.
     Delivery {
         watch: OpId,
@@ -67,6 +72,7 @@ pub enum ActionResult {
     Outcome(Outcome),
     Delivery(Option<Delivery>),
     V2(v2::Outcome),
+    Lock(LockReply),
 }
 
 /// Shared by a client and the simulated world.

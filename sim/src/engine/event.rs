@@ -1,14 +1,14 @@
 //! The events that a run plans, and its phases.
 
-use crate::clients::v2;
+use crate::clients::{effect::Hold, locks::LockReply, v2};
 use crate::engine::clock::Nanos;
 use crate::member::host::Half;
 use quorate_checker::history::{OpId, Outcome};
 use quorate_core::consensus::Envelope;
 use quorate_core::member::ReadChunk;
-use quorate_core::types::{MemberId, SegmentId, StreamId};
-use quorate_core::watch::WatchResponse;
+use quorate_core::types::{MemberId, SegmentId};
 use quorate_testkit::MemoryStore;
+use quorate_web::proto::etcdserverpb::WatchResponse;
 
 /// A step of a script that happens at a planned time.
 #[derive(Clone, Copy, Debug)]
@@ -56,7 +56,11 @@ pub(crate) enum Event {
     Request { op: OpId },
     Reply { op: OpId, outcome: Box<Outcome> },
     GiveUp { op: OpId, leaves: bool },
-    Chunk { member: usize, incarnation: u64, op: OpId },
+    Leave { member: usize, op: OpId },
+    Release { member: usize, incarnation: u64, hold: Hold },
+    LockRequest { member: usize, op: OpId },
+    LockReply { op: OpId, reply: LockReply },
+    Mail { client: usize },
     V2Request { op: OpId },
     V2Reply { op: OpId, outcome: Box<v2::Outcome> },
     V2GiveUp { op: OpId, leaves: bool },
@@ -66,7 +70,6 @@ pub(crate) enum Event {
     Timer { client: usize, number: u64 },
     WatchOpen { op: OpId },
     WatchResponse { op: OpId, response: Box<WatchResponse> },
-    WatchDrained { member: usize, incarnation: u64, stream: StreamId, bytes: usize },
     WatchSignal { op: OpId, close: bool },
     WatchBroken { op: OpId },
     Rot { item: usize, tries: u64 },
@@ -91,14 +94,14 @@ impl Event {
             | Self::StateEffects { member, incarnation }
             | Self::Wake { member, incarnation, .. }
             | Self::HubWake { member, incarnation }
-            | Self::WatchDrained { member, incarnation, .. }
+            | Self::Release { member, incarnation, .. }
             | Self::CheckRemoval { member, incarnation }
             | Self::Publish { member, incarnation }
             | Self::DiskDone { member, incarnation }
             | Self::StoreDone { member, incarnation }
             | Self::ReadChunk { member, incarnation, .. }
-            | Self::Chunk { member, incarnation, .. }
             | Self::LogRead { member, incarnation, .. } => Some((*member, Some(*incarnation))),
+            Self::Leave { member, .. } | Self::LockRequest { member, .. } => Some((*member, None)),
             _ => None,
         }
     }

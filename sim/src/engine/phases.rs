@@ -185,6 +185,7 @@ impl Simulation {
         if let Some(text) = wrong_change.or_else(|| Continued::running_left_behind(&self.world.members)) {
             self.world.checks.report(Checker::Membership, text);
         }
+        self.frontend().check_handlers_are_idle();
         DigestChecks::compare_final_states(&mut self.world.view(), &self.memory_rot);
         self.world.checks.found()
     }

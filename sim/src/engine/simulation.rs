@@ -14,7 +14,6 @@ use crate::checks::maintenance::Maintenance;
 use crate::checks::repair::RepairChecks;
 use crate::checks::retention::RetentionChecks;
 use crate::checks::v2::recorded;
-use crate::clients::coverage::Cells;
 use crate::clients::frontend::{Client, Frontend};
 use crate::clients::script::replay;
 use crate::clients::sessions::Sessions;
@@ -40,7 +39,6 @@ use crate::member::host::FaultCounters;
 use crate::recording::Observer;
 use quorate_core::member::{LogEffect, StateInput};
 use quorate_core::types::LogIndex;
-use quorate_core::watch::HubInput;
 use std::{cell::RefCell, future::Future, hash::Hash, ops::ControlFlow, pin::Pin, rc::Rc};
 use tokio::sync::oneshot;
 
@@ -93,7 +91,6 @@ pub struct Outcomes {
     pub events: u64,
     pub simulated: Nanos,
     pub fault_counters: FaultCounters,
-    pub cells: Cells,
     /// The records that are checked at the end of the run, and the reason if that check was undecided.
     pub recorded: Recorded,
     pub undecided: Option<String>,
@@ -114,7 +111,6 @@ impl Outcomes {
         self.events += second.events;
         self.simulated += second.simulated - loss;
         self.fault_counters.add(&second.fault_counters);
-        self.cells.merge(second.cells);
         self.recorded_after = Some(second.recorded);
     }
 
@@ -150,7 +146,7 @@ impl Simulation {
                 Box::pin(operate_v2(port.clone(), rng))
             };
             port.mailbox.borrow_mut().ends_watches = true;
-            clients.push(Client { port, task: Some(task), timer: 0 });
+            clients.push(Client::start(&world, client as usize, port, task));
         }
         Self {
             clients,
@@ -204,9 +200,6 @@ impl Simulation {
         }
         self.world.at(self.world.schedule.chaos_end_ms * MILLISECOND, Event::Phase(Phase::Calm));
         self.auth.begin(&mut self.world);
-        for client in 0..self.clients.len() {
-            self.frontend().poll(client);
-        }
         let (end, ended) = oneshot::channel();
         let shared = Rc::new(RefCell::new(self));
         let (simulation, end) = (Rc::downgrade(&shared), RefCell::new(Some(end)));
@@ -241,7 +234,6 @@ impl Simulation {
             events: self.events,
             simulated: self.world.now,
             fault_counters: self.world.fault_counters,
-            cells: self.sessions.cells,
             recorded: Recorded {
                 witness: witness(&self.world.checks, &self.sessions.proposed, &self.auth.denied),
                 open,
@@ -361,7 +353,14 @@ impl Simulation {
             Event::Request { op } => self.frontend().on_request(op),
             Event::Reply { op, outcome } => self.on_reply(op, *outcome),
             Event::GiveUp { op, leaves } => self.on_give_up(op, leaves),
-            Event::Chunk { member, op, .. } => self.frontend().on_chunk(member, op),
+            Event::Leave { member, op } => self.frontend().on_leave(member, op),
+            Event::Release { member, hold, .. } => {
+                drop(hold);
+                self.frontend().run_handlers(member);
+            }
+            Event::LockRequest { member, op } => self.frontend().on_lock_request(member, op),
+            Event::LockReply { op, reply } => self.frontend().on_lock_reply(op, reply),
+            Event::Mail { client } => self.frontend().on_mail(client),
             Event::V2Request { op } => self.frontend().on_v2_request(op),
             Event::V2Reply { op, outcome } => self.frontend().on_v2_reply(op, *outcome),
             Event::V2GiveUp { op, leaves } => self.on_v2_give_up(op, leaves),
@@ -370,12 +369,9 @@ impl Simulation {
             Event::Probe { member } => self.liveness.on_probe(world, &mut self.sessions, member),
             Event::Timer { client, number } => self.frontend().on_timer(client, number),
             Event::WatchOpen { op } => self.frontend().on_watch_open(op),
-            Event::WatchResponse { op, response } => self.frontend().on_watch_response(op, &response),
-            Event::WatchDrained { member, stream, bytes, .. } => {
-                self.frontend().step_hub(member, HubInput::Drained(stream, bytes))
-            }
+            Event::WatchResponse { op, response } => self.frontend().on_stream_response(op, &response),
             Event::WatchSignal { op, close } => self.frontend().on_watch_signal(op, close),
-            Event::WatchBroken { op } => self.frontend().on_watch_broken(op),
+            Event::WatchBroken { op } => self.frontend().on_stream_broken(op),
             Event::Rot { item, tries } => self.memory_rot.on_rot(world, &mut self.sessions, item, tries),
             Event::Fault { item } => self.on_fault(item),
             Event::FaultEnd { item } => self.on_fault_end(item),

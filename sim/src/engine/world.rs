@@ -103,7 +103,7 @@ impl World {
     /// Sends a request of the simulator itself to a running member. Without `op`, the response is ignored.
     pub fn submit(&mut self, member: usize, op: Option<OpId>, deadline: Option<Monotonic>, body: Body) {
         let Some(process) = self.members[member].process.as_mut() else { return };
-        let local_id = process.open_ticket(op, None, self.checks.committed());
+        let local_id = process.open_ticket(op, self.checks.committed());
         let request = Request { local_id, deadline, require_leader: false, body };
         self.send_to_log_half(member, LogInput::Client(request));
     }

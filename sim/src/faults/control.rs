@@ -13,7 +13,6 @@ use crate::faults::schedule::FaultClass;
 use crate::member::handshake::REMOVAL_CHECK_PAUSE;
 use crate::member::host::Process;
 use crate::member::store::StoreCrash;
-use quorate_checker::history::Outcome;
 use quorate_core::command::RequestError;
 
 /// How many of a thousand process deaths are power failures; the second constant applies to processes that
@@ -194,26 +193,17 @@ impl Control<'_> {
             self.leases.on_answer(&mut self.world.view(), call, called, &Err(RequestError::Stopped));
         }
         let open = process.pending.values().filter(|pending| !pending.cancelled);
-        let compacting = process.compacting.iter().map(|compacting| compacting.op);
-        for op in open.filter_map(|pending| pending.op).chain(compacting) {
+        for op in open.filter_map(|pending| pending.op) {
             if crate::clients::v2::is_op(op) {
                 self.world.reply_v2(op, crate::clients::v2::Outcome::Unknown);
             } else if crate::faults::operator::is_op(op) {
                 self.operator.on_answer(self.world, op, Err(RequestError::outcome_unknown()));
             } else if crate::checks::maintenance::is_op(op) {
                 self.maintenance.on_answer(self.world, Err(RequestError::Stopped));
-            } else {
-                self.world.reply(op, Outcome::Unknown);
             }
         }
-        for (op, chunked) in &process.chunked {
-            self.world.continue_elsewhere(*op, chunked);
-        }
-        for waiting in &process.v2_waiting {
-            self.world.reply_v2(waiting.op, crate::clients::v2::Outcome::Unknown);
-        }
-        for &op in process.watches.values() {
-            self.world.after(5 * MILLISECOND, Event::WatchBroken { op });
+        for op in process.worker.calls() {
+            self.sessions.break_call(self.world, op);
         }
     }
 }

@@ -2,15 +2,14 @@
 //! with their queues.
 
 use crate::checks::situations::Situation;
-use crate::clients::chunked::Chunked;
-use crate::clients::convert::Route;
+use crate::clients::{effect::Hold, worker::Worker};
 use crate::engine::clock::{MemberClock, Nanos};
 use crate::engine::randomness::{Purpose, Rng};
 use crate::faults::schedule::FaultClass;
 use crate::member::connections::Connections;
 use crate::member::disk::SimDisk;
 use crate::member::store::SimStore;
-use quorate_checker::history::{OpId, Outcome};
+use quorate_checker::history::OpId;
 use quorate_core::cluster::joining::Joining;
 use quorate_core::command::{Range, RangeReply};
 use quorate_core::consensus::{Entry, Role};
@@ -25,11 +24,12 @@ use quorate_core::storage::{WalOp, WriteBatch};
 #[expect(clippy::disallowed_types, reason = "only finds the entry of a request")]
 use quorate_core::types::RequestId;
 use quorate_core::types::{
-    BatchNumber, Incarnation, LogId, LogIndex, MemberId, Monotonic, Revision, SegmentId, StateNumber,
-    StreamId, Term, WatchId, WriteNumber,
+    BatchNumber, Incarnation, LogId, LogIndex, MemberId, Monotonic, Revision, SegmentId, StateNumber, Term,
+    WriteNumber,
 };
 use quorate_core::watch::Hub;
 use quorate_testkit::{BAD_CHECKSUM, MemoryStore, READ_ERROR};
+use quorate_web::backend::Backend as _;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
@@ -279,16 +279,12 @@ pub enum StoreTask {
 pub struct PendingRequest {
     /// `None`: the simulator sent the request and ignores the response.
     pub op: Option<OpId>,
-    /// How to serve a read once it is confirmed.
-    pub route: Option<Route>,
     /// The call to the lease clock, and when it arrived.
     pub call: Option<(LeaseCall, Nanos)>,
     /// The commit index of the cluster when the request arrived. A read must see this entry.
     pub committed: LogIndex,
     /// The request exceeded the quota when the member received it.
     pub exceeds_quota: bool,
-    /// The revision of a physical compaction.
-    pub compacts: Option<Revision>,
     /// The log index of its entry.
     pub rank: Option<LogIndex>,
     /// The client no longer waits for a response.
@@ -349,14 +345,12 @@ pub struct Process {
     /// The newest request for which the operation is recorded.
     pub proposed: u64,
     pub pending: BTreeMap<LocalRequestId, PendingRequest>,
-    pub watches: BTreeMap<(StreamId, WatchId), OpId>,
+    pub worker: Worker,
     /// Physical compactions that are not finished.
     pub compacting: Vec<Compacting>,
     /// The work of a cleaner that has not begun yet.
     pub cleaning: Option<Cleaning>,
     pub v2_waiting: Vec<crate::clients::v2::Waiting>,
-    /// Ranges that are being sent in chunks.
-    pub chunked: BTreeMap<OpId, Chunked>,
 }
 
 impl Process {
@@ -366,11 +360,12 @@ impl Process {
         log: LogHalf,
         state: StateHalf<MemoryStore>,
         hub: Hub<MemoryStore>,
-        view: Arc<View<MemoryStore>>,
+        worker: Worker,
         stored_bytes: u64,
         connections: Connections,
         turned_at: Nanos,
     ) -> Self {
+        let view = worker.backend.current();
         let written = (log.status().term, log.consensus().last());
         Self {
             incarnation,
@@ -409,11 +404,10 @@ impl Process {
             next_ticket: 0,
             proposed: 0,
             pending: BTreeMap::new(),
-            watches: BTreeMap::new(),
+            worker,
             compacting: Vec::new(),
             cleaning: None,
             v2_waiting: Vec::new(),
-            chunked: BTreeMap::new(),
         }
     }
 
@@ -427,15 +421,10 @@ impl Process {
     }
 
     /// Records a request that goes to the log half.
-    pub fn open_ticket(
-        &mut self,
-        op: Option<OpId>,
-        route: Option<Route>,
-        committed: LogIndex,
-    ) -> LocalRequestId {
+    pub fn open_ticket(&mut self, op: Option<OpId>, committed: LogIndex) -> LocalRequestId {
         self.next_ticket += 1;
         let local_id = LocalRequestId(self.next_ticket);
-        self.pending.insert(local_id, PendingRequest { op, route, committed, ..PendingRequest::default() });
+        self.pending.insert(local_id, PendingRequest { op, committed, ..PendingRequest::default() });
         local_id
     }
 
@@ -520,10 +509,9 @@ impl Mislaid {
 /// The value of `--initial-cluster`: the name and the peer URLs of each member.
 pub(crate) type InitialCluster = BTreeMap<String, Vec<String>>;
 
-/// A compaction that is applied, and the response that waits for its end.
+/// A compaction that is applied, and the handler that waits for its end.
 #[derive(Debug)]
 pub struct Compacting {
-    pub op: OpId,
     pub revision: Revision,
-    pub outcome: Outcome,
+    pub _hold: Hold,
 }

@@ -431,7 +431,7 @@ impl Simulation {
         self.repairs.on_published(&mut self.world, member, applied.index);
         self.retention.check(&mut self.world.view(), self.leases.promoted);
         if self.memory_rot.is_comparable(&self.world.members, member) {
-            self.locks.on_published(&mut self.world.view(), &self.sessions, member);
+            self.locks.on_published(&mut self.world.view(), member);
         }
     }
 }

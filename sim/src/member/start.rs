@@ -2,6 +2,7 @@
 //! the member refuses to start, the simulated operator follows the advice in the error.
 
 use crate::checks::invariants::Checker;
+use crate::clients::{backend::SimBackend, worker::Worker};
 use crate::engine::clock::{MILLISECOND, SECOND};
 use crate::engine::event::Event;
 use crate::engine::randomness::{Purpose, Rng, bytes};
@@ -209,8 +210,10 @@ impl Simulation {
         let (log, state) = member::open(consensus, settings, recovered, configuration, machine, now);
         let view = state.view();
         let hub = Hub::new(self.world.parameters.hub, Arc::clone(&view), now);
+        let backend = SimBackend::new(view, log.status());
+        let worker = Worker::new(backend, &self.world.parameters, self.world.schedule.seed, self.world.now);
         let process =
-            Process::new(incarnation, log, state, hub, view, stored_bytes, connections, self.world.now);
+            Process::new(incarnation, log, state, hub, worker, stored_bytes, connections, self.world.now);
         let process = host.process.insert(Box::new(process));
         self.world.checks.on_recovered(member, process.log.consensus(), term);
         self.effort.on_start(member);

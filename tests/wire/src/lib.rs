@@ -5,9 +5,10 @@ use quorate_checker::history::{self, Event, KeyValue, Keys, Refused, Relation, R
 use quorate_web::proto::{
     etcdserverpb::{
         Compare, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest,
-        RangeResponse, RequestOp, ResponseHeader, TxnRequest, TxnResponse, compare,
+        RangeResponse, RequestOp, ResponseHeader, TxnRequest, TxnResponse, WatchCreateRequest, compare,
         range_request::{SortOrder, SortTarget},
         request_op, response_op,
+        watch_create_request::FilterType,
     },
     mvccpb,
 };
@@ -92,6 +93,19 @@ pub fn to_txn(txn: &history::Txn) -> TxnRequest {
         compare: txn.compare.iter().map(to_compare).collect(),
         success: ops(&txn.success),
         failure: ops(&txn.failure),
+    }
+}
+
+pub fn to_watch(watch: &history::Watch) -> WatchCreateRequest {
+    let (key, range_end) = to_keys(&watch.keys);
+    let filters = [(watch.no_put, FilterType::Noput), (watch.no_delete, FilterType::Nodelete)];
+    WatchCreateRequest {
+        key,
+        range_end,
+        start_revision: watch.start_revision,
+        prev_kv: watch.prev_kv,
+        filters: filters.into_iter().filter(|(is_set, _)| *is_set).map(|(_, kind)| kind as i32).collect(),
+        ..WatchCreateRequest::default()
     }
 }
 

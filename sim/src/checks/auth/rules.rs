@@ -6,7 +6,7 @@ use quorate_core::kv::auth::{AuthChange, Caller, Permission, PermissionKind, ROO
 use quorate_core::types::{KeyRange, LeaseId};
 
 /// The id in a token that is valid but names no user.
-const NOBODY: UserId = UserId(0);
+pub const NOBODY: UserId = UserId(0);
 
 /// The verdict of the rules on a command.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

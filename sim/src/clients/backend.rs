@@ -1,0 +1,118 @@
+//! A simulated member as the backend of the handlers of `web`.
+
+use crate::clients::effect::{Effect, ReplySender, emit, wait_for};
+use quorate_core::command::{Command, Member, Reply, RequestError};
+use quorate_core::consensus::RaftStatus;
+use quorate_core::kv::lease::{LeaseCall, LeaseTime};
+use quorate_core::machine::View;
+use quorate_core::member::{Body, MemberReply};
+use quorate_core::types::{ClusterId, MemberId, Revision, StreamId, WallMs};
+use quorate_core::types::{entry::MembershipChange, timeline::Timeline};
+use quorate_testkit::MemoryStore;
+use quorate_web::backend::watch_stream::{self, WatchMetrics, WatchReceiver, WatchSender};
+use quorate_web::backend::{Backend, Consistency, Context, Peers, Status};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::{mpsc, oneshot, watch};
+
+type Answer<T> = Result<T, RequestError>;
+type SharedView = Arc<View<MemoryStore>>;
+
+#[derive(Clone, Debug)]
+pub struct SimBackend(Arc<Mutex<Published>>);
+
+#[derive(Debug)]
+struct Published {
+    view: SharedView,
+    raft: RaftStatus,
+    v2_index: watch::Sender<u64>,
+    streams: u64,
+}
+
+impl SimBackend {
+    pub fn new(view: SharedView, raft: RaftStatus) -> Self {
+        let v2_index = watch::Sender::new(view.v2_index());
+        Self(Arc::new(Mutex::new(Published { view, raft, v2_index, streams: 0 })))
+    }
+
+    pub fn publish(&self, view: &SharedView, raft: RaftStatus) {
+        let (mut published, index) = (self.published(), view.v2_index());
+        (published.view, published.raft) = (Arc::clone(view), raft);
+        published.v2_index.send_if_modified(|before| std::mem::replace(before, index) != index);
+    }
+
+    fn published(&self) -> MutexGuard<'_, Published> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+async fn ask(effect: impl FnOnce(ReplySender) -> Effect) -> Answer<MemberReply> {
+    let (sender, reply) = oneshot::channel();
+    emit(effect(sender));
+    reply.await.expect("a task ends with its process")
+}
+
+impl Backend for SimBackend {
+    type Reader = MemoryStore;
+
+    async fn propose(&self, command: Command, context: Context, _: &mut Timeline) -> Answer<Reply> {
+        ask(move |to| Effect::Propose(Box::new(command), context, to)).await.map(MemberReply::into_reply)
+    }
+
+    async fn view(&self, consistency: Consistency, context: Context, _: &mut Timeline) -> Answer<SharedView> {
+        if consistency == Consistency::Linearizable {
+            ask(move |to| Effect::Request(Body::Read, context, to)).await?;
+        }
+        let view = self.current();
+        view.check_not_diverged().map(|()| view)
+    }
+
+    fn current(&self) -> SharedView {
+        Arc::clone(&self.published().view)
+    }
+
+    async fn lease(&self, call: LeaseCall, context: Context) -> Answer<Option<LeaseTime>> {
+        ask(move |to| Effect::Request(Body::Lease(call), context, to)).await.map(MemberReply::into_lease_time)
+    }
+
+    fn watch(&self, _: Context) -> (WatchSender, WatchReceiver) {
+        let ((hub, requests), mut published) = (mpsc::channel(1), self.published());
+        emit(Effect::OpenStream(requests));
+        published.streams += 1;
+        watch_stream::open(hub, StreamId(published.streams), &WatchMetrics::default())
+    }
+
+    fn v2_changes(&self) -> watch::Receiver<u64> {
+        self.published().v2_index.subscribe()
+    }
+
+    fn status(&self) -> Status {
+        let raft = self.published().raft;
+        Status { cluster: ClusterId(1), raft, db_bytes: 0, db_bytes_in_use: 0, quota_bytes: 0 }
+    }
+
+    /// Tokens do not age.
+    fn time_of(&self, _: MemberId) -> WallMs {
+        WallMs(0)
+    }
+
+    async fn compacted_physically(&self, revision: Revision, _: Context) -> Answer<()> {
+        wait_for(move |hold| Effect::AwaitCompaction(revision, hold)).await;
+        Ok(())
+    }
+
+    fn peers(&self) -> Peers {
+        unreachable!("no client reads statistics")
+    }
+
+    async fn reconfigure(&self, _: MembershipChange, _: Context) -> Answer<Vec<Member>> {
+        unreachable!("the operator asks the log half")
+    }
+
+    fn new_member_id(&self, _: &[String]) -> MemberId {
+        unreachable!("the operator chooses ids")
+    }
+
+    async fn transfer(&self, _: MemberId, _: Context) -> Answer<()> {
+        unreachable!("the operator asks the log half")
+    }
+}

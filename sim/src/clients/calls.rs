@@ -1,0 +1,126 @@
+//! The RPCs for keys and leases, and the outcome that a client concludes from their status.
+
+use crate::clients::effect::{Effect, emit, sleep};
+use crate::clients::rpc::{Channel, decode};
+use crate::engine::clock::Nanos;
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_checker::history::{Outcome, Refused, Request, Response, SortOrder, SortTarget};
+use quorate_web::proto::{encoded::RangeStreamResponse, etcdserverpb as pb};
+use quorate_wire::{self as wire, revision_of};
+use tonic::{Code, Status};
+
+/// A client pauses only after this many frames of a response, so that a long one does not time out.
+const PAUSES_MAX: usize = 8;
+const RANGE_STREAM: &str = "KV/RangeStream";
+const STOPPED: &str = "etcdserver: server stopped";
+
+/// The options of a call that do not concern the checker.
+#[derive(Clone, Copy, Debug)]
+pub struct CallOptions {
+    pub streams_range: bool,
+    pub compacts_physically: bool,
+    /// Between two slices of the response. Other clients write and compact meanwhile.
+    pub pause: Nanos,
+}
+
+pub async fn call(channel: Channel, request: Request, options: CallOptions) -> Outcome {
+    let (method, message) = encode(&request, options);
+    let mut responses = match channel.send(&format!("/etcdserverpb.{method}"), message).await {
+        Ok(responses) => responses,
+        Err(status) => return refusal(&status).map_or(Outcome::Unknown, Outcome::Refused),
+    };
+    let mut messages = Vec::new();
+    for frames in 0_usize.. {
+        match responses.read().await {
+            Ok(Some(more)) => messages.extend(more),
+            Ok(None) => break,
+            // The client discards an incomplete response.
+            Err(status) => {
+                if status.message() == STOPPED && method.starts_with("KV") {
+                    emit(Effect::SliceFailed);
+                }
+                return Outcome::Unknown;
+            }
+        }
+        if frames < PAUSES_MAX && (messages.is_empty() || method == RANGE_STREAM) {
+            sleep(options.pause).await;
+        }
+    }
+    if method == RANGE_STREAM {
+        messages = messages.into_iter().map(|of| decode::<RangeStreamResponse>(of).range_response).collect();
+    }
+    // Protobuf merges concatenated messages.
+    Outcome::Ok { response: response(&request, messages.concat().into()), rank: None }
+}
+
+/// `None` if the request may have had an effect. Every other status promises that it had none.
+pub fn refusal(status: &Status) -> Option<Refused> {
+    let name = match status.message() {
+        _ if matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled) => return None,
+        STOPPED | "etcdserver: request timed out, possibly due to previous leader failure" => return None,
+        "etcdserver: mvcc: database space exceeded" => "NoSpace",
+        "etcdserver: too many requests" => "TooManyRequests",
+        "etcdserver: permission denied" => "PermissionDenied",
+        "etcdserver: rpc not supported for learner" => "Learner",
+        "etcdserver: this member's state differs from the others' and is being replaced" => "Diverged",
+        text => text,
+    };
+    wire::state_error(name).or_else(|| Some(Refused::Other(name.into())))
+}
+
+fn encode(request: &Request, options: CallOptions) -> (&'static str, Vec<u8>) {
+    match *request {
+        Request::Range(ref range) => {
+            let is_plain = range.sorting() == (SortTarget::Key, SortOrder::None) && !range.is_filtered();
+            let method = if is_plain && options.streams_range { RANGE_STREAM } else { "KV/Range" };
+            (method, wire::to_range(range).encode_to_vec())
+        }
+        Request::Put(ref put) => ("KV/Put", wire::to_put(put).encode_to_vec()),
+        Request::DeleteRange(ref delete) => ("KV/DeleteRange", wire::to_delete(delete).encode_to_vec()),
+        Request::Txn(ref txn) => ("KV/Txn", wire::to_txn(txn).encode_to_vec()),
+        Request::Compact { revision } => {
+            let physical = options.compacts_physically;
+            ("KV/Compact", pb::CompactionRequest { revision, physical }.encode_to_vec())
+        }
+        Request::LeaseGrant { lease: id, ttl_s: ttl } => {
+            ("Lease/LeaseGrant", pb::LeaseGrantRequest { id, ttl }.encode_to_vec())
+        }
+        Request::LeaseRevoke { lease: id } => {
+            ("Lease/LeaseRevoke", pb::LeaseRevokeRequest { id }.encode_to_vec())
+        }
+        Request::LeaseKeepAlive { lease: id } => {
+            ("Lease/LeaseKeepAlive", pb::LeaseKeepAliveRequest { id }.encode_to_vec())
+        }
+        Request::LeaseTimeToLive { lease: id } => {
+            ("Lease/LeaseTimeToLive", pb::LeaseTimeToLiveRequest { id, keys: false }.encode_to_vec())
+        }
+        Request::Watch(_) => unreachable!("a watch has a stream"),
+    }
+}
+
+fn response(request: &Request, message: Bytes) -> Response {
+    // Each response begins with its header.
+    let revision = || revision_of(decode::<pb::CompactionResponse>(message.clone()).header.as_ref());
+    match request {
+        Request::Range(_) => wire::from_range(decode(message)),
+        Request::Put(_) => wire::from_put(decode(message)),
+        Request::DeleteRange(_) => wire::from_delete(decode(message)),
+        Request::Txn(_) => wire::from_txn(decode(message)),
+        Request::Compact { .. } => Response::Compact { revision: revision() },
+        Request::LeaseRevoke { .. } => Response::LeaseRevoke { revision: revision() },
+        Request::LeaseGrant { .. } => Response::LeaseGrant {
+            revision: revision(),
+            ttl_s: decode::<pb::LeaseGrantResponse>(message).ttl,
+        },
+        Request::LeaseKeepAlive { .. } => {
+            let pb::LeaseKeepAliveResponse { ttl, .. } = decode(message);
+            Response::LeaseTime { seconds: (ttl > 0).then_some((ttl, ttl)) }
+        }
+        Request::LeaseTimeToLive { .. } => {
+            let pb::LeaseTimeToLiveResponse { ttl, granted_ttl, .. } = decode(message);
+            Response::LeaseTime { seconds: (granted_ttl > 0).then_some((granted_ttl, ttl)) }
+        }
+        Request::Watch(_) => unreachable!("a watch has a stream"),
+    }
+}

@@ -1,0 +1,74 @@
+//! The effects of a worker's tasks. A task cannot borrow the world, so they are executed after each poll.
+
+use crate::clients::locks::{Claim, LockReply};
+use crate::engine::clock::Nanos;
+use futures::future::{BoxFuture, FutureExt as _, LocalBoxFuture};
+use quorate_checker::history::Outcome;
+use quorate_core::command::{Command, RequestError};
+use quorate_core::member::{Body, MemberReply};
+use quorate_core::types::Revision;
+use quorate_web::backend::{Context, watch_stream::HubRequest};
+use quorate_web::{Runtime, proto::etcdserverpb::WatchResponse};
+use std::cell::{Cell, RefCell};
+use std::time::{Duration, Instant};
+use tokio::sync::{mpsc, oneshot};
+
+pub type ReplySender = oneshot::Sender<Result<MemberReply, RequestError>>;
+/// A task waits until this is dropped.
+pub type Hold = oneshot::Sender<()>;
+
+pub enum Effect {
+    Spawn(LocalBoxFuture<'static, ()>),
+    Sleep(Nanos, Hold),
+    Propose(Box<Command>, Context, ReplySender),
+    Request(Body, Context, ReplySender),
+    AwaitCompaction(Revision, Hold),
+    /// A handler has opened a watch stream, with this queue to the hub.
+    OpenStream(mpsc::Receiver<HubRequest>),
+    Hub(HubRequest),
+    /// The status "server stopped" has interrupted the key-values of a response.
+    SliceFailed,
+    Reply(Outcome),
+    LockReply(LockReply),
+    Claim(Claim),
+    /// The client has read these responses from its stream.
+    Watched(Vec<WatchResponse>, Hold),
+    StreamEnded,
+}
+
+thread_local! {
+    static EFFECTS: RefCell<Vec<Effect>> = const { RefCell::new(Vec::new()) };
+    static START: Instant = Instant::now();
+    static NOW: Cell<Nanos> = const { Cell::new(0) };
+}
+
+/// From now on, the handlers of `web` see this time, and their timers and tasks are effects.
+pub fn enter(at: Nanos) {
+    NOW.set(at);
+    let spawn = |task: BoxFuture<'static, ()>| emit(Effect::Spawn(task));
+    Runtime { now, spawn, sleep: |time| sleep(time.as_nanos() as Nanos).boxed() }.replace_tokio();
+}
+
+pub fn now() -> Instant {
+    START.with(|start| *start + Duration::from_nanos(NOW.get()))
+}
+
+pub fn emit(effect: Effect) {
+    EFFECTS.with_borrow_mut(|effects| effects.push(effect));
+}
+
+pub fn take() -> Vec<Effect> {
+    EFFECTS.take()
+}
+
+pub async fn wait_for(effect: impl FnOnce(Hold) -> Effect) {
+    let (hold, released) = oneshot::channel();
+    emit(effect(hold));
+    let _ = released.await;
+}
+
+pub async fn sleep(time: Nanos) {
+    if time > 0 {
+        wait_for(move |hold| Effect::Sleep(time, hold)).await;
+    }
+}

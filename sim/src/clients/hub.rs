@@ -1,0 +1,161 @@
+//! Hosts the watch hub of a member, and checks its responses when it sends them.
+
+use crate::checks::invariants::Checker;
+use crate::clients::effect::{Effect, emit, sleep};
+use crate::clients::frontend::Frontend;
+use crate::clients::locks::Claim;
+use crate::clients::worker::HubStream;
+use crate::engine::clock::{Nanos, SECOND};
+use crate::engine::event::{Event, Phase};
+use crate::faults::schedule::FaultClass;
+use quorate_checker::history::OpId;
+use quorate_core::types::{Monotonic, StreamId};
+use quorate_core::watch::{Canceled, HubEffect, HubInput, WatchResponse};
+use quorate_testkit::MemoryStore;
+use quorate_web::backend::watch_stream::{HubRequest, WatchStreamRequest};
+use std::collections::BTreeMap;
+use tokio::sync::mpsc::Receiver;
+
+/// The longest time between the query of a lock's waiter and its watch. The queue may change meanwhile.
+const WATCH_DELAY_MAX: Nanos = SECOND;
+
+impl Frontend<'_> {
+    pub fn connect_to_hub(&mut self, member: usize, op: OpId, mut requests: Receiver<HubRequest>) {
+        let waiter = self.sessions.locks.get(&op).filter(|of| !of.ended && of.call.lease != 0);
+        let is_delayed = waiter.is_some() && self.world.phase < Phase::Stopping;
+        let delay = if is_delayed { self.world.rng.long_tail(1_000, WATCH_DELAY_MAX) } else { 0 };
+        if let Some(waiter) = waiter {
+            self.locks.on_claim(&mut self.world.view(), Claim::Waits { member, key: waiter.call.key() });
+        }
+        let forward = async move {
+            sleep(delay).await;
+            while let Some(request) = requests.recv().await {
+                emit(Effect::Hub(request));
+            }
+        };
+        self.worker(member).spawn(op, Box::pin(forward));
+    }
+
+    pub fn on_hub_request(&mut self, member: usize, op: OpId, request: HubRequest) {
+        let streams = &mut self.world.members.process_mut(member).worker.hub_streams;
+        match request {
+            HubRequest::Open { stream, responses, full } => {
+                streams.insert(stream, HubStream { responses, full, watches: BTreeMap::new(), newest: op });
+                self.feed_hub(member, HubInput::Open(stream));
+            }
+            HubRequest::Stream(stream, WatchStreamRequest::Create(request)) => {
+                // A watch that joins a stream has its operation as its id.
+                let op = if request.watch.0 == 0 { op } else { request.watch.0.cast_unsigned() };
+                streams.get_mut(&stream).expect("it was opened").newest = op;
+                self.auth.callers.insert(op, request.caller);
+                self.feed_hub(member, HubInput::Create(stream, request));
+            }
+            HubRequest::Stream(stream, WatchStreamRequest::Cancel(id)) => {
+                self.feed_hub(member, HubInput::Cancel(stream, id));
+                if let Some(&op) = self.worker(member).hub_streams[&stream].watches.get(&id) {
+                    let text = format!("member {member} does not confirm that watch {op} is cancelled");
+                    self.world.checks.report(Checker::Watch, text);
+                }
+            }
+            HubRequest::Stream(stream, request) => self.feed_hub(member, request.input(stream)),
+            HubRequest::Drained(stream, bytes) => self.feed_hub(member, HubInput::Drained(stream, bytes)),
+            HubRequest::Close(stream) => {
+                streams.remove(&stream);
+                self.feed_hub(member, HubInput::Close(stream));
+            }
+        }
+    }
+
+    pub fn step_hub(&mut self, member: usize, input: HubInput<MemoryStore>) {
+        self.feed_hub(member, input);
+        self.run_handlers(member);
+    }
+
+    fn feed_hub(&mut self, member: usize, input: HubInput<MemoryStore>) {
+        let mut out = Vec::new();
+        let host = &mut self.world.members[member];
+        let now = host.clock.now(self.world.now);
+        let hub = &mut host.process.as_mut().expect("runs").hub;
+        hub.step(now, input, &mut out);
+        hub.flush(now, &mut out);
+        if hub.deadline() < now.monotonic {
+            let text = format!("the watch hub of member {member} keeps an expired deadline");
+            self.world.checks.report(Checker::Effort, text);
+        }
+        self.after_hub(member, out);
+    }
+
+    pub fn on_hub_wake(&mut self, member: usize) {
+        let now = self.world.members[member].clock.now(self.world.now);
+        let process = self.world.members.process_mut(member);
+        process.hub_wake_planned = None;
+        if process.hub.deadline() <= now.monotonic {
+            self.step_hub(member, HubInput::<MemoryStore>::Wake);
+        } else {
+            self.after_hub(member, Vec::new());
+        }
+    }
+
+    fn after_hub(&mut self, member: usize, effects: Vec<HubEffect>) {
+        for HubEffect { stream, response } in effects {
+            self.send_on_stream(member, stream, response);
+        }
+        let host = &mut self.world.members[member];
+        let incarnation = host.incarnation;
+        let process = host.process.as_mut().expect("runs");
+        for (id, stream) in &process.worker.hub_streams {
+            let is_full = process.hub.is_over_budget(*id);
+            stream.full.send_if_modified(|full| std::mem::replace(full, is_full) != is_full);
+        }
+        let deadline = process.hub.deadline();
+        if deadline == Monotonic::NEVER {
+            return;
+        }
+        let Some(at) = host.clock.when(deadline) else { return };
+        let at = at.max(self.world.now + 300_000);
+        if process.hub_wake_planned.is_none_or(|planned| planned > at) {
+            process.hub_wake_planned = Some(at);
+            self.world.at(at, Event::HubWake { member, incarnation });
+        }
+    }
+
+    fn send_on_stream(&mut self, member: usize, id: StreamId, response: WatchResponse) {
+        if let Some(Canceled::TooManyWatches(_)) = response.canceled {
+            self.check_watch_limits(member, id);
+        }
+        let stream = self.worker(member).hub_streams.get_mut(&id).expect("the hub serves only open streams");
+        let (watch, keys) = (response.watch, Vec::from_iter(response.events.iter().map(|of| of.kv.key())));
+        // Progress concerns the whole stream, and has a negative id.
+        let op = if response.created || watch.0 < 0 {
+            Some(stream.newest)
+        } else {
+            stream.watches.get(&watch).copied()
+        };
+        if response.canceled.is_some() {
+            stream.watches.remove(&watch);
+        } else if response.created {
+            stream.watches.insert(watch, stream.newest);
+        }
+        stream.responses.send(response);
+        let Some(op) = op else {
+            let text = format!("member {member} responds for watch {watch}, which is not on the stream");
+            return self.world.checks.report(Checker::Watch, text);
+        };
+        self.auth.check_keys(&mut self.world.view(), member, op, &keys);
+    }
+
+    /// A watch is rejected as one too many only if it exceeds the limit of its stream or of the hub.
+    fn check_watch_limits(&mut self, member: usize, stream: StreamId) {
+        self.world.fault_counters.mattered(FaultClass::Tiny);
+        let streams = &self.world.members.process(member).worker.hub_streams;
+        let on_hub: usize = streams.values().map(|stream| stream.watches.len()).sum();
+        let (on_stream, limits) = (streams[&stream].watches.len(), &self.world.parameters.hub);
+        if on_stream < limits.stream_watches && on_hub < limits.hub_watches {
+            let text = format!(
+                "member {member} rejects a watch as one too many, although its stream has only \
+                 {on_stream} and its hub {on_hub}"
+            );
+            self.world.checks.report(Checker::Watch, text);
+        }
+    }
+}

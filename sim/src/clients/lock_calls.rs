@@ -1,0 +1,133 @@
+//! The RPCs of Lock and Election. They are not in the history, but the writes of their handlers are.
+
+use crate::clients::backend::SimBackend;
+use crate::clients::convert;
+use crate::clients::effect::{Effect, emit};
+use crate::clients::frontend::Frontend;
+use crate::clients::locks::{Claim, LockCall, LockReply, LockStep, NAME};
+use crate::clients::rpc::{Channel, decode};
+use crate::clients::sessions::LockOperation;
+use crate::clients::workload::ActionResult;
+use crate::engine::event::Event;
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_checker::history::OpId;
+use quorate_core::command::{Command, Range};
+use quorate_core::kv::lock_queue::{Leader, QueueKey, below, prefix, remove};
+use quorate_core::kv::mvcc::EncodedKeyValue;
+use quorate_core::types::Revision;
+use quorate_web::backend::Backend as _;
+use quorate_web::proto::v3electionpb::{self as election, CampaignRequest, LeaderKey, ProclaimRequest};
+use quorate_web::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
+use quorate_wire::revision_of;
+
+impl Frontend<'_> {
+    pub fn invoke_lock(&mut self, client: usize, member: usize, op: OpId, call: LockCall) {
+        let world = &mut *self.world;
+        world.trace.record(|recording| recording.add_call(world.now, member, op, &format!("{call:?}")));
+        let owned = self.sessions.fencing_tokens.get(&call.lease).copied();
+        self.sessions.locks.insert(op, LockOperation { client, member, call, owned, ended: false });
+        let latency = world.client_latency();
+        world.after(latency, Event::LockRequest { member, op });
+        world.after(call.max_wait, Event::LockReply { op, reply: LockReply::Failed });
+    }
+
+    pub fn on_lock_request(&mut self, member: usize, op: OpId) {
+        let LockOperation { call, ended, .. } = self.sessions.locks[&op];
+        if ended || !self.serves(member, self.world.members[member].incarnation) {
+            return self.sessions.break_call(self.world, op);
+        }
+        let token = self.auth.token(&mut self.world.view(), member, op, None);
+        let worker = self.worker(member);
+        let channel = worker.connect(op, token, op.is_multiple_of(3).then_some(call.max_wait / 2));
+        let reply = send(channel, worker.backend.clone(), op, call);
+        self.begin_call(member, op, async { Effect::LockReply(reply.await.unwrap_or(LockReply::Failed)) });
+    }
+
+    /// If `op` is a lock call, adds the write of its handler to the history, as an operation of its own.
+    pub fn record_lock_write(&mut self, op: OpId, command: &Command) -> Option<OpId> {
+        let &LockOperation { member, call, owned, .. } = self.sessions.locks.get(&op)?;
+        if let (LockStep::Lock | LockStep::Campaign, Some(created), Command::Txn(txn)) =
+            (call.step, owned, command)
+            && *txn == remove(&QueueKey { key: call.key(), created })
+        {
+            self.locks.on_claim(&mut self.world.view(), Claim::Robbed { created });
+        }
+        Some(self.sessions.record_unanswered(self.world.now, member, convert::lock_write(command)))
+    }
+
+    pub fn on_lock_reply(&mut self, op: OpId, reply: LockReply) {
+        let Some(operation) = self.sessions.locks.get_mut(&op).filter(|of| !of.ended) else { return };
+        operation.ended = true;
+        let LockOperation { client, member, call, .. } = *operation;
+        match reply {
+            LockReply::Owns(created) => drop(self.sessions.fencing_tokens.insert(call.lease, created)),
+            LockReply::Failed => self.world.after(0, Event::Leave { member, op }),
+            LockReply::Done => {}
+        }
+        self.world.trace.record(|recording| recording.add_return(self.world.now, op, &format!("{reply:?}")));
+        self.locks.on_claim(&mut self.world.view(), Claim::Ends { key: call.key() });
+        self.resume_client(client, ActionResult::Lock(reply));
+    }
+}
+
+async fn send(channel: Channel, backend: SimBackend, op: OpId, call: LockCall) -> Option<LockReply> {
+    let (name, lease, value) = (Bytes::from(NAME), call.lease, Bytes::from(op.to_string()));
+    let leader = |rev| Some(LeaderKey { name: NAME.into(), key: call.key(), rev, lease });
+    let (method, request) = match call.step {
+        LockStep::Lock => ("Lock", LockRequest { name, lease }.encode_to_vec()),
+        LockStep::Unlock => ("Unlock", UnlockRequest { key: call.key() }.encode_to_vec()),
+        LockStep::Campaign => ("Campaign", CampaignRequest { name, lease, value }.encode_to_vec()),
+        LockStep::Proclaim(at) => ("Proclaim", ProclaimRequest { leader: leader(at), value }.encode_to_vec()),
+        LockStep::Resign(at) => ("Resign", election::ResignRequest { leader: leader(at) }.encode_to_vec()),
+        LockStep::Observe => ("Observe", election::LeaderRequest { name }.encode_to_vec()),
+    };
+    let is_lock = matches!(call.step, LockStep::Lock | LockStep::Unlock);
+    let service = if is_lock { "v3lockpb.Lock" } else { "v3electionpb.Election" };
+    let mut responses = channel.send(&format!("/{service}/{method}"), request).await.ok()?;
+    let (mut reply, mut after) = (LockReply::Done, (Revision(0), Revision(0)));
+    while let Some(messages) = responses.read().await.ok()? {
+        for message in messages {
+            match call.step {
+                LockStep::Lock => reply = LockReply::Owns(claim_lock(&backend, &decode(message))?),
+                LockStep::Campaign => reply = LockReply::Owns(claim_election(&backend, decode(message))?),
+                LockStep::Observe => after = claim_leader(decode(message), after),
+                LockStep::Unlock | LockStep::Proclaim(_) | LockStep::Resign(_) => {}
+            }
+        }
+    }
+    Some(reply)
+}
+
+fn queue_at(backend: &SimBackend, revision: Revision) -> Option<Vec<EncodedKeyValue>> {
+    let range = Range { range: below(&prefix(NAME)), revision, ..Range::default() };
+    Some(backend.current().range(&range).ok()?.kvs)
+}
+
+/// Returns the fencing token, which the response does not contain.
+fn claim_lock(backend: &SimBackend, response: &LockResponse) -> Option<Revision> {
+    let revision = Revision(revision_of(response.header.as_ref()));
+    let own = queue_at(backend, revision)?.into_iter().find(|kv| kv.key() == response.key);
+    let created = own.map_or(Revision(0), |kv| kv.create_revision());
+    emit(Effect::Claim(Claim::Owns { created, revision }));
+    Some(created)
+}
+
+/// The response does not tell when the client has won. Its key may be gone by now, but no older one exists.
+fn claim_election(backend: &SimBackend, response: election::CampaignResponse) -> Option<Revision> {
+    let created = Revision(response.leader.expect("a campaign returns its key").rev);
+    let revision = backend.current().revision();
+    if queue_at(backend, revision)?.iter().any(|kv| kv.create_revision() <= created) {
+        emit(Effect::Claim(Claim::Owns { created, revision }));
+    }
+    Some(created)
+}
+
+/// Returns `after` for the next leader.
+fn claim_leader(response: election::LeaderResponse, after: (Revision, Revision)) -> (Revision, Revision) {
+    let kv = EncodedKeyValue(response.kv.expect("a leader has a key").encode_to_vec().into());
+    let next = (kv.create_revision(), kv.mod_revision());
+    let leader = Leader { kv, revision: Revision(revision_of(response.header.as_ref())) };
+    emit(Effect::Claim(Claim::Leads { leader, after }));
+    next
+}

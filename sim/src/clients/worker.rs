@@ -1,0 +1,144 @@
+//! The worker of a process: the handlers of `web`, and their tasks.
+//!
+//! The tasks run within the events of their member, ordered by their operation. With madsim's random order,
+//! the removal of one request would change the whole rest of a run.
+
+use crate::clients::backend::SimBackend;
+use crate::clients::effect::{self, ReplySender};
+use crate::clients::rpc::Channel;
+use crate::clients::tokens;
+use crate::engine::{clock::Nanos, parameters::Parameters};
+use futures::{channel::mpsc::UnboundedSender, future::LocalBoxFuture};
+use quorate_checker::history::OpId;
+use quorate_core::member::LocalRequestId;
+use quorate_core::types::{StreamId, WatchId};
+use quorate_web::backend::watch_stream::ResponseSender;
+use quorate_web::{Options, Origin, Routes, ServerContext, grpc_data_routes};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Wake, Waker};
+use std::{fmt, time::Duration};
+use tokio::sync::watch;
+
+/// An operation, and a number: 0 for the call itself, or that of a task that the call has started.
+type TaskId = (OpId, u64);
+type Ready = Arc<Mutex<BTreeSet<TaskId>>>;
+
+struct TaskWaker(TaskId, Ready);
+
+impl Wake for TaskWaker {
+    fn wake(self: Arc<Self>) {
+        self.1.lock().expect("no holder panics").insert(self.0);
+    }
+}
+
+pub struct Worker {
+    pub backend: SimBackend,
+    pub server: ServerContext,
+    routes: Routes,
+    tasks: BTreeMap<TaskId, (LocalBoxFuture<'static, ()>, Waker)>,
+    ready: Ready,
+    spawned: u64,
+    pub replies: BTreeMap<LocalRequestId, ReplySender>,
+    /// The sending side of each client's watch stream, by its first watch.
+    pub client_streams: BTreeMap<OpId, UnboundedSender<Vec<u8>>>,
+    pub hub_streams: BTreeMap<StreamId, HubStream>,
+    /// A handler has run while a read error was planned.
+    pub may_fail_reads: bool,
+}
+
+/// The hub's end of a watch stream.
+#[derive(Debug)]
+pub struct HubStream {
+    pub responses: ResponseSender,
+    pub full: watch::Sender<bool>,
+    /// The operation of each open watch, and of the newest request to create one.
+    pub watches: BTreeMap<WatchId, OpId>,
+    pub newest: OpId,
+}
+
+impl Worker {
+    pub fn new(backend: SimBackend, parameters: &Parameters, seed: u64, now: Nanos) -> Self {
+        effect::enter(now);
+        let roomy = Options::default();
+        let options = Options {
+            election_timeout: Duration::from_nanos(parameters.election),
+            lease_ttl_min_s: 0,
+            slice_bytes_max: [100, 500, 4 << 10, usize::MAX][(seed / 4 % 4) as usize],
+            proposal_bytes: if parameters.tiny { 4 << 10 } else { roomy.proposal_bytes },
+            response_bytes: if parameters.tiny { 256 << 10 } else { roomy.response_bytes },
+            ..roomy
+        };
+        let server = ServerContext::new(options, Default::default());
+        tokens::configure(&server, seed);
+        Self {
+            routes: grpc_data_routes(backend.clone(), &server),
+            backend,
+            server,
+            tasks: BTreeMap::new(),
+            ready: Ready::default(),
+            spawned: 0,
+            replies: BTreeMap::new(),
+            client_streams: BTreeMap::new(),
+            hub_streams: BTreeMap::new(),
+            may_fail_reads: false,
+        }
+    }
+
+    /// A connection for one call. Each client has an address of its own.
+    pub fn connect(&self, op: OpId, token: Option<String>, timeout: Option<Nanos>) -> Channel {
+        let address = Some(([10, 0, 0, (op / 1_000_000) as u8], 1_u16).into());
+        let connection = self.server.connect(Origin { address, ..Origin::default() });
+        let (routes, require_leader) = (self.routes.clone(), op.is_multiple_of(16));
+        Channel { routes, connection, token, timeout, require_leader }
+    }
+
+    pub fn begin_call(&mut self, op: OpId, call: LocalBoxFuture<'static, ()>) {
+        self.insert((op, 0), call);
+    }
+
+    /// Drops the call, as the transport does when a client leaves.
+    pub fn drop_call(&mut self, op: OpId) {
+        self.tasks.remove(&(op, 0));
+        self.client_streams.remove(&op);
+    }
+
+    pub fn calls(&self) -> Vec<OpId> {
+        self.tasks.keys().filter(|(_, number)| *number == 0).map(|(op, _)| *op).collect()
+    }
+
+    pub fn spawn(&mut self, op: OpId, task: LocalBoxFuture<'static, ()>) {
+        self.spawned += 1;
+        self.insert((op, self.spawned), task);
+    }
+
+    fn insert(&mut self, id: TaskId, task: LocalBoxFuture<'static, ()>) {
+        let waker = Waker::from(Arc::new(TaskWaker(id, Arc::clone(&self.ready))));
+        waker.wake_by_ref();
+        self.tasks.insert(id, (task, waker));
+    }
+
+    /// Polls the first task that is ready, and returns its operation.
+    pub fn poll_next(&mut self) -> Option<OpId> {
+        let id = self.ready.lock().expect("no holder panics").pop_first()?;
+        if let Some((task, waker)) = self.tasks.get_mut(&id)
+            && task.as_mut().poll(&mut Context::from_waker(waker)).is_ready()
+        {
+            self.tasks.remove(&id);
+        }
+        Some(id.0)
+    }
+
+    /// Everything that must be gone once all clients have left.
+    pub fn in_use(&self) -> Vec<String> {
+        let tasks = self.tasks.keys().map(|(op, _)| format!("a task of operation {op}"));
+        let streams = self.hub_streams.values().map(|of| format!("the stream of watch {}", of.newest));
+        tasks.chain(streams).chain(self.server.in_use()).collect()
+    }
+}
+
+impl fmt::Debug for Worker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.tasks.keys()).finish()
+    }
+}
