@@ -56,6 +56,7 @@ pub use runtime::Runtime;
 pub use server_context::ServerContext;
 pub use service::ETCD_RELEASE;
 pub use spans::{FindSync, SpanSource};
+pub use v2::direct::V2Keys;
 
 use crate::{backend::Backend, http::gateway, service::Service};
 use actix_web::web::ServiceConfig;

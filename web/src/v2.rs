@@ -3,6 +3,7 @@
 
 mod auth;
 mod calls;
+pub(crate) mod direct;
 mod error_message;
 mod form;
 mod members;
@@ -36,10 +37,10 @@ use quorate_core::{
     command::V2Change,
     machine::View,
     types::Revision,
-    v2::{Access, Error, ErrorCode, NodePath},
+    v2::{Access, Error, ErrorCode, Event, Listing, NodePath, Request},
 };
 use response::{EventJson, Headers, from_api_error, wall_ms};
-use std::time::SystemTime;
+use std::{sync::Arc, time::SystemTime};
 
 const KEYS: &str = "/v2/keys";
 const METHODS: &str = "HEAD,GET,PUT,POST,DELETE";
@@ -75,8 +76,7 @@ async fn serve<B: Backend>(
     payload: Payload,
     call: &Call,
 ) -> Result<HttpResponse, Error> {
-    let failed = |error: ApiError| from_api_error(service.server.counted(error, request.conn_data()));
-    service.admit(call, false).map_err(failed)?;
+    admit(service, call)?;
     let body = body(service, request, payload).await?;
     let form = Form::read(request.query_string(), &body)?;
     let (path, slash) = path(request.uri().path())?;
@@ -95,16 +95,17 @@ async fn serve<B: Backend>(
             read
         }
         Operation::Watch { point, from, stream } => {
-            let caller = auth::permitted(service, &service.backend.current(), call, &path, access).await?;
-            watch::respond(service, call.clone(), (point, from, stream), (caller, access))
+            watch::respond(service, call.clone(), (point, from, stream), access).await
         }
-        Operation::Change { request: operation, without_node } => {
-            let view = service.backend.current();
-            let caller = auth::permitted(service, &view, call, &path, access).await?;
-            let guard = view.v2_auth().is_enabled().then_some((caller, access));
-            change(service, V2Change(operation, guard), without_node, call).await
+        Operation::Change { request, without_node } => {
+            change(service, request, access, without_node, call).await
         }
     }
+}
+
+fn admit<B: Backend>(service: &Service<B>, call: &Call) -> Result<(), Error> {
+    let failed = |error: ApiError| from_api_error(service.server.counted(error, call.connection.as_ref()));
+    service.admit(call, false).map(drop).map_err(failed)
 }
 
 /// Returns the path of a node, and whether the URL ends with a slash. The prefix may be percent-encoded, too.
@@ -137,8 +138,26 @@ async fn get<B: Backend>(
     access: Access,
     record: &mut Record<'_>,
 ) -> Result<HttpResponse, Error> {
+    let mut counting = service.count(Keys::One(Prefix::of_v2(path.or_slash()), 0), record.call);
+    // The remaining time to live is computed with this member's clock.
+    let show = |listing: Listing| response::listing(&listing, wall_ms(SystemTime::now()));
+    let (index, WithPermit { response, permit }) =
+        read_node::<B, Bytes>(service, path, read, access, record, show).await?;
+    counting.end(Outcome::Read(response.len() as u64));
+    let head = Headers::new(&service.backend.status(), index);
+    Ok(head.response(StatusCode::OK).body(ResponseBody::new(response, permit)))
+}
+
+/// Also returns the index of the tree. `show` is a part of the read, which may be long work.
+async fn read_node<B: Backend, T: Send + 'static>(
+    service: &Service<B>,
+    path: &NodePath,
+    read: &Read,
+    access: Access,
+    record: &mut Record<'_>,
+    show: fn(Listing) -> T,
+) -> Result<(u64, WithPermit<T>), Error> {
     let call = record.call;
-    let mut counting = service.count(Keys::One(Prefix::of_v2(path.or_slash()), 0), call);
     let consistency = if read.quorum { Consistency::Linearizable } else { Consistency::Serializable };
     let failed = |error: ApiError| from_api_error(service.server.counted(error, call.connection.as_ref()));
     let view = service.recorded_view(consistency, record).await.map_err(failed)?;
@@ -146,29 +165,38 @@ async fn get<B: Backend>(
     record.revision = None;
     auth::permitted(service, &view, call, path, access).await?;
     let bytes = view.v2_listing_bytes(path, read.recursive);
-    let head = Headers::new(&service.backend.status(), view.v2_index());
+    let index = view.v2_index();
     let (path, recursive, bytes_max) =
         (path.clone(), read.recursive, service.server.options().response_bytes);
-    // The remaining time to live is computed with this member's clock.
-    let show = |listing| response::listing(&listing, wall_ms(SystemTime::now()));
     let list = move |view: &View<B::Reader>| Ok(view.v2_get(&path, recursive, bytes_max as u64).map(show));
     let WithPermit { response, permit } =
         service.read_whole(view, bytes, call, list).await.map_err(failed)?;
-    let response = response?;
-    counting.end(Outcome::Read(response.len() as u64));
-    Ok(head.response(StatusCode::OK).body(ResponseBody::new(response, permit)))
+    Ok((index, WithPermit { response: response?, permit }))
+}
+
+async fn write_node<B: Backend>(
+    service: &Service<B>,
+    request: Request,
+    access: Access,
+    call: &Call,
+) -> Result<Arc<Event>, Error> {
+    let view = service.backend.current();
+    let caller = auth::permitted(service, &view, call, &request.path, access).await?;
+    let guard = view.v2_auth().is_enabled().then_some((caller, access));
+    let failed = |error| from_api_error(service.server.counted(error, call.connection.as_ref()));
+    let bytes = form::request_bytes(&request);
+    let event = service.propose(V2Change(request, guard), bytes, call).await.map_err(failed)??;
+    Ok(event.expect("every change by a client has an event"))
 }
 
 async fn change<B: Backend>(
     service: &Service<B>,
-    change: V2Change,
+    request: Request,
+    access: Access,
     without_node: bool,
     call: &Call,
 ) -> Result<HttpResponse, Error> {
-    let failed = |error| from_api_error(service.server.counted(error, call.connection.as_ref()));
-    let bytes = form::request_bytes(&change.0);
-    let event = service.propose(change, bytes, call).await.map_err(failed)??;
-    let event = event.expect("every change by a client has an event");
+    let event = write_node(service, request, access, call).await?;
     let head = Headers::new(&service.backend.status(), event.index);
     call.record.set_revision(Revision(event.index.cast_signed()));
     let status = if event.is_created() { StatusCode::CREATED } else { StatusCode::OK };

@@ -269,7 +269,7 @@ impl AuthChecks {
         let Command::LeaseRevoke(revoke) = command else { return None };
         let range = KeyRange { key: "\0".into(), end: "\0".into() };
         let all = host.peek(&Range { range, ..Range::default() })?;
-        let mut attached = all.kvs.iter().map(|kv| kv.decode()).filter(|kv| kv.lease == revoke.lease);
+        let mut attached = all.kvs.iter().filter_map(|kv| kv.decode()).filter(|kv| kv.lease == revoke.lease);
         Some(Verdict::of(attached.all(|kv| self.rules_at(index).allows(header.caller, &kv.key, true))))
     }
 

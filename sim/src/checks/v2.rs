@@ -4,7 +4,7 @@
 use crate::checks::invariants::Checks;
 use crate::clients::v2::{Operation, Outcome, Sessions, V2Call, is_op};
 use quorate_checker::history::OpId;
-use quorate_core::command::{Alarm, AlarmKind, Command, RequestError, decode_with_header};
+use quorate_core::command::{Alarm, AlarmKind, Command, decode_with_header};
 use quorate_core::types::{RequestId, WallMs};
 use quorate_core::v2::{self, Change, Event, Request};
 use quorate_testkit::v2_model::Model;
@@ -148,7 +148,7 @@ impl Replay<'_> {
         if is_forbidden {
             return match ended {
                 None | Some(Outcome::Unknown) => Ok(()),
-                Some(Outcome::Refused(RequestError::NoSpace | RequestError::Corrupt)) => Ok(()),
+                Some(Outcome::Refused(why)) if why == "NoSpace" || why == "Corrupt" => Ok(()),
                 got => Err(format!("v2 operation {op:?} is forbidden by an alarm, but returned {got:?}")),
             };
         }

@@ -86,7 +86,7 @@ impl Backend for SimBackend {
     }
 
     fn status(&self) -> Status {
-        let raft = self.published().raft;
+        let raft = self.published().raft.clone();
         Status { cluster: ClusterId(1), raft, db_bytes: 0, db_bytes_in_use: 0, quota_bytes: 0 }
     }
 

@@ -6,9 +6,8 @@ use crate::engine::clock::Nanos;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_checker::history::{Outcome, Refused, Request, Response, SortOrder, SortTarget};
+use quorate_messages::{self as wire, revision_of};
 use quorate_web::proto::{encoded::RangeStreamResponse, etcdserverpb as pb};
-use quorate_wire::{self as wire, revision_of};
-use tonic::{Code, Status};
 
 /// A client pauses only after this many frames of a response, so that a long one does not time out.
 const PAUSES_MAX: usize = 8;
@@ -28,9 +27,9 @@ pub async fn call(channel: Channel, request: Request, options: CallOptions) -> O
     let (method, message) = encode(&request, options);
     let mut responses = match channel.send(&format!("/etcdserverpb.{method}"), message).await {
         Ok(responses) => responses,
-        Err(status) => return refusal(&status).map_or(Outcome::Unknown, Outcome::Refused),
+        Err(status) => return refusal(status.message()).map_or(Outcome::Unknown, Outcome::Refused),
     };
-    let mut messages = Vec::new();
+    let mut messages: Vec<Bytes> = Vec::new();
     for frames in 0_usize.. {
         match responses.read().await {
             Ok(Some(more)) => messages.extend(more),
@@ -51,15 +50,16 @@ pub async fn call(channel: Channel, request: Request, options: CallOptions) -> O
         messages = messages.into_iter().map(|of| decode::<RangeStreamResponse>(of).range_response).collect();
     }
     // Protobuf merges concatenated messages.
-    Outcome::Ok { response: response(&request, messages.concat().into()), rank: None }
+    Outcome::Ok { response: response(&request, messages.concat::<u8>().into()), rank: None }
 }
 
-/// `None` if the request may have had an effect. Every other status promises that it had none.
-pub fn refusal(status: &Status) -> Option<Refused> {
-    let name = match status.message() {
-        _ if matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled) => return None,
+/// `None` if a request with this error may have had an effect. Every other error promises that it had none.
+pub fn refusal(text: &str) -> Option<Refused> {
+    let name = match text {
+        "context deadline exceeded" | "context canceled" => return None,
         STOPPED | "etcdserver: request timed out, possibly due to previous leader failure" => return None,
         "etcdserver: mvcc: database space exceeded" => "NoSpace",
+        "etcdserver: corrupt cluster" => "Corrupt",
         "etcdserver: too many requests" => "TooManyRequests",
         "etcdserver: permission denied" => "PermissionDenied",
         "etcdserver: rpc not supported for learner" => "Learner",

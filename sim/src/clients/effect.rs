@@ -1,6 +1,7 @@
 //! The effects of a worker's tasks. A task cannot borrow the world, so they are executed after each poll.
 
 use crate::clients::locks::{Claim, LockReply};
+use crate::clients::v2;
 use crate::engine::clock::Nanos;
 use futures::future::{BoxFuture, FutureExt as _, LocalBoxFuture};
 use quorate_checker::history::Outcome;
@@ -29,6 +30,7 @@ pub enum Effect {
     /// The status "server stopped" has interrupted the key-values of a response.
     SliceFailed,
     Reply(Outcome),
+    V2Reply(Box<v2::Outcome>),
     LockReply(LockReply),
     Claim(Claim),
     /// The client has read these responses from its stream.

@@ -19,7 +19,7 @@ use futures::future::{FutureExt as _, LocalBoxFuture};
 use quorate_checker::history::{OpId, Outcome, Refused, Request};
 use quorate_core::command::{Alarm, AlarmChange, AlarmKind, Command, prepare};
 use quorate_core::kv::auth::Caller;
-use quorate_core::member::{Body, LocalRequestId, LogInput};
+use quorate_core::member::Body;
 use std::rc::Rc;
 use tokio::sync::Notify;
 
@@ -208,19 +208,6 @@ impl Frontend<'_> {
         if view.is_some_and(|alarms| alarms > 0) {
             // The request may be lost, so check again later.
             self.on_quota_exceeded();
-        }
-    }
-
-    /// The client no longer waits for the response to this request.
-    pub fn cancel(&mut self, member: usize, incarnation: u64, local_id: Option<LocalRequestId>) {
-        let world = &mut *self.world;
-        if let Some(local_id) = local_id
-            && world.members[member].incarnation == incarnation
-            && let Some(pending) =
-                world.members[member].process.as_mut().and_then(|process| process.pending.get_mut(&local_id))
-        {
-            pending.cancelled = true;
-            world.send_to_log_half(member, LogInput::Cancel(local_id));
         }
     }
 }

@@ -32,7 +32,9 @@ impl Frontend<'_> {
         }
         let dropped: Vec<_> = self.worker(member).replies.extract_if(.., |_, to| to.is_closed()).collect();
         for (local_id, _) in dropped {
-            self.cancel(member, self.world.members[member].incarnation, Some(local_id));
+            let pending = &mut self.world.members.process_mut(member).pending;
+            pending.entry(local_id).and_modify(|pending| pending.cancelled = true);
+            self.world.send_to_log_half(member, LogInput::Cancel(local_id));
         }
     }
 
@@ -50,6 +52,7 @@ impl Frontend<'_> {
             Effect::Hub(request) => self.on_hub_request(member, op, request),
             Effect::SliceFailed => self.on_slice_failed(member, op),
             Effect::Reply(outcome) => self.reply(member, op, outcome),
+            Effect::V2Reply(outcome) => self.world.reply_v2(op, *outcome),
             Effect::LockReply(reply) => {
                 let latency = self.world.client_latency();
                 self.world.after(latency, Event::LockReply { op, reply });

@@ -16,10 +16,10 @@ use quorate_core::command::{Command, Range};
 use quorate_core::kv::lock_queue::{Leader, QueueKey, below, prefix, remove};
 use quorate_core::kv::mvcc::EncodedKeyValue;
 use quorate_core::types::Revision;
+use quorate_messages::revision_of;
 use quorate_web::backend::Backend as _;
 use quorate_web::proto::v3electionpb::{self as election, CampaignRequest, LeaderKey, ProclaimRequest};
 use quorate_web::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
-use quorate_wire::revision_of;
 
 impl Frontend<'_> {
     pub fn invoke_lock(&mut self, client: usize, member: usize, op: OpId, call: LockCall) {

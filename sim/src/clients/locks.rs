@@ -97,8 +97,8 @@ async fn pause(port: &Port, rng: &mut Rng) {
     port.sleep(rng.long_tail(1_000, MILLISECOND)).await;
 }
 
-/// Observes an election, or acquires a lock with a lease of its own without keepalives, uses the lock, and
-/// usually releases it.
+/// Observes an election, or acquires a lock with a lease of its own, uses the lock, and usually releases it.
+/// Only an owner keeps its lease alive.
 pub async fn use_lock(port: &Port, member: usize, rng: &mut Rng) {
     if rng.permille(200) {
         let max_wait = rng.between(200 * MILLISECOND, SHORT_WAIT);
@@ -161,6 +161,10 @@ async fn write_as_owner(
     let call = |step| LockCall { step, max_wait: SHORT_WAIT, ..acquired };
     for _ in 0..rng.between(0, 3) {
         port.sleep(rng.long_tail(MILLISECOND, SECOND)).await;
+        if rng.permille(500) {
+            port.call(member, port.next_op(), Request::LeaseKeepAlive { lease: acquired.lease }).await;
+            pause(port, rng).await;
+        }
         if campaigns && rng.permille(500) {
             if call(LockStep::Proclaim(created.0)).send(port, member).await != LockReply::Done {
                 return false;

@@ -38,9 +38,6 @@ impl Simulation {
             self.leases.on_answer(&mut self.world.view(), call, called, &answer);
         }
         let Some(op) = pending.op.filter(|_| !pending.cancelled) else { return };
-        if crate::clients::v2::is_op(op) {
-            return self.frontend().on_v2_answer(member, op, pending, answer);
-        }
         if crate::faults::operator::is_op(op) {
             return self.operator.on_answer(&mut self.world, op, answer);
         }

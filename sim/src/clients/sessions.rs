@@ -1,6 +1,7 @@
 //! Sessions of clients with members: requests, responses, watch streams, and the recorded history.
 
 use crate::clients::locks::{LockCall, LockReply};
+use crate::clients::v2;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::event::Event;
 use crate::engine::world::World;
@@ -161,6 +162,7 @@ impl Sessions {
             None if self.locks.contains_key(&op) => {
                 world.at(at, Event::LockReply { op, reply: LockReply::Failed })
             }
+            None if v2::is_op(op) => world.reply_v2(op, v2::Outcome::Unknown),
             None => world.reply(op, Outcome::Unknown),
         }
     }

@@ -6,8 +6,6 @@ use crate::clients::workload::{Action, ActionResult, Port};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::randomness::Rng;
 use quorate_checker::history::OpId;
-use quorate_core::command::RequestError;
-use quorate_core::member::LocalRequestId;
 use quorate_core::v2::{
     self, Change, Compare, Condition, Delete, Listing, NodePath, Request, WatchPoint, Write,
 };
@@ -34,7 +32,7 @@ pub enum Outcome {
     },
     Told(Result<v2::Event, v2::Error>),
     /// The request certainly had no effect.
-    Refused(RequestError),
+    Refused(String),
     Unknown,
 }
 
@@ -46,7 +44,6 @@ pub(crate) struct Operation {
     pub(crate) incarnation: u64,
     pub(crate) call: V2Call,
     pub(crate) invoked: Nanos,
-    pub(crate) local_id: Option<LocalRequestId>,
     /// When the operation was called and when it returned, on a counter that all operations share.
     pub(crate) called: u64,
     pub(crate) ended: Option<(u64, Outcome)>,
@@ -64,14 +61,6 @@ impl Sessions {
         self.moments += 1;
         self.moments
     }
-}
-
-/// A client that waits at a member for a change.
-#[derive(Debug)]
-pub struct Waiting {
-    pub op: OpId,
-    pub point: WatchPoint,
-    pub from: u64,
 }
 
 /// Whether a v2 client sent this operation.

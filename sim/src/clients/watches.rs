@@ -11,8 +11,8 @@ use crate::engine::event::{Event, Phase};
 use crate::faults::schedule::FaultClass;
 use prost::Message as _;
 use quorate_checker::history::{Delivery, OpId, Outcome, Record, Refused, Request, Response, Watch};
+use quorate_messages::{from_event, revision_of, to_watch};
 use quorate_web::proto::etcdserverpb::{self as pb, WatchResponse, watch_request::RequestUnion};
-use quorate_wire::{from_event, revision_of, to_watch};
 
 /// How many of a thousand watches join a stream that has other watches, if the member has one.
 const SHARED_PERMILLE: u64 = 500;

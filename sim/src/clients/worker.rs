@@ -13,7 +13,7 @@ use quorate_checker::history::OpId;
 use quorate_core::member::LocalRequestId;
 use quorate_core::types::{StreamId, WatchId};
 use quorate_web::backend::watch_stream::ResponseSender;
-use quorate_web::{Options, Origin, Routes, ServerContext, grpc_data_routes};
+use quorate_web::{Options, Origin, Routes, ServerContext, V2Access, grpc_data_routes};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Wake, Waker};
@@ -67,6 +67,7 @@ impl Worker {
             slice_bytes_max: [100, 500, 4 << 10, usize::MAX][(seed / 4 % 4) as usize],
             proposal_bytes: if parameters.tiny { 4 << 10 } else { roomy.proposal_bytes },
             response_bytes: if parameters.tiny { 256 << 10 } else { roomy.response_bytes },
+            v2: V2Access::Open,
             ..roomy
         };
         let server = ServerContext::new(options, Default::default());

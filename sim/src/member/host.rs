@@ -350,7 +350,6 @@ pub struct Process {
     pub compacting: Vec<Compacting>,
     /// The work of a cleaner that has not begun yet.
     pub cleaning: Option<Cleaning>,
-    pub v2_waiting: Vec<crate::clients::v2::Waiting>,
 }
 
 impl Process {
@@ -407,7 +406,6 @@ impl Process {
             worker,
             compacting: Vec::new(),
             cleaning: None,
-            v2_waiting: Vec::new(),
         }
     }
 

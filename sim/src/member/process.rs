@@ -427,7 +427,6 @@ impl Simulation {
         }
         self.world.members.process_mut(member).view = Arc::clone(&view);
         self.frontend().step_hub(member, HubInput::<MemoryStore>::Published(view));
-        self.frontend().wake_v2(member);
         self.repairs.on_published(&mut self.world, member, applied.index);
         self.retention.check(&mut self.world.view(), self.leases.promoted);
         if self.memory_rot.is_comparable(&self.world.members, member) {

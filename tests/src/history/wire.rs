@@ -2,11 +2,11 @@
 
 use crate::client::Channel;
 use quorate_checker::history::{Outcome, Refused, Request, Response};
-use quorate_web::proto::etcdserverpb::{CompactionRequest, kv_client::KvClient};
-use quorate_wire::{
+use quorate_messages::{
     from_delete, from_put, from_range, from_txn, state_error, to_delete, to_put, to_range, to_txn,
 };
-pub use quorate_wire::{from_event, revision_of};
+pub use quorate_messages::{from_event, revision_of};
+use quorate_web::proto::etcdserverpb::{CompactionRequest, kv_client::KvClient};
 use tonic::Status;
 
 /// Sends one operation and returns its outcome.
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
     use bytes::Bytes;
     use quorate_checker::history::{self, Keys};
-    use quorate_wire::to_keys;
+    use quorate_messages::to_keys;
 
     #[test]
     fn key_ranges_use_etcds_encoding() {

@@ -15,12 +15,13 @@ use crate::{
 use actix_web::{HttpResponse, http::StatusCode};
 use bytes::Bytes;
 use futures::stream;
-use quorate_core::v2::{Access, Caller, Error, WatchPoint};
+use quorate_core::v2::{Access, Caller, Error, Event, WatchPoint};
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// A watcher of the tree. Events come from the history of the tree and are not queued, so the stream ends if
 /// the client falls behind by more than the history. The client then learns that from its next request.
-struct Watcher<B> {
+pub(super) struct Watcher<B> {
     service: Service<B>,
     call: Call,
     point: WatchPoint,
@@ -39,35 +40,14 @@ struct Watcher<B> {
     _open: GaugeShare,
 }
 
-pub(super) fn respond<B: Backend>(
+pub(super) async fn respond<B: Backend>(
     service: &Service<B>,
     call: Call,
-    (point, from, stream): (WatchPoint, u64, bool),
-    access: (Caller, Access),
+    watched: (WatchPoint, u64, bool),
+    access: Access,
 ) -> Result<HttpResponse, Error> {
-    service.server.metrics().counters.v2_watch_requests.inc();
-    let changes = service.backend.v2_changes();
-    let view = service.backend.current();
-    let index = view.v2_index();
-    let from = if from == 0 { index + 1 } else { from };
-    // Only checks whether the index is still in the history.
-    view.v2_next_event(&point, &mut from.clone())?;
+    let (index, watcher) = Watcher::open(service, call, watched, access).await?;
     let head = Headers::new(&service.backend.status(), index);
-    let stopping = service.server.stopping();
-    let watcher = Watcher {
-        service: service.clone(),
-        call,
-        point,
-        access,
-        is_guarded: auth::is_guarded(service, &view),
-        from,
-        stream,
-        changes,
-        stopping,
-        line: None,
-        is_over: false,
-        _open: GaugeShare::new(&service.server.metrics().counters.v2_watchers, 1),
-    };
     Ok(head.response(StatusCode::OK).streaming(stream::unfold(watcher, |mut watcher| async move {
         let piece = watcher.next().await?;
         Some((Ok::<_, actix_web::Error>(piece), watcher))
@@ -75,6 +55,39 @@ pub(super) fn respond<B: Backend>(
 }
 
 impl<B: Backend> Watcher<B> {
+    /// Also returns the index of the tree.
+    pub async fn open(
+        service: &Service<B>,
+        call: Call,
+        (point, from, stream): (WatchPoint, u64, bool),
+        access: Access,
+    ) -> Result<(u64, Self), Error> {
+        let caller = auth::permitted(service, &service.backend.current(), &call, &point.path, access).await?;
+        service.server.metrics().counters.v2_watch_requests.inc();
+        let changes = service.backend.v2_changes();
+        let view = service.backend.current();
+        let index = view.v2_index();
+        let from = if from == 0 { index + 1 } else { from };
+        // Only checks whether the index is still in the history.
+        view.v2_next_event(&point, &mut from.clone())?;
+        let stopping = service.server.stopping();
+        let watcher = Self {
+            service: service.clone(),
+            call,
+            point,
+            access: (caller, access),
+            is_guarded: auth::is_guarded(service, &view),
+            from,
+            stream,
+            changes,
+            stopping,
+            line: None,
+            is_over: false,
+            _open: GaugeShare::new(&service.server.metrics().counters.v2_watchers, 1),
+        };
+        Ok((index, watcher))
+    }
+
     async fn next(&mut self) -> Option<Bytes> {
         loop {
             if let Some(piece) = self.line.as_mut().and_then(ResponseBody::next_piece) {
@@ -84,6 +97,15 @@ impl<B: Backend> Watcher<B> {
             if self.is_over {
                 return None;
             }
+            let event = self.next_event().await?;
+            self.is_over = !self.stream;
+            let permit = self.service.permit(event.bytes(), &self.call).await.ok()?;
+            self.line = Some(ResponseBody::new(EventJson::event(&event).line(), permit));
+        }
+    }
+
+    pub async fn next_event(&mut self) -> Option<Arc<Event>> {
+        loop {
             self.changes.borrow_and_update();
             let view = self.service.backend.current();
             let is_shut_out = auth::is_guarded(&self.service, &view) && !self.is_guarded;
@@ -92,12 +114,7 @@ impl<B: Backend> Watcher<B> {
                 Ok(Some(_)) if !view.v2_auth().permits(&self.access.0, &self.point.path, self.access.1) => {
                     return None;
                 }
-                Ok(Some(event)) => {
-                    self.is_over = !self.stream;
-                    let permit = self.service.permit(event.bytes(), &self.call).await.ok()?;
-                    self.line = Some(ResponseBody::new(EventJson::event(&event).line(), permit));
-                    continue;
-                }
+                Ok(Some(event)) => return Some(event),
                 Ok(None) => {}
                 Err(_) => return None,
             }
