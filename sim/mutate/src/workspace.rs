@@ -1,4 +1,4 @@
-//! The mutated copy of the core and the simulator. One build of it has the switches of all mutations.
+//! The mutated copy of the core, the handlers and the simulator. One build of it has the switches of all mutations.
 
 use crate::finder;
 use crate::mutant::Mutant;
@@ -16,7 +16,7 @@ pub const MODULES: [&str; 6] = ["consensus", "wal", "kv/lease", "watch", "kv/mvc
 /// Files of these modules that serve only tests, traces and the simulator.
 const SKIPPED: [&str; 4] = ["tests.rs", "/tests/", "/display.rs", "mvcc/rot.rs"];
 /// Everything that a build of the simulator reads, besides the manifest and the lock file of the workspace.
-const COPIED: [&str; 12] = [
+const COPIED: [&str; 17] = [
     "core/Cargo.toml",
     "core/benches",
     "core/etcd",
@@ -28,7 +28,12 @@ const COPIED: [&str; 12] = [
     "sim/src",
     "sim/checker/Cargo.toml",
     "sim/checker/src",
-    "web/console/timeline.js",
+    "tests/messages",
+    "web/Cargo.toml",
+    "web/build.rs",
+    "web/console",
+    "web/proto",
+    "web/src",
 ];
 /// Each failed build removes the mutations that the compiler rejects.
 const BUILDS_MAX: usize = 8;
@@ -148,6 +153,9 @@ fn sources(root: &Path, mutants: &[Mutant]) -> io::Result<BTreeMap<String, Strin
     files
         .entry("core/src/lib.rs".into())
         .and_modify(|text| *text = format!("#![allow(warnings)] {text}pub mod switches;\n"));
+    files
+        .entry("web/src/lib.rs".into())
+        .and_modify(|text| *text = format!("#![allow(warnings)] {text}use quorate_core::switches;\n"));
     files.entry("sim/src/main.rs".into()).and_modify(|text| {
         *text = text.replace("campaign::main(None)", "entry::main()") + "mod entry;\n";
     });

@@ -30,7 +30,7 @@ pub fn was_met(id: usize) -> bool {
 
 /// Whether to take the mutated path. Called only where this path differs from the original one.
 #[inline(always)]
-pub(crate) fn hit(id: usize) -> bool {
+pub fn hit(id: usize) -> bool {
     ARMED[id].load(Relaxed) && meet(id)
 }
 
