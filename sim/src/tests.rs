@@ -220,6 +220,15 @@ fn a_cluster_recovers_after_a_majority_is_lost_for_good() {
 }
 
 #[test]
+fn clients_get_locks_and_events_from_the_handlers() {
+    let outcomes = run(&quiet(0, Vec::new()), CheckOptions::default(), None);
+    assert_eq!(outcomes.violation, None);
+    let history = serde_json::to_string(&outcomes.recorded.history).expect("a history is JSON");
+    // Only the owner of a lock writes this key.
+    assert!(history.contains("l.guarded") && history.contains("Events"));
+}
+
+#[test]
 fn users_can_do_what_their_roles_allow_and_nothing_else() {
     for seed in 0..runs(1, 3) {
         let outcomes = run(
