@@ -5,6 +5,7 @@ use super::{
     connection::Connection,
     pool::{Pool, Reservation},
 };
+use crate::runtime::{Task, now, spawn_owned};
 use bytes::Bytes;
 use quorate_core::command::limit::Limit;
 use std::{
@@ -12,9 +13,8 @@ use std::{
         Arc, OnceLock, Weak,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
-use tokio_util::task::AbortOnDropHandle;
 
 /// A connection never waits for this much memory for responses, as it has its own buffers anyway.
 pub(crate) const CONNECTION_RESPONSE_BYTES: usize = 128 << 10;
@@ -32,7 +32,7 @@ struct Held {
     timeout: Duration,
     /// Number of parts that the transport has released.
     sent_parts: AtomicU64,
-    watchdog: OnceLock<AbortOnDropHandle<()>>,
+    watchdog: OnceLock<Task<()>>,
 }
 
 impl Limits {
@@ -78,21 +78,21 @@ impl ResponsePermit {
     /// connection, which is the only way to make the transport release them.
     pub fn attach(&self, bytes: Bytes) -> Bytes {
         let Some(held) = &self.0 else { return bytes };
-        held.watchdog.get_or_init(|| AbortOnDropHandle::new(tokio::spawn(watch(Arc::downgrade(held)))));
+        held.watchdog.get_or_init(|| spawn_owned(watch(Arc::downgrade(held))));
         Bytes::from_owner(Part { bytes, held: Arc::clone(held) })
     }
 }
 
 async fn watch(watched: Weak<Held>) {
-    let (mut before, mut sent_at) = (None, Instant::now());
+    let (mut before, mut sent_at) = (None, now());
     while let Some(held) = watched.upgrade() {
         let Some(connection) = held.reserved.connection() else { return };
         let (parts, written) = (held.sent_parts.load(Relaxed), connection.written_bytes());
         match before.replace((parts, written)).filter(|before| before.0 == parts) {
-            None => sent_at = Instant::now(),
+            None => sent_at = now(),
             Some(before)
                 if written - before.1 >= PROGRESS_BYTES as u64
-                    && sent_at.elapsed() < held.timeout * BUSY_TIMEOUTS => {}
+                    && now().duration_since(sent_at) < held.timeout * BUSY_TIMEOUTS => {}
             Some(_) => return connection.close_for(Limit::ResponseTimeout, CLIENT_DOES_NOT_READ),
         }
         let patience = held.reserved.patience(held.timeout);
