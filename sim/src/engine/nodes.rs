@@ -7,7 +7,7 @@ use crate::engine::clock::Nanos;
 use crate::engine::event::Event;
 use crate::engine::tasks;
 use madsim::runtime::{Handle, NodeHandle};
-use madsim::{task::JoinHandle, time::TimeHandle};
+use madsim::time::TimeHandle;
 use std::cell::{OnceCell, RefCell};
 use std::rc::{Rc, Weak};
 use std::task::{Poll, Waker};
@@ -55,11 +55,6 @@ impl Nodes {
     pub fn plan(&self, at: Nanos, member: Option<usize>, event: Event) {
         let node = member.map_or(&self.supervisor, |member| &self.members[member]);
         node.queue.borrow_mut().push(at, 0, event);
-    }
-
-    /// Starts a task that pauses and ends with the process of the member.
-    pub fn spawn(&self, member: usize, task: impl Future<Output = ()> + 'static) -> JoinHandle<()> {
-        tasks::spawn_on(&self.members[member].handle, task)
     }
 
     pub fn spawn_client(&self, task: impl Future<Output = ()> + 'static) {
@@ -162,8 +157,8 @@ mod tests {
             nodes.handle_with(move |now, _, _| times.borrow_mut().push(now));
             for at in [1, 11, 31] {
                 nodes.plan(at, Some(0), Event::Operate);
-                nodes.spawn(0, async move {
-                    tasks::sleep_until(at + 1).await;
+                tasks::spawn_on(&nodes.members[0].handle, async move {
+                    tasks::sleep(at + 1).await;
                     post(Event::Operate);
                 });
             }

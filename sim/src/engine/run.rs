@@ -43,7 +43,9 @@ pub fn run(schedule: &Schedule, options: CheckOptions, log: Option<SharedTraceLo
     // The standard library seeds hash maps once per thread, so only a new thread is repeatable.
     let thread = thread::Builder::new().name(SEED_THREAD.into()).spawn(move || {
         let result = panic::catch_unwind(panic::AssertUnwindSafe(|| {
-            let first = block_on(seed, async { Simulation::new(schedule, ignored, log.clone()).run().await });
+            let first = block_on(seed, async {
+                Box::pin(Simulation::new(schedule, ignored, log.clone()).run()).await
+            });
             // The second world begins before the end of the first, so it needs a new clock.
             check_recorded(block_on(seed, first.recover(ignored, log)), options)
         }));

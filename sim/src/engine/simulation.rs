@@ -119,7 +119,7 @@ impl Outcomes {
         if let Some(remains) = self.remains.take().filter(|_| self.violation.is_none()) {
             let loss = remains.at();
             if let Some(second) = remains.recover(ignored, trace_log) {
-                self.add(second.run().await, loss);
+                self.add(Box::pin(second.run()).await, loss);
             }
         }
         self

@@ -6,8 +6,8 @@
 
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use madsim::runtime::{Handle, NodeHandle, Runtime};
-use madsim::task::{JoinHandle, NodeId};
-use madsim::time::{Sleep, TimeHandle};
+use madsim::task::NodeId;
+use madsim::time::TimeHandle;
 use send_wrapper::SendWrapper;
 use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -60,13 +60,10 @@ pub fn now() -> Nanos {
     TimeHandle::current().elapsed().as_secs()
 }
 
-pub fn sleep(time: Nanos) -> Sleep {
-    sleep_until(now().saturating_add(time))
-}
-
-pub fn sleep_until(at: Nanos) -> Sleep {
+#[cfg(test)]
+pub fn sleep(time: Nanos) -> madsim::time::Sleep {
     let clock = TimeHandle::current();
-    clock.sleep(until(&clock, at))
+    clock.sleep(until(&clock, now() + time))
 }
 
 /// Wakes a task at this time. Within a nanosecond, lower ranks run first, after all tasks that are ready.
@@ -100,13 +97,8 @@ pub fn kill(node: NodeId) {
     runtime.kill(node);
 }
 
-/// Starts a task on the node of the calling task.
-pub fn spawn(task: impl Future<Output = ()> + 'static) -> JoinHandle<()> {
-    madsim::task::spawn(Task::new(task))
-}
-
-pub fn spawn_on(node: &NodeHandle, task: impl Future<Output = ()> + 'static) -> JoinHandle<()> {
-    node.spawn(Task::new(task))
+pub fn spawn_on(node: &NodeHandle, task: impl Future<Output = ()> + 'static) {
+    node.spawn(Task::new(task));
 }
 
 /// The number of the calling task. Older tasks have lower numbers.
