@@ -301,7 +301,7 @@ mod tests {
         let mut text = schedule(1).to_text();
         text.push_str("{\"at_ms\":1,\"fault\":\"Nonsense\"}\n");
         let lines = text.lines().count();
-        let error = Schedule::from_text(&text).expect_err("not a fault").to_string();
+        let error = Schedule::from_text(&text).expect_err("not a fault");
         assert!(error.starts_with(&format!("line {lines}: unknown variant")), "{error}");
     }
 

@@ -289,82 +289,95 @@ pub enum Change {
     },
 }
 
-listed! {
-    /// Classes in which faults are counted.
-    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-    #[repr(u8)]
-    pub enum FaultClass {
-        Kill,
-        /// A kill that left a torn or reordered tail in the log.
-        Torn,
-        /// A kill during a write to the log.
-        SplitWrite,
-        KillAll,
-        Storm,
-        /// A leader killed by a storm while a disk is slow.
-        SlowStorm,
-        Pause,
-        OneWay,
-        Symmetric,
-        Bridge,
-        Star,
-        Chain,
-        Loss,
-        Duplicate,
-        Reorder,
-        DelayTail,
-        SlowDisk,
-        FsyncError,
-        DiskFull,
-        BitRot,
-        LogRot,
-        ReadError,
-        RowRot,
-        MemoryRot,
-        JournalRot,
-        LoseSync,
-        ClockDrift,
-        ClockOffset,
-        ClockStep,
-        Compaction,
-        Transfer,
-        Tiny,
-        /// The quota of the state store is small in this run.
-        Quota,
-        /// A member was so far behind that it needed a snapshot.
-        Snapshot,
-        SnapshotCut,
-        SnapshotFlip,
-        SenderKill,
-        ReceiverKill,
-        LeaseDrift,
-        ClockStrobe,
-        SlowCpu,
-        Stutter,
-        RivalChanges,
-        TwoVotes,
-        LateAcks,
-        LateForwards,
-        OldReplies,
-        DeposedRead,
-        KillTogether,
-        Wipe,
-        Shortage,
-        Mislay,
-        OldCopy,
-        LoseStates,
-        /// A member missed the last writes and restarted after clients had stopped.
-        LateReturn,
-        /// A member with a slow link caught up while clients continued to write.
-        SlowReturn,
-        /// Members were added, promoted or removed.
-        Reconfigure,
-        Move,
-        Swap,
-        Replace,
-        /// A majority of the voters lost its disks for good, and the best survivor continued alone.
-        LostQuorum,
-    }
+macro_rules! fault_classes {
+    ($($(#[$doc:meta])* $class:ident: $condition:literal,)*) => {
+        listed! {
+            /// Classes in which faults are counted.
+            #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+            pub enum FaultClass { $($(#[$doc])* $class,)* }
+        }
+
+        impl FaultClass {
+            /// The condition under which an injected fault of this class counts as having had an effect.
+            #[must_use]
+            pub const fn mattered_means(self) -> &'static str {
+                match self { $(Self::$class => $condition,)* }
+            }
+        }
+    };
+}
+
+fault_classes! {
+    Kill: "the member led, or had writes that were not durable",
+    /// A kill that left a torn or reordered tail in the log.
+    Torn: "recovery truncated a torn tail",
+    /// A kill during a write to the log.
+    SplitWrite: "the torn write had entries, and the durable write before it their term and vote",
+    KillAll: "a client was waiting for a response",
+    Storm: "it killed two leaders in a row",
+    /// A leader killed by a storm while a disk is slow.
+    SlowStorm: "a new term or vote waited for a slow disk during the storm",
+    Pause: "the member led, or significant messages waited for it",
+    OneWay: "a significant message between running members was lost",
+    Symmetric: "a significant message between running members was lost",
+    Bridge: "a significant message between running members was lost",
+    Star: "a significant message between running members was lost",
+    Chain: "a significant message between running members was lost",
+    Loss: "a significant message was lost",
+    Duplicate: "a running member received a significant message twice",
+    Reorder: "a later message overtook a significant one",
+    DelayTail: "a significant message was late by more than a heartbeat interval",
+    SlowDisk: "a sync that messages waited for took longer than a heartbeat interval",
+    FsyncError: "there were writes that were not synced",
+    DiskFull: "a write was rejected",
+    BitRot: "recovery found the flipped bit and refused to start",
+    LogRot: "the member found the flipped bit and continued without that segment",
+    ReadError: "a member stopped, did not start, or gave up a segment of its log",
+    RowRot: "a member stopped, or rejected its state, because of it",
+    MemoryRot: "the member noticed that its state has diverged",
+    JournalRot: "the state store did not open, or lost batches that were not synced",
+    LoseSync: "the state store fell back to its sync before the newest",
+    ClockDrift: "the role or the leader changed at the drifting member",
+    ClockOffset: "a member with this wall clock became leader and set the cluster time",
+    ClockStep: "a member with this wall clock became leader and set the cluster time",
+    Compaction: "a read or watch was rejected because of the compaction",
+    Transfer: "the target was elected",
+    Tiny: "a message or window was full, or the WAL began a new segment",
+    /// The quota of the state store is small in this run.
+    Quota: "a write was rejected because of the quota",
+    /// A member was so far behind that it needed a snapshot.
+    Snapshot: "the snapshot was installed",
+    SnapshotCut: "a chunk was in flight",
+    SnapshotFlip: "the receiver noticed the damage and started again",
+    SenderKill: "a chunk was in flight",
+    ReceiverKill: "the receiver reached that phase",
+    LeaseDrift: "a lease expired by a drifting clock",
+    ClockStrobe: "a member with this wall clock became leader and set the cluster time",
+    SlowCpu: "the log half had more inputs than it processes in one turn",
+    Stutter: "the process died between two effects of one flush",
+    RivalChanges: "the second leader was cut off with its change",
+    TwoVotes: "the second vote waited for the sync of the first",
+    LateAcks: "the old leader was elected again and got them",
+    LateForwards: "a forwarded request was kept",
+    OldReplies: "a reply met a new request with its number",
+    DeposedRead: "the old leader got the read after the new one was elected",
+    KillTogether: "two of the members had writes that were not durable",
+    Wipe: "the other members rejected it",
+    Shortage: "a member refused to start and kept its data",
+    Mislay: "the member refused to start, or asked for another state",
+    OldCopy: "the other members rejected a process on the copy",
+    LoseStates: "all members without a state had a longer log than the spared one",
+    /// A member missed the last writes and restarted after clients had stopped.
+    LateReturn: "the missing entries were released everywhere, so the member received a snapshot",
+    /// A member with a slow link caught up while clients continued to write.
+    SlowReturn: "the member received a snapshot",
+    /// Members were added, promoted or removed.
+    Reconfigure: "a membership change was committed while a link between members was cut",
+    Move: "the new address was committed",
+    Swap: "the joint configuration was committed",
+    Replace: "the lost member was removed",
+    /// A majority of the voters lost its disks for good, and the best survivor continued alone.
+    LostQuorum: "the new cluster rejected a process with the data of the lost one",
 }
 
 impl FaultClass {
@@ -379,75 +392,6 @@ impl FaultClass {
     #[must_use]
     pub const fn is_of_snapshots(self) -> bool {
         matches!(self, Self::SnapshotCut | Self::SnapshotFlip | Self::SenderKill | Self::ReceiverKill)
-    }
-
-    /// The condition under which an injected fault of this class counts as having had an effect.
-    #[must_use]
-    pub const fn mattered_means(self) -> &'static str {
-        match self {
-            Self::Kill => "the member led, or had writes that were not durable",
-            Self::Torn => "recovery truncated a torn tail",
-            Self::SplitWrite => {
-                "the torn write had entries, and the durable write before it their term and vote"
-            }
-            Self::KillAll => "a client was waiting for a response",
-            Self::Storm => "it killed two leaders in a row",
-            Self::SlowStorm => "a new term or vote waited for a slow disk during the storm",
-            Self::Pause => "the member led, or significant messages waited for it",
-            Self::OneWay | Self::Symmetric | Self::Bridge | Self::Star | Self::Chain => {
-                "a significant message between running members was lost"
-            }
-            Self::Loss => "a significant message was lost",
-            Self::Duplicate => "a running member received a significant message twice",
-            Self::Reorder => "a later message overtook a significant one",
-            Self::DelayTail => "a significant message was late by more than a heartbeat interval",
-            Self::SlowDisk => "a sync that messages waited for took longer than a heartbeat interval",
-            Self::FsyncError => "there were writes that were not synced",
-            Self::DiskFull => "a write was rejected",
-            Self::BitRot => "recovery found the flipped bit and refused to start",
-            Self::LogRot => "the member found the flipped bit and continued without that segment",
-            Self::ReadError => "a member stopped, did not start, or gave up a segment of its log",
-            Self::RowRot => "a member stopped, or rejected its state, because of it",
-            Self::MemoryRot => "the member noticed that its state has diverged",
-            Self::JournalRot => "the state store did not open, or lost batches that were not synced",
-            Self::LoseSync => "the state store fell back to its sync before the newest",
-            Self::ClockDrift => "the role or the leader changed at the drifting member",
-            Self::ClockOffset | Self::ClockStep | Self::ClockStrobe => {
-                "a member with this wall clock became leader and set the cluster time"
-            }
-            Self::Compaction => "a read or watch was rejected because of the compaction",
-            Self::Transfer => "the target was elected",
-            Self::Tiny => "a message or window was full, or the WAL began a new segment",
-            Self::Quota => "a write was rejected because of the quota",
-            Self::Snapshot => "the snapshot was installed",
-            Self::SnapshotCut | Self::SenderKill => "a chunk was in flight",
-            Self::SnapshotFlip => "the receiver noticed the damage and started again",
-            Self::ReceiverKill => "the receiver reached that phase",
-            Self::LeaseDrift => "a lease expired by a drifting clock",
-            Self::SlowCpu => "the log half had more inputs than it processes in one turn",
-            Self::Stutter => "the process died between two effects of one flush",
-            Self::RivalChanges => "the second leader was cut off with its change",
-            Self::TwoVotes => "the second vote waited for the sync of the first",
-            Self::LateAcks => "the old leader was elected again and got them",
-            Self::LateForwards => "a forwarded request was kept",
-            Self::OldReplies => "a reply met a new request with its number",
-            Self::DeposedRead => "the old leader got the read after the new one was elected",
-            Self::KillTogether => "two of the members had writes that were not durable",
-            Self::Wipe => "the other members rejected it",
-            Self::Shortage => "a member refused to start and kept its data",
-            Self::Mislay => "the member refused to start, or asked for another state",
-            Self::OldCopy => "the other members rejected a process on the copy",
-            Self::LoseStates => "all members without a state had a longer log than the spared one",
-            Self::LateReturn => {
-                "the missing entries were released everywhere, so the member received a snapshot"
-            }
-            Self::SlowReturn => "the member received a snapshot",
-            Self::Reconfigure => "a membership change was committed while a link between members was cut",
-            Self::Move => "the new address was committed",
-            Self::Swap => "the joint configuration was committed",
-            Self::Replace => "the lost member was removed",
-            Self::LostQuorum => "the new cluster rejected a process with the data of the lost one",
-        }
     }
 }
 
@@ -664,16 +608,6 @@ const fn is_false(value: &bool) -> bool {
     !*value
 }
 
-/// Why a text is not a valid schedule.
-#[derive(Debug)]
-pub struct BadSchedule(String);
-
-impl fmt::Display for BadSchedule {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
 impl Schedule {
     /// Whether an operator changes the members.
     #[must_use]
@@ -706,14 +640,14 @@ impl Schedule {
     }
 
     /// Parses the output of [`Self::to_text`]. Skips empty lines and lines that begin with `#`.
-    pub fn from_text(text: &str) -> Result<Self, BadSchedule> {
+    pub fn from_text(text: &str) -> Result<Self, String> {
         let mut lines = text
             .lines()
             .enumerate()
             .map(|(at, line)| (at + 1, line.trim()))
             .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-        let bad = |at: usize, error: serde_json::Error| BadSchedule(format!("line {at}: {error}"));
-        let (at, first) = lines.next().ok_or_else(|| BadSchedule("the file is empty".into()))?;
+        let bad = |at: usize, error: serde_json::Error| format!("line {at}: {error}");
+        let (at, first) = lines.next().ok_or("the file is empty")?;
         let mut schedule: Self = serde_json::from_str(first).map_err(|error| bad(at, error))?;
         for (at, line) in lines {
             let value: Value = serde_json::from_str(line).map_err(|error| bad(at, error))?;
@@ -723,7 +657,7 @@ impl Schedule {
                 schedule.steps.push(serde_json::from_value(value).map_err(|error| bad(at, error))?);
             }
         }
-        schedule.check().map_err(BadSchedule)?;
+        schedule.check()?;
         Ok(schedule)
     }
 
