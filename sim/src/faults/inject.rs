@@ -186,12 +186,10 @@ impl Simulation {
                 }
             }
             Fault::Transfer { target, deaf_ms } => self.leader_faults.transfer(world, item, target, deaf_ms),
-            Fault::SnapshotCut { ms } => self.snapshot_faults.arm(world, item, class, 0, ms),
-            Fault::SnapshotFlip => self.snapshot_faults.arm(world, item, class, 0, 0),
-            Fault::SenderKill { down_ms } => self.snapshot_faults.arm(world, item, class, 0, down_ms),
-            Fault::ReceiverKill { phase, down_ms } => {
-                self.snapshot_faults.arm(world, item, class, phase, down_ms)
-            }
+            Fault::SnapshotCut { .. }
+            | Fault::SnapshotFlip
+            | Fault::SenderKill { .. }
+            | Fault::ReceiverKill { .. } => self.snapshot_faults.on_fault(world, item, fault),
             Fault::Storm { times, most_ms } => self.leader_faults.begin_storm(world, times, most_ms),
             Fault::OldCopy { member, down_ms } => {
                 self.old_copies.begin(control!(self), item, member, down_ms * MILLISECOND)
@@ -251,9 +249,9 @@ impl Simulation {
     pub fn heal(&mut self) {
         self.world.log(|| "all faults are healed".into());
         self.world.network.remove_disturbances();
-        self.leader_faults.storm = (0, 0);
-        self.scenarios.active = None;
-        self.snapshot_faults.disarm();
+        self.leader_faults.on_healed();
+        self.scenarios.on_healed();
+        self.snapshot_faults.on_healed();
         for member in 0..self.world.members.len() {
             let host = &mut self.world.members[member];
             if let Some(process) = host.process.as_mut() {

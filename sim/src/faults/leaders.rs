@@ -13,12 +13,20 @@ const STORM_APPENDS: u64 = 4;
 #[derive(Debug, Default)]
 pub(crate) struct LeaderFaults {
     /// How many more new leaders will be killed, and the maximum delay after each election.
-    pub(crate) storm: (u64, Nanos),
+    storm: (u64, Nanos),
     storm_victims: u64,
     transfer_to: Option<(usize, Nanos)>,
 }
 
 impl LeaderFaults {
+    pub const fn is_storming(&self) -> bool {
+        self.storm.0 > 0
+    }
+
+    pub const fn on_healed(&mut self) {
+        self.storm = (0, 0);
+    }
+
     /// During a storm, kills a leader shortly after its election.
     fn kill_new_leader(&mut self, world: &mut World, member: usize) {
         if self.storm.0 == 0 {

@@ -33,12 +33,12 @@ const KEPT_MAX: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct Scenarios {
-    pub(crate) active: Option<Active>,
+    active: Option<Active>,
 }
 
 /// The active scenario.
 #[derive(Debug)]
-pub(crate) struct Active {
+struct Active {
     item: usize,
     scenario: Scenario,
     /// The leader at the beginning, and the other running voters in random order.
@@ -85,6 +85,10 @@ pub(crate) fn draw(seed: u64, members: usize, faults: &mut Vec<ScheduledFault>) 
 }
 
 impl Scenarios {
+    pub fn on_healed(&mut self) {
+        self.active = None;
+    }
+
     pub fn on_step(&mut self, control: &mut Control, item: usize, step: Step) {
         let Some(active) = self.active.as_ref().filter(|active| active.item == item) else {
             let is_due = matches!(step, Step::Begin) && control.world.phase == Phase::Chaos;

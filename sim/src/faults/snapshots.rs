@@ -7,7 +7,7 @@ use crate::engine::event::{Event, Phase};
 use crate::engine::network::link;
 use crate::engine::world::World;
 use crate::faults::memory_rot::MemoryRotState;
-use crate::faults::schedule::FaultClass;
+use crate::faults::schedule::{Fault, FaultClass};
 use crate::member::host::StoreTask;
 use bytes::Bytes;
 use quorate_core::consensus::{Envelope, Message, SnapshotMessage};
@@ -21,15 +21,17 @@ const KILL_DELAY_MAX: Nanos = 8 * MILLISECOND;
 /// Faults that wait for the next snapshot transfer. Some count the chunks that they let pass first.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotFaults {
-    /// Index of the fault, duration, and chunks to let pass.
-    cuts: Vec<(usize, Nanos, u64)>,
-    flips: Vec<u64>,
-    /// How long the sender is down, and chunks to let pass.
-    senders: Vec<(Nanos, u64)>,
-    /// The phase in which the receiver dies, and how long it is down.
-    receivers: Vec<(u64, Nanos)>,
+    waiting: Vec<Waiting>,
     /// A bit of a chunk was flipped. The chunk may arrive more than once.
     flipped: bool,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    /// The index of the fault in the schedule.
+    item: usize,
+    fault: Fault,
+    spared_chunks: u64,
 }
 
 /// The number of phases in which a receiver may die.
@@ -37,48 +39,47 @@ pub(crate) const RECEIVER_PHASES: u64 = 6;
 
 impl SnapshotFaults {
     /// Drops the waiting faults. A damaged chunk may still be in flight.
-    pub fn disarm(&mut self) {
-        *self = Self { flipped: self.flipped, ..Self::default() };
+    pub fn on_healed(&mut self) {
+        self.waiting.clear();
     }
 
-    pub fn arm(&mut self, world: &mut World, item: usize, class: FaultClass, phase: u64, ms: u64) {
-        let spared = world.rng.below(CHUNKS_BEFORE_FAULT_MAX);
-        let time = ms * MILLISECOND;
-        match class {
-            FaultClass::SnapshotCut => self.cuts.push((item, time, spared)),
-            FaultClass::SnapshotFlip => self.flips.push(spared),
-            FaultClass::SenderKill => self.senders.push((time, spared)),
-            _ => self.receivers.push((phase, time)),
+    pub fn on_fault(&mut self, world: &mut World, item: usize, fault: Fault) {
+        self.waiting.push(Waiting { item, fault, spared_chunks: world.rng.below(CHUNKS_BEFORE_FAULT_MAX) });
+    }
+
+    /// Counts a chunk for the oldest fault of this class. Returns the fault if the chunk is its target.
+    fn take_due(&mut self, class: FaultClass) -> Option<Waiting> {
+        let at = self.waiting.iter().position(|waiting| waiting.fault.class() == class)?;
+        if self.waiting[at].spared_chunks == 0 {
+            return Some(self.waiting.remove(at));
         }
+        self.waiting[at].spared_chunks -= 1;
+        None
     }
 
     /// Applies the waiting faults to a chunk that leaves a member.
     pub fn on_message(&mut self, world: &mut World, member: usize, to: usize, envelope: &mut Envelope) {
         let Message::Snapshot(SnapshotMessage::Chunk { chunk, .. }) = &mut envelope.message else { return };
-        let due = |spared: &mut u64| {
-            let due = *spared == 0;
-            *spared = spared.saturating_sub(1);
-            due
-        };
-        if self.flips.first_mut().is_some_and(due) {
-            self.flips.remove(0);
+        if self.take_due(FaultClass::SnapshotFlip).is_some() {
             self.flipped = true;
             let mut body = chunk.body.to_vec();
             let bit = world.rng.below(body.len() as u64 * 8) as usize;
             body[bit / 8] ^= 1 << (bit % 8);
             chunk.body = Bytes::from(body);
         }
-        if self.cuts.first_mut().is_some_and(|(_, _, spared)| due(spared)) {
-            let (item, time, _) = self.cuts.remove(0);
+        if let Some(Waiting { item, fault: Fault::SnapshotCut { ms }, .. }) =
+            self.take_due(FaultClass::SnapshotCut)
+        {
             world.fault_counters.mattered(FaultClass::SnapshotCut);
             let links = link(member, to) | link(to, member);
             world.network.cut_links(item as u64, FaultClass::SnapshotCut, links);
-            world.after(time, Event::FaultEnd { item });
+            world.after(ms * MILLISECOND, Event::FaultEnd { item });
         }
-        if self.senders.first_mut().is_some_and(|(_, spared)| due(spared)) {
-            let (down, _) = self.senders.remove(0);
+        if let Some(Waiting { fault: Fault::SenderKill { down_ms }, .. }) =
+            self.take_due(FaultClass::SenderKill)
+        {
             world.fault_counters.mattered(FaultClass::SenderKill);
-            Self::kill_soon(world, member, down);
+            Self::kill_soon(world, member, down_ms * MILLISECOND);
         }
     }
 
@@ -98,18 +99,22 @@ impl SnapshotFaults {
     /// Kills the receiver if a fault waits for its log to install the snapshot. The sync of the log stalls,
     /// so that the receiver dies before it.
     pub fn on_install(&mut self, world: &mut World, member: usize) {
-        if self.receivers.iter().any(|(phase, _)| *phase == 3) {
+        if self.kill_receiver_in_phase(world, member, 3) {
             world.members[member].stall = KILL_DELAY_MAX;
         }
-        self.kill_receiver_in_phase(world, member, 3);
     }
 
-    fn kill_receiver_in_phase(&mut self, world: &mut World, member: usize, now: u64) {
-        if let Some(at) = self.receivers.iter().position(|(phase, _)| *phase == now) {
-            let (_, down) = self.receivers.remove(at);
-            world.fault_counters.mattered(FaultClass::ReceiverKill);
-            Self::kill_soon(world, member, down);
-        }
+    /// Returns whether a fault has waited for this phase.
+    fn kill_receiver_in_phase(&mut self, world: &mut World, member: usize, now: u64) -> bool {
+        let due = self.waiting.iter().enumerate().find_map(|(at, waiting)| match waiting.fault {
+            Fault::ReceiverKill { phase, down_ms } if phase == now => Some((at, down_ms)),
+            _ => None,
+        });
+        let Some((at, down_ms)) = due else { return false };
+        self.waiting.remove(at);
+        world.fault_counters.mattered(FaultClass::ReceiverKill);
+        Self::kill_soon(world, member, down_ms * MILLISECOND);
+        true
     }
 
     pub fn on_event(

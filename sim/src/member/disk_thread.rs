@@ -120,7 +120,7 @@ impl Simulation {
         if write.ops.is_empty() {
             let write = process.writes.pop_front().expect("it was there");
             process.durable = write.carries;
-            if write.slowed && write.carries.hard_state && self.leader_faults.storm.0 > 0 {
+            if write.slowed && write.carries.hard_state && self.leader_faults.is_storming() {
                 self.world.fault_counters.mattered(FaultClass::SlowStorm);
             }
             if write.slowed && self.world.now - write.begun > self.world.parameters.heartbeat {
