@@ -10,6 +10,7 @@ pub mod handlers;
 pub mod hub;
 pub mod lock_calls;
 pub mod locks;
+pub mod mix;
 pub mod requests;
 pub mod responses;
 pub mod rpc;

@@ -171,8 +171,11 @@ fn a_partition_of_a_running_member_matters() {
 
 #[test]
 fn the_log_has_every_acknowledged_write_and_search_agrees() {
-    let outcomes =
-        run(&Schedule { without_leases: true, ..nemesis::schedule(3) }, CheckOptions::default(), None);
+    let outcomes = run(
+        &Schedule { without_leases: true, mix: Default::default(), ..nemesis::schedule(3) },
+        CheckOptions::default(),
+        None,
+    );
     assert_eq!(outcomes.violation, None);
     assert!(outcomes.recorded.witness.is_whole && outcomes.recorded.witness.entries.len() > 500);
     let mut recorded = outcomes.recorded;

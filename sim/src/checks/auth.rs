@@ -7,6 +7,7 @@ mod rules;
 
 use crate::checks::invariants::Checker;
 use crate::checks::view::ClusterView;
+use crate::clients::mix::Mix;
 use crate::clients::requests::{KEYS, LONG_LEASES};
 use crate::clients::tokens;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
@@ -130,7 +131,7 @@ impl AuthChecks {
         if !alive.is_empty() {
             let member = *self.rng.pick(&alive);
             let view = Arc::clone(&world.members.process(member).view);
-            let command = Command::Auth(some_change(view.auth(), &mut self.rng));
+            let command = Command::Auth(some_change(view.auth(), world.schedule.mix, &mut self.rng));
             world.log(|| format!("the operator asks member {member} for {command:?}"));
             let prepared = prepare(self.root(), &command);
             world.send_internal_request(member, Body::Propose(prepared));
@@ -321,8 +322,8 @@ fn shown(response: &Response, keys: &mut Vec<Key>) {
     }
 }
 
-fn some_range(rng: &mut Rng) -> KeyRange {
-    let key = |number: u64| bytes::Bytes::from(format!("k{number:02}"));
+fn some_range(mix: Mix, rng: &mut Rng) -> KeyRange {
+    let key = |number: u64| bytes::Bytes::from(mix.key(number));
     let first = rng.below(KEYS);
     let (key, end) = match rng.below(8) {
         0 => (key(first), bytes::Bytes::new()),
@@ -335,7 +336,7 @@ fn some_range(rng: &mut Rng) -> KeyRange {
 
 /// Draws the next change that an operator makes to this configuration. The operator first adds anything that
 /// is missing, and after that makes random changes.
-fn some_change(auth: &Auth, rng: &mut Rng) -> AuthChange {
+fn some_change(auth: &Auth, mix: Mix, rng: &mut Rng) -> AuthChange {
     let (user, role) = ((*rng.pick(&USERS)).to_owned(), (*rng.pick(&ROLES)).to_owned());
     let Some(root) = auth.user(ROOT) else {
         return AuthChange::AddUser { name: ROOT.into(), password_hash: None };
@@ -367,7 +368,7 @@ fn some_change(auth: &Auth, rng: &mut Rng) -> AuthChange {
                 PermissionKind::ReadWrite,
                 PermissionKind::ReadWrite,
             ]);
-            AuthChange::GrantPermission { role, permission: Permission { kind, range: some_range(rng) } }
+            AuthChange::GrantPermission { role, permission: Permission { kind, range: some_range(mix, rng) } }
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Draws the requests of clients.
 
+use crate::clients::mix::Mix;
 use crate::clients::workload::WorkloadShape;
 use crate::engine::randomness::{Purpose, Rng};
 use quorate_checker::history::{
@@ -51,27 +52,19 @@ fn near(number: i64, rng: &mut Rng) -> i64 {
     number + rng.pick(&[-1, 0, 0, 1])
 }
 
-fn numbered(number: u64) -> Key {
-    format!("k{number:02}").into_bytes()
-}
-
-fn key(rng: &mut Rng) -> Key {
+fn key_number(rng: &mut Rng) -> u64 {
     // Half of all requests go to a quarter of the keys.
-    numbered(if rng.permille(500) { rng.below(KEYS / 4) } else { rng.below(KEYS) })
+    if rng.permille(500) { rng.below(KEYS / 4) } else { rng.below(KEYS) }
 }
 
-fn keys(rng: &mut Rng) -> Keys {
-    let key = key(rng);
+fn keys(mix: Mix, rng: &mut Rng) -> Keys {
+    let number = key_number(rng);
     let end = match rng.below(6) {
         0..=2 => None,
         3 => Some(Vec::new()),
-        _ => {
-            let mut end = key.clone();
-            *end.last_mut().expect("not empty") += rng.below(9) as u8;
-            Some(end)
-        }
+        _ => Some(mix.key_after(number, rng.below(9))),
     };
-    Keys { key, end }
+    Keys { key: mix.key(number), end }
 }
 
 /// One of a few lease ids that all clients share.
@@ -98,11 +91,15 @@ pub fn lease_request(long: Option<i64>, rng: &mut Rng) -> Request {
     }
 }
 
-pub fn new_watch(rng: &mut Rng) -> Watch {
+pub fn new_watch(mix: Mix, rng: &mut Rng) -> Watch {
     Watch {
         // All keys of clients. Keys before them may be damaged in memory (`MemoryRot`), and members may
         // return anything for those.
-        keys: if rng.permille(400) { Keys { key: b"k".to_vec(), end: Some(Vec::new()) } } else { keys(rng) },
+        keys: if rng.permille(400) {
+            Keys { key: b"k".to_vec(), end: Some(Vec::new()) }
+        } else {
+            keys(mix, rng)
+        },
         start_revision: 0,
         prev_kv: rng.permille(300),
         no_put: rng.permille(100),
@@ -133,12 +130,13 @@ impl<'a> RequestDraw<'a> {
         }
         match self.rng.below(100) {
             0..=54 => {
-                let key = key(self.rng);
+                let key = self.shape.mix.key(key_number(self.rng));
                 Request::Put(self.put(key))
             }
-            55..=64 => {
-                Request::DeleteRange(DeleteRange { keys: keys(self.rng), prev_kv: self.rng.permille(300) })
-            }
+            55..=64 => Request::DeleteRange(DeleteRange {
+                keys: keys(self.shape.mix, self.rng),
+                prev_kv: self.rng.permille(300),
+            }),
             65..=97 => Request::Txn(self.txn(1)),
             _ => Request::Compact { revision: self.seen.some_revision(self.known, self.rng) },
         }
@@ -147,6 +145,7 @@ impl<'a> RequestDraw<'a> {
     /// `old_permille`: how many of a thousand ranges name a revision.
     fn range(&mut self, old_permille: u64) -> Range {
         use {SortOrder as Order, SortTarget as By};
+        let mix = self.shape.mix;
         let Self { rng, known, seen, .. } = self;
         let is_searching = rng.permille(300);
         let mut filter = || match is_searching && rng.permille(300) {
@@ -162,7 +161,7 @@ impl<'a> RequestDraw<'a> {
                 let target = *rng.pick(&[By::Key, By::Version, By::Create, By::Mod, By::Value]);
                 (target, *rng.pick(&[Order::None, Order::Ascend, Order::Descend]))
             }),
-            keys: keys(rng),
+            keys: keys(mix, rng),
             revision: if rng.permille(old_permille) { seen.some_revision(*known, rng) } else { 0 },
             limit: if rng.permille(300) { rng.between(1, 4).cast_signed() } else { 0 },
             serializable: rng.permille(250),
@@ -195,8 +194,8 @@ impl<'a> RequestDraw<'a> {
 
     /// Compares with the key-value that clients have seen last, or with one of its neighbours.
     fn compare(&mut self) -> Compare {
-        let rng = &mut *self.rng;
-        let keys = if rng.permille(800) { Keys { key: key(rng), end: None } } else { keys(rng) };
+        let (mix, rng) = (self.shape.mix, &mut *self.rng);
+        let keys = if rng.permille(800) { Keys::one(mix.key(key_number(rng))) } else { keys(mix, rng) };
         let mut kv = self.seen.kvs.get(&keys.key).filter(|_| rng.permille(900)).cloned().unwrap_or_default();
         let target = match rng.below(5) {
             0 => Target::Version(near(kv.version, rng)),
@@ -227,7 +226,8 @@ impl<'a> RequestDraw<'a> {
             5 if !self.free.is_empty() => {
                 // An interval may contain a key that the txn puts. Then the txn is invalid.
                 let is_interval = self.rng.permille(300);
-                let keys = if is_interval { keys(self.rng) } else { Keys::one(self.take_key()) };
+                let keys =
+                    if is_interval { keys(self.shape.mix, self.rng) } else { Keys::one(self.take_key()) };
                 Request::DeleteRange(DeleteRange { keys, prev_kv: self.rng.permille(300) })
             }
             6 if depth > 0 => Request::Txn(self.txn(depth - 1)),
@@ -236,6 +236,6 @@ impl<'a> RequestDraw<'a> {
     }
 
     fn take_key(&mut self) -> Key {
-        numbered(self.free.swap_remove(self.rng.below(self.free.len() as u64) as usize))
+        self.shape.mix.key(self.free.swap_remove(self.rng.below(self.free.len() as u64) as usize))
     }
 }

@@ -2,6 +2,7 @@
 //! [`Port`].
 
 use crate::clients::locks::{Claim, LockCall, LockReply, use_lock};
+use crate::clients::mix::Mix;
 use crate::clients::requests::{LONG_LEASES, RequestDraw, Seen, lease_request, new_watch};
 use crate::clients::v2;
 use crate::engine::clock::{MILLISECOND, Nanos};
@@ -177,6 +178,7 @@ pub struct WorkloadShape {
     /// Clients use leases. An expiry is not an operation of any client, so a search for a valid order
     /// (`--search`) needs runs without leases.
     pub leases: bool,
+    pub mix: Mix,
 }
 
 /// A client that sends requests until the run stops it.
@@ -220,10 +222,10 @@ pub async fn operate(
 }
 
 /// A client that watches, resumes after an interruption, and sometimes closes its watch.
-pub async fn observe(port: Port, seen: Rc<RefCell<Seen>>, mut rng: Rng) {
+pub async fn observe(port: Port, seen: Rc<RefCell<Seen>>, mut rng: Rng, mix: Mix) {
     port.sleep(rng.below(500 * MILLISECOND)).await;
     let mut last = port.revision();
-    let mut template = new_watch(&mut rng);
+    let mut template = new_watch(mix, &mut rng);
     if last > 0 {
         template.start_revision = last + 1;
     }
@@ -282,7 +284,7 @@ pub async fn observe(port: Port, seen: Rc<RefCell<Seen>>, mut rng: Rng) {
         if rng.permille(600) {
             template.start_revision = next;
         } else {
-            template = new_watch(&mut rng);
+            template = new_watch(mix, &mut rng);
             template.start_revision =
                 if rng.permille(500) { 0 } else { seen.borrow().some_revision(last, &mut rng) };
         }

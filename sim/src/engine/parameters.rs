@@ -140,12 +140,19 @@ impl Parameters {
             hub.slice_events = rng.between(1, 20) as usize;
             hub.catch_up_revisions = rng.between(1, 20) as usize;
         }
+        if schedule.mix.is_large() {
+            // Work on the whole state must take no more steps than usual, because the checks have deadlines.
+            member.snapshot.chunk_bytes += 8 << 10;
+            member.snapshot.window_bytes *= 4;
+            machine.checkpoint_bytes *= 8;
+        }
         let workload = WorkloadShape {
             pause: rng.between(600, 1_000) * MILLISECOND,
             write_permille: rng.between(350, 750),
             // Values are larger in runs with a slow link, so that the transfer of a state takes a while.
             value_bytes: rng.between(50, 900) * if schedule.slow_return.is_some() { 4 } else { 1 },
             leases: !schedule.without_leases,
+            mix: schedule.mix,
         };
         let mut parameters = Self {
             heartbeat: heartbeat * MILLISECOND,

@@ -141,7 +141,7 @@ impl Simulation {
                 let lock_rng = Rng::new(seed, Purpose::Turns, u64::from(client));
                 Box::pin(operate(port.clone(), Rc::clone(&seen), rng, lock_rng, world.parameters.workload))
             } else if client < CLIENTS + WATCHERS {
-                Box::pin(observe(port.clone(), Rc::clone(&seen), rng))
+                Box::pin(observe(port.clone(), Rc::clone(&seen), rng, world.schedule.mix))
             } else {
                 Box::pin(operate_v2(port.clone(), rng))
             };

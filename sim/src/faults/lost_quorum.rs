@@ -277,6 +277,7 @@ impl Remains {
             short_log: first.short_log,
             without_leases: first.without_leases,
             authenticates: first.authenticates,
+            mix: first.mix,
             redraw: first.redraw,
             horizon: first.horizon,
             faults: first.faults.iter().filter(|item| item.fault == Fault::Tiny).cloned().collect(),

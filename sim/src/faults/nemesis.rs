@@ -1,6 +1,8 @@
 //! Draws a schedule from a seed. Each seed uses only a random part of the fault classes (swarm testing),
 //! because a mixture of all classes can hide bugs that a few classes would trigger together.
 
+use crate::clients::mix::Mix;
+use crate::engine::parameters::Parameters;
 use crate::engine::randomness::{Purpose, Rng};
 use crate::faults::schedule::{Fault, Schedule, ScheduledFault, SlowReturn};
 use crate::faults::snapshots::RECEIVER_PHASES;
@@ -95,7 +97,7 @@ pub fn schedule(seed: u64) -> Schedule {
     let lost_quorum_ms = lost_quorum::draw(seed, &faults);
     let loses_states = lost_quorum_ms.is_none() && lost_states::draw(seed, members, &mut faults);
     let authenticates = Rng::new(seed, Purpose::Auth, 0).permille(AUTHENTICATING_PERMILLE);
-    Schedule {
+    let mut schedule = Schedule {
         seed,
         members,
         chaos_end_ms: CHAOS_END_MS,
@@ -108,7 +110,11 @@ pub fn schedule(seed: u64) -> Schedule {
         measures_latency: rng.permille(MEASURING_PERMILLE),
         faults,
         ..Schedule::default()
-    }
+    };
+    // Large data would fill a small quota for good, and would not fit through a slow link.
+    let has_room = slow_return.is_none() && Parameters::draw(&schedule).member.quota_bytes.is_none();
+    schedule.mix = Mix::draw(seed, has_room);
+    schedule
 }
 
 /// A machine with a failed sync often loses power soon after, and with it everything that only the page cache

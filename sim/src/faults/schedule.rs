@@ -10,6 +10,7 @@
 //! {"at_ns":600000,"client":2,"action":{"Call":{"member":0,"op":201,"request":{"LeaseRevoke":{"lease":5}}}}}
 //! ```
 
+use crate::clients::mix::Mix;
 use crate::clients::script::ScriptStep;
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::listed::listed;
@@ -572,19 +573,21 @@ pub struct Schedule {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_quorum_ms: Option<u64>,
     /// Members keep so little of the log that a member needs a snapshot after any pause.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub short_log: bool,
     /// Clients use no leases. An expiry is not an operation of any client, so a search for a valid order
     /// (`--search`) needs such runs.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub without_leases: bool,
     /// An operator changes users and roles, and enables and disables authentication, while clients continue.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub authenticates: bool,
     /// The run ends with a measurement of latencies and with maintenance. See [`crate::checks::latency`] and
     /// [`crate::checks::maintenance`].
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub measures_latency: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub mix: Mix,
     /// The mutant that this schedule finds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mutant: Option<String>,
@@ -595,7 +598,7 @@ pub struct Schedule {
     #[serde(skip)]
     pub horizon: Option<Nanos>,
     /// Clients execute `steps` and nothing else.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub scripted: bool,
     #[serde(skip)]
     pub faults: Vec<ScheduledFault>,
@@ -603,9 +606,8 @@ pub struct Schedule {
     pub steps: Vec<ScriptStep>,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde wants it so")]
-const fn is_false(value: &bool) -> bool {
-    !*value
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl Schedule {
