@@ -5,6 +5,8 @@ use serde::{Deserialize, Serialize};
 
 /// Lengths at which the form of a key changes: in the bounds of the index, in protobuf, and in leaves.
 const KEY_THRESHOLDS: [u64; 4] = [56, 127, 255, 255];
+/// The same for values: protobuf, compression, the gaps of a scan, and the window of the compression.
+const VALUE_THRESHOLDS: [usize; 5] = [127, 384, 4 << 10, 16 << 10, 64 << 10];
 
 /// The default is the plain workload, with the keys `k00` to `k23`. A part that is off draws no random number,
 /// so a new part changes no saved schedule.
@@ -17,6 +19,8 @@ pub struct Mix {
     pub prefix_bytes: usize,
     /// Bytes at the end of every second shared key, unless keys are binary.
     pub suffix_bytes: usize,
+    /// Some values have about this length; 0: none.
+    pub value_threshold: usize,
 }
 
 impl Mix {
@@ -31,6 +35,7 @@ impl Mix {
             _ if !has_room => {}
             0 | 1 => mix.prefix_bytes = padding,
             2 => (mix.suffix_bytes, mix.binary_keys) = (padding, false),
+            3 | 4 => mix.value_threshold = *rng.pick(&VALUE_THRESHOLDS),
             _ => {}
         }
         mix
@@ -39,7 +44,7 @@ impl Mix {
     /// Whether the state becomes several times as large as with the plain workload.
     #[must_use]
     pub const fn is_large(self) -> bool {
-        self.prefix_bytes + self.suffix_bytes > 0
+        self.prefix_bytes + self.suffix_bytes + self.value_threshold > 0
     }
 
     /// The shared key with a number below 40. Keys have the order of their numbers, and begin with `k`.

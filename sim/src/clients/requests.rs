@@ -15,6 +15,8 @@ pub const KEYS: u64 = 24;
 const LEASES: u64 = 9;
 /// Ids of long leases start here. Shared ids are lower.
 pub const LONG_LEASES: i64 = 100;
+/// Bounds the bytes of values near [`Mix::value_threshold`]: the larger they are, the fewer.
+const PADDING_PER_1000_PUTS: usize = 400_000;
 
 /// Facts from responses, which all clients share. Requests need them to hit boundaries.
 #[derive(Debug, Default)]
@@ -177,7 +179,12 @@ impl<'a> RequestDraw<'a> {
         if !put.ignore_value {
             // No two puts of a run have the same value.
             put.value = format!("{}.{}", self.op, self.free.len()).into_bytes();
-            if self.rng.permille(100) {
+            let threshold = self.shape.mix.value_threshold;
+            if threshold > 0 && self.rng.permille((PADDING_PER_1000_PUTS / threshold).min(300) as u64) {
+                let length = put.value.len().max(near(threshold as i64, self.rng) as usize);
+                let alphabet = *self.rng.pick(&[1, 256]);
+                put.value.resize_with(length, || self.rng.below(alphabet) as u8);
+            } else if self.rng.permille(100) {
                 // A long value compresses to about half of its size.
                 let length = put.value.len() + self.shape.value_bytes as usize;
                 let mut letters = Rng::new(length as u64, Purpose::Parameters, 0);
