@@ -1,6 +1,7 @@
 //! Simulated clients, and the handlers of `web` that serve them.
 
 pub mod backend;
+pub mod bulk;
 pub mod calls;
 pub mod compactions;
 pub mod convert;

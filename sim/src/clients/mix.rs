@@ -21,6 +21,8 @@ pub struct Mix {
     pub suffix_bytes: usize,
     /// Some values have about this length; 0: none.
     pub value_threshold: usize,
+    /// The number of further keys, see [`crate::clients::bulk`].
+    pub bulk_keys: u64,
 }
 
 impl Mix {
@@ -36,6 +38,7 @@ impl Mix {
             0 | 1 => mix.prefix_bytes = padding,
             2 => (mix.suffix_bytes, mix.binary_keys) = (padding, false),
             3 | 4 => mix.value_threshold = *rng.pick(&VALUE_THRESHOLDS),
+            5 => mix.bulk_keys = rng.between(300, 3_000),
             _ => {}
         }
         mix
@@ -44,7 +47,7 @@ impl Mix {
     /// Whether the state becomes several times as large as with the plain workload.
     #[must_use]
     pub const fn is_large(self) -> bool {
-        self.prefix_bytes + self.suffix_bytes + self.value_threshold > 0
+        self.prefix_bytes + self.suffix_bytes + self.value_threshold > 0 || self.bulk_keys > 0
     }
 
     /// The shared key with a number below 40. Keys have the order of their numbers, and begin with `k`.

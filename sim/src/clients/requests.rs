@@ -1,5 +1,6 @@
 //! Draws the requests of clients.
 
+use crate::clients::bulk;
 use crate::clients::mix::Mix;
 use crate::clients::workload::WorkloadShape;
 use crate::engine::randomness::{Purpose, Rng};
@@ -127,6 +128,10 @@ impl<'a> RequestDraw<'a> {
     }
 
     pub fn request(mut self) -> Request {
+        if self.shape.mix.bulk_keys > 0 && self.rng.permille(60) {
+            let lease = if self.shape.leases && self.rng.permille(300) { lease(self.rng) } else { 0 };
+            return bulk::request(self.op, self.shape.mix.bulk_keys, lease, self.rng);
+        }
         if !self.rng.permille(self.shape.write_permille) {
             return Request::Range(self.range(250));
         }

@@ -145,6 +145,8 @@ impl Parameters {
             member.snapshot.chunk_bytes += 8 << 10;
             member.snapshot.window_bytes *= 4;
             machine.checkpoint_bytes *= 8;
+            machine.slice_leaves += schedule.mix.bulk_keys.min(8) as usize;
+            member.agreement.scrub_versions += schedule.mix.bulk_keys.min(100) as usize;
         }
         let workload = WorkloadShape {
             pause: rng.between(600, 1_000) * MILLISECOND,
