@@ -338,6 +338,9 @@ fn some_range(mix: Mix, rng: &mut Rng) -> KeyRange {
 /// is missing, and after that makes random changes.
 fn some_change(auth: &Auth, mix: Mix, rng: &mut Rng) -> AuthChange {
     let (user, role) = ((*rng.pick(&USERS)).to_owned(), (*rng.pick(&ROLES)).to_owned());
+    if mix.rare_requests && rng.permille(150) {
+        return blind_change(user, role, rng);
+    }
     let Some(root) = auth.user(ROOT) else {
         return AuthChange::AddUser { name: ROOT.into(), password_hash: None };
     };
@@ -370,5 +373,21 @@ fn some_change(auth: &Auth, mix: Mix, rng: &mut Rng) -> AuthChange {
             ]);
             AuthChange::GrantPermission { role, permission: Permission { kind, range: some_range(mix, rng) } }
         }
+    }
+}
+
+/// A change that ignores the configuration, so that members must often reject it.
+fn blind_change(user: String, role: String, rng: &mut Rng) -> AuthChange {
+    match rng.below(10) {
+        0 => AuthChange::Enable { token_key: b"key"[..].into() },
+        1 => AuthChange::AddUser { name: String::new(), password_hash: None },
+        2 => AuthChange::AddUser { name: user, password_hash: Some("hash".into()) },
+        3 => AuthChange::AddRole { name: String::new() },
+        4 => AuthChange::AddRole { name: role },
+        5 => AuthChange::DeleteRole { name: ROOT.into() },
+        6 => AuthChange::RevokeRole { user: ROOT.into(), role: ROOT.into() },
+        7 => AuthChange::GrantRole { user, role: ROOT.into() },
+        8 => AuthChange::GrantRole { user, role },
+        _ => AuthChange::RevokePermission { role, range: KeyRange::default() },
     }
 }

@@ -23,6 +23,8 @@ pub struct Mix {
     pub value_threshold: usize,
     /// The number of further keys, see [`crate::clients::bulk`].
     pub bulk_keys: u64,
+    /// Clients and operators also send invalid and unusual requests.
+    pub rare_requests: bool,
 }
 
 impl Mix {
@@ -41,6 +43,7 @@ impl Mix {
             5 => mix.bulk_keys = rng.between(300, 3_000),
             _ => {}
         }
+        mix.rare_requests = rng.permille(600);
         mix
     }
 

@@ -132,6 +132,9 @@ impl<'a> RequestDraw<'a> {
             let lease = if self.shape.leases && self.rng.permille(300) { lease(self.rng) } else { 0 };
             return bulk::request(self.op, self.shape.mix.bulk_keys, lease, self.rng);
         }
+        if self.shape.mix.rare_requests && self.rng.permille(30) {
+            return self.rare_request();
+        }
         if !self.rng.permille(self.shape.write_permille) {
             return Request::Range(self.range(250));
         }
@@ -147,6 +150,21 @@ impl<'a> RequestDraw<'a> {
             65..=97 => Request::Txn(self.txn(1)),
             _ => Request::Compact { revision: self.seen.some_revision(self.known, self.rng) },
         }
+    }
+
+    fn rare_request(&mut self) -> Request {
+        let put = Put { key: self.take_key(), value: self.op.to_string().into_bytes(), ..Put::default() };
+        let wrap = |success| Request::Txn(Txn { success, ..Txn::default() });
+        let request = match self.rng.below(10) {
+            // Members must reject these four.
+            0 => Request::Put(Put { key: Key::new(), ..put }),
+            1 => Request::Put(Put { ignore_value: true, ..put }),
+            2 => Request::Put(Put { ignore_lease: true, lease: 1, ..put }),
+            3 => wrap(vec![Request::Put(put); 2]),
+            4 | 5 => return wrap(vec![Request::Range(Range { serializable: true, ..self.range(150) })]),
+            _ => Request::Txn(self.txn(3)),
+        };
+        (0..self.rng.below(4)).fold(request, |inner, _| wrap(vec![inner]))
     }
 
     /// `old_permille`: how many of a thousand ranges name a revision.

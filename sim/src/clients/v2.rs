@@ -2,9 +2,11 @@
 //!
 //! [`crate::checks::v2`] checks their responses. They are not part of the v3 history.
 
+use crate::clients::mix::Mix;
 use crate::clients::workload::{Action, ActionResult, Port};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::randomness::Rng;
+use bytes::Bytes;
 use quorate_checker::history::OpId;
 use quorate_core::v2::{
     self, Change, Compare, Condition, Delete, Listing, NodePath, Request, WatchPoint, Write,
@@ -74,9 +76,13 @@ fn some_path(rng: &mut Rng) -> NodePath {
     NodePath::parse(rng.pick::<&str>(&paths)).expect("a clean path")
 }
 
-fn some_change(op: OpId, known: u64, rng: &mut Rng) -> Change {
-    let compare =
-        |rng: &mut Rng| Compare { value: None, modified: Some(known.saturating_sub(rng.below(3)).max(1)) };
+/// `seen`: a value that the node had, for compares.
+fn some_change(op: OpId, known: u64, seen: Option<&Bytes>, rng: &mut Rng) -> Change {
+    let compare = |rng: &mut Rng| {
+        let value = seen.filter(|value| !value.is_empty() && rng.permille(700)).cloned();
+        let has_index = value.is_none() || rng.permille(300);
+        Compare { value, modified: has_index.then(|| known.saturating_sub(rng.below(3)).max(1)) }
+    };
     if rng.permille(150) {
         let compare = rng.permille(300).then(|| compare(rng));
         return Change::Delete(Delete {
@@ -99,9 +105,10 @@ fn some_change(op: OpId, known: u64, rng: &mut Rng) -> Change {
 }
 
 /// A v2 client that writes, reads and waits until the run stops it.
-pub async fn operate_v2(port: Port, mut rng: Rng) {
+pub async fn operate_v2(port: Port, mut rng: Rng, mix: Mix) {
     let mut member = rng.below(port.members() as u64) as usize;
     let mut known = 1;
+    let mut values: BTreeMap<NodePath, Bytes> = BTreeMap::new();
     port.sleep(rng.below(SECOND)).await;
     for number in 1.. {
         if port.is_stopping() {
@@ -115,7 +122,9 @@ pub async fn operate_v2(port: Port, mut rng: Rng) {
                     .permille(100)
                     .then(|| NodePath::parse(&format!("/q/{:020}", known + 1 + rng.below(3))));
                 let path = next.map_or_else(|| some_path(&mut rng), |next| next.expect("a clean path"));
-                V2Call::Change(Request { path, change: some_change(op, known, &mut rng) })
+                let change =
+                    some_change(op, known, values.get(&path).filter(|_| mix.rare_requests), &mut rng);
+                V2Call::Change(Request { path, change })
             }
             6..=8 => V2Call::Get {
                 path: some_path(&mut rng),
@@ -135,7 +144,10 @@ pub async fn operate_v2(port: Port, mut rng: Rng) {
         };
         let failed = matches!(outcome, Outcome::Refused(_) | Outcome::Unknown);
         match outcome {
-            Outcome::Changed(Ok(event)) | Outcome::Told(Ok(event)) => known = known.max(event.index),
+            Outcome::Changed(Ok(event)) | Outcome::Told(Ok(event)) => {
+                known = known.max(event.index);
+                values.insert(event.node.path, event.node.value.unwrap_or_default());
+            }
             Outcome::Got { index, .. } => known = known.max(index),
             Outcome::Changed(Err(_)) | Outcome::Told(Err(_)) | Outcome::Refused(_) | Outcome::Unknown => {}
         }

@@ -143,7 +143,7 @@ impl Simulation {
             } else if client < CLIENTS + WATCHERS {
                 Box::pin(observe(port.clone(), Rc::clone(&seen), rng, world.schedule.mix))
             } else {
-                Box::pin(operate_v2(port.clone(), rng))
+                Box::pin(operate_v2(port.clone(), rng, world.schedule.mix))
             };
             port.mailbox.borrow_mut().ends_watches = true;
             clients.push(Client::start(&world, client as usize, port, task));
