@@ -20,6 +20,7 @@ pub mod sessions;
 pub mod tokens;
 pub mod v2;
 pub mod v2_frontend;
+pub mod v2_users;
 pub mod watches;
 pub mod worker;
 pub mod workload;

@@ -11,6 +11,7 @@ extern crate alloc;
 
 mod memory;
 pub mod v2_model;
+pub mod v2_users;
 
 pub use memory::{BAD_CHECKSUM, MemoryStore, READ_ERROR};
 

@@ -33,8 +33,8 @@ enum Kind {
 #[derive(Debug)]
 pub struct Model {
     root: Tree,
-    index: u64,
-    now: u64,
+    pub(super) index: u64,
+    pub(super) now: u64,
     /// Events since [`Self::take_events`] was last called.
     events: Vec<Event>,
 }

@@ -10,6 +10,7 @@ use crate::checks::view::ClusterView;
 use crate::clients::mix::Mix;
 use crate::clients::requests::{KEYS, LONG_LEASES};
 use crate::clients::tokens;
+use crate::clients::v2_users;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::event::{Event, Phase};
 use crate::engine::randomness::{Purpose, Rng};
@@ -135,6 +136,10 @@ impl AuthChecks {
             world.log(|| format!("the operator asks member {member} for {command:?}"));
             let prepared = prepare(self.root(), &command);
             world.send_internal_request(member, Body::Propose(prepared));
+            if world.schedule.mix.v2_users {
+                let command = Command::V2Guarded(v2_users::command(view.v2_auth(), &mut self.rng));
+                world.send_internal_request(member, Body::Propose(prepare(Caller::Anonymous, &command)));
+            }
         }
         let pause = self.rng.long_tail(5 * MILLISECOND, SECOND);
         world.after(pause, Event::Authorize);

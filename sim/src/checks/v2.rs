@@ -6,8 +6,8 @@ use crate::clients::v2::{Operation, Outcome, Sessions, V2Call, is_op};
 use quorate_checker::history::OpId;
 use quorate_core::command::{Alarm, AlarmKind, Command, decode_with_header};
 use quorate_core::types::{RequestId, WallMs};
-use quorate_core::v2::{self, Change, Event, Request};
-use quorate_testkit::v2_model::Model;
+use quorate_core::v2::{self, Access, Caller, Change, Event, Guarded, GuardedChange};
+use quorate_testkit::{v2_model::Model, v2_users::Users};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The records of a run that are checked at its end.
@@ -22,7 +22,7 @@ pub struct Recorded {
 /// A committed entry that changes the tree, or an alarm that forbids changes.
 #[derive(Debug)]
 enum Entry {
-    Change { op: Option<OpId>, at: WallMs, request: Request },
+    Change { op: Option<OpId>, at: WallMs, request: Box<Guarded> },
     Alarm { alarm: Alarm, active: bool },
 }
 
@@ -33,13 +33,22 @@ pub(crate) fn recorded(
     sessions: Sessions,
     members: usize,
 ) -> Recorded {
-    let entry = |(_, request, command): (u64, RequestId, &bytes::Bytes)| match decode_with_header(command) {
-        Ok((Command::V2(change), header)) => {
-            let op = proposed.get(&request).copied().filter(|op| is_op(*op));
-            Some(Entry::Change { op, at: header.time.expect("its leader gave it a time"), request: change })
-        }
-        Ok((Command::Alarm(change), _)) => Some(Entry::Alarm { alarm: change.alarm, active: change.active }),
-        _ => None,
+    let entry = |(_, request, command): (u64, RequestId, &bytes::Bytes)| {
+        let (command, header) = decode_with_header(command).ok()?;
+        let op = proposed.get(&request).copied().filter(|op| is_op(*op));
+        let request = match command {
+            Command::V2(request) => {
+                let access = Access { writes: true, ..Access::default() };
+                Guarded { caller: Caller::Guest, change: GuardedChange::Key { request, access } }
+            }
+            Command::V2Guarded(guarded) => guarded,
+            Command::Alarm(change) => {
+                return Some(Entry::Alarm { alarm: change.alarm, active: change.active });
+            }
+            _ => return None,
+        };
+        let at = header.time.expect("its leader gave it a time");
+        Some(Entry::Change { op, at, request: Box::new(request) })
     };
     let log = checks.committed_commands().filter_map(entry).collect();
     Recorded { ops: sessions.ops, log, fresh: 2 * members as u64 + 1 }
@@ -49,6 +58,7 @@ pub(crate) fn recorded(
 struct Replay<'a> {
     recorded: &'a Recorded,
     model: Model,
+    users: Users,
     /// All events by their index.
     events: BTreeMap<u64, Event>,
     /// For each index, the latest call time of all changes up to this index.
@@ -62,6 +72,7 @@ pub fn check(recorded: &Recorded) -> Result<(), String> {
     let mut replay = Replay {
         recorded,
         model: Model::new(recorded.fresh),
+        users: Users::default(),
         events: BTreeMap::new(),
         called: BTreeMap::from([(recorded.fresh, 0)]),
         alarms: BTreeSet::new(),
@@ -139,12 +150,15 @@ impl Replay<'_> {
         Ok(())
     }
 
-    fn apply_entry(&mut self, op: Option<OpId>, at: WallMs, request: &Request) -> Result<(), String> {
+    fn apply_entry(&mut self, op: Option<OpId>, at: WallMs, request: &Guarded) -> Result<(), String> {
         let operation = op.and_then(|op| self.recorded.ops.get(&op));
         let ended = operation.and_then(|operation| operation.ended.as_ref()).map(|(_, outcome)| outcome);
         let raised = |kind| self.alarms.iter().any(|alarm| alarm.kind == kind);
-        let is_forbidden = raised(AlarmKind::Corrupt)
-            || (raised(AlarmKind::NoSpace) && matches!(request.change, Change::Write(_)));
+        let grows = match &request.change {
+            GuardedChange::Key { request, .. } => matches!(request.change, Change::Write(_)),
+            GuardedChange::Auth(change) => change.grows(),
+        };
+        let is_forbidden = raised(AlarmKind::Corrupt) || (raised(AlarmKind::NoSpace) && grows);
         if is_forbidden {
             return match ended {
                 None | Some(Outcome::Unknown) => Ok(()),
@@ -152,7 +166,7 @@ impl Replay<'_> {
                 got => Err(format!("v2 operation {op:?} is forbidden by an alarm, but returned {got:?}")),
             };
         }
-        let done = self.model.apply(at.0, request);
+        let done = self.users.apply(&mut self.model, at.0, request);
         if let (Some(op), Some(operation)) = (op, operation) {
             match ended {
                 None | Some(Outcome::Unknown) => {}

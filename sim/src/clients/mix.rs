@@ -25,6 +25,8 @@ pub struct Mix {
     pub bulk_keys: u64,
     /// Clients and operators also send invalid and unusual requests.
     pub rare_requests: bool,
+    /// If the run authenticates, its operator also has v2 users, see [`crate::clients::v2_users`].
+    pub v2_users: bool,
 }
 
 impl Mix {
@@ -44,6 +46,7 @@ impl Mix {
             _ => {}
         }
         mix.rare_requests = rng.permille(600);
+        mix.v2_users = rng.permille(500);
         mix
     }
 

@@ -71,9 +71,11 @@ pub(crate) const fn is_op(op: OpId) -> bool {
     name >= V2_CLIENT_FIRST as u64 && name < (V2_CLIENT_FIRST + V2_CLIENTS) as u64
 }
 
-fn some_path(rng: &mut Rng) -> NodePath {
+fn some_path(mix: Mix, rng: &mut Rng) -> NodePath {
     let paths = ["/a", "/a/b", "/a/b/c", "/a-b", "/q", "/q/_h", "/_h/x", "/"];
-    NodePath::parse(rng.pick::<&str>(&paths)).expect("a clean path")
+    // The pattern of guests, `/*`, does not always match the root.
+    let paths = &paths[..paths.len() - usize::from(mix.v2_users)];
+    NodePath::parse(rng.pick::<&str>(paths)).expect("a clean path")
 }
 
 /// `seen`: a value that the node had, for compares.
@@ -121,20 +123,20 @@ pub async fn operate_v2(port: Port, mut rng: Rng, mix: Mix) {
                 let next = rng
                     .permille(100)
                     .then(|| NodePath::parse(&format!("/q/{:020}", known + 1 + rng.below(3))));
-                let path = next.map_or_else(|| some_path(&mut rng), |next| next.expect("a clean path"));
+                let path = next.map_or_else(|| some_path(mix, &mut rng), |next| next.expect("a clean path"));
                 let change =
                     some_change(op, known, values.get(&path).filter(|_| mix.rare_requests), &mut rng);
                 V2Call::Change(Request { path, change })
             }
             6..=8 => V2Call::Get {
-                path: some_path(&mut rng),
+                path: some_path(mix, &mut rng),
                 recursive: rng.permille(500),
                 quorum: rng.permille(500),
             },
             _ => {
                 let from = if rng.permille(500) { 0 } else { known.saturating_sub(rng.below(4)).max(1) };
                 V2Call::Wait {
-                    point: WatchPoint { path: some_path(&mut rng), recursive: rng.permille(500) },
+                    point: WatchPoint { path: some_path(mix, &mut rng), recursive: rng.permille(500) },
                     from,
                 }
             }
