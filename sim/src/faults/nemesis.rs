@@ -4,7 +4,7 @@
 use crate::clients::mix::Mix;
 use crate::engine::parameters::Parameters;
 use crate::engine::randomness::{Purpose, Rng};
-use crate::faults::schedule::{Fault, Schedule, ScheduledFault, SlowReturn};
+use crate::faults::schedule::{Directory, Fault, Schedule, ScheduledFault, SlowReturn};
 use crate::faults::snapshots::RECEIVER_PHASES;
 use crate::faults::{lost_quorum, lost_states, old_copy, operator, scenarios};
 use crate::member::start;
@@ -114,7 +114,23 @@ pub fn schedule(seed: u64) -> Schedule {
     // Large data would fill a small quota for good, and would not fit through a slow link.
     let has_room = slow_return.is_none() && Parameters::draw(&schedule).member.quota_bytes.is_none();
     schedule.mix = Mix::draw(seed, has_room);
+    add_to_some(&mut schedule, 1, 200, |member, rng| Fault::Mislay {
+        member,
+        directory: Directory::BadLogCopy,
+        down_ms: rng.long_tail(50, 2_000),
+    });
+    schedule.faults.sort_by_key(|item| item.at_ms);
     schedule
+}
+
+/// Adds a fault of a random member to `permille` of a thousand runs. Each `stream` has its own random numbers.
+fn add_to_some(schedule: &mut Schedule, stream: u64, permille: u64, fault: fn(usize, &mut Rng) -> Fault) {
+    let mut rng = Rng::new(schedule.seed, Purpose::Schedule, stream);
+    if rng.permille(permille) {
+        let at_ms = rng.between(CHAOS_BEGIN_MS, CHAOS_END_MS - 4_000);
+        let member = rng.below(schedule.members as u64) as usize;
+        schedule.faults.push(ScheduledFault { at_ms, fault: fault(member, &mut rng) });
+    }
 }
 
 /// A machine with a failed sync often loses power soon after, and with it everything that only the page cache

@@ -257,6 +257,8 @@ pub enum Fault {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Directory {
     Log,
+    /// The log is replaced by a bad copy: a segment is cut short, or two have swapped their names.
+    BadLogCopy,
     State,
     /// The state is replaced by its copy from the last start.
     EarlierState,
@@ -516,7 +518,7 @@ impl Fault {
     pub const fn condemns(&self) -> Option<usize> {
         match *self {
             // The operator moves the directory back.
-            Self::Mislay { directory: Directory::Log, .. } => None,
+            Self::Mislay { directory: Directory::Log | Directory::BadLogCopy, .. } => None,
             Self::BitRot { member, .. }
             | Self::Mislay { member, .. }
             | Self::LogRot { member }

@@ -253,6 +253,21 @@ impl SimDisk {
         Some((segment, offset))
     }
 
+    /// Cuts one file short, or swaps the contents of two segments before `proven`. Newer segments are not
+    /// swapped, because they would look like spare files.
+    pub fn cut_or_swap(&mut self, rng: &mut impl RngCore, proven: SegmentId, segment_bytes: u64) {
+        let files: Vec<FileId> = self.names.values().copied().collect();
+        let older = self.names.range(..proven).count() as u64;
+        if older >= 2 && !one_in(rng, 4) {
+            let at = below(rng, older - 1) as usize;
+            let (one, other) = (self.files[&files[at]].clone(), self.files[&files[at + 1]].clone());
+            self.files.extend([(files[at], other), (files[at + 1], one)]);
+        } else if let Some(file) = pick(rng, &files).and_then(|file| self.files.get_mut(file)) {
+            // The length is odd and short, because recovery accepts the lengths of other settings.
+            file.length = below(rng, file.length.min(segment_bytes) - 1) | 1;
+        }
+    }
+
     /// The segments that still have a flipped bit. A bit is repaired once its segment is removed, or its byte
     /// is written again.
     pub fn rotten(&self) -> impl Iterator<Item = SegmentId> {

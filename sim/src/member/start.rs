@@ -443,6 +443,14 @@ impl Control<'_> {
                 host.disk.garbage = garbage;
                 return;
             }
+            Directory::BadLogCopy => {
+                host.mislaid.log = Some(host.disk.clone());
+                return host.disk.cut_or_swap(
+                    host.disk_rng.stream(),
+                    host.proven.0,
+                    self.world.parameters.wal.segment_bytes,
+                );
+            }
             Directory::State => SimStore::new(),
             Directory::EarlierState => host.earlier.take().unwrap_or_else(SimStore::new),
             Directory::OtherState => other.unwrap_or_else(SimStore::new),
