@@ -4,7 +4,7 @@
 use crate::clients::mix::Mix;
 use crate::engine::parameters::Parameters;
 use crate::engine::randomness::{Purpose, Rng};
-use crate::faults::schedule::{Directory, Fault, Schedule, ScheduledFault, SlowReturn};
+use crate::faults::schedule::{Change, Directory, Fault, Schedule, ScheduledFault, SlowReturn};
 use crate::faults::snapshots::RECEIVER_PHASES;
 use crate::faults::{lost_quorum, lost_states, old_copy, operator, scenarios};
 use crate::member::start;
@@ -39,6 +39,8 @@ const LAGGING_PERMILLE: u64 = 250;
 
 /// How many of a thousand runs without membership changes have members in which bits flip again and again.
 const ROTTING_PERMILLE: u64 = 300;
+/// How many of a thousand suitable runs have a repair during a membership change or the loss of the quorum.
+const OVERLAPPING_PERMILLE: u64 = 500;
 
 /// How many of a thousand runs end with a measurement of latencies. The measurement kills a leader, which
 /// ends its watches before they are checked for missing events.
@@ -119,6 +121,7 @@ pub fn schedule(seed: u64) -> Schedule {
         directory: Directory::BadLogCopy,
         down_ms: rng.long_tail(50, 2_000),
     });
+    overlap_repair(&mut schedule, condemned[0]);
     schedule.faults.sort_by_key(|item| item.at_ms);
     schedule
 }
@@ -130,6 +133,26 @@ fn add_to_some(schedule: &mut Schedule, stream: u64, permille: u64, fault: fn(us
         let at_ms = rng.between(CHAOS_BEGIN_MS, CHAOS_END_MS - 4_000);
         let member = rng.below(schedule.members as u64) as usize;
         schedule.faults.push(ScheduledFault { at_ms, fault: fault(member, &mut rng) });
+    }
+}
+
+/// Deletes the state of a member shortly before a membership change or the loss of the quorum.
+fn overlap_repair(schedule: &mut Schedule, member: usize) {
+    let mut rng = Rng::new(schedule.seed, Purpose::Schedule, 2);
+    let mut moments = Vec::from_iter(schedule.lost_quorum_ms);
+    for item in &schedule.faults {
+        match item.fault {
+            // These faults rely on the states of all other members.
+            Fault::Reconfigure(Change::Replace { .. }) | Fault::OldCopy { .. } => return,
+            Fault::Reconfigure(_) => moments.push(item.at_ms),
+            _ => {}
+        }
+    }
+    moments.retain(|at_ms| (CHAOS_BEGIN_MS..CHAOS_END_MS).contains(at_ms));
+    if !moments.is_empty() && rng.permille(OVERLAPPING_PERMILLE) {
+        let at_ms = *rng.pick(&moments) - rng.long_tail(30, 600);
+        let fault = Fault::Mislay { member, directory: Directory::State, down_ms: 20 };
+        schedule.faults.push(ScheduledFault { at_ms, fault });
     }
 }
 
