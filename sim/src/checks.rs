@@ -5,6 +5,7 @@ pub mod cluster_time;
 pub mod digests;
 pub mod effort;
 pub mod history;
+pub mod inspection;
 pub mod invariants;
 pub mod latency;
 pub mod leases;

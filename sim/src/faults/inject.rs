@@ -1,5 +1,6 @@
 //! Injects the faults of a schedule, and ends them.
 
+use crate::checks::inspection::inspect;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::event::{Event, Phase, Step};
 use crate::engine::network::{Disturbance, Links, MEMBERS_MAX, link, links};
@@ -194,6 +195,7 @@ impl Simulation {
             Fault::OldCopy { member, down_ms } => {
                 self.old_copies.begin(control!(self), item, member, down_ms * MILLISECOND)
             }
+            Fault::Inspect { member } => inspect(&mut world.view(), member),
             Fault::Tiny => {}
             Fault::Aim(_) => self.scenarios.on_step(control!(self), item, Step::Begin),
             Fault::Reconfigure(change) => self.operator.order(world, change),

@@ -122,6 +122,7 @@ pub fn schedule(seed: u64) -> Schedule {
         down_ms: rng.long_tail(50, 2_000),
     });
     overlap_repair(&mut schedule, condemned[0]);
+    add_to_some(&mut schedule, 3, 1_000, |member, _| Fault::Inspect { member });
     schedule.faults.sort_by_key(|item| item.at_ms);
     schedule
 }

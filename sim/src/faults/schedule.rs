@@ -163,6 +163,10 @@ pub enum Fault {
     Compaction {
         times: u64,
     },
+    /// An operator browses the member and restores a backup of it, see [`crate::checks::inspection`].
+    Inspect {
+        member: usize,
+    },
     /// Leadership is transferred. If `deaf_ms` is above 0, the old leader receives no messages for that long
     /// and may believe that it still leads.
     Transfer {
@@ -344,6 +348,7 @@ fault_classes! {
     ClockOffset: "a member with this wall clock became leader and set the cluster time",
     ClockStep: "a member with this wall clock became leader and set the cluster time",
     Compaction: "a read or watch was rejected because of the compaction",
+    Inspect: "the member ran with keys, and no fault of the run damages rows or memory",
     Transfer: "the target was elected",
     Tiny: "a message or window was full, or the WAL began a new segment",
     /// The quota of the state store is small in this run.
@@ -435,6 +440,7 @@ impl Fault {
             Self::ClockOffset { .. } => FaultClass::ClockOffset,
             Self::ClockStep { .. } => FaultClass::ClockStep,
             Self::Compaction { .. } => FaultClass::Compaction,
+            Self::Inspect { .. } => FaultClass::Inspect,
             Self::Transfer { .. } => FaultClass::Transfer,
             Self::SnapshotCut { .. } => FaultClass::SnapshotCut,
             Self::SnapshotFlip => FaultClass::SnapshotFlip,
@@ -485,6 +491,7 @@ impl Fault {
             | Self::ClockOffset { member, .. }
             | Self::ClockStep { member, .. }
             | Self::ClockStrobe { member, .. }
+            | Self::Inspect { member }
             | Self::Transfer { target: member, .. }
             | Self::SlowCpu { member, .. }
             | Self::Stutter { member, .. }

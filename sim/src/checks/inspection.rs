@@ -1,0 +1,213 @@
+//! An operator browses a member as the console does, and restores a backup of it. The results are compared
+//! with a range and with the events of the same view, because the history of the clients checks those reads.
+
+use crate::checks::invariants::Checker;
+use crate::checks::view::ClusterView;
+use crate::faults::schedule::{Fault, FaultClass};
+use bytes::Bytes;
+use quorate_core::command::Range;
+use quorate_core::kv::auth::Caller;
+use quorate_core::kv::browse::{Child, PAGE_ENTRIES_MAX, Past, Scope};
+use quorate_core::kv::mvcc::{EncodedKeyValue, EventKind};
+use quorate_core::machine::{self, Machine, MachineLimits, MachineSettings, verify};
+use quorate_core::storage::WriteBatch;
+use quorate_core::types::{Incarnation, KeyRange, LeaseId, MemberId, Revision};
+use quorate_etcd::{BackupWalk, Database, Destination, EtcdState, FileBytes, Importer, Versions};
+use quorate_testkit::MemoryStore;
+use std::{collections::BTreeMap, fmt::Debug};
+
+/// More pages than any listing of a run has.
+const PAGES_MAX: usize = 1_000;
+const SEARCHED_BYTE: u8 = b'7';
+const BACKUP_PIECE_BYTES: usize = 16 << 10;
+
+type View = machine::View<MemoryStore>;
+type Checked<T = ()> = Result<T, Failure>;
+
+/// A difference, or the error of a read.
+struct Failure(String);
+
+impl<E: Debug> From<E> for Failure {
+    fn from(error: E) -> Self {
+        Self(format!("a read fails with {error:?}"))
+    }
+}
+
+pub(crate) fn inspect(cluster: &mut ClusterView, member: usize) {
+    let Some(view) = cluster.members[member].process.as_ref().map(|process| &*process.view) else { return };
+    let is_rot = |fault: &Fault| matches!(fault, Fault::RowRot { .. } | Fault::MemoryRot { .. });
+    let may_rot = cluster.schedule.faults.iter().any(|item| is_rot(&item.fault));
+    if may_rot || view.check_not_diverged().is_err() || view.key_count() == 0 {
+        return;
+    }
+    cluster.fault_counters.mattered(FaultClass::Inspect);
+    let check = || browse(view).and_then(|()| restore(view));
+    // A planned read error may end the first attempt.
+    if let Err(Failure(error)) = check().or_else(|_| check()) {
+        let text = format!("an operator inspects member {member} at revision {}: {error}", view.revision());
+        cluster.checks.report(Checker::Digests, text);
+    }
+}
+
+fn browse(view: &View) -> Checked {
+    let all = all_at(view, view.revision())?;
+    let users = view.auth().users().filter(|_| view.auth().is_enabled());
+    for caller in users.map(|(_, user)| Caller::User(user.id)).chain([Caller::Anonymous]) {
+        let may_read = |key| view.auth().check_read(caller, &KeyRange { key, end: Bytes::new() }).is_ok();
+        for prefix in ["", "k"] {
+            let is_shown = |key: Bytes| key.starts_with(prefix.as_bytes()) && may_read(key);
+            let shown: Vec<_> = all.iter().filter(|kv| is_shown(kv.key())).collect();
+            let scope = view.scope(caller, prefix.into());
+            if scope.is_ok() || !shown.is_empty() {
+                browse_scope(view, &scope?, &shown)
+                    .map_err(|Failure(error)| Failure(format!("for {caller:?} below {prefix:?}, {error}")))?;
+            }
+        }
+        if let Ok(page) = view.lease_page(caller, LeaseId(i64::MIN)) {
+            let count = |id| all.iter().filter(|kv| kv.lease() == id).count() as u64;
+            let listed = page.leases.iter().map(|lease| (lease.id, lease.key_count));
+            compare("the page of leases", listed.clone(), listed.map(|(id, _)| (id, count(id))))?;
+        }
+        if let Ok(scope) = view.scope(caller, Bytes::new())
+            && scope.is_complete()
+        {
+            browse_history(view, caller, &scope)?;
+        }
+    }
+    Ok(())
+}
+
+fn browse_scope(view: &View, scope: &Scope, shown: &[&EncodedKeyValue]) -> Checked {
+    let mut expected = BTreeMap::<Bytes, u64>::new();
+    for key in shown.iter().map(|kv| kv.key()) {
+        let end = key.iter().position(|byte| *byte == b'/').map_or(key.len(), |at| at + 1);
+        *expected.entry(key.slice(..end)).or_default() += 1;
+    }
+    let children = pages(|from: Option<Bytes>| {
+        let page = view.folder(scope, Some(b'/'), from.unwrap_or_default());
+        Ok((page.children, page.next))
+    })?;
+    let counted = children.into_iter().map(|child| match child {
+        Child::Key { key, .. } => (key, 1),
+        Child::Folder { prefix, size } => (prefix, size.keys),
+    });
+    compare("the folder", counted, expected)?;
+
+    let mut find = |text: &[u8]| text.iter().position(|byte| *byte == SEARCHED_BYTE);
+    for in_values in [false, true] {
+        let found = pages(|cursor| {
+            let slice = view.search(scope, in_values, cursor, &mut find)?;
+            Ok((slice.matches, slice.next))
+        })?;
+        let expected = shown.iter().filter(|kv| {
+            kv.key().contains(&SEARCHED_BYTE) || (in_values && kv.value().contains(&SEARCHED_BYTE))
+        });
+        let mut found: Vec<_> = found.into_iter().map(|found| found.key).collect();
+        found.sort();
+        compare("the search", found, expected.map(|kv| kv.key()))?;
+    }
+
+    let leased = shown.iter().filter(|kv| kv.lease() != LeaseId(0) && kv.key().starts_with(b"l/"));
+    let owner = leased.min_by_key(|kv| kv.create_revision()).map(|kv| kv.key());
+    let queue = view.lock_queues(scope).queues.into_iter().find(|queue| queue.name == "l");
+    compare("the front of the lock queue", queue.map(|queue| queue.keys[0].key.clone()), owner)
+}
+
+fn browse_history(view: &View, caller: Caller, scope: &Scope) -> Checked {
+    let oldest = view.compact_revision().max(Revision(1));
+    let mut changes = BTreeMap::<Bytes, BTreeMap<Revision, EventKind>>::new();
+    for event in view.events(oldest, usize::MAX, usize::MAX)? {
+        changes.entry(event.key).or_default().insert(event.id.main, event.kind);
+    }
+    for (key, changes) in &changes {
+        let listed = view.history(caller, key, view.revision())?.changes.into_iter();
+        let listed = listed.map(|change| change.revision).filter(|revision| *revision > oldest);
+        compare("the history of a key", listed, changes.keys().rev().take(PAGE_ENTRIES_MAX).copied())?;
+    }
+    changes.retain(|_, changes| changes.values().next_back() == Some(&EventKind::Delete));
+    let then: Vec<Bytes> = all_at(view, oldest)?.iter().map(|kv| kv.key()).collect();
+    for (past, expected) in [(Past::At(oldest), then), (Past::Deleted, changes.into_keys().collect())] {
+        let children = pages(|from: Option<Bytes>| {
+            let slice = view.past(scope, past, None, from.unwrap_or_default())?;
+            Ok((slice.children, slice.next))
+        })?;
+        compare(&format!("the list {past:?}"), children.into_iter().map(|child| child.path), expected)?;
+    }
+    Ok(())
+}
+
+struct Backup(Vec<u8>);
+
+impl FileBytes for Backup {
+    fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, String> {
+        Ok(self.0.get(offset as usize..offset as usize + bytes).ok_or("the file is too short")?.to_vec())
+    }
+
+    fn bytes(&self) -> u64 {
+        self.0.len() as u64
+    }
+}
+
+fn restore(view: &View) -> Checked {
+    let mut walk = BackupWalk::begin(view, Versions::of_release("3.7").expect("a known release"));
+    let database = Database::open(Backup(pages(|_| {
+        let piece = walk.advance(view, BACKUP_PIECE_BYTES)?;
+        let next = (!piece.is_empty()).then_some(());
+        Ok((piece, next))
+    })?))?;
+    let to = Destination {
+        applied: view.applied(),
+        configuration: view.configuration().clone(),
+        attributes: view.attributes().clone(),
+        removed: view.removed().clone(),
+        bump_revision: 0,
+        mark_compacted: false,
+    };
+    let (state, mut store) = (EtcdState::read(&database)?, MemoryStore::default());
+    let mut write = |batch: WriteBatch| {
+        store.write(&batch);
+        Ok::<(), String>(())
+    };
+    let mut importer = Importer::begin(&state, &to, database.newest_revision()?);
+    importer.take_all(&database, &mut write)?;
+    importer.finish(&state, &to, &mut write)?;
+    verify(&store, &mut |_| {})?;
+    let (member, incarnation, limits) = (MemberId(1), Incarnation(1), MachineLimits::default());
+    let restored = Machine::open(MachineSettings { member, incarnation, limits }, store)?.view();
+    for revision in [view.compact_revision().max(Revision(1)), view.revision()] {
+        compare("the restored backup", all_at(&restored, revision)?, all_at(view, revision)?)?;
+    }
+    let leases = |view: &View| Vec::from_iter(view.leases().map(|(id, lease)| (id, lease.ttl_s)));
+    compare("the restored list of leases", leases(&restored), leases(view))
+}
+
+fn all_at(view: &View, revision: Revision) -> Checked<Vec<EncodedKeyValue>> {
+    let range = KeyRange { key: "\0".into(), end: "\0".into() };
+    Ok(view.range(&Range { range, revision, ..Range::default() })?.kvs)
+}
+
+/// Collects all pages. `read` returns one page and the start of the next.
+fn pages<T, C>(mut read: impl FnMut(Option<C>) -> Checked<(Vec<T>, Option<C>)>) -> Checked<Vec<T>> {
+    let (mut all, mut start) = (Vec::new(), None);
+    for _ in 0..PAGES_MAX {
+        let (page, next) = read(start)?;
+        all.extend(page);
+        if next.is_none() {
+            return Ok(all);
+        }
+        start = next;
+    }
+    Err(Failure(format!("a listing has more than {PAGES_MAX} pages")))
+}
+
+fn compare<T: PartialEq + Debug>(
+    subject: &str,
+    found: impl IntoIterator<Item = T>,
+    expected: impl IntoIterator<Item = T>,
+) -> Checked {
+    let (found, expected) = (Vec::from_iter(found), Vec::from_iter(expected));
+    match (0..=found.len()).map(|at| (found.get(at), expected.get(at))).find(|(a, b)| a != b) {
+        Some((found, expected)) => Err(Failure(format!("{subject} has {found:?} instead of {expected:?}"))),
+        None => Ok(()),
+    }
+}
