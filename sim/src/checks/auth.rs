@@ -384,7 +384,7 @@ fn some_change(auth: &Auth, mix: Mix, rng: &mut Rng) -> AuthChange {
 /// A change that ignores the configuration, so that members must often reject it.
 fn blind_change(user: String, role: String, rng: &mut Rng) -> AuthChange {
     match rng.below(10) {
-        0 => AuthChange::Enable { token_key: b"key"[..].into() },
+        0 => AuthChange::Enable { token_key: tokens::KEY.into() },
         1 => AuthChange::AddUser { name: String::new(), password_hash: None },
         2 => AuthChange::AddUser { name: user, password_hash: Some("hash".into()) },
         3 => AuthChange::AddRole { name: String::new() },

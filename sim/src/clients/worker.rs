@@ -65,7 +65,11 @@ impl Worker {
             election_timeout: Duration::from_nanos(parameters.election),
             lease_ttl_min_s: 0,
             slice_bytes_max: [100, 500, 4 << 10, usize::MAX][(seed / 4 % 4) as usize],
-            proposal_bytes: if parameters.tiny { 4 << 10 } else { roomy.proposal_bytes },
+            proposal_bytes: if parameters.tiny && !parameters.workload.mix.is_large() {
+                4 << 10
+            } else {
+                roomy.proposal_bytes
+            },
             response_bytes: if parameters.tiny { 256 << 10 } else { roomy.response_bytes },
             v2: V2Access::Open,
             ..roomy
