@@ -76,8 +76,15 @@ impl Frontend<'_> {
         let host = &mut self.world.members[member];
         let now = host.clock.now(self.world.now);
         let hub = &mut host.process.as_mut().expect("runs").hub;
+        let errors = host.faults.hub_read_errors;
+        // A slice fails at its first, second or third row.
+        let planned = (errors > 0).then(|| host.store.fail_read(1 + errors % 3));
         hub.step(now, input, &mut out);
         hub.flush(now, &mut out);
+        if planned.is_some_and(|planned| host.store.fail_read(planned) == 0) {
+            host.faults.hub_read_errors -= 1;
+            self.world.fault_counters.mattered(FaultClass::HubReadError);
+        }
         if hub.deadline() < now.monotonic {
             let text = format!("the watch hub of member {member} keeps an expired deadline");
             self.world.checks.report(Checker::Effort, text);

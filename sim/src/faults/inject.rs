@@ -120,6 +120,7 @@ impl Simulation {
             Fault::LogRot { member } => control!(self).rot_log(member),
             Fault::ReadError { member, reads } => drop(world.members[member].store.fail_read(reads + 1)),
             Fault::ApplyReadError { member } => world.members[member].faults.fail_next_apply = true,
+            Fault::HubReadError { member, times } => world.members[member].faults.hub_read_errors = times,
             Fault::RowRot { member } => {
                 let host = &mut world.members[member];
                 let row = host.store.rot_row(&mut host.store_rng);

@@ -123,6 +123,10 @@ pub fn schedule(seed: u64) -> Schedule {
     });
     overlap_repair(&mut schedule, condemned[0]);
     add_to_some(&mut schedule, 3, 1_000, |member, _| Fault::Inspect { member });
+    add_to_some(&mut schedule, 4, 500, |member, rng| Fault::HubReadError {
+        member,
+        times: rng.between(3, 30),
+    });
     schedule.faults.sort_by_key(|item| item.at_ms);
     schedule
 }

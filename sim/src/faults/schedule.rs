@@ -125,6 +125,11 @@ pub enum Fault {
     ApplyReadError {
         member: usize,
     },
+    /// This many reads of the watch hub fail, at most one in each of its turns.
+    HubReadError {
+        member: usize,
+        times: u64,
+    },
     /// A row of the state store is damaged.
     RowRot {
         member: usize,
@@ -340,6 +345,7 @@ fault_classes! {
     BitRot: "recovery found the flipped bit and refused to start",
     LogRot: "the member found the flipped bit and continued without that segment",
     ReadError: "a member stopped, did not start, or gave up a segment of its log",
+    HubReadError: "the watch hub read from the state store",
     RowRot: "a member stopped, or rejected its state, because of it",
     MemoryRot: "the member noticed that its state has diverged",
     JournalRot: "the state store did not open, or lost batches that were not synced",
@@ -432,6 +438,7 @@ impl Fault {
             Self::BitRot { .. } => FaultClass::BitRot,
             Self::LogRot { .. } => FaultClass::LogRot,
             Self::ReadError { .. } | Self::ApplyReadError { .. } => FaultClass::ReadError,
+            Self::HubReadError { .. } => FaultClass::HubReadError,
             Self::RowRot { .. } => FaultClass::RowRot,
             Self::MemoryRot { .. } => FaultClass::MemoryRot,
             Self::JournalRot { .. } => FaultClass::JournalRot,
@@ -484,6 +491,7 @@ impl Fault {
             | Self::MemoryRot { member, .. }
             | Self::ReadError { member, .. }
             | Self::ApplyReadError { member }
+            | Self::HubReadError { member, .. }
             | Self::RowRot { member }
             | Self::JournalRot { member, .. }
             | Self::LoseSync { member, .. }

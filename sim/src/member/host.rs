@@ -107,6 +107,8 @@ pub struct HostFaults {
     pub fail_next_sync: Option<Nanos>,
     /// The next apply that reads the state store fails.
     pub fail_next_apply: bool,
+    /// The number of reads of the watch hub that will still fail.
+    pub hub_read_errors: u64,
     /// The process will die during the next write and be down for this long.
     pub kill_at_write: Option<Nanos>,
     /// The store will lose its newest sync after the next removal of a segment, with this downtime.
