@@ -17,6 +17,8 @@ const GUARDED: &[u8] = b"l.guarded";
 const LEASES: i64 = 1 << 40;
 /// The maximum number of calls of one client for one lock.
 const CALLS_MAX: u64 = 3;
+/// Longer than the time in which the checks require that the first waiter is notified.
+const SESSION_TTL_S: i64 = 12;
 /// The longest wait of a client for a lock. It is longer than any lease, so a client that waits this long
 /// sees its own lease expire first.
 const MAX_WAIT: Nanos = 60 * SECOND;
@@ -105,7 +107,7 @@ pub async fn use_lock(port: &Port, member: usize, rng: &mut Rng) {
         LockCall { step: LockStep::Observe, lease: 0, max_wait }.send(port, member).await;
         return;
     }
-    let lease = grant(port, member, rng).await;
+    let lease = grant(port, member, rng.between(1, 9).cast_signed()).await;
     let Some(lease) = lease else { return };
     let campaigns = rng.permille(500);
     let mut member = member;
@@ -140,10 +142,33 @@ pub async fn use_lock(port: &Port, member: usize, rng: &mut Rng) {
     }
 }
 
-async fn grant(port: &Port, member: usize, rng: &mut Rng) -> Option<LeaseId> {
+/// Uses one long lease for several locks in a row and keeps it alive, as a session of etcd's client does. So no
+/// expiry hides a waiter that misses a release.
+pub async fn use_session(port: &Port, member: usize, rng: &mut Rng) {
+    let Some(LeaseId(lease)) = grant(port, member, SESSION_TTL_S).await else { return };
+    let call = |step| LockCall { step, lease, max_wait: 2 * SHORT_WAIT };
+    for _ in 0..rng.between(1, CALLS_MAX) {
+        pause(port, rng).await;
+        if port.is_stopping() {
+            return;
+        }
+        let reply = call(LockStep::Lock).send(port, member).await;
+        port.sleep(rng.long_tail(MILLISECOND, 2 * SECOND)).await;
+        port.call(member, port.next_op(), Request::LeaseKeepAlive { lease }).await;
+        let LockReply::Owns(created) = reply else { return };
+        if !write_as_owner(port, member, call(LockStep::Lock), created, rng).await {
+            pause(port, rng).await;
+            let other = rng.below(port.members() as u64) as usize;
+            call(LockStep::Unlock).send(port, other).await;
+            return;
+        }
+    }
+}
+
+async fn grant(port: &Port, member: usize, ttl_s: i64) -> Option<LeaseId> {
     let op = port.next_op();
     let lease = LEASES + op.cast_signed();
-    let grant = Request::LeaseGrant { lease, ttl_s: rng.between(1, 9).cast_signed() };
+    let grant = Request::LeaseGrant { lease, ttl_s };
     matches!(port.call(member, op, grant).await, Outcome::Ok { .. }).then_some(LeaseId(lease))
 }
 

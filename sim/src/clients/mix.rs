@@ -27,6 +27,8 @@ pub struct Mix {
     pub rare_requests: bool,
     /// If the run authenticates, its operator also has v2 users, see [`crate::clients::v2_users`].
     pub v2_users: bool,
+    /// Some lock owners have long leases and keep them alive.
+    pub lock_sessions: bool,
 }
 
 impl Mix {
@@ -47,6 +49,7 @@ impl Mix {
         }
         mix.rare_requests = rng.permille(600);
         mix.v2_users = rng.permille(500);
+        mix.lock_sessions = rng.permille(400);
         mix
     }
 

@@ -1,7 +1,7 @@
 //! The workload of clients. Each client is a future that waits only for the simulated world, through its
 //! [`Port`].
 
-use crate::clients::locks::{Claim, LockCall, LockReply, use_lock};
+use crate::clients::locks::{Claim, LockCall, LockReply, use_lock, use_session};
 use crate::clients::mix::Mix;
 use crate::clients::requests::{LONG_LEASES, RequestDraw, Seen, lease_request, new_watch};
 use crate::clients::v2;
@@ -193,7 +193,11 @@ pub async fn operate(
     port.sleep(rng.below(shape.pause)).await;
     while !port.is_stopping() {
         if shape.leases && rng.permille(LOCKS_PERMILLE) {
-            use_lock(&port, member, &mut lock_rng).await;
+            if shape.mix.lock_sessions && lock_rng.permille(300) {
+                use_session(&port, member, &mut lock_rng).await;
+            } else {
+                use_lock(&port, member, &mut lock_rng).await;
+            }
             port.sleep(rng.long_tail(MILLISECOND, shape.pause)).await;
         }
         let op = port.next_op();
