@@ -4,6 +4,7 @@ use crate::campaign::{regressions::saved, shrink::neighbour};
 use crate::checks::history::{CheckOptions, CheckOutcome, check_history};
 use crate::checks::invariants::Checker;
 use crate::checks::situations::Situation;
+use crate::clients::mix::Mix;
 use crate::engine::run::run;
 use crate::engine::trace::SharedTraceLog;
 use crate::faults::nemesis;
@@ -172,7 +173,7 @@ fn a_partition_of_a_running_member_matters() {
 #[test]
 fn the_log_has_every_acknowledged_write_and_search_agrees() {
     let outcomes = run(
-        &Schedule { without_leases: true, mix: Default::default(), ..nemesis::schedule(3) },
+        &Schedule { without_leases: true, mix: Mix::default(), ..nemesis::schedule(3) },
         CheckOptions::default(),
         None,
     );
@@ -253,6 +254,17 @@ fn users_can_do_what_their_roles_allow_and_nothing_else() {
             outcomes.completed
         );
     }
+}
+
+#[test]
+fn many_keys_survive_a_cut_segment_and_a_backup() {
+    let cut = Fault::Mislay { member: 1, directory: Directory::BadLogCopy, down_ms: 300 };
+    let faults = vec![
+        ScheduledFault { at_ms: 10_000, fault: cut },
+        ScheduledFault { at_ms: 19_000, fault: Fault::Inspect { member: 1 } },
+    ];
+    let mix = Mix { binary_keys: true, bulk_keys: 1_000, ..Mix::default() };
+    check_matter([Schedule { mix, ..quiet(5, faults) }], &[FaultClass::Mislay, FaultClass::Inspect]);
 }
 
 #[test]
