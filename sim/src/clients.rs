@@ -1,6 +1,7 @@
 //! Simulated clients, and the handlers of `web` that serve them.
 
 pub mod backend;
+pub mod bulk;
 pub mod calls;
 pub mod compactions;
 pub mod convert;
@@ -10,6 +11,7 @@ pub mod handlers;
 pub mod hub;
 pub mod lock_calls;
 pub mod locks;
+pub mod mix;
 pub mod requests;
 pub mod responses;
 pub mod rpc;
@@ -18,6 +20,7 @@ pub mod sessions;
 pub mod tokens;
 pub mod v2;
 pub mod v2_frontend;
+pub mod v2_users;
 pub mod watches;
 pub mod worker;
 pub mod workload;

@@ -7,8 +7,10 @@ mod rules;
 
 use crate::checks::invariants::Checker;
 use crate::checks::view::ClusterView;
+use crate::clients::mix::Mix;
 use crate::clients::requests::{KEYS, LONG_LEASES};
 use crate::clients::tokens;
+use crate::clients::v2_users;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::event::{Event, Phase};
 use crate::engine::randomness::{Purpose, Rng};
@@ -130,10 +132,14 @@ impl AuthChecks {
         if !alive.is_empty() {
             let member = *self.rng.pick(&alive);
             let view = Arc::clone(&world.members.process(member).view);
-            let command = Command::Auth(some_change(view.auth(), &mut self.rng));
+            let command = Command::Auth(some_change(view.auth(), world.schedule.mix, &mut self.rng));
             world.log(|| format!("the operator asks member {member} for {command:?}"));
             let prepared = prepare(self.root(), &command);
             world.send_internal_request(member, Body::Propose(prepared));
+            if world.schedule.mix.v2_users {
+                let command = Command::V2Guarded(v2_users::command(view.v2_auth(), &mut self.rng));
+                world.send_internal_request(member, Body::Propose(prepare(Caller::Anonymous, &command)));
+            }
         }
         let pause = self.rng.long_tail(5 * MILLISECOND, SECOND);
         world.after(pause, Event::Authorize);
@@ -321,8 +327,8 @@ fn shown(response: &Response, keys: &mut Vec<Key>) {
     }
 }
 
-fn some_range(rng: &mut Rng) -> KeyRange {
-    let key = |number: u64| bytes::Bytes::from(format!("k{number:02}"));
+fn some_range(mix: Mix, rng: &mut Rng) -> KeyRange {
+    let key = |number: u64| bytes::Bytes::from(mix.key(number));
     let first = rng.below(KEYS);
     let (key, end) = match rng.below(8) {
         0 => (key(first), bytes::Bytes::new()),
@@ -335,8 +341,11 @@ fn some_range(rng: &mut Rng) -> KeyRange {
 
 /// Draws the next change that an operator makes to this configuration. The operator first adds anything that
 /// is missing, and after that makes random changes.
-fn some_change(auth: &Auth, rng: &mut Rng) -> AuthChange {
+fn some_change(auth: &Auth, mix: Mix, rng: &mut Rng) -> AuthChange {
     let (user, role) = ((*rng.pick(&USERS)).to_owned(), (*rng.pick(&ROLES)).to_owned());
+    if mix.rare_requests && rng.permille(150) {
+        return blind_change(user, role, rng);
+    }
     let Some(root) = auth.user(ROOT) else {
         return AuthChange::AddUser { name: ROOT.into(), password_hash: None };
     };
@@ -367,7 +376,23 @@ fn some_change(auth: &Auth, rng: &mut Rng) -> AuthChange {
                 PermissionKind::ReadWrite,
                 PermissionKind::ReadWrite,
             ]);
-            AuthChange::GrantPermission { role, permission: Permission { kind, range: some_range(rng) } }
+            AuthChange::GrantPermission { role, permission: Permission { kind, range: some_range(mix, rng) } }
         }
+    }
+}
+
+/// A change that ignores the configuration, so that members must often reject it.
+fn blind_change(user: String, role: String, rng: &mut Rng) -> AuthChange {
+    match rng.below(10) {
+        0 => AuthChange::Enable { token_key: tokens::KEY.into() },
+        1 => AuthChange::AddUser { name: String::new(), password_hash: None },
+        2 => AuthChange::AddUser { name: user, password_hash: Some("hash".into()) },
+        3 => AuthChange::AddRole { name: String::new() },
+        4 => AuthChange::AddRole { name: role },
+        5 => AuthChange::DeleteRole { name: ROOT.into() },
+        6 => AuthChange::RevokeRole { user: ROOT.into(), role: ROOT.into() },
+        7 => AuthChange::GrantRole { user, role: ROOT.into() },
+        8 => AuthChange::GrantRole { user, role },
+        _ => AuthChange::RevokePermission { role, range: KeyRange::default() },
     }
 }

@@ -141,9 +141,9 @@ impl Simulation {
                 let lock_rng = Rng::new(seed, Purpose::Turns, u64::from(client));
                 Box::pin(operate(port.clone(), Rc::clone(&seen), rng, lock_rng, world.parameters.workload))
             } else if client < CLIENTS + WATCHERS {
-                Box::pin(observe(port.clone(), Rc::clone(&seen), rng))
+                Box::pin(observe(port.clone(), Rc::clone(&seen), rng, world.schedule.mix))
             } else {
-                Box::pin(operate_v2(port.clone(), rng))
+                Box::pin(operate_v2(port.clone(), rng, world.schedule.mix))
             };
             port.mailbox.borrow_mut().ends_watches = true;
             clients.push(Client::start(&world, client as usize, port, task));

@@ -1,5 +1,6 @@
 //! Injects the faults of a schedule, and ends them.
 
+use crate::checks::inspection::inspect;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::event::{Event, Phase, Step};
 use crate::engine::network::{Disturbance, Links, MEMBERS_MAX, link, links};
@@ -119,6 +120,7 @@ impl Simulation {
             Fault::LogRot { member } => control!(self).rot_log(member),
             Fault::ReadError { member, reads } => drop(world.members[member].store.fail_read(reads + 1)),
             Fault::ApplyReadError { member } => world.members[member].faults.fail_next_apply = true,
+            Fault::HubReadError { member, times } => world.members[member].faults.hub_read_errors = times,
             Fault::RowRot { member } => {
                 let host = &mut world.members[member];
                 let row = host.store.rot_row(&mut host.store_rng);
@@ -186,16 +188,15 @@ impl Simulation {
                 }
             }
             Fault::Transfer { target, deaf_ms } => self.leader_faults.transfer(world, item, target, deaf_ms),
-            Fault::SnapshotCut { ms } => self.snapshot_faults.arm(world, item, class, 0, ms),
-            Fault::SnapshotFlip => self.snapshot_faults.arm(world, item, class, 0, 0),
-            Fault::SenderKill { down_ms } => self.snapshot_faults.arm(world, item, class, 0, down_ms),
-            Fault::ReceiverKill { phase, down_ms } => {
-                self.snapshot_faults.arm(world, item, class, phase, down_ms)
-            }
+            Fault::SnapshotCut { .. }
+            | Fault::SnapshotFlip
+            | Fault::SenderKill { .. }
+            | Fault::ReceiverKill { .. } => self.snapshot_faults.on_fault(world, item, fault),
             Fault::Storm { times, most_ms } => self.leader_faults.begin_storm(world, times, most_ms),
             Fault::OldCopy { member, down_ms } => {
                 self.old_copies.begin(control!(self), item, member, down_ms * MILLISECOND)
             }
+            Fault::Inspect { member } => inspect(&mut world.view(), member),
             Fault::Tiny => {}
             Fault::Aim(_) => self.scenarios.on_step(control!(self), item, Step::Begin),
             Fault::Reconfigure(change) => self.operator.order(world, change),
@@ -251,9 +252,9 @@ impl Simulation {
     pub fn heal(&mut self) {
         self.world.log(|| "all faults are healed".into());
         self.world.network.remove_disturbances();
-        self.leader_faults.storm = (0, 0);
-        self.scenarios.active = None;
-        self.snapshot_faults.disarm();
+        self.leader_faults.on_healed();
+        self.scenarios.on_healed();
+        self.snapshot_faults.on_healed();
         for member in 0..self.world.members.len() {
             let host = &mut self.world.members[member];
             if let Some(process) = host.process.as_mut() {

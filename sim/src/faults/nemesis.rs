@@ -1,8 +1,10 @@
 //! Draws a schedule from a seed. Each seed uses only a random part of the fault classes (swarm testing),
 //! because a mixture of all classes can hide bugs that a few classes would trigger together.
 
+use crate::clients::mix::Mix;
+use crate::engine::parameters::Parameters;
 use crate::engine::randomness::{Purpose, Rng};
-use crate::faults::schedule::{Fault, Schedule, ScheduledFault, SlowReturn};
+use crate::faults::schedule::{Change, Directory, Fault, Schedule, ScheduledFault, SlowReturn};
 use crate::faults::snapshots::RECEIVER_PHASES;
 use crate::faults::{lost_quorum, lost_states, old_copy, operator, scenarios};
 use crate::member::start;
@@ -37,6 +39,8 @@ const LAGGING_PERMILLE: u64 = 250;
 
 /// How many of a thousand runs without membership changes have members in which bits flip again and again.
 const ROTTING_PERMILLE: u64 = 300;
+/// How many of a thousand suitable runs have a repair during a membership change or the loss of the quorum.
+const OVERLAPPING_PERMILLE: u64 = 500;
 
 /// How many of a thousand runs end with a measurement of latencies. The measurement kills a leader, which
 /// ends its watches before they are checked for missing events.
@@ -95,7 +99,7 @@ pub fn schedule(seed: u64) -> Schedule {
     let lost_quorum_ms = lost_quorum::draw(seed, &faults);
     let loses_states = lost_quorum_ms.is_none() && lost_states::draw(seed, members, &mut faults);
     let authenticates = Rng::new(seed, Purpose::Auth, 0).permille(AUTHENTICATING_PERMILLE);
-    Schedule {
+    let mut schedule = Schedule {
         seed,
         members,
         chaos_end_ms: CHAOS_END_MS,
@@ -108,6 +112,52 @@ pub fn schedule(seed: u64) -> Schedule {
         measures_latency: rng.permille(MEASURING_PERMILLE),
         faults,
         ..Schedule::default()
+    };
+    // Large data would fill a small quota for good, and would not fit through a slow link.
+    let has_room = slow_return.is_none() && Parameters::draw(&schedule).member.quota_bytes.is_none();
+    schedule.mix = Mix::draw(seed, has_room);
+    add_to_some(&mut schedule, 1, 200, |member, rng| Fault::Mislay {
+        member,
+        directory: Directory::BadLogCopy,
+        down_ms: rng.long_tail(50, 2_000),
+    });
+    overlap_repair(&mut schedule, condemned[0]);
+    add_to_some(&mut schedule, 3, 1_000, |member, _| Fault::Inspect { member });
+    add_to_some(&mut schedule, 4, 500, |member, rng| Fault::HubReadError {
+        member,
+        times: rng.between(3, 30),
+    });
+    schedule.faults.sort_by_key(|item| item.at_ms);
+    schedule
+}
+
+/// Adds a fault of a random member to `permille` of a thousand runs. Each `stream` has its own random numbers.
+fn add_to_some(schedule: &mut Schedule, stream: u64, permille: u64, fault: fn(usize, &mut Rng) -> Fault) {
+    let mut rng = Rng::new(schedule.seed, Purpose::Schedule, stream);
+    if rng.permille(permille) {
+        let at_ms = rng.between(CHAOS_BEGIN_MS, CHAOS_END_MS - 4_000);
+        let member = rng.below(schedule.members as u64) as usize;
+        schedule.faults.push(ScheduledFault { at_ms, fault: fault(member, &mut rng) });
+    }
+}
+
+/// Deletes the state of a member shortly before a membership change or the loss of the quorum.
+fn overlap_repair(schedule: &mut Schedule, member: usize) {
+    let mut rng = Rng::new(schedule.seed, Purpose::Schedule, 2);
+    let mut moments = Vec::from_iter(schedule.lost_quorum_ms);
+    for item in &schedule.faults {
+        match item.fault {
+            // These faults rely on the states of all other members.
+            Fault::Reconfigure(Change::Replace { .. }) | Fault::OldCopy { .. } => return,
+            Fault::Reconfigure(_) => moments.push(item.at_ms),
+            _ => {}
+        }
+    }
+    moments.retain(|at_ms| (CHAOS_BEGIN_MS..CHAOS_END_MS).contains(at_ms));
+    if !moments.is_empty() && rng.permille(OVERLAPPING_PERMILLE) {
+        let at_ms = *rng.pick(&moments) - rng.long_tail(30, 600);
+        let fault = Fault::Mislay { member, directory: Directory::State, down_ms: 20 };
+        schedule.faults.push(ScheduledFault { at_ms, fault });
     }
 }
 
@@ -301,7 +351,7 @@ mod tests {
         let mut text = schedule(1).to_text();
         text.push_str("{\"at_ms\":1,\"fault\":\"Nonsense\"}\n");
         let lines = text.lines().count();
-        let error = Schedule::from_text(&text).expect_err("not a fault").to_string();
+        let error = Schedule::from_text(&text).expect_err("not a fault");
         assert!(error.starts_with(&format!("line {lines}: unknown variant")), "{error}");
     }
 
