@@ -6,11 +6,12 @@ use crate::{
         inspect::inspect,
         report::{LogReport, Report, StateReport},
     },
-    output::{Outcome, json, print, report},
+    output::{Format, Outcome, json, print, report, yaml},
 };
 use anyhow::Result;
-use clap::{Args, ValueEnum};
-use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use clap::Args;
+use indicatif::{ProgressBar, ProgressStyle};
+use quorate_web::size_text;
 use std::{cell::Cell, fmt::Write as _, path::PathBuf, process::ExitCode};
 
 /// The directory cannot be checked.
@@ -28,17 +29,9 @@ pub struct Options {
     /// File with the master keys, if the member runs with --encryption-key-file
     #[arg(long, value_name = "FILE")]
     encryption_key_file: Option<PathBuf>,
-    /// Output format
-    #[arg(short, long, value_enum, default_value_t = Format::Simple)]
+    /// Output format. `quorate recover` on another machine reads the JSON
+    #[arg(short, long, value_name = "FORMAT", value_enum, default_value_t = Format::Table)]
     write_out: Format,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-enum Format {
-    /// Text for people
-    Simple,
-    /// JSON, also for `quorate recover` on another machine
-    Json,
 }
 
 pub fn run(options: &Options) -> Outcome {
@@ -55,8 +48,9 @@ pub fn run(options: &Options) -> Outcome {
         }
     };
     print(&match options.write_out {
-        Format::Simple => show(&found),
+        Format::Table => show(&found),
         Format::Json => json(&found)?,
+        Format::Yaml => yaml(&found)?,
     })?;
     Ok(if found.is_damaged() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
@@ -94,12 +88,12 @@ fn show(found: &Report) -> String {
     if log.last_index > 0 {
         let written = log.last_write.as_ref().map(|at| format!(", last written at {at}")).unwrap_or_default();
         let LogReport { segments, last_index, last_term, .. } = log;
-        let _ = write!(text, "log: {segments} files, {}; ", HumanBytes(log.disk_bytes));
+        let _ = write!(text, "log: {segments} files, {}; ", size_text(log.disk_bytes));
         let _ = writeln!(text, "the last entry is {last_index} of term {last_term}{written}");
     }
     if state.revision > 0 {
         let StateReport { applied_index, revision, rows, leases, .. } = state;
-        let _ = write!(text, "state: {}; entry {applied_index} applied, ", HumanBytes(state.disk_bytes));
+        let _ = write!(text, "state: {}; entry {applied_index} applied, ", size_text(state.disk_bytes));
         let _ = writeln!(text, "revision {revision}, {rows} rows, {leases} leases");
     }
     for finding in &found.findings {

@@ -107,7 +107,9 @@ pub struct Connection {
     #[arg(long, value_name = "BYTES", env = "ETCDCTL_MAX_RECV_BYTES")]
     max_recv_bytes: Option<usize>,
     /// Print the endpoints to standard error
-    #[arg(long, env = "ETCDCTL_DEBUG", value_parser = boolean)]
+    #[arg(long, value_name = "BOOLEAN", env = "ETCDCTL_DEBUG", default_value_t = false)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(action = clap::ArgAction::Set, value_parser = boolean)]
     debug: bool,
 }
 
@@ -130,7 +132,13 @@ impl Connection {
         Ok(())
     }
 
-    /// As [`Self::discover`] and [`Client::new`], with etcdctl's exit code for invalid options.
+    /// A client for the given or the discovered endpoints.
+    pub async fn client(&mut self) -> Result<Client> {
+        Box::pin(self.discover()).await?;
+        Client::new(self)
+    }
+
+    /// As [`Self::client`], with etcdctl's exit code for invalid options.
     pub async fn open(mut self) -> Result<Client> {
         Box::pin(self.discover()).await?;
         Ok(Client::new(&self).map_err(|error| Failure::new(BAD_ARGUMENTS, format!("{error:#}")))?)
@@ -145,7 +153,7 @@ impl Connection {
     ///
     /// # Errors
     /// The domain has no usable record.
-    pub async fn discover(&mut self) -> Result<()> {
+    async fn discover(&mut self) -> Result<()> {
         if self.discovery_srv.is_empty() {
             return Ok(());
         }
@@ -196,8 +204,6 @@ impl Connection {
 pub struct Client {
     cluster: client::Client,
     connection: Rc<Connection>,
-    /// The index of the member that [`Self::call`] tries first.
-    turn: Cell<usize>,
     /// For etcd 3.4: the revision of users at which authentication was seen enabled.
     enabled_at: Cell<Option<AuthRevision>>,
 }
@@ -220,12 +226,7 @@ impl Client {
         if connection.debug {
             report(format_args!("ETCDCTL_ENDPOINTS={}", connection.endpoints.join(",")));
         }
-        Ok(Self {
-            cluster,
-            connection: Rc::new(connection.clone()),
-            turn: Cell::new(0),
-            enabled_at: Cell::new(None),
-        })
+        Ok(Self { cluster, connection: Rc::new(connection.clone()), enabled_at: Cell::new(None) })
     }
 
     /// A client with the same options for a single endpoint.

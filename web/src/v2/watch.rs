@@ -4,6 +4,10 @@
 use crate::{
     backend::Backend,
     http::response_body::ResponseBody,
+    load::{
+        keys::{Keys, Outcome},
+        prefix::Prefix,
+    },
     metrics::counters::GaugeShare,
     server_context::Stopping,
     service::{Call, Service},
@@ -54,6 +58,10 @@ pub(super) async fn respond<B: Backend>(
     })))
 }
 
+fn keys(point: &WatchPoint) -> Keys {
+    Keys::One(Prefix::of_v2(point.path.or_slash()), 0)
+}
+
 impl<B: Backend> Watcher<B> {
     /// Also returns the index of the tree.
     pub async fn open(
@@ -64,6 +72,7 @@ impl<B: Backend> Watcher<B> {
     ) -> Result<(u64, Self), Error> {
         let caller = auth::permitted(service, &service.backend.current(), &call, &point.path, access).await?;
         service.server.metrics().counters.v2_watch_requests.inc();
+        service.count(keys(&point), &call).end(Outcome::Read(0));
         let changes = service.backend.v2_changes();
         let view = service.backend.current();
         let index = view.v2_index();
@@ -100,6 +109,7 @@ impl<B: Backend> Watcher<B> {
             let event = self.next_event().await?;
             self.is_over = !self.stream;
             let permit = self.service.permit(event.bytes(), &self.call).await.ok()?;
+            self.service.count(keys(&self.point), &self.call).end(Outcome::Events(event.bytes()));
             self.line = Some(ResponseBody::new(EventJson::event(&event).line(), permit));
         }
     }

@@ -8,8 +8,7 @@ use super::{
 use crate::{
     client::{Client, boolean, call::rpc, requests::only},
     failure::{BAD_ARGUMENTS, FAILED, Failure},
-    output::report,
-    snapshot::status::human,
+    output::{etcd_size, report},
 };
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
@@ -45,7 +44,9 @@ pub enum Request {
 #[derive(Args, Clone, Copy, Debug)]
 pub struct Selection {
     /// Use the client URLs of all members instead of only --endpoints
-    #[arg(long, env = "ETCDCTL_CLUSTER", value_parser = boolean)]
+    #[arg(long, value_name = "BOOLEAN", env = "ETCDCTL_CLUSTER", default_value_t = false)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(action = clap::ArgAction::Set, value_parser = boolean)]
     cluster: bool,
 }
 
@@ -262,10 +263,10 @@ fn status_row(address: &str, status: &StatusResponse) -> Vec<String> {
         format!("{id:x}"),
         status.version.clone(),
         status.storage_version.clone(),
-        human(status.db_size as u64),
-        human(status.db_size_in_use as u64),
+        etcd_size(status.db_size as u64),
+        etcd_size(status.db_size_in_use as u64),
         format!("{}%", 100 - status.db_size_in_use * 100 / status.db_size.max(1)),
-        human(status.db_size_quota as u64),
+        etcd_size(status.db_size_quota as u64),
         (status.leader == id).to_string(),
         status.is_learner.to_string(),
         status.raft_term.to_string(),

@@ -10,7 +10,7 @@ use crate::{
     output::framed_table,
 };
 use anyhow::Result;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use prost::Message;
 use quorate_web::proto::{
     etcdserverpb::{CompactionResponse, ResponseHeader},
@@ -22,12 +22,15 @@ use std::{
     io::{self, BufWriter, Stdout, Write as _},
 };
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// The formats of etcd's tools.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Format {
     Simple,
     Json,
     Table,
     Fields,
+    /// Only [`Style`] accepts this format, because commands on files have no response to encode.
+    #[value(skip)]
     Protobuf,
 }
 
@@ -45,7 +48,9 @@ pub struct Style {
     #[arg(value_parser = parse_format, display_order = 100)]
     write_out: Format,
     /// Print keys, values and IDs in hexadecimal
-    #[arg(long, env = "ETCDCTL_HEX", value_parser = boolean, display_order = 100)]
+    #[arg(long, value_name = "BOOLEAN", env = "ETCDCTL_HEX", default_value_t = false, display_order = 100)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(action = clap::ArgAction::Set, value_parser = boolean)]
     pub hex: bool,
 }
 
