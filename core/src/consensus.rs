@@ -464,6 +464,12 @@ impl Consensus {
         self.leader().map(|leader| leader.term_start)
     }
 
+    /// The vote in the current term, durable or not. For observers.
+    #[must_use]
+    pub const fn vote(&self) -> Option<MemberId> {
+        self.shared.vote
+    }
+
     /// An entry that is still in memory. For observers.
     #[must_use]
     pub fn entry(&self, index: LogIndex) -> Option<&Entry> {

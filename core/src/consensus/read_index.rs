@@ -196,6 +196,12 @@ impl Shared {
 }
 
 impl Consensus {
+    /// The reads that count against the limit `pending_reads`.
+    #[cfg(feature = "test-hooks")]
+    pub(crate) fn pending_reads(&self) -> usize {
+        self.shared.reads.len() + self.leader().map_or(0, |leader| leader.rounds.len())
+    }
+
     pub(super) fn on_read(&mut self, read: ReadId, out: &mut Vec<ConsensusEffect>) {
         let with_us = self.leader().map_or(0, |leader| leader.rounds.len());
         let shared = &mut self.shared;

@@ -169,6 +169,19 @@ impl LogHalf {
         self.consensus.waited_for_after(sequence).collect()
     }
 
+    /// The names and values of the counts that are zero in an idle member.
+    #[cfg(feature = "test-hooks")]
+    #[must_use]
+    pub fn backlog(&self) -> [(&'static str, usize); 5] {
+        [
+            ("waiting requests", self.waiting()),
+            ("pending proposals", self.consensus.status().proposals_pending as usize),
+            ("pending reads", self.consensus.pending_reads()),
+            ("open lease calls", self.leases.open),
+            ("requests for an alarm", usize::from(self.raising.is_some())),
+        ]
+    }
+
     /// Whether this incarnation is durable.
     #[must_use]
     pub fn is_open(&self) -> bool {

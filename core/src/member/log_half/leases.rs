@@ -42,7 +42,7 @@ pub(super) struct Leases {
     /// Messages for the next flush.
     outbox: Vec<(MemberId, LeaseMessage)>,
     /// Calls at this member that are not yet answered, rejected or forwarded.
-    open: usize,
+    pub(super) open: usize,
     blocked_until: Monotonic,
 }
 
