@@ -2,8 +2,10 @@
 
 pub mod auth;
 pub mod cluster_time;
+pub mod counters;
 pub mod digests;
 pub mod effort;
+mod ensure;
 pub mod history;
 pub mod invariants;
 pub mod latency;
@@ -11,8 +13,10 @@ pub mod leases;
 pub mod liveness;
 pub mod locks;
 pub mod maintenance;
+pub mod rebuild;
 pub mod repair;
 pub mod retention;
 pub mod situations;
+pub mod steps;
 pub mod v2;
 pub mod view;

@@ -1,32 +1,40 @@
 //! Members that have applied the same entries must have the same state.
 
+use crate::checks::counters::Counters;
 use crate::checks::invariants::Checker;
 use crate::checks::view::{ClusterView, Published};
+use crate::engine::clock::{Nanos, SECOND};
 use crate::faults::memory_rot::MemoryRotState;
 use quorate_core::types::{LogIndex, Revision};
 use std::collections::BTreeMap;
 
+/// This long after its last change, a member has stored its rows and may evict them.
+const SETTLED: Nanos = SECOND;
+
 #[derive(Debug, Default)]
 pub(crate) struct DigestChecks {
-    /// For each applied index, the first member that published it, and its digest.
-    known: BTreeMap<LogIndex, (usize, u128)>,
+    /// For each applied index, the first member that published it, and its counters.
+    known: BTreeMap<LogIndex, (usize, Counters)>,
+    /// When any member last published a state.
+    changed_at: Nanos,
 }
 
 impl DigestChecks {
     pub fn on_published(&mut self, cluster: &mut ClusterView, published: Published) {
-        let Published { member, applied, digest, .. } = published;
-        let (other, known) = *self.known.entry(applied).or_insert((member, digest));
-        if known != digest {
+        let Published { member, applied, counters, .. } = published;
+        self.changed_at = cluster.now;
+        let (other, known) = *self.known.entry(applied).or_insert((member, counters));
+        if known != counters {
             let text = format!(
                 "members {other} and {member} have applied the same entries through {applied}, but their \
-                 states differ"
+                 states differ: {known:?} and {counters:?}"
             );
             cluster.checks.report(Checker::Digests, text);
         }
     }
 
     /// Compares the states of all members, up to the first violation of the run.
-    pub fn compare_final_states(cluster: &mut ClusterView, memory_rot: &MemoryRotState) {
+    pub fn compare_final_states(&self, cluster: &mut ClusterView, memory_rot: &MemoryRotState) {
         let mut first: Option<(usize, u128, u32)> = None;
         for member in cluster.members.alive() {
             if cluster.checks.has_found() {
@@ -35,6 +43,12 @@ impl DigestChecks {
             let process = cluster.members.process(member);
             if memory_rot.is_comparable(cluster.members, member) {
                 process.state.check();
+            }
+            let (cached, limit) = (process.view.cached_bytes(), cluster.parameters.machine.cached_bytes);
+            if cached > limit as u64 && self.changed_at + SETTLED <= cluster.now {
+                let text =
+                    format!("member {member} is idle, but caches {cached} bytes with a limit of {limit}");
+                cluster.checks.report(Checker::Cleanup, text);
             }
             let (digest, hash) = match process.view.hash_kv(Revision(0)) {
                 Ok(hash) => (process.view.digest(), hash.hash),

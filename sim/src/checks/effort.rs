@@ -1,4 +1,4 @@
-//! Needless work: turns without progress, elections in a healed cluster, and snapshots instead of entries.
+//! Needless work: turns without progress, and elections in a healed cluster.
 
 use crate::checks::invariants::Checker;
 use crate::checks::view::ClusterView;
@@ -7,8 +7,7 @@ use crate::engine::event::Phase;
 use crate::engine::network::MEMBERS_MAX;
 use crate::engine::world::World;
 use crate::member::host::Half;
-use crate::member::members::index_of;
-use quorate_core::types::{LogId, LogIndex, MemberId, Monotonic, Term};
+use quorate_core::types::{Monotonic, Term};
 
 /// The maximum number of turns of one half per second.
 const TURNS_MAX: u64 = 5_000;
@@ -67,23 +66,6 @@ impl EffortChecks {
         }
     }
 
-    /// The target of a leadership transfer may campaign only once it has the committed entries durably.
-    /// Otherwise it deposes the leader and loses the election.
-    pub fn check_successor(cluster: &mut ClusterView, member: usize, to: MemberId) {
-        let process = cluster.members.process(member);
-        let has = process.acknowledged.get(&to).map_or(LogIndex(0), |newest| newest.index);
-        let status = process.log.status();
-        if status.leader == Some(status.member) && has < status.committed {
-            let successor = index_of(to);
-            let text = format!(
-                "leader {member} has committed entry {}, but tells member {successor} to campaign, which \
-                 has only acknowledged entry {has}",
-                status.committed
-            );
-            cluster.checks.report(Checker::Effort, text);
-        }
-    }
-
     /// A member that syncs its state store too rarely, so that its log can grow without limit.
     pub fn overdue_sync(world: &World) -> Option<String> {
         world.members.alive().find_map(|member| {
@@ -93,23 +75,5 @@ impl EffortChecks {
                 format!("member {member} has applied {entries} entries since it last synced its state")
             })
         })
-    }
-
-    /// A member gets a snapshot only if it may need an entry before `first`, the oldest one that its leader
-    /// can send. A removed member needs none.
-    pub fn check_snapshot_need(cluster: &mut ClusterView, member: usize, to: MemberId, first: LogIndex) {
-        let process = cluster.members.process(member);
-        let LogId { term, index: has } = process.acknowledged.get(&to).copied().unwrap_or_default();
-        let receiver = index_of(to);
-        if !process.log.consensus().configuration().contains(to) {
-            let text = format!("leader {member} sends a snapshot to member {receiver}, which it has removed");
-            cluster.checks.report(Checker::Effort, text);
-        } else if term == process.log.status().term && has.next() >= first {
-            let text = format!(
-                "leader {member} sends a snapshot to member {receiver}, which has acknowledged entry \
-                 {has}, although it can send entries from {first} on"
-            );
-            cluster.checks.report(Checker::Effort, text);
-        }
     }
 }

@@ -2,9 +2,9 @@
 
 mod applied_at_most_committed;
 mod committed_is_durable;
+mod durable_before_sent;
 mod durable_log_survives;
 mod election_safety;
-mod incarnation_gate;
 mod leader_completeness;
 mod log_matching;
 mod membership;
@@ -13,7 +13,6 @@ mod read_sees_committed;
 mod revision_monotone;
 mod state_behind_log;
 mod state_machine_safety;
-mod vote_once;
 
 pub use membership::is_quorum;
 
@@ -21,7 +20,7 @@ use crate::engine::clock::Nanos;
 use crate::engine::listed::listed;
 use crate::engine::trace::Hash128;
 use bytes::Bytes;
-use mirror::Mirror;
+use mirror::{HardState, Mirror};
 use quorate_checker::history::OpId;
 use quorate_core::consensus::{Configuration, Consensus, Envelope, Message, RaftMessage, Role};
 use quorate_core::types::{LogId, LogIndex, MemberId, RequestId, Revision, Term, WriteNumber};
@@ -82,6 +81,14 @@ listed! {
         Latency,
         /// A healthy cluster gave a wrong response to a request of its operator.
         Maintenance,
+        /// A term, vote, victory or resignation does not follow from the messages that a member has received.
+        Elections,
+        /// A commit index or a message does not follow from the messages that a member has received.
+        Replication,
+        /// A member answered a request too early, too late, or with an error that has no reason.
+        Requests,
+        /// An idle member keeps requests, memory or queue keys that nobody needs.
+        Cleanup,
     }
 }
 
@@ -125,8 +132,10 @@ pub struct Facts {
     /// Every configuration that any member ever had in its log, with the request for it.
     configurations: BTreeMap<(u64, Term), (Option<RequestId>, Configuration)>,
     requests: BTreeMap<RequestId, u64>,
-    /// Members whose disks were replaced.
-    wiped: BTreeSet<MemberId>,
+    /// Members whose disks were replaced, with the logs that they had.
+    wiped: Vec<(MemberId, Mirror)>,
+    /// The votes that each member has sent.
+    votes: BTreeMap<(usize, Term), MemberId>,
     leaders: BTreeMap<Term, usize>,
     pub elections: u64,
 }
@@ -154,8 +163,6 @@ pub struct Checks {
     /// Members of a lost cluster. They are not checked, because the invariants only hold among the members of
     /// one cluster.
     strangers: BTreeSet<usize>,
-    votes: vote_once::VoteOnce,
-    revisions: revision_monotone::RevisionMonotone,
     ignored: Option<Checker>,
     found: Option<(Checker, String)>,
 }
@@ -168,8 +175,6 @@ impl Checks {
         Self {
             facts: Facts { members: vec![Mirror::default(); members], ..Facts::default() },
             strangers: BTreeSet::new(),
-            votes: vote_once::VoteOnce::new(members),
-            revisions: revision_monotone::RevisionMonotone::new(members),
             ignored,
             found: None,
         }
@@ -178,8 +183,6 @@ impl Checks {
     /// Adds a member.
     pub fn add_member(&mut self) {
         self.facts.members.push(Mirror::default());
-        self.votes.add_member();
-        self.revisions.add_member();
     }
 
     /// The member belongs to a lost cluster.
@@ -193,6 +196,7 @@ impl Checks {
         let Facts { members, known, commands, configurations, .. } = &mut self.facts;
         members[member] = lost.members.swap_remove(member);
         members[member].crash();
+        members[member].durable_state = HardState::default();
         // The new cluster may write different entries at the indexes after `end`. It may even reuse the term
         // of entries that the survivor had not synced.
         let kept = end.max(members[member].durable_end());
@@ -256,6 +260,11 @@ impl Checks {
         }
     }
 
+    /// Reports an error, which is the rest of a sentence that begins with the member.
+    pub fn judge(&mut self, checker: Checker, member: usize, result: Result<(), String>) {
+        self.note(result.map_err(|text| (checker, format!("member {member} {text}"))));
+    }
+
     fn note(&mut self, found: CheckResult) {
         if let Err((checker, text)) = found {
             self.report(checker, text);
@@ -270,16 +279,15 @@ impl Checks {
         let matching = log_matching::follow(&mut self.facts, member, consensus);
         self.note(matching);
         let status = consensus.status();
-        let applied = applied_at_most_committed::check(member, &status);
-        self.note(applied);
+        self.facts.members[member].hard_state = HardState { term: status.term, vote: consensus.vote() };
+        self.note(applied_at_most_committed::check(member, &status));
         let before = self.facts.committed.len();
         let safety = state_machine_safety::advance(&mut self.facts, member, &status, consensus);
         self.note(safety);
         if self.facts.committed.len() > before {
             // The founding configuration, one entry per member, is committed by definition.
             if self.facts.committed.len() > founders {
-                let durable = committed_is_durable::check(&self.facts, consensus.configuration());
-                self.note(durable);
+                self.note(committed_is_durable::check(&self.facts, consensus.configuration()));
             }
         }
     }
@@ -287,8 +295,7 @@ impl Checks {
     /// Checks the configuration that the consensus of a member uses.
     pub fn observe_configuration(&mut self, member: usize, used: &Configuration) {
         if !self.strangers.contains(&member) {
-            let logged = membership::in_force(&self.facts, member, used);
-            self.note(logged);
+            self.note(membership::in_force(&self.facts, member, used));
         }
     }
 
@@ -296,28 +303,20 @@ impl Checks {
         if role == Role::Leader && !self.strangers.contains(&member) {
             let safety = election_safety::elected(&mut self.facts, member, term);
             self.note(safety);
-            let complete = leader_completeness::check(&self.facts, member, term);
-            self.note(complete);
+            self.note(leader_completeness::check(&self.facts, member, term));
         }
     }
 
-    /// Checks the promises in a message that leaves a member: they must hold forever.
+    /// Checks a message that leaves a member.
     pub fn on_sent(&mut self, member: usize, reported: WriteNumber, envelope: &Envelope) {
-        let opened = incarnation_gate::check(member, reported, envelope);
-        self.note(opened);
-        match envelope.message {
-            Message::Raft(RaftMessage::Vote { granted: true }) => {
-                let once = self.votes.granted(member, envelope.term, envelope.to);
-                self.note(once);
-            }
-            Message::Raft(RaftMessage::Appended { .. }) => self.votes.promised(member, envelope.term),
-            Message::Raft(RaftMessage::PreVote { .. } | RaftMessage::RequestVote { .. })
-                if !self.strangers.contains(&member) =>
-            {
-                let votes = membership::campaigns(&self.facts, member, envelope.from);
-                self.note(votes);
-            }
-            _ => {}
+        if self.strangers.contains(&member) {
+            return;
+        }
+        let durable = durable_before_sent::check(&mut self.facts, member, reported, envelope);
+        self.note(durable);
+        if let Message::Raft(RaftMessage::PreVote { .. } | RaftMessage::RequestVote { .. }) = envelope.message
+        {
+            self.note(membership::campaigns(&self.facts, member, envelope.from));
         }
     }
 
@@ -331,8 +330,7 @@ impl Checks {
         if self.strangers.contains(&member) {
             return;
         }
-        let behind = state_behind_log::check(&self.facts, member, applied);
-        self.note(behind);
+        self.note(state_behind_log::check(&self.facts, member, applied));
     }
 
     pub fn on_write(&mut self, member: usize, number: WriteNumber) {
@@ -345,14 +343,12 @@ impl Checks {
 
     pub fn on_crash(&mut self, member: usize) {
         self.facts.members[member].crash();
-        self.revisions.crash(member);
     }
 
     /// The disk of the member was replaced, so everything that it had and promised is gone.
     pub fn on_wiped(&mut self, member: usize) {
-        self.facts.members[member] = Mirror::default();
-        self.facts.wiped.insert(MemberId(member as u64 + 1));
-        self.votes.wiped(member);
+        let log = std::mem::take(&mut self.facts.members[member]);
+        self.facts.wiped.push((MemberId(member as u64 + 1), log));
     }
 
     pub fn on_recovered(&mut self, member: usize, consensus: &Consensus, term: Term) {
@@ -361,8 +357,14 @@ impl Checks {
         }
         let survived = durable_log_survives::check(&mut self.facts, member, consensus);
         self.note(survived);
-        let kept = self.votes.recovered(member, term);
-        self.note(kept);
+        let (found, durable) =
+            (HardState { term, vote: consensus.vote() }, self.facts.members[member].durable_state);
+        if !found.covers(durable.term, durable.vote) {
+            self.report(
+                Checker::VoteOnce,
+                format!("member {member} had synced {durable:?}, but restarts with {found:?}"),
+            );
+        }
     }
 
     pub fn on_published(
@@ -375,17 +377,15 @@ impl Checks {
         if self.strangers.contains(&member) {
             return;
         }
-        let monotone = self.revisions.published(member, revision, applied);
+        let monotone = revision_monotone::check(&mut self.facts, member, revision, applied);
         self.note(monotone);
-        let logged = membership::published(&self.facts, member, applied, members);
-        self.note(logged);
+        self.note(membership::published(&self.facts, member, applied, members));
     }
 
     /// Checks a linearizable read. `committed`: the commit index when the read arrived; `applied`: that of
     /// the state in the response.
     pub fn on_read_answered(&mut self, member: usize, op: OpId, committed: LogIndex, applied: LogIndex) {
-        let sees = read_sees_committed::check(member, op, committed, applied);
-        self.note(sees);
+        self.note(read_sees_committed::check(member, op, committed, applied));
     }
 
     /// The commands of the committed log in its order.

@@ -91,6 +91,17 @@ impl LockChecks {
         }
     }
 
+    /// At the end of a run, a queue key without a lease would block the lock for ever.
+    pub fn on_end(cluster: &mut ClusterView, member: usize) {
+        let queue = command::Range { range: below(&prefix(NAME)), ..command::Range::default() };
+        for kv in cluster.members[member].peek(&queue).into_iter().flat_map(|reply| reply.kvs) {
+            if cluster.members.process(member).view.lease(kv.lease()).is_none() {
+                let text = format!("member {member} keeps the queue key {:?}, which has no lease", kv.key());
+                cluster.checks.report(Checker::Cleanup, text);
+            }
+        }
+    }
+
     /// A client that waits for a lock, and the member at which it waits.
     pub fn waiting_client(&self, members: &Members) -> Option<(&Bytes, usize)> {
         let mut waiting = self.waiting.iter().map(|(key, (member, _))| (key, *member));

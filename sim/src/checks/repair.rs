@@ -57,14 +57,20 @@ impl RepairChecks {
         let process = host.process.as_ref().expect("runs");
         let is_overdue =
             |segment| self.damaged[member].get(&segment).is_some_and(|repair| repair.steps >= STEPS_MAX);
-        if world.checks.has_durable_log(member)
-            && host.disk.rotten().all(is_overdue)
-            && let Err((_, why)) = world.read_log(member, process.view.applied().index)
-        {
-            let text =
-                format!("member {member} had time to repair its log, but could not start again: {why}");
-            world.checks.report(Checker::Repair, text);
+        if !world.checks.has_durable_log(member) || !host.disk.rotten().all(is_overdue) {
+            return;
         }
+        let text = match world.read_log(member, process.view.applied().index) {
+            Err((_, why)) => format!("had time to repair its log, but could not start again: {why}"),
+            Ok(log) if log.state < host.state => {
+                format!("uses state {}, but its log names {}", host.state, log.state)
+            }
+            Ok(log) if process.log.is_open() && log.incarnation <= process.incarnation => {
+                format!("would use incarnation {} again after a restart", log.incarnation)
+            }
+            Ok(_) => return,
+        };
+        world.checks.judge(Checker::Repair, member, Err(text));
     }
 
     /// A member reports a damaged segment. Only a fault in this very segment explains that.

@@ -1,5 +1,6 @@
 //! The view that a check has of the world.
 
+use crate::checks::counters::Counters;
 use crate::checks::invariants::Checks;
 use crate::engine::clock::Nanos;
 use crate::engine::event::Phase;
@@ -29,5 +30,5 @@ pub(crate) struct Published {
     pub member: usize,
     pub revision: Revision,
     pub applied: LogIndex,
-    pub digest: u128,
+    pub counters: Counters,
 }

@@ -1,10 +1,10 @@
 //! The phases after the faults. Some runs first keep a network partition in place: the *standing cut*. Then
 //! all faults are healed, and the simulator checks that the cluster is available and that its members agree.
 
-use crate::checks::digests::DigestChecks;
 use crate::checks::effort::EffortChecks;
 use crate::checks::invariants::Checker;
 use crate::checks::liveness::{LivenessChecks, RUN_MIN, STEADY_TIMEOUTS, TIMEOUTS_MAX};
+use crate::checks::locks::LockChecks;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::event::{Event, Phase};
 use crate::engine::simulation::Simulation;
@@ -185,7 +185,11 @@ impl Simulation {
         if let Some(text) = wrong_change.or_else(|| Continued::running_left_behind(&self.world.members)) {
             self.world.checks.report(Checker::Membership, text);
         }
-        DigestChecks::compare_final_states(&mut self.world.view(), &self.memory_rot);
+        self.digests.compare_final_states(&mut self.world.view(), &self.memory_rot);
+        for member in self.world.members.alive().collect::<Vec<_>>() {
+            self.steps[&member].on_end(&mut self.world.checks, &self.world.members.process(member).log);
+            LockChecks::on_end(&mut self.world.view(), member);
+        }
         self.world.checks.found()
     }
 }

@@ -11,8 +11,10 @@ use crate::checks::leases::LeaseChecks;
 use crate::checks::liveness::LivenessChecks;
 use crate::checks::locks::LockChecks;
 use crate::checks::maintenance::Maintenance;
+use crate::checks::rebuild::RebuildChecks;
 use crate::checks::repair::RepairChecks;
 use crate::checks::retention::RetentionChecks;
+use crate::checks::steps::StepChecks;
 use crate::checks::v2::recorded;
 use crate::clients::coverage::Cells;
 use crate::clients::frontend::{Client, Frontend};
@@ -61,8 +63,11 @@ pub(crate) struct Simulation {
     pub locks: LockChecks,
     pub maintenance: Maintenance,
     pub measurement: Measurement,
+    pub rebuilds: RebuildChecks,
     pub repairs: RepairChecks,
     pub retention: RetentionChecks,
+    /// The checks of each member's newest process.
+    pub steps: std::collections::BTreeMap<usize, StepChecks>,
     pub scenarios: Scenarios,
     pub continued: Continued,
     pub leader_faults: LeaderFaults,
@@ -163,8 +168,10 @@ impl Simulation {
             locks: LockChecks::default(),
             maintenance: Maintenance::default(),
             measurement: Measurement::default(),
+            rebuilds: RebuildChecks::default(),
             repairs: RepairChecks::default(),
             retention: RetentionChecks::new(&world.schedule),
+            steps: Default::default(),
             scenarios: Scenarios::default(),
             continued: Continued::default(),
             leader_faults: LeaderFaults::default(),

@@ -4,18 +4,19 @@
 //! The damaged keys are not used by clients, because a member may return wrong data until it notices the
 //! damage.
 
-use crate::checks::invariants::Checker;
+use crate::checks::invariants::{Checker, is_quorum};
 use crate::clients::sessions::Sessions;
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::event::{Event, Phase};
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::world::World;
 use crate::faults::schedule::{Fault, FaultClass};
-use crate::member::members::Members;
+use crate::member::members::{Members, index_of};
 use quorate_core::command::Range;
 use quorate_core::machine::MemoryRot;
-use quorate_core::member::DigestEvent;
-use quorate_core::types::{KeyRange, Revision};
+use quorate_core::member::{DigestEvent, SnapshotEvent};
+use quorate_core::types::{KeyRange, LogId, Revision};
+use std::collections::BTreeSet;
 
 /// The delay from the write of a key until its bit flips, and also from the flip to the next write.
 const ROT_DELAY: Nanos = 300 * MILLISECOND;
@@ -27,8 +28,12 @@ const TRIES_MAX: u64 = 20;
 pub(crate) struct MemoryRotState {
     /// A bit has flipped.
     pub(crate) any: bool,
-    /// A diverged state was sent to another member, so that nobody can know which state is right.
-    is_spread: bool,
+    /// The last entries of the snapshots that were sent from a damaged state.
+    damaged_snapshots: BTreeSet<LogId>,
+    /// Members that may have such a snapshot now.
+    receivers: BTreeSet<usize>,
+    /// Members that have ever sent or received one. A quorum of them can outvote a correct member.
+    involved: BTreeSet<usize>,
     /// When a member last reported that its state has diverged.
     pub(crate) last_divergence: Option<Nanos>,
 }
@@ -85,7 +90,7 @@ impl MemoryRotState {
             // The members that could decide which state is right are down. The cluster waits for an operator,
             // so the run ends here.
             DigestEvent::Undecided(_) if self.any => world.done = true,
-            _ if self.is_spread => {}
+            _ if self.receivers.contains(&member) || self.can_outvote(world) => {}
             DigestEvent::Diverged(_) if world.members[member].diverged => {
                 world.fault_counters.mattered(FaultClass::MemoryRot)
             }
@@ -107,14 +112,40 @@ impl MemoryRotState {
         !self.is_comparable(members, member) && reason.contains("differs from the index")
     }
 
-    /// A member sends its state to another.
-    pub fn on_state_sent(&mut self, members: &Members, member: usize) {
-        self.is_spread |= members[member].diverged;
+    /// Follows a damaged state to other members. Its sender cannot know of the damage before a comparison.
+    pub fn on_snapshot(&mut self, members: &Members, member: usize, event: &SnapshotEvent) {
+        match event {
+            SnapshotEvent::Sending { last, .. } if !self.is_comparable(members, member) => {
+                self.damaged_snapshots.insert(*last);
+                self.involved.insert(member);
+            }
+            // A restart can complete the installation without another event.
+            SnapshotEvent::Receiving { last, .. } if self.damaged_snapshots.contains(last) => {
+                self.receivers.insert(member);
+                self.involved.insert(member);
+            }
+            SnapshotEvent::Installed { last, .. } if !self.damaged_snapshots.contains(last) => {
+                self.receivers.remove(&member);
+            }
+            _ => {}
+        }
+    }
+
+    pub fn has_spread(&self) -> bool {
+        !self.damaged_snapshots.is_empty()
+    }
+
+    fn can_outvote(&self, world: &World) -> bool {
+        // The entries before this one list only some of the founders.
+        let founded = world.schedule.members as u64;
+        world.checks.configurations().any(|(index, (_, members))| {
+            index.0 >= founded && is_quorum(members, |id| self.involved.contains(&index_of(id)))
+        })
     }
 
     /// Whether this member's state must equal that of others.
     pub fn is_comparable(&self, members: &Members, member: usize) -> bool {
-        !self.is_spread && !members[member].diverged
+        !self.receivers.contains(&member) && !members[member].diverged
     }
 
     /// After a bit has flipped, a member whose state still differs from that of others.

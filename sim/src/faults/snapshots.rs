@@ -121,11 +121,9 @@ impl SnapshotFaults {
         event: &SnapshotEvent,
     ) {
         world.log(|| format!("member {member}: {event}"));
+        memory_rot.on_snapshot(&world.members, member, event);
         match event {
-            SnapshotEvent::Sending { .. } => {
-                world.fault_counters.fired(FaultClass::Snapshot);
-                memory_rot.on_state_sent(&world.members, member);
-            }
+            SnapshotEvent::Sending { .. } => world.fault_counters.fired(FaultClass::Snapshot),
             SnapshotEvent::Installed { .. } => {
                 world.fault_counters.mattered(FaultClass::Snapshot);
                 if world.phase == Phase::Converging {

@@ -304,8 +304,6 @@ pub struct Process {
     pub hub: Hub<MemoryStore>,
     pub view: Arc<View<MemoryStore>>,
     pub role: Role,
-    /// The term and index of the newest acknowledgement from each member.
-    pub acknowledged: BTreeMap<MemberId, LogId>,
     pub connections: Connections,
     /// During a storm, the number of appends with entries that the process can still send.
     pub appends_left: Option<u64>,
@@ -380,7 +378,6 @@ impl Process {
             sync_begun_at: view.applied().index,
             view,
             role: Role::Follower,
-            acknowledged: BTreeMap::new(),
             connections,
             appends_left: None,
             down: None,

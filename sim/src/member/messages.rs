@@ -1,6 +1,5 @@
 //! Sends messages between members and delivers them.
 
-use crate::checks::effort::EffortChecks;
 use crate::engine::event::Event;
 use crate::engine::network::{digest, is_significant};
 use crate::engine::simulation::Simulation;
@@ -51,9 +50,6 @@ impl Simulation {
         let world = &mut self.world;
         let reported = world.members.process(member).reported;
         world.checks.on_sent(member, reported, &envelope);
-        if envelope.message == Message::Raft(RaftMessage::TimeoutNow) {
-            EffortChecks::check_successor(&mut world.view(), member, envelope.to);
-        }
         let to = index_of(envelope.to);
         if to >= world.members.len() {
             return;

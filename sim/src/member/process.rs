@@ -1,5 +1,6 @@
 //! The process of a member: runs both halves and executes their effects in order, until it ends.
 
+use crate::checks::counters::Counters;
 use crate::checks::effort::EffortChecks;
 use crate::checks::invariants::Checker;
 use crate::checks::liveness::LivenessChecks;
@@ -15,12 +16,12 @@ use crate::member::members::index_of;
 use quorate_core::cluster::admission::AdmissionError;
 use quorate_core::command::Header;
 use quorate_core::command::{Command, decode_with_header};
-use quorate_core::consensus::{Envelope, Message, RaftMessage, Role};
+use quorate_core::consensus::Role;
 use quorate_core::machine::View;
 use quorate_core::member::{
     LogEffect, LogInput, MemberEvent, StateEffect, StateInput, ToLogHalf, ToStateHalf, WalDone,
 };
-use quorate_core::types::{LogId, Monotonic, Now, Term};
+use quorate_core::types::{Monotonic, Now, Term};
 use quorate_core::watch::HubInput;
 use quorate_testkit::MemoryStore;
 use std::sync::Arc;
@@ -81,6 +82,7 @@ impl Simulation {
         let [begun, now] = self.world.begin_turn(member);
         let host = &mut self.world.members[member];
         let process = host.process.as_mut().expect("only while it runs");
+        let (steps, checks) = (self.steps.get_mut(&member).expect("has started"), &mut self.world.checks);
         for _ in 0..self.world.parameters.inputs_per_flush {
             let Some(input) = process.inbox.pop_front() else { break };
             match &input {
@@ -88,24 +90,15 @@ impl Simulation {
                 LogInput::State(ToLogHalf::Applied { stored_bytes, .. }) => {
                     process.stored_bytes = *stored_bytes
                 }
-                LogInput::Peer(Envelope {
-                    from,
-                    term,
-                    message: Message::Raft(RaftMessage::Appended { matched, .. }),
-                    ..
-                }) => {
-                    let newest = process.acknowledged.entry(*from).or_default();
-                    *newest = LogId { term: *term, index: *matched }.max(*newest);
-                }
                 LogInput::Client(request) => {
                     process.check_growth(request, self.world.parameters.member.quota_bytes)
                 }
                 _ => {}
             }
-            process.log.step(begun, input, &mut out);
+            steps.step_log(checks, &mut process.log, begun, Some(input), &mut out);
         }
         if process.log.deadline() <= now.monotonic {
-            process.log.step(now, LogInput::Wake, &mut out);
+            steps.step_log(checks, &mut process.log, now, Some(LogInput::Wake), &mut out);
         }
         for (request, local_id) in process.log.proposed_after(process.proposed) {
             process.proposed = request.sequence;
@@ -117,7 +110,7 @@ impl Simulation {
                 self.sessions.proposed.insert(request, op);
             }
         }
-        process.log.flush(now, &mut out);
+        steps.step_log(checks, &mut process.log, now, None, &mut out);
         let more = !process.inbox.is_empty();
         if more && host.turn_delay() > 0 {
             self.world.fault_counters.mattered(FaultClass::SlowCpu);
@@ -181,19 +174,20 @@ impl Simulation {
         let process = host.process.as_mut().expect("only while it runs");
         let mut out = Vec::new();
         let mut cost = 0;
+        let (steps, checks) = (self.steps.get_mut(&member).expect("has started"), &mut self.world.checks);
         for _ in 0..self.world.parameters.inputs_per_flush {
             let Some(input) = process.state_inbox.pop_front() else { break };
             if let StateInput::Log(ToStateHalf::Apply { entries, .. }) = &input {
                 cost += self.world.parameters.apply_cost * entries.len() as u64;
             }
-            process.state.step(begun, input, &mut out);
+            steps.step_state(checks, &mut process.state, begun, Some(input), &mut out);
         }
         if process.state.deadline() <= now.monotonic {
-            process.state.step(now, StateInput::Wake, &mut out);
+            steps.step_state(checks, &mut process.state, now, Some(StateInput::Wake), &mut out);
         }
         // Committed entries are applied in this flush.
         let later = host.faults.fail_next_apply.then(|| host.store.fail_read(1));
-        process.state.flush(now, &mut out);
+        steps.step_state(checks, &mut process.state, now, None, &mut out);
         if let Some(later) = later {
             host.faults.fail_next_apply = host.store.fail_read(later) > 0;
         }
@@ -296,9 +290,6 @@ impl Simulation {
                     ToStateHalf::Apply { entries, replies } => {
                         let host = &mut self.world.members[member];
                         host.process.as_mut().expect("runs").rank(host.id, entries, replies);
-                    }
-                    ToStateHalf::SendSnapshot { to, first } => {
-                        EffortChecks::check_snapshot_need(&mut self.world.view(), member, *to, *first)
                     }
                     ToStateHalf::Install { .. } => self.snapshot_faults.on_install(&mut self.world, member),
                     _ => {}
@@ -420,17 +411,18 @@ impl Simulation {
         self.world.trace.hash.mix(digest as u64);
         self.world.checks.on_published(member, revision, applied, view.configuration());
         self.retention.on_published(revision, self.world.now);
-        let published = Published { member, revision, applied: applied.index, digest };
+        let published = Published { member, revision, applied: applied.index, counters: Counters::of(&view) };
         self.continued.on_published(&mut self.world.view(), published);
         if self.memory_rot.is_comparable(&self.world.members, member) {
             self.digests.on_published(&mut self.world.view(), published);
+            self.rebuilds.on_publish(&mut self.world.view(), member, &view);
         }
         self.world.members.process_mut(member).view = Arc::clone(&view);
         self.frontend().step_hub(member, HubInput::<MemoryStore>::Published(view));
         self.frontend().wake_v2(member);
         self.repairs.on_published(&mut self.world, member, applied.index);
         self.retention.check(&mut self.world.view(), self.leases.promoted);
-        if self.memory_rot.is_comparable(&self.world.members, member) {
+        if !self.memory_rot.has_spread() && !self.world.members[member].diverged {
             self.locks.on_published(&mut self.world.view(), &self.sessions, member);
         }
     }

@@ -2,6 +2,7 @@
 //! the member refuses to start, the simulated operator follows the advice in the error.
 
 use crate::checks::invariants::Checker;
+use crate::checks::steps::StepChecks;
 use crate::engine::clock::{MILLISECOND, SECOND};
 use crate::engine::event::Event;
 use crate::engine::randomness::{Purpose, Rng, bytes};
@@ -206,8 +207,10 @@ impl Simulation {
         host.store.is_suspect = false;
         // fjall syncs its journal when it is opened. The first cleaning relies on that.
         host.store.sync();
-        let (log, state) = member::open(consensus, settings, recovered, configuration, machine, now);
+        let (log, state) =
+            member::open(consensus.clone(), settings.clone(), recovered, configuration, machine, now);
         let view = state.view();
+        self.steps.insert(member, StepChecks::new(member, consensus, settings, &log, &view));
         let hub = Hub::new(self.world.parameters.hub, Arc::clone(&view), now);
         let process =
             Process::new(incarnation, log, state, hub, view, stored_bytes, connections, self.world.now);

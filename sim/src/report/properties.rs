@@ -232,4 +232,28 @@ const PROPERTIES: &[(Checker, Focus, &str, &str)] = &[
         "An operator got a wrong response from a healthy cluster",
         "A healthy cluster makes each valid change of its members or leader, and rejects each unsafe one.",
     ),
+    (
+        Checker::Elections,
+        Focus::Log,
+        "A member broke a rule of elections",
+        "Each new term, vote, victory and resignation follows from the messages that a member has received.",
+    ),
+    (
+        Checker::Replication,
+        Focus::Log,
+        "A member broke a rule of replication",
+        "A member responds to its peers, and commits and sends only as their messages and its limits allow.",
+    ),
+    (
+        Checker::Requests,
+        Focus::Request,
+        "A request got its response too early, too late, or without a reason",
+        "A response follows the publication of its state and meets its deadline. Each error is true.",
+    ),
+    (
+        Checker::Cleanup,
+        Focus::Cluster,
+        "An idle member has not cleaned up",
+        "Queues and counters return to zero, caches keep their limits, and each queue key has a lease.",
+    ),
 ];

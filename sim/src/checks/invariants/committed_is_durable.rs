@@ -3,6 +3,7 @@
 //! before the entry, or of a later one that is already in the log.
 
 use super::membership::is_quorum;
+use super::mirror::Mirror;
 use super::{CheckResult, Checker, Facts};
 use quorate_core::consensus::Configuration;
 use quorate_core::types::MemberId;
@@ -13,10 +14,9 @@ pub(super) fn check(facts: &Facts, in_force: &Configuration) -> CheckResult {
     let Some(committed) = facts.committed.last() else { return Ok(()) };
     let holds = |id: MemberId| {
         let member = usize::try_from(id.0 - 1).ok().and_then(|member| facts.members.get(member));
-        let had = member
-            .is_some_and(|member| member.durable_end().0 >= newest && member.at(newest) == Some(*committed));
+        let has = |log: &Mirror| log.durable_end().0 >= newest && log.at(newest) == Some(*committed);
         // The member may have acknowledged the entry before its disk was replaced.
-        had || facts.wiped.contains(&id)
+        member.is_some_and(has) || facts.wiped.iter().any(|(wiped, log)| *wiped == id && has(log))
     };
     let before = facts.configurations_below(newest).next();
     if is_quorum(in_force, holds) || before.is_some_and(|(_, (_, before))| is_quorum(before, holds)) {

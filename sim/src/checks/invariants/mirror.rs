@@ -1,19 +1,37 @@
 //! A copy of one member's log as seen from outside, and how much of it is durable.
 
 use crate::engine::trace::Hash128;
-use quorate_core::types::{LogIndex, Term, WriteNumber};
+use quorate_core::types::{LogId, LogIndex, MemberId, Revision, Term, WriteNumber};
 use std::collections::VecDeque;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Mirror {
     /// Term and chain hash of the entry at index `i + 1`. The chain covers all entries before it.
     pub(super) log: Vec<(Term, Hash128)>,
-    /// Writes in progress: once write `.0` is durable, the log is durable through `.1`.
-    in_flight: VecDeque<(WriteNumber, u64)>,
+    /// Writes in progress: once write `.0` is durable, the log is durable through `.1`, with `.2`.
+    in_flight: VecDeque<(WriteNumber, u64, HardState)>,
     /// Entries through this index were reported durable and not truncated since.
     durable: u64,
     /// Any write was reported durable.
     has_begun: bool,
+    /// The hard state in memory, and that of the newest durable write.
+    pub(super) hard_state: HardState,
+    pub(super) durable_state: HardState,
+    /// The newest state that the running process has published.
+    pub(super) published: (Revision, LogId),
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct HardState {
+    pub(super) term: Term,
+    pub(super) vote: Option<MemberId>,
+}
+
+impl HardState {
+    /// Whether a member with this state can neither return to an earlier term nor contradict the vote.
+    pub(super) fn covers(self, term: Term, vote: Option<MemberId>) -> bool {
+        self.term > term || (self.term == term && (vote.is_none() || vote == self.vote))
+    }
 }
 
 impl Mirror {
@@ -53,17 +71,19 @@ impl Mirror {
 
     pub(super) fn seal(&mut self, number: WriteNumber) {
         let end = self.end();
-        self.in_flight.push_back((number, end));
+        self.in_flight.push_back((number, end, self.hard_state));
     }
 
     pub(super) fn durable(&mut self, number: WriteNumber) {
-        while let Some((_, end)) = self.in_flight.pop_front_if(|write| write.0 <= number) {
+        while let Some((_, end, hard_state)) = self.in_flight.pop_front_if(|write| write.0 <= number) {
             self.durable = self.durable.max(end);
+            self.durable_state = hard_state;
             self.has_begun = true;
         }
     }
 
     pub(super) fn crash(&mut self) {
         self.in_flight.clear();
+        self.published = Default::default();
     }
 }

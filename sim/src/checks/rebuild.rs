@@ -1,0 +1,131 @@
+//! A running state equals the state that a restart would build from its store, and its counters and hashes
+//! equal those that are computed from its keys.
+
+use crate::checks::counters::Counters;
+use crate::checks::ensure::ensure;
+use crate::checks::invariants::Checker;
+use crate::checks::view::ClusterView;
+use crate::engine::clock::{Nanos, SECOND};
+use quorate_core::cluster::feature_level::FeatureLevel;
+use quorate_core::command::Range;
+use quorate_core::kv::mvcc::{EncodedKeyValue, KvHash};
+use quorate_core::machine::{Machine, MachineLimits, MachineSettings, View, stored_applied};
+use quorate_core::types::{KeyRange, LeaseId, LogIndex, Revision};
+use quorate_core::v2::NodePath;
+use quorate_testkit::MemoryStore;
+use std::fmt::Debug;
+
+/// A comparison reads the whole state, so only one member is compared in this time.
+const PAUSE: Nanos = 4 * SECOND;
+/// The pause if the store is behind the running state.
+const RETRY_PAUSE: Nanos = SECOND / 20;
+
+type State = View<MemoryStore>;
+
+#[derive(Debug, Default)]
+pub(crate) struct RebuildChecks {
+    due: Nanos,
+    /// The hash at the revision of a compaction, computed from the rows before this compaction.
+    before_compaction: Option<KvHash>,
+    /// The hash at the last comparison.
+    previous: Option<KvHash>,
+}
+
+impl RebuildChecks {
+    /// The member is about to replace its published state by `next`.
+    pub fn on_publish(&mut self, cluster: &mut ClusterView, member: usize, next: &State) {
+        let members = cluster.members;
+        let (host, process) = (&members[member], members.process(member));
+        let running: &State = &process.view;
+        // During a snapshot, the published state and the store may not belong together.
+        let has_state = running.check_not_diverged().is_ok() && running.applied().index > LogIndex(0);
+        if !has_state || host.receiving.is_some() || host.left_behind {
+            return;
+        }
+        // The reads of a check must not use up a planned read error.
+        let planned = host.store.fail_read(0);
+        let compacted = next.compact_revision();
+        if self.before_compaction.is_none() && compacted > running.compact_revision().max(Revision(0)) {
+            self.before_compaction = running.hash_kv(compacted).ok();
+        }
+        if self.due <= cluster.now {
+            self.due = cluster.now + RETRY_PAUSE;
+            let store = host.store.reader();
+            if stored_applied(&store).ok().flatten() == Some(running.applied()) && !store.has_rot() {
+                self.due = cluster.now + PAUSE;
+                let feature_level = FeatureLevel(u32::MAX);
+                let limits = MachineLimits { checked_bytes: 0, feature_level, ..cluster.parameters.machine };
+                let settings = MachineSettings { member: host.id, incarnation: process.incarnation, limits };
+                let result = Machine::open(settings, store)
+                    .map_err(|failed| format!("could not open its state again: {failed}"))
+                    .and_then(|rebuilt| self.compare(running, &rebuilt));
+                cluster.checks.judge(Checker::Digests, member, result);
+            }
+        }
+        host.store.fail_read(planned);
+    }
+
+    fn compare(&mut self, running: &State, rebuilt: &Machine<MemoryStore>) -> Result<(), String> {
+        rebuilt.check();
+        let rebuilt = rebuilt.view();
+        let both = [running, &*rebuilt];
+        same("counters", both.map(Counters::of))?;
+        same(
+            "members",
+            both.map(|of| (of.members(), of.configuration(), of.removed(), of.confirmed_logs())),
+        )?;
+        same("alarms and feature levels", both.map(|of| (of.alarms(), of.feature_levels())))?;
+        same("leases", both.map(|of| of.leases().collect::<Vec<_>>()))?;
+        same("users", both.map(|of| of.auth().users().collect::<Vec<_>>()))?;
+        same("roles", both.map(|of| of.auth().roles().collect::<Vec<_>>()))?;
+        same("v2 tree", both.map(|of| of.v2_get(&NodePath::default(), true, u64::MAX).ok()))?;
+        let all = Range { range: KeyRange { key: vec![0].into(), end: vec![0].into() }, ..Range::default() };
+        let (Ok(keys), Ok(hash)) = (rebuilt.range(&all), rebuilt.hash_kv(Revision(0))) else {
+            return Err("could not read its keys after a restart".into());
+        };
+        // The running state may still read a damaged row that the store has deleted since.
+        if let Ok(own) = running.hash_kv(Revision(0)) {
+            same("hash of the keys", [own, hash])?;
+        }
+        both.into_iter().try_for_each(|state| check_counters(state, &keys.kvs))?;
+        self.check_hashes(running, hash)
+    }
+
+    fn check_hashes(&mut self, running: &State, hash: KvHash) -> Result<(), String> {
+        if let Some(previous) = self.previous.replace(hash)
+            && previous.compact_revision == hash.compact_revision
+            && previous.hash_revision != hash.hash_revision
+        {
+            ensure!(
+                previous.hash != hash.hash,
+                "has the same hash for different keys: {previous:?}, {hash:?}"
+            );
+        }
+        if let Some(expected) = self.before_compaction.take()
+            && let Ok(kept) = running.hash_kv(expected.hash_revision)
+            && kept.compact_revision == expected.compact_revision
+        {
+            ensure!(kept == expected, "keeps {kept:?} for a compaction, but the rows had {expected:?}");
+        }
+        Ok(())
+    }
+}
+
+fn same<T: PartialEq + Debug>(name: &str, [running, rebuilt]: [T; 2]) -> Result<(), String> {
+    ensure!(running == rebuilt, "has the {name} {running:?}, but a restart would give {rebuilt:?}");
+    Ok(())
+}
+
+fn check_counters(state: &State, kvs: &[EncodedKeyValue]) -> Result<(), String> {
+    let counted = (state.key_count(), state.live_bytes());
+    let found = (kvs.len() as u64, kvs.iter().map(|kv| kv.0.len() as u64).sum::<u64>());
+    ensure!(counted == found, "counts {counted:?} keys and bytes, but has {found:?}");
+    let mut found: Vec<_> =
+        kvs.iter().map(|kv| (kv.lease(), kv.key())).filter(|of| of.0 != LeaseId(0)).collect();
+    let mut listed: Vec<_> =
+        state.leases().flat_map(|(id, _)| state.lease_keys(id).map(move |key| (id, key))).collect();
+    found.sort();
+    listed.sort();
+    ensure!(listed == found, "lists {listed:?} as the keys of its leases, but has {found:?}");
+    Ok(())
+}

@@ -1,0 +1,46 @@
+//! The queues and counters of the log half return to zero, and applied entries leave its memory.
+
+use super::event::LogStep;
+use crate::checks::ensure::ensure;
+use quorate_core::consensus::{Entry, Settings};
+use quorate_core::member::LogHalf;
+use quorate_core::types::{LogIndex, Monotonic};
+use std::time::Duration;
+
+/// Even an idle member proposes compactions, so a queue need not be empty at the very end. This time is longer
+/// than any request lasts.
+const BUSY_MAX: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    /// When each count of [`LogHalf::backlog`] was last zero.
+    empty_at: Vec<Monotonic>,
+    now: Monotonic,
+}
+
+impl Backlog {
+    pub fn on_step(&mut self, step: &LogStep) {
+        if step.input.is_some() {
+            return;
+        }
+        let counts = step.log.backlog();
+        self.now = step.now;
+        self.empty_at.resize(counts.len(), step.now);
+        for (at, _) in self.empty_at.iter_mut().zip(counts).filter(|(_, (_, count))| *count == 0) {
+            *at = step.now;
+        }
+    }
+
+    pub fn on_end(&self, log: &LogHalf, raft: &Settings) -> Result<(), String> {
+        for (at, (name, count)) in self.empty_at.iter().zip(log.backlog()) {
+            let busy = self.now.since(*at);
+            ensure!(busy <= BUSY_MAX, "is idle, but counts {count} {name}, and has had some for {busy:?}");
+        }
+        let (status, limit) = (log.consensus().status(), raft.limits.tail_bytes);
+        let unneeded = (1..=status.applied.min(status.durable).0).rev();
+        let bytes: usize =
+            unneeded.map_while(|index| log.consensus().entry(LogIndex(index))).map(Entry::bytes).sum();
+        ensure!(bytes <= limit, "keeps {bytes} bytes of applied entries in memory, but the limit is {limit}");
+        Ok(())
+    }
+}

@@ -1,0 +1,135 @@
+//! Each new term, vote, pre-vote and victory follows from the received messages (Raft §5.2, §5.4.1; thesis
+//! §9.6).
+
+use super::event::LogStep;
+use crate::checks::ensure::ensure;
+use crate::checks::invariants::is_quorum;
+use quorate_core::consensus::{Envelope, Message, RaftMessage};
+use quorate_core::member::{LogEffect, MemberEvent, ToStateHalf};
+use quorate_core::types::{MemberId, Monotonic, Term};
+use std::collections::BTreeSet;
+
+#[derive(Debug, Default)]
+pub(super) struct Elections {
+    /// The grants that this process has received.
+    pre_votes: BTreeSet<(Term, MemberId)>,
+    votes: BTreeSet<(Term, MemberId)>,
+    leader_heard: Monotonic,
+    has_state: bool,
+}
+
+impl Elections {
+    pub fn new(has_state: bool) -> Self {
+        Self { has_state, ..Self::default() }
+    }
+
+    pub fn on_step(&mut self, step: &LogStep) -> Result<(), String> {
+        let is_recent = step.now.since(self.leader_heard) < step.raft.election_timeout;
+        let has_leader = step.before.leads || (step.before.leader.is_some() && is_recent);
+        self.record(step);
+        self.check_campaign(step)?;
+        check_term(step, has_leader)?;
+        check_vote(step)?;
+        check_pre_vote(step, has_leader)
+    }
+
+    fn record(&mut self, step: &LogStep) {
+        self.has_state |=
+            step.effects.iter().any(|effect| matches!(effect, LogEffect::State(ToStateHalf::Install { .. })));
+        let Some(Envelope { from, term, message: Message::Raft(message), .. }) = step.received() else {
+            return;
+        };
+        match message {
+            RaftMessage::PreVoteReply { granted: true } => drop(self.pre_votes.insert((*term, *from))),
+            RaftMessage::Vote { granted: true } => drop(self.votes.insert((*term, *from))),
+            RaftMessage::Append { .. } | RaftMessage::Heartbeat { .. } | RaftMessage::TimeoutNow
+                if *term == step.after.term =>
+            {
+                self.leader_heard = step.now
+            }
+            _ => {}
+        }
+    }
+
+    fn check_campaign(&self, step: &LogStep) -> Result<(), String> {
+        let (term, members) = (step.after.term, step.configuration());
+        let has_won = |grants: &BTreeSet<(Term, MemberId)>| {
+            is_quorum(members, |id| id == step.raft.member || grants.contains(&(term, id)))
+        };
+        if begins_campaign(step) {
+            let is_transfer =
+                step.received().is_some_and(|got| got.message == Message::Raft(RaftMessage::TimeoutNow));
+            ensure!(
+                is_transfer || !step.raft.pre_vote || has_won(&self.pre_votes),
+                "campaigns in term {term} without the pre-votes of a quorum of {members:?}"
+            );
+        }
+        if step.after.leads && !step.before.leads {
+            ensure!(has_won(&self.votes), "leads term {term} without the votes of a quorum of {members:?}");
+        }
+        for envelope in step.sent() {
+            if let Message::Raft(RaftMessage::PreVote { end }) = envelope.message {
+                ensure!(self.has_state, "campaigns, although it has lost its state");
+                ensure!(end == step.after.last, "campaigns with the wrong end of its log: {envelope}");
+            }
+        }
+        Ok(())
+    }
+}
+
+fn begins_campaign(step: &LogStep) -> bool {
+    step.after.term > step.before.term && step.after.vote == Some(step.raft.member)
+}
+
+fn check_term(step: &LogStep, has_leader: bool) -> Result<(), String> {
+    let term = step.after.term;
+    let is_binding = |envelope: &&Envelope| match envelope.message {
+        Message::Raft(RaftMessage::PreVote { .. }) | Message::Digest(_) => false,
+        Message::Raft(RaftMessage::PreVoteReply { granted }) => !granted,
+        Message::Raft(RaftMessage::RequestVote { transfer, .. }) => transfer || !has_leader,
+        _ => true,
+    };
+    ensure!(step.accepted().filter(is_binding).is_none_or(|got| got.term <= term), "ignores a higher term");
+    let is_adopted = step.received().filter(is_binding).is_some_and(|got| got.term == term);
+    ensure!(
+        term == step.before.term || is_adopted || begins_campaign(step),
+        "enters term {term} without a reason; live leader: {has_leader}"
+    );
+    let announces = |effect: &LogEffect| matches!(effect, LogEffect::Event(MemberEvent::RoleChanged { .. }));
+    ensure!(
+        !step.changes_term_or_leader() || step.effects.iter().any(announces),
+        "does not announce its new term or leader"
+    );
+    Ok(())
+}
+
+fn check_vote(step: &LogStep) -> Result<(), String> {
+    let (before, after) = (step.before, step.after);
+    let is_new_term = after.term > before.term;
+    let kept = before.vote.filter(|_| !is_new_term);
+    let is_free = kept.is_none() && (is_new_term || before.leader.is_none());
+    let vote_after = |envelope: Option<&Envelope>| match envelope {
+        Some(Envelope {
+            from, term, message: Message::Raft(RaftMessage::RequestVote { end, .. }), ..
+        }) if is_free && *term == after.term && *end >= before.last => Some(*from),
+        _ => kept,
+    };
+    let (vote, expected) = (after.vote, vote_after(step.accepted()));
+    ensure!(
+        vote == expected || vote == vote_after(step.received()) || begins_campaign(step),
+        "has the vote {vote:?} instead of {expected:?}"
+    );
+    Ok(())
+}
+
+fn check_pre_vote(step: &LogStep, has_leader: bool) -> Result<(), String> {
+    if let Some(Envelope { term, message: Message::Raft(RaftMessage::PreVote { end }), .. }) = step.accepted()
+    {
+        let is_due = *term > step.before.term && *end >= step.before.last && !has_leader;
+        let grant = Message::Raft(RaftMessage::PreVoteReply { granted: true });
+        let grants = step.sent().any(|sent| sent.message == grant && sent.term == *term);
+        let verb = if grants { "grants" } else { "rejects" };
+        ensure!(grants == is_due, "wrongly {verb} a pre-vote; live leader: {has_leader}");
+    }
+    Ok(())
+}

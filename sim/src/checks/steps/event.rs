@@ -1,0 +1,139 @@
+//! One step of a half, as the checks receive it.
+
+use quorate_core::consensus::{Configuration, Envelope, Message, RaftMessage, Settings};
+use quorate_core::member::{
+    LogEffect, LogHalf, LogInput, MemberEvent, MemberSettings, StateEffect, StateHalf, ToStateHalf,
+};
+use quorate_core::types::{LogId, LogIndex, MemberId, Monotonic, Term};
+use quorate_testkit::MemoryStore;
+use std::{collections::BTreeSet, fmt};
+
+/// A follower with a nearly full disk may drop a larger append.
+const ADMITTED_BYTES: usize = 64 << 10;
+
+pub(super) struct LogStep<'a> {
+    pub now: Monotonic,
+    /// `None` for a flush.
+    pub input: Option<&'a LogInput>,
+    pub effects: &'a [LogEffect],
+    pub before: Position,
+    pub after: Position,
+    /// The half after the step.
+    pub log: &'a LogHalf,
+    pub raft: &'a Settings,
+    pub settings: &'a MemberSettings,
+    /// The removed members, as far as the log half knows them.
+    pub removed: &'a BTreeSet<MemberId>,
+    /// The disk has failed.
+    pub has_failed: bool,
+}
+
+pub(super) struct StateStep<'a> {
+    pub now: Monotonic,
+    pub is_flush: bool,
+    /// The input, if it is from the log half.
+    pub message: Option<&'a ToStateHalf>,
+    pub effects: &'a [StateEffect<MemoryStore>],
+    /// The half after the step.
+    pub state: &'a StateHalf<MemoryStore>,
+    pub raft: &'a Settings,
+    pub settings: &'a MemberSettings,
+}
+
+/// The Raft state of a member between two steps.
+#[derive(Clone, Copy)]
+pub(super) struct Position {
+    pub is_open: bool,
+    pub term: Term,
+    pub vote: Option<MemberId>,
+    pub leader: Option<MemberId>,
+    pub leads: bool,
+    pub last: LogId,
+    pub durable: LogIndex,
+    pub commit: LogIndex,
+    pub applied: LogIndex,
+    pub proposals: u64,
+}
+
+impl Position {
+    pub fn of(log: &LogHalf) -> Self {
+        let status = log.consensus().status();
+        Self {
+            is_open: log.is_open(),
+            term: status.term,
+            vote: log.consensus().vote(),
+            leader: status.leader,
+            leads: status.leader == Some(status.member),
+            last: log.consensus().last(),
+            durable: status.durable,
+            commit: status.committed,
+            applied: status.applied,
+            proposals: status.proposals_pending,
+        }
+    }
+}
+
+impl LogStep<'_> {
+    /// The message of this step, which the member may have ignored.
+    pub fn received(&self) -> Option<&Envelope> {
+        match self.input {
+            Some(LogInput::Peer(envelope)) if self.before.is_open => Some(envelope),
+            _ => None,
+        }
+    }
+
+    /// The message of this step, if the member has no right to ignore its sender.
+    pub fn accepted(&self) -> Option<&Envelope> {
+        let envelope = self.received()?;
+        let is_accepted = match &envelope.message {
+            Message::Raft(RaftMessage::Append { .. } | RaftMessage::Heartbeat { .. }) => {
+                envelope.bytes() <= ADMITTED_BYTES
+            }
+            _ if self.removed.contains(&envelope.from) => false,
+            Message::Raft(RaftMessage::PreVote { end } | RaftMessage::RequestVote { end, .. })
+                if *end > self.before.last =>
+            {
+                true
+            }
+            _ => self.configuration().contains(envelope.from),
+        };
+        // The check of the health judges this event.
+        let is_invalid =
+            |effect: &LogEffect| matches!(effect, LogEffect::Event(MemberEvent::InvalidMessage { .. }));
+        (is_accepted && !self.effects.iter().any(is_invalid)).then_some(envelope)
+    }
+
+    /// The sender and content of an accepted message of the member's term.
+    pub fn current(&self) -> Option<(MemberId, &Message)> {
+        let envelope = self.accepted()?;
+        (envelope.term == self.after.term).then_some((envelope.from, &envelope.message))
+    }
+
+    pub fn sent(&self) -> impl Iterator<Item = &Envelope> {
+        self.effects.iter().filter_map(|effect| match effect {
+            LogEffect::Send(envelope) => Some(envelope),
+            _ => None,
+        })
+    }
+
+    pub fn configuration(&self) -> &Configuration {
+        self.log.consensus().configuration()
+    }
+
+    /// Whether the log has this entry after the step.
+    pub fn has(&self, entry: LogId) -> bool {
+        self.log.consensus().term_at(entry.index) == Some(entry.term)
+    }
+
+    pub fn changes_term_or_leader(&self) -> bool {
+        (self.before.term, self.before.leader) != (self.after.term, self.after.leader)
+    }
+}
+
+impl fmt::Display for LogStep<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Position { term, last, durable, commit, .. } = self.before;
+        write!(f, "before this step: term {term}, last {last}, durable {durable}, commit {commit}")?;
+        self.input.map_or(Ok(()), |input| write!(f, "; input: {input}"))
+    }
+}

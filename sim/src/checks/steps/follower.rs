@@ -1,0 +1,26 @@
+//! A follower commits exactly the entries that its leader has committed and that it has compared with the
+//! leader's log. It truncates only conflicting entries (Raft Figure 2, AppendEntries).
+
+use super::event::LogStep;
+use crate::checks::ensure::ensure;
+use quorate_core::consensus::{Message, RaftMessage};
+use quorate_core::types::LogIndex;
+
+pub(super) fn check(step: &LogStep) -> Result<(), String> {
+    let Some(envelope) = step.accepted() else { return Ok(()) };
+    let Message::Raft(message) = &envelope.message else { return Ok(()) };
+    let (before, last, is_current) = (step.before, step.after.last, envelope.term == step.after.term);
+    let (allowed, end) = match message {
+        RaftMessage::Append { previous, entries, commit, .. } if is_current => {
+            let end = entries.last().map_or(*previous, |entry| entry.id);
+            (if step.has(end) { end.index.min(*commit) } else { LogIndex(0) }, end)
+        }
+        RaftMessage::Heartbeat { commit, .. } if is_current => (*commit, before.last),
+        _ => (LogIndex(0), before.last),
+    };
+    let (commit, expected) = (step.after.commit, before.commit.max(allowed));
+    ensure!(commit == expected, "commits through entry {commit} instead of {expected}");
+    let is_new = end.term != before.last.term || end.index > before.last.index;
+    ensure!(last == before.last || (last == end && is_new), "wrongly ends its log at {last}");
+    Ok(())
+}

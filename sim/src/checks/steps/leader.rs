@@ -1,0 +1,209 @@
+//! A leader commits, sends and steps down by the responses of its own term (Raft §5.3, §5.4.2, §6).
+
+use super::event::LogStep;
+use crate::checks::ensure::ensure;
+use crate::checks::invariants::is_quorum;
+use quorate_core::consensus::{Configuration, Entry, Envelope, Message, RaftMessage, SnapshotMessage};
+use quorate_core::member::{LogEffect, LogInput, ToStateHalf, WalDone};
+use quorate_core::types::{LogIndex, MemberId, Monotonic};
+use std::collections::{BTreeMap, VecDeque};
+
+/// One term of a leader.
+#[derive(Debug, Default)]
+pub(super) struct Leader {
+    pub term_start: LogIndex,
+    /// The last change of the members in this term, and the configuration before it.
+    pub change: Option<(LogIndex, Configuration)>,
+    configuration: Configuration,
+    /// The other members of the configuration.
+    peers: BTreeMap<MemberId, Peer>,
+    heartbeat_at: Monotonic,
+}
+
+#[derive(Debug, Default)]
+struct Peer {
+    matched: LogIndex,
+    round: u64,
+    heard: Monotonic,
+    /// The last index and the size of appends that certainly count against the window.
+    in_flight: VecDeque<(LogIndex, usize)>,
+}
+
+impl Leader {
+    pub fn new(step: &LogStep) -> Self {
+        let heartbeat_at = step.now + step.raft.heartbeat_interval;
+        let mut leader = Self { term_start: step.after.last.index, heartbeat_at, ..Self::default() };
+        leader.configure(step);
+        leader
+    }
+
+    fn configure(&mut self, step: &LogStep) {
+        self.configuration = step.configuration().clone();
+        self.peers.retain(|id, _| step.configuration().contains(*id));
+        for id in self.configuration.members().into_iter().filter(|id| *id != step.raft.member) {
+            self.peers.entry(id).or_insert_with(|| Peer { heard: step.now, ..Peer::default() });
+        }
+    }
+
+    pub fn on_step(&mut self, step: &LogStep) -> Result<(), String> {
+        self.record(step);
+        self.check_commit(step)?;
+        if step.after.last != step.before.last && *step.configuration() != self.configuration {
+            let needed = self.change.as_ref().map_or(self.term_start, |(index, _)| *index);
+            self.change = Some((step.after.last.index, self.configuration.clone()));
+            self.configure(step);
+            ensure!(step.after.commit >= needed, "changes the members before entry {needed} is committed");
+        }
+        self.check_heartbeats(step)?;
+        step.effects.iter().try_for_each(|effect| match effect {
+            LogEffect::Send(envelope) => self.check_message(step, envelope),
+            LogEffect::State(ToStateHalf::SendSnapshot { to, first }) => self.check_snapshot(*to, *first),
+            _ => Ok(()),
+        })
+    }
+
+    pub fn on_step_down(&self, step: &LogStep) -> Result<(), String> {
+        let may_lead = !step.has_failed && self.configuration.is_voter(step.raft.member);
+        ensure!(
+            step.after.term > step.before.term || !may_lead || !self.hears_quorum(step),
+            "steps down, although a quorum has responded within the election timeout"
+        );
+        Ok(())
+    }
+
+    /// Whether a quorum has responded to this read round. The leader is the only voter that is not a peer.
+    pub fn is_confirmed(&self, round: u64) -> bool {
+        is_quorum(&self.configuration, |id| self.peers.get(&id).is_none_or(|peer| peer.round >= round))
+    }
+
+    fn hears_quorum(&self, step: &LogStep) -> bool {
+        let is_recent = |peer: &Peer| step.now.since(peer.heard) <= step.raft.election_timeout;
+        is_quorum(&self.configuration, |id| self.peers.get(&id).is_none_or(is_recent))
+    }
+
+    fn record(&mut self, step: &LogStep) {
+        // After a failed read, the leader probes again.
+        if matches!(step.input, Some(LogInput::Wal(WalDone::Read { .. }))) {
+            self.peers.values_mut().for_each(|peer| peer.in_flight.clear());
+        }
+        let Some((from, Message::Raft(message))) = step.current() else { return };
+        let Some(peer) = self.peers.get_mut(&from) else { return };
+        let round = match *message {
+            RaftMessage::Appended { matched, round } => {
+                peer.matched = peer.matched.max(matched);
+                peer.in_flight.retain(|(last, _)| *last > matched);
+                round
+            }
+            RaftMessage::AppendRejected { round, .. } => {
+                peer.in_flight.clear();
+                round
+            }
+            RaftMessage::HeartbeatReply { round } => round,
+            _ => return,
+        };
+        (peer.round, peer.heard) = (peer.round.max(round), step.now);
+    }
+
+    fn check_commit(&self, step: &LogStep) -> Result<(), String> {
+        let (commit, members) = (step.after.commit, &self.configuration);
+        let matched = |id: MemberId| self.peers.get(&id).map_or(step.after.durable, |peer| peer.matched);
+        let is_durable = |index: LogIndex, on: &Configuration| is_quorum(on, |id| matched(id) >= index);
+        let copies =
+            || members.members().into_iter().map(|id| (id.0, matched(id).0)).collect::<BTreeMap<_, _>>();
+        // A member that has lost its state names an entry that it knows to be committed.
+        let is_named =
+            |got: &Envelope| matches!(got.message, Message::Snapshot(SnapshotMessage::Lost { .. }));
+        if commit > step.before.commit && !step.received().is_some_and(is_named) {
+            ensure!(commit >= self.term_start, "commits entry {commit} of an earlier term by counting");
+            // New voters start only after the previous ones have committed their addition.
+            let is_addition = self.change.as_ref().is_some_and(|(index, before)| {
+                let all_stay = before.voters.union(&before.outgoing).all(|id| members.is_voter(*id));
+                all_stay && commit <= *index && is_durable(commit, before)
+            });
+            ensure!(
+                is_addition || is_durable(commit, members),
+                "commits entry {commit} without a quorum of {members:?}; acknowledged: {:?}",
+                copies()
+            );
+        }
+        if step.input.is_none() && commit < step.after.last.index {
+            let next = commit.next().max(self.term_start);
+            ensure!(!is_durable(next, members), "does not commit entry {next}; acknowledged: {:?}", copies());
+        }
+        Ok(())
+    }
+
+    fn check_heartbeats(&mut self, step: &LogStep) -> Result<(), String> {
+        if matches!(step.input, Some(LogInput::Wake)) && step.now >= self.heartbeat_at {
+            self.heartbeat_at = step.now + step.raft.heartbeat_interval;
+            ensure!(self.hears_quorum(step), "still leads after an election timeout without a quorum");
+            let is_heartbeat =
+                |sent: &&Envelope| matches!(sent.message, Message::Raft(RaftMessage::Heartbeat { .. }));
+            for id in self.peers.keys() {
+                ensure!(
+                    step.sent().filter(is_heartbeat).any(|sent| sent.to == *id),
+                    "sends no heartbeat to n{id}"
+                );
+            }
+        }
+        ensure!(
+            step.input.is_some() || step.log.deadline() <= self.heartbeat_at,
+            "would miss its next heartbeat"
+        );
+        Ok(())
+    }
+
+    fn check_message(&mut self, step: &LogStep, envelope: &Envelope) -> Result<(), String> {
+        ensure!(envelope.to != envelope.from, "sends a message to itself: {envelope}");
+        let (Some(peer), Message::Raft(message)) = (self.peers.get_mut(&envelope.to), &envelope.message)
+        else {
+            return Ok(());
+        };
+        let matched = peer.matched;
+        let is_right = match message {
+            RaftMessage::Heartbeat { commit, .. } => *commit == step.after.commit.min(matched),
+            // With a shorter log, the successor would depose the leader and lose the election.
+            RaftMessage::TimeoutNow => matched == step.after.last.index,
+            RaftMessage::Append { previous, entries, commit, .. } => {
+                peer.check_window(step, entries).map_err(|text| format!("{text}: {envelope}"))?;
+                previous.index >= matched && *commit == step.after.commit
+            }
+            _ => true,
+        };
+        ensure!(is_right, "wrongly sends {envelope} to a member that has acknowledged entry {matched}");
+        Ok(())
+    }
+
+    /// `first` is the oldest entry that the leader can send.
+    fn check_snapshot(&mut self, to: MemberId, first: LogIndex) -> Result<(), String> {
+        let peer = self.peers.get_mut(&to).ok_or_else(|| format!("sends a snapshot to the removed n{to}"))?;
+        peer.in_flight.clear();
+        ensure!(
+            peer.matched == LogIndex(0) || peer.matched.next() < first,
+            "sends a snapshot to n{to}, which has entry {}, although it can send entries from {first} on",
+            peer.matched
+        );
+        Ok(())
+    }
+}
+
+impl Peer {
+    fn check_window(&mut self, step: &LogStep, entries: &[Entry]) -> Result<(), String> {
+        let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(()) };
+        let limits = &step.raft.limits;
+        let (count, bytes) = (self.in_flight.len(), self.in_flight.iter().map(|sent| sent.1).sum::<usize>());
+        ensure!(
+            count < limits.inflight_appends && bytes < limits.inflight_bytes,
+            "exceeds its window after {count} appends with {bytes} bytes"
+        );
+        let (count, bytes) = (entries.len(), entries.iter().map(Entry::bytes).sum::<usize>());
+        self.in_flight.push_back((last.id.index, bytes));
+        // Entries from the WAL are limited by the size of their records instead.
+        let is_from_wal = step.log.consensus().entry(first.id.index).is_none();
+        ensure!(
+            count == 1 || is_from_wal || (count <= limits.append_entries && bytes <= limits.append_bytes),
+            "exceeds the limits of an append with {count} entries of {bytes} bytes"
+        );
+        Ok(())
+    }
+}

@@ -1,0 +1,114 @@
+//! The state half answers a request and reports an index only after it has published this state, and then
+//! without delay.
+
+use super::event::StateStep;
+use super::requests::DEADLINE_SLACK;
+use crate::checks::ensure::ensure;
+use quorate_core::command::RequestError;
+use quorate_core::member::{LocalRequestId, StateEffect, ToLogHalf, ToStateHalf};
+use quorate_core::types::{LogIndex, Monotonic, RequestId};
+use std::collections::BTreeMap;
+
+#[derive(Debug, Default)]
+pub(super) struct Publication {
+    waiting: BTreeMap<LocalRequestId, Waiting>,
+    published: LogIndex,
+    reported: LogIndex,
+    /// The log half has asked for a report of this index.
+    awaited: LogIndex,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    index: LogIndex,
+    deadline: Monotonic,
+    is_read: bool,
+}
+
+impl Publication {
+    pub fn new(published: LogIndex) -> Self {
+        Self { published, ..Self::default() }
+    }
+
+    pub fn on_step(&mut self, step: &StateStep) -> Result<(), String> {
+        self.record(step)?;
+        for effect in step.effects {
+            let published = self.published;
+            match effect {
+                StateEffect::Publish(view) => self.published = view.applied().index,
+                StateEffect::Log(ToLogHalf::Applied { index, .. }) => {
+                    self.reported = *index;
+                    ensure!(
+                        *index == published,
+                        "reports entry {index}, but has published entry {published}"
+                    );
+                }
+                StateEffect::Reply(local_id, reply, _) => {
+                    let Some(request) = self.waiting.remove(local_id) else { continue };
+                    let is_over = request.deadline <= step.now;
+                    let is_true = match reply {
+                        Err(RequestError::TimedOut { .. }) => is_over && request.is_read,
+                        // The state has diverged, or a snapshot has the entry.
+                        Err(RequestError::OutcomeUnknown { .. }) => {
+                            let diverges = step.effects.iter().any(|of| matches!(of, StateEffect::Digest(_)));
+                            is_over || diverges || request.index <= step.state.applied()
+                        }
+                        Err(RequestError::Diverged) => request.is_read,
+                        _ => request.index <= published,
+                    };
+                    let reply = reply.as_ref().map(|_| ());
+                    ensure!(
+                        is_true,
+                        "has published entry {published}, but answers {request:?} with {reply:?}"
+                    );
+                }
+                _ => {}
+            }
+        }
+        if step.is_flush { self.check_delays(step) } else { Ok(()) }
+    }
+
+    fn record(&mut self, step: &StateStep) -> Result<(), String> {
+        match step.message {
+            Some(ToStateHalf::Apply { entries, replies }) => {
+                let (member, incarnation) = (step.raft.member, step.raft.incarnation);
+                for reply in replies {
+                    let request = RequestId { member, incarnation, sequence: reply.sequence };
+                    let entry = entries.iter().find(|entry| entry.payload.request() == Some(request));
+                    let index =
+                        entry.ok_or_else(|| format!("delivers {request} without its entry"))?.id.index;
+                    self.waiting
+                        .insert(reply.local_id, Waiting { index, deadline: reply.deadline, is_read: false });
+                }
+            }
+            Some(&ToStateHalf::Serve { local_id, deadline, index, .. }) => {
+                self.waiting.insert(local_id, Waiting { index, deadline, is_read: true });
+            }
+            Some(&ToStateHalf::ReportApplied { index }) => self.awaited = self.awaited.max(index),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn check_delays(&self, step: &StateStep) -> Result<(), String> {
+        let Self { published, reported, awaited, .. } = *self;
+        let (wakes, limits) = (step.state.deadline(), &step.settings.batch);
+        for request in self.waiting.values() {
+            ensure!(
+                request.index > published,
+                "has published entry {published}, but does not answer {request:?}"
+            );
+            ensure!(wakes <= request.deadline + DEADLINE_SLACK, "sleeps until {wakes:?} despite {request:?}");
+            let is_rejected = request.is_read && step.state.view().check_not_diverged().is_err();
+            ensure!(!is_rejected, "has a diverged state, but does not reject {request:?}");
+        }
+        let may_wait = published.0 < reported.0 + limits.report_entries
+            && wakes <= step.now + limits.report_delay
+            && !(reported.next()..=published).contains(&awaited);
+        ensure!(
+            reported == published || may_wait,
+            "has published entry {published}, but reported only {reported}; the log half awaits {awaited}"
+        );
+        Ok(())
+    }
+}

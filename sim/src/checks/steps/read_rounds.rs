@@ -1,0 +1,99 @@
+//! A leader confirms a read or a lease call only after a quorum of voters has responded to a round that began
+//! after its arrival, and only once an entry of its own term is committed (Raft thesis §6.4).
+
+use super::event::LogStep;
+use super::leader::Leader;
+use crate::checks::ensure::ensure;
+use quorate_core::consensus::{LeaseMessage, Message, RaftMessage, ReadMessage};
+use quorate_core::member::{Body, LocalRequestId, LogEffect, LogInput, Request, ToStateHalf};
+use quorate_core::types::{LogIndex, ReadId};
+use std::collections::BTreeMap;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Read {
+    Own(LocalRequestId),
+    Forwarded(ReadId),
+}
+
+/// The reads of one term.
+#[derive(Debug, Default)]
+pub(super) struct ReadRounds {
+    /// The round and the index that each read needs. A copy of its message changes neither.
+    needs: BTreeMap<Read, (u64, LogIndex)>,
+    newest: u64,
+    confirmed: u64,
+    /// The newest round for which a follower waits.
+    wanted: u64,
+}
+
+impl ReadRounds {
+    pub fn on_step(&mut self, step: &LogStep, leader: &Leader) -> Result<(), String> {
+        if self.confirmed < self.newest && leader.is_confirmed(self.newest) {
+            self.confirmed = self.newest;
+        }
+        // A sole voter completes its rounds without a message, so they cannot be followed.
+        if step.configuration().voters.len() == 1 && leader.is_confirmed(u64::MAX) {
+            self.confirmed = u64::MAX;
+        }
+        self.record(step, leader);
+        step.effects.iter().try_for_each(|effect| self.on_effect(effect, step.log.status().applied))?;
+        // After a change of the quorum, the leader notices the end of a round only at the next response.
+        if step.input.is_none() && leader.change.is_none() && step.after.commit >= leader.term_start {
+            ensure!(
+                self.wanted <= self.newest || self.confirmed != self.newest,
+                "begins no round for its reads"
+            );
+        }
+        Ok(())
+    }
+
+    fn record(&mut self, step: &LogStep, leader: &Leader) {
+        let need = (self.newest + 1, step.before.commit.max(leader.term_start));
+        let arrived: Vec<Read> = match (step.input, step.current()) {
+            (Some(LogInput::Client(Request { local_id, body: Body::Read | Body::Lease(_), .. })), _) => {
+                vec![Read::Own(*local_id)]
+            }
+            (_, Some((_, Message::Read(ReadMessage::Request(reads))))) if step.sent().next().is_none() => {
+                self.wanted = need.0;
+                reads.iter().copied().map(Read::Forwarded).collect()
+            }
+            (_, Some((_, Message::Lease(LeaseMessage::Request(calls))))) => {
+                calls.iter().map(|(id, _)| Read::Forwarded(*id)).collect()
+            }
+            _ => return,
+        };
+        for read in arrived {
+            self.needs.entry(read).or_insert(need);
+        }
+    }
+
+    fn on_effect(&mut self, effect: &LogEffect, applied: LogIndex) -> Result<(), String> {
+        match effect {
+            LogEffect::Reply(local_id, Ok(_), _) => self.check(Read::Own(*local_id), applied),
+            LogEffect::State(ToStateHalf::Serve { local_id, index, .. }) => {
+                self.check(Read::Own(*local_id), *index)
+            }
+            LogEffect::Send(envelope) => match &envelope.message {
+                Message::Read(ReadMessage::Reply { reads, index }) => {
+                    reads.iter().try_for_each(|id| self.check(Read::Forwarded(*id), *index))
+                }
+                Message::Lease(LeaseMessage::Reply(answers)) => {
+                    answers.iter().try_for_each(|(id, _)| self.check(Read::Forwarded(*id), applied))
+                }
+                Message::Raft(RaftMessage::Heartbeat { round, .. }) => {
+                    self.newest = self.newest.max(*round);
+                    Ok(())
+                }
+                _ => Ok(()),
+            },
+            _ => Ok(()),
+        }
+    }
+
+    fn check(&self, read: Read, index: LogIndex) -> Result<(), String> {
+        let Some(&(round, needed)) = self.needs.get(&read) else { return Ok(()) };
+        ensure!(self.confirmed >= round, "confirms {read:?} before a quorum has responded to round {round}");
+        ensure!(index >= needed, "confirms {read:?} at entry {index}, but the read must see entry {needed}");
+        Ok(())
+    }
+}

@@ -1,0 +1,121 @@
+//! The log half answers each request by its deadline, and each of its errors has a true reason.
+
+use super::event::LogStep;
+use crate::checks::ensure::ensure;
+use quorate_core::command::RequestError;
+use quorate_core::member::{Body, LocalRequestId, LogEffect, LogInput, MemberReply, ToLogHalf, ToStateHalf};
+use quorate_core::types::{MemberId, Monotonic, Term};
+use std::{collections::BTreeMap, time::Duration};
+
+/// With thousands of requests, a half checks their deadlines only every few milliseconds.
+pub(super) const DEADLINE_SLACK: Duration = Duration::from_millis(5);
+/// After this many election timeouts, a member may give up a proposal that it has sent.
+const SENT_TIMEOUTS: u32 = 5;
+
+#[derive(Debug, Default)]
+pub(super) struct Requests {
+    waiting: BTreeMap<LocalRequestId, Waiting>,
+    stored_bytes: u64,
+    /// The free space of a disk may be a reason for a rejection.
+    knows_disk: bool,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    arrived: Monotonic,
+    deadline: Monotonic,
+    term: Term,
+    require_leader: bool,
+    growth_bytes: u64,
+    /// The target of a leadership transfer.
+    target: Option<MemberId>,
+}
+
+impl Requests {
+    pub fn on_step(&mut self, step: &LogStep) -> Result<(), String> {
+        self.record(step);
+        for effect in step.effects {
+            match effect {
+                LogEffect::Reply(local_id, reply, _) => {
+                    let Some(request) = self.waiting.remove(local_id) else { continue };
+                    ensure!(
+                        self.is_true(step, &request, reply),
+                        "answers {local_id} with {reply:?} without a reason at {:?}: {request:?}",
+                        step.now
+                    );
+                }
+                LogEffect::State(ToStateHalf::Serve { local_id, .. }) => drop(self.waiting.remove(local_id)),
+                LogEffect::State(ToStateHalf::Apply { replies, .. }) => {
+                    for reply in replies {
+                        self.waiting.remove(&reply.local_id);
+                    }
+                }
+                _ => {}
+            }
+        }
+        match step.input {
+            Some(LogInput::Client(request)) if request.require_leader && step.after.is_open => {
+                let waits = self.waiting.contains_key(&request.local_id);
+                ensure!(!waits || step.after.leader.is_some(), "accepts a request that requires a leader");
+            }
+            None if !self.waiting.is_empty() => {
+                let wakes = step.log.deadline();
+                for (local_id, request) in &self.waiting {
+                    let is_done = request.target.is_some() && request.target == step.after.leader;
+                    ensure!(!is_done, "does not answer {local_id}, although the leadership has moved");
+                    ensure!(
+                        wakes <= request.deadline + DEADLINE_SLACK,
+                        "sleeps until {wakes:?}, beyond the deadline of {local_id}: {request:?}"
+                    );
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn record(&mut self, step: &LogStep) {
+        match step.input {
+            Some(LogInput::Client(request)) => {
+                let latest = step.now + step.settings.request_timeout;
+                let waiting = Waiting {
+                    arrived: step.now,
+                    deadline: request.deadline.map_or(latest, |deadline| deadline.min(latest)),
+                    term: step.before.term,
+                    require_leader: request.require_leader,
+                    growth_bytes: if let Body::Propose(of) = &request.body { of.growth_bytes } else { 0 },
+                    target: if let Body::Transfer(target) = request.body { Some(target) } else { None },
+                };
+                self.waiting.insert(request.local_id, waiting);
+            }
+            Some(LogInput::Cancel(local_id)) => drop(self.waiting.remove(local_id)),
+            Some(LogInput::State(ToLogHalf::Applied { stored_bytes, alarms, .. })) => {
+                self.stored_bytes = *stored_bytes;
+                self.knows_disk |= alarms.any_disk;
+            }
+            Some(LogInput::Disk(_)) => self.knows_disk = true,
+            _ => {}
+        }
+    }
+
+    fn is_true(&self, step: &LogStep, request: &Waiting, reply: &Result<MemberReply, RequestError>) -> bool {
+        let has_waited =
+            |timeouts: u32| step.now.since(request.arrived) >= step.raft.election_timeout * timeouts;
+        let (is_over, leader) = (request.deadline <= step.now, step.after.leader);
+        match reply {
+            Ok(MemberReply::Transferred) => request.target.is_none() || request.target == leader,
+            Err(RequestError::TimedOut { .. }) => is_over,
+            Err(RequestError::OutcomeUnknown { .. }) => {
+                is_over || step.after.term > request.term || has_waited(SENT_TIMEOUTS)
+            }
+            Err(RequestError::NoLeader) => (request.require_leader && leader.is_none()) || has_waited(1),
+            Err(RequestError::NotLeader) => !step.after.leads,
+            Err(RequestError::NoSpace) => {
+                let needed = self.stored_bytes + request.growth_bytes;
+                let exceeds = step.settings.quota_bytes.is_some_and(|quota| needed > quota);
+                request.growth_bytes > 0 && (exceeds || self.knows_disk)
+            }
+            _ => true,
+        }
+    }
+}

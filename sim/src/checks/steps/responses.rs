@@ -1,0 +1,98 @@
+//! A member responds to the messages of its peers, at the latest when all its writes are durable. Retries
+//! would hide a missing response from all other checks.
+
+use super::event::LogStep;
+use crate::checks::ensure::ensure;
+use quorate_core::consensus::{Envelope, ForwardMessage, LeaseMessage, Message, RaftMessage, ReadMessage};
+use quorate_core::member::{LogEffect, LogInput, WalDone, WalWork};
+use quorate_core::types::{MemberId, WriteNumber};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Response {
+    PreVote,
+    Vote,
+    Appended,
+    AppendRejected,
+    Heartbeat,
+    ReadRejected,
+    LeaseRejected,
+    ForwardRejected,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Responses {
+    /// Each pair at most once.
+    due: Vec<(MemberId, Response)>,
+    written: WriteNumber,
+    durable: WriteNumber,
+}
+
+impl Responses {
+    pub fn on_step(&mut self, step: &LogStep) -> Result<(), String> {
+        if step.changes_term_or_leader() {
+            // These two are decided only at the next flush.
+            self.due.retain(|(_, kind)| !matches!(kind, Response::Appended | Response::LeaseRejected));
+        }
+        let due = step.accepted().and_then(|got| Some((got.from, Response::due_for(got, step)?)));
+        let due = due.filter(|due| !self.due.contains(due));
+        self.due.extend(due);
+        for effect in step.effects {
+            match effect {
+                LogEffect::Wal(WalWork::Write { number, .. }) => self.written = *number,
+                LogEffect::Send(sent) => {
+                    self.due.retain(|(to, kind)| *to != sent.to || Response::of(&sent.message) != Some(*kind))
+                }
+                _ => {}
+            }
+        }
+        match step.input {
+            Some(LogInput::Wal(WalDone::Durable(number))) => self.durable = *number,
+            None if self.durable == self.written && !step.has_failed => {
+                ensure!(self.due.is_empty(), "has no write in progress, but has not sent {:?}", self.due)
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl Response {
+    fn due_for(envelope: &Envelope, step: &LogStep) -> Option<Self> {
+        let is_stale = envelope.term < step.after.term;
+        let rejects = is_stale || !step.after.leads;
+        Some(match &envelope.message {
+            Message::Raft(RaftMessage::PreVote { .. }) => Self::PreVote,
+            Message::Raft(RaftMessage::RequestVote { .. }) if envelope.term <= step.after.term => Self::Vote,
+            Message::Raft(RaftMessage::Heartbeat { .. }) => Self::Heartbeat,
+            Message::Raft(RaftMessage::Append { .. }) if is_stale => Self::Heartbeat,
+            Message::Raft(RaftMessage::Append { previous, .. })
+                if previous.index > step.before.commit && !step.has(*previous) =>
+            {
+                Self::AppendRejected
+            }
+            Message::Raft(RaftMessage::Append { entries, .. }) if step.has(entries.last()?.id) => {
+                Self::Appended
+            }
+            Message::Read(ReadMessage::Request(_)) if rejects => Self::ReadRejected,
+            Message::Lease(LeaseMessage::Request(_)) if rejects => Self::LeaseRejected,
+            Message::Forward(ForwardMessage::Request(_) | ForwardMessage::Change(_)) if is_stale => {
+                Self::ForwardRejected
+            }
+            _ => return None,
+        })
+    }
+
+    const fn of(message: &Message) -> Option<Self> {
+        Some(match message {
+            Message::Raft(RaftMessage::PreVoteReply { .. }) => Self::PreVote,
+            Message::Raft(RaftMessage::Vote { .. }) => Self::Vote,
+            Message::Raft(RaftMessage::Appended { .. }) => Self::Appended,
+            Message::Raft(RaftMessage::AppendRejected { .. }) => Self::AppendRejected,
+            Message::Raft(RaftMessage::HeartbeatReply { .. }) => Self::Heartbeat,
+            Message::Read(ReadMessage::Rejected { .. }) => Self::ReadRejected,
+            Message::Lease(LeaseMessage::Rejected(_)) => Self::LeaseRejected,
+            Message::Forward(ForwardMessage::Rejected { .. }) => Self::ForwardRejected,
+            _ => return None,
+        })
+    }
+}
