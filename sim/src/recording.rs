@@ -7,6 +7,8 @@ mod contents;
 mod faults;
 mod members;
 mod messages;
+pub mod subject;
+pub mod text;
 pub mod words;
 
 use crate::engine::clock::Nanos;

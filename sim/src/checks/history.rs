@@ -5,10 +5,11 @@
 use crate::checks::invariants::{Checker, Checks};
 use crate::checks::v2;
 use crate::clients::v2::is_op;
+use crate::recording::text::{Text, about};
 use quorate_checker::history::{OpId, Record};
 use quorate_checker::{Budget, Entry, Property, Step, Verdict, Witness, check};
 use quorate_core::command::{AlarmKind, Command, decode_command};
-use quorate_core::types::{LogIndex, RequestId};
+use quorate_core::types::{LogIndex, RequestId, Revision};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Options for the checks.
@@ -34,7 +35,7 @@ pub struct Recorded {
 #[derive(Debug)]
 pub enum CheckOutcome {
     Passed,
-    Failed(Checker, String),
+    Failed(Checker, Text),
     Undecided(String),
 }
 
@@ -93,7 +94,10 @@ pub fn check_history(recorded: &Recorded, options: CheckOptions) -> CheckOutcome
     let witness = Some(&recorded.witness).filter(|_| !options.by_search);
     let (checker, text) = match check(&recorded.history, witness, Budget::default()) {
         Verdict::Undecided(undecided) => return CheckOutcome::Undecided(undecided.to_string()),
-        Verdict::Broken(violation) => (checker_for(violation.property), violation.to_string()),
+        Verdict::Broken(violation) => {
+            let text = Text::from(violation.to_string()).with_all(violation.operations);
+            (checker_for(violation.property), text.with_all(violation.revision.map(Revision)))
+        }
         Verdict::Holds(stats) => match stats.behind.iter().find(|(op, _)| recorded.open.contains(op)) {
             None => match v2::check(&recorded.v2) {
                 Ok(()) => return CheckOutcome::Passed,
@@ -101,10 +105,12 @@ pub fn check_history(recorded: &Recorded, options: CheckOptions) -> CheckOutcome
             },
             Some((op, revision)) => (
                 Checker::Watch,
-                format!(
+                about!(
+                    [op],
                     "watch {op} has not received revision {revision}, although all faults are healed and \
                      clients have stopped"
-                ),
+                )
+                .with(Revision(*revision)),
             ),
         },
     };

@@ -20,6 +20,7 @@ pub use membership::is_quorum;
 use crate::engine::clock::Nanos;
 use crate::engine::listed::listed;
 use crate::engine::trace::Hash128;
+use crate::recording::text::Text;
 use bytes::Bytes;
 use mirror::Mirror;
 use quorate_checker::history::OpId;
@@ -106,7 +107,7 @@ impl FromStr for Checker {
 pub struct Violation {
     pub checker: Checker,
     pub at: Nanos,
-    pub text: String,
+    pub text: Text,
 }
 
 /// Facts that several invariants need: every member's log as seen from outside, and the committed log.
@@ -157,7 +158,7 @@ pub struct Checks {
     votes: vote_once::VoteOnce,
     revisions: revision_monotone::RevisionMonotone,
     ignored: Option<Checker>,
-    found: Option<(Checker, String)>,
+    found: Option<(Checker, Text)>,
 }
 
 type CheckResult = Result<(), (Checker, String)>;
@@ -246,13 +247,13 @@ impl Checks {
 
     /// Takes the first violation, if any.
     #[must_use]
-    pub fn found(&mut self) -> Option<(Checker, String)> {
+    pub fn found(&mut self) -> Option<(Checker, Text)> {
         self.found.take()
     }
 
-    pub fn report(&mut self, checker: Checker, text: String) {
+    pub fn report(&mut self, checker: Checker, text: impl Into<Text>) {
         if self.ignored != Some(checker) && self.found.is_none() {
-            self.found = Some((checker, text));
+            self.found = Some((checker, text.into()));
         }
     }
 

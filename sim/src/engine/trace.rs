@@ -4,6 +4,7 @@
 use crate::clients::script::ScriptStep;
 use crate::engine::clock::Nanos;
 use crate::recording::Recording;
+use crate::recording::text::Text;
 use std::{
     fmt,
     sync::{Arc, Mutex, PoisonError},
@@ -83,8 +84,8 @@ impl Trace {
 
     /// Adds a line if the trace is recorded.
     #[inline]
-    pub fn log(&self, at: Nanos, line: impl FnOnce() -> String) {
-        self.record(|recording| recording.add_line(at, &line()));
+    pub fn log<T: Into<Text>>(&self, at: Nanos, line: impl FnOnce() -> T) {
+        self.record(|recording| recording.add_line(at, line().into()));
     }
 
     /// Calls `record` if the trace is recorded.
