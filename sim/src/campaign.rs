@@ -5,22 +5,20 @@ mod export;
 pub mod mutants;
 pub mod progress;
 pub mod regressions;
-pub mod report;
 pub mod shrink;
+mod totals;
 
 use crate::campaign::cli::Arguments;
 use crate::campaign::mutants::{COMMAND, Mutants, failing_regression, find_all};
 use crate::campaign::progress::{Campaign, Merged, Progress};
-use crate::campaign::report::Summary;
 use crate::campaign::shrink::shrink;
+use crate::campaign::totals::Totals;
 use crate::checks::history::CheckOptions;
-use crate::clients::coverage::SEEDS_FOR_ALL_CELLS;
 use crate::engine::run::run;
 use crate::engine::simulation::Outcomes;
 use crate::explore;
 use crate::faults::nemesis;
 use crate::faults::schedule::Schedule;
-use crate::recording::words;
 use crate::report::Report;
 use anstream::{eprintln, print, println};
 use clap::Parser;
@@ -74,7 +72,8 @@ fn execute(arguments: &Arguments, mutants: Option<&Mutants>) -> Result<u8, Strin
     if !arguments.merge.is_empty() {
         let shards: Result<Vec<_>, _> = arguments.merge.iter().map(|file| Progress::load(file)).collect();
         let merged = Merged::of(&shards?)?;
-        print!("{}{merged}", merged.table_of_faults());
+        merged.totals.verdicts.iter().for_each(|(seed, text)| println!("seed {seed}: {text}"));
+        print!("{}{merged}", statistics(&merged.totals, arguments));
         return Ok(merged.exit_code());
     }
     let mut schedule = match (&arguments.replay, &arguments.regression) {
@@ -134,6 +133,10 @@ fn check_options(arguments: &Arguments) -> CheckOptions {
     CheckOptions { ignored: arguments.without_checker, by_search: arguments.search }
 }
 
+fn statistics(totals: &Totals, arguments: &Arguments) -> String {
+    if arguments.statistics { totals.statistics() } else { String::new() }
+}
+
 fn run_one(schedule: &Schedule, arguments: &Arguments) -> Result<u8, String> {
     let options = check_options(arguments);
     let begun = Instant::now();
@@ -143,10 +146,9 @@ fn run_one(schedule: &Schedule, arguments: &Arguments) -> Result<u8, String> {
         return Ok(VIOLATION);
     }
     if outcomes.violation.is_none() && !arguments.explain {
-        let mut summary = Summary::default();
-        summary.add(schedule.seed, &outcomes);
-        print!("{}", summary.text(took, 1));
-        println!("trace {}", outcomes.hash);
+        let totals = Totals::of(schedule.seed, &outcomes, None);
+        print!("{}{totals}", statistics(&totals, arguments));
+        println!("took {took:.1?}\ntrace {}", outcomes.hash);
     }
     tell(schedule, &outcomes, arguments)?;
     if let Some(file) = &arguments.export {
@@ -165,6 +167,7 @@ fn run_one(schedule: &Schedule, arguments: &Arguments) -> Result<u8, String> {
 fn tell(schedule: &Schedule, outcomes: &Outcomes, arguments: &Arguments) -> Result<(), String> {
     let has_failed = outcomes.violation.is_some();
     if !has_failed && !arguments.explain && arguments.report.is_none() && arguments.trace == 0 {
+        println!("--report FILE.html writes the timeline of this run");
         return Ok(());
     }
     let options = check_options(arguments);
@@ -178,7 +181,11 @@ fn tell(schedule: &Schedule, outcomes: &Outcomes, arguments: &Arguments) -> Resu
     } else if has_failed {
         print!("{}", report.summary());
     }
-    arguments.report.iter().try_for_each(|file| write(file, &report.page()))
+    if let Some(file) = &arguments.report {
+        write(file, &report.page())?;
+        println!("the report is in {}", file.display());
+    }
+    Ok(())
 }
 
 fn is_deterministic(schedule: &Schedule, options: CheckOptions, outcomes: &Outcomes) -> bool {
@@ -203,8 +210,8 @@ impl Done {
     fn verdict(&self) -> Option<String> {
         match &self.outcomes.violation {
             Some(violation) => {
-                let claim = violation.text.split("\n  ").next().unwrap_or_default().replace('\n', " ");
-                Some(format!("violation of {}: {}", violation.checker, words::plain(&claim)))
+                let lines = violation.text.words.lines().take_while(|line| !line.starts_with(' '));
+                Some(format!("violation of {}: {}", violation.checker, Vec::from_iter(lines).join(" ")))
             }
             None => (!self.is_deterministic).then(|| "two runs have different traces".into()),
         }
@@ -225,30 +232,16 @@ fn run_many(seeds: &Range<u64>, arguments: &Arguments) -> Result<u8, String> {
         progress = progress.resume(file)?;
     }
     let begun = Instant::now();
-    let (mut summary, mut failed) = run_remaining(&mut progress, arguments)?;
-    if summary.seeds > 0 {
-        print!("{}", summary.text(begun.elapsed(), arguments.jobs));
-    }
-    let left = progress.remaining();
-    if !left.is_empty() {
-        println!("the time is over, and {} seeds have not run", left.end - left.start);
-    }
-    failed.sort_unstable();
-    if let Some(first) = failed.first() {
-        println!("{} seeds failed: {failed:?}\n", failed.len());
-        let schedule = nemesis::schedule(*first);
-        tell(&schedule, &run(&schedule, options, None), arguments)?;
-        return Ok(VIOLATION);
-    }
-    let empty = summary.coverage.empty();
-    if summary.seeds >= SEEDS_FOR_ALL_CELLS && !empty.is_empty() {
-        println!("the workload never draws these cells of the API:\n  {}", empty.join("\n  "));
-        return Ok(VIOLATION);
-    }
-    // A resumed shard may have failed before it stopped.
+    let first = progress.remaining().start;
+    run_remaining(&mut progress, arguments)?;
+    let count = progress.remaining().start - first;
     let merged = Merged::of(&[progress])?;
-    if arguments.results.is_some() {
-        print!("{merged}");
+    print!("{}{merged}", statistics(&merged.totals, arguments));
+    println!("{count} seeds took {:.1?} with --jobs {}", begun.elapsed(), arguments.jobs);
+    if let Some(seed) = merged.totals.verdicts.keys().next() {
+        let schedule = nemesis::schedule(*seed);
+        println!();
+        tell(&schedule, &run(&schedule, options, None), arguments)?;
     }
     match merged.exit_code_of_seeds() {
         CLEAN => println!("no violation found"),
@@ -258,15 +251,14 @@ fn run_many(seeds: &Range<u64>, arguments: &Arguments) -> Result<u8, String> {
     Ok(merged.exit_code_of_seeds())
 }
 
-/// Runs the seeds of a shard until none is left or the time is over. Returns those that have failed.
-fn run_remaining(progress: &mut Progress, arguments: &Arguments) -> Result<(Summary, Vec<u64>), String> {
+/// Runs the seeds of a shard until none is left or the time is over.
+fn run_remaining(progress: &mut Progress, arguments: &Arguments) -> Result<(), String> {
     let save =
         |progress: &Progress| arguments.results.iter().try_for_each(|file| write(file, &progress.to_text()));
     let (positions, seed_of) = (progress.remaining(), progress.seeds());
     let style = ProgressStyle::with_template("{bar:40} {pos}/{len} seeds, {per_sec}, {eta} left {msg}")
         .expect("a valid template");
     let bar = ProgressBar::new(positions.end.saturating_sub(positions.start)).with_style(style);
-    let (mut summary, mut failed) = (Summary::default(), Vec::new());
     let begun = Instant::now();
     save(progress)?;
     let (mut saved_at, mut saved) = (begun, Ok(()));
@@ -274,20 +266,18 @@ fn run_remaining(progress: &mut Progress, arguments: &Arguments) -> Result<(Summ
     run_each(&positions, schedule_of, arguments.jobs, check_options(arguments), arguments.check, |done| {
         let (seed, verdict) = (seed_of(done.seed), done.verdict());
         bar.inc(1);
-        summary.add(seed, &done.outcomes);
-        failed.extend(verdict.as_ref().map(|_| seed));
         if let Some(text) = verdict.as_ref().or(done.outcomes.undecided.as_ref()) {
             // With `suspend`, the line is printed even if no progress bar is shown.
             bar.suspend(|| println!("seed {seed}: {text}"));
         }
-        progress.add(done.seed, &done.outcomes, verdict);
+        progress.add(done.seed, Totals::of(seed, &done.outcomes, verdict));
         if saved_at.elapsed() >= SAVE_INTERVAL {
             (saved_at, saved) = (Instant::now(), save(progress));
         }
         saved.is_ok() && arguments.minutes.is_none_or(|limit| begun.elapsed() < limit)
     });
     bar.finish_and_clear();
-    saved.and_then(|()| save(progress)).map(|()| (summary, failed))
+    saved.and_then(|()| save(progress))
 }
 
 /// Runs seeds on `jobs` threads until `on_done` returns false.

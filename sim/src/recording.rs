@@ -1,4 +1,4 @@
-//! The recording of a run: its events in words, and the state of each member over time.
+//! The recording of a run: its events with their subjects and causes, and the state of each member over time.
 //!
 //! A run is recorded only on request. Recording reads the world and never changes it, so a recorded run has
 //! the same trace hash. In all texts, members have the names that the actors use: `n1`, `n2` and so on.
@@ -7,6 +7,7 @@ mod contents;
 mod faults;
 mod members;
 mod messages;
+mod operations;
 pub mod subject;
 pub mod text;
 pub mod words;
@@ -16,11 +17,16 @@ use contents::Contents;
 use members::Tracker;
 pub(crate) use members::{Observer, Sample};
 use quorate_checker::history::OpId;
+use quorate_core::consensus::Envelope;
 use quorate_core::kv::auth::UserId;
+use quorate_core::types::Revision;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
+    mem::{Discriminant, discriminant},
 };
+use subject::Subject;
+use text::Text;
 
 /// Of a run with more notes, the older half is dropped. A usual run has about 50,000.
 const NOTES_MAX: usize = 1_000_000;
@@ -34,28 +40,30 @@ pub struct Recording {
     /// The newest time that the world has reached.
     pub now: Nanos,
     /// The inputs of the turn in progress. They explain an assertion that ends the run.
-    pub turn: Option<String>,
-    /// The time at which the quorum was lost, if the recording continues after it.
-    pub loss: Option<Nanos>,
-    /// For each applied index, the first member that published it, and the contents of its state.
-    pub contents: BTreeMap<u64, (usize, Contents)>,
+    pub turn: Option<Text>,
+    /// For each recent applied index, the first member that published it, and the contents of its state.
+    contents: BTreeMap<u64, (usize, Contents)>,
     /// Every user that ever existed.
-    users: BTreeMap<UserId, String>,
+    users: BTreeMap<UserId, Text>,
+    /// The request of each operation.
+    pub calls: BTreeMap<OpId, Text>,
+    /// Each message, and the place of its note.
+    sent: Vec<(Envelope, usize)>,
     /// The index and the term of every entry that any member has had.
     entries: BTreeSet<(u64, u64)>,
     trackers: Vec<Tracker>,
 }
 
-/// An event in words.
+/// An event. Reports show its words, but read only its kind, subjects and causes.
 #[derive(Clone, Debug)]
 pub struct Note {
     pub at: Nanos,
     pub lane: Lane,
     pub kind: Kind,
-    pub text: String,
+    pub text: Text,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Lane {
     Cluster,
     Member(usize),
@@ -87,25 +95,38 @@ pub enum Kind {
     Apply,
     /// Work of the state store.
     Store,
-    /// `arrival` is `None` if the message is lost.
+    /// `arrival` is `None` if the message is lost or still on its way.
     Message {
         to: usize,
         arrival: Option<Nanos>,
         topic: Topic,
     },
-    Call(OpId),
+    /// A member receives a message late, or for the second time.
+    LateMessage(Topic),
+    Call {
+        op: OpId,
+        member: usize,
+    },
     /// A step of a member for a request.
     Service,
-    Return(OpId),
-    Delivery(OpId),
+    Return {
+        op: OpId,
+        is_ok: bool,
+    },
+    Delivery {
+        op: OpId,
+        through: Revision,
+    },
 }
 
 /// The topic of a message between members.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Topic {
     Election,
     Append,
     Acknowledgement,
+    /// A vote or an acknowledgement for data that the disk of its sender does not have yet.
+    Premature,
     Heartbeat,
     /// Forwarded reads, writes and lease calls.
     Request,
@@ -114,33 +135,19 @@ pub enum Topic {
 }
 
 impl Recording {
-    pub fn add(&mut self, at: Nanos, lane: Lane, kind: Kind, text: String) {
+    pub fn add(&mut self, at: Nanos, lane: Lane, kind: Kind, text: impl Into<Text>) {
         if self.notes.len() == NOTES_MAX {
             self.notes.drain(..NOTES_MAX / 2);
+            self.sent.clear();
         }
-        self.notes.push(Note { at, lane, kind, text });
+        self.notes.push(Note { at, lane, kind, text: text.into() });
     }
 
-    /// Adds a line in which members are counted from 0. It belongs to the first member that it names.
-    pub fn add_line(&mut self, at: Nanos, line: &str) {
-        let text = words::plain(line);
-        let lane = words::members(&text).next().map_or(Lane::Cluster, Lane::Member);
-        let is_routine =
-            ["operation ", " asks ", " bytes", " old copy"].iter().any(|word| text.contains(word));
-        self.add(at, lane, if is_routine { Kind::Service } else { Kind::Milestone }, text);
-    }
-
-    pub fn add_call(&mut self, at: Nanos, member: usize, op: OpId, request: &dyn fmt::Display) {
-        let (client, name) = (Lane::of(op), Lane::Member(member));
-        self.add(at, client, Kind::Call(op), format!("{client} sends operation {op} to {name}: {request}"));
-    }
-
-    pub fn add_return(&mut self, at: Nanos, op: OpId, outcome: &dyn fmt::Display) {
-        self.add(at, Lane::of(op), Kind::Return(op), format!("operation {op} returns: {outcome}"));
-    }
-
-    pub fn add_delivery(&mut self, at: Nanos, op: OpId, delivery: &dyn fmt::Display) {
-        self.add(at, Lane::of(op), Kind::Delivery(op), format!("watch {op} delivers {delivery}"));
+    /// Adds a line to the lane of the first member among its subjects.
+    pub fn add_line(&mut self, at: Nanos, text: Text) {
+        let lane = text.subjects.iter().find_map(Subject::member).map_or(Lane::Cluster, Lane::Member);
+        let is_service = text.subjects.iter().any(|subject| subject.operation().is_some());
+        self.add(at, lane, if is_service { Kind::Service } else { Kind::Milestone }, text);
     }
 
     /// Continues with the world that began at a loss of the quorum, and drops the later events of this one.
@@ -150,16 +157,9 @@ impl Recording {
         self.samples.retain(|sample| sample.at < loss);
         let stopped = self.samples_at(loss).into_iter().map(|sample| sample.stopped(loss));
         self.samples.extend(stopped.collect::<Vec<_>>());
-        second.loss = Some(loss);
         second.notes.splice(..0, self.notes.drain(..));
         second.samples.splice(..0, self.samples.drain(..));
         *self = second;
-    }
-
-    /// Sorts the notes by time, because late messages are noted in advance.
-    pub fn finish(&mut self) {
-        self.notes.retain(|note| note.at <= self.now);
-        self.notes.sort_by_key(|note| note.at);
     }
 
     /// The state of each member at a time.
@@ -167,6 +167,17 @@ impl Recording {
     pub fn samples_at(&self, at: Nanos) -> Vec<&Sample> {
         let earlier = self.samples.iter().take_while(|sample| sample.at <= at);
         earlier.map(|sample| (sample.member, sample)).collect::<BTreeMap<_, _>>().into_values().collect()
+    }
+}
+
+impl Kind {
+    /// Equal for events that differ only in their details.
+    #[must_use]
+    pub fn sort(self) -> (Discriminant<Self>, Option<Topic>) {
+        match self {
+            Self::Message { topic, .. } | Self::LateMessage(topic) => (discriminant(&self), Some(topic)),
+            _ => (discriminant(&self), None),
+        }
     }
 }
 
@@ -187,8 +198,16 @@ impl fmt::Display for Lane {
     }
 }
 
+impl Note {
+    #[must_use]
+    pub fn words(&self) -> String {
+        let is_lost = matches!(self.kind, Kind::Message { arrival: None, .. });
+        format!("{}{}", self.text, if is_lost { " (not received)" } else { "" })
+    }
+}
+
 impl fmt::Display for Note {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:>10}  {}", words::seconds(self.at), self.text)
+        write!(f, "{:>10}  {}", words::seconds(self.at), self.words())
     }
 }

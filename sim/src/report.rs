@@ -1,11 +1,10 @@
 //! The report of a run: the broken property, the facts that contradict it, and the events that led there.
 
-mod evidence;
+mod causes;
 pub mod odds;
 mod page;
 mod properties;
 mod selection;
-mod subjects;
 mod terminal;
 mod timeline;
 
@@ -53,16 +52,19 @@ impl Report {
         let violation = outcomes.violation.as_ref();
         let (title, property, mut verdict) = match violation {
             Some(Violation { checker, text, .. }) => {
-                let property = properties::of(*checker);
-                (property.broken.into(), property.rule.into(), words::plain(text))
+                let (broken, rule) = properties::of(*checker);
+                (broken.into(), rule.into(), cut_details(&text.words))
             }
             None => passed(&outcomes),
         };
         let checker = violation.map(|violation| violation.checker);
-        let selection = Selection::of(&recording, checker, &verdict);
-        verdict = break_lines(&verdict);
+        let selection =
+            violation.map_or_else(|| Selection::of_passed(&recording), |of| Selection::of(&recording, of));
+        if let (Some(Checker::Assertion | Checker::Health), Some(turn)) = (checker, &recording.turn) {
+            verdict += &format!("\n{turn}");
+        }
         if (outcomes.hash, &outcomes.violation) != (expected.hash, &expected.violation) {
-            let first = expected.violation.as_ref().map_or("no violation", |violation| &violation.text);
+            let first = expected.violation.as_ref().map_or("no violation", |of| &of.text.words);
             verdict += &format!("\nThe run was not repeatable. Please report this. At first it had: {first}");
         }
         let (moment, setting) = (selection.moment, setting(schedule));
@@ -108,17 +110,13 @@ fn record(schedule: &Schedule, options: CheckOptions) -> (Outcomes, Recording) {
     {
         recording.continue_with(second);
     }
-    recording.finish();
     (outcomes, recording)
 }
 
-/// Puts the two sides of a long contradiction below each other, and cuts the lines about the log around it.
-fn break_lines(verdict: &str) -> String {
-    let line = |line: &str| match line.len() {
-        ..=LETTERS_MAX => line.to_owned(),
-        _ if line.starts_with("  ") => words::shorten(line, LETTERS_MAX),
-        _ => line.replace(", but ", ",\nbut ").replace(" should have ", "\nshould have "),
-    };
+/// Cuts the indented lines of a verdict, such as those about the log around a contradiction.
+fn cut_details(verdict: &str) -> String {
+    let line =
+        |line: &str| words::shorten(line, if line.starts_with(' ') { LETTERS_MAX } else { usize::MAX });
     verdict.lines().map(line).collect::<Vec<_>>().join("\n")
 }
 
@@ -137,12 +135,12 @@ fn setting(schedule: &Schedule) -> String {
     let Parameters { heartbeat, election, member, .. } = Parameters::draw(schedule);
     let quota = member.quota_bytes.map_or_else(String::new, |bytes| format!(", quota {bytes} bytes"));
     format!(
-        "Seed {}: {} members, heartbeat {} ms, election timeout {} ms, retention {}{quota}",
+        "Seed {}: {} members, heartbeat {} ms, election timeout {} ms, retention {:?}{quota}",
         schedule.seed,
         schedule.members,
         heartbeat / MILLISECOND,
         election / MILLISECOND,
-        words::debug(&member.retention),
+        member.retention,
     )
 }
 

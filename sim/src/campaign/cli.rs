@@ -63,6 +63,9 @@ pub struct Arguments {
     /// Save the schedule of a single run to a file; with --shrink, the shrunk schedule
     #[arg(long, value_name = "FILE", conflicts_with_all = ["seeds", "mutants"])]
     pub save: Option<PathBuf>,
+    /// Print how often each class of faults fired and mattered, and the rare situations that were reached
+    #[arg(long, conflicts_with_all = ["mutants", "explore"])]
+    pub statistics: bool,
     /// Print the last LINES events of a single run
     #[arg(long, value_name = "LINES", default_value_t = 0)]
     pub trace: usize,

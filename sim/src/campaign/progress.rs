@@ -1,7 +1,7 @@
 //! The progress of a campaign in a file, so that it can stop, resume, and be merged with other shards.
 
+use super::totals::Totals;
 use super::{CLEAN, UNDECIDED, VIOLATION};
-use crate::engine::simulation::Outcomes;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,9 +10,6 @@ use std::{
     path::Path,
     str::FromStr,
 };
-
-/// A shard keeps the verdicts of at most this many seeds, and only counts further ones.
-const VERDICTS_MAX: usize = 1_000;
 
 /// One of `count` equal parts of a campaign, counted from 0. It has every seed with this remainder.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -46,18 +43,6 @@ pub struct Campaign {
     pub options: String,
     /// The trace hash of seed 0. It changes with almost any change of the actors or of the simulator.
     pub build: String,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-struct Totals {
-    seeds: u64,
-    operations: u64,
-    simulated_ms: u64,
-    failed: u64,
-    undecided: u64,
-    verdicts: BTreeMap<u64, String>,
-    /// For each class of faults, the seeds in which it fired and in which it mattered.
-    faults: BTreeMap<String, (u64, u64)>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -121,28 +106,7 @@ impl Progress {
         move |position| first + position * count
     }
 
-    /// `verdict`: why the seed has failed.
-    pub fn add(&mut self, position: u64, outcomes: &Outcomes, verdict: Option<String>) {
-        let counters = &outcomes.fault_counters;
-        let faults = counters
-            .fired
-            .keys()
-            .map(|class| (class.to_string(), (1, counters.mattered.contains_key(class).into())));
-        self.add_totals(
-            position,
-            Totals {
-                seeds: 1,
-                operations: outcomes.operations,
-                simulated_ms: outcomes.simulated / 1_000_000,
-                failed: verdict.is_some().into(),
-                undecided: outcomes.undecided.is_some().into(),
-                verdicts: verdict.map(|text| (self.seeds()(position), text)).into_iter().collect(),
-                faults: faults.collect(),
-            },
-        );
-    }
-
-    fn add_totals(&mut self, position: u64, totals: Totals) {
+    pub fn add(&mut self, position: u64, totals: Totals) {
         self.ahead.insert(position, totals);
         while let Some(next) = self.ahead.remove(&self.totals.seeds) {
             self.totals.add(&next);
@@ -157,27 +121,11 @@ impl fmt::Display for Progress {
     }
 }
 
-impl Totals {
-    fn add(&mut self, other: &Self) {
-        self.seeds += other.seeds;
-        self.operations += other.operations;
-        self.simulated_ms += other.simulated_ms;
-        self.failed += other.failed;
-        self.undecided += other.undecided;
-        let room = VERDICTS_MAX.saturating_sub(self.verdicts.len());
-        self.verdicts.extend(other.verdicts.iter().take(room).map(|(seed, text)| (*seed, text.clone())));
-        for (class, (fired, mattered)) in &other.faults {
-            let sums = self.faults.entry(class.clone()).or_default();
-            *sums = (sums.0 + fired, sums.1 + mattered);
-        }
-    }
-}
-
 /// The results of several shards of one campaign.
 #[derive(Debug)]
 pub struct Merged {
     campaign: Campaign,
-    totals: Totals,
+    pub totals: Totals,
     shards: BTreeSet<u64>,
     count: u64,
 }
@@ -219,29 +167,20 @@ impl Merged {
             _ => CLEAN,
         }
     }
-
-    /// The seeds in which each class of faults fired and mattered.
-    #[must_use]
-    pub fn table_of_faults(&self) -> String {
-        let rows = self
-            .totals
-            .faults
-            .iter()
-            .map(|(class, (fired, mattered))| format!("{class:<16} {fired:>10} {mattered:>12}\n"));
-        format!("{:<16} {:>10} {:>12}\n{}", "fault", "in seeds", "mattered in", rows.collect::<String>())
-    }
 }
 
 impl fmt::Display for Merged {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Totals { seeds, operations, simulated_ms, failed, undecided, verdicts, .. } = &self.totals;
-        verdicts.iter().try_for_each(|(seed, text)| writeln!(f, "seed {seed}: {text}"))?;
-        let (all, hours) = (&self.campaign.seeds, *simulated_ms as f64 / 3.6e6);
-        writeln!(f, "{} of {} shards have run {seeds} of the seeds {all:?}", self.shards.len(), self.count)?;
+        let Totals { seeds, failed, undecided, verdicts, .. } = &self.totals;
+        if self.count > 1 {
+            write!(f, "{} of {} shards, ", self.shards.len(), self.count)?;
+        }
         writeln!(
             f,
-            "{operations} operations, {hours:.1} simulated hours, {failed} failed, {undecided} undecided"
+            "{seeds} of the seeds {:?}: {failed} failed, {undecided} undecided",
+            self.campaign.seeds
         )?;
+        write!(f, "{}", self.totals)?;
         match verdicts.keys().next() {
             Some(seed) => writeln!(f, "To see the first: {} --seed {seed} --explain", self.campaign.options),
             None => Ok(()),
@@ -259,7 +198,7 @@ mod tests {
     }
 
     fn one_seed(failed: u64) -> Totals {
-        Totals { seeds: 1, failed, ..Totals::default() }
+        Totals::of(0, &Default::default(), (failed > 0).then(String::new))
     }
 
     #[test]
@@ -276,7 +215,7 @@ mod tests {
     #[test]
     fn a_resumed_shard_continues_at_the_first_gap() {
         let mut progress = shard("1/2");
-        [1, 3, 0].into_iter().for_each(|position| progress.add_totals(position, one_seed(0)));
+        [1, 3, 0].into_iter().for_each(|position| progress.add(position, one_seed(0)));
         let saved: Progress = serde_json::from_str(&progress.to_text()).expect("our own text");
         assert_eq!(saved.remaining().map(saved.seeds()).collect::<Vec<_>>(), [15, 17, 19]);
     }
@@ -285,7 +224,7 @@ mod tests {
     fn a_merge_passes_only_with_all_shards_and_no_failure() {
         let code = |shards: &[Progress]| Merged::of(shards).map(|merged| merged.exit_code());
         let mut failed = shard("1/2");
-        failed.add_totals(0, one_seed(1));
+        failed.add(0, one_seed(1));
         let mut rebuilt = shard("1/2");
         rebuilt.campaign.build = "c".into();
         assert_eq!(code(&[shard("0/2"), shard("1/2")]), Ok(CLEAN));

@@ -8,7 +8,6 @@ use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::run::run;
 use crate::engine::trace::SharedTraceLog;
 use crate::faults::schedule::{Fault, Schedule, ScheduledFault};
-use crate::recording::words;
 use anstream::println;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
@@ -73,7 +72,7 @@ pub fn shrink(
         bar,
         save,
     };
-    shrinking.print(&format!("violation of {}: {}", violation.checker, words::plain(&violation.text)));
+    shrinking.print(&format!("violation of {}: {}", violation.checker, violation.text));
     if !schedule.scripted {
         let steps = std::mem::take(&mut log.lock().unwrap_or_else(PoisonError::into_inner).steps);
         shrinking.script(steps);

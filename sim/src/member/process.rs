@@ -83,6 +83,7 @@ impl Simulation {
         let process = host.process.as_mut().expect("only while it runs");
         for _ in 0..self.world.parameters.inputs_per_flush {
             let Some(input) = process.inbox.pop_front() else { break };
+            self.world.trace.record(|recording| recording.add_input(&input));
             match &input {
                 LogInput::Wal(WalDone::Durable(number)) => process.reported = process.reported.max(*number),
                 LogInput::State(ToLogHalf::Applied { stored_bytes, .. }) => {

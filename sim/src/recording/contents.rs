@@ -1,5 +1,6 @@
 //! The contents of a member's state as named items, so that two states can be compared.
 
+use super::text::{Text, about};
 use super::words;
 use quorate_core::command::Range;
 use quorate_core::machine::View;
@@ -9,10 +10,10 @@ use quorate_testkit::MemoryStore;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A difference lists at most this many items.
-const ITEMS_SHOWN_MAX: usize = 5;
+pub const ITEMS_SHOWN_MAX: usize = 5;
 
 /// The description of each item by its name, such as `key "k03"`.
-pub type Contents = BTreeMap<String, String>;
+pub type Contents = BTreeMap<Text, String>;
 
 /// Reads only memory. A read of the state store could use up a read error that a fault has planned.
 pub fn of(view: &View<MemoryStore>) -> Contents {
@@ -30,24 +31,24 @@ pub fn of(view: &View<MemoryStore>) -> Contents {
     for kv in keys.iter().flat_map(|reply| &reply.kvs).filter_map(|kv| kv.decode()) {
         let text =
             format!("created {}, modified {}, version {}", kv.create_revision, kv.mod_revision, kv.version);
-        items.insert(format!("key \"{}\"", kv.key.escape_ascii()), text);
+        items.insert(Text::from(format!("key \"{}\"", kv.key.escape_ascii())).with(kv.key.to_vec()), text);
     }
     for (id, lease) in view.leases() {
         let keys = words::list(view.lease_keys(id).map(|key| format!("\"{}\"", key.escape_ascii())));
         let left = lease.remaining_s.map_or_else(String::new, |left| format!(", {left} s left"));
-        items.insert(format!("lease {id}"), format!("{} s{left}, keys {keys}", lease.ttl_s));
+        items.insert(about!([id], "lease {id}"), format!("{} s{left}, keys {keys}", lease.ttl_s));
     }
     for (name, user) in auth.users() {
-        items.insert(format!("user {name:?}"), format!("id {}, roles {:?}", user.id.0, user.roles));
+        items.insert(about!([name], "user {name:?}"), format!("id {}, roles {:?}", user.id.0, user.roles));
     }
     for (name, permissions) in auth.roles() {
-        items.insert(format!("role {name:?}"), words::list(permissions.iter().map(words::permission)));
+        items.insert(about!([name], "role {name:?}"), words::list(permissions.iter().map(words::permission)));
     }
     if let Ok(root) = view.v2_get(&NodePath::default(), true, u64::MAX) {
         add_v2_nodes(&root, &mut items);
     }
     let oldest = view.v2_next_event(&WatchPoint { path: NodePath::default(), recursive: true }, &mut 1);
-    items.insert("the oldest v2 event".into(), words::debug(&oldest.map(|event| event.map(|e| e.index))));
+    items.insert("the oldest v2 event".into(), format!("{:?}", oldest.map(|event| event.map(|e| e.index))));
     items
 }
 
@@ -55,18 +56,19 @@ fn add_v2_nodes(listing: &Listing, items: &mut Contents) {
     let node = &listing.node;
     let expiry = node.expires.map_or_else(|| "no expiry".into(), |at| format!("expires at {} ms", at.0));
     let text = format!("created {}, modified {}, {expiry}", node.created, node.modified);
-    items.insert(format!("v2 node {:?}", node.path.or_slash()), text);
+    let path = node.path.or_slash();
+    items.insert(Text::from(format!("v2 node {path:?}")).with(path.as_bytes().to_vec()), text);
     listing.children.iter().flatten().for_each(|child| add_v2_nodes(child, items));
 }
 
 /// The names of the items that differ.
-pub fn differing(ours: &Contents, theirs: &Contents) -> BTreeSet<String> {
+pub fn differing(ours: &Contents, theirs: &Contents) -> BTreeSet<Text> {
     ours.keys().chain(theirs.keys()).filter(|name| ours.get(*name) != theirs.get(*name)).cloned().collect()
 }
 
 /// One line for each of the first items, with both of its descriptions.
-pub fn compare(names: &BTreeSet<String>, states: [(&str, &Contents); 2]) -> String {
-    let line = |name: &String| {
+pub fn compare(names: &BTreeSet<Text>, states: [(&str, &Contents); 2]) -> String {
+    let line = |name: &Text| {
         let [ours, theirs] = states.map(|(owner, contents)| {
             format!("{owner}: {}", contents.get(name).map_or("missing", String::as_str))
         });

@@ -97,6 +97,6 @@ fn describe(fault: &Fault, name: Lane) -> String {
         Fault::SnapshotFlip => "a bit will flip in the next snapshot transfer".into(),
         Fault::SenderKill { .. } => "the sender of the next snapshot will die".into(),
         Fault::ReceiverKill { .. } => "the receiver of the next snapshot will die".into(),
-        _ => words::plain(&words::debug(fault).replace("member: ", "member ").replace(": ", "=")),
+        _ => format!("{fault:?} ({name})"),
     }
 }

@@ -1,22 +1,27 @@
 //! Follows each member from outside, and notes the changes of its role, log, disk and state.
 
+use super::operations::changed_by;
+use super::subject::Subject;
+use super::text::{Text, about};
 use super::{Kind, Lane, Recording, contents, words};
 use crate::engine::clock::Nanos;
 use crate::engine::event::Event;
 use crate::member::host::{Process, StoreTask};
 use quorate_checker::history::OpId;
-use quorate_core::command::{Command, decode_with_header};
+use quorate_core::command::decode_with_header;
 use quorate_core::consensus::{Entry, Payload, Role};
-use quorate_core::kv::auth::{Caller, ROOT};
+use quorate_core::kv::auth::Caller;
 use quorate_core::member::{
     LocalRequestId, LogEffect, MemberEvent, StateEffect, StoreWork, ToStateHalf, WalWork,
 };
-use quorate_core::types::{LogIndex, RequestId, WriteNumber};
+use quorate_core::types::{LogIndex, RequestId, Revision, Term, WriteNumber};
 use quorate_testkit::MemoryStore;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A process gets at most this many notes that its state differs, because differences spread.
 const DIFFERENCES_MAX: usize = 3;
+/// The contents of this many states are kept for comparisons.
+const CONTENTS_MAX: usize = 256;
 
 /// The state of a member at one time.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -95,29 +100,28 @@ pub(super) struct Tracker {
     /// The index of the last snapshot that was installed.
     installed: u64,
     /// The items in which the state has differed from that of other members, and the number of such notes.
-    differing: BTreeSet<String>,
+    differing: BTreeSet<Text>,
     differences: usize,
 }
 
 impl Tracker {
-    /// A remark if a message promises a term or an index that the disk does not have yet.
-    pub(super) fn unsynced(&self, term: u64, index: u64) -> String {
+    /// A remark if a message confirms a term or an index that the disk does not have yet.
+    pub(super) fn unsynced(&self, term: u64, index: u64) -> Option<String> {
         if index > self.sample.synced {
-            format!(", although its log is synced only up to index {}", self.sample.synced)
-        } else if term > self.synced_term {
-            format!(", although its disk still has term {}", self.synced_term)
-        } else {
-            String::new()
+            return Some(format!(", although its log is synced only up to index {}", self.sample.synced));
         }
+        (term > self.synced_term).then(|| format!(", although its disk still has term {}", self.synced_term))
     }
 
-    pub(super) fn acknowledge(&mut self, term: u64, index: u64) -> String {
+    pub(super) fn acknowledge(&mut self, term: u64, index: u64) -> Text {
         let (before_term, before) = std::mem::replace(&mut self.acknowledged, (term, index));
         let known = if before_term == term { before } else { before.min(self.sample.committed) };
-        let new =
-            if index > known { words::entries(known + 1, index) } else { format!("index {index} again") };
-        format!("acknowledges {new}{}", self.unsynced(term, index))
+        about_entries("acknowledges", index.min(known + 1), index, &format!(" in term {term}"))
     }
+}
+
+fn about_entries(verb: &str, first: u64, last: u64, rest: &str) -> Text {
+    Text::from(format!("{verb} {}{rest}", words::entries(first, last))).with(Subject::entries(first, last))
 }
 
 impl Recording {
@@ -151,22 +155,6 @@ impl Recording {
         let older = older.map_or_else(String::new, |older| format!(" from the older term {older}"));
         format!("{} in term {term}, commit index {committed}{older}, applied {applied}", sample.role_text())
     }
-
-    pub fn add_caller(&mut self, at: Nanos, member: usize, op: OpId, caller: Caller) {
-        let text = format!("operation {op} is sent as {}", self.caller(caller));
-        self.add(at, Lane::Member(member), Kind::Service, text);
-    }
-
-    /// The name of a caller. The name of a deleted user stays known.
-    fn caller(&self, caller: Caller) -> String {
-        match caller {
-            Caller::User(id) => self.users.get(&id).map_or_else(
-                || format!("the unknown user {}", id.0),
-                |name| format!("user {name:?} (id {})", id.0),
-            ),
-            other => format!("{other:?}"),
-        }
-    }
 }
 
 /// Looks at one running member.
@@ -180,9 +168,10 @@ pub(crate) struct Observer<'a> {
 }
 
 impl Observer<'_> {
-    fn note(&mut self, kind: Kind, predicate: &str) {
+    fn note(&mut self, kind: Kind, predicate: impl Into<Text>) {
         let name = Lane::Member(self.member);
-        self.recording.add(self.now, name, kind, format!("{name} {predicate}"));
+        let predicate: Text = predicate.into();
+        self.recording.add(self.now, name, kind, predicate.after(&format!("{name} ")));
     }
 
     fn tracker(&mut self) -> &mut Tracker {
@@ -210,10 +199,10 @@ impl Observer<'_> {
             self.on_start(&mut new);
         } else {
             if new.leader == Some(self.member) && (old.leader, old.term) != (new.leader, new.term) {
-                self.note(
-                    Kind::Leadership,
-                    &format!("becomes leader in term {}; {}", new.term, new.membership),
-                );
+                let (term, last) = (status.term, old.last);
+                let text =
+                    about!([term], "becomes leader in term {term} with {last} entries; {}", new.membership);
+                self.note(Kind::Leadership, text.because_of([term]));
             }
             new.synced = self.follow_disk(old.synced, &new);
             self.follow_commit(&old, &new);
@@ -247,7 +236,7 @@ impl Observer<'_> {
             "starts as incarnation {boot}. Term {term}; log from index {first} to {last}; state at index \
              {applied} with revision {revision}; {membership}"
         );
-        self.note(Kind::Restart, &text);
+        self.note(Kind::Restart, text);
         self.compare_state();
     }
 
@@ -261,7 +250,7 @@ impl Observer<'_> {
         if let Some(first) = gone {
             let dropped = self.tracker().terms.split_off(&first);
             let (last, _) = dropped.last_key_value().expect("it has the first");
-            self.note(Kind::Replication, &format!("drops {} from its log", words::entries(first, *last)));
+            self.note(Kind::Replication, about_entries("drops", first, *last, " from its log"));
             self.tracker().writes.iter_mut().for_each(|write| write.2 = write.2.min(first - 1));
             synced = synced.min(first - 1);
         }
@@ -272,10 +261,10 @@ impl Observer<'_> {
         let is_done = |write: &mut (WriteNumber, u64, u64)| waiting.is_none_or(|number| write.0 < number);
         while let Some((_, term, last)) = self.tracker().writes.pop_front_if(is_done) {
             if std::mem::replace(&mut self.tracker().synced_term, term) < term {
-                self.note(Kind::Role, &format!("has synced term {term}"));
+                self.note(Kind::Role, Text::from(format!("has synced term {term}")).with(Term(term)));
             }
             if last > synced {
-                self.note(Kind::Replication, &format!("has synced {}", words::entries(synced + 1, last)));
+                self.note(Kind::Replication, about_entries("has synced", synced + 1, last, ""));
                 synced = last;
             }
         }
@@ -288,43 +277,40 @@ impl Observer<'_> {
             let (index, term) = (entry.id.index.0, entry.id.term.0);
             self.tracker().terms.insert(index, term);
             if self.recording.entries.insert((index, term)) {
-                let payload = self.payload(&entry.payload);
-                self.note(Kind::Proposal, &format!("appends entry {index} in term {term}: {payload}"));
+                let payload = self.payload(&entry.payload).with(entry.id).because_of([entry.id.term]);
+                self.note(Kind::Proposal, payload.after(&format!("appends entry {index} in term {term}: ")));
             } else {
                 copied.push(entry.id);
             }
         }
         if let (Some(first), Some(last)) = (copied.first(), copied.last()) {
-            let entries = words::entries(first.index.0, last.index.0);
             let of = if first.term == last.term { "of" } else { "up to" };
-            self.note(Kind::Replication, &format!("copies {entries} {of} term {}", last.term));
+            let rest = format!(" {of} term {}", last.term);
+            self.note(Kind::Replication, about_entries("copies", first.index.0, last.index.0, &rest));
         }
     }
 
-    fn payload(&mut self, payload: &Payload) -> String {
+    fn payload(&mut self, payload: &Payload) -> Text {
         let (request, bytes) = match payload {
             Payload::Empty => return "the empty entry of a new leader".into(),
             Payload::Configuration { configuration, .. } => {
                 let (membership, standing) = (words::configuration(configuration), self.standing());
-                return format!("membership change to {membership} ({standing})");
+                return Text::from(format!("membership change to {membership} ({standing})"))
+                    .with(self.member);
             }
             Payload::Command { request, command } => (request, command),
         };
         let Ok((command, header)) = decode_with_header(bytes) else { return "an invalid command".into() };
         let op = self.proposed.get(request);
-        let call =
-            op.and_then(|op| self.recording.notes.iter().rev().find(|note| note.kind == Kind::Call(*op)));
-        let mut text = match (op, call.and_then(|call| call.text.split_once(": ")), &command) {
-            (Some(op), Some((_, call)), _) => format!("{call} (operation {op}, request {request})"),
-            (_, _, Command::Compact(compact)) => format!("auto-compaction at revision {}", compact.revision),
-            _ => words::command(&command),
+        let mut text = match op.and_then(|op| self.recording.calls.get_key_value(op)) {
+            Some((op, call)) => about!([op], "{call} (operation {op}, request {request})").because_of([*op]),
+            None => Text::from(words::command(&command)),
         };
-        let caller = self.recording.caller(header.caller);
-        if header.caller != Caller::Anonymous && !caller.contains(ROOT) {
-            text += &format!(", as {caller}");
+        if header.caller != Caller::Anonymous {
+            text.words += &format!(", as {}", self.recording.caller(header.caller));
         }
-        text.extend(header.time.map(|time| format!(", at cluster time {} ms", time.0)));
-        text
+        text.words.extend(header.time.map(|time| format!(", at cluster time {} ms", time.0)));
+        text.with_all(changed_by(&command)).with(*request).because_of([*request])
     }
 
     fn follow_commit(&mut self, old: &Sample, new: &Sample) {
@@ -332,14 +318,14 @@ impl Observer<'_> {
             let (first, synced) = (new.first, self.tracker().state_synced);
             let text =
                 format!("releases its log before index {first}; its state is synced at index {synced}");
-            self.note(Kind::Store, &text);
+            self.note(Kind::Store, text);
         }
         if new.committed <= old.committed {
             return;
         }
-        let entries = words::entries(old.committed + 1, new.committed);
+        let (first, last) = (old.committed + 1, new.committed);
         if new.leader != Some(self.member) {
-            return self.note(Kind::Replication, &format!("learns of the commit of {entries}"));
+            return self.note(Kind::Replication, about_entries("learns of the commit of", first, last, ""));
         }
         self.tracker().sample.synced = new.synced;
         let term = self.tracker().terms.get(&new.committed).copied();
@@ -351,34 +337,39 @@ impl Observer<'_> {
         let older = term.filter(|term| *term != new.term);
         let older = older.map_or_else(String::new, |term| format!(", the last from the older term {term},"));
         let Sample { term, membership, .. } = new;
-        let text =
-            format!("commits {entries}{older} as leader of term {term}. Synced on {holders}; {membership}");
-        self.note(Kind::Commit, &text);
+        let rest = format!("{older} as leader of term {term}. Synced on {holders}; {membership}");
+        let causes = [Subject::entries(last, last), Subject::Term(Term(*term))];
+        self.note(Kind::Commit, about_entries("commits", first, last, &rest).because_of(causes));
     }
 
     fn follow_state(&mut self, old: &Sample, new: &Sample) {
         if new.applied == old.applied {
             return;
         }
-        let mut text = words::entries(old.applied + 1, new.applied);
-        let is_snapshot = self.tracker().installed == new.applied;
-        text = format!("{} {text}", if is_snapshot { "gets from a snapshot" } else { "applies" });
-        match new.revision - old.revision {
-            0 => {}
-            1 => text += &format!(", making revision {}", new.revision),
-            _ => text += &format!(", making revisions {} to {}", old.revision + 1, new.revision),
+        let (first, last) = (old.applied + 1, new.applied);
+        let verb = if self.tracker().installed == last { "gets from a snapshot" } else { "applies" };
+        let mut text = about_entries(verb, first, last, "").because_of([Subject::entries(first, last)]);
+        if new.revision != old.revision {
+            text.words += &format!(", from revision {} to {}", old.revision, new.revision);
+            text = text.with((Revision(old.revision + 1), Revision(new.revision)));
         }
         if new.compacted != old.compacted {
-            text += &format!(", and has compacted at revision {}", new.compacted);
+            text.words += &format!(", and has compacted at revision {}", new.compacted);
         }
-        self.note(Kind::Apply, &text);
+        self.note(Kind::Apply, text);
         self.compare_state();
     }
 
     /// Compares the state with the first one that any member had at the same applied index.
     fn compare_state(&mut self) {
         let view = &self.process.view;
-        self.recording.users.extend(view.auth().users().map(|(name, user)| (user.id, name.to_owned())));
+        for (name, user) in view.auth().users() {
+            let text = Text::from(format!("user {name:?} (id {})", user.id.0)).because_of([name.to_owned()]);
+            self.recording.users.insert(user.id, text.because_of(user.roles.clone()));
+        }
+        if self.recording.contents.len() > CONTENTS_MAX {
+            self.recording.contents.pop_first();
+        }
         let (index, ours) = (view.applied().index.0, contents::of(view));
         let Some((other, theirs)) = self.recording.contents.get(&index).filter(|_| index > 0) else {
             self.recording.contents.insert(index, (self.member, ours));
@@ -389,12 +380,14 @@ impl Observer<'_> {
         if names.is_subset(&tracker.differing) || tracker.differences == DIFFERENCES_MAX {
             return;
         }
-        let name = Lane::Member(self.member).to_string();
+        let (name, first) = (Lane::Member(self.member).to_string(), *other);
         let other = if *other == self.member { format!("{name} earlier") } else { words::names([*other]) };
         let items = contents::compare(&names, [(&name, &ours), (&other, theirs)]);
+        let text = Text::from(format!("has a different state after entry {index} than {other}:{items}"))
+            .because_of(names.iter().take(contents::ITEMS_SHOWN_MAX).flat_map(|name| name.subjects.clone()));
         tracker.differing.extend(names);
         tracker.differences += 1;
-        self.note(Kind::Anomaly, &format!("has a different state after entry {index} than {other}:{items}"));
+        self.note(Kind::Anomaly, text.with(first).because_of([LogIndex(index)]));
     }
 
     pub fn on_event(&mut self, event: &Event) {
@@ -408,9 +401,10 @@ impl Observer<'_> {
             Event::Request { op } | Event::V2Request { op } | Event::Chunk { op, .. } => {
                 format!("operation {op}")
             }
-            _ => format!("{event:?}").split(' ').take(1).collect(),
+            _ => format!("{event:?}"),
         };
-        self.recording.turn = Some(format!("{} was handling {inputs}", Lane::Member(self.member)));
+        let member = self.member;
+        self.recording.turn = Some(about!([member], "{member} was handling {inputs}"));
         match event {
             Event::Request { op } | Event::V2Request { op } | Event::WatchOpen { op } => {
                 let (standing, revision) = (self.standing(), self.process.view.revision());
@@ -419,14 +413,14 @@ impl Observer<'_> {
                 });
                 self.note(
                     Kind::Service,
-                    &format!("receives operation {op} ({standing}, revision {revision}{size})"),
+                    about!([op], "receives operation {op} ({standing}, revision {revision}{size})"),
                 );
             }
             Event::Chunk { op, .. } => {
                 let revision = self.process.view.revision();
                 self.note(
                     Kind::Service,
-                    &format!("reads a further chunk of operation {op} (its revision is {revision})"),
+                    about!([op], "reads a further chunk of operation {op} (its revision is {revision})"),
                 );
             }
             Event::StoreDone { .. } => self.on_store_done(),
@@ -453,11 +447,12 @@ impl Observer<'_> {
             }
             _ => return,
         };
-        self.note(Kind::Store, &text);
+        self.note(Kind::Store, text);
     }
 
     pub fn on_log_effect(&mut self, effect: &LogEffect) {
         match effect {
+            LogEffect::Send(envelope) => self.recording.add_sent(self.now, envelope),
             LogEffect::Wal(WalWork::Write { number, .. }) => {
                 let Sample { term, last, .. } = self.tracker().sample;
                 self.tracker().writes.push_back((*number, term, last));
@@ -467,7 +462,7 @@ impl Observer<'_> {
             }
             LogEffect::State(ToStateHalf::Install { last, .. }) => {
                 self.tracker().installed = last.index.0;
-                self.note(Kind::Milestone, &format!("installs a snapshot at {}", words::position(*last)));
+                self.note(Kind::Milestone, format!("installs a snapshot at {}", words::position(*last)));
             }
             // [`Self::follow`] has noted a new leader before its first entry.
             LogEffect::Event(
@@ -476,18 +471,21 @@ impl Observer<'_> {
             LogEffect::Event(MemberEvent::RoleChanged { term, role, leader }) => {
                 let of = leader.map(|leader| format!(" of n{leader}")).unwrap_or_default();
                 if self.process.role == Role::Leader {
-                    self.note(Kind::Leadership, &format!("steps down and becomes {role}{of} in term {term}"));
+                    self.note(
+                        Kind::Leadership,
+                        about!([term], "steps down and becomes {role}{of} in term {term}"),
+                    );
                 } else {
-                    self.note(Kind::Role, &format!("becomes {role}{of} in term {term}"));
+                    self.note(Kind::Role, about!([term], "becomes {role}{of} in term {term}"));
                 }
             }
             LogEffect::Event(MemberEvent::Compacting(_)) => {
-                self.note(Kind::Store, &format!("starts {effect}"))
+                self.note(Kind::Store, format!("starts {effect}"))
             }
             LogEffect::Event(MemberEvent::Opened) => self.note(Kind::Role, "has synced its incarnation"),
-            LogEffect::Event(event) => self.note(Kind::Milestone, &format!("reports: {event}")),
+            LogEffect::Event(event) => self.note(Kind::Milestone, format!("reports: {event}")),
             LogEffect::Reply(local_id, answer, _) => self.on_answer(*local_id, answer.as_ref().err()),
-            LogEffect::Fatal(reason) => self.note(Kind::Milestone, &format!("stops itself: {reason}")),
+            LogEffect::Fatal(reason) => self.note(Kind::Milestone, format!("stops itself: {reason}")),
             _ => {}
         }
     }
@@ -496,29 +494,29 @@ impl Observer<'_> {
         match effect {
             StateEffect::Store(StoreWork::Persist { applied, .. }) => {
                 self.tracker().batches.push_back(applied.index.0);
-                self.note(Kind::Store, &format!("writes its state at index {}", applied.index));
+                self.note(Kind::Store, format!("writes its state at index {}", applied.index));
             }
             StateEffect::Store(StoreWork::Clean(_)) => {
                 let synced = self.tracker().state_synced;
                 let text = format!("may delete its garbage for good; its state is synced at index {synced}");
-                self.note(Kind::Store, &text);
+                self.note(Kind::Store, text);
             }
             StateEffect::Reply(local_id, answer, _) => self.on_answer(*local_id, answer.as_ref().err()),
-            StateEffect::Fatal(reason) => self.note(Kind::Milestone, &format!("stops itself: {reason}")),
+            StateEffect::Fatal(reason) => self.note(Kind::Milestone, format!("stops itself: {reason}")),
             _ => {}
         }
     }
 
     fn on_answer(&mut self, local_id: LocalRequestId, error: Option<&impl std::fmt::Debug>) {
-        let error =
-            error.map_or_else(String::new, |error| format!(" with the error {}", words::debug(error)));
+        let error = error.map_or_else(String::new, |error| format!(" with the error {error:?}"));
         self.note_request(local_id, "answers", &error);
     }
 
     fn note_request(&mut self, local_id: LocalRequestId, verb: &str, rest: &str) {
         if let Some(op) = self.process.pending.get(&local_id).and_then(|pending| pending.op) {
             let standing = self.standing();
-            self.note(Kind::Service, &format!("{verb} operation {op}{rest} ({standing})"));
+            let text = self.recording.step_of(op, format!("{verb} operation {op}{rest} ({standing})"));
+            self.note(Kind::Service, text);
         }
     }
 

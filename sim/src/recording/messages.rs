@@ -1,98 +1,116 @@
-//! Messages between members in words.
+//! Messages between members, as the actors send and receive them. The transport between them is not observed.
 
+use super::subject::Subject;
+use super::text::{Text, about};
 use super::{Kind, Lane, Recording, Topic, words};
 use crate::engine::clock::{MILLISECOND, Nanos};
-use crate::engine::network::Transmission;
-use quorate_core::consensus::{Envelope, Message, RaftMessage, ReadMessage};
+use quorate_core::consensus::{Envelope, ForwardMessage, LeaseMessage, Message, RaftMessage, ReadMessage};
+use quorate_core::member::LogInput;
 
 /// The arrival of a message gets a note of its own after this delay.
 const LATE: Nanos = 30 * MILLISECOND;
+/// A message counts as a copy if it has arrived as often as it was sent, among this many equal ones.
+const EQUAL_MAX: usize = 4;
 
 impl Recording {
-    pub fn add_message(&mut self, at: Nanos, envelope: &Envelope, transmission: &Transmission) {
-        let [Some(arrival), copy] = transmission.arrivals else {
-            return self.add_lost_message(at, envelope, "lost");
-        };
+    pub(super) fn add_sent(&mut self, at: Nanos, envelope: &Envelope) {
         let (from, to) = (words::index(envelope.from), words::index(envelope.to));
         let (topic, text) = self.describe(envelope);
-        let (sender, receiver) = (Lane::Member(from), Lane::Member(to));
-        let kind = Kind::Message { to, arrival: Some(arrival), topic };
-        self.add(at, sender, kind, format!("{sender} → {receiver}: {text}"));
-        for (arrival, adjective) in
-            [(Some(arrival).filter(|late| *late > at + LATE), "late"), (copy, "again")]
-        {
-            let Some(arrival) = arrival else { continue };
-            let sent = words::seconds(at);
-            let text = format!("{receiver} receives {adjective} from {sender}, sent at {sent}: {text}");
-            self.add(arrival, receiver, Kind::Message { to, arrival: Some(arrival), topic }, text);
+        self.add(at, Lane::Member(from), Kind::Message { to, arrival: None, topic }, text);
+        self.sent.push((envelope.clone(), self.notes.len() - 1));
+    }
+
+    /// The log half of a member is about to handle this input.
+    pub fn add_input(&mut self, input: &LogInput) {
+        let LogInput::Peer(envelope) = input else { return };
+        let equal = || self.sent.iter().rev().filter(|(sent, _)| sent == envelope).map(|(_, place)| *place);
+        let is_due = |place: &usize| matches!(self.notes[*place].kind, Kind::Message { arrival: None, .. });
+        let Some(place) = equal().take(EQUAL_MAX).find(is_due).or_else(|| equal().next()) else { return };
+        let (now, sent) = (self.now, &mut self.notes[place]);
+        let Kind::Message { to, arrival, topic } = sent.kind else { return };
+        sent.kind = Kind::Message { to, arrival: arrival.or(Some(now)), topic };
+        if arrival.is_some() || now > sent.at + LATE {
+            let (name, how) = (Lane::Member(to), if arrival.is_some() { "again" } else { "late" });
+            let prefix = format!("{name} receives {how} a message from {}: ", words::seconds(sent.at));
+            let text = sent.text.clone().after(&prefix);
+            self.add(now, name, Kind::LateMessage(topic), text);
         }
     }
 
-    pub fn add_lost_message(&mut self, at: Nanos, envelope: &Envelope, reason: &str) {
-        let (sender, to) = (Lane::Member(words::index(envelope.from)), words::index(envelope.to));
-        let (topic, text) = self.describe(envelope);
-        let text = format!("{sender} → {} ({reason}): {text}", Lane::Member(to));
-        self.add(at, sender, Kind::Message { to, arrival: None, topic }, text);
-    }
-
-    fn describe(&mut self, envelope: &Envelope) -> (Topic, String) {
-        let term = envelope.term;
-        // The notation of the actors, without sender and receiver.
-        let notation = || envelope.to_string().splitn(4, ' ').last().unwrap_or_default().to_owned();
-        match &envelope.message {
-            Message::Raft(message) => self.describe_raft(words::index(envelope.from), term.0, message),
-            Message::Read(ReadMessage::Request(reads)) => {
-                (Topic::Request, format!("requests a read index for {}", words::list(reads)))
+    fn describe(&mut self, envelope: &Envelope) -> (Topic, Text) {
+        let (from, notation) = (words::index(envelope.from), Text::from(envelope.to_string()));
+        let way = format!("n{} → n{} ", envelope.from, envelope.to);
+        let text = match &envelope.message {
+            Message::Raft(message) => {
+                let (topic, text) = self.describe_raft(envelope, message);
+                return (topic, text.after(&way));
             }
+            Message::Digest(_) => return (Topic::Digest, notation),
+            Message::Snapshot(_) => return (Topic::Snapshot, notation.with(envelope.to)),
             Message::Read(ReadMessage::Reply { reads, index }) => {
-                let (reads, sender) = (words::list(reads), self.standing(words::index(envelope.from)));
-                (Topic::Request, format!("grants read index {index} for {reads} ({sender})"))
+                let (reads, sender) = (words::list(reads), self.standing(from));
+                about!([index], "{way}grants read index {index} for {reads} ({sender})").with(envelope.to)
             }
-            Message::Read(_) | Message::Forward(_) | Message::Lease(_) => (Topic::Request, notation()),
-            Message::Digest(_) => (Topic::Digest, notation()),
-            Message::Snapshot(_) => (Topic::Snapshot, notation()),
-        }
+            Message::Forward(ForwardMessage::Request(all)) => {
+                notation.with_all(all.iter().map(|of| of.request))
+            }
+            Message::Forward(ForwardMessage::Rejected { requests, .. }) => {
+                notation.with_all(requests.clone())
+            }
+            Message::Lease(LeaseMessage::Reply(_)) => notation.with(envelope.to),
+            _ => notation,
+        };
+        (Topic::Request, text)
     }
 
-    fn describe_raft(&mut self, from: usize, term: u64, message: &RaftMessage) -> (Topic, String) {
+    fn describe_raft(&mut self, envelope: &Envelope, message: &RaftMessage) -> (Topic, Text) {
+        let (sender, term) = (self.tracker(words::index(envelope.from)), envelope.term);
         let verb = |granted: bool| if granted { "grants" } else { "denies" };
+        let unsynced = match message {
+            RaftMessage::Vote { granted: true } => sender.unsynced(term.0, 0),
+            RaftMessage::Appended { matched, .. } => sender.unsynced(term.0, matched.0),
+            _ => None,
+        };
         let topic = match message {
+            _ if unsynced.is_some() => Topic::Premature,
             RaftMessage::Append { entries, .. } if entries.is_empty() => Topic::Heartbeat,
             RaftMessage::Append { .. } => Topic::Append,
             RaftMessage::Appended { .. } | RaftMessage::AppendRejected { .. } => Topic::Acknowledgement,
             RaftMessage::Heartbeat { .. } | RaftMessage::HeartbeatReply { .. } => Topic::Heartbeat,
             _ => Topic::Election,
         };
-        let text = match message {
+        let mut text: Text = match message {
             RaftMessage::PreVote { end } => {
-                format!("requests a pre-vote for term {term}, log ends at {}", words::position(*end))
+                format!("requests a pre-vote for term {term}, log ends at {}", words::position(*end)).into()
             }
             RaftMessage::PreVoteReply { granted } => {
-                format!("{} its pre-vote in term {term}", verb(*granted))
+                format!("{} its pre-vote in term {term}", verb(*granted)).into()
             }
             RaftMessage::RequestVote { end, .. } => {
-                format!("requests a vote for term {term}, log ends at {}", words::position(*end))
+                about!([term], "requests a vote for term {term}, log ends at {}", words::position(*end))
             }
-            RaftMessage::Vote { granted } => {
-                let disk = self.tracker(from).unsynced(term, 0);
-                format!("{} its vote in term {term}{disk}", verb(*granted))
-            }
+            RaftMessage::Vote { granted } => about!([term], "{} its vote in term {term}", verb(*granted)),
             RaftMessage::Append { previous, entries, commit, .. } => {
                 let (first, last) = (previous.index.0 + 1, previous.index.0 + entries.len() as u64);
-                let entries = if first > last { "nothing".into() } else { words::entries(first, last) };
-                format!("append {entries} after {}, commit index {commit}", words::position(*previous))
+                let sent = if first > last { "no entry".into() } else { words::entries(first, last) };
+                Text::from(format!(
+                    "sends {sent} after {}, commit index {commit}",
+                    words::position(*previous)
+                ))
+                .with_all((first <= last).then_some(Subject::entries(first, last)))
             }
-            RaftMessage::Appended { matched, .. } => self.tracker(from).acknowledge(term, matched.0),
+            RaftMessage::Appended { matched, .. } => sender.acknowledge(term.0, matched.0),
             RaftMessage::AppendRejected { previous, hint, .. } => {
                 let (previous, hint) = (words::position(*previous), words::position(*hint));
-                format!("rejects the append after {previous}, and suggests {hint}")
+                format!("rejects the append after {previous}, and suggests {hint}").into()
             }
             RaftMessage::Heartbeat { commit, round, .. } => {
-                format!("heartbeat of term {term}, round {round}, commit index {commit}")
+                format!("heartbeat of term {term}, round {round}, commit index {commit}").into()
             }
-            RaftMessage::HeartbeatReply { round } => format!("answers the heartbeat of round {round}"),
-            RaftMessage::TimeoutNow => format!("hands over the leadership of term {term}"),
+            RaftMessage::HeartbeatReply { round } => format!("answers the heartbeat of round {round}").into(),
+            RaftMessage::TimeoutNow => about!([term], "hands over the leadership of term {term}"),
         };
+        text.words.extend(unsynced);
         (topic, text)
     }
 }

@@ -1,7 +1,7 @@
 //! The things that events and violations are about. A report connects events by their subjects.
 
 use quorate_checker::history::OpId;
-use quorate_core::types::{LeaseId, LogId, LogIndex, MemberId, ReadId, RequestId, Revision, Term};
+use quorate_core::types::{LeaseId, LogId, LogIndex, MemberId, RequestId, Revision, Term};
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, derive_more::From)]
 pub enum Subject {
@@ -14,7 +14,6 @@ pub enum Subject {
     /// Every plain `u64` converts to an operation, so an index needs its type.
     Operation(OpId),
     Request(RequestId),
-    Read(ReadId),
     Lease(LeaseId),
     /// A key or a v2 path.
     Key(Vec<u8>),

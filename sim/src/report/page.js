@@ -10,7 +10,7 @@
  * @property {string[]} lanes
  * @property {Data['spans']} spans
  * @property {(Data['marks'][number] & {routine: boolean})[]} marks
- * @property {Data['arrows']} arrows
+ * @property {(Data['arrows'][number] & {routine: boolean})[]} arrows
  * @property {[number, string][]} states The time of each change of a member, and its cells with `|` between.
  */
 
@@ -37,7 +37,7 @@ function showLayers() {
     lanes: lanes.map((id) => ({ id, label: id })),
     spans: run.spans,
     marks: run.marks.filter((mark) => routine.checked || !mark.routine),
-    arrows: routine.checked ? run.arrows : [],
+    arrows: run.arrows.filter((arrow) => routine.checked || !arrow.routine),
   };
 }
 

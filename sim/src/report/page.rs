@@ -17,9 +17,7 @@ impl Report {
             [&self.title, &self.setting, &self.property, &self.verdict, &self.command]
                 .map(|text| escape(text));
         let tone = if self.checker.is_some() { "bad" } else { "good" };
-        let remarks =
-            self.selection.remarks.iter().map(|text| format!("<p class=remark>{}</p>", escape(text)));
-        let facts = self.list(self.notes(&self.selection.facts), usize::MAX) + &remarks.collect::<String>();
+        let facts = self.list(self.notes(&self.selection.facts), usize::MAX);
         let (found, events) = (self.heading_of_verdict(), self.heading_of_events());
         let facts = section("The facts", &facts);
         let events = section(events, &self.list(self.notes(&self.selection.events), LETTERS_MAX));
@@ -58,7 +56,7 @@ impl Report {
         let row = |note: &Note| {
             let is_fact = self.notes(&self.selection.facts).any(|fact| std::ptr::eq(fact, note));
             let class = if is_fact { "fact" } else { tone(note) };
-            let (time, text) = (words::seconds(note.at), escape(&words::shorten(&note.text, letters_max)));
+            let (time, text) = (words::seconds(note.at), escape(&words::shorten(&note.words(), letters_max)));
             format!(
                 "<li class={class}><button data-at={}>{time}</button> <span>{text}</span></li>\n",
                 ms(note.at)

@@ -33,8 +33,8 @@ impl Report {
 
     fn head(&self) -> String {
         let indent = |text: &String| format!("  {}\n", text.replace('\n', "\n  "));
-        let facts = self.notes(&self.selection.facts).map(|note| line('>', note, usize::MAX));
-        let facts: String = facts.chain(self.selection.remarks.iter().map(indent)).collect();
+        let facts: String =
+            self.notes(&self.selection.facts).map(|note| line('>', note, usize::MAX)).collect();
         format!(
             "{}\n{}\n{}{}{}",
             self.title.to_uppercase(),

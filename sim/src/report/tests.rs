@@ -4,7 +4,9 @@ use super::*;
 use crate::engine::clock::SECOND;
 use crate::engine::randomness::Redraw;
 use crate::faults::nemesis;
-use crate::recording::{Kind, Lane};
+use crate::recording::text::{Text, about};
+use crate::recording::{Kind, Lane, Topic};
+use quorate_core::types::{LogIndex, Term};
 
 /// A short run without faults.
 fn quiet() -> Schedule {
@@ -24,34 +26,36 @@ fn recording_does_not_change_a_run() {
         assert_eq!(recorded.hash, run(&schedule, CheckOptions::default(), None).hash, "seed {seed}");
         assert!(recording.notes.is_sorted_by_key(|note| note.at));
         assert!(recording.notes.iter().any(|note| note.kind == Kind::Commit));
+        assert!(
+            recording.notes.iter().any(|note| matches!(note.kind, Kind::Message { arrival: Some(_), .. }))
+        );
     }
 }
 
 #[test]
-fn every_check_has_its_property_in_words() {
-    let silent =
-        Checker::ALL.iter().copied().filter(|checker| properties::of(*checker) == properties::GENERAL);
-    assert_eq!(silent.collect::<Vec<_>>(), [], "add rows to PROPERTIES in sim/src/report/properties.rs");
-}
-
-#[test]
-fn the_facts_are_both_entries_and_their_leaders() {
-    let mut recording = Recording::default();
+fn the_walk_finds_both_entries_and_the_late_vote_behind_them() {
+    let (index, term) = (LogIndex(7), Term(3));
+    // The notes have no words, so only their types can connect them.
+    let text = Text::default;
     let notes = [
-        (0, Kind::Proposal, "n1 appends entry 7 in term 2: put \"a\""),
-        (0, Kind::Commit, "n1 commits entries 6 to 7 as leader of term 2"),
-        (0, Kind::Proposal, "n1 appends entry 8 in term 2: put \"b\""),
-        (1, Kind::Leadership, "n2 becomes leader in term 3"),
-        (1, Kind::Proposal, "n2 appends entry 7 in term 3: put \"c\""),
-        (1, Kind::Commit, "n2 commits entry 7 as leader of term 3"),
+        (0, Kind::Proposal, text().with(index)),
+        (0, Kind::Proposal, text().with(index.next())),
+        (2, Kind::LateMessage(Topic::Election), text().with(term)),
+        (2, Kind::Leadership, text().with(term)),
+        (2, Kind::Proposal, text().with(index).because_of([term])),
+        (3, Kind::Restart, text()),
+        (1, Kind::Store, text()),
     ];
+    let mut recording = Recording::default();
     for (at, (member, kind, text)) in (0..).zip(notes) {
-        recording.add(at, Lane::Member(member), kind, text.into());
+        recording.add(at, Lane::Member(member), kind, text);
     }
-    let verdict = words::plain("member 1 has committed a different entry at 7 than other members");
-    let selection = Selection::of(&recording, Some(Checker::StateMachineSafety), &verdict);
-    assert_eq!(Vec::from_iter(selection.facts), [0, 1, 4, 5]);
-    assert_eq!(Vec::from_iter(selection.events), [0, 1, 3, 4, 5]);
+    let member = 1_usize;
+    let text = about!([member, index], "{member} has a different entry {index}");
+    assert_eq!(text.words, "n2 has a different entry 7");
+    let selection = Selection::of(&recording, &Violation { checker: Checker::LogMatching, at: 9, text });
+    assert_eq!(Vec::from_iter(selection.facts), [0, 4, 6], "the accused member is always in the facts");
+    assert_eq!(Vec::from_iter(selection.events), [0, 2, 3, 4, 6]);
 }
 
 #[test]
@@ -64,6 +68,7 @@ fn a_page_stands_alone_and_ends_with_the_command() {
     report.verdict = "</script><img src=x>".into();
     report.recording.add(0, Lane::Cluster, Kind::Milestone, report.verdict.clone());
     let page = report.page();
+    assert!(page.find("\"Legend\"").expect("a legend") < page.find("<ol>").expect("events"));
     assert_eq!((page.matches("<script").count(), page.matches("</script").count()), (3, 3));
     assert!(!page.contains("<img") && !page.contains("<link") && !page.contains("<script src"));
     assert_eq!(page.matches("the command").count(), 1);
@@ -75,7 +80,8 @@ fn new_random_numbers_change_only_later_events() {
     let from = 3 * SECOND;
     let history = |redraw| {
         let (outcomes, recording) = record(&Schedule { redraw, ..quiet() }, CheckOptions::default());
-        let earlier = recording.notes.iter().filter(|note| note.at < from).map(Note::to_string);
+        let earlier =
+            recording.notes.iter().filter(|note| note.at < from).map(|note| (note.at, note.text.clone()));
         (earlier.collect::<Vec<_>>(), outcomes.hash)
     };
     let (original, redrawn) = (history(None), history(Some(Redraw { from, number: 0 })));

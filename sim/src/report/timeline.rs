@@ -18,36 +18,32 @@ impl Report {
             (0..notes.len()).filter(|place| notes[*place].at <= self.moment && is_routine(&notes[*place]));
         let first_routine = routine.rev().take(ROUTINE_MAX).last().unwrap_or(0);
         let returns: BTreeMap<u64, usize> = (0..notes.len())
-            .filter_map(
-                |place| if let Kind::Return(op) = notes[place].kind { Some((op, place)) } else { None },
-            )
+            .filter_map(|place| {
+                if let Kind::Return { op, .. } = notes[place].kind { Some((op, place)) } else { None }
+            })
             .collect();
         let (mut spans, mut marks, mut arrows) = (self.roles(), Vec::new(), Vec::new());
         for (place, note) in notes.iter().enumerate() {
-            let is_told = self.selection.events.contains(&place);
-            if is_routine(note) && !is_told && (place < first_routine || note.at > self.moment) {
+            let is_cause = self.selection.events.contains(&place);
+            if is_routine(note) && !is_cause && (place < first_routine || note.at > self.moment) {
                 continue;
             }
             let mut item = self.item(place);
+            item["routine"] = (is_routine(note) && !is_cause).into();
             match note.kind {
-                Kind::Return(_) => {}
-                Kind::Call(op) => spans.push(self.operation(place, returns.get(&op).copied())),
+                Kind::Return { .. } => {}
+                Kind::Call { op, .. } => spans.push(self.operation(op, place, returns.get(&op).copied())),
                 Kind::Fault { until: Some(until) } => {
                     (item["from"], item["to"]) = (ms(note.at).into(), ms(until.min(end)).into());
                     spans.push(item);
                 }
-                Kind::Message { to, arrival: Some(arrival), .. }
-                    if note.lane != Lane::Member(to) && !is_told =>
-                {
-                    let label = note.text.split_once(": ").map_or("", |(_, label)| label);
-                    arrows.push(
-                        json!({"fromLane": note.lane.to_string(), "toLane": Lane::Member(to).to_string(),
-                        "from": ms(note.at), "to": ms(arrival), "tone": tone(note), "label": label}),
-                    );
+                Kind::Message { to, arrival: Some(arrival), .. } => {
+                    (item["fromLane"], item["from"]) = (note.lane.to_string().into(), ms(note.at).into());
+                    (item["toLane"], item["to"]) = (Lane::Member(to).to_string().into(), ms(arrival).into());
+                    arrows.push(item);
                 }
                 _ => {
-                    (item["at"], item["routine"]) =
-                        (ms(note.at).into(), (is_routine(note) && !is_told).into());
+                    item["at"] = ms(note.at).into();
                     marks.push(item);
                 }
             }
@@ -64,8 +60,7 @@ impl Report {
     fn item(&self, place: usize) -> Value {
         let note = &self.recording.notes[place];
         let lane = note.lane.to_string();
-        let label = note.text.strip_prefix("fault: ").or_else(|| note.text.strip_prefix(&format!("{lane} ")));
-        let label = words::shorten(label.unwrap_or(&note.text), LETTERS_MAX);
+        let label = words::shorten(&note.words(), LETTERS_MAX);
         if self.selection.facts.contains(&place) {
             json!({"lane": lane, "tone": "bad", "label": label, "highlight": true})
         } else {
@@ -74,22 +69,18 @@ impl Report {
     }
 
     /// An operation from its call to its return.
-    fn operation(&self, call: usize, returned: Option<usize>) -> Value {
+    fn operation(&self, op: u64, call: usize, returned: Option<usize>) -> Value {
         let (called, response) =
             (&self.recording.notes[call], returned.map(|place| &self.recording.notes[place]));
         let is_fact =
             [Some(call), returned].iter().flatten().any(|place| self.selection.facts.contains(place));
-        let (head, request) = called.text.split_once(": ").unwrap_or_default();
-        let outcome = response.map_or("no response", |note| &note.text);
-        let has_failed = ["rejected", "unknown", "Refused", "Unknown", "no response"]
-            .iter()
-            .any(|word| outcome.contains(word));
-        let tone = if is_fact {
-            "bad"
-        } else if has_failed {
-            "muted"
-        } else {
-            "accent"
+        let request = &self.recording.calls.get(&op).unwrap_or(&called.text).words;
+        let head = words::shorten(&called.text.words, LETTERS_MAX);
+        let outcome = response.map_or("no response", |note| &note.text.words);
+        let tone = match response.map(|note| note.kind) {
+            _ if is_fact => "bad",
+            Some(Kind::Return { is_ok: true, .. }) => "accent",
+            _ => "muted",
         };
         let end = response.map_or(self.recording.now, |note| note.at);
         json!({"lane": called.lane.to_string(), "from": ms(called.at), "to": ms(end),
@@ -124,18 +115,21 @@ impl Report {
 }
 
 const fn is_routine(note: &Note) -> bool {
-    use Kind::{Apply, Commit, Message, Proposal, Replication, Role, Service, Store};
-    matches!(note.kind, Message { .. } | Role | Proposal | Commit | Replication | Apply | Store | Service)
+    use Kind::{Apply, Commit, LateMessage, Message, Proposal, Replication, Role, Service, Store};
+    matches!(
+        note.kind,
+        Message { .. } | LateMessage(_) | Role | Proposal | Commit | Replication | Apply | Store | Service
+    )
 }
 
 pub(super) const fn tone(note: &Note) -> &'static str {
     match note.kind {
         Kind::Anomaly => "bad",
-        Kind::Fault { .. } | Kind::Message { arrival: None, .. } => "warn",
+        Kind::Fault { .. } | Kind::LateMessage(_) | Kind::Message { arrival: None, .. } => "warn",
         Kind::Leadership => "good",
         Kind::Milestone
         | Kind::Restart
-        | Kind::Delivery(_)
+        | Kind::Delivery { .. }
         | Kind::Message { topic: Topic::Election | Topic::Request, .. } => "accent",
         _ => "muted",
     }
