@@ -62,7 +62,7 @@ async fn leases_expire_neither_early_nor_late_while_leaders_are_killed() -> Resu
     holders.stop().await?.ensure_success()?;
     expiries.take().first_error.map_or(Ok(()), Err)?;
     let leases = state();
-    leases.oracle.overdue(leases.now()).map_err(anyhow::Error::msg)?;
+    leases.oracle.overdue(leases.now()).map_err(|(_, why)| anyhow::Error::msg(why))?;
     println!("{} renewals, {} expiries", leases.renewed, leases.expired);
     assert!(leases.renewed > 0);
     Ok(())

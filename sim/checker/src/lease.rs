@@ -246,9 +246,11 @@ impl LeaseOracle {
         }
     }
 
-    /// Reports a lease that should have expired.
-    pub fn overdue(&self, at: Nanos) -> Result<(), LeaseViolation> {
-        self.leases.iter().try_for_each(|(lease, record)| self.check_late(*lease, record, at))
+    /// Reports a lease that should have expired, with its id.
+    pub fn overdue(&self, at: Nanos) -> Result<(), (i64, LeaseViolation)> {
+        self.leases
+            .iter()
+            .try_for_each(|(id, record)| self.check_late(*id, record, at).map_err(|why| (*id, why)))
     }
 
     /// The number of existing leases.

@@ -5,6 +5,7 @@ use crate::checks::view::ClusterView;
 use crate::engine::clock::{Nanos, SECOND};
 use crate::engine::parameters::Parameters;
 use crate::faults::schedule::{FaultClass, Schedule};
+use crate::recording::text::Text;
 use quorate_checker::lease::LeaseOracle;
 use quorate_core::command::{AlarmChange, AlarmKind, Command, RequestError};
 use quorate_core::kv::lease::LeaseCall;
@@ -51,7 +52,13 @@ impl LeaseChecks {
         let _ = self.follow(index, term, command, 0);
     }
 
-    fn follow(&mut self, index: LogIndex, term: Term, command: &Command, now: Nanos) -> Result<(), String> {
+    fn follow(
+        &mut self,
+        index: LogIndex,
+        term: Term,
+        command: &Command,
+        now: Nanos,
+    ) -> Result<(), (i64, String)> {
         match command {
             Command::Alarm(AlarmChange { alarm, active }) if alarm.kind == AlarmKind::NoSpace => {
                 if *active {
@@ -73,7 +80,7 @@ impl LeaseChecks {
             }
             Command::LeaseExpire(expire) if self.granted.get(&expire.lease) == Some(&expire.granted) => {
                 self.granted.remove(&expire.lease);
-                self.oracle.expired(expire.lease.0, now)?;
+                self.oracle.expired(expire.lease.0, now).map_err(|why| (expire.lease.0, why))?;
             }
             Command::LeaseCheckpoint(checkpoint) => {
                 for of in
@@ -130,12 +137,13 @@ impl LeaseChecks {
             }
             (LeaseCall::TimeToLive(_), None) => Ok(()),
         };
-        Self::note(cluster, found);
+        let (LeaseCall::KeepAlive(lease) | LeaseCall::TimeToLive(lease)) = call;
+        Self::note(cluster, found.map_err(|why| (lease.0, why)));
     }
 
-    fn note(cluster: &mut ClusterView, found: Result<(), String>) {
-        if let Err(text) = found {
-            cluster.checks.report(Checker::Leases, text);
+    fn note(cluster: &mut ClusterView, found: Result<(), (i64, String)>) {
+        if let Err((lease, why)) = found {
+            cluster.checks.report(Checker::Leases, Text::from(why).with(LeaseId(lease)));
         }
     }
 }

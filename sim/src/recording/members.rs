@@ -304,7 +304,7 @@ impl Observer<'_> {
         let op = self.proposed.get(request);
         let mut text = match op.and_then(|op| self.recording.calls.get_key_value(op)) {
             Some((op, call)) => about!([op], "{call} (operation {op}, request {request})").because_of([*op]),
-            None => Text::from(words::command(&command)),
+            None => Text::from(words::command(&command)).with_all(op.copied()),
         };
         if header.caller != Caller::Anonymous {
             text.words += &format!(", as {}", self.recording.caller(header.caller));

@@ -1,9 +1,8 @@
 //! Operations of clients and commands in the log, with their subjects.
 
 use super::subject::Subject;
-use super::text::{Text, about};
+use super::text::Text;
 use super::{Kind, Lane, Recording};
-use crate::clients::v2::{self, V2Call};
 use crate::engine::clock::Nanos;
 use quorate_checker::history::{Delivery, OpId, Outcome, Request};
 use quorate_core::command::{Command, Op, Txn};
@@ -22,14 +21,10 @@ impl Recording {
             | Request::LeaseTimeToLive { lease } => text.with(LeaseId(*lease)).because_of([LeaseId(*lease)]),
             _ => text,
         };
-        self.call(at, member, op, text);
+        self.add_any_call(at, member, op, text);
     }
 
-    pub fn add_v2_call(&mut self, at: Nanos, member: usize, op: OpId, call: &V2Call) {
-        self.call(at, member, op, format!("{call:?}").into());
-    }
-
-    fn call(&mut self, at: Nanos, member: usize, op: OpId, request: Text) {
+    pub fn add_any_call(&mut self, at: Nanos, member: usize, op: OpId, request: Text) {
         let (client, name) = (Lane::of(op), Lane::Member(member));
         self.calls.insert(op, request.clone());
         let text = request.after(&format!("{client} sends operation {op} to {name}: "));
@@ -49,13 +44,11 @@ impl Recording {
     }
 
     pub fn add_return(&mut self, at: Nanos, op: OpId, outcome: &Outcome) {
-        let text = self.step_of(op, format!("operation {op} returns: {outcome}"));
-        self.add(at, Lane::of(op), Kind::Return { op, is_ok: matches!(outcome, Outcome::Ok { .. }) }, text);
+        self.add_any_return(at, op, matches!(outcome, Outcome::Ok { .. }), &outcome.to_string());
     }
 
-    pub fn add_v2_return(&mut self, at: Nanos, op: OpId, outcome: &v2::Outcome) {
-        let is_ok = !matches!(outcome, v2::Outcome::Refused(_) | v2::Outcome::Unknown);
-        let text = about!([op], "operation {op} returns: {outcome:?}");
+    pub fn add_any_return(&mut self, at: Nanos, op: OpId, is_ok: bool, outcome: &str) {
+        let text = self.step_of(op, format!("operation {op} returns: {outcome}"));
         self.add(at, Lane::of(op), Kind::Return { op, is_ok }, text);
     }
 

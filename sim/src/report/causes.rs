@@ -1,8 +1,8 @@
 //! Walks from the subjects of a violation backwards to their causes.
 //!
-//! The causes of a note are the earlier notes about the subjects that it depends on, and the rare events of its
-//! member. Almost everything is such a cause in the end. So each step has a distance, which is short for a
-//! rare or decisive event, and the walk visits the nearest notes first.
+//! The causes of a note are the earlier notes about the subjects that it depends on, and the rare events of
+//! its member. Almost everything is such a cause in the end. So each step has a distance, which is short
+//! for a rare or decisive event, and the walk visits the nearest notes first.
 
 use crate::engine::clock::SECOND;
 use crate::recording::subject::Subject;
