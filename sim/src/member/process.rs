@@ -85,6 +85,7 @@ impl Simulation {
         let (steps, checks) = (self.steps.get_mut(&member).expect("has started"), &mut self.world.checks);
         for _ in 0..self.world.parameters.inputs_per_flush {
             let Some(input) = process.inbox.pop_front() else { break };
+            self.world.trace.record(|recording| recording.add_input(&input));
             match &input {
                 LogInput::Wal(WalDone::Durable(number)) => process.reported = process.reported.max(*number),
                 LogInput::State(ToLogHalf::Applied { stored_bytes, .. }) => {
