@@ -3,7 +3,7 @@
 
 use crate::{
     backend::Backend,
-    http::response_body::ResponseBody,
+    http::response_body::{PIECE_BYTES, ResponseBody},
     load::{
         keys::{Keys, Outcome},
         prefix::Prefix,
@@ -99,7 +99,7 @@ impl<B: Backend> Watcher<B> {
 
     async fn next(&mut self) -> Option<Bytes> {
         loop {
-            if let Some(piece) = self.line.as_mut().and_then(ResponseBody::next_piece) {
+            if let Some(piece) = self.line.as_mut().and_then(|line| line.next_piece(PIECE_BYTES)) {
                 return Some(piece);
             }
             self.line = None;
