@@ -401,7 +401,7 @@ fn members_survive_lost_syncs_and_repair_flipped_bits() {
 }
 
 #[test]
-fn writes_and_failovers_are_as_fast_as_promised() {
+fn writes_and_failovers_meet_their_latency_bounds() {
     let outcomes = run(&load("latency"), CheckOptions::default(), None);
     assert_eq!(outcomes.violation, None);
     assert!(outcomes.elections > 1, "the measurement kills a leader");

@@ -16,6 +16,7 @@ use crate::engine::event::{Event, Phase};
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::world::World;
 use crate::faults::schedule::Schedule;
+use crate::recording::text::about;
 use quorate_checker::history::{Key, OpId, Request, Response};
 use quorate_core::command::{ApplyError, Command, Range, decode_with_header, prepare};
 use quorate_core::kv::auth::{Auth, AuthChange, Caller, Permission, PermissionKind, ROOT, UserId};
@@ -133,7 +134,7 @@ impl AuthChecks {
             let member = *self.rng.pick(&alive);
             let view = Arc::clone(&world.members.process(member).view);
             let command = Command::Auth(some_change(view.auth(), world.schedule.mix, &mut self.rng));
-            world.log(|| format!("the operator asks member {member} for {command:?}"));
+            world.log(|| about!([member], "the operator asks {member} for {command:?}"));
             let prepared = prepare(self.root(), &command);
             world.send_internal_request(member, Body::Propose(prepared));
             if world.schedule.mix.v2_users {
@@ -201,7 +202,8 @@ impl AuthChecks {
     pub fn check_caller(&self, cluster: &mut ClusterView, member: usize, op: OpId, caller: Caller) {
         let Some(&expected) = self.callers.get(&op) else { return };
         if ![expected, Caller::Anonymous].contains(&caller) && !cluster.members[member].left_behind {
-            let text = format!("member {member} serves operation {op} as {caller:?} instead of {expected:?}");
+            let text =
+                about!([member, op], "{member} serves operation {op} as {caller:?} instead of {expected:?}");
             cluster.checks.report(Checker::Auth, text);
         }
     }
@@ -252,13 +254,16 @@ impl AuthChecks {
         };
         match verdict {
             Some(Verdict::Forbidden) if refused.is_none() => {
-                let text =
-                    format!("member {member} executes entry {index}, which is forbidden to its caller");
+                let text = about!(
+                    [member, index],
+                    "{member} executes entry {index}, which is forbidden to its caller"
+                );
                 cluster.checks.report(Checker::Auth, text);
             }
             Some(Verdict::Allowed) if matches!(refused, Some(ApplyError::Auth(_))) => {
-                let text = format!(
-                    "member {member} rejects entry {index}, which is allowed to its caller: {refused:?}"
+                let text = about!(
+                    [member, index],
+                    "{member} rejects entry {index}, which is allowed to its caller: {refused:?}"
                 );
                 cluster.checks.report(Checker::Auth, text);
             }
@@ -294,8 +299,9 @@ impl AuthChecks {
         let rules = self.rules_at(applied);
         if let Some(key) = keys.iter().map(AsRef::as_ref).find(|key| !rules.allows(caller, key, false)) {
             let key = String::from_utf8_lossy(key).into_owned();
-            let text = format!(
-                "member {member} returns {key} to {caller:?} for operation {op}, without read permission \
+            let text = about!(
+                [member, op],
+                "{member} returns {key} to {caller:?} for operation {op}, without read permission \
                  after entry {applied}"
             );
             cluster.checks.report(Checker::Auth, text);

@@ -3,6 +3,7 @@
 use crate::checks::invariants::Checker;
 use crate::checks::view::ClusterView;
 use crate::engine::clock::{MILLISECOND, Nanos};
+use crate::recording::text::about;
 use quorate_core::types::{Term, WallMs};
 
 const MILLION: Nanos = 1_000_000;
@@ -32,9 +33,11 @@ impl ClusterTimeCheck {
         let (_, first) = self.time;
         let passed = advance_ms_max(cluster.now - since, cluster.schedule.drift_ppm());
         if time.0 > first.0 + passed {
-            let text = format!(
+            let text = about!(
+                [term],
                 "the cluster time went from {} to {} within {passed} ms of term {term}",
-                first.0, time.0
+                first.0,
+                time.0
             );
             cluster.checks.report(Checker::V2, text);
         }

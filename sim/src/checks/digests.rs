@@ -5,6 +5,7 @@ use crate::checks::invariants::Checker;
 use crate::checks::view::{ClusterView, Published};
 use crate::engine::clock::{Nanos, SECOND};
 use crate::faults::memory_rot::MemoryRotState;
+use crate::recording::text::about;
 use quorate_core::types::{LogIndex, Revision};
 use std::collections::BTreeMap;
 
@@ -25,8 +26,9 @@ impl DigestChecks {
         self.changed_at = cluster.now;
         let (other, known) = *self.known.entry(applied).or_insert((member, counters));
         if known != counters {
-            let text = format!(
-                "members {other} and {member} have applied the same entries through {applied}, but their \
+            let text = about!(
+                [other, member, applied],
+                "{other} and {member} have applied the same entries through {applied}, but their \
                  states differ: {known:?} and {counters:?}"
             );
             cluster.checks.report(Checker::Digests, text);
@@ -47,20 +49,21 @@ impl DigestChecks {
             let (cached, limit) = (process.view.cached_bytes(), cluster.parameters.machine.cached_bytes);
             if cached > limit as u64 && self.changed_at + SETTLED <= cluster.now {
                 let text =
-                    format!("member {member} is idle, but caches {cached} bytes with a limit of {limit}");
+                    about!([member], "{member} is idle, but caches {cached} bytes with a limit of {limit}");
                 cluster.checks.report(Checker::Cleanup, text);
             }
             let (digest, hash) = match process.view.hash_kv(Revision(0)) {
                 Ok(hash) => (process.view.digest(), hash.hash),
                 Err(error) => {
-                    let text = format!("member {member} cannot hash its state: {error:?}");
+                    let text = about!([member], "{member} cannot hash its state: {error:?}");
                     return cluster.checks.report(Checker::Digests, text);
                 }
             };
             let (other, other_digest, other_hash) = *first.get_or_insert((member, digest, hash));
             if (other_digest, other_hash) != (digest, hash) {
-                let text = format!(
-                    "members {other} and {member} end in different states: digests {other_digest:032x} \
+                let text = about!(
+                    [other, member],
+                    "{other} and {member} end in different states: digests {other_digest:032x} \
                      and {digest:032x}, hashes {other_hash:08x} and {hash:08x}"
                 );
                 cluster.checks.report(Checker::Digests, text);

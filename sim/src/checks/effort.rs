@@ -7,6 +7,7 @@ use crate::engine::event::Phase;
 use crate::engine::network::MEMBERS_MAX;
 use crate::engine::world::World;
 use crate::member::host::Half;
+use crate::recording::text::{Text, about};
 use quorate_core::types::{Monotonic, Term};
 
 /// The maximum number of turns of one half per second.
@@ -48,7 +49,7 @@ impl EffortChecks {
         let deadline = cluster.members.process(member).deadline(half);
         let turns = &mut self.turns[member][half as usize];
         if !turns.count(cluster.now, now, deadline) {
-            let text = format!("the {half:?} half of member {member} is in an endless loop: {turns:?}");
+            let text = about!([member], "the {half:?} half of {member} is in an endless loop: {turns:?}");
             cluster.checks.report(Checker::Effort, text);
         }
     }
@@ -61,18 +62,21 @@ impl EffortChecks {
             cluster.members.voters().into_iter().filter(|voter| cluster.members[*voter].process.is_some());
         let has_quorum = running.count() * 2 > cluster.members.voters().len();
         if cluster.phase >= Phase::Accepted && is_established && has_quorum {
-            let text = format!("leader {member} steps down in term {term}, although it reaches a quorum");
+            let text = about!(
+                [member, term],
+                "leader {member} steps down in term {term}, although it reaches a quorum"
+            );
             cluster.checks.report(Checker::Effort, text);
         }
     }
 
     /// A member that syncs its state store too rarely, so that its log can grow without limit.
-    pub fn overdue_sync(world: &World) -> Option<String> {
+    pub fn overdue_sync(world: &World) -> Option<Text> {
         world.members.alive().find_map(|member| {
             let process = world.members.process(member);
             let entries = process.view.applied().index.0.saturating_sub(process.sync_begun_at.0);
             (entries > world.parameters.member.sync.entries).then(|| {
-                format!("member {member} has applied {entries} entries since it last synced its state")
+                about!([member], "{member} has applied {entries} entries since it last synced its state")
             })
         })
     }

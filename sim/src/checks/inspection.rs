@@ -4,6 +4,7 @@
 use crate::checks::invariants::Checker;
 use crate::checks::view::ClusterView;
 use crate::faults::schedule::{Fault, FaultClass};
+use crate::recording::text::about;
 use bytes::Bytes;
 use quorate_core::command::Range;
 use quorate_core::kv::auth::Caller;
@@ -44,7 +45,7 @@ pub(crate) fn inspect(cluster: &mut ClusterView, member: usize) {
     let check = || browse(view).and_then(|()| restore(view));
     // A planned read error may end the first attempt.
     if let Err(Failure(error)) = check().or_else(|_| check()) {
-        let text = format!("an operator inspects member {member} at revision {}: {error}", view.revision());
+        let text = about!([member], "an operator inspects {member} at revision {}: {error}", view.revision());
         cluster.checks.report(Checker::Digests, text);
     }
 }

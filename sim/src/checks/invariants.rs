@@ -19,7 +19,7 @@ pub use membership::is_quorum;
 use crate::engine::clock::Nanos;
 use crate::engine::listed::listed;
 use crate::engine::trace::Hash128;
-use crate::recording::text::Text;
+use crate::recording::text::{Text, about};
 use bytes::Bytes;
 use mirror::{HardState, Mirror};
 use quorate_checker::history::OpId;
@@ -168,7 +168,7 @@ pub struct Checks {
     found: Option<(Checker, Text)>,
 }
 
-type CheckResult = Result<(), (Checker, String)>;
+type CheckResult = Result<(), (Checker, Text)>;
 
 impl Checks {
     #[must_use]
@@ -263,7 +263,7 @@ impl Checks {
 
     /// Reports an error, which is the rest of a sentence that begins with the member.
     pub fn judge(&mut self, checker: Checker, member: usize, result: Result<(), String>) {
-        self.note(result.map_err(|text| (checker, format!("member {member} {text}"))));
+        self.note(result.map_err(|text| (checker, about!([member], "{member} {text}"))));
     }
 
     fn note(&mut self, found: CheckResult) {
@@ -346,7 +346,7 @@ impl Checks {
         self.facts.members[member].crash();
     }
 
-    /// The disk of the member was replaced, so everything that it had and promised is gone.
+    /// The disk of the member was replaced, so everything that it had stored is gone.
     pub fn on_wiped(&mut self, member: usize) {
         let log = std::mem::take(&mut self.facts.members[member]);
         self.facts.wiped.push((MemberId(member as u64 + 1), log));
@@ -363,7 +363,7 @@ impl Checks {
         if !found.covers(durable.term, durable.vote) {
             self.report(
                 Checker::VoteOnce,
-                format!("member {member} had synced {durable:?}, but restarts with {found:?}"),
+                about!([member], "{member} had synced {durable:?}, but restarts with {found:?}"),
             );
         }
     }

@@ -12,6 +12,7 @@ use crate::faults::control::Control;
 use crate::faults::memory_rot::MemoryRotState;
 use crate::faults::schedule::{FaultClass, SlowReturn};
 use crate::member::members::Members;
+use crate::recording::text::{Text, about};
 use quorate_checker::history::{OpId, Outcome, Refused};
 use quorate_core::types::{LogIndex, Term};
 use std::collections::BTreeSet;
@@ -145,8 +146,9 @@ impl LivenessChecks {
         let (member, until) = (returning.member, returning.until);
         let applied = cluster.members[member].process.as_ref().map(|process| process.view.applied().index);
         if applied < Some(goal) && cluster.now > until {
-            let text = format!(
-                "member {member} with its slow link does not catch up: it has applied {applied:?} of {goal}"
+            let text = about!(
+                [member],
+                "{member} with its slow link does not catch up: it has applied {applied:?} of {goal}"
             );
             cluster.checks.report(Checker::Liveness, text);
         }
@@ -236,7 +238,7 @@ impl LivenessChecks {
             }
             Outcome::Refused(_) | Outcome::Unknown => {
                 let text =
-                    format!("member {member} rejects a write, although all faults are healed: {outcome:?}");
+                    about!([member], "{member} rejects a write, although all faults are healed: {outcome:?}");
                 world.checks.report(Checker::Liveness, text);
             }
         }
@@ -249,8 +251,9 @@ impl LivenessChecks {
     pub fn on_probe(&mut self, world: &mut World, sessions: &mut Sessions, member: usize) {
         let since = world.alive_since.expect("only then");
         if world.now > since + TIMEOUTS_MAX * world.parameters.election {
-            let text = format!(
-                "member {member} has rejected every write for {TIMEOUTS_MAX} election timeouts, although \
+            let text = about!(
+                [member],
+                "{member} has rejected every write for {TIMEOUTS_MAX} election timeouts, although \
                  all faults are healed"
             );
             return world.checks.report(Checker::Liveness, text);
@@ -261,7 +264,7 @@ impl LivenessChecks {
     }
 
     /// Once all members run the same release, the cluster must use everything that this release supports.
-    pub fn unfinished_upgrade(world: &World) -> Option<String> {
+    pub fn unfinished_upgrade(world: &World) -> Option<Text> {
         let members = world.members.current();
         let supported = members.iter().map(|member| world.feature_level(*member)).min()?;
         let lags = |member: usize| {
@@ -270,7 +273,7 @@ impl LivenessChecks {
         };
         let all_run = members.iter().all(|member| world.members[*member].process.is_some());
         let member = members.iter().copied().find(|member| lags(*member)).filter(|_| all_run)?;
-        Some(format!("all members support feature level {supported}, but member {member} does not use it"))
+        Some(about!([member], "all members support feature level {supported}, but {member} does not use it"))
     }
 
     /// A request without a response is a violation if it was sent after all faults were healed.
@@ -279,8 +282,9 @@ impl LivenessChecks {
             && !self.is_returning(member)
             && cluster.alive_since.is_some_and(|alive_since| invoked >= alive_since)
         {
-            let text = format!(
-                "operation {op}, sent to member {member} at {:.3} s, was not answered, although all \
+            let text = about!(
+                [member, op],
+                "operation {op}, sent to {member} at {:.3} s, was not answered, although all \
                  faults are healed",
                 invoked as f64 / 1e9
             );

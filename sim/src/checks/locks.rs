@@ -10,6 +10,7 @@ use crate::checks::view::ClusterView;
 use crate::clients::locks::{Claim, NAME};
 use crate::engine::clock::{Nanos, SECOND};
 use crate::member::members::Members;
+use crate::recording::text::{Text, about};
 use bytes::Bytes;
 use quorate_core::command;
 use quorate_core::kv::lock_queue::{self, below, leader_query, prefix};
@@ -44,7 +45,8 @@ impl LockChecks {
                         || "nobody".into(),
                         |first| format!("the client that queued at {}", first.create_revision()),
                     );
-                    let text = format!(
+                    let text = about!(
+                        [created, revision],
                         "the client that queued at {created} got the lock at revision {revision}, but \
                          {first} is first in the queue"
                     );
@@ -52,14 +54,17 @@ impl LockChecks {
                 }
             }
             Claim::Wrote { created, before } if before > created.0 => {
-                let text = format!(
+                let text = about!(
+                    [created],
                     "the lock owner that queued at {created} wrote after the one that queued at {before}"
-                );
+                )
+                .with(Revision(before));
                 cluster.checks.report(Checker::Locks, text);
             }
             Claim::Wrote { .. } => {}
             Claim::Robbed { created } => {
-                let text = format!(
+                let text = about!(
+                    [created],
                     "the lock owner that queued at {created} lost its key to a call that it abandoned"
                 );
                 cluster.checks.report(Checker::Locks, text);
@@ -75,11 +80,13 @@ impl LockChecks {
                 };
                 let is_true = [then, input].into_iter().flatten().any(|first| first == leader.kv);
                 if !is_true || (leader.kv.create_revision(), modified) <= after {
-                    let text = format!(
+                    let text = Text::from(format!(
                         "an observer was told in state {} that {:?} leads, after {after:?}",
                         leader.revision,
                         leader.kv.decode()
-                    );
+                    ))
+                    .with(leader.revision)
+                    .with(modified);
                     cluster.checks.report(Checker::Locks, text);
                 }
             }
@@ -91,7 +98,9 @@ impl LockChecks {
         let queue = command::Range { range: below(&prefix(NAME)), ..command::Range::default() };
         for kv in cluster.members[member].peek(&queue).into_iter().flat_map(|reply| reply.kvs) {
             if cluster.members.process(member).view.lease(kv.lease()).is_none() {
-                let text = format!("member {member} keeps the queue key {:?}, which has no lease", kv.key());
+                let text =
+                    about!([member], "{member} keeps the queue key {:?}, which has no lease", kv.key())
+                        .with(kv.key().to_vec());
                 cluster.checks.report(Checker::Cleanup, text);
             }
         }
@@ -124,10 +133,11 @@ impl LockChecks {
         }
         let delay = cluster.now.saturating_sub((*since).max(healed));
         if delay > NOTIFICATION_DELAY_MAX + 2 * cluster.parameters.apply_stall {
-            let text = format!(
-                "{key:?} is first in the queue, but its client, which waits at member {waits_at}, was \
-                 not notified"
-            );
+            let text = about!(
+                [waits_at],
+                "{key:?} is first in the queue, but its client, which waits at {waits_at}, was not notified"
+            )
+            .with(key.to_vec());
             cluster.checks.report(Checker::Locks, text);
         }
     }

@@ -11,6 +11,7 @@ use crate::engine::event::{Event, Phase};
 use crate::engine::network::MEMBERS_MAX;
 use crate::engine::world::World;
 use crate::member::members::{Members, peer_urls};
+use crate::recording::text::{Text, about};
 use quorate_checker::history::OpId;
 use quorate_core::command::{AlarmKind, Command, Put, RequestError, prepare};
 use quorate_core::consensus::MembershipChange::{self, Promote, Remove};
@@ -189,7 +190,7 @@ impl Maintenance {
             None => return world.after(0, Event::Phase(Phase::Stopping)),
             Some(Step::Ask { member, text, body, .. }) => {
                 let (member, body) = (*member, body.clone());
-                world.log(|| format!("the operator asks member {member} to {text}"));
+                world.log(|| about!([member], "the operator asks {member} to {text}"));
                 let op = sessions.next_world_op(CLIENT);
                 if world.members[member].process.is_none() {
                     return self.on_answer(world, Err(RequestError::Stopped));
@@ -212,8 +213,9 @@ impl Maintenance {
         if answer != expected {
             let [answer, expected] = [answer, expected]
                 .map(|result| result.map_or_else(|error| format!("{error:?}"), |()| "success".into()));
-            let text = format!(
-                "member {member} was asked to {text}, and answers with {answer} instead of {expected}"
+            let text = about!(
+                [member],
+                "{member} was asked to {text}, and answers with {answer} instead of {expected}"
             );
             world.checks.report(Checker::Maintenance, text);
         }
@@ -221,13 +223,13 @@ impl Maintenance {
     }
 
     /// A write that exceeds the quota must raise the alarm NOSPACE.
-    pub fn missing_alarm(&self, members: &Members) -> Option<String> {
+    pub fn missing_alarm(&self, members: &Members) -> Option<Text> {
         let lacks_alarm = |member: &usize| {
             let view = &members.process(*member).view;
             view.alarms().iter().all(|alarm| alarm.kind != AlarmKind::NoSpace)
         };
         let member = members.alive().filter(|_| self.expects_alarm).find(lacks_alarm)?;
-        Some(format!("member {member} lists no alarm, although a write has exceeded the quota"))
+        Some(about!([member], "{member} lists no alarm, although a write has exceeded the quota"))
     }
 }
 

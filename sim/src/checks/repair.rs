@@ -7,6 +7,7 @@ use crate::engine::event::Phase;
 use crate::engine::network::MEMBERS_MAX;
 use crate::engine::world::World;
 use crate::faults::schedule::FaultClass;
+use crate::recording::text::about;
 use quorate_core::types::{LogIndex, SegmentId};
 use std::collections::BTreeMap;
 
@@ -84,7 +85,7 @@ impl RepairChecks {
             cluster.fault_counters.mattered(FaultClass::ReadError);
         } else {
             let text =
-                format!("member {member} finds segment {segment} damaged, although it has no flipped bit");
+                about!([member], "{member} finds segment {segment} damaged, although it has no flipped bit");
             cluster.checks.report(Checker::Health, text);
         }
     }

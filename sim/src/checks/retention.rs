@@ -4,6 +4,7 @@ use crate::checks::invariants::Checker;
 use crate::checks::view::ClusterView;
 use crate::engine::clock::{Nanos, SECOND};
 use crate::faults::schedule::Schedule;
+use crate::recording::text::about;
 use quorate_core::member::Retention;
 use quorate_core::types::{Revision, Term};
 use std::time::Duration;
@@ -90,7 +91,8 @@ impl RetentionChecks {
         let compacted = cluster.members.process(leader).view.compact_revision();
         // Before the first compaction, the compact revision is -1. Revision 0 is the empty store.
         if compacted.0.max(0) < compacted_before {
-            let text = format!(
+            let text = about!(
+                [leader, compacted],
                 "leader {leader} still has history from revision {compacted} on, but must have compacted \
                  to {compacted_before}"
             );
@@ -102,7 +104,8 @@ impl RetentionChecks {
     pub fn on_auto_compaction(&self, cluster: &mut ClusterView, revision: Revision) {
         let retained_from = self.retained_from(cluster.parameters.member.retention, cluster.now);
         if revision.0 > retained_from {
-            let text = format!(
+            let text = about!(
+                [revision],
                 "auto-compaction removes history before revision {revision}, but must keep it from \
                  {retained_from} on"
             );

@@ -16,6 +16,7 @@ mod responses;
 mod snapshots;
 
 use crate::checks::invariants::{Checker, Checks};
+use crate::recording::text::about;
 use event::{LogStep, Position, StateStep};
 use quorate_core::consensus::Settings;
 use quorate_core::machine::View;
@@ -103,7 +104,9 @@ impl StepChecks {
         let member = self.member;
         let mut note = |checker: Checker, result: Result<(), String>| {
             if let Err(text) = result {
-                checks.report(checker, format!("member {member} {text} ({step})"));
+                let text = about!([member], "{member} {text} ({step})").with(step.after.term);
+                let text = if checker == Checker::Elections { text } else { text.with(step.after.commit) };
+                checks.report(checker, text.with_all(step.received().map(|envelope| envelope.from)));
             }
         };
         note(Checker::Elections, self.elections.on_step(step));

@@ -3,6 +3,7 @@
 
 use crate::checks::invariants::Checks;
 use crate::clients::v2::{Operation, Outcome, Sessions, V2Call, is_op};
+use crate::recording::text::{Text, about};
 use quorate_checker::history::OpId;
 use quorate_core::command::{Alarm, AlarmKind, Command, decode_with_header};
 use quorate_core::types::{RequestId, WallMs};
@@ -68,7 +69,7 @@ struct Replay<'a> {
 
 /// # Errors
 /// The first response that contradicts the log.
-pub fn check(recorded: &Recorded) -> Result<(), String> {
+pub fn check(recorded: &Recorded) -> Result<(), Text> {
     let mut replay = Replay {
         recorded,
         model: Model::new(recorded.fresh),
@@ -89,19 +90,19 @@ pub fn check(recorded: &Recorded) -> Result<(), String> {
                 if let Some(op) = op
                     && !logged.insert(*op)
                 {
-                    return Err(format!("v2 operation {op} is in the log twice"));
+                    return Err(about!([op], "v2 operation {op} is in the log twice"));
                 }
                 replay.check_reads(&mut reads)?;
             }
         }
     }
     if let Some((index, op)) = reads.first() {
-        return Err(format!("v2 operation {op} read index {index}, which the log never reaches"));
+        return Err(about!([op], "v2 operation {op} read index {index}, which the log never reaches"));
     }
     for (op, operation) in &recorded.ops {
         match &operation.ended {
             Some((_, Outcome::Changed(_))) if !logged.contains(op) => {
-                return Err(format!("v2 operation {op} was answered but is not in the log"));
+                return Err(about!([op], "v2 operation {op} was answered but is not in the log"));
             }
             Some((_, Outcome::Told(got))) => replay.check_event(*op, &operation.call, got)?,
             _ => {}
@@ -121,7 +122,7 @@ impl Replay<'_> {
     }
 
     /// Checks the reads at the current index. The tree changes only together with its index.
-    fn check_reads(&self, reads: &mut BTreeSet<(u64, OpId)>) -> Result<(), String> {
+    fn check_reads(&self, reads: &mut BTreeSet<(u64, OpId)>) -> Result<(), Text> {
         while let Some((index, op)) = reads.first().copied().filter(|(index, _)| *index <= self.model.index())
         {
             reads.pop_first();
@@ -129,19 +130,21 @@ impl Replay<'_> {
             let (V2Call::Get { path, recursive, .. }, Some((returned, Outcome::Got { listing, .. }))) =
                 (&operation.call, &operation.ended)
             else {
-                return Err(format!("v2 operation {op} got a listing for {:?}", operation.call));
+                return Err(about!([op], "v2 operation {op} got a listing for {:?}", operation.call));
             };
             let expected = self.model.get(path, *recursive);
             let got = listing.clone().map_err(|error| (error.code, error.cause));
             if got != expected {
-                return Err(format!(
+                return Err(about!(
+                    [op],
                     "v2 operation {op} read {path:?} at index {index} as {got:?}, but the log has \
                      {expected:?}"
                 ));
             }
             let called = self.called.range(..=index).next_back().map_or(0, |(_, called)| *called);
             if called > *returned {
-                return Err(format!(
+                return Err(about!(
+                    [op],
                     "v2 operation {op} read index {index}, which a change reached only after the read had \
                      returned"
                 ));
@@ -150,7 +153,7 @@ impl Replay<'_> {
         Ok(())
     }
 
-    fn apply_entry(&mut self, op: Option<OpId>, at: WallMs, request: &Guarded) -> Result<(), String> {
+    fn apply_entry(&mut self, op: Option<OpId>, at: WallMs, request: &Guarded) -> Result<(), Text> {
         let operation = op.and_then(|op| self.recorded.ops.get(&op));
         let ended = operation.and_then(|operation| operation.ended.as_ref()).map(|(_, outcome)| outcome);
         let raised = |kind| self.alarms.iter().any(|alarm| alarm.kind == kind);
@@ -163,7 +166,10 @@ impl Replay<'_> {
             return match ended {
                 None | Some(Outcome::Unknown) => Ok(()),
                 Some(Outcome::Refused(why)) if why == "NoSpace" || why == "Corrupt" => Ok(()),
-                got => Err(format!("v2 operation {op:?} is forbidden by an alarm, but returned {got:?}")),
+                got => Err(Text::from(format!(
+                    "v2 operation {op:?} is forbidden by an alarm, but returned {got:?}"
+                ))
+                .with_all(op)),
             };
         }
         let done = self.users.apply(&mut self.model, at.0, request);
@@ -173,10 +179,13 @@ impl Replay<'_> {
                 Some(Outcome::Changed(got)) => {
                     let got = got.clone().map(Some).map_err(|error| (error.code, error.cause));
                     if got != done {
-                        return Err(format!("v2 operation {op} returned {got:?}, but the log has {done:?}"));
+                        return Err(about!(
+                            [op],
+                            "v2 operation {op} returned {got:?}, but the log has {done:?}"
+                        ));
                     }
                 }
-                got => return Err(format!("v2 operation {op} is in the log, but returned {got:?}")),
+                got => return Err(about!([op], "v2 operation {op} is in the log, but returned {got:?}")),
             }
             let before = self.called.last_key_value().map_or(0, |(_, called)| *called);
             self.called.insert(self.model.index(), before.max(operation.called));
@@ -185,9 +194,9 @@ impl Replay<'_> {
         Ok(())
     }
 
-    fn check_event(&self, op: OpId, call: &V2Call, got: &Result<Event, v2::Error>) -> Result<(), String> {
+    fn check_event(&self, op: OpId, call: &V2Call, got: &Result<Event, v2::Error>) -> Result<(), Text> {
         let V2Call::Wait { point, from } = call else {
-            return Err(format!("v2 operation {op} got an event without waiting for one"));
+            return Err(about!([op], "v2 operation {op} got an event without waiting for one"));
         };
         let expected = self
             .events
@@ -196,12 +205,14 @@ impl Replay<'_> {
             .find(|event| !event.is_refresh && point.matches(event));
         match got {
             Ok(event) if Some(event) == expected => Ok(()),
-            Ok(event) => Err(format!(
+            Ok(event) => Err(about!(
+                [op],
                 "v2 operation {op} waited for {point:?} from {from} and got {event:?}, but the log has \
                  {expected:?}"
             )),
             Err(error) if error.index >= from + v2::HISTORY_EVENTS => Ok(()),
-            Err(error) => Err(format!(
+            Err(error) => Err(about!(
+                [op],
                 "v2 operation {op} waited from {from} and got {error}, although the history is kept"
             )),
         }
@@ -210,14 +221,15 @@ impl Replay<'_> {
 
 /// Checks real-time order: an operation that had returned before another was called comes first, for changes
 /// in the log and for quorum reads. Other reads of one client at one process must not go back.
-fn check_real_time(recorded: &Recorded) -> Result<(), String> {
+fn check_real_time(recorded: &Recorded) -> Result<(), Text> {
     // From the end of the log: the earliest return of all later entries.
     let mut earliest = u64::MAX;
     for entry in recorded.log.iter().rev() {
         let Entry::Change { op: Some(op), .. } = entry else { continue };
         let operation = &recorded.ops[op];
         if earliest < operation.called {
-            return Err(format!(
+            return Err(about!(
+                [op],
                 "v2 operation {op} is in the log before an operation that had returned before it was called"
             ));
         }
@@ -251,7 +263,8 @@ fn check_real_time(recorded: &Recorded) -> Result<(), String> {
             _ => None,
         };
         if let Some((_, newest, earlier, _)) = newest.filter(|(_, newest, ..)| newest > index) {
-            return Err(format!(
+            return Err(about!(
+                [op, earlier],
                 "v2 operation {op} returned index {index}, but {earlier} had returned {newest} before it was \
                  called"
             ));

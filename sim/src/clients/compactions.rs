@@ -5,6 +5,7 @@ use crate::checks::invariants::Checker;
 use crate::clients::frontend::Frontend;
 use crate::member::host::Compacting;
 use crate::member::members::Members;
+use crate::recording::text::{Text, about};
 
 impl Frontend<'_> {
     /// Sends the responses to finished compactions.
@@ -16,8 +17,9 @@ impl Frontend<'_> {
             process.compacting.extract_if(.., |compacting| compacting.revision <= finished).collect();
         let Some(revision) = done.iter().map(|compacting| compacting.revision).max() else { return };
         if let Some(oldest) = process.state.view().uncompacted(revision) {
-            let text = format!(
-                "member {member} has finished the physical compaction at {revision}, but still has \
+            let text = about!(
+                [member, revision],
+                "{member} has finished the physical compaction at {revision}, but still has \
                  the change {oldest}"
             );
             self.world.checks.report(Checker::Retention, text);
@@ -29,11 +31,11 @@ impl Frontend<'_> {
 
 impl Members {
     /// A physical compaction that a member neither answers nor works on.
-    pub fn stuck_compaction(&self) -> Option<String> {
+    pub fn stuck_compaction(&self) -> Option<Text> {
         self.alive().find_map(|member| {
             let process = self[member].process.as_ref()?;
             let stuck = process.compacting.first().filter(|_| !process.state.has_background_work())?;
-            Some(format!("member {member} does not finish the physical compaction at {}", stuck.revision))
+            Some(about!([member], "{member} does not finish the physical compaction at {}", stuck.revision))
         })
     }
 }

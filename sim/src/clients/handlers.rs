@@ -6,6 +6,7 @@ use crate::clients::frontend::Frontend;
 use crate::engine::event::Event;
 use crate::faults::schedule::Fault;
 use crate::member::host::Compacting;
+use crate::recording::text::about;
 use quorate_checker::history::{OpId, Outcome};
 use quorate_core::command::{Command, RequestError, prepare};
 use quorate_core::machine::check_and_prepare;
@@ -112,7 +113,8 @@ impl Frontend<'_> {
         let is_rot = |fault: &Fault| matches!(fault, Fault::RowRot { .. } | Fault::MemoryRot { .. });
         let has_rot = self.world.schedule.faults.iter().any(|item| is_rot(&item.fault));
         if !has_rot && !self.worker(member).may_fail_reads {
-            let text = format!("member {member} cannot read the announced key-values of operation {op}");
+            let text =
+                about!([member, op], "{member} cannot read the announced key-values of operation {op}");
             self.world.checks.report(Checker::Chunks, text);
         }
     }
@@ -126,8 +128,8 @@ impl Frontend<'_> {
             let in_use = self.worker(member).in_use().join(", ");
             // An abandoned lock call must still remove its queue key.
             if !in_use.is_empty() && self.worker(member).replies.is_empty() {
-                let text = format!("all clients have left, but member {member} still has: {in_use}");
-                self.world.checks.report(Checker::Health, text);
+                let text = about!([member], "all clients have left, but {member} still has: {in_use}");
+                self.world.checks.report(Checker::Cleanup, text);
             }
         }
     }

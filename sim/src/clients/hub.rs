@@ -8,6 +8,7 @@ use crate::clients::worker::HubStream;
 use crate::engine::clock::{Nanos, SECOND};
 use crate::engine::event::{Event, Phase};
 use crate::faults::schedule::FaultClass;
+use crate::recording::text::about;
 use quorate_checker::history::OpId;
 use quorate_core::types::{Monotonic, StreamId};
 use quorate_core::watch::{Canceled, HubEffect, HubInput, WatchResponse};
@@ -53,7 +54,7 @@ impl Frontend<'_> {
             HubRequest::Stream(stream, WatchStreamRequest::Cancel(id)) => {
                 self.feed_hub(member, HubInput::Cancel(stream, id));
                 if let Some(&op) = self.worker(member).hub_streams[&stream].watches.get(&id) {
-                    let text = format!("member {member} does not confirm that watch {op} is cancelled");
+                    let text = about!([member, op], "{member} does not confirm that watch {op} is cancelled");
                     self.world.checks.report(Checker::Watch, text);
                 }
             }
@@ -86,7 +87,7 @@ impl Frontend<'_> {
             self.world.fault_counters.mattered(FaultClass::HubReadError);
         }
         if hub.deadline() < now.monotonic {
-            let text = format!("the watch hub of member {member} keeps an expired deadline");
+            let text = about!([member], "the watch hub of {member} keeps an expired deadline");
             self.world.checks.report(Checker::Effort, text);
         }
         self.after_hub(member, out);
@@ -145,7 +146,7 @@ impl Frontend<'_> {
         }
         stream.responses.send(response);
         let Some(op) = op else {
-            let text = format!("member {member} responds for watch {watch}, which is not on the stream");
+            let text = about!([member], "{member} responds for watch {watch}, which is not on the stream");
             return self.world.checks.report(Checker::Watch, text);
         };
         self.auth.check_keys(&mut self.world.view(), member, op, &keys);
@@ -158,8 +159,9 @@ impl Frontend<'_> {
         let on_hub: usize = streams.values().map(|stream| stream.watches.len()).sum();
         let (on_stream, limits) = (streams[&stream].watches.len(), &self.world.parameters.hub);
         if on_stream < limits.stream_watches && on_hub < limits.hub_watches {
-            let text = format!(
-                "member {member} rejects a watch as one too many, although its stream has only \
+            let text = about!(
+                [member],
+                "{member} rejects a watch as one too many, although its stream has only \
                  {on_stream} and its hub {on_hub}"
             );
             self.world.checks.report(Checker::Watch, text);

@@ -9,6 +9,7 @@ use crate::clients::rpc::{Channel, decode};
 use crate::clients::sessions::LockOperation;
 use crate::clients::workload::ActionResult;
 use crate::engine::event::Event;
+use crate::recording::text::Text;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_checker::history::OpId;
@@ -24,7 +25,8 @@ use quorate_web::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
 impl Frontend<'_> {
     pub fn invoke_lock(&mut self, client: usize, member: usize, op: OpId, call: LockCall) {
         let world = &mut *self.world;
-        world.trace.record(|recording| recording.add_call(world.now, member, op, &format!("{call:?}")));
+        let text = || Text::from(format!("{call:?}")).with(call.key().to_vec());
+        world.trace.record(|recording| recording.add_any_call(world.now, member, op, text()));
         let owned = self.sessions.fencing_tokens.get(&call.lease).copied();
         self.sessions.locks.insert(op, LockOperation { client, member, call, owned, ended: false });
         let latency = world.client_latency();
@@ -65,7 +67,8 @@ impl Frontend<'_> {
             LockReply::Failed => self.world.after(0, Event::Leave { member, op }),
             LockReply::Done => {}
         }
-        self.world.trace.record(|recording| recording.add_return(self.world.now, op, &format!("{reply:?}")));
+        let (now, is_ok) = (self.world.now, reply != LockReply::Failed);
+        self.world.trace.record(|recording| recording.add_any_return(now, op, is_ok, &format!("{reply:?}")));
         self.locks.on_claim(&mut self.world.view(), Claim::Ends { key: call.key() });
         self.resume_client(client, ActionResult::Lock(reply));
     }

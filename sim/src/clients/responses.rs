@@ -7,6 +7,7 @@ use crate::engine::event::Event;
 use crate::engine::simulation::Simulation;
 use crate::faults::control::control;
 use crate::faults::schedule::FaultClass;
+use crate::recording::text::about;
 use quorate_checker::history::{OpId, Outcome, Refused, Response};
 use quorate_core::command::RequestError;
 use quorate_core::member::{LocalRequestId, MemberReply};
@@ -21,7 +22,7 @@ impl Simulation {
     ) {
         let process = self.world.members.process_mut(member);
         let Some(pending) = process.pending.remove(&local_id) else {
-            let text = format!("member {member} answers {local_id}, which is unknown or already answered");
+            let text = about!([member], "{member} answers {local_id}, which is unknown or already answered");
             return self.world.checks.report(Checker::Health, text);
         };
         if let Err(RequestError::TooManyRequests(_)) = answer
@@ -31,7 +32,7 @@ impl Simulation {
         }
         if pending.exceeds_quota && answer.is_ok() {
             let text =
-                format!("member {member} accepted {local_id}, which exceeds the quota of its state store");
+                about!([member], "{member} accepted {local_id}, which exceeds the quota of its state store");
             return self.world.checks.report(Checker::Quota, text);
         }
         if let Some((call, called)) = pending.call {

@@ -10,7 +10,6 @@ use crate::engine::clock::{MILLISECOND, SECOND};
 use crate::engine::event::Event;
 use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
-use crate::recording::words;
 use quorate_checker::history::OpId;
 use quorate_core::v2::{Error, ErrorCode};
 use quorate_web::V2Keys;
@@ -19,7 +18,9 @@ use std::sync::Arc;
 impl Frontend<'_> {
     pub fn invoke_v2(&mut self, client: usize, member: usize, op: OpId, call: V2Call) {
         let world = &mut *self.world;
-        world.trace.record(|recording| recording.add_call(world.now, member, op, &words::debug(&call)));
+        world
+            .trace
+            .record(|recording| recording.add_any_call(world.now, member, op, format!("{call:?}").into()));
         let leaves =
             matches!(call, V2Call::Wait { .. }) || world.rng.permille(world.parameters.cancel_permille);
         let max_wait =
@@ -63,7 +64,10 @@ impl Frontend<'_> {
         }
         operation.ended = Some((moment, outcome.clone()));
         let client = operation.client;
-        world.trace.record(|recording| recording.add_return(world.now, op, &words::debug(&outcome)));
+        let is_ok = !matches!(outcome, Outcome::Refused(_) | Outcome::Unknown);
+        world
+            .trace
+            .record(|recording| recording.add_any_return(world.now, op, is_ok, &format!("{outcome:?}")));
         self.resume_client(client, ActionResult::V2(outcome));
     }
 }

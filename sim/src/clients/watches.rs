@@ -9,6 +9,7 @@ use crate::clients::workload::{ActionResult, Signal};
 use crate::engine::clock::{MILLISECOND, SECOND};
 use crate::engine::event::{Event, Phase};
 use crate::faults::schedule::FaultClass;
+use crate::recording::text::about;
 use prost::Message as _;
 use quorate_checker::history::{Delivery, OpId, Outcome, Record, Refused, Request, Response, Watch};
 use quorate_messages::{from_event, revision_of, to_watch};
@@ -21,7 +22,10 @@ const NO_WATCH: i64 = -1;
 
 impl Frontend<'_> {
     pub fn open_watch(&mut self, client: usize, member: usize, op: OpId, request: Watch) {
-        self.world.trace.record(|recording| recording.add_call(self.world.now, member, op, &request));
+        let now = self.world.now;
+        self.world
+            .trace
+            .record(|recording| recording.add_any_call(now, member, op, request.to_string().into()));
         self.sessions.record_call(self.world, client as u32, member, op, Request::Watch(request.clone()));
         let stream = Stream {
             client,
@@ -184,7 +188,8 @@ impl Frontend<'_> {
             // The caller has lost its permission.
             true if response.cancel_reason.starts_with("rpc error") => Delivery::Closed,
             true => {
-                let text = format!("watch {op} was cancelled without a reason: {:?}", response.cancel_reason);
+                let text =
+                    about!([op], "watch {op} was cancelled without a reason: {:?}", response.cancel_reason);
                 return self.world.checks.report(Checker::Watch, text);
             }
         };

@@ -10,6 +10,7 @@ use crate::engine::event::{Event, Phase};
 use crate::engine::simulation::Simulation;
 use crate::faults::control::control;
 use crate::faults::left_behind::Continued;
+use crate::recording::text::{Text, about};
 
 /// Wait after the last lease has expired: by then the last v2 node with a time to live has expired, too.
 const QUIET: Nanos = 5 * SECOND;
@@ -128,34 +129,36 @@ impl Simulation {
         if self.world.now < self.liveness.converge_until {
             self.world.after(200 * MILLISECOND, Event::Phase(Phase::Converging));
         } else {
-            let text = format!("all faults are healed and clients have stopped, but {difference}");
+            let text = difference.after("all faults are healed and clients have stopped, but ");
             self.world.checks.report(Checker::Liveness, text);
         }
     }
 
     /// Why the members do not agree yet; `None` if they do.
-    fn difference(&self) -> Option<String> {
+    fn difference(&self) -> Option<Text> {
         let world = &self.world;
         if let Some((op, operation)) = self.sessions.ops.first_key_value() {
-            return Some(format!("operation {op} at member {} is not answered", operation.member));
+            return Some(about!([op], "operation {op} is not answered").with(operation.member));
         }
         if let Some((key, member)) = self.locks.waiting_client(&world.members) {
-            return Some(format!(
-                "the client with queue key {key:?} still waits for its lock at member {member}"
-            ));
+            return Some(
+                about!([member], "the client with queue key {key:?} still waits for its lock at {member}")
+                    .with(key.to_vec()),
+            );
         }
         let committed = world.checks.committed();
         for member in world.members.alive() {
             let process = world.members.process(member);
             let (status, applied) = (process.log.status(), process.view.applied().index);
             if applied != committed || status.committed != committed {
-                return Some(format!(
-                    "member {member} has committed {} and applied {applied} of {committed}",
+                return Some(about!(
+                    [member],
+                    "{member} has committed {} and applied {applied} of {committed}",
                     status.committed
                 ));
             }
             if let Some((local_id, _)) = process.pending.iter().find(|(_, pending)| !pending.cancelled) {
-                return Some(format!("member {member} has not answered its request {local_id}"));
+                return Some(about!([member], "{member} has not answered its request {local_id}"));
             }
         }
         let is_down =
@@ -163,7 +166,7 @@ impl Simulation {
         if let Some(member) =
             world.members.current().into_iter().find(is_down).filter(|_| world.schedule.reconfigures())
         {
-            return Some(format!("member {member} does not run"));
+            return Some(about!([member], "{member} does not run"));
         }
         if world.members.alive().count() * 2 <= world.members.current().len() {
             return Some("most members are down".into());
@@ -176,7 +179,7 @@ impl Simulation {
     }
 
     /// At the end of a run, all members must have equal states.
-    pub fn check_final_states(&mut self) -> Option<(Checker, String)> {
+    pub fn check_final_states(&mut self) -> Option<(Checker, Text)> {
         if self.world.phase != Phase::Judged {
             // The run ended because only an operator could repair the cluster.
             return None;

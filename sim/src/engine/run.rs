@@ -57,7 +57,7 @@ pub fn run(schedule: &Schedule, options: CheckOptions, log: Option<SharedTraceLo
         let violation = (ignored != Some(Checker::Assertion)).then_some(Violation {
             checker: Checker::Assertion,
             at: Nanos::MAX,
-            text,
+            text: text.into(),
         });
         Outcomes { violation, ..Outcomes::default() }
     })

@@ -39,6 +39,7 @@ use crate::faults::schedule::{FaultClass, Schedule};
 use crate::faults::snapshots::SnapshotFaults;
 use crate::member::host::FaultCounters;
 use crate::recording::Observer;
+use crate::recording::text::Text;
 use quorate_core::member::{LogEffect, StateInput};
 use quorate_core::types::LogIndex;
 use std::{cell::RefCell, future::Future, hash::Hash, ops::ControlFlow, pin::Pin, rc::Rc};
@@ -223,7 +224,7 @@ impl Simulation {
         Rc::into_inner(shared).expect("no event is being handled").into_inner().finish(violation)
     }
 
-    fn finish(mut self, violation: Option<(Checker, String)>) -> Outcomes {
+    fn finish(mut self, violation: Option<(Checker, Text)>) -> Outcomes {
         let violation = violation.or_else(|| self.check_final_states());
         let violation = violation.map(|(checker, text)| Violation { checker, at: self.world.now, text });
         self.world.trace.hash.mix(self.world.checks.committed().0);
@@ -259,7 +260,7 @@ impl Simulation {
         at: Nanos,
         node: Option<usize>,
         event: Event,
-    ) -> ControlFlow<Option<(Checker, String)>> {
+    ) -> ControlFlow<Option<(Checker, Text)>> {
         let process = self.process_of(&event);
         if let Some((member, incarnation)) = process {
             if incarnation.is_some_and(|incarnation| incarnation != self.world.members[member].incarnation) {
@@ -273,7 +274,10 @@ impl Simulation {
         let is_later = at / MILLISECOND > self.world.now / MILLISECOND;
         self.events_at_once = if is_later { 0 } else { self.events_at_once + 1 };
         if self.events_at_once > EVENTS_AT_ONCE_MAX {
-            return ControlFlow::Break(Some((Checker::Liveness, format!("endless loop at {event:?}"))));
+            return ControlFlow::Break(Some((
+                Checker::Liveness,
+                format!("endless loop at {event:?}").into(),
+            )));
         }
         if at >= self.loss {
             self.remains = self.copy_remains(self.loss);

@@ -13,6 +13,7 @@ use crate::engine::wire::Wire;
 use crate::faults::schedule::Schedule;
 use crate::member::host::{FaultCounters, Member};
 use crate::member::members::{CLUSTER, Members, peer_urls};
+use crate::recording::text::{Text, about};
 use quorate_checker::history::OpId;
 use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::member::{Body, LogInput, Request, StateInput};
@@ -76,7 +77,7 @@ impl World {
     }
 
     /// Adds a line if the trace is recorded.
-    pub fn log(&self, line: impl FnOnce() -> String) {
+    pub fn log<T: Into<Text>>(&self, line: impl FnOnce() -> T) {
         self.trace.log(self.now, line);
     }
 
@@ -114,7 +115,7 @@ impl World {
     /// The member is beyond repair and stays down.
     pub fn lose(&mut self, member: usize, why: &str) {
         self.members[member].lost = true;
-        self.trace.log(self.now, || format!("member {member} is lost: {why}"));
+        self.trace.log(self.now, || about!([member], "{member} is lost: {why}"));
     }
 
     /// The members that are not cut off from this one notice that its connections are closed.

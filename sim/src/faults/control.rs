@@ -13,6 +13,7 @@ use crate::faults::schedule::FaultClass;
 use crate::member::handshake::REMOVAL_CHECK_PAUSE;
 use crate::member::host::Process;
 use crate::member::store::StoreCrash;
+use crate::recording::text::about;
 use quorate_core::command::RequestError;
 
 /// How many of a thousand process deaths are power failures; the second constant applies to processes that
@@ -129,7 +130,7 @@ impl Control<'_> {
             let down = self.world.members[member].rng.long_tail(20 * MILLISECOND, 2 * SECOND);
             self.world.members[member].moves = moves;
             if !self.kill(member, Some(down)) {
-                self.world.log(|| format!("member {member} will be at address {moves}"));
+                self.world.log(|| about!([member], "{member} will be at address {moves}"));
             }
         }
     }
@@ -174,7 +175,7 @@ impl Control<'_> {
     /// A removed member stops itself. Sometimes its operator starts it again.
     pub fn on_removed(&mut self, member: usize) {
         if self.world.members.is_member(member) {
-            let text = format!("member {member} stops because it was removed, but it is a member");
+            let text = about!([member], "{member} stops because it was removed, but it is a member");
             return self.world.checks.report(Checker::Membership, text);
         }
         let host = &mut self.world.members[member];

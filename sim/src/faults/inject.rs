@@ -12,6 +12,7 @@ use crate::faults::schedule::{Fault, FaultClass};
 use crate::member::host::{Half, HostFaults};
 use crate::member::members::Members;
 use crate::member::store::JournalRot;
+use crate::recording::text::about;
 use quorate_checker::history::Record;
 
 /// For this time after a compaction, rejected reads and watches count as its effect.
@@ -124,12 +125,12 @@ impl Simulation {
             Fault::RowRot { member } => {
                 let host = &mut world.members[member];
                 let row = host.store.rot_row(&mut host.store_rng);
-                world.log(|| format!("a row of member {member} rots: {row:?}"));
+                world.log(|| about!([member], "a row of {member} rots: {row:?}"));
             }
             Fault::JournalRot { member, down_ms } => {
                 let host = &mut world.members[member];
                 let rot = host.store.rot_journal(&mut host.store_rng);
-                world.log(|| format!("the journal of member {member} rots: {rot:?}"));
+                world.log(|| about!([member], "the journal of {member} rots: {rot:?}"));
                 if rot != JournalRot::Nothing {
                     world.fault_counters.mattered(class);
                 }
@@ -198,7 +199,7 @@ impl Simulation {
             }
             Fault::Inspect { member } => inspect(&mut world.view(), member),
             Fault::Tiny => {}
-            Fault::Aim(_) => self.scenarios.on_step(control!(self), item, Step::Begin),
+            Fault::Scenario(_) => self.scenarios.on_step(control!(self), item, Step::Begin),
             Fault::Reconfigure(change) => self.operator.order(world, change),
             Fault::OneWay { ms, .. }
             | Fault::Symmetric { ms, .. }
@@ -250,7 +251,7 @@ impl Simulation {
 
     /// Ends all faults and restarts every member that can run.
     pub fn heal(&mut self) {
-        self.world.log(|| "all faults are healed".into());
+        self.world.log(|| "all faults are healed");
         self.world.network.remove_disturbances();
         self.leader_faults.on_healed();
         self.scenarios.on_healed();
@@ -313,7 +314,7 @@ impl Control<'_> {
     fn rot_log(&mut self, member: usize) {
         let host = &mut self.world.members[member];
         let flipped = host.disk.rot(host.disk_rng.stream(), host.proven);
-        self.world.log(|| format!("a bit of member {member} flipped at {flipped:?}"));
+        self.world.log(|| about!([member], "a bit of {member} flipped at {flipped:?}"));
     }
 }
 

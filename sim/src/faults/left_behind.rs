@@ -11,6 +11,7 @@ use crate::engine::world::World;
 use crate::faults::schedule::FaultClass;
 use crate::member::connections::Connections;
 use crate::member::members::Members;
+use crate::recording::text::{Text, about};
 use quorate_core::types::{LogIndex, Revision};
 
 /// Pause before the copy tries again to connect.
@@ -36,8 +37,9 @@ impl Continued {
         let Published { member, revision, applied, .. } = published;
         let Some(newest) = self.newest else { return };
         if applied >= self.ends.1 && revision <= newest && !cluster.members[member].left_behind {
-            let text = format!(
-                "member {member} is at revision {revision} after the recovery, but clients have seen \
+            let text = about!(
+                [member],
+                "{member} is at revision {revision} after the recovery, but clients have seen \
                  revision {newest} of the lost cluster"
             );
             cluster.checks.report(Checker::RevisionMonotone, text);
@@ -51,11 +53,11 @@ impl Continued {
             match world.check_hello(member, copy) {
                 Ok(()) => {
                     let text =
-                        format!("member {member} accepts a process with the data from before the recovery");
+                        about!([member], "{member} accepts a process with the data from before the recovery");
                     world.checks.report(Checker::Membership, text);
                 }
                 Err(error) => {
-                    world.log(|| format!("member {member} rejects the old copy: {error}"));
+                    world.log(|| about!([member], "{member} rejects the old copy: {error}"));
                     world.fault_counters.mattered(FaultClass::LostQuorum);
                 }
             }
@@ -64,11 +66,11 @@ impl Continued {
     }
 
     /// A member that was left behind and still runs, although it can reach a member of the new cluster.
-    pub fn running_left_behind(members: &Members) -> Option<String> {
+    pub fn running_left_behind(members: &Members) -> Option<Text> {
         let reaches = |member: usize| members.alive().any(|other| members.knows_address(member, other));
         let is_left = |member: &usize| members[*member].left_behind;
         let runs = |member: &usize| members[*member].process.is_some();
         let member = (0..members.len()).filter(is_left).filter(runs).find(|member| reaches(*member))?;
-        Some(format!("member {member} was left behind, but still runs beside the new cluster"))
+        Some(about!([member], "{member} was left behind, but still runs beside the new cluster"))
     }
 }

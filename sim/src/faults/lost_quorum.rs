@@ -33,6 +33,7 @@ use crate::faults::schedule::{Change, Fault, FaultClass, Scenario, Schedule, Sch
 use crate::member::connections::Connections;
 use crate::member::host::Member;
 use crate::member::members::{index_of, peer_urls};
+use crate::recording::text::{Text, about};
 use crate::recording::words::names;
 use quorate_checker::history::{OpId, Record};
 use quorate_core::cluster::feature_level::FeatureLevel;
@@ -78,7 +79,7 @@ pub(crate) fn draw(seed: u64, faults: &[ScheduledFault]) -> Option<u64> {
     }
     let cuts: Vec<u64> =
         faults.iter().filter(|item| item.fault.class().is_cut()).map(|item| item.at_ms).collect();
-    let own_removal = Fault::Aim(Scenario::RivalChanges { removes_itself: true });
+    let own_removal = Fault::Scenario(Scenario::RivalChanges { removes_itself: true });
     Some(if rng.permille(FOUNDERS_PERMILLE) {
         rng.below(300)
     } else if let Some(item) = faults.iter().find(|item| item.fault == own_removal) {
@@ -244,7 +245,7 @@ impl Remains {
         };
         let members = newest_members(&log, state.configuration()).cloned().unwrap_or_default();
         let (old, new) = (sim.world.cluster, log.identity.cluster);
-        sim.world.log(|| format!("member {survivor} of cluster {old} continues as cluster {new}"));
+        sim.world.log(|| about!([survivor], "{survivor} of cluster {old} continues as cluster {new}"));
         sim.world.cluster = new;
         if self.facts.log_length(survivor) > end.index.0 {
             sim.world.fault_counters.reached(Situation::SurvivorLostEntries);
@@ -346,7 +347,7 @@ impl Remains {
         let log = match world.read_log(member, applied.index) {
             Ok(log) => log,
             Err((_, why)) => {
-                let text = format!("the log of the intact member {member} cannot be read: {why}");
+                let text = about!([member], "the log of the intact {member} cannot be read: {why}");
                 world.checks.report(Checker::DurableLogSurvives, text);
                 return None;
             }
@@ -358,7 +359,7 @@ impl Remains {
         let state = match world.open_machine(member, &log) {
             Ok(state) => state,
             Err(failed) => {
-                let text = format!("the state of the intact member {member} cannot be opened: {failed}");
+                let text = about!([member], "the state of the intact {member} cannot be opened: {failed}");
                 world.checks.report(Checker::Health, text);
                 return None;
             }
@@ -391,7 +392,7 @@ impl Remains {
                     continue;
                 }
                 Err(error) => {
-                    world.checks.report(Checker::Health, format!("member {member}: {error}"));
+                    world.checks.report(Checker::Health, about!([member], "{member}: {error}"));
                     return None;
                 }
             }
@@ -404,7 +405,7 @@ impl Remains {
             if !is_interrupted {
                 return Some(found);
             }
-            world.log(|| format!("the recovery of member {member} is interrupted"));
+            world.log(|| about!([member], "the recovery of {member} is interrupted"));
             Self::stop_copy(world, member);
             found = Self::survey(world, member)?;
         }
@@ -462,16 +463,18 @@ fn committed_in(facts: &Facts, found: &Found) -> impl Iterator<Item = LogId> {
 
 /// The chosen survivor must have every committed entry that any intact survivor has. A client may have seen
 /// its effect.
-fn check_choice(facts: &Facts, found: &[Found], position: usize) -> Result<(), String> {
+fn check_choice(facts: &Facts, found: &[Found], position: usize) -> Result<(), Text> {
     let end = |found: &Found| committed_in(facts, found).last().unwrap_or_default();
     let (chosen, kept) = (&found[position].survivor, end(&found[position]));
     let better = found.iter().find(|other| !other.survivor.is_damaged && end(other).index > kept.index);
     better.map_or(Ok(()), |other| {
-        Err(format!(
-            "member {} continues with the committed entries up to {kept}, but member {} has them up to {}",
+        Err(Text::from(format!(
+            "n{} continues with the committed entries up to {kept}, but n{} has them up to {}",
             chosen.member,
             other.survivor.member,
             end(other)
         ))
+        .with(chosen.member)
+        .with(end(other)))
     })
 }

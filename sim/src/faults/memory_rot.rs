@@ -12,6 +12,7 @@ use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::world::World;
 use crate::faults::schedule::{Fault, FaultClass};
 use crate::member::members::{Members, index_of};
+use crate::recording::text::{Text, about};
 use quorate_core::command::Range;
 use quorate_core::machine::MemoryRot;
 use quorate_core::member::{DigestEvent, SnapshotEvent};
@@ -58,7 +59,7 @@ impl MemoryRotState {
             return world.after(ROT_DELAY, Event::Rot { item, tries: tries + 1 });
         }
         host.diverged = true;
-        world.log(|| format!("{rot:?} rots in the memory of member {member}"));
+        world.log(|| about!([member], "{rot:?} rots in the memory of {member}"));
         self.any = true;
         if !of_value {
             // Writes the key again: its next version inherits the error from the damaged index entry.
@@ -75,7 +76,7 @@ impl MemoryRotState {
     }
 
     pub fn on_digest_event(&mut self, world: &mut World, member: usize, event: &DigestEvent) {
-        world.log(|| format!("member {member}: {event}"));
+        world.log(|| about!([member], "{member}: {event}"));
         self.last_divergence = Some(world.now);
         match event {
             DigestEvent::Unreadable(reason) => {
@@ -83,7 +84,7 @@ impl MemoryRotState {
                 if world.fault_counters.note_failed_read(reason).is_none()
                     && !self.is_rotten_index(&world.members, member, reason)
                 {
-                    let text = format!("member {member} cannot read its state without a fault: {reason}");
+                    let text = about!([member], "{member} cannot read its state without a fault: {reason}");
                     world.checks.report(Checker::Digests, text);
                 }
             }
@@ -96,12 +97,12 @@ impl MemoryRotState {
             }
             DigestEvent::Diverged(_) if world.members[member].unreadable => {}
             DigestEvent::Diverged(of) => {
-                let text = format!("member {member} has diverged without a fault: {of}");
+                let text = about!([member], "{member} has diverged without a fault: {of}");
                 world.checks.report(Checker::Digests, text);
             }
             DigestEvent::Undecided(of) => {
                 let text =
-                    format!("member {member} finds no quorum for a state, although there is one: {of}");
+                    about!([member], "{member} finds no quorum for a state, although there is one: {of}");
                 world.checks.report(Checker::Digests, text);
             }
         }
@@ -149,7 +150,7 @@ impl MemoryRotState {
     }
 
     /// After a bit has flipped, a member whose state still differs from that of others.
-    pub fn diverged_member(&self, members: &Members) -> Option<String> {
+    pub fn diverged_member(&self, members: &Members) -> Option<Text> {
         if !self.any && self.last_divergence.is_none() {
             return None;
         }
@@ -157,14 +158,15 @@ impl MemoryRotState {
         for member in members.alive() {
             let view = &members.process(member).view;
             let Ok(hash) = view.hash_kv(Revision(0)) else {
-                return Some(format!("member {member} has no valid state"));
+                return Some(about!([member], "{member} has no valid state"));
             };
             let all =
                 Range { range: KeyRange { key: vec![0].into(), end: vec![0].into() }, ..Range::default() };
             let seen = (view.digest(), hash.hash, view.range(&all));
             if *first.get_or_insert_with(|| seen.clone()) != seen {
-                return Some(format!(
-                    "the state of member {member} has diverged, and the member has not noticed"
+                return Some(about!(
+                    [member],
+                    "the state of {member} has diverged, and the member has not noticed"
                 ));
             }
         }

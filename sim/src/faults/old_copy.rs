@@ -11,6 +11,7 @@ use crate::faults::control::Control;
 use crate::faults::schedule::{Fault, FaultClass, Schedule, ScheduledFault};
 use crate::member::connections::Connections;
 use crate::member::disk::SimDisk;
+use crate::recording::text::about;
 use quorate_core::types::LogIndex;
 use quorate_core::wal::Recovery;
 use std::collections::BTreeMap;
@@ -97,11 +98,12 @@ impl OldCopies {
             }
             match world.check_hello(other, &peer) {
                 Ok(()) => {
-                    let text = format!("member {other} accepts member {member} with an old copy of its data");
+                    let text =
+                        about!([other, member], "{other} accepts {member} with an old copy of its data");
                     return world.checks.report(Checker::Membership, text);
                 }
                 Err(error) => {
-                    world.log(|| format!("member {other} rejects the old copy: {error}"));
+                    world.log(|| about!([other], "{other} rejects the old copy: {error}"));
                     world.fault_counters.mattered(FaultClass::OldCopy);
                 }
             }

@@ -15,6 +15,7 @@ use crate::engine::world::World;
 use crate::faults::schedule::{Change, Fault, FaultClass};
 use crate::member::host::Member;
 use crate::member::members::{index_of, initial_cluster, peer_urls};
+use crate::recording::text::{Text, about};
 use quorate_checker::history::OpId;
 use quorate_core::command::{Member as Listed, Reply, RequestError};
 use quorate_core::consensus::{Configuration, MembershipChange};
@@ -140,7 +141,7 @@ impl Operator {
     fn request_change(&mut self, world: &mut World, member: usize, change: MembershipChange) -> OpId {
         self.ops += 1;
         let op = OPERATOR_CLIENT * 1_000_000 + self.ops;
-        world.log(|| format!("the operator asks member {member}, operation {op}: {change}"));
+        world.log(|| about!([member, op], "the operator asks {member}, operation {op}: {change}"));
         world.submit(member, Some(op), None, Body::Reconfigure(change));
         op
     }
@@ -195,7 +196,7 @@ impl Operator {
                     return Vec::new();
                 }
                 let Some((anew, peer_urls)) = Self::add_hosts(world, 1).pop() else { return Vec::new() };
-                world.log(|| format!("the disk of member {member} is replaced"));
+                world.log(|| about!([member], "the disk of {member} is replaced"));
                 let add = MembershipChange::Add { member: anew, peer_urls, learner: false };
                 vec![MembershipChange::Remove(world.members[member].id), add]
             }
@@ -236,7 +237,7 @@ impl Operator {
             }
             Err(error) => Err(error),
         };
-        world.log(|| format!("operation {op} ends: {outcome:?}"));
+        world.log(|| about!([op], "operation {op} ends: {outcome:?}"));
         if self.requested != Some(op) {
             self.outcomes.insert(op, outcome);
             return;
@@ -302,8 +303,9 @@ impl Operator {
             let member = index_of(*learner);
             let has = world.checks.durable_committed(member);
             if has.0 * 10 < entry.previous().0 * PROMOTION_TENTHS {
-                let text = format!(
-                    "entry {entry} promotes member {member}, which has only the entries through {has}"
+                let text = about!(
+                    [member, entry],
+                    "entry {entry} promotes {member}, which has only the entries through {has}"
                 );
                 world.checks.report(Checker::Promotion, text);
             }
@@ -332,19 +334,20 @@ impl Operator {
 
     /// Compares the responses to membership changes with the log: a successful change is in the log once,
     /// with the members that the response listed, and a rejected one is not in the log.
-    pub fn check_membership_changes(&self, world: &World, sessions: &Sessions) -> Result<(), String> {
+    pub fn check_membership_changes(&self, world: &World, sessions: &Sessions) -> Result<(), Text> {
         let mut logged = BTreeSet::new();
         for (index, (request, configuration)) in world.checks.configurations() {
             let Some(op) = request.as_ref().and_then(|request| sessions.proposed.get(request)) else {
                 continue;
             };
             if !logged.insert(*op) {
-                return Err(format!("change {op} is in the log twice, the second time at {index}"));
+                return Err(about!([op], "change {op} is in the log twice, the second time at {index}"));
             }
             match self.outcomes.get(op) {
                 None | Some(Err(RequestError::OutcomeUnknown { .. })) => {}
                 Some(Err(error)) => {
-                    return Err(format!(
+                    return Err(about!(
+                        [op],
                         "change {op} was rejected with {error:?}, but is in the log at {index}"
                     ));
                 }
@@ -356,13 +359,16 @@ impl Operator {
                     let urls = staying.peer_urls.iter();
                     let expected = urls.map(|(id, urls)| (*id, (urls.clone(), is_learner(id)))).collect();
                     if listed != expected {
-                        return Err(format!("change {op} returned {listed:?}, but the log has {expected:?}"));
+                        return Err(about!(
+                            [op],
+                            "change {op} returned {listed:?}, but the log has {expected:?}"
+                        ));
                     }
                 }
             }
         }
         let missing = self.outcomes.iter().find(|(op, outcome)| outcome.is_ok() && !logged.contains(op));
-        missing.map_or(Ok(()), |(op, _)| Err(format!("change {op} succeeded, but is not in the log")))
+        missing.map_or(Ok(()), |(op, _)| Err(about!([op], "change {op} succeeded, but is not in the log")))
     }
 }
 

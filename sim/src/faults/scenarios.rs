@@ -14,6 +14,7 @@ use crate::faults::schedule::Scenario::{
 };
 use crate::faults::schedule::{Change, Fault, FaultClass, Scenario, ScheduledFault};
 use crate::member::members::index_of;
+use crate::recording::text::about;
 use crate::recording::words::names;
 use quorate_core::consensus::{Envelope, ForwardMessage, LeaseMessage, Message, RaftMessage, ReadMessage};
 use quorate_core::member::Body;
@@ -71,7 +72,7 @@ pub(crate) fn draw(seed: u64, members: usize, faults: &mut Vec<ScheduledFault>) 
         let to_four = if members < 4 { Change::Grow { learner: false } } else { Change::Shrink { voter: 0 } };
         add(1_500, Fault::Reconfigure(to_four));
         let at_ms = rng.between(3_000, 6_000);
-        add(at_ms, Fault::Aim(RivalChanges { removes_itself: rng.permille(400) }));
+        add(at_ms, Fault::Scenario(RivalChanges { removes_itself: rng.permille(400) }));
     }
     for _ in 0..rng.between(1, 4) {
         let at_ms = rng.between(SCENARIOS_MS.0, SCENARIOS_MS.1);
@@ -79,7 +80,7 @@ pub(crate) fn draw(seed: u64, members: usize, faults: &mut Vec<ScheduledFault>) 
         if scenario == DeposedRead && reconfigures {
             add(at_ms - rng.below(20), Fault::Reconfigure(Change::Swap { voter: rng.below(60) }));
         }
-        add(at_ms, Fault::Aim(scenario));
+        add(at_ms, Fault::Scenario(scenario));
     }
     faults.sort_by_key(|item| item.at_ms);
 }
@@ -130,7 +131,9 @@ impl Scenarios {
     /// Returns false if the cluster is not in the starting position.
     fn begin(&mut self, control: &mut Control, item: usize) -> bool {
         let world = &mut *control.world;
-        let Fault::Aim(scenario) = world.schedule.faults[item].fault else { unreachable!("no scenario") };
+        let Fault::Scenario(scenario) = world.schedule.faults[item].fault else {
+            unreachable!("no scenario")
+        };
         let Some(leader) = world.members.leader().filter(|_| self.active.is_none()) else { return false };
         let follows = |voter: &usize| *voter != leader && world.members[*voter].process.is_some();
         let mut followers: Vec<usize> = world.members.voters().into_iter().filter(follows).collect();
@@ -144,7 +147,11 @@ impl Scenarios {
         let first = world.rng.below(followers.len() as u64) as usize;
         followers.rotate_left(first);
         world.log(|| {
-            format!("{scenario:?} begins at leader {leader}, followers {}", names(followers.iter().copied()))
+            about!(
+                [leader],
+                "{scenario:?} begins at leader {leader}, followers {}",
+                names(followers.iter().copied())
+            )
         });
         let timeout = world.parameters.election;
         let mut steps = vec![(SCENARIO_TIMEOUTS * timeout, Step::End)];

@@ -223,8 +223,8 @@ pub enum Fault {
         gap_us: u64,
         ms: u64,
     },
-    /// A scenario, from the next moment at which there is a leader. Saved schedules use this name.
-    Aim(Scenario),
+    /// A scenario, from the next moment at which there is a leader.
+    Scenario(Scenario),
     /// The members in `side` (one bit each) die one after another within `within_ms`.
     KillTogether {
         side: u64,
@@ -464,7 +464,7 @@ impl Fault {
             Self::ClockStrobe { .. } => FaultClass::ClockStrobe,
             Self::SlowCpu { .. } => FaultClass::SlowCpu,
             Self::Stutter { .. } => FaultClass::Stutter,
-            Self::Aim(scenario) => scenario.class(),
+            Self::Scenario(scenario) => scenario.class(),
             Self::KillTogether { .. } => FaultClass::KillTogether,
             Self::Wipe { .. } => FaultClass::Wipe,
             Self::Shortage { .. } => FaultClass::Shortage,

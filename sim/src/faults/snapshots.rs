@@ -9,6 +9,7 @@ use crate::engine::world::World;
 use crate::faults::memory_rot::MemoryRotState;
 use crate::faults::schedule::{Fault, FaultClass};
 use crate::member::host::StoreTask;
+use crate::recording::text::about;
 use bytes::Bytes;
 use quorate_core::consensus::{Envelope, Message, SnapshotMessage};
 use quorate_core::member::SnapshotEvent;
@@ -125,7 +126,7 @@ impl SnapshotFaults {
         member: usize,
         event: &SnapshotEvent,
     ) {
-        world.log(|| format!("member {member}: {event}"));
+        world.log(|| about!([member], "{member}: {event}"));
         memory_rot.on_snapshot(&world.members, member, event);
         match event {
             SnapshotEvent::Sending { .. } => world.fault_counters.fired(FaultClass::Snapshot),
@@ -144,13 +145,14 @@ impl SnapshotFaults {
             }
             SnapshotEvent::ReceivedBad { what, .. } => {
                 if !self.flipped {
-                    let text = format!("member {member} received a damaged snapshot without a fault: {what}");
+                    let text =
+                        about!([member], "{member} received a damaged snapshot without a fault: {what}");
                     world.checks.report(Checker::Health, text);
                 }
                 world.fault_counters.mattered(FaultClass::SnapshotFlip);
             }
             SnapshotEvent::NotStored { reason } => {
-                let text = format!("member {member} cannot store a snapshot: {reason}");
+                let text = about!([member], "{member} cannot store a snapshot: {reason}");
                 world.checks.report(Checker::Health, text);
             }
             SnapshotEvent::SentChunk { .. }

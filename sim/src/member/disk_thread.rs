@@ -9,6 +9,7 @@ use crate::faults::control::control;
 use crate::faults::schedule::FaultClass;
 use crate::member::disk::DiskError;
 use crate::member::host::{Carries, DiskWrite};
+use crate::recording::text::about;
 use quorate_core::member::{LogInput, WalDone, WalWork};
 use quorate_core::storage::WalOp;
 use quorate_core::types::{SegmentId, WriteNumber};
@@ -68,7 +69,7 @@ impl Simulation {
                     break;
                 }
                 Err(bad) => {
-                    let text = format!("member {member} requests an impossible disk operation: {bad}");
+                    let text = about!([member], "{member} requests an impossible disk operation: {bad}");
                     return self.world.checks.report(Checker::Health, text);
                 }
             }
@@ -113,7 +114,7 @@ impl Simulation {
             }
             (Ok(()), _) => {}
             (Err(bad), _) => {
-                let text = format!("member {member} requests an impossible disk operation: {bad}");
+                let text = about!([member], "{member} requests an impossible disk operation: {bad}");
                 return self.world.checks.report(Checker::Health, text);
             }
         }
@@ -145,7 +146,7 @@ impl Simulation {
 impl World {
     /// A failed disk ends the process, which restarts after `down`.
     fn fail_disk(&mut self, member: usize, down: Nanos) {
-        self.trace.log(self.now, || format!("the disk of member {member} fails"));
+        self.trace.log(self.now, || about!([member], "the disk of {member} fails"));
         let process = self.members.process_mut(member);
         process.disk_busy = true;
         process.down = Some(down);

@@ -8,6 +8,7 @@ use crate::engine::event::{Event, Phase};
 use crate::engine::network::{Content, Greeting, Packet};
 use crate::engine::world::World;
 use crate::member::connections::Connections;
+use crate::recording::text::about;
 use bytes::Bytes;
 use quorate_core::cluster::admission::{AdmissionError, Channel, PeerIdentity, Roster};
 use quorate_core::command::{Command, MemberAttributes, prepare};
@@ -28,10 +29,7 @@ impl World {
     pub fn on_dial(&mut self, member: usize) {
         for to in 0..self.members.len() {
             if !self.members.is_connected(member, to) {
-                for lost in self.members.process(member).connections.take_queued(self.members[to].id) {
-                    self.trace
-                        .record(|recording| recording.add_lost_message(self.now, &lost, "no connection"));
-                }
+                self.members.process(member).connections.take_queued(self.members[to].id).for_each(drop);
                 self.dial(member, to);
             }
         }
@@ -96,8 +94,9 @@ impl World {
             return self.greet(member, from, Greeting::Leave, &leave);
         }
         if self.members[member].left_behind != self.members[from].left_behind {
-            let text = format!(
-                "members {member} and {from} are connected, but one of them belongs to the lost cluster"
+            let text = about!(
+                [member, from],
+                "{member} and {from} are connected, but one of them belongs to the lost cluster"
             );
             self.checks.report(Checker::Membership, text);
         }
@@ -133,7 +132,7 @@ impl World {
     }
 
     pub fn on_rejected(&mut self, member: usize, reply: HelloReply) {
-        self.log(|| format!("member {member} is refused: {reply:?}"));
+        self.log(|| about!([member], "{member} is refused: {reply:?}"));
         let host = &self.members[member];
         match reply {
             HelloReply::Removed => {
@@ -149,8 +148,9 @@ impl World {
                 self.send_to_log_half(member, LogInput::Banned(reason))
             }
             HelloReply::Banned(reason) => {
-                let text = format!(
-                    "member {member} has all its data, but other members reject it permanently: {reason}"
+                let text = about!(
+                    [member],
+                    "{member} has all its data, but other members reject it permanently: {reason}"
                 );
                 self.checks.report(Checker::Membership, text);
             }

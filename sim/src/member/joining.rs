@@ -8,6 +8,7 @@ use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
 use crate::member::host::InitialCluster;
 use crate::member::members::{Members, initial_cluster, peer_urls};
+use crate::recording::text::about;
 use quorate_checker::history::OpId;
 use quorate_core::cluster::admission::Roster;
 use quorate_core::cluster::joining::{
@@ -58,7 +59,7 @@ impl World {
     /// The process ends. Its operator restarts it with the members that it printed, or with the current
     /// members' list.
     fn on_cannot_join(&mut self, member: usize, error: &JoinError) {
-        self.trace.log(self.now, || format!("member {member} cannot join: {error}"));
+        self.trace.log(self.now, || about!([member], "{member} cannot join: {error}"));
         let host = &mut self.members[member];
         host.joining = None;
         host.initial_cluster = match error {
@@ -69,7 +70,7 @@ impl World {
             _ => None,
         };
         if let JoinError::Wiped(_) = error {
-            let text = format!("member {member} never had data, but cannot join: {error}");
+            let text = about!([member], "{member} never had data, but cannot join: {error}");
             return self.checks.report(Checker::Membership, text);
         }
         // Events for the ended process are ignored.
@@ -155,7 +156,7 @@ impl Simulation {
         let host = &mut self.world.members[member];
         host.joining = None;
         if place.identity != (Identity { cluster: self.world.cluster, member: host.id }) {
-            let text = format!("member {member} joins as {:?}", place.identity);
+            let text = about!([member], "{member} joins as {:?}", place.identity);
             return self.world.checks.report(Checker::Membership, text);
         }
         self.start(member, Some(place));

@@ -91,9 +91,7 @@ impl Simulation {
             return;
         }
         if world.members[to].process.is_none() {
-            return world
-                .trace
-                .record(|recording| recording.add_lost_message(world.now, &envelope, "no connection"));
+            return;
         }
         world.members.process_mut(member).connections.queues.entry(envelope.to).or_default().push(envelope);
         self.flush_queues(member, to);
@@ -121,13 +119,12 @@ impl Simulation {
                 world.members[member].process.as_mut().and_then(|process| process.appends_left.as_mut())
         {
             if *left == 0 {
-                world.trace.record(|recording| recording.add_lost_message(world.now, &envelope, "lost"));
                 return;
             }
             *left -= 1;
         }
         if self.scenarios.on_message(world, member, to, &envelope) {
-            return world.log(|| format!("{member} -> {to}: held back: {envelope}"));
+            return;
         }
         self.snapshot_faults.on_message(world, member, to, &mut envelope);
         let leaves = world.now + self.measurement.network_delay();
@@ -144,7 +141,6 @@ impl Simulation {
         }
         let late = transmission.cause == Some(FaultClass::DelayTail)
             && transmission.arrivals[0].is_some_and(|at| at - world.now > world.parameters.heartbeat);
-        world.trace.record(|recording| recording.add_message(world.now, &envelope, &transmission));
         let bytes = encoded(PROTOCOL, &Frame::Message(envelope));
         for (at, copy) in transmission.datagrams().zip([false, true]) {
             let content = Content::Message { number: transmission.number, copy, late: late && !copy };

@@ -13,6 +13,7 @@ use crate::faults::control::control;
 use crate::faults::schedule::FaultClass;
 use crate::member::host::Half;
 use crate::member::members::index_of;
+use crate::recording::text::about;
 use quorate_core::cluster::admission::AdmissionError;
 use quorate_core::command::Header;
 use quorate_core::command::{Command, decode_with_header};
@@ -346,7 +347,7 @@ impl Simulation {
             MemberEvent::InvalidMessage { peer, .. } if !self.world.members.is_member(index_of(peer)) => {}
             MemberEvent::InvalidMessage { peer, reason } => {
                 let text =
-                    format!("member {member} rejects a message of n{peer}, which is correct: {reason}");
+                    about!([member], "{member} rejects a message of n{peer}, which is correct: {reason}");
                 self.world.checks.report(Checker::Health, text);
             }
             MemberEvent::LogDamaged(segment) => {
@@ -391,7 +392,7 @@ impl Simulation {
             None if self.world.parameters.upgrades && !self.world.members.is_member(member) => {
                 control!(self).on_removed(member)
             }
-            None => self.world.checks.report(Checker::Health, format!("member {member} stops: {reason}")),
+            None => self.world.checks.report(Checker::Health, about!([member], "{member} stops: {reason}")),
         }
     }
 

@@ -17,6 +17,7 @@ use crate::member::connections::Connections;
 use crate::member::host::{Mislaid, Process};
 use crate::member::members::{CLUSTER, founders};
 use crate::member::store::SimStore;
+use crate::recording::text::about;
 use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::cluster::joining::Place;
 use quorate_core::cluster::start::{self, LogFound, Start, StartError, StateFound};
@@ -136,7 +137,7 @@ impl Simulation {
             start::decide(log.as_ref().map_or_else(|(found, _)| *found, LogFound::of), found, others);
         if !matches!(decision, Start::GoOn | Start::BeginAsNew) {
             let log = log.as_ref().map(LogFound::of);
-            self.world.log(|| format!("member {member} finds state {found:?}, log {log:?}: {decision:?}"));
+            self.world.log(|| about!([member], "{member} finds state {found:?}, log {log:?}: {decision:?}"));
         }
         if let Start::Reject(refused) = decision {
             return self.world.on_start_refused(member, refused, &log.err().map(|(_, why)| why), &state);
@@ -179,7 +180,7 @@ impl Simulation {
         configuration: Configuration,
     ) {
         if let Some(tail) = &recovered.torn_tail {
-            self.world.log(|| format!("member {member} truncates a torn tail of its log: {tail:?}"));
+            self.world.log(|| about!([member], "{member} truncates a torn tail of its log: {tail:?}"));
             self.world.fault_counters.mattered(FaultClass::Torn);
         }
         let needs_copy = OldCopies::needs_copy(&self.world.schedule, member);
@@ -290,8 +291,9 @@ impl World {
                 true
             }
             found => {
-                let text = format!(
-                    "the log of member {member} continues from state {}, but the member has {:?}",
+                let text = about!(
+                    [member],
+                    "the log of {member} continues from state {}, but the member has {:?}",
                     recovered.state,
                     found.map(|found| found.0)
                 );
@@ -362,7 +364,7 @@ impl World {
             return true;
         }
         let checker = if found == StateFound::Damaged { Checker::Health } else { Checker::StateBehindLog };
-        let text = format!("member {member} discards its state without a fault: {found:?}, {state:?}");
+        let text = about!([member], "{member} discards its state without a fault: {found:?}, {state:?}");
         self.checks.report(checker, text);
         false
     }
@@ -377,7 +379,7 @@ impl World {
         state: &Result<Option<LogId>, ReadFailed>,
     ) {
         self.trace
-            .log(self.now, || format!("member {member} does not start: {refused:?}, {log:?}, {state:?}"));
+            .log(self.now, || about!([member], "{member} does not start: {refused:?}, {log:?}, {state:?}"));
         let host = &mut self.members[member];
         let mislaid = std::mem::take(&mut host.mislaid);
         let (was_mislaid, failed) = (mislaid.is_any(), state.as_ref().err());
@@ -387,7 +389,7 @@ impl World {
                 if host.faults.short > 0 {
                     self.fault_counters.mattered(FaultClass::Shortage);
                 } else if failed.and_then(|of| self.fault_counters.note_failed_read(of.reason())).is_none() {
-                    let text = format!("member {member} cannot read its state without a fault: {state:?}");
+                    let text = about!([member], "{member} cannot read its state without a fault: {state:?}");
                     return self.checks.report(Checker::Health, text);
                 }
             }
@@ -405,7 +407,7 @@ impl World {
                 self.fault_counters.mattered(FaultClass::Mislay);
             }
             StartError::LogTooShort => {
-                let text = format!("member {member} has applied {state:?}, beyond the end of its log");
+                let text = about!([member], "{member} has applied {state:?}, beyond the end of its log");
                 return self.checks.report(Checker::StateBehindLog, text);
             }
             StartError::LogDamaged | StartError::LogMissing | StartError::LogUnfinished
@@ -416,7 +418,7 @@ impl World {
             }
             StartError::LogDamaged | StartError::LogMissing | StartError::LogUnfinished => {
                 let text =
-                    format!("member {member} rejects its log, although it has no flipped bit: {log:?}");
+                    about!([member], "{member} rejects its log, although it has no flipped bit: {log:?}");
                 return self.checks.report(Checker::DurableLogSurvives, text);
             }
         }

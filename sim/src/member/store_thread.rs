@@ -7,6 +7,7 @@ use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
 use crate::member::host::StoreTask;
 use crate::member::store::SimStore;
+use crate::recording::text::about;
 use quorate_core::kv::mvcc::Cleaning;
 use quorate_core::member::{StateInput, StoreDone, StoreWork};
 use quorate_core::types::BatchNumber;
@@ -17,8 +18,9 @@ impl Simulation {
             StoreWork::Persist { number, batch, applied, after } => {
                 let reported = self.world.members.process(member).reported;
                 if after > reported {
-                    let text = format!(
-                        "member {member} stores its state at {applied} before write {after} is durable; \
+                    let text = about!(
+                        [member, applied],
+                        "{member} stores its state at {applied} before write {after} is durable; \
                          durable is {reported}"
                     );
                     self.world.checks.report(Checker::CommittedIsDurable, text);
@@ -106,7 +108,7 @@ impl World {
             }
             StoreTask::Clean(cleaning) => {
                 let deleted = host.store.clean(cleaning);
-                self.trace.log(self.now, || format!("member {member} deletes {deleted} rows of garbage"));
+                self.trace.log(self.now, || about!([member], "{member} deletes {deleted} rows of garbage"));
                 let reader = host.store.reader();
                 self.send_to_state_half(member, StateInput::Store(StoreDone::Cleaned { reader }));
             }

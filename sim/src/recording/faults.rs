@@ -61,6 +61,8 @@ fn describe(fault: &Fault, name: Lane) -> String {
         Fault::BitRot { .. } | Fault::LogRot { .. } => format!("a bit flips in the synced log of {name}"),
         Fault::ReadError { .. } => format!("a read of the state store of {name} will fail"),
         Fault::ApplyReadError { .. } => format!("a read will fail while {name} applies entries"),
+        Fault::HubReadError { times, .. } => format!("{times} reads of the watch hub of {name} will fail"),
+        Fault::Inspect { .. } => format!("an operator browses {name} and restores a backup of it"),
         Fault::RowRot { .. } => format!("a row in the state store of {name} is damaged"),
         Fault::MemoryRot { .. } => format!("a bit flips in the memory of {name}"),
         Fault::JournalRot { .. } => format!("{name} is killed, and its state store's journal is damaged"),

@@ -398,7 +398,7 @@ impl Observer<'_> {
             Event::RunState { .. } => {
                 format!("the inputs of its state half {}", words::list(&self.process.state_inbox))
             }
-            Event::Request { op } | Event::V2Request { op } | Event::Chunk { op, .. } => {
+            Event::Request { op } | Event::V2Request { op } | Event::LockRequest { op, .. } => {
                 format!("operation {op}")
             }
             _ => format!("{event:?}"),
@@ -414,13 +414,6 @@ impl Observer<'_> {
                 self.note(
                     Kind::Service,
                     about!([op], "receives operation {op} ({standing}, revision {revision}{size})"),
-                );
-            }
-            Event::Chunk { op, .. } => {
-                let revision = self.process.view.revision();
-                self.note(
-                    Kind::Service,
-                    about!([op], "reads a further chunk of operation {op} (its revision is {revision})"),
                 );
             }
             Event::StoreDone { .. } => self.on_store_done(),

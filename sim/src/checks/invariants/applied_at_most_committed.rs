@@ -2,6 +2,7 @@
 //! if `commitIndex > lastApplied`).
 
 use super::{CheckResult, Checker};
+use crate::recording::text::about;
 use quorate_core::consensus::RaftStatus;
 
 pub(super) fn check(member: usize, status: &RaftStatus) -> CheckResult {
@@ -10,6 +11,7 @@ pub(super) fn check(member: usize, status: &RaftStatus) -> CheckResult {
     }
     Err((
         Checker::AppliedAtMostCommitted,
-        format!("member {member} applied {} but has committed only {}", status.applied, status.committed),
+        about!([member], "{member} applied {} but has committed only {}", status.applied, status.committed)
+            .with(status.applied),
     ))
 }

@@ -5,8 +5,10 @@
 use super::membership::is_quorum;
 use super::mirror::Mirror;
 use super::{CheckResult, Checker, Facts};
+use crate::recording::text::Text;
+use crate::recording::words;
 use quorate_core::consensus::Configuration;
-use quorate_core::types::MemberId;
+use quorate_core::types::{LogIndex, MemberId};
 
 /// `in_force`: the configuration of the member that first saw the entry as committed.
 pub(super) fn check(facts: &Facts, in_force: &Configuration) -> CheckResult {
@@ -22,12 +24,11 @@ pub(super) fn check(facts: &Facts, in_force: &Configuration) -> CheckResult {
     if is_quorum(in_force, holds) || before.is_some_and(|(_, (_, before))| is_quorum(before, holds)) {
         return Ok(());
     }
-    let holders = (0..facts.members.len() as u64)
-        .map(|member| MemberId(member + 1))
-        .filter(|id| holds(*id))
-        .collect::<Vec<_>>();
+    let holders = words::names((0..facts.members.len()).filter(|at| holds(MemberId(*at as u64 + 1))));
+    let voters = words::configuration(in_force);
     Err((
         Checker::CommittedIsDurable,
-        format!("entry {newest} is committed, but durable only on {holders:?} of {in_force:?}"),
+        Text::from(format!("entry {newest} is committed, but durable only on {holders} of the {voters}"))
+            .with(LogIndex(newest)),
     ))
 }

@@ -3,12 +3,19 @@
 //! request ids again after a crash.
 
 use super::{CheckResult, Checker, Facts};
+use crate::recording::subject::Subject;
+use crate::recording::text::about;
 use quorate_core::consensus::{Envelope, Message, RaftMessage};
 use quorate_core::types::{LogIndex, WriteNumber};
 
 pub(super) fn check(facts: &mut Facts, member: usize, reported: WriteNumber, sent: &Envelope) -> CheckResult {
-    let wrong =
-        |checker: Checker, why: String| Err((checker, format!("member {member} sends {sent}, but {why}")));
+    let subject = match sent.message {
+        Message::Raft(RaftMessage::Appended { matched, .. }) => Subject::from(matched),
+        _ => Subject::from(sent.term),
+    };
+    let wrong = |checker: Checker, why: String| {
+        Err((checker, about!([member], "{member} sends {sent}, but {why}").with(subject.clone())))
+    };
     if reported == WriteNumber(0) {
         return wrong(Checker::IncarnationGate, "its incarnation is not durable".into());
     }

@@ -2,7 +2,8 @@
 //! (Raft §5.4, Figure 3: Leader Completeness).
 
 use super::{CheckResult, Checker, Facts};
-use quorate_core::types::Term;
+use crate::recording::text::about;
+use quorate_core::types::{LogIndex, Term};
 
 pub(super) fn check(facts: &Facts, leader: usize, term: Term) -> CheckResult {
     let in_lower_terms = facts.committed_in.partition_point(|committed| *committed < term) as u64;
@@ -12,10 +13,12 @@ pub(super) fn check(facts: &Facts, leader: usize, term: Term) -> CheckResult {
         Some(own) if own == committed => Ok(()),
         _ => Err((
             Checker::LeaderCompleteness,
-            format!(
-                "member {leader} was elected in term {term} without entry {in_lower_terms}, which was \
+            about!(
+                [leader, term],
+                "{leader} was elected in term {term} without entry {in_lower_terms}, which was \
                  committed before"
-            ),
+            )
+            .with(LogIndex(in_lower_terms)),
         )),
     }
 }

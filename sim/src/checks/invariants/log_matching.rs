@@ -4,6 +4,7 @@
 
 use super::{CheckResult, Checker, Facts};
 use crate::engine::trace::Hash128;
+use crate::recording::text::about;
 use quorate_core::consensus::{Consensus, Entry, Payload};
 use quorate_core::types::LogIndex;
 
@@ -25,7 +26,8 @@ pub(super) fn follow(facts: &mut Facts, member: usize, consensus: &Consensus) ->
     for index in common + 1..=last.index.0 {
         let Some(entry) = consensus.entry(LogIndex(index)) else {
             let text =
-                format!("member {member}: entry {index} is new, but is not in memory and was never seen");
+                about!([member], "{member}: entry {index} is new, but is not in memory and was never seen")
+                    .with(LogIndex(index));
             return Err((Checker::LogMatching, text));
         };
         let before = mirror.at(index - 1).map_or_else(Hash128::default, |known| known.1);
@@ -37,11 +39,12 @@ pub(super) fn follow(facts: &mut Facts, member: usize, consensus: &Consensus) ->
         }
         match facts.known[at].iter().find(|known| known.0 == entry.id.term) {
             Some((_, other)) if *other != chain => {
-                let text = format!(
-                    "entry {} of member {member} differs from that of another member, or follows a different \
-                     log",
+                let text = about!(
+                    [member],
+                    "entry {} of {member} differs from that of another member, or follows a different log",
                     entry.id
-                );
+                )
+                .with(entry.id);
                 return Err((Checker::LogMatching, text));
             }
             Some(_) => {}

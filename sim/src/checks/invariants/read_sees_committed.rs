@@ -2,6 +2,7 @@
 //! ReadIndex).
 
 use super::{CheckResult, Checker};
+use crate::recording::text::about;
 use quorate_checker::history::OpId;
 use quorate_core::types::LogIndex;
 
@@ -9,9 +10,9 @@ pub(super) fn check(member: usize, op: OpId, committed: LogIndex, applied: LogIn
     if committed <= applied {
         return Ok(());
     }
-    let text = format!(
-        "member {member} answers read {op} from entry {applied}, but {committed} was committed when it \
-         arrived"
+    let text = about!(
+        [member, op, committed],
+        "{member} answers read {op} from entry {applied}, but {committed} was committed when it arrived"
     );
     Err((Checker::ReadSeesCommitted, text))
 }

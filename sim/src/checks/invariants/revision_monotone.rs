@@ -2,6 +2,7 @@
 //! API, KV: revisions).
 
 use super::{CheckResult, Checker, Facts};
+use crate::recording::text::about;
 use quorate_core::types::{LogId, Revision};
 
 pub(super) fn check(facts: &mut Facts, member: usize, revision: Revision, applied: LogId) -> CheckResult {
@@ -9,9 +10,11 @@ pub(super) fn check(facts: &mut Facts, member: usize, revision: Revision, applie
     if revision >= before.0 && applied >= before.1 {
         return Ok(());
     }
-    let text = format!(
-        "member {member} published revision {} at {} and then revision {revision} at {applied}",
-        before.0, before.1
+    let text = about!(
+        [member, revision, applied],
+        "{member} published revision {} at {} and then revision {revision} at {applied}",
+        before.0,
+        before.1
     );
     Err((Checker::RevisionMonotone, text))
 }

@@ -2,6 +2,7 @@
 //! log does not explain.
 
 use super::{CheckResult, Checker, Facts};
+use crate::recording::text::about;
 use quorate_core::types::{LogId, LogIndex};
 
 pub(super) fn check(facts: &Facts, member: usize, applied: LogId) -> CheckResult {
@@ -12,8 +13,9 @@ pub(super) fn check(facts: &Facts, member: usize, applied: LogId) -> CheckResult
     if log.has_begun() && log.durable_end() >= applied.index && has {
         return Ok(());
     }
-    let text = format!(
-        "member {member} stores its state at {applied}, but its log is durable only through {}",
+    let text = about!(
+        [member, applied],
+        "{member} stores its state at {applied}, but its log is durable only through {}",
         log.durable_end()
     );
     Err((Checker::StateBehindLog, text))

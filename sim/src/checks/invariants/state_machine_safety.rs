@@ -3,6 +3,7 @@
 //! soon as they are committed.
 
 use super::{CheckResult, Checker, Facts};
+use crate::recording::text::about;
 use quorate_core::consensus::{Consensus, Payload, RaftStatus};
 use quorate_core::types::{LogId, LogIndex};
 
@@ -20,7 +21,8 @@ pub(super) fn advance(
         }
         return Err((
             Checker::StateMachineSafety,
-            format!("member {member} has commit index {commit}, beyond its log's end {}", mirror.end()),
+            about!([member], "{member} has commit index {commit}, beyond its log's end {}", mirror.end())
+                .with(LogIndex(commit)),
         ));
     };
     let known = facts.committed.len() as u64;
@@ -31,17 +33,19 @@ pub(super) fn advance(
         } else {
             Err((
                 Checker::StateMachineSafety,
-                format!("member {member} has committed a different entry at {commit} than other members"),
+                about!([member], "{member} has committed a different entry at {commit} than other members")
+                    .with(LogIndex(commit)),
             ))
         };
     }
     if known > 0 && mirror.at(known) != facts.committed.last().copied() {
         return Err((
             Checker::StateMachineSafety,
-            format!(
-                "member {member} commits through {commit}, but its log differs from the committed log at \
-                 {known}"
-            ),
+            about!(
+                [member],
+                "{member} commits through {commit}, but its log differs from the committed log at {known}"
+            )
+            .with(LogIndex(known)),
         ));
     }
     for index in known + 1..=commit {
@@ -54,7 +58,7 @@ pub(super) fn advance(
         {
             return Err((
                 Checker::StateMachineSafety,
-                format!("request {request} was committed twice, at {first} and {index}"),
+                about!([request], "request {request} was committed twice, at {first} and {index}"),
             ));
         }
     }
@@ -71,7 +75,7 @@ pub(super) fn install(facts: &mut Facts, member: usize, last: LogId) -> CheckRes
         }
         _ => Err((
             Checker::StateMachineSafety,
-            format!("member {member} installs a state at {last}, which was never committed"),
+            about!([member, last], "{member} installs a state at {last}, which was never committed"),
         )),
     }
 }
