@@ -16,7 +16,6 @@ use quorate_core::storage::WalOp;
 use quorate_core::types::SegmentId;
 use rand_core::RngCore;
 use std::collections::BTreeMap;
-use std::fmt;
 
 const SECTOR: usize = 512;
 type Sector = [u8; SECTOR];
@@ -26,40 +25,27 @@ const FRONT_SECTORS: usize = 3;
 const FRONT_BYTES: u64 = 48;
 
 /// Why an operation failed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, derive_more::Display)]
 pub enum DiskError {
+    #[display("no space left on device")]
     Full,
+    #[display("input/output error")]
     SyncFailed,
     /// An impossible operation: a bug in the WAL planner.
+    #[display("segment {_0} does not exist")]
     NoSuchSegment(SegmentId),
+    #[display("a write beyond the end of segment {_0}")]
     BeyondEnd(SegmentId),
 }
 
-impl fmt::Display for DiskError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Full => write!(f, "no space left on device"),
-            Self::SyncFailed => write!(f, "input/output error"),
-            Self::NoSuchSegment(segment) => write!(f, "segment {segment} does not exist"),
-            Self::BeyondEnd(segment) => write!(f, "a write beyond the end of segment {segment}"),
-        }
-    }
-}
-
-impl std::error::Error for DiskError {}
-
-/// Injected faults, and how many of them could have an effect.
+/// The damage that crashes have done.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct DiskCounters {
-    pub crashes: u64,
     /// Crashes that lost or damaged at least one sector, or lost a change of the directory.
     pub crashes_that_mattered: u64,
     pub sectors_lost: u64,
     pub sectors_garbled: u64,
     pub names_lost: u64,
-    pub failed_writes: u64,
-    pub failed_syncs: u64,
-    pub bits_rotten: u64,
 }
 
 /// Identifies a file independently of its name.
@@ -120,20 +106,12 @@ impl SimDisk {
     /// The injected faults, and impossible operations.
     pub fn apply(&mut self, op: &WalOp) -> Result<(), DiskError> {
         match op {
-            WalOp::Create { .. } | WalOp::WriteAt { .. } if self.full => {
-                self.counters.failed_writes += 1;
-                return Err(DiskError::Full);
-            }
-            WalOp::Sync { .. } | WalOp::SyncDirectory if self.failing_sync => {
-                self.counters.failed_syncs += 1;
-                if let WalOp::Sync { segment } = op {
-                    self.file(*segment)?.forget();
-                }
+            WalOp::Create { .. } | WalOp::WriteAt { .. } if self.full => return Err(DiskError::Full),
+            WalOp::SyncDirectory if self.failing_sync => return Err(DiskError::SyncFailed),
+            WalOp::Sync { segment } if self.failing_sync => {
+                self.file(*segment)?.forget();
                 return Err(DiskError::SyncFailed);
             }
-            _ => {}
-        }
-        match op {
             WalOp::Create { segment, length } => {
                 let file = self.next_file;
                 self.next_file += 1;
@@ -168,7 +146,6 @@ impl SimDisk {
     /// The power fails and returns. A random part of the unsynced data is lost.
     pub fn crash(&mut self, rng: &mut impl RngCore) {
         let before = self.counters;
-        self.counters.crashes += 1;
         let mut names = self.durable_names.clone();
         for change in std::mem::take(&mut self.pending) {
             if one_in(rng, 2) || !rename(&mut names, &change) {
@@ -184,9 +161,7 @@ impl SimDisk {
         for file in self.files.values_mut() {
             file.crash(rng, kept_of_four, &mut garbage, &mut self.counters);
         }
-        let lost =
-            |counters: &DiskCounters| counters.sectors_lost + counters.sectors_garbled + counters.names_lost;
-        self.counters.crashes_that_mattered += u64::from(lost(&self.counters) > lost(&before));
+        self.counters.crashes_that_mattered += u64::from(self.counters != before);
     }
 
     /// The process dies, but the machine continues to run. Only data that a failed sync has marked as clean
@@ -248,20 +223,21 @@ impl SimDisk {
                 cached[byte] ^= 1 << bit;
             }
         }
-        self.counters.bits_rotten += 1;
         self.flips.push((segment, offset, before ^ 1 << bit));
         Some((segment, offset))
     }
 
-    /// Cuts one file short, or swaps the contents of two segments before `proven`. Newer segments are not
-    /// swapped, because they would look like spare files.
+    /// Cuts one file short, or swaps the content of a synced segment with that of any other file. Half of the
+    /// swaps take `proven`, the newest segment that is known to be synced.
     pub fn cut_or_swap(&mut self, rng: &mut impl RngCore, proven: SegmentId, segment_bytes: u64) {
         let files: Vec<FileId> = self.names.values().copied().collect();
-        let older = self.names.range(..proven).count() as u64;
-        if older >= 2 && !one_in(rng, 4) {
-            let at = below(rng, older - 1) as usize;
-            let (one, other) = (self.files[&files[at]].clone(), self.files[&files[at + 1]].clone());
-            self.files.extend([(files[at], other), (files[at + 1], one)]);
+        let synced = self.names.range(..=proven).count() as u64;
+        if synced > 0 && files.len() > 1 && !one_in(rng, 4) {
+            let at = if one_in(rng, 2) { synced - 1 } else { below(rng, synced) };
+            let distance = 1 + below(rng, files.len() as u64 - 1);
+            let [one, other] = [at, at + distance].map(|at| files[at as usize % files.len()]);
+            let swapped = [(one, self.files[&other].clone()), (other, self.files[&one].clone())];
+            self.files.extend(swapped);
         } else if let Some(file) = pick(rng, &files).and_then(|file| self.files.get_mut(file)) {
             // The length is odd and short, because recovery accepts the lengths of other settings.
             file.length = below(rng, file.length.min(segment_bytes) - 1) | 1;

@@ -1,0 +1,5 @@
+harm: The newest segment of the WAL counts as a spare file if it has the name of one, so its entries are lost.
+changes:
+  - file: core/src/wal/recovery.rs
+    old: written > newest.segment
+    new: written > newest.segment && false
