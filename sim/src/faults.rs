@@ -1,7 +1,9 @@
 //! Faults: the schedule that lists them, the nemesis that draws the schedule from a seed, and the code that
 //! injects the faults.
 
+pub mod clocks;
 pub mod control;
+pub mod directories;
 pub mod inject;
 pub mod leaders;
 pub mod left_behind;
@@ -14,3 +16,4 @@ pub mod operator;
 pub mod scenarios;
 pub mod schedule;
 pub mod snapshots;
+pub mod stutters;

@@ -28,34 +28,40 @@ pub(crate) enum Step {
     End,
 }
 
+/// Work that a process has planned. It is dropped if the process ends first.
+#[derive(Debug)]
+pub(crate) enum Job {
+    Dial,
+    PeerClosed { peer: MemberId },
+    RequestPlace { of: usize },
+    GiveUpJoining,
+    RunLog,
+    LogEffects,
+    RunState,
+    StateEffects,
+    Wake { half: Half },
+    DiskDone,
+    StoreDone,
+    LogRead { segment: SegmentId, offset: u64, length: u32 },
+    ReadChunk { read: Box<ReadChunk<MemoryStore>> },
+    Publish,
+    CheckRemoval,
+}
+
 /// A future event of one process (`incarnation` of `member`), of the network, or of a client.
 #[derive(Debug)]
 pub(crate) enum Event {
-    Arrive { to: usize, envelope: Envelope, number: u64, copy: bool, late: bool },
+    Arrive { to: usize, envelope: Envelope },
     Packet(Packet),
-    Dial { member: usize, incarnation: u64 },
-    PeerClosed { member: usize, incarnation: u64, peer: MemberId },
-    RequestPlace { member: usize, incarnation: u64, of: usize },
-    GiveUpJoining { member: usize, incarnation: u64 },
-    RunLog { member: usize, incarnation: u64 },
-    LogEffects { member: usize, incarnation: u64 },
-    RunState { member: usize, incarnation: u64 },
-    StateEffects { member: usize, incarnation: u64 },
-    Wake { member: usize, incarnation: u64, half: Half },
+    Job { member: usize, incarnation: u64, job: Job },
     HubWake { member: usize, incarnation: u64 },
-    DiskDone { member: usize, incarnation: u64 },
-    StoreDone { member: usize, incarnation: u64 },
-    LogRead { member: usize, incarnation: u64, segment: SegmentId, offset: u64, length: u32 },
-    ReadChunk { member: usize, incarnation: u64, read: Box<ReadChunk<MemoryStore>> },
     Die { member: usize, incarnation: u64, down: Nanos },
     Restart { member: usize, incarnation: u64 },
-    Publish { member: usize, incarnation: u64 },
     Operate,
     Authorize,
     Rejoin,
     Intrude,
     Move { member: usize, moves: u64 },
-    CheckRemoval { member: usize, incarnation: u64 },
     Request { op: OpId },
     Reply { op: OpId, outcome: Box<Outcome> },
     GiveUp { op: OpId, leaves: bool },
@@ -88,23 +94,9 @@ impl Event {
     pub(crate) fn runs_in(&self) -> Option<(usize, Option<u64>)> {
         match self {
             Self::Arrive { to, .. } | Self::Packet(Packet { to, .. }) => Some((*to, None)),
-            Self::PeerClosed { member, incarnation, .. }
-            | Self::Dial { member, incarnation }
-            | Self::RequestPlace { member, incarnation, .. }
-            | Self::GiveUpJoining { member, incarnation }
-            | Self::RunLog { member, incarnation }
-            | Self::LogEffects { member, incarnation }
-            | Self::RunState { member, incarnation }
-            | Self::StateEffects { member, incarnation }
-            | Self::Wake { member, incarnation, .. }
+            Self::Job { member, incarnation, .. }
             | Self::HubWake { member, incarnation }
-            | Self::Release { member, incarnation, .. }
-            | Self::CheckRemoval { member, incarnation }
-            | Self::Publish { member, incarnation }
-            | Self::DiskDone { member, incarnation }
-            | Self::StoreDone { member, incarnation }
-            | Self::ReadChunk { member, incarnation, .. }
-            | Self::LogRead { member, incarnation, .. } => Some((*member, Some(*incarnation))),
+            | Self::Release { member, incarnation, .. } => Some((*member, Some(*incarnation))),
             Self::Leave { member, .. } | Self::LockRequest { member, .. } => Some((*member, None)),
             _ => None,
         }

@@ -49,8 +49,7 @@ pub struct Packet {
 pub enum Content {
     /// A step of a handshake between these incarnations of sender and receiver.
     Handshake(Greeting, [u64; 2]),
-    /// The fields only serve to count faults.
-    Message { number: u64, copy: bool, late: bool },
+    Message,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -88,8 +87,8 @@ const CONNECTIONS: usize = 2;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Transmission {
     pub arrivals: [Option<Nanos>; 2],
-    /// The sequence number of the message on its connection.
-    pub number: u64,
+    /// The message arrives before one that was sent earlier on its connection.
+    pub overtakes: bool,
     /// The fault that lost or delayed the message.
     pub cause: Option<FaultClass>,
 }
@@ -112,8 +111,8 @@ pub struct Network {
     /// The newest arrival on each connection: unless reordered, messages arrive in the order in which they
     /// were sent.
     in_order: Vec<Nanos>,
-    sent: Vec<u64>,
-    arrived: Vec<u64>,
+    /// As `in_order`, but with the reordered messages.
+    latest: Vec<Nanos>,
 }
 
 /// Whether losing or delaying this message can change what happens next: it carries entries, a response about
@@ -141,8 +140,7 @@ impl Network {
             slow: None,
             busy_until: vec![0; all],
             in_order: vec![0; all],
-            sent: vec![0; all],
-            arrived: vec![0; all],
+            latest: vec![0; all],
         }
     }
 
@@ -194,8 +192,7 @@ impl Network {
 
     pub fn send(&mut self, now: Nanos, from: usize, to: usize, bytes: usize, is_bulk: bool) -> Transmission {
         let at = connection(from, to, is_bulk);
-        self.sent[at] += 1;
-        let mut transmission = Transmission { number: self.sent[at], ..Transmission::default() };
+        let mut transmission = Transmission::default();
         let mut latency = self.rng.long_tail(150_000, 3 * MILLISECOND);
         if let Some(slow) = self.slow.filter(|slow| slow.to == to) {
             let busy_until = now.max(self.busy_until[at]) + bytes as u64 * SECOND / slow.bytes_per_second;
@@ -239,17 +236,10 @@ impl Network {
             arrival = arrival.max(self.in_order[at] + 1);
             self.in_order[at] = arrival;
         }
+        transmission.overtakes = arrival < self.latest[at];
+        self.latest[at] = arrival.max(self.latest[at]);
         transmission.arrivals = [Some(arrival), copy.map(|delay| arrival + 1 + delay)];
         transmission
-    }
-
-    /// Records an arrival. Returns whether a message that was sent later on this connection has arrived
-    /// before.
-    pub fn arrive(&mut self, from: usize, to: usize, is_bulk: bool, number: u64) -> bool {
-        let newest = &mut self.arrived[connection(from, to, is_bulk)];
-        let overtaken = number < *newest;
-        *newest = number.max(*newest);
-        overtaken
     }
 }
 
@@ -288,13 +278,5 @@ mod tests {
         assert!(network.send(0, 1, 0, 100, false).arrivals[0].is_some());
         network.remove_disturbance(1);
         assert!(network.send(0, 0, 1, 100, false).arrivals[0].is_some());
-    }
-
-    #[test]
-    fn an_overtaken_message_is_recognised() {
-        let mut network = Network::new(1);
-        assert!(!network.arrive(0, 1, false, 2));
-        assert!(network.arrive(0, 1, false, 1));
-        assert!(!network.arrive(1, 0, false, 1));
     }
 }

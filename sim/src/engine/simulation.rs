@@ -22,12 +22,14 @@ use crate::clients::sessions::Sessions;
 use crate::clients::v2::{self, V2_CLIENTS, operate_v2};
 use crate::clients::workload::{CLIENTS, Port, WATCHERS, observe, operate};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
-use crate::engine::event::{Event, Phase};
+use crate::engine::event::{Event, Job, Phase};
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::tasks;
 use crate::engine::trace::{Hash128, SharedTraceLog};
 use crate::engine::world::World;
+use crate::faults::clocks::ClockFaults;
 use crate::faults::control::control;
+use crate::faults::directories::DirectoryFaults;
 use crate::faults::leaders::LeaderFaults;
 use crate::faults::left_behind::Continued;
 use crate::faults::lost_quorum::Remains;
@@ -37,6 +39,7 @@ use crate::faults::operator::{OPERATOR_CUT, Operator};
 use crate::faults::scenarios::Scenarios;
 use crate::faults::schedule::{FaultClass, Schedule};
 use crate::faults::snapshots::SnapshotFaults;
+use crate::faults::stutters::Stutters;
 use crate::member::host::FaultCounters;
 use crate::recording::Observer;
 use crate::recording::text::Text;
@@ -70,6 +73,9 @@ pub(crate) struct Simulation {
     /// The checks of each member's newest process.
     pub steps: std::collections::BTreeMap<usize, StepChecks>,
     pub scenarios: Scenarios,
+    pub clock_faults: ClockFaults,
+    pub directory_faults: DirectoryFaults,
+    pub stutters: Stutters,
     pub continued: Continued,
     pub leader_faults: LeaderFaults,
     pub memory_rot: MemoryRotState,
@@ -172,6 +178,9 @@ impl Simulation {
             retention: RetentionChecks::new(&world.schedule),
             steps: Default::default(),
             scenarios: Scenarios::default(),
+            clock_faults: ClockFaults::default(),
+            directory_faults: DirectoryFaults::default(),
+            stutters: Stutters::default(),
             continued: Continued::default(),
             leader_faults: LeaderFaults::default(),
             memory_rot: MemoryRotState::default(),
@@ -324,28 +333,10 @@ impl Simulation {
     fn dispatch(&mut self, event: Event) {
         let world = &mut self.world;
         match event {
-            Event::Arrive { to, envelope, number, copy, late } => {
-                world.on_arrive(to, envelope, number, copy, late)
-            }
+            Event::Arrive { to, envelope } => world.on_arrive(to, envelope),
+            Event::Job { member, job, .. } => self.on_job(member, job),
             Event::Packet(packet) => self.on_packet(&packet),
-            Event::Dial { member, .. } => world.on_dial(member),
-            Event::PeerClosed { member, peer, .. } => world.on_peer_closed(member, peer),
-            Event::RequestPlace { member, of, .. } => self.on_place_request(member, of),
-            Event::GiveUpJoining { member, .. } => world.on_give_up_joining(member),
-            Event::RunLog { member, .. } => self.take_log_turn(member),
-            Event::LogEffects { member, .. } => self.on_log_effects(member),
-            Event::RunState { member, .. } => self.take_state_turn(member),
-            Event::StateEffects { member, .. } => self.on_state_effects(member),
-            Event::Wake { member, half, .. } => world.on_wake(member, half),
             Event::HubWake { member, .. } => self.frontend().on_hub_wake(member),
-            Event::DiskDone { member, .. } => self.on_disk_done(member),
-            Event::StoreDone { member, .. } => world.on_store_done(member),
-            Event::LogRead { member, segment, offset, length, .. } => {
-                world.on_log_read(member, segment, offset, length)
-            }
-            Event::ReadChunk { member, read, .. } => {
-                world.send_to_state_half(member, StateInput::ChunkRead(read.run()))
-            }
             Event::Die { member, incarnation, down } => {
                 if world.members[member].incarnation == incarnation {
                     control!(self).kill(member, Some(down));
@@ -361,8 +352,6 @@ impl Simulation {
             Event::Rejoin => world.network.remove_disturbance(OPERATOR_CUT),
             Event::Intrude => self.continued.on_intrusion(world),
             Event::Move { member, moves } => control!(self).on_move(member, moves),
-            Event::CheckRemoval { member, .. } => control!(self).on_removal_check(member),
-            Event::Publish { member, .. } => world.on_publish_name(member),
             Event::Request { op } => self.frontend().on_request(op),
             Event::Reply { op, outcome } => self.on_reply(op, *outcome),
             Event::GiveUp { op, leaves } => self.on_give_up(op, leaves),
@@ -390,6 +379,27 @@ impl Simulation {
             Event::FaultEnd { item } => self.on_fault_end(item),
             Event::Scenario { item, step } => self.scenarios.on_step(control!(self), item, step),
             Event::Phase(phase) => self.on_phase(phase),
+        }
+    }
+
+    fn on_job(&mut self, member: usize, job: Job) {
+        let world = &mut self.world;
+        match job {
+            Job::Dial => world.on_dial(member),
+            Job::PeerClosed { peer } => world.on_peer_closed(member, peer),
+            Job::RequestPlace { of } => self.on_place_request(member, of),
+            Job::GiveUpJoining => world.on_give_up_joining(member),
+            Job::RunLog => self.take_log_turn(member),
+            Job::LogEffects => self.on_log_effects(member),
+            Job::RunState => self.take_state_turn(member),
+            Job::StateEffects => self.on_state_effects(member),
+            Job::Wake { half } => world.on_wake(member, half),
+            Job::DiskDone => self.on_disk_done(member),
+            Job::StoreDone => world.on_store_done(member),
+            Job::LogRead { segment, offset, length } => world.on_log_read(member, segment, offset, length),
+            Job::ReadChunk { read } => world.send_to_state_half(member, StateInput::ChunkRead(read.run())),
+            Job::CheckRemoval => control!(self).on_removal_check(member),
+            Job::Publish => world.on_publish_name(member),
         }
     }
 

@@ -3,7 +3,7 @@
 use crate::checks::invariants::{Checker, Checks};
 use crate::checks::view::ClusterView;
 use crate::engine::clock::{MILLISECOND, Nanos};
-use crate::engine::event::{Event, Phase};
+use crate::engine::event::{Event, Job, Phase};
 use crate::engine::network::Network;
 use crate::engine::nodes::{Nodes, post};
 use crate::engine::parameters::Parameters;
@@ -89,6 +89,16 @@ impl World {
         self.nodes.plan(at.max(self.now), event.runs_in().map(|(member, _)| member), event);
     }
 
+    /// Plans a job for the current process of the member.
+    pub fn plan(&mut self, member: usize, delay: Nanos, job: Job) {
+        self.after(delay, Event::Job { member, incarnation: self.members[member].incarnation, job });
+    }
+
+    /// Kills the current process of the member after `delay`. The next one starts `down` later.
+    pub fn kill_after(&mut self, member: usize, delay: Nanos, down: Nanos) {
+        self.after(delay, Event::Die { member, incarnation: self.members[member].incarnation, down });
+    }
+
     /// Pauses and resumes nodes. A pause begins only once the member has a process.
     pub fn apply_pauses(&mut self) {
         for (member, host) in self.members.iter_mut().enumerate() {
@@ -123,20 +133,19 @@ impl World {
         for other in (0..self.members.len()).filter(|other| *other != member) {
             if self.network.cut(member, other).is_none() {
                 let delay = self.rng.long_tail(150_000, 5 * MILLISECOND);
-                let (incarnation, peer) = (self.members[other].incarnation, self.members[member].id);
-                self.after(delay, Event::PeerClosed { member: other, incarnation, peer });
+                let peer = self.members[member].id;
+                self.plan(other, delay, Job::PeerClosed { peer });
             }
         }
     }
 
     pub fn plan_log_turn(&mut self, member: usize, delay: Nanos) {
-        let incarnation = self.members[member].incarnation;
         let host = &mut self.members[member];
         let Some(process) = host.process.as_mut() else { return };
         if !process.run_planned {
             process.run_planned = true;
             let delay = delay + host.rng.long_tail(2_000, 200_000) + host.turn_delay();
-            self.after(delay, Event::RunLog { member, incarnation });
+            self.plan(member, delay, Job::RunLog);
         }
     }
 
@@ -157,13 +166,12 @@ impl World {
     }
 
     pub fn plan_state_turn(&mut self, member: usize) {
-        let incarnation = self.members[member].incarnation;
         let host = &mut self.members[member];
         let Some(process) = host.process.as_mut() else { return };
         if !process.state_busy {
             process.state_busy = true;
             let delay = host.rng.long_tail(1_000, self.parameters.apply_delay);
-            self.after(delay, Event::RunState { member, incarnation });
+            self.plan(member, delay, Job::RunState);
         }
     }
 

@@ -6,7 +6,7 @@ use crate::checks::maintenance::Maintenance;
 use crate::checks::situations::Situation;
 use crate::clients::sessions::Sessions;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
-use crate::engine::event::{Event, Phase};
+use crate::engine::event::{Job, Phase};
 use crate::engine::world::World;
 use crate::faults::operator::Operator;
 use crate::faults::schedule::FaultClass;
@@ -149,8 +149,7 @@ impl Control<'_> {
             self.world.fault_counters.reached(Situation::RemovedMemberKnowsNobody);
             return self.on_removed(member);
         }
-        let incarnation = self.world.members[member].incarnation;
-        self.world.after(REMOVAL_CHECK_PAUSE, Event::CheckRemoval { member, incarnation });
+        self.world.plan(member, REMOVAL_CHECK_PAUSE, Job::CheckRemoval);
     }
 
     /// A follower moves without an announcement. The others must learn its new address when it connects to

@@ -6,10 +6,11 @@ use crate::engine::event::{Event, Phase, Step};
 use crate::engine::network::{Disturbance, Links, MEMBERS_MAX, link, links};
 use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
+use crate::faults::clocks::set_drift;
 use crate::faults::control::{Control, control};
 use crate::faults::memory_rot::MemoryRotState;
 use crate::faults::schedule::{Fault, FaultClass};
-use crate::member::host::{Half, HostFaults};
+use crate::member::host::HostFaults;
 use crate::member::members::Members;
 use crate::member::store::JournalRot;
 use crate::recording::text::about;
@@ -85,7 +86,7 @@ impl Simulation {
                 world.after(ms * MILLISECOND, Event::FaultEnd { item });
             }
             Fault::Stutter { member, gap_us, ms } => {
-                world.members[member].faults.stutter = Some(gap_us * 1_000);
+                self.stutters.gaps.insert(member, gap_us * 1_000);
                 world.after(ms * MILLISECOND, Event::FaultEnd { item });
             }
             Fault::KillTogether { side, within_ms, down_ms } => {
@@ -99,8 +100,8 @@ impl Simulation {
                 }
                 for member in struck {
                     let host = &mut world.members[member];
-                    let (at, incarnation) = (host.rng.below(within_ms * MILLISECOND), host.incarnation);
-                    world.after(at, Event::Die { member, incarnation, down: down_ms * MILLISECOND });
+                    let at = host.rng.below(within_ms * MILLISECOND);
+                    world.kill_after(member, at, down_ms * MILLISECOND);
                 }
             }
             Fault::SlowDisk { member, sync_ms, ms } => {
@@ -154,30 +155,14 @@ impl Simulation {
             }
             Fault::Mislay { member, directory, down_ms } => {
                 control!(self).kill(member, Some(down_ms * MILLISECOND));
-                control!(self).mislay(&self.memory_rot, member, directory);
+                self.directory_faults.mislay(&mut self.world, &self.memory_rot, member, directory);
             }
             Fault::LoseStates { spared, lag_ms, .. } => {
                 control!(self).begin_losing_states(item, spared, lag_ms)
             }
-            Fault::ClockDrift { member, ppm, ms } => {
-                world.members[member].clock.set_drift(world.now, ppm);
-                world.after(ms * MILLISECOND, Event::FaultEnd { item });
-                control!(self).replan_wake(member);
-            }
-            Fault::ClockOffset { member, wall_ms } | Fault::ClockStep { member, wall_ms } => {
-                world.members[member].clock.step_wall(wall_ms);
-                world.members[member].wall_fault = Some(class);
-            }
-            Fault::LeaseDrift { ppm, ms } => {
-                for member in 0..self.world.members.len() {
-                    let ppm = if member.is_multiple_of(2) { ppm.cast_signed() } else { -ppm.cast_signed() };
-                    control!(self).set_drift(member, ppm);
-                }
-                self.world.after(ms * MILLISECOND, Event::FaultEnd { item });
-            }
-            Fault::ClockStrobe { member, wall_ms, period_ms, ms } => {
-                world.members[member].clock.strobe_wall(world.now, wall_ms, period_ms * MILLISECOND);
-                world.members[member].wall_fault = Some(class);
+            Fault::ClockOffset { .. } | Fault::ClockStep { .. } => self.clock_faults.on_fault(world, &fault),
+            Fault::ClockDrift { ms, .. } | Fault::LeaseDrift { ms, .. } | Fault::ClockStrobe { ms, .. } => {
+                self.clock_faults.on_fault(world, &fault);
                 world.after(ms * MILLISECOND, Event::FaultEnd { item });
             }
             Fault::MemoryRot { .. } => MemoryRotState::begin(world, &mut self.sessions, item),
@@ -228,14 +213,12 @@ impl Simulation {
             Fault::SlowDisk { member, .. } => world.members[member].faults.slow.retain(|slow| slow.0 != item),
             Fault::DiskFull { member, .. } => world.members[member].faults.full -= 1,
             Fault::Shortage { member, .. } => world.members[member].faults.short -= 1,
-            Fault::ClockDrift { member, .. } => control!(self).set_drift(member, 0),
+            Fault::ClockDrift { member, .. } => set_drift(world, member, 0),
             Fault::LeaseDrift { .. } => {
-                for member in 0..self.world.members.len() {
-                    control!(self).set_drift(member, 0);
-                }
+                (0..world.members.len()).for_each(|member| set_drift(world, member, 0))
             }
-            Fault::Stutter { member, .. } => world.members[member].faults.stutter = None,
-            Fault::ClockStrobe { member, .. } => control!(self).end_strobe(member),
+            Fault::Stutter { member, .. } => drop(self.stutters.gaps.remove(&member)),
+            Fault::ClockStrobe { member, .. } => self.clock_faults.end_strobe(world, member),
             Fault::SlowCpu { member, .. } => {
                 world.members[member].faults.turn_delays.retain(|turn_delay| turn_delay.0 != item)
             }
@@ -243,7 +226,8 @@ impl Simulation {
                 self.old_copies.start(world, item, member, down_ms * MILLISECOND)
             }
             Fault::LoseStates { spared, down_ms, .. } => {
-                control!(self).lose_states(&self.memory_rot, item, spared, down_ms * MILLISECOND)
+                let down = down_ms * MILLISECOND;
+                control!(self).lose_states(&mut self.directory_faults, &self.memory_rot, item, spared, down);
             }
             _ => world.network.remove_disturbance(item as u64),
         }
@@ -255,23 +239,20 @@ impl Simulation {
         self.world.network.remove_disturbances();
         self.leader_faults.on_healed();
         self.scenarios.on_healed();
+        self.stutters.gaps.clear();
         self.snapshot_faults.on_healed();
         for member in 0..self.world.members.len() {
             let host = &mut self.world.members[member];
-            if let Some(process) = host.process.as_mut() {
-                process.appends_left = None;
-            }
             host.faults = HostFaults::default();
             host.store.fail_read(0);
-            host.clock.set_drift(self.world.now, 0);
-            control!(self).end_strobe(member);
+            self.clock_faults.end_strobe(&mut self.world, member);
             self.world.members[member].paused = 0;
             if self.world.members[member].store.has_rot() {
                 // The operator restarts the member, which then checks everything that it has stored.
                 self.world.members[member].store.is_suspect = true;
                 control!(self).kill(member, None);
             }
-            control!(self).replan_wake(member);
+            set_drift(&mut self.world, member, 0);
             if self.world.members[member].process.is_none() && self.world.members.is_member(member) {
                 self.world.restart_after(member, MILLISECOND);
             }
@@ -280,26 +261,6 @@ impl Simulation {
 }
 
 impl Control<'_> {
-    fn set_drift(&mut self, member: usize, ppm: i64) {
-        self.world.members[member].clock.set_drift(self.world.now, ppm);
-        self.replan_wake(member);
-    }
-
-    fn end_strobe(&mut self, member: usize) {
-        let host = &mut self.world.members[member];
-        host.clock.end_strobe();
-        host.wall_fault.take_if(|class| *class == FaultClass::ClockStrobe);
-    }
-
-    /// Plans the next wake-up again after the rate of a member's clock has changed.
-    fn replan_wake(&mut self, member: usize) {
-        if let Some(process) = self.world.members[member].process.as_mut() {
-            process.wake_planned[Half::Log as usize] = None;
-            let incarnation = self.world.members[member].incarnation;
-            self.world.after(0, Event::Wake { member, incarnation, half: Half::Log });
-        }
-    }
-
     /// See [`Fault::LoseSync`].
     pub fn lose_newest_sync(&mut self, memory_rot: &MemoryRotState, member: usize, down: Nanos) {
         let has_run = self.kill(member, Some(down));

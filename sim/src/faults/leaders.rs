@@ -4,7 +4,9 @@ use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::event::Event;
 use crate::engine::world::World;
 use crate::faults::schedule::{Fault, FaultClass};
+use quorate_core::consensus::{Envelope, Message, RaftMessage};
 use quorate_core::member::Body;
+use std::collections::BTreeMap;
 
 /// In a storm ([`Fault::Storm`]), each new leader is killed soon after its election. The number of appends
 /// with entries that it can still send is drawn below this bound.
@@ -15,6 +17,8 @@ pub(crate) struct LeaderFaults {
     /// How many more new leaders will be killed, and the maximum delay after each election.
     storm: (u64, Nanos),
     storm_victims: u64,
+    /// The appends with entries that each victim (member and incarnation) can still send.
+    appends_left: BTreeMap<(usize, u64), u64>,
     transfer_to: Option<(usize, Nanos)>,
 }
 
@@ -23,8 +27,18 @@ impl LeaderFaults {
         self.storm.0 > 0
     }
 
-    pub const fn on_healed(&mut self) {
+    pub fn on_healed(&mut self) {
         self.storm = (0, 0);
+        self.appends_left.clear();
+    }
+
+    /// Returns true if the message must not be sent.
+    pub fn on_message(&mut self, world: &World, from: usize, envelope: &Envelope) -> bool {
+        let Message::Raft(RaftMessage::Append { entries, .. }) = &envelope.message else { return false };
+        match self.appends_left.get_mut(&(from, world.members[from].incarnation)) {
+            Some(left) if !entries.is_empty() => std::mem::replace(left, left.saturating_sub(1)) == 0,
+            _ => false,
+        }
     }
 
     /// During a storm, kills a leader shortly after its election.
@@ -41,13 +55,10 @@ impl LeaderFaults {
             world.fault_counters.mattered(FaultClass::Storm);
         }
         let host = &mut world.members[member];
-        let (incarnation, at) = (host.incarnation, host.rng.below(self.storm.1));
+        let at = host.rng.below(self.storm.1);
         let down = host.rng.long_tail(20 * MILLISECOND, 1_500 * MILLISECOND);
-        let appends_left = host.rng.below(STORM_APPENDS);
-        if let Some(process) = host.process.as_mut() {
-            process.appends_left = Some(appends_left);
-        }
-        world.after(at, Event::Die { member, incarnation, down });
+        self.appends_left.insert((member, host.incarnation), host.rng.below(STORM_APPENDS));
+        world.kill_after(member, at, down);
     }
 
     pub fn begin_storm(&mut self, world: &mut World, times: u64, most_ms: u64) {

@@ -6,6 +6,7 @@ use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::event::Event;
 use crate::engine::randomness::{Purpose, Rng};
 use crate::faults::control::Control;
+use crate::faults::directories::DirectoryFaults;
 use crate::faults::memory_rot::MemoryRotState;
 use crate::faults::schedule::{Directory, Fault, FaultClass, ScheduledFault};
 
@@ -38,7 +39,14 @@ impl Control<'_> {
 
     /// Kills the other members and deletes their states. A member keeps its state if it has released an entry
     /// that the spared member lacks, because this entry would be lost.
-    pub fn lose_states(&mut self, memory_rot: &MemoryRotState, item: usize, spared: usize, down: Nanos) {
+    pub fn lose_states(
+        &mut self,
+        directories: &mut DirectoryFaults,
+        memory_rot: &MemoryRotState,
+        item: usize,
+        spared: usize,
+        down: Nanos,
+    ) {
         self.world.network.remove_disturbance(item as u64);
         let consensus = |member: usize| Some(self.world.members[member].process.as_ref()?.log.consensus());
         let Some(kept) = consensus(spared) else { return };
@@ -68,7 +76,7 @@ impl Control<'_> {
         }
         for member in struck {
             self.kill(member, Some(down));
-            self.mislay(memory_rot, member, Directory::State);
+            directories.mislay(self.world, memory_rot, member, Directory::State);
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::engine::event::Event;
 use crate::engine::randomness::{Purpose, Rng, bytes};
 use crate::engine::world::World;
 use crate::faults::control::Control;
-use crate::faults::schedule::{Fault, FaultClass, Schedule, ScheduledFault};
+use crate::faults::schedule::{Fault, FaultClass, ScheduledFault};
 use crate::member::connections::Connections;
 use crate::member::disk::SimDisk;
 use crate::recording::text::about;
@@ -47,14 +47,18 @@ struct OldCopy {
 
 #[derive(Debug, Default)]
 pub(crate) struct OldCopies {
+    /// The log of each member at its last start.
+    logs: BTreeMap<usize, SimDisk>,
     by_member: BTreeMap<usize, OldCopy>,
 }
 
 impl OldCopies {
-    /// Whether a run has this fault for a member, so that a copy of the log is needed.
-    pub fn needs_copy(schedule: &Schedule, member: usize) -> bool {
+    /// Copies the log if the run has this fault for the member.
+    pub fn on_start(&mut self, world: &World, member: usize) {
         let restores = |fault: &Fault| matches!(fault, Fault::OldCopy { member: of, .. } if *of == member);
-        schedule.faults.iter().any(|item| restores(&item.fault))
+        if world.schedule.faults.iter().any(|item| restores(&item.fault)) {
+            self.logs.insert(member, world.members[member].disk.clone());
+        }
     }
 
     /// Kills the member and plans starts on the copy that was made before its last start.
@@ -68,8 +72,7 @@ impl OldCopies {
             *other != member && is_durable && confirmed.is_some_and(|last| *last > begun)
         };
         let informed: Vec<usize> = control.world.members.alive().filter(is_informed).collect();
-        let Some(disk) = control.world.members[member].log_at_start.clone().filter(|_| !informed.is_empty())
-        else {
+        let Some(disk) = self.logs.get(&member).cloned().filter(|_| !informed.is_empty()) else {
             return;
         };
         control.kill(member, Some(down));

@@ -8,7 +8,7 @@
 use crate::checks::invariants::Checker;
 use crate::clients::sessions::Sessions;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
-use crate::engine::event::Event;
+use crate::engine::event::{Event, Job};
 use crate::engine::network::{MEMBERS_MAX, links};
 use crate::engine::randomness::Rng;
 use crate::engine::world::World;
@@ -276,7 +276,6 @@ impl Operator {
             for member in 0..world.members.len() {
                 let listed = world.members.configuration.peer_urls.get(&world.members[member].id).cloned();
                 let host = &mut world.members[member];
-                let incarnation = host.incarnation;
                 match &listed {
                     Some(urls) if !host.has_run => {
                         // The member starts at the address that the list has now.
@@ -287,9 +286,7 @@ impl Operator {
                         let (delay, moves) = (host.rng.long_tail(MILLISECOND, 2 * SECOND), host.moves + 1);
                         world.after(delay, Event::Move { member, moves });
                     }
-                    None if host.process.is_some() => {
-                        world.after(0, Event::CheckRemoval { member, incarnation })
-                    }
+                    None if host.process.is_some() => world.plan(member, 0, Job::CheckRemoval),
                     _ => {}
                 }
             }

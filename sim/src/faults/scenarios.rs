@@ -267,7 +267,7 @@ impl Scenarios {
             None => 2 * world.parameters.election,
             Some(first) if first != write.number && write.begun + MOMENT < world.now => {
                 world.fault_counters.mattered(FaultClass::TwoVotes);
-                world.after(MOMENT / 2, Event::Die { member, incarnation: host.incarnation, down: MOMENT });
+                world.kill_after(member, MOMENT / 2, MOMENT);
                 self.active = None;
                 MOMENT
             }
@@ -288,7 +288,7 @@ impl Scenarios {
     fn deliver_late(world: &mut World, envelopes: Vec<Envelope>) {
         for envelope in envelopes {
             let to = index_of(envelope.to);
-            world.after(0, Event::Arrive { to, envelope, number: 0, copy: true, late: false });
+            world.after(0, Event::Arrive { to, envelope });
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::engine::network::MEMBERS_MAX;
 use crate::engine::randomness::Redraw;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::{fmt, path::Path};
+use std::path::Path;
 
 /// The maximum drift of a clock from true time, in millionths.
 pub const DRIFT_PPM_MAX: u64 = 900_000;
@@ -305,7 +305,7 @@ macro_rules! fault_classes {
     ($($(#[$doc:meta])* $class:ident: $condition:literal,)*) => {
         listed! {
             /// Classes in which faults are counted.
-            #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+            #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, derive_more::Display)]
             pub enum FaultClass { $($(#[$doc])* $class,)* }
         }
 
@@ -336,8 +336,8 @@ fault_classes! {
     Star: "a significant message between running members was lost",
     Chain: "a significant message between running members was lost",
     Loss: "a significant message was lost",
-    Duplicate: "a running member received a significant message twice",
-    Reorder: "a later message overtook a significant one",
+    Duplicate: "a significant message was sent twice to a running member",
+    Reorder: "a significant message overtook an earlier one",
     DelayTail: "a significant message was late by more than a heartbeat interval",
     SlowDisk: "a sync that messages waited for took longer than a heartbeat interval",
     FsyncError: "there were writes that were not synced",
@@ -406,12 +406,6 @@ impl FaultClass {
     #[must_use]
     pub const fn is_of_snapshots(self) -> bool {
         matches!(self, Self::SnapshotCut | Self::SnapshotFlip | Self::SenderKill | Self::ReceiverKill)
-    }
-}
-
-impl fmt::Display for FaultClass {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
     }
 }
 

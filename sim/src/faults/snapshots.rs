@@ -8,11 +8,10 @@ use crate::engine::network::link;
 use crate::engine::world::World;
 use crate::faults::memory_rot::MemoryRotState;
 use crate::faults::schedule::{Fault, FaultClass};
-use crate::member::host::StoreTask;
 use crate::recording::text::about;
 use bytes::Bytes;
 use quorate_core::consensus::{Envelope, Message, SnapshotMessage};
-use quorate_core::member::SnapshotEvent;
+use quorate_core::member::{SnapshotEvent, StoreWork};
 
 /// Before a fault takes effect, a random number of chunks below this bound passes unharmed.
 const CHUNKS_BEFORE_FAULT_MAX: u64 = 4;
@@ -86,12 +85,12 @@ impl SnapshotFaults {
 
     fn kill_soon(world: &mut World, member: usize, down: Nanos) {
         let host = &mut world.members[member];
-        let (at, incarnation) = (host.rng.below(KILL_DELAY_MAX), host.incarnation);
-        world.after(at, Event::Die { member, incarnation, down });
+        let at = host.rng.below(KILL_DELAY_MAX);
+        world.kill_after(member, at, down);
     }
 
     /// Kills the receiver if a fault waits for this task.
-    pub fn on_task(&mut self, world: &mut World, member: usize, task: &StoreTask) {
+    pub fn on_task(&mut self, world: &mut World, member: usize, task: &StoreWork) {
         if let Some(phase) = phase_of(task) {
             self.kill_receiver_in_phase(world, member, phase);
         }
@@ -164,12 +163,12 @@ impl SnapshotFaults {
     }
 }
 
-fn phase_of(task: &StoreTask) -> Option<u64> {
+fn phase_of(task: &StoreWork) -> Option<u64> {
     match task {
-        StoreTask::BeginState(..) => Some(0),
-        StoreTask::StoreRows(..) => Some(1),
-        StoreTask::SyncState(_) => Some(2),
-        StoreTask::SwitchState(_) => Some(4),
+        StoreWork::BeginState { .. } => Some(0),
+        StoreWork::StoreRows { .. } => Some(1),
+        StoreWork::SyncState { .. } => Some(2),
+        StoreWork::SwitchState { .. } => Some(4),
         _ => None,
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos};
-use crate::engine::event::{Event, Phase};
+use crate::engine::event::{Job, Phase};
 use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
 use crate::faults::control::control;
@@ -23,9 +23,8 @@ impl Simulation {
             WalWork::Write { number, ops } => self.on_write(member, number, ops),
             WalWork::Prepare { .. } => {}
             WalWork::Read { segment, offset, length } => {
-                let incarnation = self.world.members[member].incarnation;
                 let delay = self.world.members[member].rng.long_tail(50_000, 10 * MILLISECOND);
-                self.world.after(delay, Event::LogRead { member, incarnation, segment, offset, length });
+                self.world.plan(member, delay, Job::LogRead { segment, offset, length });
             }
         }
     }
@@ -85,14 +84,13 @@ impl Simulation {
         }
         time += std::mem::take(&mut host.stall);
         process.disk_busy = true;
-        let incarnation = host.incarnation;
         let death = host.faults.kill_at_write.take().map(|down| (host.disk_rng.below(time), down));
         if let Some((at, down)) = death {
             self.world.fault_counters.mattered(FaultClass::Kill);
-            self.world.after(at, Event::Die { member, incarnation, down });
+            self.world.kill_after(member, at, down);
         }
         time += self.scenarios.on_sync(&mut self.world, member);
-        self.world.after(time, Event::DiskDone { member, incarnation });
+        self.world.plan(member, time, Job::DiskDone);
     }
 
     pub fn on_disk_done(&mut self, member: usize) {

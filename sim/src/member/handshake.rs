@@ -4,7 +4,7 @@
 use crate::checks::invariants::Checker;
 use crate::checks::situations::Situation;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
-use crate::engine::event::{Event, Phase};
+use crate::engine::event::{Job, Phase};
 use crate::engine::network::{Content, Greeting, Packet};
 use crate::engine::world::World;
 use crate::member::connections::Connections;
@@ -33,8 +33,7 @@ impl World {
                 self.dial(member, to);
             }
         }
-        let incarnation = self.members[member].incarnation;
-        self.after(self.parameters.election / DIALS_PER_TIMEOUT, Event::Dial { member, incarnation });
+        self.plan(member, self.parameters.election / DIALS_PER_TIMEOUT, Job::Dial);
     }
 
     /// Sends a hello if the receiver listens at an address that the sender knows.
@@ -169,23 +168,22 @@ impl World {
     /// A running member publishes its name until the cluster knows it. Then it confirms its log from time to
     /// time.
     pub fn on_publish_name(&mut self, member: usize) {
-        let (id, incarnation) = (self.members[member].id, self.members[member].incarnation);
+        let id = self.members[member].id;
         let process = self.members.process(member);
         if process.view.members().iter().any(|listed| listed.id == id && !listed.name.is_empty()) {
             return self.confirm_log(member);
         }
         if process.connections.is_fresh() {
             // Others reject a member that has a name but starts without data.
-            return self.after(REMOVAL_CHECK_PAUSE, Event::Publish { member, incarnation });
+            return self.plan(member, REMOVAL_CHECK_PAUSE, Job::Publish);
         }
         let attributes = MemberAttributes { member: id, name: format!("m{id}"), client_urls: Vec::new() };
         let command = Command::Publish(attributes);
         self.send_internal_request(member, Body::Propose(prepare(Caller::Anonymous, &command)));
-        self.after(NAME_PAUSE, Event::Publish { member, incarnation });
+        self.plan(member, NAME_PAUSE, Job::Publish);
     }
 
     fn confirm_log(&mut self, member: usize) {
-        let incarnation = self.members[member].incarnation;
         let now = self.members[member].clock.now(self.now).monotonic;
         let process = self.members.process_mut(member);
         let durable = process.log.status().durable;
@@ -193,6 +191,6 @@ impl World {
             let prepared = prepare(Caller::Anonymous, &command);
             self.send_internal_request(member, Body::Propose(prepared));
         }
-        self.after(NAME_PAUSE, Event::Publish { member, incarnation });
+        self.plan(member, NAME_PAUSE, Job::Publish);
     }
 }

@@ -18,9 +18,9 @@ use quorate_core::kv::mvcc::Cleaning;
 use quorate_core::machine::View;
 use quorate_core::member::{
     Body, LocalRequestId, LogEffect, LogHalf, LogInput, PendingReply, Request, StateEffect, StateHalf,
-    StateInput,
+    StateInput, StoreWork,
 };
-use quorate_core::storage::{WalOp, WriteBatch};
+use quorate_core::storage::WalOp;
 #[expect(clippy::disallowed_types, reason = "only finds the entry of a request")]
 use quorate_core::types::RequestId;
 use quorate_core::types::{
@@ -57,11 +57,8 @@ pub struct Member {
     pub has_lost_store: bool,
     /// The state was lost, and the log does not reach back far enough: the member needs a snapshot.
     pub state_lost: bool,
-    /// Directories that an operator has moved away, and a copy of the state at the last start.
+    /// Directories that an operator has moved away.
     pub mislaid: Mislaid,
-    pub earlier: Option<SimStore>,
-    /// A copy of the log at the last start, if a fault needs it.
-    pub log_at_start: Option<SimDisk>,
     /// The operator has named the other members in the flags.
     pub names_members: bool,
     /// A bit has flipped in memory, so the state may have diverged from the log.
@@ -83,8 +80,6 @@ pub struct Member {
     pub joining: Option<Joining>,
     /// The members in the flags of a joining member. They stay the same until the operator changes them.
     pub initial_cluster: Option<InitialCluster>,
-    /// The last fault that changed the wall clock.
-    pub wall_fault: Option<FaultClass>,
     pub rng: Rng,
     pub disk_rng: Rng,
     pub store_rng: Rng,
@@ -102,8 +97,6 @@ pub struct HostFaults {
     pub full: u32,
     /// Active faults that slow the CPU: index of the fault, and the delay of every turn.
     pub turn_delays: Vec<(usize, Nanos)>,
-    /// The maximum time between two effects of the log half.
-    pub stutter: Option<Nanos>,
     pub fail_next_sync: Option<Nanos>,
     /// The next apply that reads the state store fails.
     pub fail_next_apply: bool,
@@ -136,8 +129,6 @@ impl Member {
             has_lost_store: false,
             state_lost: false,
             mislaid: Mislaid::default(),
-            earlier: None,
-            log_at_start: None,
             names_members: false,
             diverged: false,
             unreadable: false,
@@ -149,7 +140,6 @@ impl Member {
             left_behind: false,
             joining: None,
             initial_cluster: None,
-            wall_fault: None,
             rng: Rng::new(seed, Purpose::Host, part),
             disk_rng: Rng::new(seed, Purpose::Disk, part),
             store_rng: Rng::new(seed, Purpose::Store, part),
@@ -263,19 +253,6 @@ pub struct DiskWrite {
     pub proves: WriteNumber,
 }
 
-/// Work for the thread of the state store, done in order.
-#[derive(Debug)]
-pub enum StoreTask {
-    Persist(BatchNumber, WriteBatch),
-    Sync,
-    Clean(Cleaning),
-    BeginState(StateNumber, bool),
-    StoreRows(StateNumber, WriteBatch),
-    SyncState(StateNumber),
-    SwitchState(StateNumber),
-    DropState,
-}
-
 /// A request that a member has not answered yet.
 #[derive(Debug, Default)]
 pub struct PendingRequest {
@@ -303,8 +280,6 @@ pub struct Process {
     pub view: Arc<View<MemoryStore>>,
     pub role: Role,
     pub connections: Connections,
-    /// During a storm, the number of appends with entries that the process can still send.
-    pub appends_left: Option<u64>,
     /// The disk has failed: the process will stop and be down for this long.
     pub down: Option<Nanos>,
     pub inbox: VecDeque<LogInput>,
@@ -334,7 +309,7 @@ pub struct Process {
     pub reported_at_flush: WriteNumber,
     /// The end positions of durable writes that no durable sync mark covers yet.
     pub ends: VecDeque<(WriteNumber, (SegmentId, u64))>,
-    pub tasks: VecDeque<StoreTask>,
+    pub tasks: VecDeque<StoreWork>,
     pub store_busy: bool,
     pub persisted: BatchNumber,
     /// The applied index when the last sync of the state store began, or when this state was opened.
@@ -375,7 +350,6 @@ impl Process {
             view,
             role: Role::Follower,
             connections,
-            appends_left: None,
             down: None,
             inbox: VecDeque::new(),
             state_inbox: VecDeque::new(),

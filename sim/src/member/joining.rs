@@ -3,7 +3,7 @@
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
-use crate::engine::event::Event;
+use crate::engine::event::Job;
 use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
 use crate::member::host::InitialCluster;
@@ -34,15 +34,15 @@ impl World {
     pub fn begin_joining(&mut self, member: usize, known: Option<Identity>) {
         let listed = self.members.listed_with(member);
         let host = &mut self.members[member];
-        let (flags, incarnation) = (host.initial_cluster.get_or_insert(listed).clone(), host.incarnation);
+        let flags = host.initial_cluster.get_or_insert(listed).clone();
         let joining = Joining::new(flags, host.id.to_string()).known_as(known);
         let others: Vec<usize> = joining.others().map(|(name, _)| self.members.named(name)).collect();
         self.members[member].joining = Some(joining);
         for of in others {
             let latency = self.client_latency();
-            self.after(latency, Event::RequestPlace { member, incarnation, of });
+            self.plan(member, latency, Job::RequestPlace { of });
         }
-        self.after(JOIN_TIMEOUT.as_nanos() as Nanos, Event::GiveUpJoining { member, incarnation });
+        self.plan(member, JOIN_TIMEOUT.as_nanos() as Nanos, Job::GiveUpJoining);
     }
 
     fn logged_roster(&self, member: usize) -> Roster {
@@ -75,8 +75,8 @@ impl World {
         }
         // Events for the ended process are ignored.
         host.incarnation += 1;
-        let (delay, incarnation) = (host.rng.long_tail(PAUSE, SECOND), host.incarnation);
-        self.after(delay, Event::Restart { member, incarnation });
+        let delay = host.rng.long_tail(PAUSE, SECOND);
+        self.restart_after(member, delay);
     }
 }
 
@@ -109,9 +109,7 @@ impl Simulation {
         });
         let is_cut = self.world.network.cut(member, of).or(self.world.network.cut(of, member)).is_some();
         let answers = is_listed && !is_cut && other.process.is_some() && other.paused == 0;
-        let incarnation = host.incarnation;
-        self.world
-            .after(ASK_AGAIN_AFTER.as_nanos() as Nanos, Event::RequestPlace { member, incarnation, of });
+        self.world.plan(member, ASK_AGAIN_AFTER.as_nanos() as Nanos, Job::RequestPlace { of });
         if !answers {
             return self.on_place_answer(member, of, Err("it does not answer".into()));
         }

@@ -1,7 +1,7 @@
 //! Sends messages between members and delivers them.
 
 use crate::checks::situations::Situation;
-use crate::engine::network::{Content, Greeting, Packet, is_significant};
+use crate::engine::network::{Content, Greeting, Packet, Transmission, is_significant};
 use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
 use crate::faults::schedule::FaultClass;
@@ -16,9 +16,8 @@ use quorate_wire::{frame::Frame, hello::PROTOCOL};
 const HASHED_BYTES: usize = 16;
 
 impl World {
-    pub fn on_arrive(&mut self, to: usize, envelope: Envelope, number: u64, copy: bool, late: bool) {
+    pub fn on_arrive(&mut self, to: usize, envelope: Envelope) {
         let from = index_of(envelope.from);
-        let overtaken = self.network.arrive(from, to, envelope.message.is_bulk(), number);
         if self.members[to].process.is_none() {
             return;
         }
@@ -28,21 +27,6 @@ impl World {
             return self.fault_counters.reached(Situation::LateMessageAtWipedMember);
         }
         self.on_message_from(to, from);
-        let significant = is_significant(&envelope.message);
-        let Some(process) = self.members[to].process.as_ref() else { return };
-        if !process.log.is_open() {
-            // The member itself drops messages until its incarnation is durable.
-            return self.send_to_log_half(to, LogInput::Peer(envelope));
-        }
-        if copy && significant {
-            self.fault_counters.mattered(FaultClass::Duplicate);
-        }
-        if overtaken && !copy && significant {
-            self.fault_counters.mattered(FaultClass::Reorder);
-        }
-        if late && significant {
-            self.fault_counters.mattered(FaultClass::DelayTail);
-        }
         self.send_to_log_half(to, LogInput::Peer(envelope));
     }
 
@@ -68,15 +52,13 @@ impl Simulation {
                 world.on_hello_reply(to, from, reply);
                 self.flush_queues(to, from);
             }
-            content => {
+            Content::Message | Content::Handshake(Greeting::Leave, _) => {
                 let frame: Frame = world.wire.read(&[], bytes, world.now);
                 assert_eq!(frame.check(world.members[from].id), Ok(()), "a frame of member {from}");
-                match (frame, content) {
-                    (Frame::Message(envelope), Content::Message { number, copy, late }) => {
-                        world.on_arrive(to, envelope, number, copy, late)
-                    }
-                    (Frame::Leave(reply), _) => world.on_rejected(to, reply),
-                    (frame, _) => panic!("member {from} has not sent {frame:?}"),
+                match frame {
+                    Frame::Message(envelope) => world.on_arrive(to, envelope),
+                    Frame::Leave(reply) => world.on_rejected(to, reply),
+                    frame => panic!("member {from} has not sent {frame:?}"),
                 }
             }
         }
@@ -87,10 +69,7 @@ impl Simulation {
         let reported = world.members.process(member).reported;
         world.checks.on_sent(member, reported, &envelope);
         let to = index_of(envelope.to);
-        if to >= world.members.len() {
-            return;
-        }
-        if world.members[to].process.is_none() {
+        if world.members.get(to).is_none_or(|host| host.process.is_none()) {
             return;
         }
         world.members.process_mut(member).connections.queues.entry(envelope.to).or_default().push(envelope);
@@ -113,42 +92,35 @@ impl Simulation {
         {
             world.fault_counters.mattered(FaultClass::Tiny);
         }
-        if let Message::Raft(RaftMessage::Append { entries, .. }) = &envelope.message
-            && !entries.is_empty()
-            && let Some(left) =
-                world.members[member].process.as_mut().and_then(|process| process.appends_left.as_mut())
+        if self.leader_faults.on_message(world, member, &envelope)
+            || self.scenarios.on_message(world, member, to, &envelope)
         {
-            if *left == 0 {
-                return;
-            }
-            *left -= 1;
-        }
-        if self.scenarios.on_message(world, member, to, &envelope) {
             return;
         }
         self.snapshot_faults.on_message(world, member, to, &mut envelope);
         let leaves = world.now + self.measurement.network_delay();
         let transmission =
             world.network.send(leaves, member, to, envelope.bytes(), envelope.message.is_bulk());
-        let significant = is_significant(&envelope.message);
-        if let Some(class) = transmission.cause.filter(|_| {
-            significant && transmission.arrivals[0].is_none() && world.members[to].process.is_some()
-        }) {
-            world.fault_counters.mattered(class);
+        if is_significant(&envelope.message) {
+            count_effects(world, to, transmission);
         }
-        if significant && world.members[to].paused > 0 && transmission.arrivals[0].is_some() {
-            world.fault_counters.mattered(FaultClass::Pause);
-        }
-        let late = transmission.cause == Some(FaultClass::DelayTail)
-            && transmission.arrivals[0].is_some_and(|at| at - world.now > world.parameters.heartbeat);
         let bytes = encoded(PROTOCOL, &Frame::Message(envelope));
-        for (at, copy) in transmission.datagrams().zip([false, true]) {
-            let content = Content::Message { number: transmission.number, copy, late: late && !copy };
-            world.wire.send(
-                Packet { from: member, to, content, bytes: bytes.clone() },
-                at,
-                world.network.cuts(),
-            );
+        for at in transmission.datagrams() {
+            let packet = Packet { from: member, to, content: Content::Message, bytes: bytes.clone() };
+            world.wire.send(packet, at, world.network.cuts());
         }
     }
+}
+
+/// Counts the faults that affect a message to a running member.
+fn count_effects(world: &mut World, to: usize, transmission: Transmission) {
+    let [arrival, copy] = transmission.arrivals;
+    let is_late = arrival.is_none_or(|at| at - world.now > world.parameters.heartbeat);
+    let effects = [
+        transmission.cause.filter(|_| is_late),
+        copy.map(|_| FaultClass::Duplicate),
+        transmission.overtakes.then_some(FaultClass::Reorder),
+        (arrival.is_some() && world.members[to].paused > 0).then_some(FaultClass::Pause),
+    ];
+    effects.into_iter().flatten().for_each(|class| world.fault_counters.mattered(class));
 }

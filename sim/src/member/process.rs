@@ -6,7 +6,7 @@ use crate::checks::invariants::Checker;
 use crate::checks::liveness::LivenessChecks;
 use crate::checks::view::Published;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
-use crate::engine::event::Event;
+use crate::engine::event::Job;
 use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
 use crate::faults::control::control;
@@ -31,8 +31,6 @@ use std::sync::Arc;
 const STATE_CHECK_INTERVAL: Nanos = 5 * SECOND;
 /// The maximum duration of a turn, without the time to apply entries.
 const TURN_MAX: Nanos = MILLISECOND;
-/// In how many of a thousand gaps between two effects a stuttering process dies.
-const STUTTER_DEATH_PERMILLE: u64 = 10;
 
 impl World {
     /// Begins a turn of one half. Returns the time at which it processes its inputs and the time at which it
@@ -48,7 +46,6 @@ impl World {
     /// Plans the wake-up of a half at its deadline.
     fn plan_wake(&mut self, member: usize, half: Half) {
         let host = &mut self.members[member];
-        let incarnation = host.incarnation;
         let Some(process) = host.process.as_mut() else { return };
         let deadline = process.deadline(half);
         if deadline == Monotonic::NEVER {
@@ -59,7 +56,7 @@ impl World {
         let planned = &mut process.wake_planned[half as usize];
         if planned.is_none_or(|planned| planned > at || planned <= self.now) {
             *planned = Some(at);
-            self.at(at, Event::Wake { member, incarnation, half });
+            self.plan(member, at - self.now, Job::Wake { half });
         }
     }
 
@@ -143,29 +140,10 @@ impl Simulation {
                 return self.world.plan_wake(member, Half::Log);
             };
             self.execute(member, effect);
-            if self.stutters(member) {
+            if self.stutters.on_effect(control!(self), member) {
                 return;
             }
         }
-    }
-
-    /// Interrupts the effects of the log half, see [`crate::faults::schedule::Fault::Stutter`].
-    fn stutters(&mut self, member: usize) -> bool {
-        let host = &mut self.world.members[member];
-        let (Some(most), Some(process)) = (host.faults.stutter, &host.process) else { return false };
-        // The checks take the time of an election from its event, so events are never delayed.
-        let effects = &process.log_effects;
-        if effects.is_empty() || effects.iter().any(|effect| matches!(effect, LogEffect::Event(_))) {
-            return false;
-        }
-        let (incarnation, gap) = (host.incarnation, host.rng.long_tail(0, most));
-        if host.rng.permille(STUTTER_DEATH_PERMILLE) {
-            self.world.fault_counters.mattered(FaultClass::Stutter);
-            control!(self).kill(member, Some(SECOND / 4));
-        } else {
-            self.world.after(gap, Event::LogEffects { member, incarnation });
-        }
-        true
     }
 
     /// One turn of the state half's thread. Its effects are visible only after the time that the turn takes.
@@ -202,12 +180,11 @@ impl Simulation {
         }
         process.state_effects.extend(out);
         cost += host.turn_delay();
-        let incarnation = host.incarnation;
         let stall = self.world.parameters.apply_stall;
         if applies && stall > 0 && host.rng.permille(5) {
             cost += host.rng.below(stall);
         }
-        self.world.after(cost, Event::StateEffects { member, incarnation });
+        self.world.plan(member, cost, Job::StateEffects);
         for (index, refused) in self.auth.take_applied() {
             self.auth.on_decided(index, refused.as_ref());
             self.follow_log();
@@ -226,7 +203,7 @@ impl Simulation {
             self.execute_state(member, effect);
             if pauses && self.world.members[member].incarnation == incarnation {
                 let gap = self.world.members[member].rng.long_tail(1_000, 200_000);
-                return self.world.after(gap, Event::StateEffects { member, incarnation });
+                return self.world.plan(member, gap, Job::StateEffects);
             }
         }
         if self.world.members[member].incarnation != incarnation {
@@ -315,9 +292,8 @@ impl Simulation {
             StateEffect::Reply(local_id, answer, _) => self.on_answer(member, local_id, answer),
             StateEffect::Log(report) => self.world.send_to_log_half(member, LogInput::State(report)),
             StateEffect::ReadChunk(read) => {
-                let incarnation = self.world.members[member].incarnation;
                 let delay = self.world.members[member].store_rng.long_tail(100_000, 10 * MILLISECOND);
-                self.world.after(delay, Event::ReadChunk { member, incarnation, read: Box::new(read) });
+                self.world.plan(member, delay, Job::ReadChunk { read: Box::new(read) });
             }
             StateEffect::Snapshot(event) => {
                 let Self { snapshot_faults, world, liveness, memory_rot, .. } = self;
@@ -358,8 +334,7 @@ impl Simulation {
             MemberEvent::QuotaExceeded { .. } => self.frontend().on_quota_exceeded(),
             MemberEvent::Removed => control!(self).on_removed(member),
             MemberEvent::Opened => {
-                self.world
-                    .after(0, Event::Dial { member, incarnation: self.world.members[member].incarnation });
+                self.world.plan(member, 0, Job::Dial);
                 self.world.on_publish_name(member);
             }
             MemberEvent::NoLongerFresh => self.world.members.process_mut(member).connections.lose_freshness(),
@@ -402,13 +377,8 @@ impl Simulation {
             self.measurement.on_elected(&mut self.world);
             self.scenarios.on_elected(&mut self.world, &mut self.operator, member);
             self.leader_faults.on_elected(&mut self.world, member);
-            if let Some(class) = self.world.members[member].wall_fault {
-                self.world.fault_counters.mattered(class);
-            }
         }
-        if self.world.members[member].clock.drift_ppm() != 0 {
-            self.world.fault_counters.mattered(FaultClass::ClockDrift);
-        }
+        self.clock_faults.on_role_changed(&mut self.world, member, role);
     }
 
     fn on_publish(&mut self, member: usize, view: Arc<View<MemoryStore>>) {

@@ -5,18 +5,14 @@ use crate::checks::invariants::Checker;
 use crate::checks::steps::StepChecks;
 use crate::clients::{backend::SimBackend, worker::Worker};
 use crate::engine::clock::{MILLISECOND, SECOND};
-use crate::engine::event::Event;
+use crate::engine::event::Job;
 use crate::engine::randomness::{Purpose, Rng, bytes};
 use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
-use crate::faults::control::Control;
-use crate::faults::memory_rot::MemoryRotState;
-use crate::faults::old_copy::OldCopies;
 use crate::faults::schedule::{Directory, Fault, FaultClass, ScheduledFault};
 use crate::member::connections::Connections;
 use crate::member::host::{Mislaid, Process};
 use crate::member::members::{CLUSTER, founders};
-use crate::member::store::SimStore;
 use crate::recording::text::about;
 use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::cluster::joining::Place;
@@ -183,7 +179,8 @@ impl Simulation {
             self.world.log(|| about!([member], "{member} truncates a torn tail of its log: {tail:?}"));
             self.world.fault_counters.mattered(FaultClass::Torn);
         }
-        let needs_copy = OldCopies::needs_copy(&self.world.schedule, member);
+        self.old_copies.on_start(&self.world, member);
+        self.directory_faults.on_start(&self.world, member);
         let host = &mut self.world.members[member];
         let now = host.clock.now(self.world.now);
         let incarnation = recovered.incarnation;
@@ -203,8 +200,6 @@ impl Simulation {
         let process = (member as u64) << 32 | host.incarnation;
         let silence = self.world.parameters.election;
         let connections = Connections::new(host.id, process, &recovered, host.moves, silence, now.monotonic);
-        host.earlier = Some(host.store.copied());
-        host.log_at_start = needs_copy.then(|| host.disk.clone());
         let (settings, stored_bytes) = (self.world.parameters.member.clone(), machine.size_bytes());
         host.store.is_suspect = false;
         // fjall syncs its journal when it is opened. The first cleaning relies on that.
@@ -227,8 +222,7 @@ impl Simulation {
         self.world.plan_log_turn(member, 0);
         self.world.plan_state_turn(member);
         if !self.world.members.is_member(member) {
-            let incarnation = self.world.members[member].incarnation;
-            self.world.after(SECOND, Event::CheckRemoval { member, incarnation });
+            self.world.plan(member, SECOND, Job::CheckRemoval);
         }
     }
 }
@@ -424,42 +418,5 @@ impl World {
         }
         let down = self.members[member].rng.long_tail(20 * MILLISECOND, SECOND);
         self.restart_after(member, down);
-    }
-}
-
-impl Control<'_> {
-    /// An operator moves a directory of a stopped member away or replaces it.
-    pub fn mislay(&mut self, memory_rot: &MemoryRotState, member: usize, directory: Directory) {
-        let other = &self.world.members[(member + 1) % self.world.schedule.members];
-        let other = (!other.state_lost && !other.store.has_rot()).then(|| other.store.copied());
-        let host = &mut self.world.members[member];
-        let is_mislaid = host.mislaid.log.is_some() || host.mislaid.state.is_some();
-        // The copy could bring back a diverged state.
-        if host.process.is_some() || host.lost || host.wiped || is_mislaid || memory_rot.any {
-            return;
-        }
-        let state = match directory {
-            // Without a state, nothing shows that the member ever ran.
-            // [`crate::faults::schedule::Fault::Wipe`] covers that case.
-            Directory::Log if host.store.is_empty() => return,
-            Directory::Log => {
-                let garbage = host.disk.garbage;
-                host.mislaid.log = Some(std::mem::take(&mut host.disk));
-                host.disk.garbage = garbage;
-                return;
-            }
-            Directory::BadLogCopy => {
-                host.mislaid.log = Some(host.disk.clone());
-                return host.disk.cut_or_swap(
-                    host.disk_rng.stream(),
-                    host.proven.0,
-                    self.world.parameters.wal.segment_bytes,
-                );
-            }
-            Directory::State => SimStore::new(),
-            Directory::EarlierState => host.earlier.take().unwrap_or_else(SimStore::new),
-            Directory::OtherState => other.unwrap_or_else(SimStore::new),
-        };
-        host.mislaid.state = Some(std::mem::replace(&mut host.store, state));
     }
 }

@@ -2,10 +2,9 @@
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::MILLISECOND;
-use crate::engine::event::Event;
+use crate::engine::event::Job;
 use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
-use crate::member::host::StoreTask;
 use crate::member::store::SimStore;
 use crate::recording::text::about;
 use quorate_core::kv::mvcc::Cleaning;
@@ -13,9 +12,9 @@ use quorate_core::member::{StateInput, StoreDone, StoreWork};
 use quorate_core::types::BatchNumber;
 
 impl Simulation {
-    pub fn on_store_work(&mut self, member: usize, work: StoreWork) {
-        let task = match work {
-            StoreWork::Persist { number, batch, applied, after } => {
+    pub fn on_store_work(&mut self, member: usize, task: StoreWork) {
+        match task {
+            StoreWork::Persist { applied, after, .. } => {
                 let reported = self.world.members.process(member).reported;
                 if after > reported {
                     let text = about!(
@@ -26,30 +25,24 @@ impl Simulation {
                     self.world.checks.report(Checker::CommittedIsDurable, text);
                 }
                 self.world.checks.on_persist(member, applied);
-                StoreTask::Persist(number, batch)
             }
-            StoreWork::Sync => StoreTask::Sync,
             StoreWork::Clean(cleaning) => return self.world.clean_later(member, cleaning),
-            StoreWork::BeginState { state, anew } => StoreTask::BeginState(state, anew),
-            StoreWork::StoreRows { state, batch } => StoreTask::StoreRows(state, batch),
-            StoreWork::SyncState { state } => StoreTask::SyncState(state),
-            StoreWork::SwitchState { state } => StoreTask::SwitchState(state),
-            StoreWork::DropState { .. } => StoreTask::DropState,
-        };
+            _ => {}
+        }
         self.snapshot_faults.on_task(&mut self.world, member, &task);
         let process = self.world.members.process_mut(member);
-        if matches!(task, StoreTask::Sync | StoreTask::SwitchState(_)) {
+        if matches!(task, StoreWork::Sync | StoreWork::SwitchState { .. }) {
             process.sync_begun_at = process.state.applied();
         }
-        if matches!(task, StoreTask::SwitchState(_)) {
+        if matches!(task, StoreWork::SwitchState { .. }) {
             process.cleaning = None;
         }
-        let is_write = matches!(task, StoreTask::Persist(..));
+        let is_write = matches!(task, StoreWork::Persist { .. });
         process.tasks.push_back(task);
         let host = &mut self.world.members[member];
         let process = host.process.as_mut().expect("runs");
         if let Some(cleaning) = process.cleaning.take_if(|_| is_write && host.store_rng.permille(200)) {
-            process.tasks.push_back(StoreTask::Clean(cleaning));
+            process.tasks.push_back(StoreWork::Clean(cleaning));
         }
         self.world.pump_store(member);
     }
@@ -65,9 +58,9 @@ impl World {
         } else {
             process.cleaning = None;
             // The first task may have begun. It then begins again, which only makes it slower.
-            let can_pass = |task: &StoreTask| matches!(task, StoreTask::Persist(..) | StoreTask::Sync);
+            let can_pass = |task: &StoreWork| matches!(task, StoreWork::Persist { .. } | StoreWork::Sync);
             let at = process.tasks.iter().rposition(|task| !can_pass(task)).map_or(0, |last| last + 1);
-            process.tasks.insert(at, StoreTask::Clean(cleaning));
+            process.tasks.insert(at, StoreWork::Clean(cleaning));
             self.pump_store(member);
         }
     }
@@ -78,70 +71,68 @@ impl World {
         let Some(task) = process.tasks.front() else { return };
         process.store_busy = true;
         let most = match task {
-            StoreTask::Persist(..) | StoreTask::StoreRows(..) => 4 * MILLISECOND,
-            StoreTask::Sync | StoreTask::SyncState(_) => 40 * MILLISECOND,
-            StoreTask::Clean(_)
-            | StoreTask::BeginState(..)
-            | StoreTask::SwitchState(_)
-            | StoreTask::DropState => 2 * MILLISECOND,
+            StoreWork::Persist { .. } | StoreWork::StoreRows { .. } => 4 * MILLISECOND,
+            StoreWork::Sync | StoreWork::SyncState { .. } => 40 * MILLISECOND,
+            _ => 2 * MILLISECOND,
         };
-        let incarnation = host.incarnation;
         let time = host.store_rng.long_tail(100_000, most);
-        self.after(time, Event::StoreDone { member, incarnation });
+        self.plan(member, time, Job::StoreDone);
     }
 
     pub fn on_store_done(&mut self, member: usize) {
         let host = &mut self.members[member];
         let process = host.process.as_mut().expect("its store works only while it runs");
         process.store_busy = false;
-        match process.tasks.pop_front().expect("something was being done") {
-            StoreTask::Persist(number, batch) => {
+        let done = match process.tasks.pop_front().expect("something was being done") {
+            StoreWork::Persist { number, batch, .. } => {
                 host.store.commit(&batch);
                 process.persisted = number;
-                let reader = host.store.reader();
-                self.send_to_state_half(member, StateInput::Store(StoreDone::Persisted { number, reader }));
+                Some(StoreDone::Persisted { number, reader: host.store.reader() })
             }
-            StoreTask::Sync => {
+            StoreWork::Sync => {
                 host.store.sync();
-                let number = process.persisted;
-                self.send_to_state_half(member, StateInput::Store(StoreDone::Synced(number)));
+                Some(StoreDone::Synced(process.persisted))
             }
-            StoreTask::Clean(cleaning) => {
+            StoreWork::Clean(cleaning) => {
                 let deleted = host.store.clean(cleaning);
                 self.trace.log(self.now, || about!([member], "{member} deletes {deleted} rows of garbage"));
-                let reader = host.store.reader();
-                self.send_to_state_half(member, StateInput::Store(StoreDone::Cleaned { reader }));
+                Some(StoreDone::Cleaned { reader: host.store.reader() })
             }
-            StoreTask::BeginState(state, anew) => {
+            StoreWork::BeginState { state, anew } => {
                 if anew || host.receiving.as_ref().is_none_or(|(number, _)| *number != state) {
                     host.receiving = Some((state, SimStore::new()));
                 }
-                let reader = host.receiving.as_ref().expect("made above").1.reader();
-                self.send_to_state_half(member, StateInput::Store(StoreDone::StateBegun { reader }));
+                Some(StoreDone::StateBegun {
+                    reader: host.receiving.as_ref().expect("made above").1.reader(),
+                })
             }
-            StoreTask::StoreRows(state, batch) => {
+            StoreWork::StoreRows { state, batch } => {
                 let (number, store) = host.receiving.as_mut().expect("begun before rows come");
                 assert_eq!(*number, state, "rows of another state");
                 store.commit(&batch);
-                let reader = store.reader();
-                self.send_to_state_half(member, StateInput::Store(StoreDone::StateStored { reader }));
+                Some(StoreDone::StateStored { reader: store.reader() })
             }
-            StoreTask::SyncState(state) => {
+            StoreWork::SyncState { state } => {
                 let (number, store) = host.receiving.as_mut().expect("begun before it is synced");
                 assert_eq!(*number, state, "another state than the one received");
                 // A received state has only one sync, and no earlier one to fall back to.
                 *store = store.copied();
-                let reader = store.reader();
-                self.send_to_state_half(member, StateInput::Store(StoreDone::StateStored { reader }));
+                Some(StoreDone::StateStored { reader: store.reader() })
             }
-            StoreTask::SwitchState(state) => {
+            StoreWork::SwitchState { state } => {
                 let (number, store) = host.receiving.take().expect("received before it is switched to");
                 assert_eq!(number, state, "another state than the one received");
                 (host.store, host.state) = (store, state);
                 process.persisted = BatchNumber::default();
-                self.send_to_state_half(member, StateInput::Store(StoreDone::Switched));
+                Some(StoreDone::Switched)
             }
-            StoreTask::DropState => host.receiving = None,
+            StoreWork::DropState { .. } => {
+                host.receiving = None;
+                None
+            }
+        };
+        if let Some(done) = done {
+            self.send_to_state_half(member, StateInput::Store(done));
         }
         self.pump_store(member);
     }

@@ -5,8 +5,8 @@ use super::subject::Subject;
 use super::text::{Text, about};
 use super::{Kind, Lane, Recording, contents, words};
 use crate::engine::clock::Nanos;
-use crate::engine::event::Event;
-use crate::member::host::{Process, StoreTask};
+use crate::engine::event::{Event, Job};
+use crate::member::host::Process;
 use quorate_checker::history::OpId;
 use quorate_core::command::decode_with_header;
 use quorate_core::consensus::{Entry, Payload, Role};
@@ -392,10 +392,10 @@ impl Observer<'_> {
 
     pub fn on_event(&mut self, event: &Event) {
         let inputs = match event {
-            Event::RunLog { .. } => {
+            Event::Job { job: Job::RunLog, .. } => {
                 format!("the inputs of its log half {}", words::list(&self.process.inbox))
             }
-            Event::RunState { .. } => {
+            Event::Job { job: Job::RunState, .. } => {
                 format!("the inputs of its state half {}", words::list(&self.process.state_inbox))
             }
             Event::Request { op } | Event::V2Request { op } | Event::LockRequest { op, .. } => {
@@ -416,7 +416,7 @@ impl Observer<'_> {
                     about!([op], "receives operation {op} ({standing}, revision {revision}{size})"),
                 );
             }
-            Event::StoreDone { .. } => self.on_store_done(),
+            Event::Job { job: Job::StoreDone, .. } => self.on_store_done(),
             _ => {}
         }
     }
@@ -425,16 +425,16 @@ impl Observer<'_> {
         let task = self.process.tasks.front();
         let tracker = self.tracker();
         let text = match task {
-            Some(StoreTask::Persist(..)) => {
+            Some(StoreWork::Persist { .. }) => {
                 tracker.state_written = tracker.batches.pop_front().unwrap_or_default();
                 return;
             }
-            Some(StoreTask::Sync) => {
+            Some(StoreWork::Sync) => {
                 tracker.state_synced = tracker.state_written;
                 format!("has synced its state at index {}", tracker.state_synced)
             }
-            Some(StoreTask::SyncState(state)) => format!("has synced the received state {state}"),
-            Some(StoreTask::SwitchState(state)) => {
+            Some(StoreWork::SyncState { state }) => format!("has synced the received state {state}"),
+            Some(StoreWork::SwitchState { state }) => {
                 (tracker.state_written, tracker.state_synced) = (tracker.installed, tracker.installed);
                 format!("has switched to the received state {state}")
             }
