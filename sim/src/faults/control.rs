@@ -12,7 +12,6 @@ use crate::faults::operator::Operator;
 use crate::faults::schedule::FaultClass;
 use crate::member::handshake::REMOVAL_CHECK_PAUSE;
 use crate::member::host::Process;
-use crate::member::store::StoreCrash;
 use crate::recording::text::about;
 use quorate_core::command::RequestError;
 
@@ -61,16 +60,14 @@ impl Control<'_> {
         let power_lost = host.disk_rng.permille(permille);
         if power_lost {
             host.disk.crash(host.disk_rng.stream());
+            host.has_lost_store |= host.store.crash(&mut host.store_rng, may_break);
+            if let Some((_, store)) = &mut host.receiving {
+                store.crash(&mut host.store_rng, false);
+            }
         } else {
             host.disk.kill(host.disk_rng.stream());
         }
-        let disk = host.disk.counters;
-        let store =
-            if power_lost { host.store.crash(&mut host.store_rng, may_break) } else { StoreCrash::Lost(0) };
-        if power_lost && let Some((_, store)) = &mut host.receiving {
-            store.crash(&mut host.store_rng, false);
-        }
-        if disk.crashes_that_mattered > before.crashes_that_mattered {
+        if host.disk.counters != before {
             self.world.fault_counters.fired(FaultClass::Torn);
         }
         if let Some(write) = process.writes.front() {
@@ -79,7 +76,6 @@ impl Control<'_> {
                 self.world.fault_counters.mattered(FaultClass::SplitWrite);
             }
         }
-        self.world.members[member].has_lost_store |= matches!(store, StoreCrash::WillNotOpen);
         self.world.trace.record(|recording| recording.add_death(self.world.now, member, power_lost));
         self.world.checks.on_crash(member);
         self.break_connections(&process);

@@ -301,8 +301,9 @@ pub enum Change {
     },
 }
 
+/// A class `in Fault` counts the variant of [`Fault`] with the same name.
 macro_rules! fault_classes {
-    ($($(#[$doc:meta])* $class:ident: $condition:literal,)*) => {
+    ($($(#[$doc:meta])* $class:ident $(in $fault:ident)?: $condition:literal,)*) => {
         listed! {
             /// Classes in which faults are counted.
             #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, derive_more::Display)]
@@ -310,6 +311,13 @@ macro_rules! fault_classes {
         }
 
         impl FaultClass {
+            const fn named_after(fault: &Fault) -> Option<Self> {
+                match fault {
+                    $($($fault::$class { .. } => Some(Self::$class),)?)*
+                    _ => None,
+                }
+            }
+
             /// The condition under which an injected fault of this class counts as having had an effect.
             #[must_use]
             pub const fn mattered_means(self) -> &'static str {
@@ -320,73 +328,73 @@ macro_rules! fault_classes {
 }
 
 fault_classes! {
-    Kill: "the member led, or had writes that were not durable",
+    Kill in Fault: "the member led, or had writes that were not durable",
     /// A kill that left a torn or reordered tail in the log.
     Torn: "recovery truncated a torn tail",
     /// A kill during a write to the log.
     SplitWrite: "the torn write had entries, and the durable write before it their term and vote",
-    KillAll: "a client was waiting for a response",
-    Storm: "it killed two leaders in a row",
+    KillAll in Fault: "a client was waiting for a response",
+    Storm in Fault: "it killed two leaders in a row",
     /// A leader killed by a storm while a disk is slow.
     SlowStorm: "a new term or vote waited for a slow disk during the storm",
-    Pause: "the member led, or significant messages waited for it",
-    OneWay: "a significant message between running members was lost",
-    Symmetric: "a significant message between running members was lost",
-    Bridge: "a significant message between running members was lost",
-    Star: "a significant message between running members was lost",
-    Chain: "a significant message between running members was lost",
-    Loss: "a significant message was lost",
-    Duplicate: "a significant message was sent twice to a running member",
-    Reorder: "a significant message overtook an earlier one",
-    DelayTail: "a significant message was late by more than a heartbeat interval",
-    SlowDisk: "a sync that messages waited for took longer than a heartbeat interval",
-    FsyncError: "there were writes that were not synced",
-    DiskFull: "a write was rejected",
-    BitRot: "recovery found the flipped bit and refused to start",
-    LogRot: "the member found the flipped bit and continued without that segment",
-    ReadError: "a member stopped, did not start, or gave up a segment of its log",
-    HubReadError: "the watch hub read from the state store",
-    RowRot: "a member stopped, or rejected its state, because of it",
-    MemoryRot: "the member noticed that its state has diverged",
-    JournalRot: "the state store did not open, or lost batches that were not synced",
-    LoseSync: "the state store fell back to its sync before the newest",
-    ClockDrift: "the role or the leader changed at the drifting member",
-    ClockOffset: "a member with this wall clock became leader and set the cluster time",
-    ClockStep: "a member with this wall clock became leader and set the cluster time",
-    Compaction: "a read or watch was rejected because of the compaction",
-    Inspect: "the member ran with keys, and no fault of the run damages rows or memory",
-    Transfer: "the target was elected",
-    Tiny: "a message or window was full, or the WAL began a new segment",
+    Pause in Fault: "the member led, or significant messages waited for it",
+    OneWay in Fault: "a significant message between running members was lost",
+    Symmetric in Fault: "a significant message between running members was lost",
+    Bridge in Fault: "a significant message between running members was lost",
+    Star in Fault: "a significant message between running members was lost",
+    Chain in Fault: "a significant message between running members was lost",
+    Loss in Fault: "a significant message was lost",
+    Duplicate in Fault: "a significant message was sent twice to a running member",
+    Reorder in Fault: "a significant message overtook an earlier one",
+    DelayTail in Fault: "a significant message was late by more than a heartbeat interval",
+    SlowDisk in Fault: "a sync that messages waited for took longer than a heartbeat interval",
+    FsyncError in Fault: "there were writes that were not synced",
+    DiskFull in Fault: "a write was rejected",
+    BitRot in Fault: "recovery found the flipped bit and refused to start",
+    LogRot in Fault: "the member found the flipped bit and continued without that segment",
+    ReadError in Fault: "a member stopped, did not start, or gave up a segment of its log",
+    HubReadError in Fault: "the watch hub read from the state store",
+    RowRot in Fault: "a member stopped, or rejected its state, because of it",
+    MemoryRot in Fault: "the member noticed that its state has diverged",
+    JournalRot in Fault: "the state store did not open, or lost batches that were not synced",
+    LoseSync in Fault: "the state store fell back to its sync before the newest",
+    ClockDrift in Fault: "the role or the leader changed at the drifting member",
+    ClockOffset in Fault: "a member with this wall clock became leader and set the cluster time",
+    ClockStep in Fault: "a member with this wall clock became leader and set the cluster time",
+    Compaction in Fault: "a read or watch was rejected because of the compaction",
+    Inspect in Fault: "the member ran with keys, and no fault of the run damages rows or memory",
+    Transfer in Fault: "the target was elected",
+    Tiny in Fault: "a message or window was full, or the WAL began a new segment",
     /// The quota of the state store is small in this run.
     Quota: "a write was rejected because of the quota",
     /// A member was so far behind that it needed a snapshot.
     Snapshot: "the snapshot was installed",
-    SnapshotCut: "a chunk was in flight",
-    SnapshotFlip: "the receiver noticed the damage and started again",
-    SenderKill: "a chunk was in flight",
-    ReceiverKill: "the receiver reached that phase",
-    LeaseDrift: "a lease expired by a drifting clock",
-    ClockStrobe: "a member with this wall clock became leader and set the cluster time",
-    SlowCpu: "the log half had more inputs than it processes in one turn",
-    Stutter: "the process died between two effects of one flush",
+    SnapshotCut in Fault: "a chunk was in flight",
+    SnapshotFlip in Fault: "the receiver noticed the damage and started again",
+    SenderKill in Fault: "a chunk was in flight",
+    ReceiverKill in Fault: "the receiver reached that phase",
+    LeaseDrift in Fault: "a lease expired by a drifting clock",
+    ClockStrobe in Fault: "a member with this wall clock became leader and set the cluster time",
+    SlowCpu in Fault: "the log half had more inputs than it processes in one turn",
+    Stutter in Fault: "the process died between two effects of one flush",
     RivalChanges: "the second leader was cut off with its change",
     TwoVotes: "the second vote waited for the sync of the first",
     LateAcks: "the old leader was elected again and got them",
     LateForwards: "a forwarded request was kept",
     OldReplies: "a reply met a new request with its number",
     DeposedRead: "the old leader got the read after the new one was elected",
-    KillTogether: "two of the members had writes that were not durable",
-    Wipe: "the other members rejected it",
-    Shortage: "a member refused to start and kept its data",
-    Mislay: "the member refused to start, or asked for another state",
-    OldCopy: "the other members rejected a process on the copy",
-    LoseStates: "all members without a state had a longer log than the spared one",
+    KillTogether in Fault: "two of the members had writes that were not durable",
+    Wipe in Fault: "the other members rejected it",
+    Shortage in Fault: "a member refused to start and kept its data",
+    Mislay in Fault: "the member refused to start, or asked for another state",
+    OldCopy in Fault: "the other members rejected a process on the copy",
+    LoseStates in Fault: "all members without a state had a longer log than the spared one",
     /// A member missed the last writes and restarted after clients had stopped.
     LateReturn: "the missing entries were released everywhere, so the member received a snapshot",
     /// A member with a slow link caught up while clients continued to write.
     SlowReturn: "the member received a snapshot",
     /// Members were added, promoted or removed.
-    Reconfigure: "a membership change was committed while a link between members was cut",
+    Reconfigure in Fault: "a membership change was committed while a link between members was cut",
     Move: "the new address was committed",
     Swap: "the joint configuration was committed",
     Replace: "the lost member was removed",
@@ -413,97 +421,21 @@ impl Fault {
     #[must_use]
     pub const fn class(&self) -> FaultClass {
         match self {
-            Self::Kill { .. } => FaultClass::Kill,
-            Self::KillAll { .. } => FaultClass::KillAll,
-            Self::Storm { .. } => FaultClass::Storm,
-            Self::Pause { .. } => FaultClass::Pause,
-            Self::OneWay { .. } => FaultClass::OneWay,
-            Self::Symmetric { .. } => FaultClass::Symmetric,
-            Self::Bridge { .. } => FaultClass::Bridge,
-            Self::Star { .. } => FaultClass::Star,
-            Self::Chain { .. } => FaultClass::Chain,
-            Self::Loss { .. } => FaultClass::Loss,
-            Self::Duplicate { .. } => FaultClass::Duplicate,
-            Self::Reorder { .. } => FaultClass::Reorder,
-            Self::DelayTail { .. } => FaultClass::DelayTail,
-            Self::SlowDisk { .. } => FaultClass::SlowDisk,
-            Self::FsyncError { .. } => FaultClass::FsyncError,
-            Self::DiskFull { .. } => FaultClass::DiskFull,
-            Self::BitRot { .. } => FaultClass::BitRot,
-            Self::LogRot { .. } => FaultClass::LogRot,
-            Self::ReadError { .. } | Self::ApplyReadError { .. } => FaultClass::ReadError,
-            Self::HubReadError { .. } => FaultClass::HubReadError,
-            Self::RowRot { .. } => FaultClass::RowRot,
-            Self::MemoryRot { .. } => FaultClass::MemoryRot,
-            Self::JournalRot { .. } => FaultClass::JournalRot,
-            Self::LoseSync { .. } => FaultClass::LoseSync,
-            Self::ClockDrift { .. } => FaultClass::ClockDrift,
-            Self::ClockOffset { .. } => FaultClass::ClockOffset,
-            Self::ClockStep { .. } => FaultClass::ClockStep,
-            Self::Compaction { .. } => FaultClass::Compaction,
-            Self::Inspect { .. } => FaultClass::Inspect,
-            Self::Transfer { .. } => FaultClass::Transfer,
-            Self::SnapshotCut { .. } => FaultClass::SnapshotCut,
-            Self::SnapshotFlip => FaultClass::SnapshotFlip,
-            Self::SenderKill { .. } => FaultClass::SenderKill,
-            Self::ReceiverKill { .. } => FaultClass::ReceiverKill,
-            Self::Reconfigure(Change::Grow { .. } | Change::Shrink { .. } | Change::Depose) => {
-                FaultClass::Reconfigure
-            }
+            Self::ApplyReadError { .. } => FaultClass::ReadError,
             Self::Reconfigure(Change::Move { .. }) => FaultClass::Move,
             Self::Reconfigure(Change::Swap { .. }) => FaultClass::Swap,
             Self::Reconfigure(Change::Replace { .. }) => FaultClass::Replace,
-            Self::Tiny => FaultClass::Tiny,
-            Self::LeaseDrift { .. } => FaultClass::LeaseDrift,
-            Self::ClockStrobe { .. } => FaultClass::ClockStrobe,
-            Self::SlowCpu { .. } => FaultClass::SlowCpu,
-            Self::Stutter { .. } => FaultClass::Stutter,
             Self::Scenario(scenario) => scenario.class(),
-            Self::KillTogether { .. } => FaultClass::KillTogether,
-            Self::Wipe { .. } => FaultClass::Wipe,
-            Self::Shortage { .. } => FaultClass::Shortage,
-            Self::Mislay { .. } => FaultClass::Mislay,
-            Self::OldCopy { .. } => FaultClass::OldCopy,
-            Self::LoseStates { .. } => FaultClass::LoseStates,
+            _ => FaultClass::named_after(self).expect("each other fault has a class with its name"),
         }
     }
 
     /// The member that the fault names.
-    const fn member(&self) -> Option<usize> {
-        match *self {
-            Self::Kill { member, .. }
-            | Self::Pause { member, .. }
-            | Self::OneWay { member, .. }
-            | Self::Bridge { middle: member, .. }
-            | Self::Star { middle: member, .. }
-            | Self::Chain { first: member, .. }
-            | Self::SlowDisk { member, .. }
-            | Self::FsyncError { member, .. }
-            | Self::DiskFull { member, .. }
-            | Self::BitRot { member, .. }
-            | Self::LogRot { member }
-            | Self::MemoryRot { member, .. }
-            | Self::ReadError { member, .. }
-            | Self::ApplyReadError { member }
-            | Self::HubReadError { member, .. }
-            | Self::RowRot { member }
-            | Self::JournalRot { member, .. }
-            | Self::LoseSync { member, .. }
-            | Self::ClockDrift { member, .. }
-            | Self::ClockOffset { member, .. }
-            | Self::ClockStep { member, .. }
-            | Self::ClockStrobe { member, .. }
-            | Self::Inspect { member }
-            | Self::Transfer { target: member, .. }
-            | Self::SlowCpu { member, .. }
-            | Self::Stutter { member, .. }
-            | Self::Wipe { member, .. }
-            | Self::Shortage { member, .. }
-            | Self::Mislay { member, .. }
-            | Self::LoseStates { spared: member, .. }
-            | Self::OldCopy { member, .. } => Some(member),
-            _ => None,
-        }
+    fn member(&self) -> Option<usize> {
+        let value = serde_json::to_value(self).expect("plain data");
+        let fields = value.as_object()?.values().next()?;
+        let names = ["member", "middle", "first", "target", "spared"];
+        names.into_iter().find_map(|name| fields.get(name)?.as_u64()).map(|member| member as usize)
     }
 
     /// The drift of clocks that the fault causes, in millionths.

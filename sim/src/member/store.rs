@@ -11,14 +11,6 @@ use quorate_testkit::MemoryStore;
 /// After this many synced batches, the journal is written to the tables and starts again.
 const JOURNAL_BATCHES: usize = 64;
 
-/// The effect of a crash on the store.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum StoreCrash {
-    /// This many batches since the last sync are lost.
-    Lost(usize),
-    WillNotOpen,
-}
-
 /// The effect of a damaged byte in the journal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum JournalRot {
@@ -124,16 +116,16 @@ impl SimStore {
         garbage.len()
     }
 
-    pub fn crash(&mut self, rng: &mut Rng, may_break: bool) -> StoreCrash {
+    /// Returns whether this crash has destroyed the store.
+    pub fn crash(&mut self, rng: &mut Rng, may_break: bool) -> bool {
         if may_break && self.unsynced() > 0 && rng.permille(30) {
             self.lost = true;
-            return StoreCrash::WillNotOpen;
+            return true;
         }
         let kept = rng.between(0, self.unsynced() as u64) as usize;
-        let lost = self.unsynced() - kept;
         self.states.truncate(kept + 1);
         self.settle();
-        StoreCrash::Lost(lost)
+        false
     }
 
     /// Falls back to the sync before the newest one, as a journal does if its damaged end looks like a torn
@@ -237,10 +229,11 @@ mod tests {
                 }
             }
             let held = store.reader();
-            let StoreCrash::Lost(lost) = store.crash(&mut rng, false) else { panic!("may not break") };
+            assert!(!store.crash(&mut rng, false));
             let left = keys(&store);
-            assert_eq!(left, (3..=(last - lost as i64).min(59)).collect::<Vec<_>>());
-            assert!(last - lost as i64 >= synced);
+            let newest = *left.last().expect("a batch was synced");
+            assert_eq!(left, (3..=newest).collect::<Vec<_>>());
+            assert!((synced..=last).contains(&newest));
             assert!(
                 held.get(Table::Revisions, &row(last)).expect("never fails").is_some(),
                 "a snapshot does not change"

@@ -105,7 +105,7 @@ fn a_crash_keeps_any_unsynced_file_names() {
 }
 
 #[test]
-fn disk_faults_fail_operations_and_are_counted() {
+fn disk_faults_fail_operations() {
     let mut disk = disk(&[create(1, 512)]);
     disk.full = true;
     assert_eq!(disk.apply(&write(1, 0, vec![1])), Err(DiskError::Full));
