@@ -131,7 +131,7 @@ pub fn schedule(seed: u64) -> Schedule {
     schedule
 }
 
-/// Adds a fault of a random member to `permille` of a thousand runs. Each `stream` has its own random numbers.
+/// Adds a fault of a random member to `permille` of a thousand runs. Each `stream` has its own numbers.
 fn add_to_some(schedule: &mut Schedule, stream: u64, permille: u64, fault: fn(usize, &mut Rng) -> Fault) {
     let mut rng = Rng::new(schedule.seed, Purpose::Schedule, stream);
     if rng.permille(permille) {
