@@ -4,6 +4,7 @@ use crate::campaign::{regressions::saved, shrink::neighbour};
 use crate::checks::history::{CheckOptions, CheckOutcome, check_history};
 use crate::checks::invariants::Checker;
 use crate::checks::situations::Situation;
+use crate::clients::mix::Mix;
 use crate::engine::run::run;
 use crate::engine::trace::SharedTraceLog;
 use crate::faults::nemesis;
@@ -171,8 +172,11 @@ fn a_partition_of_a_running_member_matters() {
 
 #[test]
 fn the_log_has_every_acknowledged_write_and_search_agrees() {
-    let outcomes =
-        run(&Schedule { without_leases: true, ..nemesis::schedule(3) }, CheckOptions::default(), None);
+    let outcomes = run(
+        &Schedule { without_leases: true, mix: Mix::default(), ..nemesis::schedule(3) },
+        CheckOptions::default(),
+        None,
+    );
     assert_eq!(outcomes.violation, None);
     assert!(outcomes.recorded.witness.is_whole && outcomes.recorded.witness.entries.len() > 500);
     let mut recorded = outcomes.recorded;
@@ -220,6 +224,15 @@ fn a_cluster_recovers_after_a_majority_is_lost_for_good() {
 }
 
 #[test]
+fn clients_get_locks_and_events_from_the_handlers() {
+    let outcomes = run(&quiet(0, Vec::new()), CheckOptions::default(), None);
+    assert_eq!(outcomes.violation, None);
+    let history = serde_json::to_string(&outcomes.recorded.history).expect("a history is JSON");
+    // Only the owner of a lock writes this key.
+    assert!(history.contains("l.guarded") && history.contains("Events"));
+}
+
+#[test]
 fn users_can_do_what_their_roles_allow_and_nothing_else() {
     for seed in 0..runs(1, 3) {
         let outcomes = run(
@@ -241,6 +254,17 @@ fn users_can_do_what_their_roles_allow_and_nothing_else() {
             outcomes.completed
         );
     }
+}
+
+#[test]
+fn many_keys_survive_a_cut_segment_and_a_backup() {
+    let cut = Fault::Mislay { member: 1, directory: Directory::BadLogCopy, down_ms: 300 };
+    let faults = vec![
+        ScheduledFault { at_ms: 10_000, fault: cut },
+        ScheduledFault { at_ms: 19_000, fault: Fault::Inspect { member: 1 } },
+    ];
+    let mix = Mix { binary_keys: true, bulk_keys: 1_000, ..Mix::default() };
+    check_matter([Schedule { mix, ..quiet(5, faults) }], &[FaultClass::Mislay, FaultClass::Inspect]);
 }
 
 #[test]
@@ -348,7 +372,6 @@ fn rare_situations_are_reached_and_raise_no_false_alarm() {
         Situation::LossBeforeFirstWrite,
         Situation::RemovedMemberKnowsNobody,
         Situation::SlowMeasuredWrite,
-        Situation::SlowReaderIsFirst,
         Situation::SparedMemberHasNoState,
         Situation::SurvivorLostEntries,
         Situation::SurvivorWithFullDisk,
@@ -378,7 +401,7 @@ fn members_survive_lost_syncs_and_repair_flipped_bits() {
 }
 
 #[test]
-fn writes_and_failovers_are_as_fast_as_promised() {
+fn writes_and_failovers_meet_their_latency_bounds() {
     let outcomes = run(&load("latency"), CheckOptions::default(), None);
     assert_eq!(outcomes.violation, None);
     assert!(outcomes.elections > 1, "the measurement kills a leader");

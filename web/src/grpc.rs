@@ -24,7 +24,7 @@ pub(crate) mod watch;
 pub(crate) mod watch_memory;
 mod watch_slices;
 
-pub(crate) use methods::routes;
+pub(crate) use methods::{data_routes, routes};
 pub use responses::ResponseBody;
 pub use routes::Routes;
 

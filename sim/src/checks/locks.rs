@@ -6,14 +6,12 @@
 //! lock. After all faults are healed, the first client in the queue is notified.
 
 use crate::checks::invariants::Checker;
-use crate::checks::situations::Situation;
 use crate::checks::view::ClusterView;
 use crate::clients::locks::{Claim, NAME};
-use crate::clients::sessions::Sessions;
-use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
+use crate::engine::clock::{Nanos, SECOND};
 use crate::member::members::Members;
+use crate::recording::text::{Text, about};
 use bytes::Bytes;
-use quorate_checker::history::OpId;
 use quorate_core::command;
 use quorate_core::kv::lock_queue::{self, below, leader_query, prefix};
 use quorate_core::kv::mvcc::EncodedKeyValue;
@@ -23,14 +21,12 @@ use std::collections::BTreeMap;
 /// After all faults are healed, the first client in the queue must be notified within this time, plus the
 /// time that the state machine may stall.
 const NOTIFICATION_DELAY_MAX: Nanos = 3 * SECOND;
-/// A client that takes longer than this to read each response of its watch may fall behind by itself.
-const SLOW_READER: Nanos = 100 * MILLISECOND;
 
 /// The waiting clients, and the first one in the queue.
 #[derive(Debug, Default)]
 pub(crate) struct LockChecks {
-    /// The member at which each queue key waits, and its watch.
-    waiting: BTreeMap<Bytes, (usize, OpId)>,
+    /// The member at which each queue key waits.
+    waiting: BTreeMap<Bytes, usize>,
     first: Option<(Bytes, Nanos)>,
     seen: Revision,
 }
@@ -38,8 +34,8 @@ pub(crate) struct LockChecks {
 impl LockChecks {
     pub fn on_claim(&mut self, cluster: &mut ClusterView, claim: Claim) {
         match claim {
-            Claim::Waits { member, key, watch } => {
-                self.waiting.insert(key, (member, watch));
+            Claim::Waits { member, key } => {
+                self.waiting.insert(key, member);
             }
             Claim::Ends { key } => drop(self.waiting.remove(&key)),
             Claim::Owns { created, revision } => {
@@ -49,7 +45,8 @@ impl LockChecks {
                         || "nobody".into(),
                         |first| format!("the client that queued at {}", first.create_revision()),
                     );
-                    let text = format!(
+                    let text = about!(
+                        [created, revision],
                         "the client that queued at {created} got the lock at revision {revision}, but \
                          {first} is first in the queue"
                     );
@@ -57,14 +54,17 @@ impl LockChecks {
                 }
             }
             Claim::Wrote { created, before } if before > created.0 => {
-                let text = format!(
+                let text = about!(
+                    [created],
                     "the lock owner that queued at {created} wrote after the one that queued at {before}"
-                );
+                )
+                .with(Revision(before));
                 cluster.checks.report(Checker::Locks, text);
             }
             Claim::Wrote { .. } => {}
             Claim::Robbed { created } => {
-                let text = format!(
+                let text = about!(
+                    [created],
                     "the lock owner that queued at {created} lost its key to a call that it abandoned"
                 );
                 cluster.checks.report(Checker::Locks, text);
@@ -80,26 +80,41 @@ impl LockChecks {
                 };
                 let is_true = [then, input].into_iter().flatten().any(|first| first == leader.kv);
                 if !is_true || (leader.kv.create_revision(), modified) <= after {
-                    let text = format!(
+                    let text = Text::from(format!(
                         "an observer was told in state {} that {:?} leads, after {after:?}",
                         leader.revision,
                         leader.kv.decode()
-                    );
+                    ))
+                    .with(leader.revision)
+                    .with(modified);
                     cluster.checks.report(Checker::Locks, text);
                 }
             }
         }
     }
 
+    /// At the end of a run, a queue key without a lease would block the lock for ever.
+    pub fn on_end(cluster: &mut ClusterView, member: usize) {
+        let queue = command::Range { range: below(&prefix(NAME)), ..command::Range::default() };
+        for kv in cluster.members[member].peek(&queue).into_iter().flat_map(|reply| reply.kvs) {
+            if cluster.members.process(member).view.lease(kv.lease()).is_none() {
+                let text =
+                    about!([member], "{member} keeps the queue key {:?}, which has no lease", kv.key())
+                        .with(kv.key().to_vec());
+                cluster.checks.report(Checker::Cleanup, text);
+            }
+        }
+    }
+
     /// A client that waits for a lock, and the member at which it waits.
     pub fn waiting_client(&self, members: &Members) -> Option<(&Bytes, usize)> {
-        let mut waiting = self.waiting.iter().map(|(key, (member, _))| (key, *member));
+        let mut waiting = self.waiting.iter().map(|(key, member)| (key, *member));
         waiting.find(|(_, member)| members.is_member(*member))
     }
 
     /// A member has published a new state. After all faults are healed, the first client in its queue must be
     /// notified.
-    pub fn on_published(&mut self, cluster: &mut ClusterView, sessions: &Sessions, member: usize) {
+    pub fn on_published(&mut self, cluster: &mut ClusterView, member: usize) {
         let process = cluster.members.process(member);
         if process.view.revision() <= self.seen {
             return;
@@ -112,20 +127,17 @@ impl LockChecks {
             self.first = first.map(|key| (key, cluster.now));
         }
         let (Some((key, since)), Some(healed)) = (&self.first, cluster.alive_since) else { return };
-        let Some((waits_at, watch)) = self.waiting.get(key).copied() else { return };
-        let is_slow = sessions.watches.get(&watch).is_some_and(|watch| watch.drain_delay > SLOW_READER);
-        if is_slow {
-            return cluster.fault_counters.reached(Situation::SlowReaderIsFirst);
-        }
+        let Some(waits_at) = self.waiting.get(key).copied() else { return };
         if !cluster.members.is_member(waits_at) {
             return;
         }
         let delay = cluster.now.saturating_sub((*since).max(healed));
         if delay > NOTIFICATION_DELAY_MAX + 2 * cluster.parameters.apply_stall {
-            let text = format!(
-                "{key:?} is first in the queue, but its client, which waits at member {waits_at}, was \
-                 not notified"
-            );
+            let text = about!(
+                [waits_at],
+                "{key:?} is first in the queue, but its client, which waits at {waits_at}, was not notified"
+            )
+            .with(key.to_vec());
             cluster.checks.report(Checker::Locks, text);
         }
     }

@@ -1,5 +1,7 @@
-//! Draws the requests of clients. [`crate::clients::coverage`] counts which parts of the API they reach.
+//! Draws the requests of clients.
 
+use crate::clients::bulk;
+use crate::clients::mix::Mix;
 use crate::clients::workload::WorkloadShape;
 use crate::engine::randomness::{Purpose, Rng};
 use quorate_checker::history::{
@@ -14,6 +16,8 @@ pub const KEYS: u64 = 24;
 const LEASES: u64 = 9;
 /// Ids of long leases start here. Shared ids are lower.
 pub const LONG_LEASES: i64 = 100;
+/// Bounds the bytes of values near [`Mix::value_threshold`]: the larger they are, the fewer.
+const PADDING_PER_1000_PUTS: usize = 400_000;
 
 /// Facts from responses, which all clients share. Requests need them to hit boundaries.
 #[derive(Debug, Default)]
@@ -51,27 +55,19 @@ fn near(number: i64, rng: &mut Rng) -> i64 {
     number + rng.pick(&[-1, 0, 0, 1])
 }
 
-fn numbered(number: u64) -> Key {
-    format!("k{number:02}").into_bytes()
-}
-
-fn key(rng: &mut Rng) -> Key {
+fn key_number(rng: &mut Rng) -> u64 {
     // Half of all requests go to a quarter of the keys.
-    numbered(if rng.permille(500) { rng.below(KEYS / 4) } else { rng.below(KEYS) })
+    if rng.permille(500) { rng.below(KEYS / 4) } else { rng.below(KEYS) }
 }
 
-fn keys(rng: &mut Rng) -> Keys {
-    let key = key(rng);
+fn keys(mix: Mix, rng: &mut Rng) -> Keys {
+    let number = key_number(rng);
     let end = match rng.below(6) {
         0..=2 => None,
         3 => Some(Vec::new()),
-        _ => {
-            let mut end = key.clone();
-            *end.last_mut().expect("not empty") += rng.below(9) as u8;
-            Some(end)
-        }
+        _ => Some(mix.key_after(number, rng.below(9))),
     };
-    Keys { key, end }
+    Keys { key: mix.key(number), end }
 }
 
 /// One of a few lease ids that all clients share.
@@ -98,11 +94,15 @@ pub fn lease_request(long: Option<i64>, rng: &mut Rng) -> Request {
     }
 }
 
-pub fn new_watch(rng: &mut Rng) -> Watch {
+pub fn new_watch(mix: Mix, rng: &mut Rng) -> Watch {
     Watch {
         // All keys of clients. Keys before them may be damaged in memory (`MemoryRot`), and members may
         // return anything for those.
-        keys: if rng.permille(400) { Keys { key: b"k".to_vec(), end: Some(Vec::new()) } } else { keys(rng) },
+        keys: if rng.permille(400) {
+            Keys { key: b"k".to_vec(), end: Some(Vec::new()) }
+        } else {
+            keys(mix, rng)
+        },
         start_revision: 0,
         prev_kv: rng.permille(300),
         no_put: rng.permille(100),
@@ -128,25 +128,49 @@ impl<'a> RequestDraw<'a> {
     }
 
     pub fn request(mut self) -> Request {
+        if self.shape.mix.bulk_keys > 0 && self.rng.permille(60) {
+            let lease = if self.shape.leases && self.rng.permille(300) { lease(self.rng) } else { 0 };
+            return bulk::request(self.op, self.shape.mix.bulk_keys, lease, self.rng);
+        }
+        if self.shape.mix.rare_requests && self.rng.permille(30) {
+            return self.rare_request();
+        }
         if !self.rng.permille(self.shape.write_permille) {
             return Request::Range(self.range(250));
         }
         match self.rng.below(100) {
             0..=54 => {
-                let key = key(self.rng);
+                let key = self.shape.mix.key(key_number(self.rng));
                 Request::Put(self.put(key))
             }
-            55..=64 => {
-                Request::DeleteRange(DeleteRange { keys: keys(self.rng), prev_kv: self.rng.permille(300) })
-            }
+            55..=64 => Request::DeleteRange(DeleteRange {
+                keys: keys(self.shape.mix, self.rng),
+                prev_kv: self.rng.permille(300),
+            }),
             65..=97 => Request::Txn(self.txn(1)),
             _ => Request::Compact { revision: self.seen.some_revision(self.known, self.rng) },
         }
     }
 
+    fn rare_request(&mut self) -> Request {
+        let put = Put { key: self.take_key(), value: self.op.to_string().into_bytes(), ..Put::default() };
+        let wrap = |success| Request::Txn(Txn { success, ..Txn::default() });
+        let request = match self.rng.below(10) {
+            // Members must reject these four.
+            0 => Request::Put(Put { key: Key::new(), ..put }),
+            1 => Request::Put(Put { ignore_value: true, ..put }),
+            2 => Request::Put(Put { ignore_lease: true, lease: 1, ..put }),
+            3 => wrap(vec![Request::Put(put); 2]),
+            4 | 5 => return wrap(vec![Request::Range(Range { serializable: true, ..self.range(150) })]),
+            _ => Request::Txn(self.txn(3)),
+        };
+        (0..self.rng.below(4)).fold(request, |inner, _| wrap(vec![inner]))
+    }
+
     /// `old_permille`: how many of a thousand ranges name a revision.
     fn range(&mut self, old_permille: u64) -> Range {
         use {SortOrder as Order, SortTarget as By};
+        let mix = self.shape.mix;
         let Self { rng, known, seen, .. } = self;
         let is_searching = rng.permille(300);
         let mut filter = || match is_searching && rng.permille(300) {
@@ -162,7 +186,7 @@ impl<'a> RequestDraw<'a> {
                 let target = *rng.pick(&[By::Key, By::Version, By::Create, By::Mod, By::Value]);
                 (target, *rng.pick(&[Order::None, Order::Ascend, Order::Descend]))
             }),
-            keys: keys(rng),
+            keys: keys(mix, rng),
             revision: if rng.permille(old_permille) { seen.some_revision(*known, rng) } else { 0 },
             limit: if rng.permille(300) { rng.between(1, 4).cast_signed() } else { 0 },
             serializable: rng.permille(250),
@@ -178,7 +202,12 @@ impl<'a> RequestDraw<'a> {
         if !put.ignore_value {
             // No two puts of a run have the same value.
             put.value = format!("{}.{}", self.op, self.free.len()).into_bytes();
-            if self.rng.permille(100) {
+            let threshold = self.shape.mix.value_threshold;
+            if threshold > 0 && self.rng.permille((PADDING_PER_1000_PUTS / threshold).min(300) as u64) {
+                let length = put.value.len().max(near(threshold as i64, self.rng) as usize);
+                let alphabet = *self.rng.pick(&[1, 256]);
+                put.value.resize_with(length, || self.rng.below(alphabet) as u8);
+            } else if self.rng.permille(100) {
                 // A long value compresses to about half of its size.
                 let length = put.value.len() + self.shape.value_bytes as usize;
                 let mut letters = Rng::new(length as u64, Purpose::Parameters, 0);
@@ -195,8 +224,8 @@ impl<'a> RequestDraw<'a> {
 
     /// Compares with the key-value that clients have seen last, or with one of its neighbours.
     fn compare(&mut self) -> Compare {
-        let rng = &mut *self.rng;
-        let keys = if rng.permille(800) { Keys { key: key(rng), end: None } } else { keys(rng) };
+        let (mix, rng) = (self.shape.mix, &mut *self.rng);
+        let keys = if rng.permille(800) { Keys::one(mix.key(key_number(rng))) } else { keys(mix, rng) };
         let mut kv = self.seen.kvs.get(&keys.key).filter(|_| rng.permille(900)).cloned().unwrap_or_default();
         let target = match rng.below(5) {
             0 => Target::Version(near(kv.version, rng)),
@@ -227,7 +256,8 @@ impl<'a> RequestDraw<'a> {
             5 if !self.free.is_empty() => {
                 // An interval may contain a key that the txn puts. Then the txn is invalid.
                 let is_interval = self.rng.permille(300);
-                let keys = if is_interval { keys(self.rng) } else { Keys::one(self.take_key()) };
+                let keys =
+                    if is_interval { keys(self.shape.mix, self.rng) } else { Keys::one(self.take_key()) };
                 Request::DeleteRange(DeleteRange { keys, prev_kv: self.rng.permille(300) })
             }
             6 if depth > 0 => Request::Txn(self.txn(depth - 1)),
@@ -236,6 +266,6 @@ impl<'a> RequestDraw<'a> {
     }
 
     fn take_key(&mut self) -> Key {
-        numbered(self.free.swap_remove(self.rng.below(self.free.len() as u64) as usize))
+        self.shape.mix.key(self.free.swap_remove(self.rng.below(self.free.len() as u64) as usize))
     }
 }

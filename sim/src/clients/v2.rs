@@ -2,12 +2,12 @@
 //!
 //! [`crate::checks::v2`] checks their responses. They are not part of the v3 history.
 
+use crate::clients::mix::Mix;
 use crate::clients::workload::{Action, ActionResult, Port};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::randomness::Rng;
+use bytes::Bytes;
 use quorate_checker::history::OpId;
-use quorate_core::command::RequestError;
-use quorate_core::member::LocalRequestId;
 use quorate_core::v2::{
     self, Change, Compare, Condition, Delete, Listing, NodePath, Request, WatchPoint, Write,
 };
@@ -34,7 +34,7 @@ pub enum Outcome {
     },
     Told(Result<v2::Event, v2::Error>),
     /// The request certainly had no effect.
-    Refused(RequestError),
+    Refused(String),
     Unknown,
 }
 
@@ -46,7 +46,6 @@ pub(crate) struct Operation {
     pub(crate) incarnation: u64,
     pub(crate) call: V2Call,
     pub(crate) invoked: Nanos,
-    pub(crate) local_id: Option<LocalRequestId>,
     /// When the operation was called and when it returned, on a counter that all operations share.
     pub(crate) called: u64,
     pub(crate) ended: Option<(u64, Outcome)>,
@@ -66,28 +65,26 @@ impl Sessions {
     }
 }
 
-/// A client that waits at a member for a change.
-#[derive(Debug)]
-pub struct Waiting {
-    pub op: OpId,
-    pub point: WatchPoint,
-    pub from: u64,
-}
-
 /// Whether a v2 client sent this operation.
 pub(crate) const fn is_op(op: OpId) -> bool {
     let name = op / 1_000_000;
     name >= V2_CLIENT_FIRST as u64 && name < (V2_CLIENT_FIRST + V2_CLIENTS) as u64
 }
 
-fn some_path(rng: &mut Rng) -> NodePath {
+fn some_path(mix: Mix, rng: &mut Rng) -> NodePath {
     let paths = ["/a", "/a/b", "/a/b/c", "/a-b", "/q", "/q/_h", "/_h/x", "/"];
-    NodePath::parse(rng.pick::<&str>(&paths)).expect("a clean path")
+    // The pattern of guests, `/*`, does not always match the root.
+    let paths = &paths[..paths.len() - usize::from(mix.v2_users)];
+    NodePath::parse(rng.pick::<&str>(paths)).expect("a clean path")
 }
 
-fn some_change(op: OpId, known: u64, rng: &mut Rng) -> Change {
-    let compare =
-        |rng: &mut Rng| Compare { value: None, modified: Some(known.saturating_sub(rng.below(3)).max(1)) };
+/// `seen`: a value that the node had, for compares.
+fn some_change(op: OpId, known: u64, seen: Option<&Bytes>, rng: &mut Rng) -> Change {
+    let compare = |rng: &mut Rng| {
+        let value = seen.filter(|value| !value.is_empty() && rng.permille(700)).cloned();
+        let has_index = value.is_none() || rng.permille(300);
+        Compare { value, modified: has_index.then(|| known.saturating_sub(rng.below(3)).max(1)) }
+    };
     if rng.permille(150) {
         let compare = rng.permille(300).then(|| compare(rng));
         return Change::Delete(Delete {
@@ -110,9 +107,10 @@ fn some_change(op: OpId, known: u64, rng: &mut Rng) -> Change {
 }
 
 /// A v2 client that writes, reads and waits until the run stops it.
-pub async fn operate_v2(port: Port, mut rng: Rng) {
+pub async fn operate_v2(port: Port, mut rng: Rng, mix: Mix) {
     let mut member = rng.below(port.members() as u64) as usize;
     let mut known = 1;
+    let mut values: BTreeMap<NodePath, Bytes> = BTreeMap::new();
     port.sleep(rng.below(SECOND)).await;
     for number in 1.. {
         if port.is_stopping() {
@@ -125,18 +123,20 @@ pub async fn operate_v2(port: Port, mut rng: Rng) {
                 let next = rng
                     .permille(100)
                     .then(|| NodePath::parse(&format!("/q/{:020}", known + 1 + rng.below(3))));
-                let path = next.map_or_else(|| some_path(&mut rng), |next| next.expect("a clean path"));
-                V2Call::Change(Request { path, change: some_change(op, known, &mut rng) })
+                let path = next.map_or_else(|| some_path(mix, &mut rng), |next| next.expect("a clean path"));
+                let change =
+                    some_change(op, known, values.get(&path).filter(|_| mix.rare_requests), &mut rng);
+                V2Call::Change(Request { path, change })
             }
             6..=8 => V2Call::Get {
-                path: some_path(&mut rng),
+                path: some_path(mix, &mut rng),
                 recursive: rng.permille(500),
                 quorum: rng.permille(500),
             },
             _ => {
                 let from = if rng.permille(500) { 0 } else { known.saturating_sub(rng.below(4)).max(1) };
                 V2Call::Wait {
-                    point: WatchPoint { path: some_path(&mut rng), recursive: rng.permille(500) },
+                    point: WatchPoint { path: some_path(mix, &mut rng), recursive: rng.permille(500) },
                     from,
                 }
             }
@@ -146,7 +146,10 @@ pub async fn operate_v2(port: Port, mut rng: Rng) {
         };
         let failed = matches!(outcome, Outcome::Refused(_) | Outcome::Unknown);
         match outcome {
-            Outcome::Changed(Ok(event)) | Outcome::Told(Ok(event)) => known = known.max(event.index),
+            Outcome::Changed(Ok(event)) | Outcome::Told(Ok(event)) => {
+                known = known.max(event.index);
+                values.insert(event.node.path, event.node.value.unwrap_or_default());
+            }
             Outcome::Got { index, .. } => known = known.max(index),
             Outcome::Changed(Err(_)) | Outcome::Told(Err(_)) | Outcome::Refused(_) | Outcome::Unknown => {}
         }

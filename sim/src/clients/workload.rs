@@ -1,7 +1,8 @@
 //! The workload of clients. Each client is a future that waits only for the simulated world, through its
 //! [`Port`].
 
-use crate::clients::locks::{Claim, use_lock};
+use crate::clients::locks::{Claim, LockCall, LockReply, use_lock, use_session};
+use crate::clients::mix::Mix;
 use crate::clients::requests::{LONG_LEASES, RequestDraw, Seen, lease_request, new_watch};
 use crate::clients::v2;
 use crate::engine::clock::{MILLISECOND, Nanos};
@@ -47,6 +48,11 @@ pub enum Action {
         op: OpId,
         call: v2::V2Call,
     },
+    Lock {
+        member: usize,
+        op: OpId,
+        call: LockCall,
+    },
     /// Waits for the next delivery of a watch, at most for `max_wait`.
     Delivery {
         watch: OpId,
@@ -67,6 +73,7 @@ pub enum ActionResult {
     Outcome(Outcome),
     Delivery(Option<Delivery>),
     V2(v2::Outcome),
+    Lock(LockReply),
 }
 
 /// Shared by a client and the simulated world.
@@ -171,6 +178,7 @@ pub struct WorkloadShape {
     /// Clients use leases. An expiry is not an operation of any client, so a search for a valid order
     /// (`--search`) needs runs without leases.
     pub leases: bool,
+    pub mix: Mix,
 }
 
 /// A client that sends requests until the run stops it.
@@ -185,7 +193,11 @@ pub async fn operate(
     port.sleep(rng.below(shape.pause)).await;
     while !port.is_stopping() {
         if shape.leases && rng.permille(LOCKS_PERMILLE) {
-            use_lock(&port, member, &mut lock_rng).await;
+            if shape.mix.lock_sessions && lock_rng.permille(300) {
+                use_session(&port, member, &mut lock_rng).await;
+            } else {
+                use_lock(&port, member, &mut lock_rng).await;
+            }
             port.sleep(rng.long_tail(MILLISECOND, shape.pause)).await;
         }
         let op = port.next_op();
@@ -214,10 +226,10 @@ pub async fn operate(
 }
 
 /// A client that watches, resumes after an interruption, and sometimes closes its watch.
-pub async fn observe(port: Port, seen: Rc<RefCell<Seen>>, mut rng: Rng) {
+pub async fn observe(port: Port, seen: Rc<RefCell<Seen>>, mut rng: Rng, mix: Mix) {
     port.sleep(rng.below(500 * MILLISECOND)).await;
     let mut last = port.revision();
-    let mut template = new_watch(&mut rng);
+    let mut template = new_watch(mix, &mut rng);
     if last > 0 {
         template.start_revision = last + 1;
     }
@@ -276,7 +288,7 @@ pub async fn observe(port: Port, seen: Rc<RefCell<Seen>>, mut rng: Rng) {
         if rng.permille(600) {
             template.start_revision = next;
         } else {
-            template = new_watch(&mut rng);
+            template = new_watch(mix, &mut rng);
             template.start_revision =
                 if rng.permille(500) { 0 } else { seen.borrow().some_revision(last, &mut rng) };
         }

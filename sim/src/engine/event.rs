@@ -1,14 +1,15 @@
 //! The events that a run plans, and its phases.
 
-use crate::clients::v2;
+use crate::clients::{effect::Hold, locks::LockReply, v2};
 use crate::engine::clock::Nanos;
+use crate::engine::network::Packet;
 use crate::member::host::Half;
 use quorate_checker::history::{OpId, Outcome};
 use quorate_core::consensus::Envelope;
 use quorate_core::member::ReadChunk;
-use quorate_core::types::{MemberId, SegmentId, StreamId};
-use quorate_core::watch::WatchResponse;
+use quorate_core::types::{MemberId, SegmentId};
 use quorate_testkit::MemoryStore;
+use quorate_web::proto::etcdserverpb::WatchResponse;
 
 /// A step of a script that happens at a planned time.
 #[derive(Clone, Copy, Debug)]
@@ -27,36 +28,48 @@ pub(crate) enum Step {
     End,
 }
 
+/// Work that a process has planned. It is dropped if the process ends first.
+#[derive(Debug)]
+pub(crate) enum Job {
+    Dial,
+    PeerClosed { peer: MemberId },
+    RequestPlace { of: usize },
+    GiveUpJoining,
+    RunLog,
+    LogEffects,
+    RunState,
+    StateEffects,
+    Wake { half: Half },
+    DiskDone,
+    StoreDone,
+    LogRead { segment: SegmentId, offset: u64, length: u32 },
+    ReadChunk { read: Box<ReadChunk<MemoryStore>> },
+    Publish,
+    CheckRemoval,
+}
+
 /// A future event of one process (`incarnation` of `member`), of the network, or of a client.
 #[derive(Debug)]
 pub(crate) enum Event {
-    Arrive { to: usize, envelope: Envelope, number: u64, copy: bool, late: bool },
-    PeerClosed { member: usize, incarnation: u64, peer: MemberId },
-    RequestPlace { member: usize, incarnation: u64, of: usize },
-    GiveUpJoining { member: usize, incarnation: u64 },
-    RunLog { member: usize, incarnation: u64 },
-    LogEffects { member: usize, incarnation: u64 },
-    RunState { member: usize, incarnation: u64 },
-    StateEffects { member: usize, incarnation: u64 },
-    Wake { member: usize, incarnation: u64, half: Half },
+    Arrive { to: usize, envelope: Envelope },
+    Packet(Packet),
+    Job { member: usize, incarnation: u64, job: Job },
     HubWake { member: usize, incarnation: u64 },
-    DiskDone { member: usize, incarnation: u64 },
-    StoreDone { member: usize, incarnation: u64 },
-    LogRead { member: usize, incarnation: u64, segment: SegmentId, offset: u64, length: u32 },
-    ReadChunk { member: usize, incarnation: u64, read: Box<ReadChunk<MemoryStore>> },
     Die { member: usize, incarnation: u64, down: Nanos },
     Restart { member: usize, incarnation: u64 },
-    Publish { member: usize, incarnation: u64 },
     Operate,
     Authorize,
     Rejoin,
     Intrude,
     Move { member: usize, moves: u64 },
-    CheckRemoval { member: usize, incarnation: u64 },
     Request { op: OpId },
     Reply { op: OpId, outcome: Box<Outcome> },
     GiveUp { op: OpId, leaves: bool },
-    Chunk { member: usize, incarnation: u64, op: OpId },
+    Leave { member: usize, op: OpId },
+    Release { member: usize, incarnation: u64, hold: Hold },
+    LockRequest { member: usize, op: OpId },
+    LockReply { op: OpId, reply: LockReply },
+    Mail { client: usize },
     V2Request { op: OpId },
     V2Reply { op: OpId, outcome: Box<v2::Outcome> },
     V2GiveUp { op: OpId, leaves: bool },
@@ -66,7 +79,6 @@ pub(crate) enum Event {
     Timer { client: usize, number: u64 },
     WatchOpen { op: OpId },
     WatchResponse { op: OpId, response: Box<WatchResponse> },
-    WatchDrained { member: usize, incarnation: u64, stream: StreamId, bytes: usize },
     WatchSignal { op: OpId, close: bool },
     WatchBroken { op: OpId },
     Rot { item: usize, tries: u64 },
@@ -81,90 +93,18 @@ impl Event {
     /// clients, only their sessions know the member.
     pub(crate) fn runs_in(&self) -> Option<(usize, Option<u64>)> {
         match self {
-            Self::Arrive { to, .. } => Some((*to, None)),
-            Self::PeerClosed { member, incarnation, .. }
-            | Self::RequestPlace { member, incarnation, .. }
-            | Self::GiveUpJoining { member, incarnation }
-            | Self::RunLog { member, incarnation }
-            | Self::LogEffects { member, incarnation }
-            | Self::RunState { member, incarnation }
-            | Self::StateEffects { member, incarnation }
-            | Self::Wake { member, incarnation, .. }
+            Self::Arrive { to, .. } | Self::Packet(Packet { to, .. }) => Some((*to, None)),
+            Self::Job { member, incarnation, .. }
             | Self::HubWake { member, incarnation }
-            | Self::WatchDrained { member, incarnation, .. }
-            | Self::CheckRemoval { member, incarnation }
-            | Self::Publish { member, incarnation }
-            | Self::DiskDone { member, incarnation }
-            | Self::StoreDone { member, incarnation }
-            | Self::ReadChunk { member, incarnation, .. }
-            | Self::Chunk { member, incarnation, .. }
-            | Self::LogRead { member, incarnation, .. } => Some((*member, Some(*incarnation))),
+            | Self::Release { member, incarnation, .. } => Some((*member, Some(*incarnation))),
+            Self::Leave { member, .. } | Self::LockRequest { member, .. } => Some((*member, None)),
             _ => None,
         }
-    }
-
-    pub(crate) fn kind(&self) -> u64 {
-        match self {
-            Self::Arrive { .. } => 1,
-            Self::PeerClosed { .. } => 2,
-            Self::RunLog { .. } => 3,
-            Self::RequestPlace { of, .. } => 43 ^ (*of as u64) << 8,
-            Self::GiveUpJoining { .. } => 44,
-            Self::RunState { .. } => 4,
-            Self::Wake { half: Half::Log, .. } => 5,
-            Self::Wake { half: Half::State, .. } => 26,
-            Self::HubWake { .. } => 7,
-            Self::DiskDone { .. } => 8,
-            Self::StoreDone { .. } => 9,
-            Self::LogRead { .. } => 10,
-            Self::Die { .. } => 11,
-            Self::Restart { .. } => 12,
-            Self::Request { op } => 13 ^ op << 8,
-            Self::Reply { op, outcome } => 14 ^ op << 8 ^ outcome_hash(outcome) << 40,
-            Self::GiveUp { op, .. } => 15 ^ op << 8,
-            Self::Timer { client, .. } => 16 ^ (*client as u64) << 8,
-            Self::WatchOpen { op } => 17 ^ op << 8,
-            Self::WatchResponse { op, response } => 18 ^ op << 8 ^ response.revision.0.cast_unsigned() << 40,
-            Self::WatchDrained { stream, .. } => 19 ^ stream.0 << 8,
-            Self::WatchSignal { op, .. } => 20 ^ op << 8,
-            Self::WatchBroken { op } => 21 ^ op << 8,
-            Self::Fault { item } => 22 ^ (*item as u64) << 8,
-            Self::FaultEnd { item } => 23 ^ (*item as u64) << 8,
-            Self::Phase(phase) => 24 ^ (*phase as u64) << 8,
-            Self::StateEffects { .. } => 25,
-            Self::LogEffects { .. } => 46,
-            Self::Scenario { item, .. } => 47 ^ (*item as u64) << 8,
-            Self::Relief => 27,
-            Self::Disarm => 28,
-            Self::V2Request { op } => 30 ^ op << 8,
-            Self::V2Reply { op, .. } => 31 ^ op << 8,
-            Self::V2GiveUp { op, .. } => 32 ^ op << 8,
-            Self::ReadChunk { .. } => 33,
-            Self::Operate => 34,
-            Self::Rejoin => 40,
-            Self::Intrude => 45,
-            Self::Authorize => 41,
-            Self::Move { member, moves } => 35 ^ (*member as u64) << 8 ^ moves << 16,
-            Self::CheckRemoval { .. } => 36,
-            Self::Publish { .. } => 37,
-            Self::Chunk { op, .. } => 39 ^ op << 8,
-            Self::Rot { item, .. } => 38 ^ (*item as u64) << 8,
-            Self::Probe { member } => 29 ^ (*member as u64) << 8,
-        }
-    }
-}
-
-fn outcome_hash(outcome: &Outcome) -> u64 {
-    match outcome {
-        Outcome::Ok { response, .. } => 4 ^ response.revision().cast_unsigned() << 3,
-        Outcome::Refused(_) => 2,
-        Outcome::Unknown => 3,
     }
 }
 
 /// The phases of a run: faults, in some runs a standing cut, healing, and the final checks.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-#[repr(u64)]
 pub(crate) enum Phase {
     Chaos,
     /// All faults are healed before the standing cut, so that it meets a working cluster.

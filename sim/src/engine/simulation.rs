@@ -11,21 +11,25 @@ use crate::checks::leases::LeaseChecks;
 use crate::checks::liveness::LivenessChecks;
 use crate::checks::locks::LockChecks;
 use crate::checks::maintenance::Maintenance;
+use crate::checks::rebuild::RebuildChecks;
 use crate::checks::repair::RepairChecks;
 use crate::checks::retention::RetentionChecks;
+use crate::checks::steps::StepChecks;
 use crate::checks::v2::recorded;
-use crate::clients::coverage::Cells;
 use crate::clients::frontend::{Client, Frontend};
 use crate::clients::script::replay;
 use crate::clients::sessions::Sessions;
 use crate::clients::v2::{self, V2_CLIENTS, operate_v2};
 use crate::clients::workload::{CLIENTS, Port, WATCHERS, observe, operate};
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
-use crate::engine::event::{Event, Phase};
+use crate::engine::event::{Event, Job, Phase};
 use crate::engine::randomness::{Purpose, Rng};
+use crate::engine::tasks;
 use crate::engine::trace::{Hash128, SharedTraceLog};
 use crate::engine::world::World;
+use crate::faults::clocks::ClockFaults;
 use crate::faults::control::control;
+use crate::faults::directories::DirectoryFaults;
 use crate::faults::leaders::LeaderFaults;
 use crate::faults::left_behind::Continued;
 use crate::faults::lost_quorum::Remains;
@@ -35,16 +39,18 @@ use crate::faults::operator::{OPERATOR_CUT, Operator};
 use crate::faults::scenarios::Scenarios;
 use crate::faults::schedule::{FaultClass, Schedule};
 use crate::faults::snapshots::SnapshotFaults;
+use crate::faults::stutters::Stutters;
 use crate::member::host::FaultCounters;
 use crate::recording::Observer;
+use crate::recording::text::Text;
 use quorate_core::member::{LogEffect, StateInput};
 use quorate_core::types::LogIndex;
-use quorate_core::watch::HubInput;
-use std::{future::Future, pin::Pin, rc::Rc};
+use std::{cell::RefCell, future::Future, hash::Hash, ops::ControlFlow, pin::Pin, rc::Rc};
+use tokio::sync::oneshot;
 
 /// A run that has not ended by then is stuck.
 const WORLD_END: Nanos = 240 * SECOND;
-/// More events than this at one moment mean an endless loop.
+/// More events than this in one millisecond mean an endless loop.
 const EVENTS_AT_ONCE_MAX: u64 = 200_000;
 
 pub(crate) struct Simulation {
@@ -61,9 +67,15 @@ pub(crate) struct Simulation {
     pub locks: LockChecks,
     pub maintenance: Maintenance,
     pub measurement: Measurement,
+    pub rebuilds: RebuildChecks,
     pub repairs: RepairChecks,
     pub retention: RetentionChecks,
+    /// The checks of each member's newest process.
+    pub steps: std::collections::BTreeMap<usize, StepChecks>,
     pub scenarios: Scenarios,
+    pub clock_faults: ClockFaults,
+    pub directory_faults: DirectoryFaults,
+    pub stutters: Stutters,
     pub continued: Continued,
     pub leader_faults: LeaderFaults,
     pub memory_rot: MemoryRotState,
@@ -77,6 +89,7 @@ pub(crate) struct Simulation {
     remains: Option<Box<Remains>>,
     pub log_effects: Vec<LogEffect>,
     events: u64,
+    events_at_once: u64,
 }
 
 /// The outcome of a run.
@@ -90,7 +103,6 @@ pub struct Outcomes {
     pub events: u64,
     pub simulated: Nanos,
     pub fault_counters: FaultCounters,
-    pub cells: Cells,
     /// The records that are checked at the end of the run, and the reason if that check was undecided.
     pub recorded: Recorded,
     pub undecided: Option<String>,
@@ -111,17 +123,15 @@ impl Outcomes {
         self.events += second.events;
         self.simulated += second.simulated - loss;
         self.fault_counters.add(&second.fault_counters);
-        self.cells.merge(second.cells);
         self.recorded_after = Some(second.recorded);
     }
 
     /// If the quorum was lost, runs the recovery and the new cluster.
-    #[must_use]
-    pub fn recover(mut self, ignored: Option<Checker>, trace_log: Option<SharedTraceLog>) -> Self {
+    pub async fn recover(mut self, ignored: Option<Checker>, trace_log: Option<SharedTraceLog>) -> Self {
         if let Some(remains) = self.remains.take().filter(|_| self.violation.is_none()) {
             let loss = remains.at();
             if let Some(second) = remains.recover(ignored, trace_log) {
-                self.add(second.run(), loss);
+                self.add(Box::pin(second.run()).await, loss);
             }
         }
         self
@@ -143,12 +153,12 @@ impl Simulation {
                 let lock_rng = Rng::new(seed, Purpose::Turns, u64::from(client));
                 Box::pin(operate(port.clone(), Rc::clone(&seen), rng, lock_rng, world.parameters.workload))
             } else if client < CLIENTS + WATCHERS {
-                Box::pin(observe(port.clone(), Rc::clone(&seen), rng))
+                Box::pin(observe(port.clone(), Rc::clone(&seen), rng, world.schedule.mix))
             } else {
-                Box::pin(operate_v2(port.clone(), rng))
+                Box::pin(operate_v2(port.clone(), rng, world.schedule.mix))
             };
             port.mailbox.borrow_mut().ends_watches = true;
-            clients.push(Client { port, task: Some(task), timer: 0 });
+            clients.push(Client::start(&world, client as usize, port, task));
         }
         Self {
             clients,
@@ -163,9 +173,14 @@ impl Simulation {
             locks: LockChecks::default(),
             maintenance: Maintenance::default(),
             measurement: Measurement::default(),
+            rebuilds: RebuildChecks::default(),
             repairs: RepairChecks::default(),
             retention: RetentionChecks::new(&world.schedule),
+            steps: Default::default(),
             scenarios: Scenarios::default(),
+            clock_faults: ClockFaults::default(),
+            directory_faults: DirectoryFaults::default(),
+            stutters: Stutters::default(),
             continued: Continued::default(),
             leader_faults: LeaderFaults::default(),
             memory_rot: MemoryRotState::default(),
@@ -177,6 +192,7 @@ impl Simulation {
             remains: None,
             log_effects: Vec::new(),
             events: 0,
+            events_at_once: 0,
             world,
         }
     }
@@ -187,7 +203,8 @@ impl Simulation {
     }
 
     /// Runs the world to its end, or to the first violation.
-    pub fn run(mut self) -> Outcomes {
+    pub async fn run(mut self) -> Outcomes {
+        tasks::begin_at(self.world.now);
         for member in 0..self.world.members.len() {
             let delay = self.world.members[member].rng.below(50 * MILLISECOND);
             self.world.after(delay, Event::Restart { member, incarnation: 0 });
@@ -200,10 +217,24 @@ impl Simulation {
         }
         self.world.at(self.world.schedule.chaos_end_ms * MILLISECOND, Event::Phase(Phase::Calm));
         self.auth.begin(&mut self.world);
-        for client in 0..self.clients.len() {
-            self.frontend().poll(client);
-        }
-        let violation = self.run_events().or_else(|| self.check_final_states());
+        let (end, ended) = oneshot::channel();
+        let shared = Rc::new(RefCell::new(self));
+        let (simulation, end) = (Rc::downgrade(&shared), RefCell::new(Some(end)));
+        shared.borrow().world.nodes.handle_with(move |at, node, event| {
+            let Some(simulation) = simulation.upgrade().filter(|_| end.borrow().is_some()) else { return };
+            let flow = simulation.borrow_mut().handle(at, node, event);
+            if let ControlFlow::Break(violation) = flow
+                && let Some(end) = end.take()
+            {
+                let _ = end.send(violation);
+            }
+        });
+        let violation = ended.await.expect("the nodes keep their handler");
+        Rc::into_inner(shared).expect("no event is being handled").into_inner().finish(violation)
+    }
+
+    fn finish(mut self, violation: Option<(Checker, Text)>) -> Outcomes {
+        let violation = violation.or_else(|| self.check_final_states());
         let violation = violation.map(|(checker, text)| Violation { checker, at: self.world.now, text });
         self.world.trace.hash.mix(self.world.checks.committed().0);
         let (is_quiet, founders) = (self.world.phase == Phase::Judged, self.world.schedule.members);
@@ -220,7 +251,6 @@ impl Simulation {
             events: self.events,
             simulated: self.world.now,
             fault_counters: self.world.fault_counters,
-            cells: self.sessions.cells,
             recorded: Recorded {
                 witness: witness(&self.world.checks, &self.sessions.proposed, &self.auth.denied),
                 open,
@@ -233,54 +263,60 @@ impl Simulation {
         }
     }
 
-    fn run_events(&mut self) -> Option<(Checker, String)> {
-        let mut at_once = 0;
-        while let Some((at, event)) = self.world.next_event() {
-            at_once = if at > self.world.now { 0 } else { at_once + 1 };
-            if at_once > EVENTS_AT_ONCE_MAX {
-                return Some((Checker::Liveness, format!("endless loop at {event:?}")));
+    /// Handles an event in the task of a node. Breaks at the end of the run, with the violation if any.
+    fn handle(
+        &mut self,
+        at: Nanos,
+        node: Option<usize>,
+        event: Event,
+    ) -> ControlFlow<Option<(Checker, Text)>> {
+        let process = self.process_of(&event);
+        if let Some((member, incarnation)) = process {
+            if incarnation.is_some_and(|incarnation| incarnation != self.world.members[member].incarnation) {
+                return ControlFlow::Continue(());
             }
-            if at >= self.loss {
-                self.remains = self.copy_remains(self.loss);
-                self.loss = Nanos::MAX;
-            }
-            self.world.now = at;
-            let place = self.world.schedule.redraw.map_or(at, |redraw| redraw.shift(at));
-            self.world.rng.seek(place);
-            self.world.network.seek(place);
-            self.world.members.iter_mut().for_each(|host| host.seek(place));
-            self.events += 1;
-            self.world.trace.hash.mix(at);
-            self.world.trace.hash.mix(event.kind());
-            let process = self.process_of(&event);
-            if let Some((member, incarnation)) = process {
-                self.world.trace.hash.mix(member as u64);
-                let host = &self.world.members[member];
-                if incarnation.is_some_and(|incarnation| incarnation != host.incarnation) {
-                    continue;
-                }
-                if host.paused > 0 && host.process.is_some() {
-                    self.world.park(member, event);
-                    continue;
-                }
-            }
-            self.world.trace.record(|recording| (recording.now, recording.turn) = (at, None));
-            if let Some((member, _)) = process {
-                self.record_at(member, |observer| observer.on_event(&event));
-            }
-            self.dispatch(event);
-            self.record_members();
-            if let Some(found) = self.world.checks.found() {
-                return Some(found);
-            }
-            if self.world.done || self.world.schedule.horizon.is_some_and(|horizon| at > horizon) {
-                return None;
-            }
-            if self.world.now > WORLD_END {
-                return Some((Checker::Liveness, "the run does not end".into()));
+            if node != Some(member) {
+                self.world.nodes.plan(at, Some(member), event);
+                return ControlFlow::Continue(());
             }
         }
-        Some((Checker::Liveness, "no events are left".into()))
+        let is_later = at / MILLISECOND > self.world.now / MILLISECOND;
+        self.events_at_once = if is_later { 0 } else { self.events_at_once + 1 };
+        if self.events_at_once > EVENTS_AT_ONCE_MAX {
+            return ControlFlow::Break(Some((
+                Checker::Liveness,
+                format!("endless loop at {event:?}").into(),
+            )));
+        }
+        if at >= self.loss {
+            self.remains = self.copy_remains(self.loss);
+            self.loss = Nanos::MAX;
+        }
+        self.world.now = at;
+        let place = self.world.schedule.redraw.map_or(at, |redraw| redraw.shift(at));
+        self.world.rng.seek(place);
+        self.world.network.seek(place);
+        self.world.members.iter_mut().for_each(|host| host.seek(place));
+        self.events += 1;
+        (at, node, std::mem::discriminant(&event)).hash(&mut self.world.trace.hash);
+        self.world.trace.record(|recording| (recording.now, recording.turn) = (at, None));
+        if let Some((member, _)) = process {
+            self.record_at(member, |observer| observer.on_event(&event));
+        }
+        self.dispatch(event);
+        self.world.apply_pauses();
+        self.record_members();
+        let found = self.world.checks.found();
+        if found.is_some()
+            || self.world.done
+            || self.world.schedule.horizon.is_some_and(|horizon| at > horizon)
+        {
+            return ControlFlow::Break(found);
+        }
+        if at > WORLD_END {
+            return ControlFlow::Break(Some((Checker::Liveness, "the run does not end".into())));
+        }
+        ControlFlow::Continue(())
     }
 
     /// See [`Event::runs_in`].
@@ -297,26 +333,10 @@ impl Simulation {
     fn dispatch(&mut self, event: Event) {
         let world = &mut self.world;
         match event {
-            Event::Arrive { to, envelope, number, copy, late } => {
-                world.on_arrive(to, envelope, number, copy, late)
-            }
-            Event::PeerClosed { member, peer, .. } => world.on_peer_closed(member, peer),
-            Event::RequestPlace { member, of, .. } => self.on_place_request(member, of),
-            Event::GiveUpJoining { member, .. } => world.on_give_up_joining(member),
-            Event::RunLog { member, .. } => self.take_log_turn(member),
-            Event::LogEffects { member, .. } => self.on_log_effects(member),
-            Event::RunState { member, .. } => self.take_state_turn(member),
-            Event::StateEffects { member, .. } => self.on_state_effects(member),
-            Event::Wake { member, half, .. } => world.on_wake(member, half),
+            Event::Arrive { to, envelope } => world.on_arrive(to, envelope),
+            Event::Job { member, job, .. } => self.on_job(member, job),
+            Event::Packet(packet) => self.on_packet(&packet),
             Event::HubWake { member, .. } => self.frontend().on_hub_wake(member),
-            Event::DiskDone { member, .. } => self.on_disk_done(member),
-            Event::StoreDone { member, .. } => world.on_store_done(member),
-            Event::LogRead { member, segment, offset, length, .. } => {
-                world.on_log_read(member, segment, offset, length)
-            }
-            Event::ReadChunk { member, read, .. } => {
-                world.send_to_state_half(member, StateInput::ChunkRead(read.run()))
-            }
             Event::Die { member, incarnation, down } => {
                 if world.members[member].incarnation == incarnation {
                     control!(self).kill(member, Some(down));
@@ -332,12 +352,17 @@ impl Simulation {
             Event::Rejoin => world.network.remove_disturbance(OPERATOR_CUT),
             Event::Intrude => self.continued.on_intrusion(world),
             Event::Move { member, moves } => control!(self).on_move(member, moves),
-            Event::CheckRemoval { member, .. } => control!(self).on_removal_check(member),
-            Event::Publish { member, .. } => world.on_publish_name(member),
             Event::Request { op } => self.frontend().on_request(op),
             Event::Reply { op, outcome } => self.on_reply(op, *outcome),
             Event::GiveUp { op, leaves } => self.on_give_up(op, leaves),
-            Event::Chunk { member, op, .. } => self.frontend().on_chunk(member, op),
+            Event::Leave { member, op } => self.frontend().on_leave(member, op),
+            Event::Release { member, hold, .. } => {
+                drop(hold);
+                self.frontend().run_handlers(member);
+            }
+            Event::LockRequest { member, op } => self.frontend().on_lock_request(member, op),
+            Event::LockReply { op, reply } => self.frontend().on_lock_reply(op, reply),
+            Event::Mail { client } => self.frontend().on_mail(client),
             Event::V2Request { op } => self.frontend().on_v2_request(op),
             Event::V2Reply { op, outcome } => self.frontend().on_v2_reply(op, *outcome),
             Event::V2GiveUp { op, leaves } => self.on_v2_give_up(op, leaves),
@@ -346,17 +371,35 @@ impl Simulation {
             Event::Probe { member } => self.liveness.on_probe(world, &mut self.sessions, member),
             Event::Timer { client, number } => self.frontend().on_timer(client, number),
             Event::WatchOpen { op } => self.frontend().on_watch_open(op),
-            Event::WatchResponse { op, response } => self.frontend().on_watch_response(op, &response),
-            Event::WatchDrained { member, stream, bytes, .. } => {
-                self.frontend().step_hub(member, HubInput::Drained(stream, bytes))
-            }
+            Event::WatchResponse { op, response } => self.frontend().on_stream_response(op, &response),
             Event::WatchSignal { op, close } => self.frontend().on_watch_signal(op, close),
-            Event::WatchBroken { op } => self.frontend().on_watch_broken(op),
+            Event::WatchBroken { op } => self.frontend().on_stream_broken(op),
             Event::Rot { item, tries } => self.memory_rot.on_rot(world, &mut self.sessions, item, tries),
             Event::Fault { item } => self.on_fault(item),
             Event::FaultEnd { item } => self.on_fault_end(item),
             Event::Scenario { item, step } => self.scenarios.on_step(control!(self), item, step),
             Event::Phase(phase) => self.on_phase(phase),
+        }
+    }
+
+    fn on_job(&mut self, member: usize, job: Job) {
+        let world = &mut self.world;
+        match job {
+            Job::Dial => world.on_dial(member),
+            Job::PeerClosed { peer } => world.on_peer_closed(member, peer),
+            Job::RequestPlace { of } => self.on_place_request(member, of),
+            Job::GiveUpJoining => world.on_give_up_joining(member),
+            Job::RunLog => self.take_log_turn(member),
+            Job::LogEffects => self.on_log_effects(member),
+            Job::RunState => self.take_state_turn(member),
+            Job::StateEffects => self.on_state_effects(member),
+            Job::Wake { half } => world.on_wake(member, half),
+            Job::DiskDone => self.on_disk_done(member),
+            Job::StoreDone => world.on_store_done(member),
+            Job::LogRead { segment, offset, length } => world.on_log_read(member, segment, offset, length),
+            Job::ReadChunk { read } => world.send_to_state_half(member, StateInput::ChunkRead(read.run())),
+            Job::CheckRemoval => control!(self).on_removal_check(member),
+            Job::Publish => world.on_publish_name(member),
         }
     }
 

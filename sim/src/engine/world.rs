@@ -1,42 +1,35 @@
-//! The simulated world: the queue of events, the clock, the members and the network.
-//!
-//! The virtual clock is the simulator's own. The madsim runtime around a run only intercepts the clocks,
-//! threads and randomness of the standard library, so that an accidental use cannot make two runs differ.
+//! The simulated world: the time, the nodes, the members and the network.
 
 use crate::checks::invariants::{Checker, Checks};
 use crate::checks::view::ClusterView;
 use crate::engine::clock::{MILLISECOND, Nanos};
-use crate::engine::event::{Event, Phase};
+use crate::engine::event::{Event, Job, Phase};
 use crate::engine::network::Network;
+use crate::engine::nodes::{Nodes, post};
 use crate::engine::parameters::Parameters;
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::trace::{SharedTraceLog, Trace};
-use crate::faults::schedule::{FaultClass, Schedule};
+use crate::engine::wire::Wire;
+use crate::faults::schedule::Schedule;
 use crate::member::host::{FaultCounters, Member};
 use crate::member::members::{CLUSTER, Members, peer_urls};
+use crate::recording::text::{Text, about};
 use quorate_checker::history::OpId;
 use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::member::{Body, LogInput, Request, StateInput};
 use quorate_core::types::{ClusterId, MemberId, Monotonic};
 use quorate_testkit::MemoryStore;
-use std::collections::{BinaryHeap, VecDeque};
-use std::{cell::Cell, cmp::Reverse, rc::Rc};
-
-/// The maximum number of messages held for a paused process. Further messages are dropped, as full sockets
-/// would block their senders.
-const PARKED_MAX: usize = 20_000;
+use std::{cell::Cell, rc::Rc};
 
 pub(crate) struct World {
+    /// The time of madsim's clock during the current event.
     pub now: Nanos,
-    heap: BinaryHeap<Reverse<(Nanos, u64, usize)>>,
-    slots: Vec<Option<Event>>,
-    free: Vec<usize>,
-    sequence: u64,
-    pub parked: Vec<VecDeque<Event>>,
+    pub nodes: Nodes,
     pub schedule: Schedule,
     pub parameters: Parameters,
     pub members: Members,
     pub network: Network,
+    pub wire: Wire,
     pub rng: Rng,
     pub checks: Checks,
     /// The number of members that clients know.
@@ -58,14 +51,11 @@ impl World {
         let (seed, count) = (schedule.seed, schedule.members);
         Self {
             now: 0,
-            heap: BinaryHeap::new(),
-            slots: Vec::new(),
-            free: Vec::new(),
-            sequence: 0,
-            parked: (0..count).map(|_| VecDeque::new()).collect(),
+            nodes: Nodes::new(count),
             parameters: Parameters::draw(&schedule),
             members: Members::new(seed, count),
             network: Network::new(seed),
+            wire: Wire::new(|packet| post(Event::Packet(packet))),
             rng: Rng::new(seed, Purpose::Latency, 0),
             checks: Checks::new(count, ignored),
             slots_for_clients: Rc::new(Cell::new(count)),
@@ -87,7 +77,7 @@ impl World {
     }
 
     /// Adds a line if the trace is recorded.
-    pub fn log(&self, line: impl FnOnce() -> String) {
+    pub fn log<T: Into<Text>>(&self, line: impl FnOnce() -> T) {
         self.trace.log(self.now, line);
     }
 
@@ -96,32 +86,26 @@ impl World {
     }
 
     pub fn at(&mut self, at: Nanos, event: Event) {
-        let slot = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(None);
-            self.slots.len() - 1
-        });
-        self.slots[slot] = Some(event);
-        self.sequence += 1;
-        self.heap.push(Reverse((at.max(self.now), self.sequence, slot)));
+        self.nodes.plan(at.max(self.now), event.runs_in().map(|(member, _)| member), event);
     }
 
-    pub fn park(&mut self, member: usize, event: Event) {
-        if let Event::Arrive { envelope, .. } = &event
-            && crate::engine::network::is_significant(&envelope.message)
-        {
-            self.fault_counters.mattered(FaultClass::Pause);
-        }
-        let is_own = !matches!(event, Event::Arrive { .. });
-        if is_own || self.parked[member].len() < PARKED_MAX {
-            self.parked[member].push_back(event);
-        }
+    /// Plans a job for the current process of the member.
+    pub fn plan(&mut self, member: usize, delay: Nanos, job: Job) {
+        self.after(delay, Event::Job { member, incarnation: self.members[member].incarnation, job });
     }
 
-    /// Delivers the events that were held for a paused process, if it still runs.
-    pub fn unpark(&mut self, member: usize) {
-        self.members[member].running_since = Some(self.now);
-        for event in std::mem::take(&mut self.parked[member]) {
-            self.after(0, event);
+    /// Kills the current process of the member after `delay`. The next one starts `down` later.
+    pub fn kill_after(&mut self, member: usize, delay: Nanos, down: Nanos) {
+        self.after(delay, Event::Die { member, incarnation: self.members[member].incarnation, down });
+    }
+
+    /// Pauses and resumes nodes. A pause begins only once the member has a process.
+    pub fn apply_pauses(&mut self) {
+        for (member, host) in self.members.iter_mut().enumerate() {
+            let is_paused = host.paused > 0 && host.process.is_some();
+            if self.nodes.set_paused(member, is_paused) && !is_paused {
+                host.running_since = Some(self.now);
+            }
         }
     }
 
@@ -133,21 +117,15 @@ impl World {
     /// Sends a request of the simulator itself to a running member. Without `op`, the response is ignored.
     pub fn submit(&mut self, member: usize, op: Option<OpId>, deadline: Option<Monotonic>, body: Body) {
         let Some(process) = self.members[member].process.as_mut() else { return };
-        let local_id = process.open_ticket(op, None, self.checks.committed());
+        let local_id = process.open_ticket(op, self.checks.committed());
         let request = Request { local_id, deadline, require_leader: false, body };
         self.send_to_log_half(member, LogInput::Client(request));
-    }
-
-    pub fn next_event(&mut self) -> Option<(Nanos, Event)> {
-        let Reverse((at, _, slot)) = self.heap.pop()?;
-        self.free.push(slot);
-        Some((at, self.slots[slot].take().expect("each slot is planned once")))
     }
 
     /// The member is beyond repair and stays down.
     pub fn lose(&mut self, member: usize, why: &str) {
         self.members[member].lost = true;
-        self.trace.log(self.now, || format!("member {member} is lost: {why}"));
+        self.trace.log(self.now, || about!([member], "{member} is lost: {why}"));
     }
 
     /// The members that are not cut off from this one notice that its connections are closed.
@@ -155,20 +133,19 @@ impl World {
         for other in (0..self.members.len()).filter(|other| *other != member) {
             if self.network.cut(member, other).is_none() {
                 let delay = self.rng.long_tail(150_000, 5 * MILLISECOND);
-                let (incarnation, peer) = (self.members[other].incarnation, self.members[member].id);
-                self.after(delay, Event::PeerClosed { member: other, incarnation, peer });
+                let peer = self.members[member].id;
+                self.plan(other, delay, Job::PeerClosed { peer });
             }
         }
     }
 
     pub fn plan_log_turn(&mut self, member: usize, delay: Nanos) {
-        let incarnation = self.members[member].incarnation;
         let host = &mut self.members[member];
         let Some(process) = host.process.as_mut() else { return };
         if !process.run_planned {
             process.run_planned = true;
             let delay = delay + host.rng.long_tail(2_000, 200_000) + host.turn_delay();
-            self.after(delay, Event::RunLog { member, incarnation });
+            self.plan(member, delay, Job::RunLog);
         }
     }
 
@@ -189,13 +166,12 @@ impl World {
     }
 
     pub fn plan_state_turn(&mut self, member: usize) {
-        let incarnation = self.members[member].incarnation;
         let host = &mut self.members[member];
         let Some(process) = host.process.as_mut() else { return };
         if !process.state_busy {
             process.state_busy = true;
             let delay = host.rng.long_tail(1_000, self.parameters.apply_delay);
-            self.after(delay, Event::RunState { member, incarnation });
+            self.plan(member, delay, Job::RunState);
         }
     }
 
@@ -203,7 +179,7 @@ impl World {
         let host = Member::new(self.schedule.seed, self.members.len());
         let slot = (host.id, peer_urls(host.id, 0));
         self.members.push(host);
-        self.parked.push(VecDeque::new());
+        self.nodes.add_member();
         self.checks.add_member();
         self.slots_for_clients.set(self.members.len());
         slot

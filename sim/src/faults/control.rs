@@ -6,14 +6,13 @@ use crate::checks::maintenance::Maintenance;
 use crate::checks::situations::Situation;
 use crate::clients::sessions::Sessions;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
-use crate::engine::event::{Event, Phase};
+use crate::engine::event::{Job, Phase};
 use crate::engine::world::World;
 use crate::faults::operator::Operator;
 use crate::faults::schedule::FaultClass;
 use crate::member::handshake::REMOVAL_CHECK_PAUSE;
 use crate::member::host::Process;
-use crate::member::store::StoreCrash;
-use quorate_checker::history::Outcome;
+use crate::recording::text::about;
 use quorate_core::command::RequestError;
 
 /// How many of a thousand process deaths are power failures; the second constant applies to processes that
@@ -61,16 +60,14 @@ impl Control<'_> {
         let power_lost = host.disk_rng.permille(permille);
         if power_lost {
             host.disk.crash(host.disk_rng.stream());
+            host.has_lost_store |= host.store.crash(&mut host.store_rng, may_break);
+            if let Some((_, store)) = &mut host.receiving {
+                store.crash(&mut host.store_rng, false);
+            }
         } else {
             host.disk.kill(host.disk_rng.stream());
         }
-        let disk = host.disk.counters;
-        let store =
-            if power_lost { host.store.crash(&mut host.store_rng, may_break) } else { StoreCrash::Lost(0) };
-        if power_lost && let Some((_, store)) = &mut host.receiving {
-            store.crash(&mut host.store_rng, false);
-        }
-        if disk.crashes_that_mattered > before.crashes_that_mattered {
+        if host.disk.counters != before {
             self.world.fault_counters.fired(FaultClass::Torn);
         }
         if let Some(write) = process.writes.front() {
@@ -79,15 +76,12 @@ impl Control<'_> {
                 self.world.fault_counters.mattered(FaultClass::SplitWrite);
             }
         }
-        self.world.members[member].has_lost_store |= matches!(store, StoreCrash::WillNotOpen);
         self.world.trace.record(|recording| recording.add_death(self.world.now, member, power_lost));
         self.world.checks.on_crash(member);
         self.break_connections(&process);
         self.world.network.close_connections(member);
         self.world.close_connections(member);
-        self.world.parked[member]
-            .retain(|event| matches!(event, Event::Request { .. } | Event::WatchOpen { .. }));
-        self.world.unpark(member);
+        self.world.nodes.kill(member);
         if let Some(down) = down {
             self.world.restart_after(member, down);
         }
@@ -132,23 +126,18 @@ impl Control<'_> {
             let down = self.world.members[member].rng.long_tail(20 * MILLISECOND, 2 * SECOND);
             self.world.members[member].moves = moves;
             if !self.kill(member, Some(down)) {
-                self.world.log(|| format!("member {member} will be at address {moves}"));
+                self.world.log(|| about!([member], "{member} will be at address {moves}"));
             }
         }
     }
 
-    /// As in production, a process connects to the members that it knows, even if it has nothing to send. So
-    /// it learns that it was removed or left behind.
+    /// In production, the connections of a removed member end at its next ping. It dials again, and so learns
+    /// of its removal.
     pub fn on_removal_check(&mut self, member: usize) {
         if self.world.members.is_member(member) {
             return;
         }
-        if let Some(rejection) = self.world.dismissal(member) {
-            if self.world.members[member].left_behind && self.world.members[member].state_lost {
-                self.world.fault_counters.reached(Situation::LeftBehindWithoutState);
-            }
-            return self.world.reject(member, &rejection);
-        }
+        (0..self.world.members.len()).for_each(|other| self.world.dial(member, other));
         // All members that the process knows have moved or left, so the operator must stop it.
         if self.world.phase != Phase::Chaos
             && !self.world.members.alive().any(|other| self.world.members.knows_address(member, other))
@@ -156,8 +145,7 @@ impl Control<'_> {
             self.world.fault_counters.reached(Situation::RemovedMemberKnowsNobody);
             return self.on_removed(member);
         }
-        let incarnation = self.world.members[member].incarnation;
-        self.world.after(REMOVAL_CHECK_PAUSE, Event::CheckRemoval { member, incarnation });
+        self.world.plan(member, REMOVAL_CHECK_PAUSE, Job::CheckRemoval);
     }
 
     /// A follower moves without an announcement. The others must learn its new address when it connects to
@@ -182,7 +170,7 @@ impl Control<'_> {
     /// A removed member stops itself. Sometimes its operator starts it again.
     pub fn on_removed(&mut self, member: usize) {
         if self.world.members.is_member(member) {
-            let text = format!("member {member} stops because it was removed, but it is a member");
+            let text = about!([member], "{member} stops because it was removed, but it is a member");
             return self.world.checks.report(Checker::Membership, text);
         }
         let host = &mut self.world.members[member];
@@ -196,26 +184,15 @@ impl Control<'_> {
             self.leases.on_answer(&mut self.world.view(), call, called, &Err(RequestError::Stopped));
         }
         let open = process.pending.values().filter(|pending| !pending.cancelled);
-        let compacting = process.compacting.iter().map(|compacting| compacting.op);
-        for op in open.filter_map(|pending| pending.op).chain(compacting) {
-            if crate::clients::v2::is_op(op) {
-                self.world.reply_v2(op, crate::clients::v2::Outcome::Unknown);
-            } else if crate::faults::operator::is_op(op) {
+        for op in open.filter_map(|pending| pending.op) {
+            if crate::faults::operator::is_op(op) {
                 self.operator.on_answer(self.world, op, Err(RequestError::outcome_unknown()));
             } else if crate::checks::maintenance::is_op(op) {
                 self.maintenance.on_answer(self.world, Err(RequestError::Stopped));
-            } else {
-                self.world.reply(op, Outcome::Unknown);
             }
         }
-        for (op, chunked) in &process.chunked {
-            self.world.continue_elsewhere(*op, chunked);
-        }
-        for waiting in &process.v2_waiting {
-            self.world.reply_v2(waiting.op, crate::clients::v2::Outcome::Unknown);
-        }
-        for &op in process.watches.values() {
-            self.world.after(5 * MILLISECOND, Event::WatchBroken { op });
+        for op in process.worker.calls() {
+            self.sessions.break_call(self.world, op);
         }
     }
 }

@@ -4,18 +4,20 @@
 //! The damaged keys are not used by clients, because a member may return wrong data until it notices the
 //! damage.
 
-use crate::checks::invariants::Checker;
+use crate::checks::invariants::{Checker, is_quorum};
 use crate::clients::sessions::Sessions;
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::event::{Event, Phase};
 use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::world::World;
 use crate::faults::schedule::{Fault, FaultClass};
-use crate::member::members::Members;
+use crate::member::members::{Members, index_of};
+use crate::recording::text::{Text, about};
 use quorate_core::command::Range;
 use quorate_core::machine::MemoryRot;
-use quorate_core::member::DigestEvent;
-use quorate_core::types::{KeyRange, Revision};
+use quorate_core::member::{DigestEvent, SnapshotEvent};
+use quorate_core::types::{KeyRange, LogId, Revision};
+use std::collections::BTreeSet;
 
 /// The delay from the write of a key until its bit flips, and also from the flip to the next write.
 const ROT_DELAY: Nanos = 300 * MILLISECOND;
@@ -27,8 +29,12 @@ const TRIES_MAX: u64 = 20;
 pub(crate) struct MemoryRotState {
     /// A bit has flipped.
     pub(crate) any: bool,
-    /// A diverged state was sent to another member, so that nobody can know which state is right.
-    is_spread: bool,
+    /// The last entries of the snapshots that were sent from a damaged state.
+    damaged_snapshots: BTreeSet<LogId>,
+    /// Members that may have such a snapshot now.
+    receivers: BTreeSet<usize>,
+    /// Members that have ever sent or received one. A quorum of them can outvote a correct member.
+    involved: BTreeSet<usize>,
     /// When a member last reported that its state has diverged.
     pub(crate) last_divergence: Option<Nanos>,
 }
@@ -53,7 +59,7 @@ impl MemoryRotState {
             return world.after(ROT_DELAY, Event::Rot { item, tries: tries + 1 });
         }
         host.diverged = true;
-        world.log(|| format!("{rot:?} rots in the memory of member {member}"));
+        world.log(|| about!([member], "{rot:?} rots in the memory of {member}"));
         self.any = true;
         if !of_value {
             // Writes the key again: its next version inherits the error from the damaged index entry.
@@ -70,7 +76,7 @@ impl MemoryRotState {
     }
 
     pub fn on_digest_event(&mut self, world: &mut World, member: usize, event: &DigestEvent) {
-        world.log(|| format!("member {member}: {event}"));
+        world.log(|| about!([member], "{member}: {event}"));
         self.last_divergence = Some(world.now);
         match event {
             DigestEvent::Unreadable(reason) => {
@@ -78,25 +84,25 @@ impl MemoryRotState {
                 if world.fault_counters.note_failed_read(reason).is_none()
                     && !self.is_rotten_index(&world.members, member, reason)
                 {
-                    let text = format!("member {member} cannot read its state without a fault: {reason}");
+                    let text = about!([member], "{member} cannot read its state without a fault: {reason}");
                     world.checks.report(Checker::Digests, text);
                 }
             }
             // The members that could decide which state is right are down. The cluster waits for an operator,
             // so the run ends here.
             DigestEvent::Undecided(_) if self.any => world.done = true,
-            _ if self.is_spread => {}
+            _ if self.receivers.contains(&member) || self.can_outvote(world) => {}
             DigestEvent::Diverged(_) if world.members[member].diverged => {
                 world.fault_counters.mattered(FaultClass::MemoryRot)
             }
             DigestEvent::Diverged(_) if world.members[member].unreadable => {}
             DigestEvent::Diverged(of) => {
-                let text = format!("member {member} has diverged without a fault: {of}");
+                let text = about!([member], "{member} has diverged without a fault: {of}");
                 world.checks.report(Checker::Digests, text);
             }
             DigestEvent::Undecided(of) => {
                 let text =
-                    format!("member {member} finds no quorum for a state, although there is one: {of}");
+                    about!([member], "{member} finds no quorum for a state, although there is one: {of}");
                 world.checks.report(Checker::Digests, text);
             }
         }
@@ -107,18 +113,44 @@ impl MemoryRotState {
         !self.is_comparable(members, member) && reason.contains("differs from the index")
     }
 
-    /// A member sends its state to another.
-    pub fn on_state_sent(&mut self, members: &Members, member: usize) {
-        self.is_spread |= members[member].diverged;
+    /// Follows a damaged state to other members. Its sender cannot know of the damage before a comparison.
+    pub fn on_snapshot(&mut self, members: &Members, member: usize, event: &SnapshotEvent) {
+        match event {
+            SnapshotEvent::Sending { last, .. } if !self.is_comparable(members, member) => {
+                self.damaged_snapshots.insert(*last);
+                self.involved.insert(member);
+            }
+            // A restart can complete the installation without another event.
+            SnapshotEvent::Receiving { last, .. } if self.damaged_snapshots.contains(last) => {
+                self.receivers.insert(member);
+                self.involved.insert(member);
+            }
+            SnapshotEvent::Installed { last, .. } if !self.damaged_snapshots.contains(last) => {
+                self.receivers.remove(&member);
+            }
+            _ => {}
+        }
+    }
+
+    pub fn has_spread(&self) -> bool {
+        !self.damaged_snapshots.is_empty()
+    }
+
+    fn can_outvote(&self, world: &World) -> bool {
+        // The entries before this one list only some of the founders.
+        let founded = world.schedule.members as u64;
+        world.checks.configurations().any(|(index, (_, members))| {
+            index.0 >= founded && is_quorum(members, |id| self.involved.contains(&index_of(id)))
+        })
     }
 
     /// Whether this member's state must equal that of others.
     pub fn is_comparable(&self, members: &Members, member: usize) -> bool {
-        !self.is_spread && !members[member].diverged
+        !self.receivers.contains(&member) && !members[member].diverged
     }
 
     /// After a bit has flipped, a member whose state still differs from that of others.
-    pub fn diverged_member(&self, members: &Members) -> Option<String> {
+    pub fn diverged_member(&self, members: &Members) -> Option<Text> {
         if !self.any && self.last_divergence.is_none() {
             return None;
         }
@@ -126,14 +158,15 @@ impl MemoryRotState {
         for member in members.alive() {
             let view = &members.process(member).view;
             let Ok(hash) = view.hash_kv(Revision(0)) else {
-                return Some(format!("member {member} has no valid state"));
+                return Some(about!([member], "{member} has no valid state"));
             };
             let all =
                 Range { range: KeyRange { key: vec![0].into(), end: vec![0].into() }, ..Range::default() };
             let seen = (view.digest(), hash.hash, view.range(&all));
             if *first.get_or_insert_with(|| seen.clone()) != seen {
-                return Some(format!(
-                    "the state of member {member} has diverged, and the member has not noticed"
+                return Some(about!(
+                    [member],
+                    "the state of {member} has diverged, and the member has not noticed"
                 ));
             }
         }

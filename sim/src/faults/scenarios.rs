@@ -14,6 +14,7 @@ use crate::faults::schedule::Scenario::{
 };
 use crate::faults::schedule::{Change, Fault, FaultClass, Scenario, ScheduledFault};
 use crate::member::members::index_of;
+use crate::recording::text::about;
 use crate::recording::words::names;
 use quorate_core::consensus::{Envelope, ForwardMessage, LeaseMessage, Message, RaftMessage, ReadMessage};
 use quorate_core::member::Body;
@@ -33,12 +34,12 @@ const KEPT_MAX: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct Scenarios {
-    pub(crate) active: Option<Active>,
+    active: Option<Active>,
 }
 
 /// The active scenario.
 #[derive(Debug)]
-pub(crate) struct Active {
+struct Active {
     item: usize,
     scenario: Scenario,
     /// The leader at the beginning, and the other running voters in random order.
@@ -71,7 +72,7 @@ pub(crate) fn draw(seed: u64, members: usize, faults: &mut Vec<ScheduledFault>) 
         let to_four = if members < 4 { Change::Grow { learner: false } } else { Change::Shrink { voter: 0 } };
         add(1_500, Fault::Reconfigure(to_four));
         let at_ms = rng.between(3_000, 6_000);
-        add(at_ms, Fault::Aim(RivalChanges { removes_itself: rng.permille(400) }));
+        add(at_ms, Fault::Scenario(RivalChanges { removes_itself: rng.permille(400) }));
     }
     for _ in 0..rng.between(1, 4) {
         let at_ms = rng.between(SCENARIOS_MS.0, SCENARIOS_MS.1);
@@ -79,12 +80,16 @@ pub(crate) fn draw(seed: u64, members: usize, faults: &mut Vec<ScheduledFault>) 
         if scenario == DeposedRead && reconfigures {
             add(at_ms - rng.below(20), Fault::Reconfigure(Change::Swap { voter: rng.below(60) }));
         }
-        add(at_ms, Fault::Aim(scenario));
+        add(at_ms, Fault::Scenario(scenario));
     }
     faults.sort_by_key(|item| item.at_ms);
 }
 
 impl Scenarios {
+    pub fn on_healed(&mut self) {
+        self.active = None;
+    }
+
     pub fn on_step(&mut self, control: &mut Control, item: usize, step: Step) {
         let Some(active) = self.active.as_ref().filter(|active| active.item == item) else {
             let is_due = matches!(step, Step::Begin) && control.world.phase == Phase::Chaos;
@@ -126,7 +131,9 @@ impl Scenarios {
     /// Returns false if the cluster is not in the starting position.
     fn begin(&mut self, control: &mut Control, item: usize) -> bool {
         let world = &mut *control.world;
-        let Fault::Aim(scenario) = world.schedule.faults[item].fault else { unreachable!("no scenario") };
+        let Fault::Scenario(scenario) = world.schedule.faults[item].fault else {
+            unreachable!("no scenario")
+        };
         let Some(leader) = world.members.leader().filter(|_| self.active.is_none()) else { return false };
         let follows = |voter: &usize| *voter != leader && world.members[*voter].process.is_some();
         let mut followers: Vec<usize> = world.members.voters().into_iter().filter(follows).collect();
@@ -140,7 +147,11 @@ impl Scenarios {
         let first = world.rng.below(followers.len() as u64) as usize;
         followers.rotate_left(first);
         world.log(|| {
-            format!("{scenario:?} begins at leader {leader}, followers {}", names(followers.iter().copied()))
+            about!(
+                [leader],
+                "{scenario:?} begins at leader {leader}, followers {}",
+                names(followers.iter().copied())
+            )
         });
         let timeout = world.parameters.election;
         let mut steps = vec![(SCENARIO_TIMEOUTS * timeout, Step::End)];
@@ -256,7 +267,7 @@ impl Scenarios {
             None => 2 * world.parameters.election,
             Some(first) if first != write.number && write.begun + MOMENT < world.now => {
                 world.fault_counters.mattered(FaultClass::TwoVotes);
-                world.after(MOMENT / 2, Event::Die { member, incarnation: host.incarnation, down: MOMENT });
+                world.kill_after(member, MOMENT / 2, MOMENT);
                 self.active = None;
                 MOMENT
             }
@@ -277,7 +288,7 @@ impl Scenarios {
     fn deliver_late(world: &mut World, envelopes: Vec<Envelope>) {
         for envelope in envelopes {
             let to = index_of(envelope.to);
-            world.after(0, Event::Arrive { to, envelope, number: 0, copy: true, late: false });
+            world.after(0, Event::Arrive { to, envelope });
         }
     }
 }

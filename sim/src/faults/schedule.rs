@@ -10,6 +10,7 @@
 //! {"at_ns":600000,"client":2,"action":{"Call":{"member":0,"op":201,"request":{"LeaseRevoke":{"lease":5}}}}}
 //! ```
 
+use crate::clients::mix::Mix;
 use crate::clients::script::ScriptStep;
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::listed::listed;
@@ -17,7 +18,7 @@ use crate::engine::network::MEMBERS_MAX;
 use crate::engine::randomness::Redraw;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::{fmt, path::Path};
+use std::path::Path;
 
 /// The maximum drift of a clock from true time, in millionths.
 pub const DRIFT_PPM_MAX: u64 = 900_000;
@@ -124,6 +125,11 @@ pub enum Fault {
     ApplyReadError {
         member: usize,
     },
+    /// This many reads of the watch hub fail, at most one in each of its turns.
+    HubReadError {
+        member: usize,
+        times: u64,
+    },
     /// A row of the state store is damaged.
     RowRot {
         member: usize,
@@ -161,6 +167,10 @@ pub enum Fault {
     /// Clients compact to the newest revision while others read and watch around it.
     Compaction {
         times: u64,
+    },
+    /// An operator browses the member and restores a backup of it, see [`crate::checks::inspection`].
+    Inspect {
+        member: usize,
     },
     /// Leadership is transferred. If `deaf_ms` is above 0, the old leader receives no messages for that long
     /// and may believe that it still leads.
@@ -213,8 +223,8 @@ pub enum Fault {
         gap_us: u64,
         ms: u64,
     },
-    /// A scenario, from the next moment at which there is a leader. Saved schedules use this name.
-    Aim(Scenario),
+    /// A scenario, from the next moment at which there is a leader.
+    Scenario(Scenario),
     /// The members in `side` (one bit each) die one after another within `within_ms`.
     KillTogether {
         side: u64,
@@ -256,6 +266,8 @@ pub enum Fault {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Directory {
     Log,
+    /// The log is replaced by a bad copy: a segment is cut short, or two have swapped their names.
+    BadLogCopy,
     State,
     /// The state is replaced by its copy from the last start.
     EarlierState,
@@ -289,82 +301,105 @@ pub enum Change {
     },
 }
 
-listed! {
-    /// Classes in which faults are counted.
-    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-    #[repr(u8)]
-    pub enum FaultClass {
-        Kill,
-        /// A kill that left a torn or reordered tail in the log.
-        Torn,
-        /// A kill during a write to the log.
-        SplitWrite,
-        KillAll,
-        Storm,
-        /// A leader killed by a storm while a disk is slow.
-        SlowStorm,
-        Pause,
-        OneWay,
-        Symmetric,
-        Bridge,
-        Star,
-        Chain,
-        Loss,
-        Duplicate,
-        Reorder,
-        DelayTail,
-        SlowDisk,
-        FsyncError,
-        DiskFull,
-        BitRot,
-        LogRot,
-        ReadError,
-        RowRot,
-        MemoryRot,
-        JournalRot,
-        LoseSync,
-        ClockDrift,
-        ClockOffset,
-        ClockStep,
-        Compaction,
-        Transfer,
-        Tiny,
-        /// The quota of the state store is small in this run.
-        Quota,
-        /// A member was so far behind that it needed a snapshot.
-        Snapshot,
-        SnapshotCut,
-        SnapshotFlip,
-        SenderKill,
-        ReceiverKill,
-        LeaseDrift,
-        ClockStrobe,
-        SlowCpu,
-        Stutter,
-        RivalChanges,
-        TwoVotes,
-        LateAcks,
-        LateForwards,
-        OldReplies,
-        DeposedRead,
-        KillTogether,
-        Wipe,
-        Shortage,
-        Mislay,
-        OldCopy,
-        LoseStates,
-        /// A member missed the last writes and restarted after clients had stopped.
-        LateReturn,
-        /// A member with a slow link caught up while clients continued to write.
-        SlowReturn,
-        /// Members were added, promoted or removed.
-        Reconfigure,
-        Move,
-        Swap,
-        Replace,
-        /// A majority of the voters lost its disks for good, and the best survivor continued alone.
-        LostQuorum,
-    }
+/// A class `in Fault` counts the variant of [`Fault`] with the same name.
+macro_rules! fault_classes {
+    ($($(#[$doc:meta])* $class:ident $(in $fault:ident)?: $condition:literal,)*) => {
+        listed! {
+            /// Classes in which faults are counted.
+            #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, derive_more::Display)]
+            pub enum FaultClass { $($(#[$doc])* $class,)* }
+        }
+
+        impl FaultClass {
+            const fn named_after(fault: &Fault) -> Option<Self> {
+                match fault {
+                    $($($fault::$class { .. } => Some(Self::$class),)?)*
+                    _ => None,
+                }
+            }
+
+            /// The condition under which an injected fault of this class counts as having had an effect.
+            #[must_use]
+            pub const fn mattered_means(self) -> &'static str {
+                match self { $(Self::$class => $condition,)* }
+            }
+        }
+    };
+}
+
+fault_classes! {
+    Kill in Fault: "the member led, or had writes that were not durable",
+    /// A kill that left a torn or reordered tail in the log.
+    Torn: "recovery truncated a torn tail",
+    /// A kill during a write to the log.
+    SplitWrite: "the torn write had entries, and the durable write before it their term and vote",
+    KillAll in Fault: "a client was waiting for a response",
+    Storm in Fault: "it killed two leaders in a row",
+    /// A leader killed by a storm while a disk is slow.
+    SlowStorm: "a new term or vote waited for a slow disk during the storm",
+    Pause in Fault: "the member led, or significant messages waited for it",
+    OneWay in Fault: "a significant message between running members was lost",
+    Symmetric in Fault: "a significant message between running members was lost",
+    Bridge in Fault: "a significant message between running members was lost",
+    Star in Fault: "a significant message between running members was lost",
+    Chain in Fault: "a significant message between running members was lost",
+    Loss in Fault: "a significant message was lost",
+    Duplicate in Fault: "a significant message was sent twice to a running member",
+    Reorder in Fault: "a significant message overtook an earlier one",
+    DelayTail in Fault: "a significant message was late by more than a heartbeat interval",
+    SlowDisk in Fault: "a sync that messages waited for took longer than a heartbeat interval",
+    FsyncError in Fault: "there were writes that were not synced",
+    DiskFull in Fault: "a write was rejected",
+    BitRot in Fault: "recovery found the flipped bit and refused to start",
+    LogRot in Fault: "the member found the flipped bit and continued without that segment",
+    ReadError in Fault: "a member stopped, did not start, or gave up a segment of its log",
+    HubReadError in Fault: "the watch hub read from the state store",
+    RowRot in Fault: "a member stopped, or rejected its state, because of it",
+    MemoryRot in Fault: "the member noticed that its state has diverged",
+    JournalRot in Fault: "the state store did not open, or lost batches that were not synced",
+    LoseSync in Fault: "the state store fell back to its sync before the newest",
+    ClockDrift in Fault: "the role or the leader changed at the drifting member",
+    ClockOffset in Fault: "a member with this wall clock became leader and set the cluster time",
+    ClockStep in Fault: "a member with this wall clock became leader and set the cluster time",
+    Compaction in Fault: "a read or watch was rejected because of the compaction",
+    Inspect in Fault: "the member ran with keys, and no fault of the run damages rows or memory",
+    Transfer in Fault: "the target was elected",
+    Tiny in Fault: "a message or window was full, or the WAL began a new segment",
+    /// The quota of the state store is small in this run.
+    Quota: "a write was rejected because of the quota",
+    /// A member was so far behind that it needed a snapshot.
+    Snapshot: "the snapshot was installed",
+    SnapshotCut in Fault: "a chunk was in flight",
+    SnapshotFlip in Fault: "the receiver noticed the damage and started again",
+    SenderKill in Fault: "a chunk was in flight",
+    ReceiverKill in Fault: "the receiver reached that phase",
+    LeaseDrift in Fault: "a lease expired by a drifting clock",
+    ClockStrobe in Fault: "a member with this wall clock became leader and set the cluster time",
+    SlowCpu in Fault: "the log half had more inputs than it processes in one turn",
+    Stutter in Fault: "the process died between two effects of one flush",
+    RivalChanges: "the second leader was cut off with its change",
+    TwoVotes: "the second vote waited for the sync of the first",
+    LateAcks: "the old leader was elected again and got them",
+    LateForwards: "a forwarded request was kept",
+    OldReplies: "a reply met a new request with its number",
+    DeposedRead: "the old leader got the read after the new one was elected",
+    KillTogether in Fault: "two of the members had writes that were not durable",
+    Wipe in Fault: "the other members rejected it",
+    Shortage in Fault: "a member refused to start and kept its data",
+    Mislay in Fault: "the member refused to start, or asked for another state",
+    OldCopy in Fault: "the other members rejected a process on the copy",
+    LoseStates in Fault: "all members without a state had a longer log than the spared one",
+    /// A member missed the last writes and restarted after clients had stopped.
+    LateReturn: "the missing entries were released everywhere, so the member received a snapshot",
+    /// A member with a slow link caught up while clients continued to write.
+    SlowReturn: "the member received a snapshot",
+    /// Members were added, promoted or removed.
+    Reconfigure in Fault: "a membership change was committed while a link between members was cut",
+    Move: "the new address was committed",
+    Swap: "the joint configuration was committed",
+    Replace: "the lost member was removed",
+    /// A majority of the voters lost its disks for good, and the best survivor continued alone.
+    LostQuorum: "the new cluster rejected a process with the data of the lost one",
 }
 
 impl FaultClass {
@@ -380,174 +415,27 @@ impl FaultClass {
     pub const fn is_of_snapshots(self) -> bool {
         matches!(self, Self::SnapshotCut | Self::SnapshotFlip | Self::SenderKill | Self::ReceiverKill)
     }
-
-    /// The condition under which an injected fault of this class counts as having had an effect.
-    #[must_use]
-    pub const fn mattered_means(self) -> &'static str {
-        match self {
-            Self::Kill => "the member led, or had writes that were not durable",
-            Self::Torn => "recovery truncated a torn tail",
-            Self::SplitWrite => {
-                "the torn write had entries, and the durable write before it their term and vote"
-            }
-            Self::KillAll => "a client was waiting for a response",
-            Self::Storm => "it killed two leaders in a row",
-            Self::SlowStorm => "a new term or vote waited for a slow disk during the storm",
-            Self::Pause => "the member led, or significant messages waited for it",
-            Self::OneWay | Self::Symmetric | Self::Bridge | Self::Star | Self::Chain => {
-                "a significant message between running members was lost"
-            }
-            Self::Loss => "a significant message was lost",
-            Self::Duplicate => "a running member received a significant message twice",
-            Self::Reorder => "a later message overtook a significant one",
-            Self::DelayTail => "a significant message was late by more than a heartbeat interval",
-            Self::SlowDisk => "a sync that messages waited for took longer than a heartbeat interval",
-            Self::FsyncError => "there were writes that were not synced",
-            Self::DiskFull => "a write was rejected",
-            Self::BitRot => "recovery found the flipped bit and refused to start",
-            Self::LogRot => "the member found the flipped bit and continued without that segment",
-            Self::ReadError => "a member stopped, did not start, or gave up a segment of its log",
-            Self::RowRot => "a member stopped, or rejected its state, because of it",
-            Self::MemoryRot => "the member noticed that its state has diverged",
-            Self::JournalRot => "the state store did not open, or lost batches that were not synced",
-            Self::LoseSync => "the state store fell back to its sync before the newest",
-            Self::ClockDrift => "the role or the leader changed at the drifting member",
-            Self::ClockOffset | Self::ClockStep | Self::ClockStrobe => {
-                "a member with this wall clock became leader and set the cluster time"
-            }
-            Self::Compaction => "a read or watch was rejected because of the compaction",
-            Self::Transfer => "the target was elected",
-            Self::Tiny => "a message or window was full, or the WAL began a new segment",
-            Self::Quota => "a write was rejected because of the quota",
-            Self::Snapshot => "the snapshot was installed",
-            Self::SnapshotCut | Self::SenderKill => "a chunk was in flight",
-            Self::SnapshotFlip => "the receiver noticed the damage and started again",
-            Self::ReceiverKill => "the receiver reached that phase",
-            Self::LeaseDrift => "a lease expired by a drifting clock",
-            Self::SlowCpu => "the log half had more inputs than it processes in one turn",
-            Self::Stutter => "the process died between two effects of one flush",
-            Self::RivalChanges => "the second leader was cut off with its change",
-            Self::TwoVotes => "the second vote waited for the sync of the first",
-            Self::LateAcks => "the old leader was elected again and got them",
-            Self::LateForwards => "a forwarded request was kept",
-            Self::OldReplies => "a reply met a new request with its number",
-            Self::DeposedRead => "the old leader got the read after the new one was elected",
-            Self::KillTogether => "two of the members had writes that were not durable",
-            Self::Wipe => "the other members rejected it",
-            Self::Shortage => "a member refused to start and kept its data",
-            Self::Mislay => "the member refused to start, or asked for another state",
-            Self::OldCopy => "the other members rejected a process on the copy",
-            Self::LoseStates => "all members without a state had a longer log than the spared one",
-            Self::LateReturn => {
-                "the missing entries were released everywhere, so the member received a snapshot"
-            }
-            Self::SlowReturn => "the member received a snapshot",
-            Self::Reconfigure => "a membership change was committed while a link between members was cut",
-            Self::Move => "the new address was committed",
-            Self::Swap => "the joint configuration was committed",
-            Self::Replace => "the lost member was removed",
-            Self::LostQuorum => "the new cluster rejected a process with the data of the lost one",
-        }
-    }
-}
-
-impl fmt::Display for FaultClass {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
-    }
 }
 
 impl Fault {
     #[must_use]
     pub const fn class(&self) -> FaultClass {
         match self {
-            Self::Kill { .. } => FaultClass::Kill,
-            Self::KillAll { .. } => FaultClass::KillAll,
-            Self::Storm { .. } => FaultClass::Storm,
-            Self::Pause { .. } => FaultClass::Pause,
-            Self::OneWay { .. } => FaultClass::OneWay,
-            Self::Symmetric { .. } => FaultClass::Symmetric,
-            Self::Bridge { .. } => FaultClass::Bridge,
-            Self::Star { .. } => FaultClass::Star,
-            Self::Chain { .. } => FaultClass::Chain,
-            Self::Loss { .. } => FaultClass::Loss,
-            Self::Duplicate { .. } => FaultClass::Duplicate,
-            Self::Reorder { .. } => FaultClass::Reorder,
-            Self::DelayTail { .. } => FaultClass::DelayTail,
-            Self::SlowDisk { .. } => FaultClass::SlowDisk,
-            Self::FsyncError { .. } => FaultClass::FsyncError,
-            Self::DiskFull { .. } => FaultClass::DiskFull,
-            Self::BitRot { .. } => FaultClass::BitRot,
-            Self::LogRot { .. } => FaultClass::LogRot,
-            Self::ReadError { .. } | Self::ApplyReadError { .. } => FaultClass::ReadError,
-            Self::RowRot { .. } => FaultClass::RowRot,
-            Self::MemoryRot { .. } => FaultClass::MemoryRot,
-            Self::JournalRot { .. } => FaultClass::JournalRot,
-            Self::LoseSync { .. } => FaultClass::LoseSync,
-            Self::ClockDrift { .. } => FaultClass::ClockDrift,
-            Self::ClockOffset { .. } => FaultClass::ClockOffset,
-            Self::ClockStep { .. } => FaultClass::ClockStep,
-            Self::Compaction { .. } => FaultClass::Compaction,
-            Self::Transfer { .. } => FaultClass::Transfer,
-            Self::SnapshotCut { .. } => FaultClass::SnapshotCut,
-            Self::SnapshotFlip => FaultClass::SnapshotFlip,
-            Self::SenderKill { .. } => FaultClass::SenderKill,
-            Self::ReceiverKill { .. } => FaultClass::ReceiverKill,
-            Self::Reconfigure(Change::Grow { .. } | Change::Shrink { .. } | Change::Depose) => {
-                FaultClass::Reconfigure
-            }
+            Self::ApplyReadError { .. } => FaultClass::ReadError,
             Self::Reconfigure(Change::Move { .. }) => FaultClass::Move,
             Self::Reconfigure(Change::Swap { .. }) => FaultClass::Swap,
             Self::Reconfigure(Change::Replace { .. }) => FaultClass::Replace,
-            Self::Tiny => FaultClass::Tiny,
-            Self::LeaseDrift { .. } => FaultClass::LeaseDrift,
-            Self::ClockStrobe { .. } => FaultClass::ClockStrobe,
-            Self::SlowCpu { .. } => FaultClass::SlowCpu,
-            Self::Stutter { .. } => FaultClass::Stutter,
-            Self::Aim(scenario) => scenario.class(),
-            Self::KillTogether { .. } => FaultClass::KillTogether,
-            Self::Wipe { .. } => FaultClass::Wipe,
-            Self::Shortage { .. } => FaultClass::Shortage,
-            Self::Mislay { .. } => FaultClass::Mislay,
-            Self::OldCopy { .. } => FaultClass::OldCopy,
-            Self::LoseStates { .. } => FaultClass::LoseStates,
+            Self::Scenario(scenario) => scenario.class(),
+            _ => FaultClass::named_after(self).expect("each other fault has a class with its name"),
         }
     }
 
     /// The member that the fault names.
-    const fn member(&self) -> Option<usize> {
-        match *self {
-            Self::Kill { member, .. }
-            | Self::Pause { member, .. }
-            | Self::OneWay { member, .. }
-            | Self::Bridge { middle: member, .. }
-            | Self::Star { middle: member, .. }
-            | Self::Chain { first: member, .. }
-            | Self::SlowDisk { member, .. }
-            | Self::FsyncError { member, .. }
-            | Self::DiskFull { member, .. }
-            | Self::BitRot { member, .. }
-            | Self::LogRot { member }
-            | Self::MemoryRot { member, .. }
-            | Self::ReadError { member, .. }
-            | Self::ApplyReadError { member }
-            | Self::RowRot { member }
-            | Self::JournalRot { member, .. }
-            | Self::LoseSync { member, .. }
-            | Self::ClockDrift { member, .. }
-            | Self::ClockOffset { member, .. }
-            | Self::ClockStep { member, .. }
-            | Self::ClockStrobe { member, .. }
-            | Self::Transfer { target: member, .. }
-            | Self::SlowCpu { member, .. }
-            | Self::Stutter { member, .. }
-            | Self::Wipe { member, .. }
-            | Self::Shortage { member, .. }
-            | Self::Mislay { member, .. }
-            | Self::LoseStates { spared: member, .. }
-            | Self::OldCopy { member, .. } => Some(member),
-            _ => None,
-        }
+    fn member(&self) -> Option<usize> {
+        let value = serde_json::to_value(self).expect("plain data");
+        let fields = value.as_object()?.values().next()?;
+        let names = ["member", "middle", "first", "target", "spared"];
+        names.into_iter().find_map(|name| fields.get(name)?.as_u64()).map(|member| member as usize)
     }
 
     /// The drift of clocks that the fault causes, in millionths.
@@ -571,7 +459,7 @@ impl Fault {
     pub const fn condemns(&self) -> Option<usize> {
         match *self {
             // The operator moves the directory back.
-            Self::Mislay { directory: Directory::Log, .. } => None,
+            Self::Mislay { directory: Directory::Log | Directory::BadLogCopy, .. } => None,
             Self::BitRot { member, .. }
             | Self::Mislay { member, .. }
             | Self::LogRot { member }
@@ -628,19 +516,21 @@ pub struct Schedule {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_quorum_ms: Option<u64>,
     /// Members keep so little of the log that a member needs a snapshot after any pause.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub short_log: bool,
     /// Clients use no leases. An expiry is not an operation of any client, so a search for a valid order
     /// (`--search`) needs such runs.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub without_leases: bool,
     /// An operator changes users and roles, and enables and disables authentication, while clients continue.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub authenticates: bool,
     /// The run ends with a measurement of latencies and with maintenance. See [`crate::checks::latency`] and
     /// [`crate::checks::maintenance`].
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub measures_latency: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub mix: Mix,
     /// The mutant that this schedule finds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mutant: Option<String>,
@@ -651,7 +541,7 @@ pub struct Schedule {
     #[serde(skip)]
     pub horizon: Option<Nanos>,
     /// Clients execute `steps` and nothing else.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub scripted: bool,
     #[serde(skip)]
     pub faults: Vec<ScheduledFault>,
@@ -659,19 +549,8 @@ pub struct Schedule {
     pub steps: Vec<ScriptStep>,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde wants it so")]
-const fn is_false(value: &bool) -> bool {
-    !*value
-}
-
-/// Why a text is not a valid schedule.
-#[derive(Debug)]
-pub struct BadSchedule(String);
-
-impl fmt::Display for BadSchedule {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl Schedule {
@@ -706,14 +585,14 @@ impl Schedule {
     }
 
     /// Parses the output of [`Self::to_text`]. Skips empty lines and lines that begin with `#`.
-    pub fn from_text(text: &str) -> Result<Self, BadSchedule> {
+    pub fn from_text(text: &str) -> Result<Self, String> {
         let mut lines = text
             .lines()
             .enumerate()
             .map(|(at, line)| (at + 1, line.trim()))
             .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-        let bad = |at: usize, error: serde_json::Error| BadSchedule(format!("line {at}: {error}"));
-        let (at, first) = lines.next().ok_or_else(|| BadSchedule("the file is empty".into()))?;
+        let bad = |at: usize, error: serde_json::Error| format!("line {at}: {error}");
+        let (at, first) = lines.next().ok_or("the file is empty")?;
         let mut schedule: Self = serde_json::from_str(first).map_err(|error| bad(at, error))?;
         for (at, line) in lines {
             let value: Value = serde_json::from_str(line).map_err(|error| bad(at, error))?;
@@ -723,7 +602,7 @@ impl Schedule {
                 schedule.steps.push(serde_json::from_value(value).map_err(|error| bad(at, error))?);
             }
         }
-        schedule.check().map_err(BadSchedule)?;
+        schedule.check()?;
         Ok(schedule)
     }
 

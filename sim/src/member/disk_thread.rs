@@ -2,13 +2,14 @@
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos};
-use crate::engine::event::{Event, Phase};
+use crate::engine::event::{Job, Phase};
 use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
 use crate::faults::control::control;
 use crate::faults::schedule::FaultClass;
 use crate::member::disk::DiskError;
 use crate::member::host::{Carries, DiskWrite};
+use crate::recording::text::about;
 use quorate_core::member::{LogInput, WalDone, WalWork};
 use quorate_core::storage::WalOp;
 use quorate_core::types::{SegmentId, WriteNumber};
@@ -22,9 +23,8 @@ impl Simulation {
             WalWork::Write { number, ops } => self.on_write(member, number, ops),
             WalWork::Prepare { .. } => {}
             WalWork::Read { segment, offset, length } => {
-                let incarnation = self.world.members[member].incarnation;
                 let delay = self.world.members[member].rng.long_tail(50_000, 10 * MILLISECOND);
-                self.world.after(delay, Event::LogRead { member, incarnation, segment, offset, length });
+                self.world.plan(member, delay, Job::LogRead { segment, offset, length });
             }
         }
     }
@@ -68,7 +68,7 @@ impl Simulation {
                     break;
                 }
                 Err(bad) => {
-                    let text = format!("member {member} requests an impossible disk operation: {bad}");
+                    let text = about!([member], "{member} requests an impossible disk operation: {bad}");
                     return self.world.checks.report(Checker::Health, text);
                 }
             }
@@ -84,14 +84,13 @@ impl Simulation {
         }
         time += std::mem::take(&mut host.stall);
         process.disk_busy = true;
-        let incarnation = host.incarnation;
         let death = host.faults.kill_at_write.take().map(|down| (host.disk_rng.below(time), down));
         if let Some((at, down)) = death {
             self.world.fault_counters.mattered(FaultClass::Kill);
-            self.world.after(at, Event::Die { member, incarnation, down });
+            self.world.kill_after(member, at, down);
         }
         time += self.scenarios.on_sync(&mut self.world, member);
-        self.world.after(time, Event::DiskDone { member, incarnation });
+        self.world.plan(member, time, Job::DiskDone);
     }
 
     pub fn on_disk_done(&mut self, member: usize) {
@@ -113,14 +112,14 @@ impl Simulation {
             }
             (Ok(()), _) => {}
             (Err(bad), _) => {
-                let text = format!("member {member} requests an impossible disk operation: {bad}");
+                let text = about!([member], "{member} requests an impossible disk operation: {bad}");
                 return self.world.checks.report(Checker::Health, text);
             }
         }
         if write.ops.is_empty() {
             let write = process.writes.pop_front().expect("it was there");
             process.durable = write.carries;
-            if write.slowed && write.carries.hard_state && self.leader_faults.storm.0 > 0 {
+            if write.slowed && write.carries.hard_state && self.leader_faults.is_storming() {
                 self.world.fault_counters.mattered(FaultClass::SlowStorm);
             }
             if write.slowed && self.world.now - write.begun > self.world.parameters.heartbeat {
@@ -145,7 +144,7 @@ impl Simulation {
 impl World {
     /// A failed disk ends the process, which restarts after `down`.
     fn fail_disk(&mut self, member: usize, down: Nanos) {
-        self.trace.log(self.now, || format!("the disk of member {member} fails"));
+        self.trace.log(self.now, || about!([member], "the disk of {member} fails"));
         let process = self.members.process_mut(member);
         process.disk_busy = true;
         process.down = Some(down);

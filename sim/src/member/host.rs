@@ -2,15 +2,14 @@
 //! with their queues.
 
 use crate::checks::situations::Situation;
-use crate::clients::chunked::Chunked;
-use crate::clients::convert::Route;
+use crate::clients::{effect::Hold, worker::Worker};
 use crate::engine::clock::{MemberClock, Nanos};
 use crate::engine::randomness::{Purpose, Rng};
 use crate::faults::schedule::FaultClass;
 use crate::member::connections::Connections;
 use crate::member::disk::SimDisk;
 use crate::member::store::SimStore;
-use quorate_checker::history::{OpId, Outcome};
+use quorate_checker::history::OpId;
 use quorate_core::cluster::joining::Joining;
 use quorate_core::command::{Range, RangeReply};
 use quorate_core::consensus::{Entry, Role};
@@ -19,17 +18,18 @@ use quorate_core::kv::mvcc::Cleaning;
 use quorate_core::machine::View;
 use quorate_core::member::{
     Body, LocalRequestId, LogEffect, LogHalf, LogInput, PendingReply, Request, StateEffect, StateHalf,
-    StateInput,
+    StateInput, StoreWork,
 };
-use quorate_core::storage::{WalOp, WriteBatch};
+use quorate_core::storage::WalOp;
 #[expect(clippy::disallowed_types, reason = "only finds the entry of a request")]
 use quorate_core::types::RequestId;
 use quorate_core::types::{
-    BatchNumber, Incarnation, LogId, LogIndex, MemberId, Monotonic, Revision, SegmentId, StateNumber,
-    StreamId, Term, WatchId, WriteNumber,
+    BatchNumber, Incarnation, LogId, LogIndex, MemberId, Monotonic, Revision, SegmentId, StateNumber, Term,
+    WriteNumber,
 };
 use quorate_core::watch::Hub;
 use quorate_testkit::{BAD_CHECKSUM, MemoryStore, READ_ERROR};
+use quorate_web::backend::Backend as _;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
@@ -57,11 +57,8 @@ pub struct Member {
     pub has_lost_store: bool,
     /// The state was lost, and the log does not reach back far enough: the member needs a snapshot.
     pub state_lost: bool,
-    /// Directories that an operator has moved away, and a copy of the state at the last start.
+    /// Directories that an operator has moved away.
     pub mislaid: Mislaid,
-    pub earlier: Option<SimStore>,
-    /// A copy of the log at the last start, if a fault needs it.
-    pub log_at_start: Option<SimDisk>,
     /// The operator has named the other members in the flags.
     pub names_members: bool,
     /// A bit has flipped in memory, so the state may have diverged from the log.
@@ -83,8 +80,6 @@ pub struct Member {
     pub joining: Option<Joining>,
     /// The members in the flags of a joining member. They stay the same until the operator changes them.
     pub initial_cluster: Option<InitialCluster>,
-    /// The last fault that changed the wall clock.
-    pub wall_fault: Option<FaultClass>,
     pub rng: Rng,
     pub disk_rng: Rng,
     pub store_rng: Rng,
@@ -102,11 +97,11 @@ pub struct HostFaults {
     pub full: u32,
     /// Active faults that slow the CPU: index of the fault, and the delay of every turn.
     pub turn_delays: Vec<(usize, Nanos)>,
-    /// The maximum time between two effects of the log half.
-    pub stutter: Option<Nanos>,
     pub fail_next_sync: Option<Nanos>,
     /// The next apply that reads the state store fails.
     pub fail_next_apply: bool,
+    /// The number of reads of the watch hub that will still fail.
+    pub hub_read_errors: u64,
     /// The process will die during the next write and be down for this long.
     pub kill_at_write: Option<Nanos>,
     /// The store will lose its newest sync after the next removal of a segment, with this downtime.
@@ -134,8 +129,6 @@ impl Member {
             has_lost_store: false,
             state_lost: false,
             mislaid: Mislaid::default(),
-            earlier: None,
-            log_at_start: None,
             names_members: false,
             diverged: false,
             unreadable: false,
@@ -147,7 +140,6 @@ impl Member {
             left_behind: false,
             joining: None,
             initial_cluster: None,
-            wall_fault: None,
             rng: Rng::new(seed, Purpose::Host, part),
             disk_rng: Rng::new(seed, Purpose::Disk, part),
             store_rng: Rng::new(seed, Purpose::Store, part),
@@ -261,34 +253,17 @@ pub struct DiskWrite {
     pub proves: WriteNumber,
 }
 
-/// Work for the thread of the state store, done in order.
-#[derive(Debug)]
-pub enum StoreTask {
-    Persist(BatchNumber, WriteBatch),
-    Sync,
-    Clean(Cleaning),
-    BeginState(StateNumber, bool),
-    StoreRows(StateNumber, WriteBatch),
-    SyncState(StateNumber),
-    SwitchState(StateNumber),
-    DropState,
-}
-
 /// A request that a member has not answered yet.
 #[derive(Debug, Default)]
 pub struct PendingRequest {
     /// `None`: the simulator sent the request and ignores the response.
     pub op: Option<OpId>,
-    /// How to serve a read once it is confirmed.
-    pub route: Option<Route>,
     /// The call to the lease clock, and when it arrived.
     pub call: Option<(LeaseCall, Nanos)>,
     /// The commit index of the cluster when the request arrived. A read must see this entry.
     pub committed: LogIndex,
     /// The request exceeded the quota when the member received it.
     pub exceeds_quota: bool,
-    /// The revision of a physical compaction.
-    pub compacts: Option<Revision>,
     /// The log index of its entry.
     pub rank: Option<LogIndex>,
     /// The client no longer waits for a response.
@@ -304,11 +279,7 @@ pub struct Process {
     pub hub: Hub<MemoryStore>,
     pub view: Arc<View<MemoryStore>>,
     pub role: Role,
-    /// The term and index of the newest acknowledgement from each member.
-    pub acknowledged: BTreeMap<MemberId, LogId>,
     pub connections: Connections,
-    /// During a storm, the number of appends with entries that the process can still send.
-    pub appends_left: Option<u64>,
     /// The disk has failed: the process will stop and be down for this long.
     pub down: Option<Nanos>,
     pub inbox: VecDeque<LogInput>,
@@ -338,7 +309,7 @@ pub struct Process {
     pub reported_at_flush: WriteNumber,
     /// The end positions of durable writes that no durable sync mark covers yet.
     pub ends: VecDeque<(WriteNumber, (SegmentId, u64))>,
-    pub tasks: VecDeque<StoreTask>,
+    pub tasks: VecDeque<StoreWork>,
     pub store_busy: bool,
     pub persisted: BatchNumber,
     /// The applied index when the last sync of the state store began, or when this state was opened.
@@ -349,14 +320,11 @@ pub struct Process {
     /// The newest request for which the operation is recorded.
     pub proposed: u64,
     pub pending: BTreeMap<LocalRequestId, PendingRequest>,
-    pub watches: BTreeMap<(StreamId, WatchId), OpId>,
+    pub worker: Worker,
     /// Physical compactions that are not finished.
     pub compacting: Vec<Compacting>,
     /// The work of a cleaner that has not begun yet.
     pub cleaning: Option<Cleaning>,
-    pub v2_waiting: Vec<crate::clients::v2::Waiting>,
-    /// Ranges that are being sent in chunks.
-    pub chunked: BTreeMap<OpId, Chunked>,
 }
 
 impl Process {
@@ -366,11 +334,12 @@ impl Process {
         log: LogHalf,
         state: StateHalf<MemoryStore>,
         hub: Hub<MemoryStore>,
-        view: Arc<View<MemoryStore>>,
+        worker: Worker,
         stored_bytes: u64,
         connections: Connections,
         turned_at: Nanos,
     ) -> Self {
+        let view = worker.backend.current();
         let written = (log.status().term, log.consensus().last());
         Self {
             incarnation,
@@ -380,9 +349,7 @@ impl Process {
             sync_begun_at: view.applied().index,
             view,
             role: Role::Follower,
-            acknowledged: BTreeMap::new(),
             connections,
-            appends_left: None,
             down: None,
             inbox: VecDeque::new(),
             state_inbox: VecDeque::new(),
@@ -409,11 +376,9 @@ impl Process {
             next_ticket: 0,
             proposed: 0,
             pending: BTreeMap::new(),
-            watches: BTreeMap::new(),
+            worker,
             compacting: Vec::new(),
             cleaning: None,
-            v2_waiting: Vec::new(),
-            chunked: BTreeMap::new(),
         }
     }
 
@@ -427,15 +392,10 @@ impl Process {
     }
 
     /// Records a request that goes to the log half.
-    pub fn open_ticket(
-        &mut self,
-        op: Option<OpId>,
-        route: Option<Route>,
-        committed: LogIndex,
-    ) -> LocalRequestId {
+    pub fn open_ticket(&mut self, op: Option<OpId>, committed: LogIndex) -> LocalRequestId {
         self.next_ticket += 1;
         let local_id = LocalRequestId(self.next_ticket);
-        self.pending.insert(local_id, PendingRequest { op, route, committed, ..PendingRequest::default() });
+        self.pending.insert(local_id, PendingRequest { op, committed, ..PendingRequest::default() });
         local_id
     }
 
@@ -520,10 +480,9 @@ impl Mislaid {
 /// The value of `--initial-cluster`: the name and the peer URLs of each member.
 pub(crate) type InitialCluster = BTreeMap<String, Vec<String>>;
 
-/// A compaction that is applied, and the response that waits for its end.
+/// A compaction that is applied, and the handler that waits for its end.
 #[derive(Debug)]
 pub struct Compacting {
-    pub op: OpId,
     pub revision: Revision,
-    pub outcome: Outcome,
+    pub _hold: Hold,
 }

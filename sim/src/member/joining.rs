@@ -3,11 +3,12 @@
 
 use crate::checks::invariants::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
-use crate::engine::event::Event;
+use crate::engine::event::Job;
 use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
 use crate::member::host::InitialCluster;
 use crate::member::members::{Members, initial_cluster, peer_urls};
+use crate::recording::text::about;
 use quorate_checker::history::OpId;
 use quorate_core::cluster::admission::Roster;
 use quorate_core::cluster::joining::{
@@ -33,15 +34,15 @@ impl World {
     pub fn begin_joining(&mut self, member: usize, known: Option<Identity>) {
         let listed = self.members.listed_with(member);
         let host = &mut self.members[member];
-        let (flags, incarnation) = (host.initial_cluster.get_or_insert(listed).clone(), host.incarnation);
+        let flags = host.initial_cluster.get_or_insert(listed).clone();
         let joining = Joining::new(flags, host.id.to_string()).known_as(known);
         let others: Vec<usize> = joining.others().map(|(name, _)| self.members.named(name)).collect();
         self.members[member].joining = Some(joining);
         for of in others {
             let latency = self.client_latency();
-            self.after(latency, Event::RequestPlace { member, incarnation, of });
+            self.plan(member, latency, Job::RequestPlace { of });
         }
-        self.after(JOIN_TIMEOUT.as_nanos() as Nanos, Event::GiveUpJoining { member, incarnation });
+        self.plan(member, JOIN_TIMEOUT.as_nanos() as Nanos, Job::GiveUpJoining);
     }
 
     fn logged_roster(&self, member: usize) -> Roster {
@@ -58,7 +59,7 @@ impl World {
     /// The process ends. Its operator restarts it with the members that it printed, or with the current
     /// members' list.
     fn on_cannot_join(&mut self, member: usize, error: &JoinError) {
-        self.trace.log(self.now, || format!("member {member} cannot join: {error}"));
+        self.trace.log(self.now, || about!([member], "{member} cannot join: {error}"));
         let host = &mut self.members[member];
         host.joining = None;
         host.initial_cluster = match error {
@@ -69,13 +70,13 @@ impl World {
             _ => None,
         };
         if let JoinError::Wiped(_) = error {
-            let text = format!("member {member} never had data, but cannot join: {error}");
+            let text = about!([member], "{member} never had data, but cannot join: {error}");
             return self.checks.report(Checker::Membership, text);
         }
         // Events for the ended process are ignored.
         host.incarnation += 1;
-        let (delay, incarnation) = (host.rng.long_tail(PAUSE, SECOND), host.incarnation);
-        self.after(delay, Event::Restart { member, incarnation });
+        let delay = host.rng.long_tail(PAUSE, SECOND);
+        self.restart_after(member, delay);
     }
 }
 
@@ -108,9 +109,7 @@ impl Simulation {
         });
         let is_cut = self.world.network.cut(member, of).or(self.world.network.cut(of, member)).is_some();
         let answers = is_listed && !is_cut && other.process.is_some() && other.paused == 0;
-        let incarnation = host.incarnation;
-        self.world
-            .after(ASK_AGAIN_AFTER.as_nanos() as Nanos, Event::RequestPlace { member, incarnation, of });
+        self.world.plan(member, ASK_AGAIN_AFTER.as_nanos() as Nanos, Job::RequestPlace { of });
         if !answers {
             return self.on_place_answer(member, of, Err("it does not answer".into()));
         }
@@ -155,7 +154,7 @@ impl Simulation {
         let host = &mut self.world.members[member];
         host.joining = None;
         if place.identity != (Identity { cluster: self.world.cluster, member: host.id }) {
-            let text = format!("member {member} joins as {:?}", place.identity);
+            let text = about!([member], "{member} joins as {:?}", place.identity);
             return self.world.checks.report(Checker::Membership, text);
         }
         self.start(member, Some(place));

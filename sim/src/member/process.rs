@@ -1,26 +1,28 @@
 //! The process of a member: runs both halves and executes their effects in order, until it ends.
 
+use crate::checks::counters::Counters;
 use crate::checks::effort::EffortChecks;
 use crate::checks::invariants::Checker;
 use crate::checks::liveness::LivenessChecks;
 use crate::checks::view::Published;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
-use crate::engine::event::Event;
+use crate::engine::event::Job;
 use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
 use crate::faults::control::control;
 use crate::faults::schedule::FaultClass;
 use crate::member::host::Half;
 use crate::member::members::index_of;
+use crate::recording::text::about;
 use quorate_core::cluster::admission::AdmissionError;
 use quorate_core::command::Header;
 use quorate_core::command::{Command, decode_with_header};
-use quorate_core::consensus::{Envelope, Message, RaftMessage, Role};
+use quorate_core::consensus::Role;
 use quorate_core::machine::View;
 use quorate_core::member::{
     LogEffect, LogInput, MemberEvent, StateEffect, StateInput, ToLogHalf, ToStateHalf, WalDone,
 };
-use quorate_core::types::{LogId, Monotonic, Now, Term};
+use quorate_core::types::{Monotonic, Now, Term};
 use quorate_core::watch::HubInput;
 use quorate_testkit::MemoryStore;
 use std::sync::Arc;
@@ -29,8 +31,6 @@ use std::sync::Arc;
 const STATE_CHECK_INTERVAL: Nanos = 5 * SECOND;
 /// The maximum duration of a turn, without the time to apply entries.
 const TURN_MAX: Nanos = MILLISECOND;
-/// In how many of a thousand gaps between two effects a stuttering process dies.
-const STUTTER_DEATH_PERMILLE: u64 = 10;
 
 impl World {
     /// Begins a turn of one half. Returns the time at which it processes its inputs and the time at which it
@@ -46,7 +46,6 @@ impl World {
     /// Plans the wake-up of a half at its deadline.
     fn plan_wake(&mut self, member: usize, half: Half) {
         let host = &mut self.members[member];
-        let incarnation = host.incarnation;
         let Some(process) = host.process.as_mut() else { return };
         let deadline = process.deadline(half);
         if deadline == Monotonic::NEVER {
@@ -57,7 +56,7 @@ impl World {
         let planned = &mut process.wake_planned[half as usize];
         if planned.is_none_or(|planned| planned > at || planned <= self.now) {
             *planned = Some(at);
-            self.at(at, Event::Wake { member, incarnation, half });
+            self.plan(member, at - self.now, Job::Wake { half });
         }
     }
 
@@ -81,31 +80,24 @@ impl Simulation {
         let [begun, now] = self.world.begin_turn(member);
         let host = &mut self.world.members[member];
         let process = host.process.as_mut().expect("only while it runs");
+        let (steps, checks) = (self.steps.get_mut(&member).expect("has started"), &mut self.world.checks);
         for _ in 0..self.world.parameters.inputs_per_flush {
             let Some(input) = process.inbox.pop_front() else { break };
+            self.world.trace.record(|recording| recording.add_input(&input));
             match &input {
                 LogInput::Wal(WalDone::Durable(number)) => process.reported = process.reported.max(*number),
                 LogInput::State(ToLogHalf::Applied { stored_bytes, .. }) => {
                     process.stored_bytes = *stored_bytes
-                }
-                LogInput::Peer(Envelope {
-                    from,
-                    term,
-                    message: Message::Raft(RaftMessage::Appended { matched, .. }),
-                    ..
-                }) => {
-                    let newest = process.acknowledged.entry(*from).or_default();
-                    *newest = LogId { term: *term, index: *matched }.max(*newest);
                 }
                 LogInput::Client(request) => {
                     process.check_growth(request, self.world.parameters.member.quota_bytes)
                 }
                 _ => {}
             }
-            process.log.step(begun, input, &mut out);
+            steps.step_log(checks, &mut process.log, begun, Some(input), &mut out);
         }
         if process.log.deadline() <= now.monotonic {
-            process.log.step(now, LogInput::Wake, &mut out);
+            steps.step_log(checks, &mut process.log, now, Some(LogInput::Wake), &mut out);
         }
         for (request, local_id) in process.log.proposed_after(process.proposed) {
             process.proposed = request.sequence;
@@ -117,7 +109,7 @@ impl Simulation {
                 self.sessions.proposed.insert(request, op);
             }
         }
-        process.log.flush(now, &mut out);
+        steps.step_log(checks, &mut process.log, now, None, &mut out);
         let more = !process.inbox.is_empty();
         if more && host.turn_delay() > 0 {
             self.world.fault_counters.mattered(FaultClass::SlowCpu);
@@ -148,29 +140,10 @@ impl Simulation {
                 return self.world.plan_wake(member, Half::Log);
             };
             self.execute(member, effect);
-            if self.stutters(member) {
+            if self.stutters.on_effect(control!(self), member) {
                 return;
             }
         }
-    }
-
-    /// Interrupts the effects of the log half, see [`crate::faults::schedule::Fault::Stutter`].
-    fn stutters(&mut self, member: usize) -> bool {
-        let host = &mut self.world.members[member];
-        let (Some(most), Some(process)) = (host.faults.stutter, &host.process) else { return false };
-        // The checks take the time of an election from its event, so events are never delayed.
-        let effects = &process.log_effects;
-        if effects.is_empty() || effects.iter().any(|effect| matches!(effect, LogEffect::Event(_))) {
-            return false;
-        }
-        let (incarnation, gap) = (host.incarnation, host.rng.long_tail(0, most));
-        if host.rng.permille(STUTTER_DEATH_PERMILLE) {
-            self.world.fault_counters.mattered(FaultClass::Stutter);
-            control!(self).kill(member, Some(SECOND / 4));
-        } else {
-            self.world.after(gap, Event::LogEffects { member, incarnation });
-        }
-        true
     }
 
     /// One turn of the state half's thread. Its effects are visible only after the time that the turn takes.
@@ -181,19 +154,20 @@ impl Simulation {
         let process = host.process.as_mut().expect("only while it runs");
         let mut out = Vec::new();
         let mut cost = 0;
+        let (steps, checks) = (self.steps.get_mut(&member).expect("has started"), &mut self.world.checks);
         for _ in 0..self.world.parameters.inputs_per_flush {
             let Some(input) = process.state_inbox.pop_front() else { break };
             if let StateInput::Log(ToStateHalf::Apply { entries, .. }) = &input {
                 cost += self.world.parameters.apply_cost * entries.len() as u64;
             }
-            process.state.step(begun, input, &mut out);
+            steps.step_state(checks, &mut process.state, begun, Some(input), &mut out);
         }
         if process.state.deadline() <= now.monotonic {
-            process.state.step(now, StateInput::Wake, &mut out);
+            steps.step_state(checks, &mut process.state, now, Some(StateInput::Wake), &mut out);
         }
         // Committed entries are applied in this flush.
         let later = host.faults.fail_next_apply.then(|| host.store.fail_read(1));
-        process.state.flush(now, &mut out);
+        steps.step_state(checks, &mut process.state, now, None, &mut out);
         if let Some(later) = later {
             host.faults.fail_next_apply = host.store.fail_read(later) > 0;
         }
@@ -206,12 +180,11 @@ impl Simulation {
         }
         process.state_effects.extend(out);
         cost += host.turn_delay();
-        let incarnation = host.incarnation;
         let stall = self.world.parameters.apply_stall;
         if applies && stall > 0 && host.rng.permille(5) {
             cost += host.rng.below(stall);
         }
-        self.world.after(cost, Event::StateEffects { member, incarnation });
+        self.world.plan(member, cost, Job::StateEffects);
         for (index, refused) in self.auth.take_applied() {
             self.auth.on_decided(index, refused.as_ref());
             self.follow_log();
@@ -230,7 +203,7 @@ impl Simulation {
             self.execute_state(member, effect);
             if pauses && self.world.members[member].incarnation == incarnation {
                 let gap = self.world.members[member].rng.long_tail(1_000, 200_000);
-                return self.world.after(gap, Event::StateEffects { member, incarnation });
+                return self.world.plan(member, gap, Job::StateEffects);
             }
         }
         if self.world.members[member].incarnation != incarnation {
@@ -297,9 +270,6 @@ impl Simulation {
                         let host = &mut self.world.members[member];
                         host.process.as_mut().expect("runs").rank(host.id, entries, replies);
                     }
-                    ToStateHalf::SendSnapshot { to, first } => {
-                        EffortChecks::check_snapshot_need(&mut self.world.view(), member, *to, *first)
-                    }
                     ToStateHalf::Install { .. } => self.snapshot_faults.on_install(&mut self.world, member),
                     _ => {}
                 }
@@ -322,9 +292,8 @@ impl Simulation {
             StateEffect::Reply(local_id, answer, _) => self.on_answer(member, local_id, answer),
             StateEffect::Log(report) => self.world.send_to_log_half(member, LogInput::State(report)),
             StateEffect::ReadChunk(read) => {
-                let incarnation = self.world.members[member].incarnation;
                 let delay = self.world.members[member].store_rng.long_tail(100_000, 10 * MILLISECOND);
-                self.world.after(delay, Event::ReadChunk { member, incarnation, read: Box::new(read) });
+                self.world.plan(member, delay, Job::ReadChunk { read: Box::new(read) });
             }
             StateEffect::Snapshot(event) => {
                 let Self { snapshot_faults, world, liveness, memory_rot, .. } = self;
@@ -354,7 +323,7 @@ impl Simulation {
             MemberEvent::InvalidMessage { peer, .. } if !self.world.members.is_member(index_of(peer)) => {}
             MemberEvent::InvalidMessage { peer, reason } => {
                 let text =
-                    format!("member {member} rejects a message of n{peer}, which is correct: {reason}");
+                    about!([member], "{member} rejects a message of n{peer}, which is correct: {reason}");
                 self.world.checks.report(Checker::Health, text);
             }
             MemberEvent::LogDamaged(segment) => {
@@ -364,7 +333,10 @@ impl Simulation {
             MemberEvent::QuotaExceeded { .. } if self.maintenance.has_begun => {}
             MemberEvent::QuotaExceeded { .. } => self.frontend().on_quota_exceeded(),
             MemberEvent::Removed => control!(self).on_removed(member),
-            MemberEvent::Opened => self.world.on_publish_name(member),
+            MemberEvent::Opened => {
+                self.world.plan(member, 0, Job::Dial);
+                self.world.on_publish_name(member);
+            }
             MemberEvent::NoLongerFresh => self.world.members.process_mut(member).connections.lose_freshness(),
             MemberEvent::BanIgnored(_)
             | MemberEvent::HandingOver { .. }
@@ -395,7 +367,7 @@ impl Simulation {
             None if self.world.parameters.upgrades && !self.world.members.is_member(member) => {
                 control!(self).on_removed(member)
             }
-            None => self.world.checks.report(Checker::Health, format!("member {member} stops: {reason}")),
+            None => self.world.checks.report(Checker::Health, about!([member], "{member} stops: {reason}")),
         }
     }
 
@@ -405,13 +377,8 @@ impl Simulation {
             self.measurement.on_elected(&mut self.world);
             self.scenarios.on_elected(&mut self.world, &mut self.operator, member);
             self.leader_faults.on_elected(&mut self.world, member);
-            if let Some(class) = self.world.members[member].wall_fault {
-                self.world.fault_counters.mattered(class);
-            }
         }
-        if self.world.members[member].clock.drift_ppm() != 0 {
-            self.world.fault_counters.mattered(FaultClass::ClockDrift);
-        }
+        self.clock_faults.on_role_changed(&mut self.world, member, role);
     }
 
     fn on_publish(&mut self, member: usize, view: Arc<View<MemoryStore>>) {
@@ -420,18 +387,18 @@ impl Simulation {
         self.world.trace.hash.mix(digest as u64);
         self.world.checks.on_published(member, revision, applied, view.configuration());
         self.retention.on_published(revision, self.world.now);
-        let published = Published { member, revision, applied: applied.index, digest };
+        let published = Published { member, revision, applied: applied.index, counters: Counters::of(&view) };
         self.continued.on_published(&mut self.world.view(), published);
         if self.memory_rot.is_comparable(&self.world.members, member) {
             self.digests.on_published(&mut self.world.view(), published);
+            self.rebuilds.on_publish(&mut self.world.view(), member, &view);
         }
         self.world.members.process_mut(member).view = Arc::clone(&view);
         self.frontend().step_hub(member, HubInput::<MemoryStore>::Published(view));
-        self.frontend().wake_v2(member);
         self.repairs.on_published(&mut self.world, member, applied.index);
         self.retention.check(&mut self.world.view(), self.leases.promoted);
-        if self.memory_rot.is_comparable(&self.world.members, member) {
-            self.locks.on_published(&mut self.world.view(), &self.sessions, member);
+        if !self.memory_rot.has_spread() && !self.world.members[member].diverged {
+            self.locks.on_published(&mut self.world.view(), member);
         }
     }
 }

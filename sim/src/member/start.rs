@@ -2,19 +2,18 @@
 //! the member refuses to start, the simulated operator follows the advice in the error.
 
 use crate::checks::invariants::Checker;
+use crate::checks::steps::StepChecks;
+use crate::clients::{backend::SimBackend, worker::Worker};
 use crate::engine::clock::{MILLISECOND, SECOND};
-use crate::engine::event::Event;
+use crate::engine::event::Job;
 use crate::engine::randomness::{Purpose, Rng, bytes};
 use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
-use crate::faults::control::Control;
-use crate::faults::memory_rot::MemoryRotState;
-use crate::faults::old_copy::OldCopies;
 use crate::faults::schedule::{Directory, Fault, FaultClass, ScheduledFault};
 use crate::member::connections::Connections;
 use crate::member::host::{Mislaid, Process};
 use crate::member::members::{CLUSTER, founders};
-use crate::member::store::SimStore;
+use crate::recording::text::about;
 use quorate_core::cluster::feature_level::FeatureLevel;
 use quorate_core::cluster::joining::Place;
 use quorate_core::cluster::start::{self, LogFound, Start, StartError, StateFound};
@@ -134,7 +133,7 @@ impl Simulation {
             start::decide(log.as_ref().map_or_else(|(found, _)| *found, LogFound::of), found, others);
         if !matches!(decision, Start::GoOn | Start::BeginAsNew) {
             let log = log.as_ref().map(LogFound::of);
-            self.world.log(|| format!("member {member} finds state {found:?}, log {log:?}: {decision:?}"));
+            self.world.log(|| about!([member], "{member} finds state {found:?}, log {log:?}: {decision:?}"));
         }
         if let Start::Reject(refused) = decision {
             return self.world.on_start_refused(member, refused, &log.err().map(|(_, why)| why), &state);
@@ -177,10 +176,11 @@ impl Simulation {
         configuration: Configuration,
     ) {
         if let Some(tail) = &recovered.torn_tail {
-            self.world.log(|| format!("member {member} truncates a torn tail of its log: {tail:?}"));
+            self.world.log(|| about!([member], "{member} truncates a torn tail of its log: {tail:?}"));
             self.world.fault_counters.mattered(FaultClass::Torn);
         }
-        let needs_copy = OldCopies::needs_copy(&self.world.schedule, member);
+        self.old_copies.on_start(&self.world, member);
+        self.directory_faults.on_start(&self.world, member);
         let host = &mut self.world.members[member];
         let now = host.clock.now(self.world.now);
         let incarnation = recovered.incarnation;
@@ -200,17 +200,19 @@ impl Simulation {
         let process = (member as u64) << 32 | host.incarnation;
         let silence = self.world.parameters.election;
         let connections = Connections::new(host.id, process, &recovered, host.moves, silence, now.monotonic);
-        host.earlier = Some(host.store.copied());
-        host.log_at_start = needs_copy.then(|| host.disk.clone());
         let (settings, stored_bytes) = (self.world.parameters.member.clone(), machine.size_bytes());
         host.store.is_suspect = false;
         // fjall syncs its journal when it is opened. The first cleaning relies on that.
         host.store.sync();
-        let (log, state) = member::open(consensus, settings, recovered, configuration, machine, now);
+        let (log, state) =
+            member::open(consensus.clone(), settings.clone(), recovered, configuration, machine, now);
         let view = state.view();
+        self.steps.insert(member, StepChecks::new(member, consensus, settings, &log, &view));
         let hub = Hub::new(self.world.parameters.hub, Arc::clone(&view), now);
+        let backend = SimBackend::new(view, log.status());
+        let worker = Worker::new(backend, &self.world.parameters, self.world.schedule.seed, self.world.now);
         let process =
-            Process::new(incarnation, log, state, hub, view, stored_bytes, connections, self.world.now);
+            Process::new(incarnation, log, state, hub, worker, stored_bytes, connections, self.world.now);
         let process = host.process.insert(Box::new(process));
         self.world.checks.on_recovered(member, process.log.consensus(), term);
         self.effort.on_start(member);
@@ -220,8 +222,7 @@ impl Simulation {
         self.world.plan_log_turn(member, 0);
         self.world.plan_state_turn(member);
         if !self.world.members.is_member(member) {
-            let incarnation = self.world.members[member].incarnation;
-            self.world.after(SECOND, Event::CheckRemoval { member, incarnation });
+            self.world.plan(member, SECOND, Job::CheckRemoval);
         }
     }
 }
@@ -284,8 +285,9 @@ impl World {
                 true
             }
             found => {
-                let text = format!(
-                    "the log of member {member} continues from state {}, but the member has {:?}",
+                let text = about!(
+                    [member],
+                    "the log of {member} continues from state {}, but the member has {:?}",
                     recovered.state,
                     found.map(|found| found.0)
                 );
@@ -356,7 +358,7 @@ impl World {
             return true;
         }
         let checker = if found == StateFound::Damaged { Checker::Health } else { Checker::StateBehindLog };
-        let text = format!("member {member} discards its state without a fault: {found:?}, {state:?}");
+        let text = about!([member], "{member} discards its state without a fault: {found:?}, {state:?}");
         self.checks.report(checker, text);
         false
     }
@@ -371,7 +373,7 @@ impl World {
         state: &Result<Option<LogId>, ReadFailed>,
     ) {
         self.trace
-            .log(self.now, || format!("member {member} does not start: {refused:?}, {log:?}, {state:?}"));
+            .log(self.now, || about!([member], "{member} does not start: {refused:?}, {log:?}, {state:?}"));
         let host = &mut self.members[member];
         let mislaid = std::mem::take(&mut host.mislaid);
         let (was_mislaid, failed) = (mislaid.is_any(), state.as_ref().err());
@@ -381,7 +383,7 @@ impl World {
                 if host.faults.short > 0 {
                     self.fault_counters.mattered(FaultClass::Shortage);
                 } else if failed.and_then(|of| self.fault_counters.note_failed_read(of.reason())).is_none() {
-                    let text = format!("member {member} cannot read its state without a fault: {state:?}");
+                    let text = about!([member], "{member} cannot read its state without a fault: {state:?}");
                     return self.checks.report(Checker::Health, text);
                 }
             }
@@ -399,7 +401,7 @@ impl World {
                 self.fault_counters.mattered(FaultClass::Mislay);
             }
             StartError::LogTooShort => {
-                let text = format!("member {member} has applied {state:?}, beyond the end of its log");
+                let text = about!([member], "{member} has applied {state:?}, beyond the end of its log");
                 return self.checks.report(Checker::StateBehindLog, text);
             }
             StartError::LogDamaged | StartError::LogMissing | StartError::LogUnfinished
@@ -410,40 +412,11 @@ impl World {
             }
             StartError::LogDamaged | StartError::LogMissing | StartError::LogUnfinished => {
                 let text =
-                    format!("member {member} rejects its log, although it has no flipped bit: {log:?}");
+                    about!([member], "{member} rejects its log, although it has no flipped bit: {log:?}");
                 return self.checks.report(Checker::DurableLogSurvives, text);
             }
         }
         let down = self.members[member].rng.long_tail(20 * MILLISECOND, SECOND);
         self.restart_after(member, down);
-    }
-}
-
-impl Control<'_> {
-    /// An operator moves a directory of a stopped member away or replaces it.
-    pub fn mislay(&mut self, memory_rot: &MemoryRotState, member: usize, directory: Directory) {
-        let other = &self.world.members[(member + 1) % self.world.schedule.members];
-        let other = (!other.state_lost && !other.store.has_rot()).then(|| other.store.copied());
-        let host = &mut self.world.members[member];
-        let is_mislaid = host.mislaid.log.is_some() || host.mislaid.state.is_some();
-        // The copy could bring back a diverged state.
-        if host.process.is_some() || host.lost || host.wiped || is_mislaid || memory_rot.any {
-            return;
-        }
-        let state = match directory {
-            // Without a state, nothing shows that the member ever ran.
-            // [`crate::faults::schedule::Fault::Wipe`] covers that case.
-            Directory::Log if host.store.is_empty() => return,
-            Directory::Log => {
-                let garbage = host.disk.garbage;
-                host.mislaid.log = Some(std::mem::take(&mut host.disk));
-                host.disk.garbage = garbage;
-                return;
-            }
-            Directory::State => SimStore::new(),
-            Directory::EarlierState => host.earlier.take().unwrap_or_else(SimStore::new),
-            Directory::OtherState => other.unwrap_or_else(SimStore::new),
-        };
-        host.mislaid.state = Some(std::mem::replace(&mut host.store, state));
     }
 }

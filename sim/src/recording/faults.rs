@@ -61,6 +61,8 @@ fn describe(fault: &Fault, name: Lane) -> String {
         Fault::BitRot { .. } | Fault::LogRot { .. } => format!("a bit flips in the synced log of {name}"),
         Fault::ReadError { .. } => format!("a read of the state store of {name} will fail"),
         Fault::ApplyReadError { .. } => format!("a read will fail while {name} applies entries"),
+        Fault::HubReadError { times, .. } => format!("{times} reads of the watch hub of {name} will fail"),
+        Fault::Inspect { .. } => format!("an operator browses {name} and restores a backup of it"),
         Fault::RowRot { .. } => format!("a row in the state store of {name} is damaged"),
         Fault::MemoryRot { .. } => format!("a bit flips in the memory of {name}"),
         Fault::JournalRot { .. } => format!("{name} is killed, and its state store's journal is damaged"),
@@ -97,6 +99,6 @@ fn describe(fault: &Fault, name: Lane) -> String {
         Fault::SnapshotFlip => "a bit will flip in the next snapshot transfer".into(),
         Fault::SenderKill { .. } => "the sender of the next snapshot will die".into(),
         Fault::ReceiverKill { .. } => "the receiver of the next snapshot will die".into(),
-        _ => words::plain(&words::debug(fault).replace("member: ", "member ").replace(": ", "=")),
+        _ => format!("{fault:?} ({name})"),
     }
 }

@@ -1,12 +1,13 @@
 //! Runs long work on other threads than the workers, one slice in each turn.
 
 use super::{Limits, connection::Connection, pool::Pool, spawned};
+use crate::runtime::{spawn_blocking, timer_now};
 use std::{
     ops::Range,
     sync::Arc,
     task::{Context, Poll, Wake, Waker},
 };
-use tokio::{sync::Notify, task::spawn_blocking, time::Instant};
+use tokio::{sync::Notify, time::Instant};
 
 struct Woken(Notify);
 
@@ -28,14 +29,14 @@ impl Limits {
         spawned(Box::pin(async move {
             let (woken, mut number) = (Arc::new(Woken(Notify::new())), 0);
             loop {
-                let paced_until = if paced.contains(&number) { paced_until } else { Instant::now() };
+                let paced_until = if paced.contains(&number) { paced_until } else { timer_now() };
                 let turn = self.turn((Pool::Turns, 1), connection.as_ref(), paced_until).await;
                 let waker = Waker::from(Arc::clone(&woken));
                 let slice = spawn_blocking(move || {
                     let _turn = turn;
                     (work.as_mut().poll(&mut Context::from_waker(&waker)), work)
                 });
-                match super::joined(slice).await {
+                match slice.await {
                     (Poll::Ready(result), _) => return result,
                     (Poll::Pending, rest) => (work, number) = (rest, number + 1),
                 }

@@ -3,9 +3,12 @@
 //! before the entry, or of a later one that is already in the log.
 
 use super::membership::is_quorum;
+use super::mirror::Mirror;
 use super::{CheckResult, Checker, Facts};
+use crate::recording::text::Text;
+use crate::recording::words;
 use quorate_core::consensus::Configuration;
-use quorate_core::types::MemberId;
+use quorate_core::types::{LogIndex, MemberId};
 
 /// `in_force`: the configuration of the member that first saw the entry as committed.
 pub(super) fn check(facts: &Facts, in_force: &Configuration) -> CheckResult {
@@ -13,21 +16,19 @@ pub(super) fn check(facts: &Facts, in_force: &Configuration) -> CheckResult {
     let Some(committed) = facts.committed.last() else { return Ok(()) };
     let holds = |id: MemberId| {
         let member = usize::try_from(id.0 - 1).ok().and_then(|member| facts.members.get(member));
-        let had = member
-            .is_some_and(|member| member.durable_end().0 >= newest && member.at(newest) == Some(*committed));
+        let has = |log: &Mirror| log.durable_end().0 >= newest && log.at(newest) == Some(*committed);
         // The member may have acknowledged the entry before its disk was replaced.
-        had || facts.wiped.contains(&id)
+        member.is_some_and(has) || facts.wiped.iter().any(|(wiped, log)| *wiped == id && has(log))
     };
     let before = facts.configurations_below(newest).next();
     if is_quorum(in_force, holds) || before.is_some_and(|(_, (_, before))| is_quorum(before, holds)) {
         return Ok(());
     }
-    let holders = (0..facts.members.len() as u64)
-        .map(|member| MemberId(member + 1))
-        .filter(|id| holds(*id))
-        .collect::<Vec<_>>();
+    let holders = words::names((0..facts.members.len()).filter(|at| holds(MemberId(*at as u64 + 1))));
+    let voters = words::configuration(in_force);
     Err((
         Checker::CommittedIsDurable,
-        format!("entry {newest} is committed, but durable only on {holders:?} of {in_force:?}"),
+        Text::from(format!("entry {newest} is committed, but durable only on {holders} of the {voters}"))
+            .with(LogIndex(newest)),
     ))
 }
