@@ -31,7 +31,7 @@ impl Snapshots {
                 StateEffect::Log(ToLogHalf::Send { to, message }) => self.on_sent(step, *to, message)?,
                 StateEffect::Log(ToLogHalf::SnapshotEnded(to)) => drop(self.awaited.remove(to)),
                 StateEffect::Snapshot(SnapshotEvent::SendingEnded { to, .. }) => {
-                    drop(self.offered.remove(to))
+                    self.offered.remove(to);
                 }
                 StateEffect::Snapshot(SnapshotEvent::SentChunk { to, bytes }) => {
                     let (sum, limit) =
