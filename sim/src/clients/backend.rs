@@ -1,7 +1,7 @@
 //! A simulated member as the backend of the handlers of `web`.
 
-use crate::clients::effect::{Effect, ReplySender, emit, wait_for};
-use quorate_core::command::{Command, Member, Reply, RequestError};
+use crate::clients::effect::{Effect, QueueEvent, ReplySender, emit, wait_for};
+use quorate_core::command::{Command, Member, OpReply, Reply, RequestError};
 use quorate_core::consensus::RaftStatus;
 use quorate_core::kv::lease::{LeaseCall, LeaseTime};
 use quorate_core::machine::View;
@@ -55,7 +55,18 @@ impl Backend for SimBackend {
     type Reader = MemoryStore;
 
     async fn propose(&self, command: Command, context: Context, _: &mut Timeline) -> Answer<Reply> {
-        ask(move |to| Effect::Propose(Box::new(command), context, to)).await.map(MemberReply::into_reply)
+        let answer = ask(move |to| Effect::Propose(Box::new(command), context, to)).await;
+        match &answer {
+            // A handler may fail to read the rest of an incomplete reply.
+            Ok(MemberReply::Applied(Reply::Txn(txn)))
+                if txn.succeeded && txn.responses.iter().all(OpReply::is_complete) =>
+            {
+                emit(Effect::Queue(QueueEvent::Written(txn.revision)))
+            }
+            Ok(_) => {}
+            Err(_) => emit(Effect::Queue(QueueEvent::WriteFailed)),
+        }
+        answer.map(MemberReply::into_reply)
     }
 
     async fn view(&self, consistency: Consistency, context: Context, _: &mut Timeline) -> Answer<SharedView> {

@@ -33,9 +33,20 @@ pub enum Effect {
     V2Reply(Box<v2::Outcome>),
     LockReply(LockReply),
     Claim(Claim),
+    Queue(QueueEvent),
     /// The client has read these responses from its stream.
     Watched(Vec<WatchResponse>, Hold),
     StreamEnded,
+}
+
+/// An event that decides whether a lock call must remove its queue key.
+#[derive(Clone, Copy, Debug)]
+pub enum QueueEvent {
+    /// The handler knows that its txn has succeeded at this revision.
+    Written(Revision),
+    WriteFailed,
+    /// The response has left the member.
+    Answered,
 }
 
 thread_local! {

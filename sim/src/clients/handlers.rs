@@ -30,6 +30,7 @@ impl Frontend<'_> {
             let Some(op) = self.worker(member).poll_next() else { break };
             assert!(polls < POLLS_MAX, "the handler of operation {op} is in an endless loop");
             effect::take().into_iter().for_each(|effect| self.execute(member, op, effect));
+            self.check_queue_key(member, op);
         }
         let dropped: Vec<_> = self.worker(member).replies.extract_if(.., |_, to| to.is_closed()).collect();
         for (local_id, _) in dropped {
@@ -59,6 +60,7 @@ impl Frontend<'_> {
                 self.world.after(latency, Event::LockReply { op, reply });
             }
             Effect::Claim(claim) => self.locks.on_claim(&mut self.world.view(), claim),
+            Effect::Queue(event) => self.on_queue_event(op, event),
             Effect::Watched(responses, hold) => self.on_watched(op, responses, hold),
             Effect::StreamEnded => {
                 self.worker(member).drop_call(op);

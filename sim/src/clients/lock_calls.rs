@@ -1,15 +1,16 @@
 //! The RPCs of Lock and Election. They are not in the history, but the writes of their handlers are.
 
+use crate::checks::invariants::Checker;
 use crate::clients::backend::SimBackend;
 use crate::clients::convert;
-use crate::clients::effect::{Effect, emit};
+use crate::clients::effect::{Effect, QueueEvent, emit};
 use crate::clients::frontend::Frontend;
 use crate::clients::locks::{Claim, LockCall, LockReply, LockStep, NAME};
 use crate::clients::rpc::{Channel, decode};
 use crate::clients::sessions::LockOperation;
 use crate::clients::workload::ActionResult;
 use crate::engine::event::Event;
-use crate::recording::text::Text;
+use crate::recording::text::{Text, about};
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_checker::history::OpId;
@@ -22,13 +23,18 @@ use quorate_web::backend::Backend as _;
 use quorate_web::proto::v3electionpb::{self as election, CampaignRequest, LeaderKey, ProclaimRequest};
 use quorate_web::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
 
+/// A handler must try this often to remove its queue key.
+const REMOVALS_MIN: u32 = 3;
+
 impl Frontend<'_> {
     pub fn invoke_lock(&mut self, client: usize, member: usize, op: OpId, call: LockCall) {
         let world = &mut *self.world;
         let text = || Text::from(format!("{call:?}")).with(call.key().to_vec());
         world.trace.record(|recording| recording.add_any_call(world.now, member, op, text()));
         let owned = self.sessions.fencing_tokens.get(&call.lease).copied();
-        self.sessions.locks.insert(op, LockOperation { client, member, call, owned, ended: false });
+        let operation =
+            LockOperation { client, member, call, owned, written: None, failed_writes: 0, ended: false };
+        self.sessions.locks.insert(op, operation);
         let latency = world.client_latency();
         world.after(latency, Event::LockRequest { member, op });
         world.after(call.max_wait, Event::LockReply { op, reply: LockReply::Failed });
@@ -56,6 +62,39 @@ impl Frontend<'_> {
             self.locks.on_claim(&mut self.world.view(), Claim::Robbed { created });
         }
         Some(self.sessions.record_unanswered(self.world.now, member, convert::lock_write(command)))
+    }
+
+    pub fn on_queue_event(&mut self, op: OpId, event: QueueEvent) {
+        let Some(operation) = self.sessions.locks.get_mut(&op) else { return };
+        match event {
+            QueueEvent::Written(revision) => operation.written = operation.written.or(Some(revision)),
+            QueueEvent::WriteFailed => operation.failed_writes += 1,
+            QueueEvent::Answered => operation.written = None,
+        }
+    }
+
+    /// When the last task of a failed call ends, the queue key that it has created must be gone. At the end of
+    /// the run, the expiry of the lease would hide such a key.
+    pub fn check_queue_key(&mut self, member: usize, op: OpId) {
+        let Some(operation) = self.sessions.locks.get_mut(&op) else { return };
+        let process = self.world.members.process(member);
+        let Some(created) = operation.written.take_if(|_| !process.worker.has_tasks(op)) else { return };
+        let (status, failed) = (process.log.status(), operation.failed_writes);
+        // With a tiny budget and no leader, an attempt can time out before it is proposed.
+        let may_lack_room = self.world.parameters.tiny && (failed > 0 || status.leader.is_none());
+        if failed >= REMOVALS_MIN || may_lack_room || status.is_learner {
+            return;
+        }
+        let queue = Range { range: below(&prefix(NAME)), ..Range::default() };
+        let Some(queue) = self.world.members[member].peek(&queue) else { return };
+        if queue.kvs.iter().any(|kv| kv.create_revision() == created) {
+            let text = about!(
+                [member, op, created],
+                "{member} ends lock call {op} without success, but leaves its queue key of revision \
+                 {created} after {failed} attempts to remove it"
+            );
+            self.world.checks.report(Checker::Cleanup, text);
+        }
     }
 
     pub fn on_lock_reply(&mut self, op: OpId, reply: LockReply) {
@@ -88,6 +127,7 @@ async fn send(channel: Channel, backend: SimBackend, op: OpId, call: LockCall) -
     let is_lock = matches!(call.step, LockStep::Lock | LockStep::Unlock);
     let service = if is_lock { "v3lockpb.Lock" } else { "v3electionpb.Election" };
     let mut responses = channel.send(&format!("/{service}/{method}"), request).await.ok()?;
+    emit(Effect::Queue(QueueEvent::Answered));
     let (mut reply, mut after) = (LockReply::Done, (Revision(0), Revision(0)));
     while let Some(messages) = responses.read().await.ok()? {
         for message in messages {

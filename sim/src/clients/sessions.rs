@@ -38,6 +38,9 @@ pub(crate) struct LockOperation {
     pub(crate) call: LockCall,
     /// The fencing token from an earlier call with the same lease.
     pub(crate) owned: Option<Revision>,
+    /// The revision of the handler's first write, until the call succeeds.
+    pub(crate) written: Option<Revision>,
+    pub(crate) failed_writes: u32,
     pub(crate) ended: bool,
 }
 

@@ -112,6 +112,10 @@ impl Worker {
         self.tasks.keys().filter(|(_, number)| *number == 0).map(|(op, _)| *op).collect()
     }
 
+    pub fn has_tasks(&self, op: OpId) -> bool {
+        self.tasks.range((op, 0)..=(op, u64::MAX)).next().is_some()
+    }
+
     pub fn spawn(&mut self, op: OpId, task: LocalBoxFuture<'static, ()>) {
         self.spawned += 1;
         self.insert((op, self.spawned), task);

@@ -148,7 +148,7 @@ pub(super) const fn of(checker: Checker) -> (&'static str, &'static str) {
         ),
         Checker::Cleanup => (
             "An idle member has not cleaned up",
-            "Queues and counters return to zero, caches keep their limits, and each queue key has a lease.",
+            "Queues and counters return to zero, caches keep their limits, and each queue key has a client.",
         ),
     }
 }
