@@ -109,6 +109,12 @@ impl LivenessChecks {
         memory_rot.last_divergence.is_some_and(|at| at + recently > world.now)
     }
 
+    /// Whether a member waits for a correct state, or the cluster for the successor of such a leader.
+    pub fn is_replacing_state(world: &World, memory_rot: &MemoryRotState) -> bool {
+        let waits = |member: usize| world.members.process(member).view.check_not_diverged().is_err();
+        Self::has_diverged_recently(world, memory_rot) || world.members.alive().any(waits)
+    }
+
     pub fn plan_stop(&mut self, world: &mut World) {
         let stop = (world.now + SECOND).max(RUN_MIN.saturating_sub(3 * SECOND));
         let stop = self.plan_late_return(world, stop);

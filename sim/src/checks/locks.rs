@@ -112,6 +112,11 @@ impl LockChecks {
         waiting.find(|(_, member)| members.is_member(*member))
     }
 
+    /// The time until now does not count as a delay of the notification.
+    pub fn restart_deadline(&mut self) {
+        self.first = None;
+    }
+
     /// A member has published a new state. After all faults are healed, the first client in its queue must be
     /// notified.
     pub fn on_published(&mut self, cluster: &mut ClusterView, member: usize) {

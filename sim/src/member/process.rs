@@ -427,7 +427,9 @@ impl Simulation {
         self.frontend().step_hub(member, HubInput::<MemoryStore>::Published(view));
         self.repairs.on_published(&mut self.world, member, applied.index);
         self.retention.check(&mut self.world.view(), self.leases.promoted);
-        if !self.memory_rot.has_spread() && !self.world.members[member].diverged {
+        if self.memory_rot.has_spread() && LivenessChecks::is_replacing_state(&self.world, &self.memory_rot) {
+            self.locks.restart_deadline();
+        } else if !self.world.members[member].diverged {
             self.locks.on_published(&mut self.world.view(), member);
         }
     }

@@ -1,5 +1,5 @@
 //! The sender of a snapshot obeys its limits, sends no state that it knows to be diverged, and reports the end
-//! of each transfer to its log half.
+//! of each transfer to its log half. The receiver rejects only damaged chunks.
 
 use super::event::StateStep;
 use crate::checks::ensure::ensure;
@@ -38,6 +38,12 @@ impl Snapshots {
                         (self.sent_bytes.entry(*to).or_default(), step.settings.snapshot.window_bytes);
                     *sum += *bytes;
                     ensure!(*sum <= limit.max(*bytes), "sends {sum} bytes to n{to} in a window of {limit}");
+                }
+                StateEffect::Snapshot(SnapshotEvent::ReceivedBad { what, .. }) => {
+                    ensure!(
+                        receives_damaged_chunk(step),
+                        "rejects a snapshot without a damaged chunk: {what}"
+                    );
                 }
                 StateEffect::Fatal(_) => self.awaited.clear(),
                 _ => {}
@@ -78,4 +84,9 @@ impl Snapshots {
         }
         Ok(())
     }
+}
+
+fn receives_damaged_chunk(step: &StateStep) -> bool {
+    let Some(ToStateHalf::Snapshot { message, .. }) = step.message else { return false };
+    matches!(message, SnapshotMessage::Chunk { chunk, .. } if Rows::decode(chunk).is_err())
 }
