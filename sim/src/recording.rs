@@ -125,8 +125,6 @@ pub enum Topic {
     Election,
     Append,
     Acknowledgement,
-    /// A vote or an acknowledgement for data that the disk of its sender does not have yet.
-    Premature,
     Heartbeat,
     /// Forwarded reads, writes and lease calls.
     Request,

@@ -105,14 +105,6 @@ pub(super) struct Tracker {
 }
 
 impl Tracker {
-    /// A remark if a message confirms a term or an index that the disk does not have yet.
-    pub(super) fn unsynced(&self, term: u64, index: u64) -> Option<String> {
-        if index > self.sample.synced {
-            return Some(format!(", although its log is synced only up to index {}", self.sample.synced));
-        }
-        (term > self.synced_term).then(|| format!(", although its disk still has term {}", self.synced_term))
-    }
-
     pub(super) fn acknowledge(&mut self, term: u64, index: u64) -> Text {
         let (before_term, before) = std::mem::replace(&mut self.acknowledged, (term, index));
         let known = if before_term == term { before } else { before.min(self.sample.committed) };

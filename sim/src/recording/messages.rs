@@ -66,20 +66,14 @@ impl Recording {
     fn describe_raft(&mut self, envelope: &Envelope, message: &RaftMessage) -> (Topic, Text) {
         let (sender, term) = (self.tracker(words::index(envelope.from)), envelope.term);
         let verb = |granted: bool| if granted { "grants" } else { "denies" };
-        let unsynced = match message {
-            RaftMessage::Vote { granted: true } => sender.unsynced(term.0, 0),
-            RaftMessage::Appended { matched, .. } => sender.unsynced(term.0, matched.0),
-            _ => None,
-        };
         let topic = match message {
-            _ if unsynced.is_some() => Topic::Premature,
             RaftMessage::Append { entries, .. } if entries.is_empty() => Topic::Heartbeat,
             RaftMessage::Append { .. } => Topic::Append,
             RaftMessage::Appended { .. } | RaftMessage::AppendRejected { .. } => Topic::Acknowledgement,
             RaftMessage::Heartbeat { .. } | RaftMessage::HeartbeatReply { .. } => Topic::Heartbeat,
             _ => Topic::Election,
         };
-        let mut text: Text = match message {
+        let text: Text = match message {
             RaftMessage::PreVote { end } => {
                 format!("requests a pre-vote for term {term}, log ends at {}", words::position(*end)).into()
             }
@@ -110,7 +104,6 @@ impl Recording {
             RaftMessage::HeartbeatReply { round } => format!("answers the heartbeat of round {round}").into(),
             RaftMessage::TimeoutNow => about!([term], "hands over the leadership of term {term}"),
         };
-        text.words.extend(unsynced);
         (topic, text)
     }
 }

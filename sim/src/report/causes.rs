@@ -41,7 +41,7 @@ pub(super) fn direct(notes: &[Note], subject: &Subject, accused: &BTreeSet<Lane>
     for (place, note) in notes.iter().enumerate().rev().filter(|(_, note)| is_about(note, subject)) {
         let is_accused = accused.contains(&note.lane);
         let weight = match note.kind {
-            Kind::Anomaly | Kind::Message { topic: Topic::Premature, .. } => 0,
+            Kind::Anomaly => 0,
             Kind::LateMessage(Topic::Heartbeat | Topic::Digest) => 2,
             Kind::Proposal | Kind::Commit | Kind::Leadership | Kind::LateMessage(_) | Kind::Restart => 1,
             Kind::Call { .. } | Kind::Return { .. } | Kind::Delivery { .. } => 1,
