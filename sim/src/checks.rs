@@ -1,6 +1,7 @@
 //! Checks: invariants after every step, and the recorded history at the end of a run.
 
 pub mod auth;
+mod checker;
 pub mod cluster_time;
 pub mod counters;
 pub mod digests;

@@ -3,7 +3,6 @@
 mod causes;
 pub mod odds;
 mod page;
-mod properties;
 mod selection;
 mod terminal;
 mod timeline;
@@ -52,7 +51,7 @@ impl Report {
         let violation = outcomes.violation.as_ref();
         let (title, property, mut verdict) = match violation {
             Some(Violation { checker, text, .. }) => {
-                let (broken, rule) = properties::of(*checker);
+                let (broken, rule) = checker.property();
                 (broken.into(), rule.into(), cut_details(&text.words))
             }
             None => passed(&outcomes),

@@ -14,10 +14,10 @@ mod revision_monotone;
 mod state_behind_log;
 mod state_machine_safety;
 
+pub use super::checker::Checker;
 pub use membership::is_quorum;
 
 use crate::engine::clock::Nanos;
-use crate::engine::listed::listed;
 use crate::engine::trace::Hash128;
 use crate::recording::text::{Text, about};
 use bytes::Bytes;
@@ -25,90 +25,7 @@ use mirror::{HardState, Mirror};
 use quorate_checker::history::OpId;
 use quorate_core::consensus::{Configuration, Consensus, Envelope, Message, RaftMessage, Role};
 use quorate_core::types::{LogId, LogIndex, MemberId, RequestId, Revision, Term, WriteNumber};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-    str::FromStr,
-};
-
-listed! {
-    /// The checks that can find a violation. Each can be ignored, to see whether another check finds it.
-    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-    pub enum Checker {
-        ElectionSafety,
-        LogMatching,
-        LeaderCompleteness,
-        StateMachineSafety,
-        CommittedIsDurable,
-        AppliedAtMostCommitted,
-        VoteOnce,
-        DurableLogSurvives,
-        RevisionMonotone,
-        ReadSeesCommitted,
-        /// A member stopped, or rejected messages of a correct member, without a fault that explains it.
-        Health,
-        /// An assertion in the code failed.
-        Assertion,
-        Linearizability,
-        Watch,
-        Digests,
-        Liveness,
-        /// A member accepted a write beyond its quota.
-        Quota,
-        StateBehindLog,
-        IncarnationGate,
-        /// A response of the v2 API contradicts the log.
-        V2,
-        /// A lease expired too early or too late, or a response about a lease was not true at any moment of
-        /// its call.
-        Leases,
-        /// A list of members, or a response to a membership change, contradicts the log.
-        Membership,
-        /// Auto-compaction removed history too early or too late.
-        Retention,
-        /// Two clients own one lock, or the first waiter is not notified.
-        Locks,
-        /// The chunks of a range differ from what was announced.
-        Chunks,
-        /// A member executed a forbidden command, rejected an allowed one, or returned a forbidden key.
-        Auth,
-        /// A learner was promoted before it had caught up.
-        Promotion,
-        /// A member could not start again, although it had time to repair the damage that it has found.
-        Repair,
-        /// A member did needless work: an election, a snapshot, or turns without progress.
-        Effort,
-        /// A write or the replacement of a killed leader took longer than necessary.
-        Latency,
-        /// A healthy cluster gave a wrong response to a request of its operator.
-        Maintenance,
-        /// A term, vote, victory or resignation does not follow from the messages that a member has received.
-        Elections,
-        /// A commit index or a message does not follow from the messages that a member has received.
-        Replication,
-        /// A member answered a request too early, too late, or with an error that has no reason.
-        Requests,
-        /// An idle member keeps requests, memory or queue keys that nobody needs.
-        Cleanup,
-    }
-}
-
-impl fmt::Display for Checker {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
-    }
-}
-
-impl FromStr for Checker {
-    type Err = String;
-    fn from_str(name: &str) -> Result<Self, String> {
-        let is_named = |checker: &Self| checker.to_string().eq_ignore_ascii_case(name);
-        Self::ALL.iter().copied().find(is_named).ok_or_else(|| {
-            let names: Vec<_> = Self::ALL.iter().map(ToString::to_string).collect();
-            format!("no check is named {name}; there are {}", names.join(", "))
-        })
-    }
-}
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
