@@ -1,5 +1,5 @@
 //! The sender of a snapshot obeys its limits, sends no state that it knows to be diverged, and reports the end
-//! of each transfer to its log half.
+//! of each transfer to its log half. The receiver rejects only damaged chunks.
 
 use super::event::StateStep;
 use crate::checks::ensure::ensure;
@@ -31,13 +31,19 @@ impl Snapshots {
                 StateEffect::Log(ToLogHalf::Send { to, message }) => self.on_sent(step, *to, message)?,
                 StateEffect::Log(ToLogHalf::SnapshotEnded(to)) => drop(self.awaited.remove(to)),
                 StateEffect::Snapshot(SnapshotEvent::SendingEnded { to, .. }) => {
-                    drop(self.offered.remove(to))
+                    self.offered.remove(to);
                 }
                 StateEffect::Snapshot(SnapshotEvent::SentChunk { to, bytes }) => {
                     let (sum, limit) =
                         (self.sent_bytes.entry(*to).or_default(), step.settings.snapshot.window_bytes);
                     *sum += *bytes;
                     ensure!(*sum <= limit.max(*bytes), "sends {sum} bytes to n{to} in a window of {limit}");
+                }
+                StateEffect::Snapshot(SnapshotEvent::ReceivedBad { what, .. }) => {
+                    ensure!(
+                        receives_damaged_chunk(step),
+                        "rejects a snapshot without a damaged chunk: {what}"
+                    );
                 }
                 StateEffect::Fatal(_) => self.awaited.clear(),
                 _ => {}
@@ -78,4 +84,9 @@ impl Snapshots {
         }
         Ok(())
     }
+}
+
+fn receives_damaged_chunk(step: &StateStep) -> bool {
+    let Some(ToStateHalf::Snapshot { message, .. }) = step.message else { return false };
+    matches!(message, SnapshotMessage::Chunk { chunk, .. } if Rows::decode(chunk).is_err())
 }
