@@ -4,7 +4,7 @@
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use bytes::Bytes;
 use core::{
-    ops::{Bound, ControlFlow},
+    ops::ControlFlow,
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
 };
 use quorate_core::kv::mvcc::{Cleaning, Part};
@@ -24,11 +24,13 @@ pub const BAD_CHECKSUM: &str = "a row has a bad checksum";
 
 #[derive(Clone, Debug)]
 struct Row {
+    key: Bytes,
     value: Bytes,
     rotten: bool,
 }
 
-type Chunk = Arc<BTreeMap<Bytes, Row>>;
+/// Rows in key order. Copies of a chunk share them.
+type Chunk = Arc<Vec<Arc<Row>>>;
 
 /// The simulated device, shared by all snapshots of a store.
 #[derive(Debug, Default)]
@@ -52,6 +54,8 @@ struct Rows {
     tables: [BTreeMap<u64, Chunk>; TABLES],
     /// Size of all keys and values.
     bytes: u64,
+    /// The number of corrupt rows.
+    rotten: usize,
 }
 
 impl MemoryStore {
@@ -60,7 +64,9 @@ impl MemoryStore {
         let rows = Arc::make_mut(&mut self.rows);
         for row in &batch.rows {
             match row {
-                RowOp::Put { table, key, value } => rows.put(*table, key, value),
+                RowOp::Put { table, key, value } => {
+                    rows.put(*table, Row { key: key.clone(), value: value.clone(), rotten: false })
+                }
                 RowOp::Delete { table, key } => rows.delete(*table, key),
             }
         }
@@ -72,18 +78,18 @@ impl MemoryStore {
         let from = cleaning.index_log_from.to_be_bytes();
         let old = self.keys(Table::IndexLog).take_while(|key| key[..] < from[..]);
         let mut garbage: Vec<_> = old.map(|key| (Table::IndexLog, key.clone())).collect();
-        let id = |key: &Bytes| parse_revision_key(key).unwrap_or_default();
+        let id = |row: &Arc<Row>| parse_revision_key(&row.key).unwrap_or_default();
         let part = |chunk: &Chunk| Part {
-            first: chunk.keys().next().map_or_else(RevisionId::default, id),
-            last: chunk.keys().next_back().map_or_else(RevisionId::default, id),
+            first: chunk.first().map_or_else(RevisionId::default, id),
+            last: chunk.last().map_or_else(RevisionId::default, id),
             rows: chunk.len() as u64,
-            bytes: chunk.iter().map(|(key, row)| row_bytes(key, row)).sum(),
+            bytes: chunk.iter().map(|row| row_bytes(row)).sum(),
         };
         let chunks: Vec<&Chunk> = self.rows.tables[Table::Revisions as usize].values().collect();
         for rewrite in cleaning.plan(&chunks.iter().copied().map(part).collect::<Vec<_>>(), 0) {
-            let keys = chunks[rewrite.parts].iter().flat_map(|chunk| chunk.keys());
-            let unneeded = keys.filter(|key| rewrite.kept.binary_search(&id(key)).is_err());
-            garbage.extend(unneeded.map(|key| (Table::Revisions, key.clone())));
+            let rows = chunks[rewrite.parts].iter().flat_map(|chunk| chunk.iter());
+            let unneeded = rows.filter(|row| rewrite.kept.binary_search(&id(row)).is_err());
+            garbage.extend(unneeded.map(|row| (Table::Revisions, row.key.clone())));
         }
         garbage
     }
@@ -118,7 +124,7 @@ impl MemoryStore {
 
     /// In ascending order, also if reads fail.
     pub fn keys(&self, table: Table) -> impl Iterator<Item = &Bytes> {
-        self.rows.tables[table as usize].values().flat_map(|chunk| chunk.keys())
+        self.rows.tables[table as usize].values().flat_map(|chunk| chunk.iter()).map(|row| &row.key)
     }
 
     /// Makes every read fail, in the store and its snapshots, until [`Self::repair`].
@@ -143,26 +149,18 @@ impl MemoryStore {
         if self.row(table, key).is_none_or(|row| row.value != value) {
             return;
         }
-        if let Some(chunk) =
-            Arc::make_mut(&mut self.rows).tables[table as usize].get_mut(&chunk_of(table, key))
-        {
-            Arc::make_mut(chunk).insert(key.clone(), Row { value, rotten: true });
-        }
+        Arc::make_mut(&mut self.rows).put(table, Row { key: key.clone(), value, rotten: true });
     }
 
     /// Whether any row is corrupt.
     #[must_use]
     pub fn has_rot(&self) -> bool {
-        self.rows
-            .tables
-            .iter()
-            .flat_map(BTreeMap::values)
-            .flat_map(|chunk| chunk.values())
-            .any(|row| row.rotten)
+        self.rows.rotten > 0
     }
 
     fn row(&self, table: Table, key: &[u8]) -> Option<&Row> {
-        self.rows.tables[table as usize].get(&chunk_of(table, key))?.get(key)
+        let chunk = self.rows.tables[table as usize].get(&chunk_of(table, key))?;
+        position(chunk, key).ok().map(|at| &*chunk[at])
     }
 
     fn check_device(&self) -> Result<(), ReadFailed> {
@@ -188,11 +186,11 @@ impl MemoryStore {
 
     fn visit<'a>(
         &self,
-        rows: impl Iterator<Item = (&'a Bytes, &'a Row)>,
+        rows: impl Iterator<Item = &'a Arc<Row>>,
         visit: &mut dyn FnMut(&[u8], Bytes) -> ControlFlow<()>,
     ) -> Result<(), ReadFailed> {
-        for (key, row) in rows {
-            if visit(key, self.read(row)?).is_break() {
+        for row in rows {
+            if visit(&row.key, self.read(row)?).is_break() {
                 break;
             }
         }
@@ -201,27 +199,43 @@ impl MemoryStore {
 }
 
 impl Rows {
-    fn put(&mut self, table: Table, key: &Bytes, value: &Bytes) {
-        let chunk = self.tables[table as usize].entry(chunk_of(table, key)).or_default();
-        let row = Row { value: value.clone(), rotten: false };
-        self.bytes += row_bytes(key, &row);
-        if let Some(replaced) = Arc::make_mut(chunk).insert(key.clone(), row) {
-            self.bytes -= row_bytes(key, &replaced);
+    fn put(&mut self, table: Table, row: Row) {
+        let chunk = Arc::make_mut(self.tables[table as usize].entry(chunk_of(table, &row.key)).or_default());
+        self.bytes += row_bytes(&row);
+        self.rotten += usize::from(row.rotten);
+        match position(chunk, &row.key) {
+            Ok(at) => {
+                let replaced = core::mem::replace(&mut chunk[at], Arc::new(row));
+                self.subtract(&replaced);
+            }
+            Err(at) => chunk.insert(at, Arc::new(row)),
         }
     }
 
     fn delete(&mut self, table: Table, key: &Bytes) {
         let (chunks, number) = (&mut self.tables[table as usize], chunk_of(table, key));
         let Some(chunk) = chunks.get_mut(&number) else { return };
-        self.bytes -= Arc::make_mut(chunk).remove(key).map_or(0, |removed| row_bytes(key, &removed));
+        let Ok(at) = position(chunk, key) else { return };
+        let removed = Arc::make_mut(chunk).remove(at);
         if chunk.is_empty() {
             chunks.remove(&number);
         }
+        self.subtract(&removed);
+    }
+
+    fn subtract(&mut self, row: &Row) {
+        self.bytes -= row_bytes(row);
+        self.rotten -= usize::from(row.rotten);
     }
 }
 
-fn row_bytes(key: &Bytes, row: &Row) -> u64 {
-    (key.len() + row.value.len()) as u64
+/// The position of a key, or else the position at which it would be inserted.
+fn position(chunk: &[Arc<Row>], key: &[u8]) -> Result<usize, usize> {
+    chunk.binary_search_by(|row| row.key[..].cmp(key))
+}
+
+fn row_bytes(row: &Row) -> u64 {
+    (row.key.len() + row.value.len()) as u64
 }
 
 fn chunk_of(table: Table, key: &[u8]) -> u64 {
@@ -248,13 +262,13 @@ impl StateReader for MemoryStore {
         if !end.is_empty() && start >= end {
             return Ok(());
         }
-        let upper = if end.is_empty() { Bound::Unbounded } else { Bound::Excluded(end) };
         // A bound shorter than a revision may lie before or behind any chunk.
         let first = if start.len() < CHUNK_PREFIX { 0 } else { chunk_of(table, start) };
         let last = if end.len() < CHUNK_PREFIX { u64::MAX } else { chunk_of(table, end) };
         let rows = self.rows.tables[table as usize]
             .range(first..=last)
-            .flat_map(|(_, chunk)| chunk.range::<[u8], _>((Bound::Included(start), upper)));
+            .flat_map(|(_, chunk)| &chunk[position(chunk, start).unwrap_or_else(|at| at)..])
+            .take_while(|row| end.is_empty() || row.key[..] < *end);
         self.visit(rows, visit)
     }
 }
