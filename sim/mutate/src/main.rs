@@ -23,7 +23,7 @@ use crate::workspace::Workspace;
 use anstream::{eprintln, print, println};
 use clap::Parser;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     num::NonZeroUsize,
     os::unix::process::CommandExt as _,
     path::Path,
@@ -31,7 +31,7 @@ use std::{
     sync::Mutex,
     thread,
 };
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Mutations share a run only within a batch of this size. So the runs of a full batch do not depend on the
 /// size of the sample or on the sharding, and their results in the journal can be reused.
@@ -50,6 +50,9 @@ struct Arguments {
     /// Try only N mutations, the first in a fixed random order
     #[arg(long, value_name = "N")]
     sample: Option<usize>,
+    /// Draw a fresh sample: each number gives another random order
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    draw: u64,
     /// Try only mutations with one of these texts in their key, such as a file or a function
     #[arg(long, value_name = "TEXT", num_args = 1..)]
     only: Vec<String>,
@@ -118,26 +121,26 @@ fn campaign(arguments: &Arguments) -> Result<ExitCode, String> {
 
 fn decide(mutations: &[Mutation], runner: &Runner, arguments: &Arguments) -> Result<Fates, String> {
     eprintln!("recording the mutations that {} seeds meet", arguments.seeds);
-    let met: Vec<BTreeSet<usize>> = in_parallel(0..arguments.seeds, arguments.jobs, |seed| {
+    let unmutated = in_parallel(0..arguments.seeds, arguments.jobs, |seed| {
         let outcome = runner.run(seed, &[])?;
         let error = |check| Err(format!("seed {seed} fails without a mutation: {check}"));
-        outcome.failure.map_or(Ok(outcome.met), error)
+        outcome.failure.clone().map_or(Ok(outcome), error)
     })?;
     let (sample, (part, parts)) = (sample(mutations, arguments), arguments.shard);
     let batches = sample.chunks(BATCH).enumerate().skip(part).step_by(parts);
     let fates = in_parallel(batches, arguments.jobs, |(number, batch)| {
         eprintln!("trying batch {} of {}", number + 1, sample.len().div_ceil(BATCH));
-        batch::decide(batch, &met, arguments.tries, &|seed, planted| runner.run(seed, planted))
+        batch::decide(batch, &unmutated, arguments.tries, &|seed, planted| runner.run(seed, planted))
     })?;
     Ok(fates.into_iter().flatten().collect())
 }
 
-/// The order depends only on the keys, so most of a sample stays the same when the code changes.
+/// The order depends only on the keys and the draw, so most of a sample stays the same when the code changes.
 fn sample(mutations: &[Mutation], arguments: &Arguments) -> Vec<usize> {
     let is_chosen =
         |key: &str| arguments.only.is_empty() || arguments.only.iter().any(|text| key.contains(text));
     let mut chosen: Vec<&Mutation> = mutations.iter().filter(|mutation| is_chosen(&mutation.key)).collect();
-    chosen.sort_by_cached_key(|mutation| xxh3_64(mutation.key.as_bytes()));
+    chosen.sort_by_cached_key(|mutation| xxh3_64_with_seed(mutation.key.as_bytes(), arguments.draw));
     chosen.iter().take(arguments.sample.unwrap_or(usize::MAX)).map(|mutation| mutation.id).collect()
 }
 

@@ -25,17 +25,19 @@ impl Row<'_> {
     /// Fate, tries, seed, check or class, switch, place and key, separated by tabs.
     pub fn line(&self) -> String {
         let Mutation { id, file, lines, key, .. } = self.mutation;
+        let survived = if self.fate.changes_trace { "survived" } else { "same trace" };
         let fate = match (&self.fate.killed, self.fate.tries) {
             (Some((seed, check)), tries) => format!("killed\t{tries}\t{seed}\t{check}"),
             (None, 0) => "never met\t0\t-\t-".to_owned(),
-            (None, tries) => format!("survived\t{tries}\t-\t{}", self.class.unwrap_or("unexplained")),
+            (None, tries) => format!("{survived}\t{tries}\t-\t{}", self.class.unwrap_or("unexplained")),
         };
         format!("{fate}\t{id}\tcore/src/{file}:{}\t{key}\n", lines.start())
     }
 }
 
 pub fn summary(rows: &[Row], all: &[Mutation]) -> String {
-    let mut text = String::from("module     generated  sampled  killed  survived  never met\n");
+    let mut text =
+        String::from("module     generated  sampled  killed  survived  same trace  never met  score\n");
     for module in MODULES.into_iter().chain(["all"]) {
         let belongs = |mutation: &Mutation| module == "all" || mutation.file.starts_with(module);
         let generated = all.iter().filter(|mutation| belongs(mutation)).count();
@@ -43,8 +45,14 @@ pub fn summary(rows: &[Row], all: &[Mutation]) -> String {
         let (sampled, survived) = (own().count(), own().filter(|row| row.has_survived()).count());
         let killed = own().filter(|row| row.fate.killed.is_some()).count();
         let never = sampled - killed - survived;
-        text += &format!("{module:<10} {generated:>9} {sampled:>8} {killed:>7} {survived:>9} {never:>10}\n");
+        let changing = own().filter(|row| row.has_survived() && row.fate.changes_trace).count();
+        let same = survived - changing;
+        let score =
+            (100 * killed).checked_div(killed + changing).map_or("-".into(), |score| format!("{score} %"));
+        text += &format!("{module:<10} {generated:>9} {sampled:>8} {killed:>7} ");
+        text += &format!("{changing:>9} {same:>11} {never:>10} {score:>6}\n");
     }
+    text += "score: the killed share of the mutations that were met and changed behaviour\n";
     let killed =
         || rows.iter().filter_map(|row| Some((row.fate.tries, row.fate.killed.as_ref()?.1.as_str())));
     let mut tries: Vec<usize> = killed().map(|(tries, _)| tries).collect();

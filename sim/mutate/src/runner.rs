@@ -12,16 +12,18 @@ use std::{
     process::Command,
 };
 
-/// A run without mutations needs less than a second on average.
-const CPU_SECONDS_MAX: u32 = 10;
+/// Far more than a run without mutations needs, so that a long seed does not count as a kill.
+const CPU_SECONDS_MAX: u32 = 30;
 const MEMORY_KIB_MAX: u32 = 2 << 20;
 const SIGABRT: i32 = 6;
 const SIGXCPU: i32 = 24;
 
-#[derive(Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Outcome {
     /// The check that failed, or `Hang` or `Crash`.
     pub failure: Option<String>,
+    /// The hash of the trace.
+    pub trace: String,
     /// The planted mutations that were met. If none was planted, all mutations that the run met.
     pub met: BTreeSet<usize>,
 }
@@ -30,7 +32,8 @@ impl Outcome {
     fn parse(text: &str) -> Self {
         let mut words = text.split_whitespace();
         let failure = words.next().filter(|check| *check != "-").map(str::to_owned);
-        Self { failure, met: words.filter_map(|id| id.parse().ok()).collect() }
+        let trace = words.next().unwrap_or_default().to_owned();
+        Self { failure, trace, met: words.filter_map(|id| id.parse().ok()).collect() }
     }
 }
 
@@ -78,9 +81,9 @@ impl Runner {
             .map_err(|error| format!("cannot start sh: {error}"))?;
         // A process that dies cannot report the mutations that it has met, so all of them count.
         match output.status.signal() {
-            Some(SIGXCPU) => Ok(format!("Hang {planted}")),
+            Some(SIGXCPU) => Ok(format!("Hang - {planted}")),
             // Rust aborts if memory or stack are exhausted.
-            Some(SIGABRT) => Ok(format!("Crash {planted}")),
+            Some(SIGABRT) => Ok(format!("Crash - {planted}")),
             _ if output.status.success() => Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned()),
             _ => Err(format!(
                 "seed {seed} with the mutations [{planted}] has ended with {}: {}",
