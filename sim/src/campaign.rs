@@ -27,14 +27,10 @@ use std::{
     ops::Range,
     path::Path,
     process::ExitCode,
-    sync::{
-        atomic::{AtomicU64, Ordering},
-        mpsc,
-    },
+    sync::Mutex,
     thread,
     time::{Duration, Instant},
 };
-// Unlike the standard macros, these ignore a closed pipe.
 
 pub const CLEAN: u8 = 0;
 pub const VIOLATION: u8 = 1;
@@ -60,8 +56,8 @@ fn execute(arguments: &Arguments, mutants: Option<&Mutants>) -> Result<u8, Strin
         mutants.ok_or_else(|| format!("this build has no mutants: give the same arguments to `{COMMAND}`"))
     };
     let mutant = arguments.mutant.as_deref().map(|name| mutants()?.plant(name)).transpose()?;
-    if arguments.mutants {
-        return find_all(mutants()?, arguments.jobs, arguments.known);
+    if let Some(names) = &arguments.mutants {
+        return find_all(mutants()?, names, arguments);
     }
     if let Some(scope) = &arguments.explore {
         return if scope == "mutants" { explore::find_mutants(mutants()?) } else { explore::explore(scope) };
@@ -78,7 +74,7 @@ fn execute(arguments: &Arguments, mutants: Option<&Mutants>) -> Result<u8, Strin
     }
     let mut schedule = match (&arguments.replay, &arguments.regression) {
         (Some(file), _) => Schedule::load(file)?,
-        (None, Some(name)) => failing_regression(mutants()?, name, arguments.jobs)?,
+        (None, Some(name)) => failing_regression(mutants()?, name, arguments)?,
         (None, None) => nemesis::schedule(arguments.seed.unwrap_or(0)),
     };
     if let (Some(name), None, None) = (&schedule.mutant, &mutant, &arguments.regression) {
@@ -142,7 +138,10 @@ fn run_one(schedule: &Schedule, arguments: &Arguments) -> Result<u8, String> {
     let begun = Instant::now();
     let outcomes = run(schedule, options, None);
     let took = begun.elapsed();
-    if outcomes.violation.is_none() && arguments.check && !is_deterministic(schedule, options, &outcomes) {
+    if outcomes.violation.is_none()
+        && let Some(text) = verdict(schedule, &outcomes, arguments)
+    {
+        println!("seed {}: {text}", schedule.seed);
         return Ok(VIOLATION);
     }
     if outcomes.violation.is_none() && !arguments.explain {
@@ -188,34 +187,14 @@ fn tell(schedule: &Schedule, outcomes: &Outcomes, arguments: &Arguments) -> Resu
     Ok(())
 }
 
-fn is_deterministic(schedule: &Schedule, options: CheckOptions, outcomes: &Outcomes) -> bool {
-    let again = run(schedule, options, None);
-    if again.hash == outcomes.hash {
-        return true;
+/// Why a run has failed, in one line. With `--check`, a run without a violation is repeated.
+fn verdict(schedule: &Schedule, outcomes: &Outcomes, arguments: &Arguments) -> Option<String> {
+    if let Some(violation) = &outcomes.violation {
+        let lines = violation.text.words.lines().take_while(|line| !line.starts_with(' '));
+        return Some(format!("violation of {}: {}", violation.checker, Vec::from_iter(lines).join(" ")));
     }
-    println!("seed {} is not deterministic: trace {} and then {}", schedule.seed, outcomes.hash, again.hash);
-    false
-}
-
-/// The result of one of many seeds.
-pub struct Done {
-    seed: u64,
-    pub outcomes: Outcomes,
-    /// With `--check`: whether a second run gave the same trace.
-    is_deterministic: bool,
-}
-
-impl Done {
-    /// Why the seed has failed, in one line.
-    fn verdict(&self) -> Option<String> {
-        match &self.outcomes.violation {
-            Some(violation) => {
-                let lines = violation.text.words.lines().take_while(|line| !line.starts_with(' '));
-                Some(format!("violation of {}: {}", violation.checker, Vec::from_iter(lines).join(" ")))
-            }
-            None => (!self.is_deterministic).then(|| "two runs have different traces".into()),
-        }
-    }
+    let again = arguments.check.then(|| run(schedule, check_options(arguments), None).hash)?;
+    (again != outcomes.hash).then(|| format!("two runs have different traces: {} and {again}", outcomes.hash))
 }
 
 fn run_many(seeds: &Range<u64>, arguments: &Arguments) -> Result<u8, String> {
@@ -262,15 +241,20 @@ fn run_remaining(progress: &mut Progress, arguments: &Arguments) -> Result<(), S
     let begun = Instant::now();
     save(progress)?;
     let (mut saved_at, mut saved) = (begun, Ok(()));
-    let schedule_of = |position| nemesis::schedule(seed_of(position));
-    run_each(&positions, schedule_of, arguments.jobs, check_options(arguments), arguments.check, |done| {
-        let (seed, verdict) = (seed_of(done.seed), done.verdict());
+    let run_seed = |position| {
+        let seed = seed_of(position);
+        let schedule = nemesis::schedule(seed);
+        let outcomes = run(&schedule, check_options(arguments), None);
+        let verdict = verdict(&schedule, &outcomes, arguments);
         bar.inc(1);
-        if let Some(text) = verdict.as_ref().or(done.outcomes.undecided.as_ref()) {
+        if let Some(text) = verdict.as_ref().or(outcomes.undecided.as_ref()) {
             // With `suspend`, the line is printed even if no progress bar is shown.
             bar.suspend(|| println!("seed {seed}: {text}"));
         }
-        progress.add(done.seed, Totals::of(seed, &done.outcomes, verdict));
+        Totals::of(seed, &outcomes, verdict)
+    };
+    run_each(positions, arguments.jobs, run_seed, |position, totals| {
+        progress.add(position, totals);
         if saved_at.elapsed() >= SAVE_INTERVAL {
             (saved_at, saved) = (Instant::now(), save(progress));
         }
@@ -280,40 +264,40 @@ fn run_remaining(progress: &mut Progress, arguments: &Arguments) -> Result<(), S
     saved.and_then(|()| save(progress))
 }
 
-/// Runs seeds on `jobs` threads until `on_done` returns false.
-pub fn run_each(
-    seeds: &Range<u64>,
-    schedule_of: impl Fn(u64) -> Schedule + Sync,
+/// Calls `work` for each number on `jobs` threads. Starts no further call once `on_done` returns false.
+pub fn run_each<T>(
+    numbers: Range<u64>,
     jobs: u16,
-    options: CheckOptions,
-    check: bool,
-    mut on_done: impl FnMut(Done) -> bool,
+    work: impl Fn(u64) -> T + Sync,
+    on_done: impl FnMut(u64, T) -> bool + Send,
 ) {
-    let next = AtomicU64::new(seeds.start);
-    let (sender, receiver) = mpsc::channel();
+    let (numbers, on_done) = (Mutex::new(numbers), Mutex::new(on_done));
+    let next = || numbers.lock().expect("no job panics").next();
     thread::scope(|scope| {
         for _ in 0..jobs {
-            let (sender, next, schedule_of) = (sender.clone(), &next, &schedule_of);
-            scope.spawn(move || {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= seeds.end {
-                        return;
-                    }
-                    let schedule = schedule_of(seed);
-                    let outcomes = run(&schedule, options, None);
-                    let is_deterministic = !check || run(&schedule, options, None).hash == outcomes.hash;
-                    if sender.send(Done { seed, outcomes, is_deterministic }).is_err() {
-                        return;
+            scope.spawn(|| {
+                while let Some(number) = next() {
+                    let result = work(number);
+                    let mut on_done = on_done.lock().expect("no job panics");
+                    if !(*on_done)(number, result) {
+                        *numbers.lock().expect("no job panics") = 0..0;
                     }
                 }
             });
         }
-        drop(sender);
-        while let Ok(done) = receiver.recv() {
-            if !on_done(done) {
-                next.store(seeds.end, Ordering::Relaxed);
-            }
-        }
     });
+}
+
+/// The lowest number for which `work` finds something.
+fn find_first<T: Send>(
+    numbers: Range<u64>,
+    jobs: u16,
+    work: impl Fn(u64) -> Option<T> + Sync,
+) -> Option<(u64, T)> {
+    let mut found: Vec<(u64, T)> = Vec::new();
+    run_each(numbers, jobs, work, |number, result| {
+        found.extend(result.map(|result| (number, result)));
+        found.is_empty()
+    });
+    found.into_iter().min_by_key(|(number, _)| *number)
 }

@@ -16,7 +16,7 @@ pub const MODULES: [&str; 6] = ["consensus", "wal", "kv/lease", "watch", "kv/mvc
 /// Files of these modules that serve only tests, traces and the simulator.
 const SKIPPED: [&str; 4] = ["tests.rs", "/tests/", "/display.rs", "mvcc/rot.rs"];
 /// Everything that a build of the simulator reads, besides the manifest and the lock file of the workspace.
-const COPIED: [&str; 17] = [
+const COPIED: [&str; 16] = [
     "core/Cargo.toml",
     "core/benches",
     "core/etcd",
@@ -24,7 +24,6 @@ const COPIED: [&str; 17] = [
     "core/testkit",
     "node/wire",
     "sim/Cargo.toml",
-    "sim/mutants.txt",
     "sim/src",
     "sim/checker/Cargo.toml",
     "sim/checker/src",

@@ -35,9 +35,13 @@ pub struct Arguments {
     #[arg(conflicts_with_all = ["shrink", "save", "explain", "report", "inevitable", "export"])]
     pub explore: Option<String>,
     /// Plant each mutant in turn and report how many seeds find it, then check that sim/regressions and
-    /// --explore still find their mutants (needs `cargo run -p mutate -- sim`)
-    #[arg(long, group = "what")]
-    pub mutants: bool,
+    /// --explore still find their mutants (needs `cargo run -p mutate -- sim`). With names: only these mutants
+    /// and their regressions
+    #[arg(long, group = "what", value_name = "NAME", num_args = 0.., value_delimiter = ',')]
+    pub mutants: Option<Vec<String>>,
+    /// With --mutants or --regression: give up on a mutant or a saved schedule after N seeds
+    #[arg(long, value_name = "N", default_value_t = 1_000)]
+    pub seeds_max: u64,
     /// With --mutants: start with the seed that `sim/mutants.txt` lists for each mutant instead of seed 0
     #[arg(long, requires = "mutants")]
     pub known: bool,

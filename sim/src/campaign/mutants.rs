@@ -1,11 +1,11 @@
 //! Plants the bugs of `sim/mutants`. Only the copy of the simulator that `sim/mutate` builds has them.
 
-use super::{CLEAN, VIOLATION, regressions::saved, run_each, shrink::neighbour};
+use super::{CLEAN, VIOLATION, cli::Arguments, find_first, regressions::saved, shrink::neighbour};
 use crate::checks::{history::CheckOptions, invariants::Checker};
 use crate::faults::{nemesis, schedule::Schedule};
 use crate::{engine::run::run, explore};
 use anstream::println;
-use std::{collections::BTreeMap, ops::Range, time::Instant};
+use std::{fs, time::Instant};
 
 /// Builds and runs that copy.
 pub const COMMAND: &str = "cargo run -p mutate -- sim";
@@ -44,83 +44,64 @@ impl Mutants {
     }
 }
 
-/// A mutant must be found within this many seeds.
-const SEEDS_TO_KILL_MAX: u64 = 1_000;
-
-/// The first of these seeds with a violation, and the check that found it.
-fn first_failure(
-    seeds: &Range<u64>,
-    schedule_of: impl Fn(u64) -> Schedule + Sync,
-    jobs: u16,
-) -> Option<(u64, Checker)> {
-    let mut first: Option<(u64, Checker)> = None;
-    run_each(seeds, schedule_of, jobs, CheckOptions::default(), false, |done| {
-        if let Some(violation) = done.outcomes.violation
-            && first.is_none_or(|(seed, _)| done.seed < seed)
-        {
-            first = Some((done.seed, violation.checker));
-        }
-        first.is_none()
-    });
-    first
+/// The check that fails in a run.
+fn failed_check(schedule: &Schedule, ignored: Option<Checker>) -> Option<Checker> {
+    let options = CheckOptions { ignored, ..CheckOptions::default() };
+    run(schedule, options, None).violation.map(|violation| violation.checker)
 }
 
-/// The seed that found each mutant when `mutants.txt` was made.
-fn known_seeds() -> BTreeMap<String, u64> {
-    let row = |line: &str| {
-        let mut words = line.split_whitespace();
-        let (name, seeds) = (words.next()?, words.next()?);
-        Some((name.to_owned(), seeds.parse::<u64>().ok()?.checked_sub(1)?))
-    };
-    include_str!("../../mutants.txt").lines().filter_map(row).collect()
+/// The seed that found a mutant when `table`, the text of `mutants.txt`, was made.
+fn known_seed(table: &str, name: &str) -> Option<u64> {
+    let row = table.lines().find_map(|row| row.strip_prefix(name)?.strip_prefix(' '))?;
+    row.split_whitespace().next()?.parse::<u64>().ok()?.checked_sub(1)
 }
 
 /// Plants each mutant, looks for the first seed that finds it, and runs that seed again without the check
-/// that found it.
-pub fn find_all(mutants: &Mutants, jobs: u16, known: bool) -> Result<u8, String> {
+/// that found it. Without `names`, all mutants are chosen.
+pub fn find_all(mutants: &Mutants, names: &[String], arguments: &Arguments) -> Result<u8, String> {
+    let names = names.iter().map(|name| mutants.plant(name)).collect::<Result<Vec<_>, _>>()?;
+    let is_chosen = |name: &str| names.is_empty() || names.iter().any(|chosen| chosen == name);
     let begun = Instant::now();
     println!("{:<27} {:>13}  {:<24} found without that check by", "mutant", "seeds to kill", "found by");
     let mut killers = Vec::new();
     let mut code = CLEAN;
-    let seeds = if known { known_seeds() } else { BTreeMap::new() };
-    for (switch, &(name, _)) in mutants.all.iter().enumerate() {
+    let table = fs::read_to_string(format!("{}/sim/mutants.txt", mutants.root)).unwrap_or_default();
+    for (switch, &(name, _)) in mutants.all.iter().enumerate().filter(|(_, mutant)| is_chosen(mutant.0)) {
         mutants.plant(name)?;
         if RARE.contains(&name) {
             println!("{name:<27} {:>13}  its regression", "rare");
             continue;
         }
-        let failure = |seeds| first_failure(&seeds, nemesis::schedule, jobs);
-        let again = seeds.get(name).and_then(|seed| failure(*seed..seed + 1));
-        let Some((seed, checker)) = again.or_else(|| failure(0..SEEDS_TO_KILL_MAX)) else {
+        let failure =
+            |seeds| find_first(seeds, arguments.jobs, |seed| failed_check(&nemesis::schedule(seed), None));
+        let again =
+            known_seed(&table, name).filter(|_| arguments.known).and_then(|seed| failure(seed..seed + 1));
+        let Some((seed, checker)) = again.or_else(|| failure(0..arguments.seeds_max)) else {
             let fate = if (mutants.was_met)(switch) { "survived" } else { "never met" };
-            println!("{name:<27} {:>13}  {fate}", format!("> {SEEDS_TO_KILL_MAX}"));
+            println!("{name:<27} {:>13}  {fate}", format!("> {}", arguments.seeds_max));
             code = VIOLATION;
             continue;
         };
-        let others = run(
-            &nemesis::schedule(seed),
-            CheckOptions { ignored: Some(checker), ..CheckOptions::default() },
-            None,
-        )
-        .violation;
-        let others = others.map_or_else(|| "-".into(), |violation| violation.checker.to_string());
+        let others = failed_check(&nemesis::schedule(seed), Some(checker));
+        let others = others.map_or_else(|| "-".into(), |other| other.to_string());
         println!("{name:<27} {:>13}  {:<24} {others}", seed + 1, checker.to_string());
         killers.push(seed);
     }
     killers.sort_unstable();
     let median = killers.get(killers.len() / 2).map_or(0, |seed| seed + 1);
-    println!("found: {} of {} mutants, in a median of {median} seeds", killers.len(), mutants.all.len());
+    let tried = if names.is_empty() { mutants.all.len() } else { names.len() };
+    println!("found: {} of {tried} mutants, in a median of {median} seeds", killers.len());
     killers.dedup();
-    code = code.max(replay_regressions(mutants, jobs)?).max(explore::find_mutants(mutants)?);
+    code = code.max(replay_regressions(mutants, is_chosen, arguments)?);
+    if names.is_empty() {
+        code = code.max(explore::find_mutants(mutants)?);
+    }
     mutants.remove();
-    let falsely: Vec<u64> = killers
-        .into_iter()
-        .filter(|seed| run(&nemesis::schedule(*seed), CheckOptions::default(), None).violation.is_some())
-        .collect();
-    if falsely.is_empty() {
+    killers.retain(|seed| failed_check(&nemesis::schedule(*seed), None).is_some());
+    if killers.is_empty() {
         println!("without a mutant these seeds find no violation");
     } else {
-        println!("these seeds find a violation without a mutant, too, so they prove nothing: {falsely:?}");
+        println!("these seeds find a violation without a mutant, too, so they prove nothing: {killers:?}");
         code = VIOLATION;
     }
     println!("{:.0} s", begun.elapsed().as_secs_f64());
@@ -130,13 +111,22 @@ pub fn find_all(mutants: &Mutants, jobs: u16, known: bool) -> Result<u8, String>
 /// Seeds tried for each saved schedule, the saved one included.
 const NEIGHBOURS: u64 = 200;
 
+fn failing_neighbour(schedule: &Schedule, arguments: &Arguments) -> Option<(u64, Checker)> {
+    let numbers = 0..NEIGHBOURS.min(arguments.seeds_max);
+    find_first(numbers, arguments.jobs, |number| failed_check(&neighbour(schedule, number), None))
+}
+
 /// Checks that the saved schedules still find the mutants that they name.
-fn replay_regressions(mutants: &Mutants, jobs: u16) -> Result<u8, String> {
+fn replay_regressions(
+    mutants: &Mutants,
+    is_chosen: impl Fn(&str) -> bool,
+    arguments: &Arguments,
+) -> Result<u8, String> {
     let mut code = CLEAN;
     for (file, schedule) in saved(mutants.root)? {
-        let Some(name) = &schedule.mutant else { continue };
+        let Some(name) = schedule.mutant.as_deref().filter(|name| is_chosen(name)) else { continue };
         mutants.plant(name)?;
-        match first_failure(&(0..NEIGHBOURS), |number| neighbour(&schedule, number), jobs) {
+        match failing_neighbour(&schedule, arguments) {
             Some((number, checker)) => {
                 println!("{file}: {checker} finds {name}, {number} seeds after the saved one")
             }
@@ -153,10 +143,10 @@ fn replay_regressions(mutants: &Mutants, jobs: u16) -> Result<u8, String> {
 }
 
 /// Plants the mutant of a saved schedule. Returns the schedule, or its first neighbour that fails.
-pub fn failing_regression(mutants: &Mutants, name: &str, jobs: u16) -> Result<Schedule, String> {
+pub fn failing_regression(mutants: &Mutants, name: &str, arguments: &Arguments) -> Result<Schedule, String> {
     let found = saved(mutants.root)?.into_iter().find(|(file, _)| file.strip_suffix(".jsonl") == Some(name));
     let (_, schedule) = found.ok_or_else(|| format!("sim/regressions has no file {name}.jsonl"))?;
     schedule.mutant.as_deref().map(|name| mutants.plant(name)).transpose()?;
-    let failure = first_failure(&(0..NEIGHBOURS), |number| neighbour(&schedule, number), jobs);
+    let failure = failing_neighbour(&schedule, arguments);
     Ok(neighbour(&schedule, failure.map_or(0, |(number, _)| number)))
 }

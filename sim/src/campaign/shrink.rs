@@ -1,47 +1,39 @@
 //! Shrinks a failing schedule (delta debugging; Zeller and Hildebrandt, 2002): removes halves, quarters and
 //! finally single faults and client steps, then shortens times.
 
+use super::find_first;
 use crate::checks::history::CheckOptions;
 use crate::checks::invariants::Checker;
 use crate::clients::script::ScriptStep;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::run::run;
 use crate::engine::trace::SharedTraceLog;
-use crate::faults::schedule::{Fault, Schedule, ScheduledFault};
+use crate::faults::schedule::{Fault, Schedule};
 use anstream::println;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
 use std::{
     sync::{Arc, PoisonError},
-    thread,
     time::Duration,
 };
 
 /// A candidate runs only this long after the time of the violation.
 const GRACE: Nanos = 5 * SECOND;
 /// Each large cut is tried with this many other random delays.
-const NEIGHBOURS: u64 = 40;
+const NEIGHBOURS: usize = 40;
 
 /// Saves a schedule, so that an interrupted shrinking keeps its progress.
 type Save<'a> = dyn Fn(&Schedule) -> Result<(), String> + 'a;
 
-/// A fault or client step that may be removed.
-#[derive(Clone, Debug)]
-enum Part {
-    Fault(ScheduledFault),
-    ScriptStep(ScriptStep),
-}
-
 struct Shrinker<'a> {
     options: CheckOptions,
-    jobs: usize,
+    jobs: u16,
     /// The check that found the failure. A violation of another check is another failure.
     checker: Checker,
     /// The smallest schedule that still fails.
     schedule: Schedule,
     /// The time of its violation; [`Nanos::MAX`] for an assertion.
     fails_at: Nanos,
-    runs: u64,
     bar: ProgressBar,
     save: &'a Save<'a>,
 }
@@ -59,16 +51,16 @@ pub fn shrink(
     let log = SharedTraceLog::default();
     let outcomes = run(schedule, options, Some(Arc::clone(&log)));
     let violation = outcomes.violation.ok_or("this run has no violation, so there is nothing to shrink")?;
-    let style = ProgressStyle::with_template("{spinner} {elapsed}: {msg}").expect("a valid template");
+    let style =
+        ProgressStyle::with_template("{spinner} {elapsed}: {pos} runs, {msg}").expect("a valid template");
     let bar = ProgressBar::new_spinner().with_style(style);
     bar.enable_steady_tick(Duration::from_millis(200));
     let mut shrinking = Shrinker {
         options,
-        jobs: usize::from(jobs),
+        jobs,
         checker: violation.checker,
         schedule: schedule.clone(),
         fails_at: violation.at,
-        runs: 1,
         bar,
         save,
     };
@@ -88,48 +80,39 @@ pub fn shrink(
 
 impl Shrinker<'_> {
     fn print(&self, text: &str) {
-        let (faults, steps, runs) = (self.schedule.faults.len(), self.schedule.steps.len(), self.runs);
+        let (faults, steps, runs) =
+            (self.schedule.faults.len(), self.schedule.steps.len(), self.bar.position() + 1);
         let clients =
             if self.schedule.scripted { format!("{steps} client steps") } else { "random clients".into() };
         let line = format!("{runs} runs, {faults} faults, {clients}: {text}");
         self.bar.suspend(|| println!("{line}"));
     }
 
-    /// Runs at most `jobs` candidates in parallel and continues with the first one that fails in the same
-    /// check. Returns its position.
-    fn try_each(&mut self, candidates: Vec<Schedule>) -> Option<usize> {
-        assert!(candidates.len() <= self.jobs, "{} runs at once", candidates.len());
-        self.runs += candidates.len() as u64;
-        self.bar.set_message(format!(
-            "{} runs, {} parts left",
-            self.runs,
-            self.schedule.faults.len() + self.schedule.steps.len()
-        ));
+    /// Continues with the first of `count` candidates that fails in the same check. Returns its number.
+    fn try_each(&mut self, count: usize, candidate: impl Fn(usize) -> Schedule + Sync) -> Option<usize> {
+        self.bar.set_message(format!("{} parts left", self.parts()));
+        let bar = &self.bar;
         let (options, checker, horizon) = (self.options, self.checker, self.fails_at.saturating_add(GRACE));
-        let fails_at = |schedule: &Schedule| {
+        let (number, fails_at) = find_first(0..count as u64, self.jobs, |number| {
+            bar.inc(1);
+            let schedule = candidate(number as usize);
             // The second world of a lost quorum runs only if the whole first one passes.
             let horizon = schedule.lost_quorum_ms.is_none().then_some(horizon);
-            let found = run(&Schedule { horizon, ..schedule.clone() }, options, None).violation;
+            let found = run(&Schedule { horizon, ..schedule }, options, None).violation;
             found.filter(|found| found.checker == checker).map(|found| found.at)
-        };
-        let ended: Vec<Option<Nanos>> = thread::scope(|scope| {
-            let running: Vec<_> =
-                candidates.iter().map(|schedule| scope.spawn(move || fails_at(schedule))).collect();
-            running.into_iter().map(|run| run.join().expect("a run catches its panics")).collect()
-        });
-        let position = ended.iter().position(Option::is_some)?;
-        self.fails_at = ended[position]?;
-        self.schedule = candidates.into_iter().nth(position).expect("it ran");
+        })?;
+        self.fails_at = fails_at;
+        self.schedule = candidate(number as usize);
         if let Err(error) = (self.save)(&self.schedule) {
             self.print(&error);
         }
-        Some(position)
+        Some(number as usize)
     }
 
     fn tries(&mut self, change: impl FnOnce(&mut Schedule)) -> bool {
         let mut candidate = self.schedule.clone();
         change(&mut candidate);
-        candidate != self.schedule && self.try_each(vec![candidate]).is_some()
+        candidate != self.schedule && self.try_each(1, |_| candidate.clone()).is_some()
     }
 
     /// Replaces the clients' random requests by the recorded ones.
@@ -166,46 +149,29 @@ impl Shrinker<'_> {
         for kept in [0, 20, 80, 320].into_iter().filter(|kept| *kept < count / 2) {
             let smaller =
                 Schedule { steps: self.schedule.steps[count - kept..].to_vec(), ..self.schedule.clone() };
-            let variants: Vec<Schedule> = (0..NEIGHBOURS).map(|number| neighbour(&smaller, number)).collect();
-            if variants.chunks(self.jobs).any(|some| self.try_each(some.to_vec()).is_some()) {
+            if self.try_each(NEIGHBOURS, |number| neighbour(&smaller, number as u64)).is_some() {
                 return self.print(&format!("kept only the last {kept} client steps"));
             }
         }
     }
 
-    fn parts(&self) -> Vec<Part> {
-        let faults = self.schedule.faults.iter().cloned().map(Part::Fault);
-        faults.chain(self.schedule.steps.iter().cloned().map(Part::ScriptStep)).collect()
-    }
-
-    fn of(&self, parts: impl Iterator<Item = Part>) -> Schedule {
-        let mut schedule = Schedule { faults: Vec::new(), steps: Vec::new(), ..self.schedule.clone() };
-        for part in parts {
-            match part {
-                Part::Fault(item) => schedule.faults.push(item),
-                Part::ScriptStep(act) => schedule.steps.push(act),
-            }
-        }
-        schedule
+    /// The number of faults and client steps.
+    fn parts(&self) -> usize {
+        self.schedule.faults.len() + self.schedule.steps.len()
     }
 
     fn remove(&mut self) {
-        let mut size = self.parts().len().div_ceil(2).max(1);
+        let mut size = self.parts().div_ceil(2).max(1);
         loop {
-            let before = self.parts().len();
+            let before = self.parts();
             let mut at = 0;
-            while at < self.parts().len() {
-                let parts = self.parts();
-                let without = |at: usize| {
-                    self.of(parts[..at].iter().chain(parts.get(at + size..).unwrap_or_default()).cloned())
-                };
-                let candidates: Vec<Schedule> =
-                    (at..parts.len()).step_by(size).take(self.jobs).map(without).collect();
-                let count = candidates.len();
+            while at < self.parts() {
+                let (whole, count) = (self.schedule.clone(), (self.parts() - at).div_ceil(size));
+                let removed = self.try_each(count, |number| without(&whole, at + number * size, size));
                 // Everything before the removed part is needed, and the next part has moved to its place.
-                at += size * self.try_each(candidates).unwrap_or(count);
+                at += size * removed.unwrap_or(count);
             }
-            let left = self.parts().len();
+            let left = self.parts();
             if left < before {
                 self.print(&format!(
                     "removed {} parts that the failure does not need, {size} at a time",
@@ -242,6 +208,15 @@ impl Shrinker<'_> {
         }
         self.print("shortened and rounded the times");
     }
+}
+
+/// Removes `count` parts from the position `first` on. The faults come first, then the client steps.
+fn without(schedule: &Schedule, first: usize, count: usize) -> Schedule {
+    let mut smaller = schedule.clone();
+    let mut is_kept = (0..).map(|position: usize| !(first..first + count).contains(&position));
+    smaller.faults.retain(|_| is_kept.next() == Some(true));
+    smaller.steps.retain(|_| is_kept.next() == Some(true));
+    smaller
 }
 
 /// The same faults, requests and parameters with other random delays. A change of the actors moves everything

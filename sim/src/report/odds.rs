@@ -8,6 +8,7 @@ use crate::campaign::run_each;
 use crate::checks::history::CheckOptions;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::randomness::Redraw;
+use crate::engine::run::run;
 use crate::faults::schedule::Schedule;
 use crate::recording::{Note, words};
 use indicatif::ProgressBar;
@@ -84,10 +85,10 @@ impl Report {
             let variant =
                 |number| Schedule { redraw: Some(Redraw { from, number }), horizon, ..schedule.clone() };
             let mut failures = 0;
-            run_each(&(0..u64::from(runs)), variant, jobs, options, false, |done| {
+            let run_variant = |number| run(&variant(number), options, None);
+            run_each(0..u64::from(runs), jobs, run_variant, |_, outcomes| {
                 bar.inc(1);
-                failures +=
-                    usize::from(done.outcomes.violation.is_some_and(|found| found.checker == checker));
+                failures += usize::from(outcomes.violation.is_some_and(|found| found.checker == checker));
                 true
             });
             failures
