@@ -6,6 +6,7 @@ use crate::checks::invariants::Checker;
 use crate::checks::situations::Situation;
 use crate::clients::mix::Mix;
 use crate::engine::run::run;
+use crate::engine::simulation::Outcomes;
 use crate::engine::trace::SharedTraceLog;
 use crate::faults::nemesis;
 use crate::faults::schedule::{Change, Directory, Fault, FaultClass, Schedule, ScheduledFault};
@@ -24,6 +25,18 @@ fn quiet(seed: u64, faults: Vec<ScheduledFault>) -> Schedule {
     Schedule { seed, members: 3, chaos_end_ms: 20_000, faults, ..Schedule::default() }
 }
 
+fn at_ms(at_ms: u64, fault: Fault) -> ScheduledFault {
+    ScheduledFault { at_ms, fault }
+}
+
+/// Runs a schedule that must have no violation.
+#[track_caller]
+fn pass(schedule: &Schedule) -> Outcomes {
+    let outcomes = run(schedule, CheckOptions::default(), None);
+    assert_eq!(outcomes.violation, None, "the schedule for --replay:\n{}", schedule.to_text());
+    outcomes
+}
+
 /// A file in `sim/schedules`.
 fn load(name: &str) -> Schedule {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("schedules/{name}.jsonl"));
@@ -31,11 +44,11 @@ fn load(name: &str) -> Schedule {
 }
 
 #[test]
-fn equal_seeds_give_equal_traces_and_histories() {
+fn a_seed_and_its_saved_schedule_give_equal_traces_and_histories() {
     for seed in 0..runs(1, 4) {
         let schedule = nemesis::schedule(seed);
-        let (first, second) =
-            (run(&schedule, CheckOptions::default(), None), run(&schedule, CheckOptions::default(), None));
+        let saved = Schedule::from_text(&schedule.to_text()).expect("our own text");
+        let (first, second) = (pass(&schedule), pass(&saved));
         assert_eq!(first.hash, second.hash, "seed {seed}");
         assert_eq!(first.recorded.history, second.recorded.history, "seed {seed}");
     }
@@ -51,17 +64,7 @@ fn random_faults_cause_no_violation() {
 
 #[test]
 fn a_power_cut_after_a_kill_and_a_cleaning_leaves_the_state_intact() {
-    assert_eq!(run(&load("power_cut_after_kill"), CheckOptions::default(), None).violation, None);
-}
-
-#[test]
-fn a_saved_schedule_gives_the_same_trace() {
-    let schedule = nemesis::schedule(5);
-    let saved = Schedule::from_text(&schedule.to_text()).expect("our own text");
-    assert_eq!(
-        run(&saved, CheckOptions::default(), None).hash,
-        run(&schedule, CheckOptions::default(), None).hash
-    );
+    pass(&load("power_cut_after_kill"));
 }
 
 #[test]
@@ -72,8 +75,7 @@ fn replayed_client_steps_give_the_same_log() {
         let log = SharedTraceLog::default();
         let drawn = run(&schedule, CheckOptions::default(), Some(Arc::clone(&log)));
         let steps = std::mem::take(&mut log.lock().expect("the run is over").steps);
-        let replayed = run(&Schedule { scripted: true, steps, ..schedule }, CheckOptions::default(), None);
-        assert_eq!(replayed.violation, None, "seed {seed}");
+        let replayed = pass(&Schedule { scripted: true, steps, ..schedule });
         replayed.recorded.witness.entries == drawn.recorded.witness.entries
     };
     assert!((0..10).filter(is_same).nth(runs(1, 2) as usize - 1).is_some());
@@ -96,53 +98,46 @@ fn saved_regressions_find_no_violation() {
 /// clock or after the last election.
 #[test]
 fn leases_expire_in_time_despite_drift_and_new_leaders() {
-    let drift = ScheduledFault { at_ms: 0, fault: Fault::LeaseDrift { ppm: 100_000, ms: 20_000 } };
-    let kills = (1..9).map(|at| ScheduledFault {
-        at_ms: 2_000 * at,
-        fault: Fault::Kill { member: at as usize % 3, down_ms: 500, at_write: false },
-    });
+    let drift = at_ms(0, Fault::LeaseDrift { ppm: 100_000, ms: 20_000 });
+    let kills = (1..9)
+        .map(|at| at_ms(2_000 * at, Fault::Kill { member: at as usize % 3, down_ms: 500, at_write: false }));
     let faults: Vec<ScheduledFault> = std::iter::once(drift).chain(kills).collect();
     for seed in 0..runs(2, 5) {
-        let outcomes = run(&quiet(seed, faults.clone()), CheckOptions::default(), None);
-        assert_eq!(outcomes.violation, None, "seed {seed}");
-        assert!(outcomes.fault_counters.mattered.contains_key(&FaultClass::LeaseDrift), "seed {seed}");
+        check_matter([quiet(seed, faults.clone())], &[FaultClass::LeaseDrift]);
     }
 }
 
 #[test]
 fn jumps_of_the_wall_clock_change_nothing_under_one_leader() {
     let steps = |wall_ms| {
-        (0..24).map(move |at| ScheduledFault {
-            at_ms: 3_000 + 700 * at,
-            fault: Fault::ClockStep { member: at as usize % 3, wall_ms },
-        })
+        (0..24).map(move |at| at_ms(3_000 + 700 * at, Fault::ClockStep { member: at as usize % 3, wall_ms }))
     };
-    let [still, jumping] =
-        [0, 3_600_000].map(|wall_ms| run(&quiet(9, steps(wall_ms).collect()), CheckOptions::default(), None));
-    assert_eq!((&still.violation, &jumping.violation), (&None, &None));
+    let [still, jumping] = [0, 3_600_000].map(|wall_ms| pass(&quiet(9, steps(wall_ms).collect())));
     assert_eq!(still.hash, jumping.hash);
 }
 
 #[test]
 fn a_wiped_member_is_rejected_while_others_serve() {
-    let faults = vec![ScheduledFault { at_ms: 9_000, fault: Fault::Wipe { member: 1, down_ms: 500 } }];
-    let outcomes = run(&quiet(4, faults), CheckOptions::default(), None);
-    assert_eq!(outcomes.violation, None);
-    assert!(outcomes.fault_counters.mattered.contains_key(&FaultClass::Wipe));
+    let faults = vec![at_ms(9_000, Fault::Wipe { member: 1, down_ms: 500 })];
+    check_matter([quiet(4, faults)], &[FaultClass::Wipe]);
 }
 
 #[test]
 fn different_seeds_give_different_traces() {
-    assert_ne!(
-        run(&quiet(1, Vec::new()), CheckOptions::default(), None).hash,
-        run(&quiet(2, Vec::new()), CheckOptions::default(), None).hash
-    );
+    assert_ne!(pass(&quiet(1, Vec::new())).hash, pass(&quiet(2, Vec::new())).hash);
+}
+
+#[test]
+fn clients_get_locks_and_events_from_the_handlers() {
+    let outcomes = pass(&quiet(0, Vec::new()));
+    let history = serde_json::to_string(&outcomes.recorded.history).expect("a history is JSON");
+    // Only the owner of a lock writes this key.
+    assert!(history.contains("l.guarded") && history.contains("Events"));
 }
 
 #[test]
 fn a_cluster_without_faults_has_one_leader_and_no_violation() {
-    let outcomes = run(&quiet(1, Vec::new()), CheckOptions::default(), None);
-    assert_eq!(outcomes.violation, None);
+    let outcomes = pass(&quiet(1, Vec::new()));
     assert_eq!(outcomes.elections, 1);
     assert!(outcomes.completed > 1_000, "{} operations", outcomes.completed);
 }
@@ -151,33 +146,25 @@ fn a_cluster_without_faults_has_one_leader_and_no_violation() {
 fn a_partition_of_a_dead_member_does_not_matter() {
     let side = 0b001;
     let faults = vec![
-        ScheduledFault { at_ms: 5_000, fault: Fault::Kill { member: 0, down_ms: 8_000, at_write: false } },
+        at_ms(5_000, Fault::Kill { member: 0, down_ms: 8_000, at_write: false }),
         // The partition begins so long after the kill that no message to the member is in flight, and ends
         // before the member restarts.
-        ScheduledFault { at_ms: 9_000, fault: Fault::Symmetric { side, ms: 1_000 } },
+        at_ms(9_000, Fault::Symmetric { side, ms: 1_000 }),
     ];
-    let outcomes = run(&quiet(3, faults), CheckOptions::default(), None);
-    assert_eq!(outcomes.violation, None);
+    let outcomes = pass(&quiet(3, faults));
     assert_eq!(outcomes.fault_counters.fired.get(&FaultClass::Symmetric), Some(&1));
     assert_eq!(outcomes.fault_counters.mattered.get(&FaultClass::Symmetric), None);
 }
 
 #[test]
 fn a_partition_of_a_running_member_matters() {
-    let faults = vec![ScheduledFault { at_ms: 9_000, fault: Fault::Symmetric { side: 0b001, ms: 1_000 } }];
-    let outcomes = run(&quiet(3, faults), CheckOptions::default(), None);
-    assert_eq!(outcomes.violation, None);
-    assert!(outcomes.fault_counters.mattered.contains_key(&FaultClass::Symmetric));
+    let faults = vec![at_ms(9_000, Fault::Symmetric { side: 0b001, ms: 1_000 })];
+    check_matter([quiet(3, faults)], &[FaultClass::Symmetric]);
 }
 
 #[test]
 fn the_log_has_every_acknowledged_write_and_search_agrees() {
-    let outcomes = run(
-        &Schedule { without_leases: true, mix: Mix::default(), ..nemesis::schedule(3) },
-        CheckOptions::default(),
-        None,
-    );
-    assert_eq!(outcomes.violation, None);
+    let outcomes = pass(&Schedule { without_leases: true, mix: Mix::default(), ..nemesis::schedule(3) });
     assert!(outcomes.recorded.witness.is_whole && outcomes.recorded.witness.entries.len() > 500);
     let mut recorded = outcomes.recorded;
     assert!(matches!(
@@ -201,22 +188,17 @@ fn membership_changes_cause_no_violation() {
         Change::Move { voter: 1 },
         Change::Swap { voter: 0 },
     ];
-    let faults: Vec<_> = (1..)
-        .zip(changes)
-        .map(|(at, change)| ScheduledFault { at_ms: 3_000 * at, fault: Fault::Reconfigure(change) })
-        .collect();
+    let faults: Vec<_> =
+        (1..).zip(changes).map(|(at, change)| at_ms(3_000 * at, Fault::Reconfigure(change))).collect();
     let schedules = (0..4).map(|seed| quiet(seed, faults.clone()));
     check_matter(schedules, &[FaultClass::Move, FaultClass::Swap, FaultClass::Replace]);
 }
 
 #[test]
 fn a_cluster_recovers_after_a_majority_is_lost_for_good() {
-    let runs = (0..runs(2, 6)).map(|seed| {
-        let schedule = Schedule { members: 5, lost_quorum_ms: Some(12_000), ..quiet(seed, Vec::new()) };
-        run(&schedule, CheckOptions::default(), None)
-    });
-    for (seed, outcomes) in (0..).zip(runs) {
-        assert_eq!(outcomes.violation, None, "seed {seed}");
+    for seed in 0..runs(2, 6) {
+        let outcomes =
+            pass(&Schedule { members: 5, lost_quorum_ms: Some(12_000), ..quiet(seed, Vec::new()) });
         assert!(outcomes.fault_counters.mattered.contains_key(&FaultClass::LostQuorum), "seed {seed}");
         let recorded = outcomes.recorded_after.expect("the cluster was recovered");
         assert!(recorded.witness.entries.len() > outcomes.recorded.witness.entries.len() / 2, "seed {seed}");
@@ -224,23 +206,10 @@ fn a_cluster_recovers_after_a_majority_is_lost_for_good() {
 }
 
 #[test]
-fn clients_get_locks_and_events_from_the_handlers() {
-    let outcomes = run(&quiet(0, Vec::new()), CheckOptions::default(), None);
-    assert_eq!(outcomes.violation, None);
-    let history = serde_json::to_string(&outcomes.recorded.history).expect("a history is JSON");
-    // Only the owner of a lock writes this key.
-    assert!(history.contains("l.guarded") && history.contains("Events"));
-}
-
-#[test]
 fn users_can_do_what_their_roles_allow_and_nothing_else() {
     for seed in 0..runs(1, 3) {
-        let outcomes = run(
-            &Schedule { authenticates: true, chaos_end_ms: 46_000, ..quiet(seed, Vec::new()) },
-            CheckOptions::default(),
-            None,
-        );
-        assert_eq!(outcomes.violation, None, "seed {seed}");
+        let outcomes =
+            pass(&Schedule { authenticates: true, chaos_end_ms: 46_000, ..quiet(seed, Vec::new()) });
         let is_denied = |record: &&Record| match record {
             Record::Return { outcome: Outcome::Refused(Refused::Other(why)), .. } => {
                 why.contains("PermissionDenied")
@@ -259,28 +228,21 @@ fn users_can_do_what_their_roles_allow_and_nothing_else() {
 #[test]
 fn many_keys_survive_a_cut_segment_and_a_backup() {
     let cut = Fault::Mislay { member: 1, directory: Directory::BadLogCopy, down_ms: 300 };
-    let faults = vec![
-        ScheduledFault { at_ms: 10_000, fault: cut },
-        ScheduledFault { at_ms: 19_000, fault: Fault::Inspect { member: 1 } },
-    ];
+    let faults = vec![at_ms(10_000, cut), at_ms(19_000, Fault::Inspect { member: 1 })];
     let mix = Mix { binary_keys: true, bulk_keys: 1_000, ..Mix::default() };
     check_matter([Schedule { mix, ..quiet(5, faults) }], &[FaultClass::Mislay, FaultClass::Inspect]);
 }
 
 #[test]
 fn a_member_with_a_failed_read_stops_and_restarts() {
-    let fault =
-        |at: u64| ScheduledFault { at_ms: 2_000 * at, fault: Fault::ReadError { member: 1, reads: 3 } };
+    let fault = |at: u64| at_ms(2_000 * at, Fault::ReadError { member: 1, reads: 3 });
     // A member that has all rows in memory reads none.
     check_matter((1..10).map(|seed| quiet(seed, (1..9).map(fault).collect())), &[FaultClass::ReadError]);
 }
 
 #[test]
 fn members_catch_up_although_reads_of_the_log_fail() {
-    let kill = |at: u64| ScheduledFault {
-        at_ms: 4_000 * at,
-        fault: Fault::Kill { member: 1, down_ms: 3_000, at_write: false },
-    };
+    let kill = |at: u64| at_ms(4_000 * at, Fault::Kill { member: 1, down_ms: 3_000, at_write: false });
     check_matter([23, 24, 51].map(|seed| quiet(seed, (1..4).map(kill).collect())), &[FaultClass::ReadError]);
 }
 
@@ -289,43 +251,26 @@ fn a_member_with_damaged_state_stops_while_others_serve() {
     for rot in [Fault::RowRot { member: 1 }, Fault::JournalRot { member: 1, down_ms: 300 }] {
         let class = rot.class();
         // Some damaged rows are never read again.
-        let mut mattered = (0..6).filter(|seed| {
-            let outcomes = run(
-                &quiet(*seed, vec![ScheduledFault { at_ms: 15_000, fault: rot.clone() }]),
-                CheckOptions::default(),
-                None,
-            );
-            assert_eq!(outcomes.violation, None, "seed {seed}");
-            outcomes.fault_counters.mattered.contains_key(&class)
-        });
+        let outcomes = (0..6).map(|seed| pass(&quiet(seed, vec![at_ms(15_000, rot.clone())])));
+        let mut mattered = outcomes.filter(|of| of.fault_counters.mattered.contains_key(&class));
         assert!(mattered.nth(runs(1, 2) as usize - 1).is_some(), "{class}");
     }
 }
 
 #[test]
 fn members_that_cannot_open_their_files_keep_their_states() {
-    let faults = |at_ms| {
-        (0..3).map(move |member| ScheduledFault {
-            at_ms,
-            fault: Fault::Shortage { member, down_ms: 100, ms: 3_000 },
-        })
-    };
+    let faults =
+        |ms| (0..3).map(move |member| at_ms(ms, Fault::Shortage { member, down_ms: 100, ms: 3_000 }));
     let faults: Vec<ScheduledFault> = faults(6_000).chain(faults(14_000)).collect();
     for seed in 0..runs(1, 4) {
-        let outcomes =
-            run(&Schedule { short_log: true, ..quiet(seed, faults.clone()) }, CheckOptions::default(), None);
-        assert_eq!(outcomes.violation, None, "seed {seed}");
-        assert!(outcomes.fault_counters.mattered.contains_key(&FaultClass::Shortage), "seed {seed}");
+        check_matter([Schedule { short_log: true, ..quiet(seed, faults.clone()) }], &[FaultClass::Shortage]);
     }
 }
 
 #[test]
 fn a_moved_directory_is_put_back_or_replaced_by_a_snapshot() {
     for directory in [Directory::Log, Directory::State, Directory::EarlierState, Directory::OtherState] {
-        let faults = vec![ScheduledFault {
-            at_ms: 15_000,
-            fault: Fault::Mislay { member: 1, directory, down_ms: 300 },
-        }];
+        let faults = vec![at_ms(15_000, Fault::Mislay { member: 1, directory, down_ms: 300 })];
         // The state of another member may fit the log as well as the member's own.
         let may_fit = directory == Directory::OtherState;
         let mattered = (0..if may_fit { runs(1, 4) } else { 4 }).any(|seed| {
@@ -342,11 +287,8 @@ fn a_moved_directory_is_put_back_or_replaced_by_a_snapshot() {
 #[test]
 fn a_member_that_joined_later_gets_its_lost_state_back() {
     let faults = vec![
-        ScheduledFault { at_ms: 3_000, fault: Fault::Reconfigure(Change::Grow { learner: false }) },
-        ScheduledFault {
-            at_ms: 15_000,
-            fault: Fault::Mislay { member: 3, directory: Directory::State, down_ms: 300 },
-        },
+        at_ms(3_000, Fault::Reconfigure(Change::Grow { learner: false })),
+        at_ms(15_000, Fault::Mislay { member: 3, directory: Directory::State, down_ms: 300 }),
     ];
     let schedules = (0..4).map(|seed| Schedule { short_log: true, ..quiet(seed, faults.clone()) });
     check_matter(schedules, &[FaultClass::Snapshot]);
@@ -357,7 +299,7 @@ fn a_member_that_joined_later_gets_its_lost_state_back() {
 fn members_without_a_state_get_one_although_there_is_no_leader() {
     let schedules = (0..6).map(|seed| {
         let fault = Fault::LoseStates { spared: seed as usize % 3, lag_ms: 60, down_ms: 300 };
-        Schedule { short_log: true, ..quiet(seed, vec![ScheduledFault { at_ms: 15_000, fault }]) }
+        Schedule { short_log: true, ..quiet(seed, vec![at_ms(15_000, fault)]) }
     });
     check_matter(schedules, &[FaultClass::LoseStates]);
 }
@@ -402,8 +344,7 @@ fn members_survive_lost_syncs_and_repair_flipped_bits() {
 
 #[test]
 fn writes_and_failovers_meet_their_latency_bounds() {
-    let outcomes = run(&load("latency"), CheckOptions::default(), None);
-    assert_eq!(outcomes.violation, None);
+    let outcomes = pass(&load("latency"));
     assert!(outcomes.elections > 1, "the measurement kills a leader");
 }
 
@@ -417,8 +358,7 @@ fn neighbours(name: &str) -> impl Iterator<Item = Schedule> {
 fn check_matter(schedules: impl IntoIterator<Item = Schedule>, classes: &[FaultClass]) {
     let mut missing = classes.to_vec();
     for (number, schedule) in (1..).zip(schedules) {
-        let outcomes = run(&schedule, CheckOptions::default(), None);
-        assert_eq!(outcomes.violation, None, "run {number}");
+        let outcomes = pass(&schedule);
         missing.retain(|class| !outcomes.fault_counters.mattered.contains_key(class));
         if missing.is_empty() && number >= runs(1, u64::MAX) {
             break;

@@ -2,7 +2,7 @@
 //!
 //! `docs/testing/reports.md` describes the format.
 
-use crate::history::{Record, write_lines};
+use crate::history::Record;
 use crate::witness::Entry;
 use serde_json::json;
 use std::io::{self, Write};
@@ -13,7 +13,7 @@ const FORMAT: u32 = 1;
 pub fn export(records: &[Record], entries: &[Entry], to: &mut dyn Write) -> io::Result<()> {
     let header = json!({"History": {"format": FORMAT, "records": records.len(), "entries": entries.len()}});
     writeln!(to, "{header}")?;
-    write_lines(records, &mut *to)?;
+    records.iter().try_for_each(|record| writeln!(to, "{}", serde_json::to_string(record)?))?;
     entries.iter().try_for_each(|entry| writeln!(to, "{}", json!({"Entry": entry})))?;
     to.flush()
 }

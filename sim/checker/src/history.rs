@@ -9,7 +9,6 @@
 //! is read. A history begins with an empty store, and every compaction is one of its operations.
 
 use serde::{Deserialize, Serialize};
-use std::io::{self, BufRead, Write};
 
 /// The id of an operation, unique in a history.
 pub type OpId = u64;
@@ -403,26 +402,6 @@ impl Keys {
             && !empty(self)
             && !empty(other)
     }
-}
-
-/// Writes one record per line as JSON.
-pub fn write_lines(records: &[Record], mut to: impl Write) -> io::Result<()> {
-    for record in records {
-        serde_json::to_writer(&mut to, record)?;
-        to.write_all(b"\n")?;
-    }
-    to.flush()
-}
-
-/// Parses the output of [`write_lines`]. An error contains the line number.
-pub fn read_lines(from: impl BufRead) -> io::Result<Vec<Record>> {
-    from.lines()
-        .enumerate()
-        .map(|(number, line)| {
-            serde_json::from_str(&line?)
-                .map_err(|e| io::Error::new(io::ErrorKind::InvalidData, format!("line {}: {e}", number + 1)))
-        })
-        .collect()
 }
 
 /// Bytes as text with one character per byte (U+0000 to U+00FF): lossless, and ASCII stays readable.

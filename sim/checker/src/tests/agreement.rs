@@ -106,15 +106,11 @@ fn agree(seeds: std::ops::Range<u64>, settings: impl Fn(u64) -> Settings, tamper
         // must be valid.
         let deceived = matches!(verified, Verdict::Holds(_)) && !expected
             || tampers == 0 && !matches!(verified, Verdict::Holds(_));
-        if matches!(verdict, Verdict::Holds(_)) != expected || deceived {
-            let mut lines = Vec::new();
-            write_lines(&records, &mut lines).expect("memory");
-            panic!(
-                "seed {seed}: the search returns {expected}, the checker {verdict:?}, and with the witness \
-                 {verified:?}\n{}",
-                String::from_utf8_lossy(&lines)
-            );
-        }
+        assert!(
+            matches!(verdict, Verdict::Holds(_)) == expected && !deceived,
+            "seed {seed}: the search returns {expected}, the checker {verdict:?}, and with the witness \
+             {verified:?}\n{records:#?}"
+        );
         hold += usize::from(expected);
     }
     hold
@@ -168,9 +164,6 @@ fn long_histories_with_watches_and_stale_reads_pass() {
 #[test]
 fn a_history_equals_its_parsed_export() {
     let records = history(7, Settings::usual());
-    let mut lines = Vec::new();
-    write_lines(&records, &mut lines).expect("memory");
-    assert_eq!(read_lines(lines.as_slice()).expect("own lines"), records);
-    let error = read_lines(&b"{}\n"[..]).expect_err("not a record");
-    assert!(error.to_string().starts_with("line 1: "), "{error}");
+    let text = serde_json::to_string(&records).expect("plain data");
+    assert_eq!(serde_json::from_str::<Vec<Record>>(&text).expect("our own text"), records);
 }

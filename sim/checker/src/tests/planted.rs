@@ -1,7 +1,9 @@
 //! Each kind of violation is found and reported as the right property.
 
-use super::script::{Script, delete, get, get_at, lost_write, put, stale_get, three_writes, two_puts};
-use crate::{Budget, Property, Verdict, check, history::*};
+use super::script::{
+    Script, broken, delete, get, get_at, lost_write, put, stale_get, three_writes, two_puts,
+};
+use crate::{Budget, Property, check, history::*};
 
 /// The number of writes whose outcome and order are unknown. There are too many to try all orders.
 const MANY: i64 = 13;
@@ -334,8 +336,7 @@ fn watched() -> (Script, OpId) {
 fn delivered(revisions: &[i64]) -> (Script, OpId) {
     let (mut script, watch) = watched();
     for &revision in revisions {
-        let events = script.true_events(revision);
-        script.events(watch, events);
+        script.events(watch, script.true_events(revision));
     }
     (script, watch)
 }
@@ -398,8 +399,7 @@ fn an_invented_event_is_found() {
 fn an_event_that_was_filtered_out_is_found() {
     let mut script = three_writes();
     let watch = script.watch(Watch { start_revision: 2, no_put: true, ..Watch::default() });
-    let events = script.true_events(2);
-    script.events(watch, events);
+    script.events(watch, script.true_events(2));
     script.breaks(Property::WatchReliable);
 }
 
@@ -407,8 +407,7 @@ fn an_event_that_was_filtered_out_is_found() {
 fn an_event_before_the_start_is_found() {
     let mut script = three_writes();
     let watch = script.watch(Watch { start_revision: 9, ..Watch::default() });
-    let events = script.true_events(4);
-    script.events(watch, events);
+    script.events(watch, script.true_events(4));
     script.breaks(Property::WatchReliable);
 }
 
@@ -454,10 +453,7 @@ fn a_watch_is_cancelled_only_for_a_compaction_that_it_needed() {
 
 #[test]
 fn a_violation_names_operations_and_revision() {
-    let Verdict::Broken(violation) = check(&stale_read().records, None, Budget::default()) else {
-        panic!("stale")
-    };
-    let text = violation.to_string();
+    let text = broken(check(&stale_read().records, None, Budget::default()), Property::RealTime).to_string();
     for part in [
         "RealTime violated at revision 2",
         "operation 4 of client 1",

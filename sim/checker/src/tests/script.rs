@@ -95,19 +95,9 @@ impl Script {
         Witness { entries, is_whole: true }
     }
 
-    /// The violation that is found with the witness.
     #[track_caller]
-    pub(super) fn witness_violation(&self) -> Violation {
-        match check(&self.records, Some(&self.witness()), NO_SEARCH) {
-            Verdict::Broken(violation) => violation,
-            other => panic!("no violation with the witness: {other:?}"),
-        }
-    }
-
-    #[track_caller]
-    pub(super) fn breaks_with_witness(&self, property: Property) {
-        let violation = self.witness_violation();
-        assert_eq!(violation.property, property, "with the witness: {violation}");
+    pub(super) fn breaks_with_witness(&self, property: Property) -> Violation {
+        broken(check(&self.records, Some(&self.witness()), NO_SEARCH), property)
     }
 
     /// Both the search and the replay of the witness find this violation.
@@ -120,10 +110,7 @@ impl Script {
     /// has more information.
     #[track_caller]
     pub(super) fn breaks_either(&self, searched: Property, witnessed: Property) {
-        match check(&self.records, None, Budget::default()) {
-            Verdict::Broken(violation) => assert_eq!(violation.property, searched, "{violation}"),
-            other => panic!("no violation: {other:?}"),
-        }
+        broken(check(&self.records, None, Budget::default()), searched);
         self.breaks_with_witness(witnessed);
     }
 
@@ -134,6 +121,15 @@ impl Script {
         let found = check(&self.records, None, Budget::default()).expect_holds();
         assert_eq!(Stats { steps: 0, ..verified }, Stats { steps: 0, ..found.clone() });
         found
+    }
+}
+
+/// The violation of a verdict, which must be one of this property.
+#[track_caller]
+pub(super) fn broken(verdict: Verdict, property: Property) -> Violation {
+    match verdict {
+        Verdict::Broken(violation) if violation.property == property => violation,
+        other => panic!("no violation of {property:?}: {other:?}"),
     }
 }
 

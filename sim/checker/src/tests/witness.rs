@@ -3,8 +3,10 @@
 //! found without a witness.
 
 use super::generate::{Settings, history_and_witness};
-use super::script::{NO_SEARCH, Script, delete, get, get_at, lost_write, put, three_writes, two_puts};
-use crate::{Budget, Entry, Property, Step, Verdict, Violation, Witness, check, history::*};
+use super::script::{
+    NO_SEARCH, Script, broken, delete, get, get_at, lost_write, put, three_writes, two_puts,
+};
+use crate::{Budget, Entry, Property, Step, Verdict, Witness, check, history::*};
 use rand_chacha::{
     ChaCha8Rng,
     rand_core::{RngCore, SeedableRng},
@@ -81,8 +83,7 @@ fn a_malformed_witness_is_rejected() {
     let script = three_writes();
     let mut witness = script.witness();
     witness.entries[2].index = 2;
-    let verdict = check(&script.records, Some(&witness), NO_SEARCH);
-    assert!(matches!(verdict, Verdict::Broken(Violation { property: Property::Witness, .. })), "{verdict:?}");
+    broken(check(&script.records, Some(&witness), NO_SEARCH), Property::Witness);
 }
 
 #[test]
@@ -171,12 +172,8 @@ fn a_raised_revision_compacts_history_and_ends_watches() {
         check(&script.records, Some(&witness), NO_SEARCH)
     };
     assert_eq!(recovered(false, false).expect_holds().revision, 15);
-    for (continues, reads, expected) in
-        [(true, false, Property::WatchCancel), (false, true, Property::Compaction)]
-    {
-        let verdict = recovered(continues, reads);
-        assert!(matches!(&verdict, Verdict::Broken(found) if found.property == expected), "{verdict:?}");
-    }
+    broken(recovered(true, false), Property::WatchCancel);
+    broken(recovered(false, true), Property::Compaction);
 }
 
 #[test]
@@ -184,12 +181,7 @@ fn the_expiry_of_a_lease_deletes_its_keys() {
     let attached = |key: &str, lease| {
         Request::Put(Put { key: key.into(), value: b"v".to_vec(), lease, ..Put::default() })
     };
-    let read = |kvs: Vec<KeyValue>, revision| Response::Range {
-        revision,
-        count: kvs.len() as i64,
-        kvs,
-        more: false,
-    };
+    let empty = |revision| Response::Range { revision, count: 0, kvs: Vec::new(), more: false };
     let mut script = Script::default();
     script.done(Request::LeaseGrant { lease: 5, ttl_s: 2 });
     script.done(Request::LeaseGrant { lease: 5, ttl_s: 9 });
@@ -205,15 +197,11 @@ fn the_expiry_of_a_lease_deletes_its_keys() {
         ..Range::default()
     });
     let op = script.call(all.clone());
-    script.ok(op, read(Vec::new(), 5));
+    script.ok(op, empty(5));
     assert_eq!(check(&script.records, Some(&witness), NO_SEARCH).expect_holds().revision, 5);
     let op = script.call(all);
-    script.ok(op, read(Vec::new(), 4));
-    let verdict = check(&script.records, Some(&witness), NO_SEARCH);
-    assert!(
-        matches!(&verdict, Verdict::Broken(violation) if violation.property == Property::Response),
-        "{verdict:?}"
-    );
+    script.ok(op, empty(4));
+    broken(check(&script.records, Some(&witness), NO_SEARCH), Property::Response);
 }
 
 #[test]
@@ -222,7 +210,7 @@ fn a_violation_names_its_place_and_shows_the_log_around_it() {
     script.done(put("a", "fourth"));
     script.done(put("a", "fifth"));
     script.log.swap(3, 4);
-    let text = script.witness_violation().to_string();
+    let text = script.breaks_with_witness(Property::Response).to_string();
     let parts = [
         "Response violated at revision 6",
         "operation 5 of client 1",
@@ -269,22 +257,16 @@ const KINDS: usize = 8;
 /// Introduces an error that no order can explain. `None` if the history has no suitable record.
 fn tamper(kind: usize, records: &mut [Record], witness: &mut Witness, rng: &mut ChaCha8Rng) -> Option<()> {
     let mut pick = |bound: usize| (bound > 0).then(|| rng.next_u64() as usize % bound);
-    let logged = |op: OpId, records: &[Record]| {
-        records.iter().any(|record| match record {
-            Record::Invoke { op: called, request, .. } => *called == op && request.is_logged(),
-            _ => false,
-        })
-    };
+    let place_of = |op: OpId| witness.entries.iter().position(|entry| entry.step == Step::Operation(op));
     let acknowledged: Vec<usize> = (0..records.len())
         .filter(|&at| match &records[at] {
-            Record::Return { op, outcome: Outcome::Ok { .. }, .. } => logged(*op, records),
+            Record::Return { op, outcome: Outcome::Ok { .. }, .. } => place_of(*op).is_some(),
             _ => false,
         })
         .collect();
     let answered = acknowledged[pick(acknowledged.len())?];
     let Record::Return { op, outcome, .. } = &mut records[answered] else { unreachable!() };
-    let place =
-        witness.entries.iter().position(|entry| entry.step == Step::Operation(*op)).expect("acknowledged");
+    let place = place_of(*op).expect("acknowledged");
     match kind {
         0 => {
             witness.entries.remove(place);
@@ -419,20 +401,8 @@ fn a_false_partial_log_is_rejected() {
         change(&mut entries);
         check(&script.records, Some(&Witness { entries, is_whole: false }), Budget::default())
     };
-    let breaks_with_witness = |verdict: Verdict, property| match verdict {
-        Verdict::Broken(violation) => assert_eq!(violation.property, property, "{violation}"),
-        other => panic!("no violation: {other:?}"),
-    };
-    breaks_with_witness(
-        end(|entries| entries.push(Entry { index: 99, step: Step::Operation(404) })),
-        Property::Witness,
-    );
-    breaks_with_witness(end(|entries| entries.push(entries[0])), Property::Witness);
-    breaks_with_witness(end(|entries| entries.reverse()), Property::LogOrder);
-    breaks_with_witness(
-        end(|entries| {
-            entries.remove(3);
-        }),
-        Property::Provenance,
-    );
+    broken(end(|entries| entries.push(Entry { index: 99, step: Step::Operation(404) })), Property::Witness);
+    broken(end(|entries| entries.push(entries[0])), Property::Witness);
+    broken(end(|entries| entries.reverse()), Property::LogOrder);
+    broken(end(|entries| _ = entries.remove(3)), Property::Provenance);
 }
