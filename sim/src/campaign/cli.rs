@@ -35,8 +35,8 @@ pub struct Arguments {
     #[arg(conflicts_with_all = ["shrink", "save", "explain", "report", "inevitable", "export"])]
     pub explore: Option<String>,
     /// Plant each mutant in turn and report how many seeds find it, then check that sim/regressions and
-    /// --explore still find their mutants (needs `cargo run -p mutate -- sim`). With names: only these mutants
-    /// and their regressions
+    /// --explore still find their mutants (needs `cargo run -p mutate -- sim`). With names: only these
+    /// mutants and their regressions
     #[arg(long, group = "what", value_name = "NAME", num_args = 0.., value_delimiter = ',')]
     pub mutants: Option<Vec<String>>,
     /// With --mutants or --regression: give up on a mutant or a saved schedule after N seeds

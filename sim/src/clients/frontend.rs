@@ -41,6 +41,7 @@ pub(crate) struct Client {
     pub(crate) port: Port,
     has_result: Rc<Notify>,
     timer: u64,
+    has_watched: bool,
 }
 
 impl Client {
@@ -60,7 +61,7 @@ impl Client {
             }
             post(Event::Mail { client });
         });
-        Self { port, has_result, timer: 0 }
+        Self { port, has_result, timer: 0, has_watched: false }
     }
 }
 
@@ -107,7 +108,10 @@ impl Frontend<'_> {
             Action::Call { member, op, request } => {
                 self.sessions.invoke(self.world, Some(client), member, op, request);
             }
-            Action::Watch { member, op, request } => self.open_watch(client, member, op, request),
+            Action::Watch { member, op, request } => {
+                self.clients[client].has_watched = true;
+                self.open_watch(client, member, op, request);
+            }
             Action::V2 { member, op, call } => self.invoke_v2(client, member, op, call),
             Action::Lock { member, op, call } => self.invoke_lock(client, member, op, call),
             Action::Delivery { max_wait, .. } => self.plan_timer(client, max_wait),
@@ -116,9 +120,9 @@ impl Frontend<'_> {
 
     pub fn on_timer(&mut self, client: usize, number: u64) {
         if self.clients[client].timer == number {
-            let mut watches = self.sessions.watches.values();
-            let waits_for_delivery =
-                watches.any(|stream| stream.client == client && stream.created && !stream.ended);
+            let mut watches = self.sessions.watches.values().rev();
+            let waits_for_delivery = self.clients[client].has_watched
+                && watches.any(|stream| stream.client == client && stream.created && !stream.ended);
             let answer = if waits_for_delivery { ActionResult::Delivery(None) } else { ActionResult::Slept };
             self.resume_client(client, answer);
         }
