@@ -20,12 +20,12 @@
 use crate::budget::Meter;
 use crate::dead_end::{self, DeadEnd};
 use crate::evidence::Evidence;
-use crate::history::{Delivery, Keys, Request, Response};
-use crate::model::{FIRST_REVISION, Model, NEVER_COMPACTED};
+use crate::history::{Keys, Request, Response};
+use crate::model::{Change, FIRST_REVISION, Model, NEVER_COMPACTED};
 use crate::operation::{History, NEVER, OpOutcome, Operation, Place, short};
 use crate::real_time;
 use crate::verdict::{Failure, Undecided};
-use crate::violation::{Property, Violation};
+use crate::violation::{Checked, Property, Violation};
 use crate::witness::Witness;
 
 /// An error may be explained by a state that no response shows. The check tries at most this many revisions
@@ -40,7 +40,6 @@ pub(crate) struct Order {
     pub(crate) writers: Vec<usize>,
 }
 
-type Checked<T = ()> = Result<T, Violation>;
 type Step<T = ()> = Result<T, DeadEnd>;
 
 /// `finish` checks everything else that depends on the order. If it fails and other orders are possible, the
@@ -136,14 +135,7 @@ impl Ranks {
             sightings.push((revision, operation.returned, operation.id));
         }
         for watch in &history.watches {
-            for (place, delivery) in &watch.deliveries {
-                if let Delivery::Events { revision, .. } | Delivery::Progress { revision } = delivery {
-                    sightings.push((*revision, *place, watch.id));
-                }
-            }
-            if let Some((place, created)) = watch.created {
-                sightings.push((created, place, watch.id));
-            }
+            sightings.extend(watch.sightings().map(|(place, revision)| (revision, place, watch.id)));
         }
         for &(revision, _, id) in &sightings {
             if revision - FIRST_REVISION > writers_max {
@@ -365,7 +357,7 @@ impl<'a> Replay<'a> {
         let at = self.order.model.revision();
         let operation = &self.history.operations[writer];
         let changes = match operation.outcome {
-            OpOutcome::Ok { response, .. } => self.check_response(operation, response, at)?,
+            OpOutcome::Ok { response, .. } => self.check_response(operation, response)?,
             _ => match self.order.model.evaluate(operation.request, at, NEVER_COMPACTED) {
                 Ok(evaluation) => evaluation.changes,
                 Err(_) => unreachable!("candidates were evaluated"),
@@ -390,7 +382,6 @@ impl<'a> Replay<'a> {
             self.check_response(
                 operation,
                 operation.response().expect("only successful operations have a rank"),
-                at,
             )?;
             if let Request::Compact { revision } = *operation.request {
                 if revision <= self.floor.0 {
@@ -405,36 +396,21 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Compares a response with that of the model at revision `at`. Returns the changes of the operation.
-    fn check_response(
-        &self,
-        operation: &Operation<'_>,
-        response: &Response,
-        at: i64,
-    ) -> Step<Vec<crate::model::Change>> {
+    /// Compares a response with that of the model. Returns the changes of the operation.
+    fn check_response(&self, operation: &Operation<'_>, response: &Response) -> Step<Vec<Change>> {
         let dead_end = |violation| DeadEnd::of(violation, [operation.request]);
         let wrong = |text| {
             dead_end(Violation::new(Property::Response, [operation.id], Some(response.revision()), text))
         };
-        let evaluation = self
-            .order
-            .model
-            .evaluate(operation.request, at, NEVER_COMPACTED)
-            .map_err(|refused| wrong(format!("{operation} should have failed: {}", short(&refused))))?;
-        if !same(&evaluation.response, response, false) {
-            return Err(wrong(format!("{operation} should have returned {}", short(&evaluation.response))));
-        }
+        let changes = reproduce(&self.order.model, operation, response).map_err(wrong)?;
         if oldest_read(operation.request, response).is_some_and(|oldest| oldest < self.floor.0) {
             return Err(dead_end(self.compacted_before(operation, self.floor)));
         }
-        Ok(evaluation.changes)
+        Ok(changes)
     }
 
     fn compacted_before(&self, operation: &Operation<'_>, (floor, by): (i64, Option<usize>)) -> Violation {
-        let by = by.map(|index| &self.history.operations[index]);
-        let cause = by.map_or_else(|| "nobody".into(), ToString::to_string);
-        let mut ids = vec![operation.id];
-        ids.extend(by.map(|by| by.id));
+        let (ids, cause) = self.history.name(operation, by);
         let text = format!(
             "{operation} succeeded, although {cause}, of an older revision, had compacted everything below \
              {floor}"
@@ -462,6 +438,19 @@ impl<'a> Replay<'a> {
             }
             None => DeadEnd::anywhere(violation),
         }
+    }
+}
+
+/// The changes of an operation, if the newest state of the model gives the same response.
+pub(crate) fn reproduce(
+    model: &Model,
+    operation: &Operation<'_>,
+    response: &Response,
+) -> Result<Vec<Change>, String> {
+    match model.evaluate(operation.request, model.revision(), NEVER_COMPACTED) {
+        Ok(evaluation) if same(&evaluation.response, response, false) => Ok(evaluation.changes),
+        Ok(evaluation) => Err(format!("{operation} should have returned {}", short(&evaluation.response))),
+        Err(refused) => Err(format!("{operation} should have failed: {}", short(&refused))),
     }
 }
 

@@ -1,14 +1,12 @@
 //! Replays the witness through the sequential model, and compares every entry with the recorded responses.
 
 use crate::history::{OpId, Refused, Request, Response};
-use crate::linearizability::{Order, oldest_read, same};
+use crate::linearizability::{Order, oldest_read, reproduce, same};
 use crate::model::{Change, FIRST_REVISION, Model, NEVER_COMPACTED};
 use crate::operation::{History, OpOutcome, Place, short};
-use crate::violation::{Property, Violation};
+use crate::violation::{Checked, Property, Violation};
 use crate::witness::{Entry, Step, Witness};
 use std::collections::HashMap;
-
-type Checked<T = ()> = Result<T, Violation>;
 
 /// A place in the witness: 0 is before the first entry, `n` is after entry number `n`.
 pub(crate) type LogPlace = usize;
@@ -57,11 +55,8 @@ impl<'a> LogOrder<'a> {
         let mut last = 0;
         for (place, entry) in (1..).zip(&witness.entries) {
             if entry.index <= last {
-                return Err(log.witness_violation(
-                    [],
-                    place,
-                    format!("entry {} follows entry {last}", entry.index),
-                ));
+                let text = format!("entry {} follows entry {last}", entry.index);
+                return Err(log.violation(Property::Witness, [], None, place, text));
             }
             last = entry.index;
             log.take(place, entry, &numbers)?;
@@ -158,15 +153,6 @@ impl<'a> LogOrder<'a> {
         Violation::new(property, operations, revision, text.into() + &self.around(place))
     }
 
-    fn witness_violation(
-        &self,
-        operations: impl Into<Vec<OpId>>,
-        place: LogPlace,
-        text: String,
-    ) -> Violation {
-        self.violation(Property::Witness, operations, None, place, text)
-    }
-
     /// Successful operations that are not in the log, by the revision of their response.
     fn readers(&self) -> Vec<(i64, usize)> {
         let operations = self.history.operations.iter().enumerate();
@@ -194,55 +180,33 @@ impl<'a> LogOrder<'a> {
             if response.revision() < FIRST_REVISION {
                 return Err(wrong(format!("{operation} returned an impossible revision")));
             }
-            match self.order.model.evaluate(operation.request, self.last(), NEVER_COMPACTED) {
-                Ok(evaluation) if same(&evaluation.response, response, false) => {}
-                Ok(evaluation) => {
-                    return Err(wrong(format!(
-                        "{operation} should have returned {}",
-                        short(&evaluation.response)
-                    )));
-                }
-                Err(refused) => {
-                    return Err(wrong(format!("{operation} should have failed: {}", short(&refused))));
-                }
-            }
+            reproduce(&self.order.model, operation, response).map_err(wrong)?;
         }
         Ok(())
     }
 
     fn take(&mut self, place: LogPlace, entry: &Entry, numbers: &HashMap<OpId, usize>) -> Checked {
         let mut called = self.called[place - 1];
-        let index = match entry.step {
-            Step::NoSpace(raised) => {
-                self.no_space = raised;
-                None
-            }
+        match entry.step {
+            Step::NoSpace(raised) => self.no_space = raised,
             Step::Expired(lease) => {
                 let changes = self.order.model.end_lease(lease);
                 self.commit(place, changes);
-                None
             }
             Step::Bumped(revisions) => {
                 let raised = self.order.model.bump(revisions);
                 self.made_at.resize(from_first(raised) + 1, place);
                 self.floors.push((place, raised));
-                None
             }
             Step::Operation(op) => {
-                let index = numbers.get(&op).copied();
-                let Some(index) = index else {
-                    return Err(self.witness_violation(
-                        [op],
-                        place,
-                        format!("entry {} belongs to operation {op}, which was never called", entry.index),
-                    ));
+                let Some(&index) = numbers.get(&op) else {
+                    let text =
+                        format!("entry {} belongs to operation {op}, which was never called", entry.index);
+                    return Err(self.violation(Property::Witness, [op], None, place, text));
                 };
                 called = called.max(self.history.operations[index].called);
-                Some(index)
+                self.execute(place, entry.index, index)?;
             }
-        };
-        if let Some(index) = index {
-            self.execute(place, entry.index, index)?;
         }
         self.called.push(called);
         self.revisions.push(self.last());
@@ -252,11 +216,8 @@ impl<'a> LogOrder<'a> {
     fn execute(&mut self, place: LogPlace, log_index: u64, index: usize) -> Checked {
         let operation = &self.history.operations[index];
         if !operation.request.is_logged() {
-            return Err(self.witness_violation(
-                [operation.id],
-                place,
-                format!("entry {log_index} belongs to {operation}, which only reads"),
-            ));
+            let text = format!("entry {log_index} belongs to {operation}, which only reads");
+            return Err(self.violation(Property::Witness, [operation.id], None, place, text));
         }
         if let Some(before) = self.places[index].replace(place) {
             let text = format!(
@@ -285,44 +246,29 @@ impl<'a> LogOrder<'a> {
         } else {
             self.order.model.evaluate(operation.request, self.last(), floor)
         };
+        let wrong = |property, revision, text: String| -> Checked {
+            Err(self.violation(property, [operation.id], Some(revision), place, text))
+        };
         match (&result, operation.outcome) {
             (_, OpOutcome::Unknown) | (Err(Refused::Other(_)), OpOutcome::Refused(Refused::Other(_))) => {}
             (Ok(evaluation), OpOutcome::Ok { response, .. }) => {
                 if !same(&evaluation.response, response, false) {
                     let text = format!("{operation} should have returned {}", short(&evaluation.response));
-                    return Err(self.violation(
-                        Property::Response,
-                        [operation.id],
-                        Some(response.revision()),
-                        place,
-                        text,
-                    ));
+                    return wrong(Property::Response, response.revision(), text);
                 }
             }
             (Err(refused), OpOutcome::Refused(reported)) if refused == reported => {}
             (Err(Refused::Compacted), OpOutcome::Ok { response, .. }) => {
                 let text = format!("{operation} succeeded, although everything below {floor} was compacted");
-                return Err(self.violation(
-                    Property::Compaction,
-                    [operation.id],
-                    Some(response.revision()),
-                    place,
-                    text,
-                ));
+                return wrong(Property::Compaction, response.revision(), text);
             }
             (Err(refused), _) => {
                 let text = format!("{operation} should have failed: {}", short(refused));
-                return Err(self.violation(
-                    Property::Response,
-                    [operation.id],
-                    Some(self.last()),
-                    place,
-                    text,
-                ));
+                return wrong(Property::Response, self.last(), text);
             }
             (Ok(evaluation), OpOutcome::Refused(_)) => {
                 let text = format!("{operation} should have returned {}", short(&evaluation.response));
-                return Err(self.violation(Property::Error, [operation.id], Some(self.last()), place, text));
+                return wrong(Property::Error, self.last(), text);
             }
         }
         let Ok(evaluation) = result else { return Ok(()) };

@@ -36,19 +36,32 @@ pub(crate) struct WatchRun<'a> {
     pub(crate) deliveries: Vec<(Place, &'a Delivery)>,
 }
 
-#[derive(Debug)]
+impl WatchRun<'_> {
+    /// When the client saw which revision.
+    pub(crate) fn sightings(&self) -> impl Iterator<Item = (Place, i64)> {
+        let delivered = self.deliveries.iter().filter_map(|(place, delivery)| match delivery {
+            Delivery::Events { revision, .. } | Delivery::Progress { revision } => Some((*place, *revision)),
+            Delivery::Compacted { .. } | Delivery::Closed => None,
+        });
+        self.created.into_iter().chain(delivered)
+    }
+}
+
+#[derive(Debug, Default)]
 pub(crate) struct History<'a> {
     pub(crate) operations: Vec<Operation<'a>>,
     pub(crate) watches: Vec<WatchRun<'a>>,
     /// When each client connected to another member or incarnation.
     pub(crate) attached: Vec<(Place, ClientId)>,
+    /// For each record, the operation that it calls or returns.
+    pub(crate) moments: Vec<Option<usize>>,
     pub(crate) length: usize,
 }
 
 impl<'a> History<'a> {
     pub(crate) fn gather(records: &'a [Record]) -> Result<Self, Violation> {
         let mut history =
-            Self { operations: Vec::new(), watches: Vec::new(), attached: Vec::new(), length: records.len() };
+            Self { moments: vec![None; records.len()], length: records.len(), ..Self::default() };
         let mut known: HashMap<OpId, Slot> = HashMap::new();
         let mut now: Nanos = 0;
         for (place, record) in records.iter().enumerate() {
@@ -58,10 +71,8 @@ impl<'a> History<'a> {
             | Record::Delivered { at, .. }
             | Record::Fault { at, .. }) = record;
             if *at < now {
-                return Err(malformed(
-                    [],
-                    format!("record {place} has the time {at} ns, but follows a record with {now} ns"),
-                ));
+                let text = format!("record {place} has the time {at} ns, but follows a record with {now} ns");
+                return Err(Violation::new(Property::WellFormed, [], None, text));
             }
             now = *at;
             match record {
@@ -78,6 +89,7 @@ impl<'a> History<'a> {
                         }
                         Request::LeaseKeepAlive { .. } | Request::LeaseTimeToLive { .. } => Slot::Aside,
                         _ => {
+                            history.moments[place] = Some(history.operations.len());
                             history.operations.push(Operation {
                                 id: *op,
                                 client: *client,
@@ -90,7 +102,7 @@ impl<'a> History<'a> {
                         }
                     };
                     if known.insert(*op, slot).is_some() {
-                        return Err(malformed([*op], format!("operation {op} was invoked twice")));
+                        return Err(malformed(*op, "was invoked twice"));
                     }
                 }
                 Record::Return { op, outcome, .. } => match known.get_mut(op) {
@@ -103,36 +115,32 @@ impl<'a> History<'a> {
                         if let Outcome::Ok { response, .. } = outcome {
                             let created = &mut history.watches[*slot].created;
                             if !matches!(response, Response::Watch { .. }) || created.is_some() {
-                                return Err(malformed([*op], format!("watch {op} returned {response:?}")));
+                                return Err(malformed(*op, &format!("is a watch and returned {response:?}")));
                             }
                             *created = Some((place, response.revision()));
                         }
                     }
                     Some(Slot::Aside) => {}
-                    Some(Slot::Returned) => {
-                        return Err(malformed([*op], format!("operation {op} returned twice")));
-                    }
-                    None => {
-                        return Err(malformed(
-                            [*op],
-                            format!("operation {op} returned but was never invoked"),
-                        ));
-                    }
+                    Some(Slot::Returned) => return Err(malformed(*op, "returned twice")),
+                    None => return Err(malformed(*op, "returned but was never invoked")),
                 },
                 Record::Delivered { watch, delivery, .. } => match known.get(watch) {
                     Some(Slot::Watch(slot)) => history.watches[*slot].deliveries.push((place, delivery)),
-                    _ => {
-                        return Err(malformed(
-                            [*watch],
-                            format!("watch {watch} delivered but was never invoked"),
-                        ));
-                    }
+                    _ => return Err(malformed(*watch, "delivered but was never invoked")),
                 },
                 Record::Attached { client, .. } => history.attached.push((place, *client)),
                 Record::Fault { .. } => {}
             }
         }
         Ok(history)
+    }
+
+    /// The ids of an operation and of the one that it contradicts, and the latter in words.
+    pub(crate) fn name(&self, operation: &Operation<'_>, by: Option<usize>) -> (Vec<OpId>, String) {
+        match by.map(|index| &self.operations[index]) {
+            Some(by) => (vec![operation.id, by.id], by.to_string()),
+            None => (vec![operation.id], "the beginning".into()),
+        }
     }
 
     fn on_return(&mut self, slot: usize, place: Place, outcome: &'a Outcome) -> Result<(), Violation> {
@@ -148,16 +156,14 @@ impl<'a> History<'a> {
                     );
                     return Err(Violation::new(Property::Response, [operation.id], None, text));
                 }
-                operation.returned = place;
                 operation.outcome = OpOutcome::Ok { response, log_index: *rank };
             }
-            Outcome::Refused(refused) => {
-                operation.returned = place;
-                operation.outcome = OpOutcome::Refused(refused);
-            }
+            Outcome::Refused(refused) => operation.outcome = OpOutcome::Refused(refused),
             // The operation may still take effect, so it has no return.
-            Outcome::Unknown => {}
+            Outcome::Unknown => return Ok(()),
         }
+        operation.returned = place;
+        self.moments[place] = Some(slot);
         Ok(())
     }
 }
@@ -200,8 +206,8 @@ enum Slot {
     Returned,
 }
 
-fn malformed(operations: impl Into<Vec<OpId>>, explanation: String) -> Violation {
-    Violation::new(Property::WellFormed, operations, None, explanation)
+fn malformed(op: OpId, what: &str) -> Violation {
+    Violation::new(Property::WellFormed, [op], None, format!("operation {op} {what}"))
 }
 
 /// Whether the response has the type that belongs to the request.

@@ -5,14 +5,12 @@
 //! earliest place leaves the most room for later operations, so if this placement fails, every other one
 //! fails, too.
 
-use crate::history::{ClientId, Delivery, OpId, Refused, Request, Response};
+use crate::history::{ClientId, OpId, Refused, Request, Response};
 use crate::log_order::{LogOrder, LogPlace};
-use crate::operation::{History, NEVER, OpOutcome, Operation, Place};
-use crate::violation::{Property, Violation};
+use crate::operation::{History, OpOutcome, Operation, Place};
+use crate::violation::{Checked, Property, Violation};
 use std::collections::HashMap;
 use std::fmt;
-
-type Checked<T = ()> = Result<T, Violation>;
 
 /// Checks the placement. Returns the number of steps.
 pub(crate) fn check(history: &History<'_>, log: &LogOrder<'_>) -> Checked<u64> {
@@ -40,8 +38,6 @@ impl Bound {
 struct Placement<'a> {
     history: &'a History<'a>,
     log: &'a LogOrder<'a>,
-    /// For each record, the operation that it calls or returns.
-    moments: Vec<Option<usize>>,
     /// The bound that follows from all operations that have returned so far.
     bound: Bound,
     at_call: Vec<Bound>,
@@ -53,17 +49,9 @@ struct Placement<'a> {
 
 impl<'a> Placement<'a> {
     fn new(history: &'a History<'a>, log: &'a LogOrder<'a>) -> Self {
-        let mut moments = vec![None; history.length];
-        for (index, operation) in history.operations.iter().enumerate() {
-            moments[operation.called] = Some(index);
-            if operation.returned != NEVER {
-                moments[operation.returned] = Some(index);
-            }
-        }
         Self {
             history,
             log,
-            moments,
             bound: Bound::default(),
             at_call: vec![Bound::default(); history.operations.len()],
             sessions: HashMap::new(),
@@ -75,14 +63,7 @@ impl<'a> Placement<'a> {
     /// No watch may deliver a revision before all operations that led to it were called.
     fn check_watches(&mut self) -> Checked {
         for watch in &self.history.watches {
-            let created = watch.created.into_iter();
-            let delivered = watch.deliveries.iter().filter_map(|(place, delivery)| match delivery {
-                Delivery::Events { revision, .. } | Delivery::Progress { revision } => {
-                    Some((*place, *revision))
-                }
-                Delivery::Compacted { .. } | Delivery::Closed => None,
-            });
-            for (moment, revision) in created.chain(delivered) {
+            for (moment, revision) in watch.sightings() {
                 self.steps += 1;
                 if revision > self.log.last() {
                     let text = format!(
@@ -118,7 +99,7 @@ impl<'a> Placement<'a> {
             if let Some((_, client)) = attached.next_if(|(at, _)| *at == moment) {
                 self.sessions.insert(*client, (moment, Bound::default()));
             }
-            let Some(index) = self.moments[moment] else { continue };
+            let Some(index) = self.history.moments[moment] else { continue };
             if self.history.operations[index].called == moment {
                 self.on_call(index)?;
             } else {
@@ -206,7 +187,7 @@ impl<'a> Placement<'a> {
             return Err(self.too_early(operation, last, earliest));
         }
         if place > uncompacted {
-            let (ids, by) = self.name(operation, earliest);
+            let (ids, by) = self.history.name(operation, earliest.by);
             let text = format!(
                 "{operation} succeeded, although its data had been compacted before the call: {by} had \
                  returned"
@@ -236,7 +217,7 @@ impl<'a> Placement<'a> {
         match found {
             Some(place) if self.log.called_through(place) < operation.returned => Ok(Some(place)),
             _ => {
-                let (ids, by) = self.name(operation, earliest);
+                let (ids, by) = self.history.name(operation, earliest.by);
                 let text = format!(
                     "the error of {operation} was never true during the call, which began after {by}"
                 );
@@ -279,7 +260,7 @@ impl<'a> Placement<'a> {
         if self.log.called_through(place) < moment {
             return Ok(());
         }
-        let early = self.moments[self.log.called_through(place)]
+        let early = self.history.moments[self.log.called_through(place)]
             .map(|index| &self.history.operations[index])
             .expect("it was called");
         let revision = self.log.revision_at(place);
@@ -293,7 +274,7 @@ impl<'a> Placement<'a> {
     /// Builds the violation for an operation that is ordered too early: its place is not after that of an
     /// operation which had already returned when this one was called.
     fn too_early(&self, operation: &Operation<'_>, place: LogPlace, bound: Bound) -> Violation {
-        let (ids, by) = self.name(operation, bound);
+        let (ids, by) = self.history.name(operation, bound.by);
         let (revision, over) = (self.log.revision_at(place), self.log.revision_at(bound.place));
         let (property, when) = if operation.request.is_serializable() {
             (Property::Session, "the same client had already seen on the same member")
@@ -303,12 +284,5 @@ impl<'a> Placement<'a> {
         let text =
             format!("{operation} took effect at revision {revision}, but {when} revision {over}: {by}");
         self.log.violation(property, ids, Some(revision), place, text)
-    }
-
-    fn name(&self, operation: &Operation<'_>, bound: Bound) -> (Vec<OpId>, String) {
-        match bound.by.map(|index| &self.history.operations[index]) {
-            Some(by) => (vec![operation.id, by.id], by.to_string()),
-            None => (vec![operation.id], "the beginning".into()),
-        }
     }
 }

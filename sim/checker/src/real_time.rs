@@ -7,11 +7,9 @@
 use crate::history::{ClientId, Refused, Request, Response};
 use crate::linearizability::{Order, oldest_read};
 use crate::model::{FIRST_REVISION, NEVER_COMPACTED};
-use crate::operation::{History, NEVER, Operation, Place};
-use crate::violation::{Property, Violation};
+use crate::operation::{History, Operation, Place};
+use crate::violation::{Checked, Property, Violation};
 use std::collections::HashMap;
-
-type Checked<T = ()> = Result<T, Violation>;
 
 /// The rank of a read of the empty store.
 const FIRST_RANK: i64 = 2 * FIRST_REVISION + 1;
@@ -27,8 +25,6 @@ struct Sweep<'a> {
     history: &'a History<'a>,
     order: &'a Order,
     ranks: Vec<Option<i64>>,
-    /// For each record, the operation that it calls or returns.
-    moments: Vec<Option<usize>>,
     /// For each record, the lowest rank that is called there or later. Empty if no operation failed.
     rank_called_later: Vec<i64>,
     /// For each operation, at its call: the highest rank that had returned, and the certain compact revision.
@@ -56,13 +52,8 @@ impl<'a> Sweep<'a> {
         for (&writer, revision) in order.writers.iter().zip(FIRST_REVISION + 1..) {
             ranks[writer] = Some(2 * revision);
         }
-        let mut moments = vec![None; history.length];
         let (mut compactions, mut unknown_compactions) = (Vec::new(), Vec::new());
         for (index, operation) in operations.iter().enumerate() {
-            moments[operation.called] = Some(index);
-            if operation.returned != NEVER {
-                moments[operation.returned] = Some(index);
-            }
             if let Request::Compact { revision } = *operation.request {
                 if operation.response().is_some() {
                     compactions.push((revision, index));
@@ -76,7 +67,7 @@ impl<'a> Sweep<'a> {
         if operations.iter().any(|operation| operation.refused().is_some()) {
             rank_called_later = vec![i64::MAX; history.length + 1];
             for place in (0..history.length).rev() {
-                let called = moments[place]
+                let called = history.moments[place]
                     .filter(|&index| operations[index].called == place)
                     .and_then(|index| ranks[index]);
                 rank_called_later[place] = rank_called_later[place + 1].min(called.unwrap_or(i64::MAX));
@@ -86,7 +77,6 @@ impl<'a> Sweep<'a> {
             history,
             order,
             ranks,
-            moments,
             rank_called_later,
             at_call: vec![((FIRST_RANK, None), (NEVER_COMPACTED, None)); operations.len()],
             rank: (FIRST_RANK, None),
@@ -115,7 +105,7 @@ impl<'a> Sweep<'a> {
             if let Some((_, client)) = attached.next_if(|(at, _)| *at == place) {
                 self.sessions.insert(*client, (place, (0, None)));
             }
-            let Some(index) = self.moments[place] else { continue };
+            let Some(index) = self.history.moments[place] else { continue };
             if self.history.operations[index].called == place {
                 self.on_call(index)?;
             } else {
@@ -159,7 +149,7 @@ impl<'a> Sweep<'a> {
             }
         };
         if below {
-            let (ids, by) = self.name(operation, by);
+            let (ids, by) = self.history.name(operation, by);
             let text = format!(
                 "{operation} succeeded, although everything below {floor} must have been compacted before, \
                  by {by}"
@@ -236,7 +226,7 @@ impl<'a> Sweep<'a> {
         match placed {
             Some(rank) => Ok(Some(rank).filter(|_| !serializable)),
             None => {
-                let (ids, by) = self.name(operation, earliest.1);
+                let (ids, by) = self.history.name(operation, earliest.1);
                 let text = format!(
                     "the error of {operation} was never true during the call, which began after {by}"
                 );
@@ -303,7 +293,7 @@ impl<'a> Sweep<'a> {
         let operation = &self.history.operations[index];
         let Some((since, (shown, by))) = self.session_at_call[index] else { return Ok(()) };
         if operation.request.is_serializable() && revision < shown {
-            let (ids, by) = self.name(operation, by);
+            let (ids, by) = self.history.name(operation, by);
             let text = format!(
                 "{operation} returned revision {revision}, but the same member had already returned revision \
                  {shown} to the same client: {by}"
@@ -320,7 +310,7 @@ impl<'a> Sweep<'a> {
     }
 
     fn overtaken(&self, operation: &Operation<'_>, (bound, by): Bound, rank: i64) -> Violation {
-        let (ids, by) = self.name(operation, by);
+        let (ids, by) = self.history.name(operation, by);
         let text = format!(
             "{operation} took effect at revision {}, but before the call another operation had already \
              returned revision {}: {by}",
@@ -328,13 +318,6 @@ impl<'a> Sweep<'a> {
             bound / 2
         );
         Violation::new(Property::RealTime, ids, Some(rank / 2), text)
-    }
-
-    fn name(&self, operation: &Operation<'_>, by: Option<usize>) -> (Vec<u64>, String) {
-        match by.map(|index| &self.history.operations[index]) {
-            Some(by) => (vec![operation.id, by.id], by.to_string()),
-            None => (vec![operation.id], "the beginning".into()),
-        }
     }
 }
 

@@ -3,6 +3,8 @@
 use crate::history::OpId;
 use std::fmt;
 
+pub(crate) type Checked<T = ()> = Result<T, Violation>;
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
     pub property: Property,

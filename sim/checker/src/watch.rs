@@ -10,9 +10,7 @@ use crate::evidence::wants;
 use crate::history::{Delivery, Event, KeyValue, OpId, Request};
 use crate::model::Model;
 use crate::operation::{History, Place, WatchRun, short};
-use crate::violation::{Property, Violation};
-
-type Checked<T = ()> = Result<T, Violation>;
+use crate::violation::{Checked, Property, Violation};
 
 /// Counters over all watches of a history.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
