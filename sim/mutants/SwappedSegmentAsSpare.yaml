@@ -1,5 +1,5 @@
-harm: The newest segment of the WAL counts as a spare file if it has the name of one, so its entries are lost.
+harm: The self.content.segment of the WAL counts as a spare file if it has the name of one, so its entries are lost.
 changes:
   - file: core/src/wal/recovery.rs
-    old: written > newest.segment
-    new: written > newest.segment && false
+    old: written > self.content.segment
+    new: written > self.content.segment && false
