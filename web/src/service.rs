@@ -443,7 +443,7 @@ impl<B: Backend> Service<B> {
             let counters = &self.server.metrics().counters;
             match &view {
                 Ok(_) => {
-                    drop(counters.reads_slow.inc_by((now().duration_since(record.begun) > SLOW_READ).into()))
+                    counters.reads_slow.inc_by((now().duration_since(record.begun) > SLOW_READ).into());
                 }
                 Err(RequestError::TimedOut { .. } | RequestError::NoLeader | RequestError::LeaderChanged) => {
                     counters.reads_failed.inc();

@@ -142,6 +142,7 @@ impl PeerRejection {
 }
 
 #[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "the tests make up a member")]
 mod tests {
     use super::*;
     use quorate_core::{

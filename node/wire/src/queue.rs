@@ -125,6 +125,7 @@ impl Queue {
 }
 
 #[cfg(test)]
+#[expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "the tests make up messages")]
 mod tests {
     use super::*;
     use bytes::Bytes;

@@ -43,11 +43,11 @@ pub fn run(schedule: &Schedule, options: CheckOptions, log: Option<SharedTraceLo
     // The standard library seeds hash maps once per thread, so only a new thread is repeatable.
     let thread = thread::Builder::new().name(SEED_THREAD.into()).spawn(move || {
         let result = panic::catch_unwind(panic::AssertUnwindSafe(|| {
-            let first = block_on(seed, async {
+            let (first, remains) = block_on(seed, async {
                 Box::pin(Simulation::new(schedule, ignored, log.clone()).run()).await
             });
             // The second world begins before the end of the first, so it needs a new clock.
-            check_recorded(block_on(seed, first.recover(ignored, log)), options)
+            check_recorded(block_on(seed, first.recover(remains, ignored, log)), options)
         }));
         result.map_err(|_| PANIC.with(|place| place.borrow_mut().take()).unwrap_or_else(|| "panic".into()))
     });

@@ -106,8 +106,6 @@ pub struct Outcomes {
     /// The records that are checked at the end of the run, and the reason if that check was undecided.
     pub recorded: Recorded,
     pub undecided: Option<String>,
-    /// The surviving data after the loss of the quorum.
-    pub remains: Option<Box<Remains>>,
     /// The records from after the recovery.
     pub recorded_after: Option<Recorded>,
 }
@@ -127,11 +125,16 @@ impl Outcomes {
     }
 
     /// If the quorum was lost, runs the recovery and the new cluster.
-    pub async fn recover(mut self, ignored: Option<Checker>, trace_log: Option<SharedTraceLog>) -> Self {
-        if let Some(remains) = self.remains.take().filter(|_| self.violation.is_none()) {
+    pub async fn recover(
+        mut self,
+        remains: Option<Box<Remains>>,
+        ignored: Option<Checker>,
+        trace_log: Option<SharedTraceLog>,
+    ) -> Self {
+        if let Some(remains) = remains.filter(|_| self.violation.is_none()) {
             let loss = remains.at();
             if let Some(second) = remains.recover(ignored, trace_log) {
-                self.add(Box::pin(second.run()).await, loss);
+                self.add(Box::pin(second.run()).await.0, loss);
             }
         }
         self
@@ -203,7 +206,7 @@ impl Simulation {
     }
 
     /// Runs the world to its end, or to the first violation.
-    pub async fn run(mut self) -> Outcomes {
+    pub async fn run(mut self) -> (Outcomes, Option<Box<Remains>>) {
         tasks::begin_at(self.world.now);
         for member in 0..self.world.members.len() {
             let delay = self.world.members[member].rng.below(50 * MILLISECOND);
@@ -233,7 +236,7 @@ impl Simulation {
         Rc::into_inner(shared).expect("no event is being handled").into_inner().finish(violation)
     }
 
-    fn finish(mut self, violation: Option<(Checker, Text)>) -> Outcomes {
+    fn finish(mut self, violation: Option<(Checker, Text)>) -> (Outcomes, Option<Box<Remains>>) {
         let violation = violation.or_else(|| self.check_final_states());
         let violation = violation.map(|(checker, text)| Violation { checker, at: self.world.now, text });
         self.world.trace.hash.mix(self.world.checks.committed().0);
@@ -242,7 +245,7 @@ impl Simulation {
         // A member of the lost cluster never learns of later changes.
         let open = open.filter(|(_, watch)| !self.world.members[watch.member].left_behind);
         let open = open.map(|(op, _)| *op).collect();
-        Outcomes {
+        let outcomes = Outcomes {
             violation,
             hash: self.world.trace.hash,
             operations: self.sessions.invoked,
@@ -258,9 +261,9 @@ impl Simulation {
                 history: self.sessions.history,
             },
             undecided: None,
-            remains: self.remains,
             recorded_after: None,
-        }
+        };
+        (outcomes, self.remains)
     }
 
     /// Handles an event in the task of a node. Breaks at the end of the run, with the violation if any.
