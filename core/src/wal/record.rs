@@ -77,11 +77,11 @@ const fn padded(length: usize) -> usize {
 }
 
 fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(core::array::from_fn(|i| bytes[at + i]))
+    u32::from_le_bytes(*bytes[at..].first_chunk().expect("the caller has checked the length"))
 }
 
 fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(core::array::from_fn(|i| bytes[at + i]))
+    u64::from_le_bytes(*bytes[at..].first_chunk().expect("the caller has checked the length"))
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "each half of the seed starts one checksum")]
