@@ -139,7 +139,7 @@ pub fn is_blank(segment: SegmentId, front: &[u8]) -> bool {
     read_preamble(segment, front) == Preamble::Blank
 }
 
-/// The segment that the preamble of a file names, whatever the name of the file is.
+/// The segment that the preamble of a file names. The file may have another name.
 pub(super) fn written_as(front: &[u8]) -> Option<SegmentId> {
     [0, BLOCK].into_iter().find_map(|at| {
         let segment = SegmentId(u64_at(front.get(at..at + PREAMBLE)?, 16));
