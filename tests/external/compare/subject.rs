@@ -43,7 +43,12 @@ impl Subject {
     /// Returns the exit code or HTTP status of a case, followed by its output.
     pub async fn run(&self, case: &Case) -> Result<String> {
         let run = async {
-            self.settle().await?;
+            let (_, clients) = self.settle().await?;
+            // The output has the storage version, which etcd writes some time after its start.
+            if matches!(case, Case::Etcdctl { arguments, .. } if arguments.starts_with("snapshot save")) {
+                let is_known = async || Ok(clients[self.target].status().await?.storage_version == "3.7.0");
+                eventually("the storage version is known", is_known).await?;
+            }
             match case {
                 Case::Etcdctl { arguments, input } => self.etcdctl(self.target, arguments, input).await,
                 Case::Watch { arguments, meanwhile } => self.watch(arguments, meanwhile).await,
