@@ -35,7 +35,7 @@ use std::{
 pub const CLEAN: u8 = 0;
 pub const VIOLATION: u8 = 1;
 const USAGE: u8 = 2;
-/// No violation was found, but a history could not be decided, or a shard is missing.
+/// No violation was found, but a shard is missing or a scope is too large.
 pub const UNDECIDED: u8 = 3;
 /// A campaign that is killed loses the results of at most this much time.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -120,13 +120,12 @@ fn command_without_seed(arguments: &Arguments) -> String {
     let mutant = arguments.mutant.as_ref().map_or(String::new(), |name| format!(" --mutant {name}"));
     let without =
         arguments.without_checker.map_or(String::new(), |checker| format!(" --without-checker {checker}"));
-    let search = if arguments.search { " --search" } else { "" };
     let check = if arguments.check { " --check" } else { "" };
-    format!("{program}{mutant}{without}{search}{check}")
+    format!("{program}{mutant}{without}{check}")
 }
 
 fn check_options(arguments: &Arguments) -> CheckOptions {
-    CheckOptions { ignored: arguments.without_checker, by_search: arguments.search }
+    CheckOptions { ignored: arguments.without_checker }
 }
 
 fn statistics(totals: &Totals, arguments: &Arguments) -> String {
@@ -157,9 +156,9 @@ fn run_one(schedule: &Schedule, arguments: &Arguments) -> Result<u8, String> {
         return Ok(VIOLATION);
     }
     if !arguments.explain {
-        println!("seed {}: {}", schedule.seed, outcomes.undecided.as_deref().unwrap_or("no violation found"));
+        println!("seed {}: no violation found", schedule.seed);
     }
-    Ok(if outcomes.undecided.is_some() { UNDECIDED } else { CLEAN })
+    Ok(CLEAN)
 }
 
 /// Prints and writes as much of a run's report as the arguments request, and at least a violation.
@@ -221,13 +220,10 @@ fn run_many(seeds: &Range<u64>, arguments: &Arguments) -> Result<u8, String> {
         let schedule = nemesis::schedule(*seed);
         println!();
         tell(&schedule, &run(&schedule, options, None), arguments)?;
+        return Ok(VIOLATION);
     }
-    match merged.exit_code_of_seeds() {
-        CLEAN => println!("no violation found"),
-        UNDECIDED => println!("no violation found, but some seeds are undecided"),
-        _ => {}
-    }
-    Ok(merged.exit_code_of_seeds())
+    println!("no violation found");
+    Ok(CLEAN)
 }
 
 /// Runs the seeds of a shard until none is left or the time is over.
@@ -247,7 +243,7 @@ fn run_remaining(progress: &mut Progress, arguments: &Arguments) -> Result<(), S
         let outcomes = run(&schedule, check_options(arguments), None);
         let verdict = verdict(&schedule, &outcomes, arguments);
         bar.inc(1);
-        if let Some(text) = verdict.as_ref().or(outcomes.undecided.as_ref()) {
+        if let Some(text) = &verdict {
             // With `suspend`, the line is printed even if no progress bar is shown.
             bar.suspend(|| println!("seed {seed}: {text}"));
         }

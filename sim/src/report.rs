@@ -7,7 +7,7 @@ mod selection;
 mod terminal;
 mod timeline;
 
-use crate::checks::history::{CheckOptions, CheckOutcome, check_history};
+use crate::checks::history::{CheckOptions, check_history};
 use crate::checks::invariants::{Checker, Violation};
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::parameters::Parameters;
@@ -100,9 +100,8 @@ fn record(schedule: &Schedule, options: CheckOptions) -> (Outcomes, Recording) {
         std::mem::take(&mut log.lock().unwrap_or_else(PoisonError::into_inner).worlds).into_iter();
     let mut recording = worlds.next().unwrap_or_default();
     // The history of the first world is checked only after the second world has run.
-    let is_of_first = |violation: &Violation| match check_history(&outcomes.recorded, options) {
-        CheckOutcome::Failed(_, text) => text == violation.text,
-        CheckOutcome::Passed | CheckOutcome::Undecided(_) => false,
+    let is_of_first = |violation: &Violation| {
+        check_history(&outcomes.recorded, options).is_some_and(|(_, text)| text == violation.text)
     };
     if let (Some(second), Some(violation)) = (worlds.next(), &outcomes.violation)
         && !is_of_first(violation)
@@ -124,10 +123,7 @@ fn passed(outcomes: &Outcomes) -> (String, String, String) {
     let Outcomes { operations, elections, .. } = outcomes;
     let counts = format!("no violation in {operations} operations and {elections} elections");
     let property = "The invariants hold after every step, and every response fits the committed log.".into();
-    match &outcomes.undecided {
-        Some(text) => ("The history could not be decided".into(), property, format!("{counts}, but {text}")),
-        None => ("No property was broken".into(), property, counts),
-    }
+    ("No property was broken".into(), property, counts)
 }
 
 fn setting(schedule: &Schedule) -> String {

@@ -1,7 +1,7 @@
 //! Tests of whole runs: they are repeatable, faults have effects, and no check fails.
 
 use crate::campaign::{regressions::saved, shrink::neighbour};
-use crate::checks::history::{CheckOptions, CheckOutcome, check_history};
+use crate::checks::history::{CheckOptions, check_history};
 use crate::checks::invariants::Checker;
 use crate::checks::situations::Situation;
 use crate::clients::mix::Mix;
@@ -163,20 +163,11 @@ fn a_partition_of_a_running_member_matters() {
 }
 
 #[test]
-fn the_log_has_every_acknowledged_write_and_search_agrees() {
-    let outcomes = pass(&Schedule { without_leases: true, mix: Mix::default(), ..nemesis::schedule(3) });
-    assert!(outcomes.recorded.witness.is_whole && outcomes.recorded.witness.entries.len() > 500);
-    let mut recorded = outcomes.recorded;
-    assert!(matches!(
-        check_history(&recorded, CheckOptions { by_search: true, ..CheckOptions::default() }),
-        CheckOutcome::Passed
-    ));
+fn a_log_without_some_acknowledged_writes_is_a_violation() {
+    let mut recorded = pass(&quiet(3, Vec::new())).recorded;
     // Some entries change nothing that a client sees.
     recorded.witness.entries.drain(100..110);
-    assert!(matches!(
-        check_history(&recorded, CheckOptions::default()),
-        CheckOutcome::Failed(Checker::Linearizability, _)
-    ));
+    assert!(matches!(check_history(&recorded, CheckOptions::default()), Some((Checker::Linearizability, _))));
 }
 
 #[test]

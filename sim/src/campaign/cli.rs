@@ -10,9 +10,8 @@ use std::{ops::Range, path::PathBuf, time::Duration};
 /// Runs Raft, the state machine and the watch hub with simulated clocks, disks and network. A failing seed
 /// prints the broken property, the facts that contradict it, and the command that reproduces it.
 ///
-/// Exit code: 0 no violation, 1 violation, 2 wrong usage, 3 no violation, but a history could not be decided
-/// (only with --search), a shard is missing (only with --merge), or a scope is too large (only with
-/// --explore).
+/// Exit code: 0 no violation, 1 violation, 2 wrong usage, 3 no violation, but a shard is missing (only with
+/// --merge) or a scope is too large (only with --explore).
 #[derive(Debug, Parser)]
 #[command(name = "sim", version)]
 pub struct Arguments {
@@ -57,10 +56,6 @@ pub struct Arguments {
     /// Ignore violations that this check finds, to see whether another check finds them, too
     #[arg(long, value_name = "NAME")]
     pub without_checker: Option<Checker>,
-    /// Check histories by searching for a valid order instead of using the order of the log; may end
-    /// undecided
-    #[arg(long)]
-    pub search: bool,
     /// Shrink a failing run: remove the faults, client requests and time that the failure does not need
     #[arg(long, conflicts_with_all = ["seeds", "mutants"])]
     pub shrink: bool,

@@ -46,8 +46,7 @@ impl Mutants {
 
 /// The check that fails in a run.
 fn failed_check(schedule: &Schedule, ignored: Option<Checker>) -> Option<Checker> {
-    let options = CheckOptions { ignored, ..CheckOptions::default() };
-    run(schedule, options, None).violation.map(|violation| violation.checker)
+    run(schedule, CheckOptions { ignored }, None).violation.map(|violation| violation.checker)
 }
 
 /// The seed that found a mutant when `table`, the text of `mutants.txt`, was made.

@@ -153,33 +153,21 @@ impl Merged {
     #[must_use]
     pub fn exit_code(&self) -> u8 {
         let is_partial = (self.shards.len() as u64) < self.count;
-        match self.exit_code_of_seeds() {
-            CLEAN if is_partial => UNDECIDED,
-            code => code,
-        }
-    }
-
-    #[must_use]
-    pub const fn exit_code_of_seeds(&self) -> u8 {
-        match self.totals {
-            Totals { failed: 1.., .. } => VIOLATION,
-            Totals { undecided: 1.., .. } => UNDECIDED,
-            _ => CLEAN,
+        match self.totals.failed {
+            0 if is_partial => UNDECIDED,
+            0 => CLEAN,
+            _ => VIOLATION,
         }
     }
 }
 
 impl fmt::Display for Merged {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Totals { seeds, failed, undecided, verdicts, .. } = &self.totals;
+        let Totals { seeds, failed, verdicts, .. } = &self.totals;
         if self.count > 1 {
             write!(f, "{} of {} shards, ", self.shards.len(), self.count)?;
         }
-        writeln!(
-            f,
-            "{seeds} of the seeds {:?}: {failed} failed, {undecided} undecided",
-            self.campaign.seeds
-        )?;
+        writeln!(f, "{seeds} of the seeds {:?}: {failed} failed", self.campaign.seeds)?;
         write!(f, "{}", self.totals)?;
         match verdicts.keys().next() {
             Some(seed) => writeln!(f, "To see the first: {} --seed {seed} --explain", self.campaign.options),

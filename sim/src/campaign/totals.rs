@@ -20,7 +20,6 @@ pub struct Totals {
     longest: (u64, u64),
     simulated_ms: u64,
     pub failed: u64,
-    pub undecided: u64,
     pub verdicts: BTreeMap<u64, String>,
     /// For each class of faults: how often it fired, in how many seeds, and in how many of these it mattered.
     faults: BTreeMap<String, (u64, u64, u64)>,
@@ -45,7 +44,6 @@ impl Totals {
             longest: (outcomes.events, seed),
             simulated_ms: outcomes.simulated / 1_000_000,
             failed: verdict.is_some().into(),
-            undecided: outcomes.undecided.is_some().into(),
             verdicts: verdict.map(|text| (seed, text)).into_iter().collect(),
             faults: counters.fired.iter().map(fault).collect(),
             situations: counters.situations.iter().map(|of| (format!("{of:?}"), seed)).collect(),
@@ -61,7 +59,6 @@ impl Totals {
         self.longest = self.longest.max(other.longest);
         self.simulated_ms += other.simulated_ms;
         self.failed += other.failed;
-        self.undecided += other.undecided;
         let room = VERDICTS_MAX.saturating_sub(self.verdicts.len());
         self.verdicts.extend(other.verdicts.iter().take(room).map(|(seed, text)| (*seed, text.clone())));
         for (class, (fired, seeds, mattered)) in &other.faults {

@@ -1,6 +1,4 @@
 //! Checks the history of a run against the order of the committed log.
-//!
-//! This happens outside the simulated world, because the checker may measure real time.
 
 use crate::checks::invariants::{Checker, Checks};
 use crate::checks::v2;
@@ -17,8 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct CheckOptions {
     /// Violations of this check are ignored.
     pub ignored: Option<Checker>,
-    /// Search for a valid order instead of using the log's.
-    pub by_search: bool,
 }
 
 /// The records of a run that are checked at its end.
@@ -29,14 +25,6 @@ pub struct Recorded {
     /// Watches that neither side has closed.
     pub open: BTreeSet<OpId>,
     pub v2: v2::Recorded,
-}
-
-/// The result of checking a history.
-#[derive(Debug)]
-pub enum CheckOutcome {
-    Passed,
-    Failed(Checker, Text),
-    Undecided(String),
 }
 
 /// The order of the committed log, in the types of the checker. `proposed`: the operation of each request.
@@ -89,20 +77,17 @@ pub fn witness(
     Witness { entries, is_whole: true }
 }
 
+/// Returns the check that fails, and its words.
 #[must_use]
-pub fn check_history(recorded: &Recorded, options: CheckOptions) -> CheckOutcome {
-    let witness = Some(&recorded.witness).filter(|_| !options.by_search);
-    let (checker, text) = match check(&recorded.history, witness, Budget::default()) {
-        Verdict::Undecided(undecided) => return CheckOutcome::Undecided(undecided.to_string()),
+pub fn check_history(recorded: &Recorded, options: CheckOptions) -> Option<(Checker, Text)> {
+    let (checker, text) = match check(&recorded.history, Some(&recorded.witness), Budget::default()) {
+        Verdict::Undecided(undecided) => unreachable!("the witness is whole: {undecided}"),
         Verdict::Broken(violation) => {
             let text = Text::from(violation.to_string()).with_all(violation.operations);
             (checker_for(violation.property), text.with_all(violation.revision.map(Revision)))
         }
         Verdict::Holds(stats) => match stats.behind.iter().find(|(op, _)| recorded.open.contains(op)) {
-            None => match v2::check(&recorded.v2) {
-                Ok(()) => return CheckOutcome::Passed,
-                Err(text) => (Checker::V2, text),
-            },
+            None => (Checker::V2, v2::check(&recorded.v2).err()?),
             Some((op, revision)) => (
                 Checker::Watch,
                 about!(
@@ -114,7 +99,7 @@ pub fn check_history(recorded: &Recorded, options: CheckOptions) -> CheckOutcome
             ),
         },
     };
-    if options.ignored == Some(checker) { CheckOutcome::Passed } else { CheckOutcome::Failed(checker, text) }
+    (options.ignored != Some(checker)).then_some((checker, text))
 }
 
 const fn checker_for(property: Property) -> Checker {

@@ -129,7 +129,7 @@ impl<'a> RequestDraw<'a> {
 
     pub fn request(mut self) -> Request {
         if self.shape.mix.bulk_keys > 0 && self.rng.permille(60) {
-            let lease = if self.shape.leases && self.rng.permille(300) { lease(self.rng) } else { 0 };
+            let lease = if self.rng.permille(300) { lease(self.rng) } else { 0 };
             return bulk::request(self.op, self.shape.mix.bulk_keys, lease, self.rng);
         }
         if self.shape.mix.rare_requests && self.rng.permille(30) {
@@ -216,7 +216,7 @@ impl<'a> RequestDraw<'a> {
             }
         }
         match self.rng.below(20) {
-            0..=5 if self.shape.leases => Put { lease: lease(self.rng), ..put },
+            0..=5 => Put { lease: lease(self.rng), ..put },
             6 => Put { ignore_lease: true, ..put },
             _ => put,
         }

@@ -175,9 +175,6 @@ pub struct WorkloadShape {
     pub pause: Nanos,
     pub write_permille: u64,
     pub value_bytes: u64,
-    /// Clients use leases. An expiry is not an operation of any client, so a search for a valid order
-    /// (`--search`) needs runs without leases.
-    pub leases: bool,
     pub mix: Mix,
 }
 
@@ -192,7 +189,7 @@ pub async fn operate(
     let mut member = rng.below(port.members() as u64) as usize;
     port.sleep(rng.below(shape.pause)).await;
     while !port.is_stopping() {
-        if shape.leases && rng.permille(LOCKS_PERMILLE) {
+        if rng.permille(LOCKS_PERMILLE) {
             if shape.mix.lock_sessions && lock_rng.permille(300) {
                 use_session(&port, member, &mut lock_rng).await;
             } else {
@@ -208,7 +205,7 @@ pub async fn operate(
         };
         let request = if asked_to_compact {
             Request::Compact { revision: known.max(1) }
-        } else if shape.leases && rng.permille(LEASES_PERMILLE) {
+        } else if rng.permille(LEASES_PERMILLE) {
             let is_early = *port.ops.borrow() < EARLY_OPERATIONS;
             lease_request(is_early.then(|| LONG_LEASES + i64::from(port.client)), &mut rng)
         } else {

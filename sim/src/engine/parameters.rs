@@ -153,7 +153,6 @@ impl Parameters {
             write_permille: rng.between(350, 750),
             // Values are larger in runs with a slow link, so that the transfer of a state takes a while.
             value_bytes: rng.between(50, 900) * if schedule.slow_return.is_some() { 4 } else { 1 },
-            leases: !schedule.without_leases,
             mix: schedule.mix,
         };
         let mut parameters = Self {

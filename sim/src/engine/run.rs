@@ -1,6 +1,6 @@
 //! Runs one seed in a new thread. Returns its outcome, or the assertion that ended it.
 
-use crate::checks::history::{CheckOptions, CheckOutcome, check_history};
+use crate::checks::history::{CheckOptions, check_history};
 use crate::checks::invariants::{Checker, Violation};
 use crate::engine::clock::Nanos;
 use crate::engine::simulation::{Outcomes, Simulation};
@@ -64,17 +64,10 @@ pub fn run(schedule: &Schedule, options: CheckOptions, log: Option<SharedTraceLo
 }
 
 fn check_recorded(mut outcomes: Outcomes, options: CheckOptions) -> Outcomes {
-    for recorded in std::iter::once(&outcomes.recorded).chain(&outcomes.recorded_after) {
-        if outcomes.violation.is_some() {
-            break;
-        }
-        match check_history(recorded, options) {
-            CheckOutcome::Passed => {}
-            CheckOutcome::Failed(checker, text) => {
-                outcomes.violation = Some(Violation { checker, at: outcomes.simulated, text })
-            }
-            CheckOutcome::Undecided(text) => outcomes.undecided = Some(text),
-        }
+    if outcomes.violation.is_none() {
+        let mut worlds = std::iter::once(&outcomes.recorded).chain(&outcomes.recorded_after);
+        let found = worlds.find_map(|recorded| check_history(recorded, options));
+        outcomes.violation = found.map(|(checker, text)| Violation { checker, at: outcomes.simulated, text });
     }
     outcomes
 }

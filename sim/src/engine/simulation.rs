@@ -103,9 +103,8 @@ pub struct Outcomes {
     pub events: u64,
     pub simulated: Nanos,
     pub fault_counters: FaultCounters,
-    /// The records that are checked at the end of the run, and the reason if that check was undecided.
+    /// The records that are checked at the end of the run.
     pub recorded: Recorded,
-    pub undecided: Option<String>,
     /// The records from after the recovery.
     pub recorded_after: Option<Recorded>,
 }
@@ -260,7 +259,6 @@ impl Simulation {
                 v2: recorded(&self.world.checks, &self.sessions.proposed, self.v2, founders),
                 history: self.sessions.history,
             },
-            undecided: None,
             recorded_after: None,
         };
         (outcomes, self.remains)

@@ -276,7 +276,6 @@ impl Remains {
             members: first.members,
             chaos_end_ms: self.at / MILLISECOND + SECOND_CHAOS_MS,
             short_log: first.short_log,
-            without_leases: first.without_leases,
             authenticates: first.authenticates,
             mix: first.mix,
             redraw: first.redraw,

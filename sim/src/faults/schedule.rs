@@ -518,10 +518,6 @@ pub struct Schedule {
     /// Members keep so little of the log that a member needs a snapshot after any pause.
     #[serde(default, skip_serializing_if = "is_default")]
     pub short_log: bool,
-    /// Clients use no leases. An expiry is not an operation of any client, so a search for a valid order
-    /// (`--search`) needs such runs.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub without_leases: bool,
     /// An operator changes users and roles, and enables and disables authentication, while clients continue.
     #[serde(default, skip_serializing_if = "is_default")]
     pub authenticates: bool,
