@@ -49,7 +49,7 @@ async fn the_verifier_accepts_a_real_history_unless_a_write_is_lost() -> Result<
         _ => None,
     });
     let lost = Step::Operation(last_put.context("no put was acknowledged")?);
-    history.witness.as_mut().context("no witness")?.entries.retain(|entry| entry.step != lost);
+    history.witness.entries.retain(|entry| entry.step != lost);
     let (is_valid, verdict) = verify(&history)?;
     assert!(!is_valid, "the log lacks {lost:?}: {verdict}");
     Ok(())

@@ -1,6 +1,7 @@
 //! A load whose operations are recorded, and checked for linearizability at the end.
 
 mod clients;
+mod etcd_log;
 pub mod recorder;
 pub mod sealed_log;
 mod wire;
@@ -17,7 +18,7 @@ use crate::{
 use anyhow::{Context as _, Result, bail, ensure};
 use clients::{RecordedClient, Role};
 use quorate_checker::{
-    Budget, Verdict, Witness,
+    Witness,
     history::{Range, Record, Request},
 };
 use quorate_web::proto::etcdserverpb::MoveLeaderRequest;
@@ -35,7 +36,7 @@ use std::{
 };
 use witness::Entries;
 
-/// The flag that keeps the whole Raft log, so that the checker needs no search.
+/// The flag that keeps the whole Raft log, which the checker needs.
 pub const WHOLE_LOG: &str = "--snapshot-catchup-entries=1000000000";
 /// The beginning of the error of [`History::check`] if the checker finds a violation.
 pub const VIOLATION: &str = "the history has a violation";
@@ -93,18 +94,16 @@ pub struct History {
 #[derive(Debug)]
 pub struct Checked {
     pub records: Vec<Record>,
-    /// The order of the operations in the Raft logs; `None` for etcd.
-    pub witness: Option<Witness>,
+    /// The order of the operations in the Raft logs.
+    pub witness: Witness,
 }
 
 impl Checked {
     /// Writes the history and the order of the log to a file, for `sim/verify.py`.
     pub fn export(&self, file: &Path) -> Result<()> {
-        let witness = self.witness.as_ref().filter(|witness| witness.is_whole);
-        let witness = witness.context("the history cannot be exported without the whole Raft log")?;
         Ok(quorate_checker::export(
             &self.records,
-            &witness.entries,
+            &self.witness.entries,
             &mut BufWriter::new(File::create(file)?),
         )?)
     }
@@ -252,37 +251,40 @@ impl History {
     /// `QUORATE_EXPORT` names a folder, the history of Quorate is also written there.
     ///
     /// # Errors
-    /// The history is not linearizable or could not be decided, a write was lost, a watcher missed an event,
-    /// a retrier failed, or a data directory is damaged.
+    /// The history is not linearizable, a write was lost, a watcher missed an event,
+    /// a retrier failed, a data directory is damaged, or no member has the [`WHOLE_LOG`].
     pub async fn check(mut self, cluster: &mut Cluster) -> Result<Checked> {
         self.operating.take().expect("the load runs").stop().await?.ensure_success()?;
         let running: Vec<usize> = cluster.running().map(|(index, _)| index).collect();
         let finished = self.finish(&running).await;
-        let records = self.recorder.take_records();
+        let mut records = self.recorder.take_records();
         self.watching = None;
-        if let Err(error) = finished {
+        let killed = cluster.kill_all();
+        let members = || running.iter().map(|index| &cluster.members[*index]);
+        let data_dirs: Vec<_> = members().map(|member| member.data_dir.clone()).collect();
+        let witness = if cluster.is_quorate() {
+            self.entries.witness(&data_dirs, &records)
+        } else {
+            etcd_log::forget_compactions(&mut records);
+            etcd_log::witness(&data_dirs, &records)
+        };
+        if let Err(error) = finished.and(killed) {
             // A violation explains more than its consequences do.
-            if let Verdict::Broken(violation) = quorate_checker::check(&records, None, Budget::default()) {
+            if let Ok(Err(violation)) = witness.map(|witness| quorate_checker::check(&records, &witness)) {
                 bail!("{VIOLATION}: {violation}\nafterwards: {error:#}");
             }
             return Err(error);
         }
-        cluster.kill_all()?;
-        let mut witness = None;
         if cluster.is_quorate() {
-            let members = || running.iter().map(|index| &cluster.members[*index]);
             members().try_for_each(crate::member::Member::check_data)?;
-            let data_dirs: Vec<_> = members().map(|member| member.data_dir.clone()).collect();
-            witness = Some(self.entries.witness(&data_dirs, &records)?);
         }
-        let checked = Checked { records, witness };
+        let checked = Checked { records, witness: witness? };
         if let Some(folder) = std::env::var_os("QUORATE_EXPORT").filter(|_| cluster.is_quorate()) {
             checked.export_into(&programs::workspace().join(folder))?;
         }
-        match quorate_checker::check(&checked.records, checked.witness.as_ref(), Budget::default()) {
-            Verdict::Holds(statistics) => println!("linearizable: {statistics:?}"),
-            Verdict::Broken(violation) => bail!("{VIOLATION}: {violation}"),
-            Verdict::Undecided(undecided) => bail!("the checker could not decide: {undecided}"),
+        match quorate_checker::check(&checked.records, &checked.witness) {
+            Ok(statistics) => println!("linearizable: {statistics:?}"),
+            Err(violation) => bail!("{VIOLATION}: {violation}"),
         }
         Ok(checked)
     }

@@ -9,7 +9,7 @@ use std::io::{self, Write};
 
 const FORMAT: u32 = 1;
 
-/// Writes one history. `entries` must be those of a whole witness.
+/// Writes one history.
 pub fn export(records: &[Record], entries: &[Entry], to: &mut dyn Write) -> io::Result<()> {
     let header = json!({"History": {"format": FORMAT, "records": records.len(), "entries": entries.len()}});
     writeln!(to, "{header}")?;

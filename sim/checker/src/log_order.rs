@@ -1,9 +1,8 @@
 //! Replays the witness through the sequential model, and compares every entry with the recorded responses.
 
 use crate::history::{OpId, Refused, Request, Response};
-use crate::linearizability::{Order, oldest_read, reproduce, same};
 use crate::model::{Change, FIRST_REVISION, Model, NEVER_COMPACTED};
-use crate::operation::{History, OpOutcome, Place, short};
+use crate::operation::{History, OpOutcome, Operation, Place, short};
 use crate::violation::{Checked, Property, Violation};
 use crate::witness::{Entry, Step, Witness};
 use std::collections::HashMap;
@@ -17,7 +16,9 @@ const SHOWN_AROUND: usize = 2;
 pub(crate) struct LogOrder<'a> {
     history: &'a History<'a>,
     entries: &'a [Entry],
-    pub(crate) order: Order,
+    pub(crate) model: Model,
+    /// The operations that made a revision.
+    pub(crate) writers: Vec<usize>,
     /// The entry of each operation.
     pub(crate) places: Vec<Option<LogPlace>>,
     /// The revision at each place.
@@ -38,7 +39,8 @@ impl<'a> LogOrder<'a> {
         let mut log = Self {
             history,
             entries: &witness.entries,
-            order: Order { model: Model::default(), writers: Vec::new() },
+            model: Model::default(),
+            writers: Vec::new(),
             places: vec![None; history.operations.len()],
             revisions: vec![FIRST_REVISION],
             made_at: vec![0],
@@ -82,7 +84,7 @@ impl<'a> LogOrder<'a> {
 
     /// The newest revision.
     pub(crate) fn last(&self) -> i64 {
-        self.order.model.revision()
+        self.model.revision()
     }
 
     pub(crate) fn end(&self) -> LogPlace {
@@ -180,7 +182,7 @@ impl<'a> LogOrder<'a> {
             if response.revision() < FIRST_REVISION {
                 return Err(wrong(format!("{operation} returned an impossible revision")));
             }
-            reproduce(&self.order.model, operation, response).map_err(wrong)?;
+            check_read(&self.model, operation, response).map_err(wrong)?;
         }
         Ok(())
     }
@@ -190,11 +192,11 @@ impl<'a> LogOrder<'a> {
         match entry.step {
             Step::NoSpace(raised) => self.no_space = raised,
             Step::Expired(lease) => {
-                let changes = self.order.model.end_lease(lease);
+                let changes = self.model.end_lease(lease);
                 self.commit(place, changes);
             }
             Step::Bumped(revisions) => {
-                let raised = self.order.model.bump(revisions);
+                let raised = self.model.bump(revisions);
                 self.made_at.resize(from_first(raised) + 1, place);
                 self.floors.push((place, raised));
             }
@@ -244,7 +246,7 @@ impl<'a> LogOrder<'a> {
         let result = if is_forbidden {
             Err(Refused::Other("NOSPACE".into()))
         } else {
-            self.order.model.evaluate(operation.request, self.last(), floor)
+            self.model.evaluate(operation.request, self.last(), floor)
         };
         let wrong = |property, revision, text: String| -> Checked {
             Err(self.violation(property, [operation.id], Some(revision), place, text))
@@ -275,9 +277,9 @@ impl<'a> LogOrder<'a> {
         if let Request::Compact { revision } = operation.request {
             self.floors.push((place, *revision));
         }
-        self.order.model.note(operation.request);
+        self.model.note(operation.request);
         if self.commit(place, evaluation.changes) {
-            self.order.writers.push(index);
+            self.writers.push(index);
         }
         Ok(())
     }
@@ -286,7 +288,7 @@ impl<'a> LogOrder<'a> {
     fn commit(&mut self, place: LogPlace, changes: Vec<Change>) -> bool {
         let changed = !changes.is_empty();
         if changed {
-            self.order.model.commit(changes);
+            self.model.commit(changes);
             self.made_at.push(place);
         }
         changed
@@ -325,5 +327,46 @@ fn puts(request: &Request) -> bool {
         Request::Put(_) | Request::LeaseGrant { .. } => true,
         Request::Txn(txn) => txn.success.iter().chain(&txn.failure).any(puts),
         _ => false,
+    }
+}
+
+/// The oldest past revision that a successful operation read, if any.
+fn oldest_read(request: &Request, response: &Response) -> Option<i64> {
+    match (request, response) {
+        (Request::Range(range), _) => Some(range.revision).filter(|&revision| revision > 0),
+        (Request::Txn(txn), Response::Txn { succeeded, responses, .. }) => {
+            let branch = if *succeeded { &txn.success } else { &txn.failure };
+            branch
+                .iter()
+                .zip(responses)
+                .filter_map(|(request, response)| oldest_read(request, response))
+                .min()
+        }
+        _ => None,
+    }
+}
+
+/// Compares two responses, except for the revision of a nested txn.
+pub(crate) fn same(expected: &Response, got: &Response, nested: bool) -> bool {
+    match (expected, got) {
+        (
+            Response::Txn { revision: expected_revision, succeeded: expected_success, responses: expected },
+            Response::Txn { revision, succeeded, responses },
+        ) => {
+            (nested || expected_revision == revision)
+                && expected_success == succeeded
+                && expected.len() == responses.len()
+                && expected.iter().zip(responses).all(|(expected, got)| same(expected, got, true))
+        }
+        _ => expected == got,
+    }
+}
+
+/// The newest state of the model must give the same response.
+fn check_read(model: &Model, operation: &Operation<'_>, response: &Response) -> Result<(), String> {
+    match model.evaluate(operation.request, model.revision(), NEVER_COMPACTED) {
+        Ok(evaluation) if same(&evaluation.response, response, false) => Ok(()),
+        Ok(evaluation) => Err(format!("{operation} should have returned {}", short(&evaluation.response))),
+        Err(refused) => Err(format!("{operation} should have failed: {}", short(&refused))),
     }
 }

@@ -179,17 +179,6 @@ impl Model {
         &self.bumps
     }
 
-    /// Drops all revisions after `revision`.
-    pub fn undo_to(&mut self, revision: i64) {
-        while self.revision > revision {
-            let start = self.starts.pop().expect("a start per revision");
-            for (place, _) in self.changes.drain(start..).rev() {
-                self.keys[place].1.pop();
-            }
-            self.revision -= 1;
-        }
-    }
-
     /// The changes of one revision in order, as a watch with `prev_kv` delivers them.
     pub fn events(&self, revision: i64) -> impl Iterator<Item = Event> + '_ {
         self.changes_of(revision).iter().map(|&(place, version)| self.event(place, version))

@@ -8,7 +8,7 @@ use std::fmt;
 /// The place of a record in the history, which serves as its time: see [`crate::history`].
 pub(crate) type Place = usize;
 /// An operation with unknown outcome may take effect at any time after its call.
-pub(crate) const NEVER: Place = usize::MAX;
+const NEVER: Place = usize::MAX;
 
 #[derive(Debug)]
 pub(crate) struct Operation<'a> {
@@ -181,11 +181,6 @@ impl<'a> Operation<'a> {
             OpOutcome::Refused(refused) => Some(refused),
             _ => None,
         }
-    }
-
-    /// The place of a successful operation in the order: twice its revision, plus one if it changed nothing.
-    pub(crate) fn rank(&self) -> Option<i64> {
-        self.response().map(|response| 2 * response.revision() + i64::from(!self.claims_change()))
     }
 
     /// Whether the response says that something changed.

@@ -239,7 +239,7 @@ impl<'a> Placement<'a> {
         refused: &Refused,
         from: LogPlace,
     ) -> Option<LogPlace> {
-        let model = &self.log.order.model;
+        let model = &self.log.model;
         for place in from..=self.log.end() {
             if self.log.called_through(place) >= operation.returned {
                 return None;

@@ -1,7 +1,7 @@
 //! Statistics of a valid history.
 
 use crate::history::{OpId, Request};
-use crate::linearizability::Order;
+use crate::log_order::LogOrder;
 use crate::operation::{History, OpOutcome};
 use crate::watch::WatchCounters;
 
@@ -34,14 +34,14 @@ pub struct Stats {
 }
 
 impl Stats {
-    pub(crate) fn new(history: &History<'_>, order: &Order, watches: WatchCounters, steps: u64) -> Self {
+    pub(crate) fn new(history: &History<'_>, log: &LogOrder<'_>, watches: WatchCounters, steps: u64) -> Self {
         let mut stats = Self {
             operations: history.operations.len() as u64,
-            revision: order.model.revision(),
+            revision: log.model.revision(),
             watches: history.watches.len() as u64,
             events: watches.events,
             behind: watches.behind,
-            steps: steps + watches.steps,
+            steps: steps + log.steps + watches.steps,
             ..Self::default()
         };
         for operation in &history.operations {
@@ -57,7 +57,7 @@ impl Stats {
             }
         }
         stats.unknown_done =
-            order.writers.iter().filter(|&&writer| history.operations[writer].is_unknown()).count() as u64;
+            log.writers.iter().filter(|&&writer| history.operations[writer].is_unknown()).count() as u64;
         stats
     }
 }

@@ -24,8 +24,6 @@ pub enum Property {
     RealTime,
     /// Nothing is seen before it was requested.
     Causality,
-    /// A revision is made by one operation.
-    UniqueRevision,
     /// Every revision comes from an operation that may have had an effect, and only once.
     Provenance,
     /// Every response equals that of the sequential model.

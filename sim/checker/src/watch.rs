@@ -6,8 +6,7 @@
 //! watch is a new watch from the revision after the last event.
 
 use crate::display::List;
-use crate::evidence::wants;
-use crate::history::{Delivery, Event, KeyValue, OpId, Request};
+use crate::history::{Delivery, Event, KeyValue, OpId, Request, Watch};
 use crate::model::Model;
 use crate::operation::{History, Place, WatchRun, short};
 use crate::violation::{Checked, Property, Violation};
@@ -277,4 +276,9 @@ fn same_change(a: &Event, b: &Event) -> bool {
         && a.kv.key == b.kv.key
         && a.kv.mod_revision == b.kv.mod_revision
         && (a.deleted || a.kv == b.kv)
+}
+
+/// Whether a watch must deliver such a change.
+pub(crate) fn wants(watch: &Watch, key: &[u8], deleted: bool) -> bool {
+    !(if deleted { watch.no_delete } else { watch.no_put }) && watch.keys.contains(key)
 }

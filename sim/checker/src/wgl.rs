@@ -3,7 +3,7 @@
 //! small histories. It does not support watches and stale reads.
 
 use crate::history::{OpId, Outcome, Record, Refused, Request, Response};
-use crate::linearizability::same;
+use crate::log_order::same;
 use crate::model::Model;
 use std::collections::BTreeSet;
 

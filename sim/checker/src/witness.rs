@@ -8,10 +8,8 @@ use serde::Serialize;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Witness {
-    /// The relevant committed entries in the order of the log.
+    /// All relevant committed entries in the order of the log.
     pub entries: Vec<Entry>,
-    /// Whether the witness has all relevant entries from the beginning. Otherwise it only narrows the search.
-    pub is_whole: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]

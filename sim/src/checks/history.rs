@@ -5,7 +5,7 @@ use crate::checks::v2;
 use crate::clients::v2::is_op;
 use crate::recording::text::{Text, about};
 use quorate_checker::history::{OpId, Record};
-use quorate_checker::{Budget, Entry, Property, Step, Verdict, Witness, check};
+use quorate_checker::{Entry, Property, Step, Witness, check};
 use quorate_core::command::{AlarmKind, Command, decode_command};
 use quorate_core::types::{LogIndex, RequestId, Revision};
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,19 +74,18 @@ pub fn witness(
         };
         entries.push(Entry { index, step });
     }
-    Witness { entries, is_whole: true }
+    Witness { entries }
 }
 
 /// Returns the check that fails, and its words.
 #[must_use]
 pub fn check_history(recorded: &Recorded, options: CheckOptions) -> Option<(Checker, Text)> {
-    let (checker, text) = match check(&recorded.history, Some(&recorded.witness), Budget::default()) {
-        Verdict::Undecided(undecided) => unreachable!("the witness is whole: {undecided}"),
-        Verdict::Broken(violation) => {
+    let (checker, text) = match check(&recorded.history, &recorded.witness) {
+        Err(violation) => {
             let text = Text::from(violation.to_string()).with_all(violation.operations);
             (checker_for(violation.property), text.with_all(violation.revision.map(Revision)))
         }
-        Verdict::Holds(stats) => match stats.behind.iter().find(|(op, _)| recorded.open.contains(op)) {
+        Ok(stats) => match stats.behind.iter().find(|(op, _)| recorded.open.contains(op)) {
             None => (Checker::V2, v2::check(&recorded.v2).err()?),
             Some((op, revision)) => (
                 Checker::Watch,

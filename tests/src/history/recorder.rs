@@ -170,7 +170,7 @@ impl Recorder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_checker::history::Put;
+    use quorate_checker::{Entry, Step, Witness, history::Put};
 
     fn put(op: OpId) -> Request {
         Request::Put(Put { key: b"k".to_vec(), value: op.to_string().into_bytes(), ..Put::default() })
@@ -223,13 +223,13 @@ mod tests {
     #[test]
     fn records_are_ordered_by_time() {
         let recorder = Recorder::new(1, 0);
+        let mut witness = Witness::default();
         for revision in 2..50 {
             let (op, _) = recorder.invoke(1, put);
             recorder.returned(op, acknowledged(revision));
+            witness.entries.push(Entry { index: op + 1, step: Step::Operation(op) });
         }
-        let stats =
-            quorate_checker::check(&recorder.take_records(), None, quorate_checker::Budget::default())
-                .expect_holds();
+        let stats = quorate_checker::check(&recorder.take_records(), &witness).expect("valid");
         assert_eq!(stats.writes, 48);
     }
 }

@@ -2,7 +2,7 @@
 //! checker.
 
 use super::sealed_log;
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use bytes::Bytes;
 use quorate_checker::{
     Entry, Step, Witness,
@@ -11,7 +11,7 @@ use quorate_checker::{
 use quorate_core::{
     command::{AlarmKind, Command, Op, decode_command},
     consensus::{Entry as LogEntry, Payload},
-    types::{LogId, LogIndex, SegmentId, Term},
+    types::{LogId, LogIndex, SegmentId},
     wal::{Recovered, Recovery, WalSettings},
 };
 use std::{
@@ -37,15 +37,16 @@ impl Entries {
         }
     }
 
-    /// Returns the committed log of a stopped cluster. The log is incomplete (`is_whole` is false) if no log
-    /// had its beginning.
+    /// Returns the committed log of a stopped cluster.
     ///
     /// # Errors
-    /// A log cannot be read, no quorum agrees on its end, or a command matches no recorded operation.
+    /// A log cannot be read, no quorum agrees on its end, no log has its beginning, or a command matches no
+    /// recorded operation.
     pub fn witness(mut self, data_dirs: &[PathBuf], records: &[Record]) -> Result<Witness> {
         let logs = data_dirs.iter().map(|folder| read_log(folder)).collect::<Result<Vec<_>, _>>()?;
         logs.iter().for_each(|log| self.keep(log.before, &log.entries));
-        self.through(committed(&logs).context("no quorum of the Raft logs agrees on their end")?, records)
+        let ids = |log: &Recovered| Vec::from_iter(log.entries.iter().map(|entry| entry.id));
+        self.through(committed(&Vec::from_iter(logs.iter().map(ids)))?, records)
     }
 
     fn through(mut self, mut id: LogId, records: &[Record]) -> Result<Witness> {
@@ -54,7 +55,8 @@ impl Entries {
             entries.push(entry);
             id = previous;
         }
-        Ok(Witness { entries: translate(entries.iter().rev(), records)?, is_whole: id.index == LogIndex(0) })
+        ensure!(id.index == LogIndex(0), "no log has the entry {id}: use WHOLE_LOG, and History::keep_log");
+        Ok(Witness { entries: translate(entries.iter().rev(), records)? })
     }
 }
 
@@ -81,31 +83,27 @@ pub fn read_log(data_dir: &Path) -> Result<Recovered> {
 }
 
 /// The last entry of the newest term that is stored on a quorum (Raft §5.4.2).
-fn committed(logs: &[Recovered]) -> Option<LogId> {
-    let term_at = |log: &Recovered, index: LogIndex| -> Option<Term> {
-        let place = index.0.checked_sub(log.entries.first()?.id.index.0)?;
-        log.entries.get(usize::try_from(place).ok()?).map(|entry| entry.id.term)
-    };
-    let newest = logs.iter().filter_map(|log| log.entries.last()).map(|entry| entry.id.term).max()?;
-    let has = |log: &&Recovered, index| term_at(log, index) == Some(newest);
-    let ends = logs
-        .iter()
-        .filter_map(|log| log.entries.last())
-        .filter(|entry| entry.id.term == newest)
-        .map(|entry| entry.id.index);
-    let quorum = logs.len() / 2 + 1;
-    let committed = ends.filter(|end| logs.iter().filter(|log| has(log, *end)).count() >= quorum).max()?;
-    Some(LogId { term: newest, index: committed })
+pub(super) fn committed(logs: &[Vec<LogId>]) -> Result<LogId> {
+    let ends = || logs.iter().filter_map(|log| log.last().copied());
+    let newest = ends().map(|end| end.term).max();
+    let is_on_quorum = |end: &LogId| logs.iter().filter(|log| log.contains(end)).count() > logs.len() / 2;
+    let committed = ends().filter(|end| Some(end.term) == newest && is_on_quorum(end)).max();
+    committed.context("no quorum of the Raft logs agrees on their end")
 }
 
-fn translate<'a>(entries: impl Iterator<Item = &'a LogEntry>, records: &[Record]) -> Result<Vec<Entry>> {
-    let compactions: BTreeMap<i64, OpId> = records
+/// The operation that compacts to each revision.
+pub(super) fn compactions(records: &[Record]) -> BTreeMap<i64, OpId> {
+    records
         .iter()
         .filter_map(|record| match record {
             Record::Invoke { op, request: Request::Compact { revision }, .. } => Some((*revision, *op)),
             _ => None,
         })
-        .collect();
+        .collect()
+}
+
+fn translate<'a>(entries: impl Iterator<Item = &'a LogEntry>, records: &[Record]) -> Result<Vec<Entry>> {
+    let compactions = compactions(records);
     let mut no_space = BTreeSet::new();
     let mut steps = Vec::new();
     for entry in entries {
@@ -155,12 +153,12 @@ pub fn mark(key: &[u8], op: OpId) -> Vec<u8> {
     [key, b"\0", op.to_string().as_bytes()].concat()
 }
 
-fn marked(key: &[u8], end: &[u8]) -> Option<OpId> {
+pub(super) fn marked(key: &[u8], end: &[u8]) -> Option<OpId> {
     number(end.strip_prefix(key)?.strip_prefix(b"\0")?)
 }
 
 /// The number of the operation, with which every written value starts.
-fn number(value: &[u8]) -> Option<OpId> {
+pub(super) fn number(value: &[u8]) -> Option<OpId> {
     let digits = value.iter().take_while(|byte| byte.is_ascii_digit()).count();
     std::str::from_utf8(&value[..digits]).ok()?.parse().ok()
 }
@@ -171,7 +169,7 @@ mod tests {
     use quorate_core::{
         command::{DeleteRange, Put, Txn, encode_command},
         consensus::Configuration,
-        types::{Incarnation, KeyRange, MemberId, RequestId},
+        types::{Incarnation, KeyRange, MemberId, RequestId, Term},
     };
 
     fn entry(index: u64, command: &Command) -> LogEntry {
@@ -213,10 +211,10 @@ mod tests {
             entries.keep(LogId::default(), &[first.clone(), lost.clone()]);
             entries.keep(LogId::default(), beginning);
             entries.keep(second.id, std::slice::from_ref(&third));
-            entries.through(third.id, &[]).map(|witness| (witness.entries.len(), witness.is_whole)).ok()
+            entries.through(third.id, &[]).map(|witness| witness.entries.len()).ok()
         };
-        assert_eq!(join(&[first.clone(), second.clone()]), Some((3, true)));
-        assert_eq!(join(&[]), Some((1, false)));
+        assert_eq!(join(&[first.clone(), second.clone()]), Some(3));
+        assert_eq!(join(&[]), None);
     }
 
     #[test]

@@ -89,10 +89,6 @@ pub(super) struct Generator {
     at: Nanos,
 }
 
-pub(super) fn history(seed: u64, settings: Settings) -> Vec<Record> {
-    history_and_witness(seed, settings).0
-}
-
 pub(super) fn history_and_witness(seed: u64, settings: Settings) -> (Vec<Record>, Witness) {
     let clients = u32::try_from(settings.clients).expect("few clients");
     let mut generator = Generator {
@@ -115,7 +111,7 @@ pub(super) fn history_and_witness(seed: u64, settings: Settings) -> (Vec<Record>
         .zip(generator.log)
         .map(|(place, op)| Entry { index: 3 * place, step: Step::Operation(op) })
         .collect();
-    (generator.records, Witness { entries, is_whole: true })
+    (generator.records, Witness { entries })
 }
 
 impl Generator {
@@ -270,7 +266,7 @@ impl Generator {
         }
         let mut events: Vec<_> = (watch.next..=through)
             .flat_map(|revision| self.model.events(revision))
-            .filter(|event| crate::evidence::wants(&watch.request, &event.kv.key, event.deleted))
+            .filter(|event| crate::watch::wants(&watch.request, &event.kv.key, event.deleted))
             .collect();
         if !watch.request.prev_kv {
             events.iter_mut().for_each(|event| event.prev_kv = None);

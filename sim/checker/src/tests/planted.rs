@@ -1,16 +1,7 @@
 //! Each kind of violation is found and reported as the right property.
 
-use super::script::{
-    Script, broken, delete, get, get_at, lost_write, put, stale_get, three_writes, two_puts,
-};
-use crate::{Budget, Property, check, history::*};
-
-/// The number of writes whose outcome and order are unknown. There are too many to try all orders.
-const MANY: i64 = 13;
-
-fn many_puts(prefix: &str) -> impl Iterator<Item = Request> {
-    (1..=MANY).map(move |n| put(&format!("{prefix}{n}"), ""))
-}
+use super::script::{Script, delete, get, get_at, lost_write, put, stale_get, three_writes, two_puts};
+use crate::{Property, history::*};
 
 /// A read that returns the state before writes that had returned when it was called.
 fn stale_read() -> Script {
@@ -30,7 +21,7 @@ fn a_stale_read_is_found() {
 fn a_lost_acknowledged_write_is_found() {
     let mut script = lost_write();
     script.done(put("b", "next"));
-    script.breaks_either(Property::UniqueRevision, Property::Response);
+    script.breaks(Property::Response);
 }
 
 #[test]
@@ -130,7 +121,7 @@ fn two_writes_with_one_revision_are_found() {
     let mut script = three_writes();
     let op = script.call(put("c", "x"));
     script.ok(op, Response::Put { revision: 3, prev_kv: None });
-    script.breaks_either(Property::UniqueRevision, Property::Response);
+    script.breaks(Property::Response);
 }
 
 #[test]
@@ -226,83 +217,6 @@ fn an_unknown_outcome_allows_both_cases() {
         script.done(put("b", "after"));
         assert_eq!(script.holds().unknown_done, u64::from(carried_out));
     }
-}
-
-#[test]
-fn a_later_read_of_a_key_determines_its_create_revision() {
-    let mut script = Script::default();
-    let others: Vec<_> = many_puts("b").map(|put| script.lost(put, false)).collect();
-    // Takes effect before all others.
-    script.lost(put("a", ""), true);
-    for (op, put) in others.into_iter().zip(many_puts("b")) {
-        script.model.apply(&put).expect("valid");
-        script.logged(op);
-    }
-    script.done(put("a", ""));
-    script.done(get("a"));
-    script.holds();
-}
-
-#[test]
-fn a_key_that_was_read_unchanged_had_no_write_in_between() {
-    let mut script = Script::default();
-    script.done(put("a", ""));
-    for n in 1..=MANY {
-        script.lost(two_puts("a", &format!("b{n}")), false);
-    }
-    for put in many_puts("c") {
-        script.lost(put, true);
-    }
-    script.done(put("d", ""));
-    script.done(get("a"));
-    script.holds();
-}
-
-#[test]
-fn a_dead_end_undoes_the_choice_that_caused_it() {
-    let mut script = Script::default();
-    // It could have made the second revision. Only the last read shows that it had no effect.
-    script.lost(put("a", ""), false);
-    script.lost(put("b0", ""), true);
-    script.done(get("c"));
-    for put in many_puts("b") {
-        script.lost(put, true);
-    }
-    script.done(put("d", ""));
-    script.done(get("a"));
-    script.holds();
-}
-
-#[test]
-fn unknown_writes_are_tried_in_the_order_of_their_calls() {
-    let mut script = Script::default();
-    for version in 0..=MANY {
-        // In any other order, some of these would write the other key.
-        let compare =
-            Compare { keys: Keys::one("a"), relation: Relation::Equal, target: Target::Version(version) };
-        script.lost(
-            Request::Txn(Txn {
-                compare: vec![compare],
-                success: vec![put("a", "")],
-                failure: vec![put("b", "")],
-            }),
-            true,
-        );
-    }
-    script.done(put("a", ""));
-    script.done(get("a"));
-    script.holds();
-}
-
-#[test]
-fn an_unknown_delete_is_determined_by_elimination() {
-    let mut script = three_writes();
-    script.lost(delete("a"), false);
-    script.lost(delete("b"), true);
-    script.lost(delete("c"), false);
-    script.done(get("a"));
-    script.done(get("b"));
-    assert_eq!(script.holds().unknown_done, 1);
 }
 
 #[test]
@@ -453,7 +367,7 @@ fn a_watch_is_cancelled_only_for_a_compaction_that_it_needed() {
 
 #[test]
 fn a_violation_names_operations_and_revision() {
-    let text = broken(check(&stale_read().records, None, Budget::default()), Property::RealTime).to_string();
+    let text = stale_read().breaks(Property::RealTime).to_string();
     for part in [
         "RealTime violated at revision 2",
         "operation 4 of client 1",

@@ -1,11 +1,6 @@
 //! Builds histories by hand.
 
-use crate::{
-    Budget, Entry, Property, Stats, Step, Verdict, Violation, Witness, check, history::*, model::Model,
-};
-
-/// A budget that allows no search.
-pub(super) const NO_SEARCH: Budget = Budget { steps: 0, time: std::time::Duration::ZERO };
+use crate::{Entry, Property, Stats, Step, Violation, Witness, check, history::*, model::Model};
 
 /// Builds a history and its witness with a correct store. Tests add the errors.
 #[derive(Default)]
@@ -92,43 +87,25 @@ impl Script {
     pub(super) fn witness(&self) -> Witness {
         let entries =
             (1..).zip(&self.log).map(|(index, op)| Entry { index, step: Step::Operation(*op) }).collect();
-        Witness { entries, is_whole: true }
+        Witness { entries }
     }
 
     #[track_caller]
-    pub(super) fn breaks_with_witness(&self, property: Property) -> Violation {
-        broken(check(&self.records, Some(&self.witness()), NO_SEARCH), property)
+    pub(super) fn breaks(&self, property: Property) -> Violation {
+        broken(check(&self.records, &self.witness()), property)
     }
 
-    /// Both the search and the replay of the witness find this violation.
-    #[track_caller]
-    pub(super) fn breaks(&self, property: Property) {
-        self.breaks_either(property, property);
-    }
-
-    /// The search finds one violation. The replay of the witness finds a different one, because the witness
-    /// has more information.
-    #[track_caller]
-    pub(super) fn breaks_either(&self, searched: Property, witnessed: Property) {
-        broken(check(&self.records, None, Budget::default()), searched);
-        self.breaks_with_witness(witnessed);
-    }
-
-    /// The history is valid with the witness and without.
     #[track_caller]
     pub(super) fn holds(&self) -> Stats {
-        let verified = check(&self.records, Some(&self.witness()), Budget::default()).expect_holds();
-        let found = check(&self.records, None, Budget::default()).expect_holds();
-        assert_eq!(Stats { steps: 0, ..verified }, Stats { steps: 0, ..found.clone() });
-        found
+        check(&self.records, &self.witness()).expect("valid")
     }
 }
 
 /// The violation of a verdict, which must be one of this property.
 #[track_caller]
-pub(super) fn broken(verdict: Verdict, property: Property) -> Violation {
+pub(super) fn broken(verdict: Result<Stats, Violation>, property: Property) -> Violation {
     match verdict {
-        Verdict::Broken(violation) if violation.property == property => violation,
+        Err(violation) if violation.property == property => violation,
         other => panic!("no violation of {property:?}: {other:?}"),
     }
 }

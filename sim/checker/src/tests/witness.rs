@@ -1,12 +1,9 @@
 //! Checks with a witness: correct histories are valid whatever the unknown outcomes, errors in the log and in
-//! the witness are found, and the cost is linear. The module `planted` tests the violations that can also be
-//! found without a witness.
+//! the witness are found, and the cost is linear. The module `planted` tests errors in responses.
 
 use super::generate::{Settings, history_and_witness};
-use super::script::{
-    NO_SEARCH, Script, broken, delete, get, get_at, lost_write, put, three_writes, two_puts,
-};
-use crate::{Budget, Entry, Property, Step, Verdict, Witness, check, history::*};
+use super::script::{Script, broken, delete, get, get_at, lost_write, put, three_writes};
+use crate::{Entry, Property, Step, Witness, check, history::*};
 use rand_chacha::{
     ChaCha8Rng,
     rand_core::{RngCore, SeedableRng},
@@ -17,7 +14,7 @@ fn a_lost_write_is_not_in_the_log() {
     let mut script = lost_write();
     script.log.pop();
     script.done(get("b"));
-    script.breaks_with_witness(Property::Acknowledged);
+    script.breaks(Property::Acknowledged);
 }
 
 #[test]
@@ -27,7 +24,7 @@ fn a_write_that_is_in_the_log_twice_is_found() {
     script.model.apply(&put("a", "again")).expect("valid");
     script.log.push(op);
     script.done(get("a"));
-    script.breaks_with_witness(Property::Provenance);
+    script.breaks(Property::Provenance);
 }
 
 #[test]
@@ -41,14 +38,14 @@ fn reordered_writes_are_found() {
     let op = script.call(second);
     script.ok(op, Response::Put { revision: 2, prev_kv: None });
     script.log.swap(0, 1);
-    script.breaks_with_witness(Property::RealTime);
+    script.breaks(Property::RealTime);
 }
 
 #[test]
 fn a_witness_that_swaps_two_writes_is_rejected() {
     let mut script = three_writes();
     script.log.swap(0, 1);
-    script.breaks_with_witness(Property::Response);
+    script.breaks(Property::Response);
 }
 
 #[test]
@@ -57,7 +54,7 @@ fn a_witness_with_an_invented_operation_is_rejected() {
     let op = script.lost(put("a", "unseen"), false);
     script.done(put("b", "after"));
     script.log.insert(3, op);
-    script.breaks_with_witness(Property::Response);
+    script.breaks(Property::Response);
 }
 
 #[test]
@@ -66,24 +63,24 @@ fn a_witness_with_a_missing_operation_is_rejected() {
     script.lost(put("a", "seen"), true);
     script.done(get("a"));
     script.log.pop();
-    script.breaks_with_witness(Property::Provenance);
+    script.breaks(Property::Provenance);
 }
 
 #[test]
 fn a_malformed_witness_is_rejected() {
     let mut script = three_writes();
     script.log.push(99);
-    script.breaks_with_witness(Property::Witness);
+    script.breaks(Property::Witness);
 
     let mut script = three_writes();
     let op = script.call(get("a"));
     script.log.push(op);
-    script.breaks_with_witness(Property::Witness);
+    script.breaks(Property::Witness);
 
     let script = three_writes();
     let mut witness = script.witness();
     witness.entries[2].index = 2;
-    broken(check(&script.records, Some(&witness), NO_SEARCH), Property::Witness);
+    broken(check(&script.records, &witness), Property::Witness);
 }
 
 #[test]
@@ -92,7 +89,7 @@ fn a_response_from_another_entry_is_found() {
     let op = script.call(put("a", "x"));
     let response = script.model.apply(&put("a", "x")).expect("valid");
     script.answer(op, Outcome::Ok { response, rank: Some(7) });
-    script.breaks_with_witness(Property::LogOrder);
+    script.breaks(Property::LogOrder);
 }
 
 #[test]
@@ -101,7 +98,7 @@ fn a_watch_event_before_the_call_of_its_write_is_found() {
     let watch = script.watch(Watch { start_revision: 5, ..Watch::default() });
     script.deliver(watch, Delivery::Progress { revision: 5 });
     script.done(put("c", "next"));
-    script.breaks_with_witness(Property::Causality);
+    script.breaks(Property::Causality);
 }
 
 #[test]
@@ -133,15 +130,15 @@ fn writes_during_a_nospace_alarm_have_no_effect() {
     let mut witness = script.witness();
     witness.entries[3..].iter_mut().for_each(|entry| entry.index += 1);
     witness.entries.insert(3, Entry { index: 4, step: Step::NoSpace(true) });
-    let stats = check(&script.records, Some(&witness), NO_SEARCH).expect_holds();
+    let stats = check(&script.records, &witness).expect("valid");
     assert_eq!((stats.revision, stats.unknown_done), (5, 0));
 
     script.done(put("a", "paid"));
     witness.entries.push(Entry { index: 9, step: Step::Operation(op + 3) });
-    let verdict = check(&script.records, Some(&witness), NO_SEARCH);
-    assert!(matches!(verdict, Verdict::Broken(_)), "{verdict:?}");
+    let verdict = check(&script.records, &witness);
+    assert!(verdict.is_err(), "{verdict:?}");
     witness.entries.insert(7, Entry { index: 8, step: Step::NoSpace(false) });
-    check(&script.records, Some(&witness), NO_SEARCH).expect_holds();
+    check(&script.records, &witness).expect("valid");
 }
 
 /// After the recovery from a lost quorum, no client may see an old revision again or miss that writes are
@@ -169,9 +166,9 @@ fn a_raised_revision_compacts_history_and_ends_watches() {
         let mut witness = script.witness();
         witness.entries.insert(3, Entry { index: 4, step: Step::Bumped(10) });
         witness.entries[4].index = 5;
-        check(&script.records, Some(&witness), NO_SEARCH)
+        check(&script.records, &witness)
     };
-    assert_eq!(recovered(false, false).expect_holds().revision, 15);
+    assert_eq!(recovered(false, false).expect("valid").revision, 15);
     broken(recovered(true, false), Property::WatchCancel);
     broken(recovered(false, true), Property::Compaction);
 }
@@ -198,10 +195,10 @@ fn the_expiry_of_a_lease_deletes_its_keys() {
     });
     let op = script.call(all.clone());
     script.ok(op, empty(5));
-    assert_eq!(check(&script.records, Some(&witness), NO_SEARCH).expect_holds().revision, 5);
+    assert_eq!(check(&script.records, &witness).expect("valid").revision, 5);
     let op = script.call(all);
     script.ok(op, empty(4));
-    broken(check(&script.records, Some(&witness), NO_SEARCH), Property::Response);
+    broken(check(&script.records, &witness), Property::Response);
 }
 
 #[test]
@@ -210,7 +207,7 @@ fn a_violation_names_its_place_and_shows_the_log_around_it() {
     script.done(put("a", "fourth"));
     script.done(put("a", "fifth"));
     script.log.swap(3, 4);
-    let text = script.breaks_with_witness(Property::Response).to_string();
+    let text = script.breaks(Property::Response).to_string();
     let parts = [
         "Response violated at revision 6",
         "operation 5 of client 1",
@@ -229,7 +226,7 @@ fn random_histories_with_unknown_outcomes_verify_with_their_witness() {
         let settings =
             Settings { unknown_percent: seed % 40, dull_values: seed % 3 == 0, ..Settings::usual() };
         let (records, witness) = history_and_witness(seed, settings);
-        let stats = check(&records, Some(&witness), NO_SEARCH).expect_holds();
+        let stats = check(&records, &witness).expect("valid");
         assert_eq!(stats.behind, [], "seed {seed}");
     }
 }
@@ -245,8 +242,8 @@ fn any_false_entry_for_an_acknowledged_operation_is_found() {
         let kind = seed as usize % KINDS;
         if tamper(kind, &mut records, &mut witness, &mut rng).is_some() {
             found[kind] += 1;
-            let verdict = check(&records, Some(&witness), NO_SEARCH);
-            assert!(matches!(verdict, Verdict::Broken(_)), "seed {seed}, lie {kind}: {verdict:?}");
+            let verdict = check(&records, &witness);
+            assert!(verdict.is_err(), "seed {seed}, lie {kind}: {verdict:?}");
         }
     }
     assert!(found.iter().all(|&times| times > 50), "{found:?}");
@@ -346,63 +343,9 @@ fn verification_takes_linear_time() {
     for operations in [10_000, 100_000] {
         let settings = Settings { operations, unknown_percent: 10, ..Settings::usual() };
         let (records, witness) = history_and_witness(operations as u64, settings);
-        let stats = check(&records, Some(&witness), NO_SEARCH).expect_holds();
+        let stats = check(&records, &witness).expect("valid");
         assert!(stats.unknown_done > 0 && stats.refused > 0 && stats.events > 0, "{stats:?}");
         let most = STEPS_PER_OPERATION_MAX * operations as u64;
         assert!(stats.steps <= most, "{} steps for {operations} operations", stats.steps);
     }
-}
-
-/// An acknowledged write, with writes of unknown outcome and order before and after it. One of those has no
-/// effect, and only the last read shows this.
-fn entangled() -> Script {
-    let mut script = Script::default();
-    for n in 0..6 {
-        script.lost(two_puts(&format!("b{n}"), "z"), true);
-    }
-    script.done(put("m", "middle"));
-    script.lost(two_puts("a", "z"), false);
-    for n in 0..6 {
-        script.lost(two_puts(&format!("c{n}"), "z"), true);
-    }
-    script.done(put("z", "last"));
-    script.done(get("a"));
-    script
-}
-
-#[test]
-fn a_search_without_budget_is_undecided() {
-    let script = entangled();
-    check(&script.records, None, Budget::default()).expect_holds();
-    for budget in [
-        Budget { steps: 20, ..Budget::default() },
-        Budget { time: std::time::Duration::ZERO, ..Budget::default() },
-    ] {
-        let Verdict::Undecided(undecided) = check(&script.records, None, budget) else { panic!("decided") };
-        assert!(undecided.to_string().starts_with("undecided after"), "{undecided}");
-    }
-    check(&script.records, Some(&script.witness()), NO_SEARCH).expect_holds();
-}
-
-#[test]
-fn a_partial_log_narrows_the_search() {
-    let script = entangled();
-    let end = Witness { entries: script.witness().entries.split_off(6), is_whole: false };
-    let no_second_try = Budget { steps: 20, ..Budget::default() };
-    assert!(matches!(check(&script.records, None, no_second_try), Verdict::Undecided(_)));
-    check(&script.records, Some(&end), no_second_try).expect_holds();
-}
-
-#[test]
-fn a_false_partial_log_is_rejected() {
-    let script = entangled();
-    let end = |change: fn(&mut Vec<Entry>)| {
-        let mut entries = script.witness().entries.split_off(6);
-        change(&mut entries);
-        check(&script.records, Some(&Witness { entries, is_whole: false }), Budget::default())
-    };
-    broken(end(|entries| entries.push(Entry { index: 99, step: Step::Operation(404) })), Property::Witness);
-    broken(end(|entries| entries.push(entries[0])), Property::Witness);
-    broken(end(|entries| entries.reverse()), Property::LogOrder);
-    broken(end(|entries| _ = entries.remove(3)), Property::Provenance);
 }
