@@ -130,7 +130,7 @@ fn valid_histories_pass_the_checker_and_the_search() {
 }
 
 #[test]
-fn checker_and_search_agree_after_one_change() {
+fn no_invalid_history_passes_after_one_change() {
     let percent = agree(10_000..10_000 + histories(), mixed, 1) as u64 * 100 / histories();
     assert!(
         (10..90).contains(&percent),
@@ -139,7 +139,7 @@ fn checker_and_search_agree_after_one_change() {
 }
 
 #[test]
-fn checker_and_search_agree_after_three_changes() {
+fn no_invalid_history_passes_after_three_changes() {
     agree(20_000..20_000 + histories(), mixed, 3);
 }
 

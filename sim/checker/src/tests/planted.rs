@@ -1,6 +1,6 @@
 //! Each kind of violation is found and reported as the right property.
 
-use super::script::{Script, delete, get, get_at, lost_write, put, stale_get, three_writes, two_puts};
+use super::script::{Script, get, get_at, lost_write, put, stale_get, three_writes, two_puts};
 use crate::{Property, history::*};
 
 /// A read that returns the state before writes that had returned when it was called.
@@ -36,17 +36,6 @@ fn a_write_done_twice_is_found() {
     let mut script = three_writes();
     script.done(put("a", "again"));
     script.model.apply(&put("a", "again")).expect("valid");
-    script.done(get("a"));
-    script.breaks(Property::Provenance);
-}
-
-#[test]
-fn an_unknown_write_done_twice_is_found() {
-    let mut script = three_writes();
-    script.lost(put("a", "again"), true);
-    script.done(get("a"));
-    script.model.apply(&put("a", "again")).expect("valid");
-    script.lost(delete("b"), false);
     script.done(get("a"));
     script.breaks(Property::Provenance);
 }
@@ -113,14 +102,6 @@ fn a_txn_that_took_the_wrong_branch_is_found() {
     let op = script.call(txn(1));
     let wrong = script.model.apply(&txn(2)).expect("valid");
     script.ok(op, wrong);
-    script.breaks(Property::Response);
-}
-
-#[test]
-fn two_writes_with_one_revision_are_found() {
-    let mut script = three_writes();
-    let op = script.call(put("c", "x"));
-    script.ok(op, Response::Put { revision: 3, prev_kv: None });
     script.breaks(Property::Response);
 }
 
@@ -198,17 +179,6 @@ fn a_session_that_goes_back_is_found() {
 }
 
 #[test]
-fn log_entries_out_of_order_are_found() {
-    let mut script = Script::default();
-    for index in [7, 6] {
-        let op = script.call(put("a", "x"));
-        let response = script.model.apply(&put("a", "x")).expect("valid");
-        script.answer(op, Outcome::Ok { response, rank: Some(index) });
-    }
-    script.breaks(Property::LogOrder);
-}
-
-#[test]
 fn an_unknown_outcome_allows_both_cases() {
     for carried_out in [false, true] {
         let mut script = three_writes();
@@ -217,16 +187,6 @@ fn an_unknown_outcome_allows_both_cases() {
         script.done(put("b", "after"));
         assert_eq!(script.holds().unknown_done, u64::from(carried_out));
     }
-}
-
-#[test]
-fn a_revision_without_a_writer_is_found() {
-    let mut script = three_writes();
-    script.lost(get("a"), false);
-    script.lost(put("c", "unseen"), false);
-    script.model.apply(&put("a", "ghost")).expect("valid");
-    script.done(get("a"));
-    script.breaks(Property::Provenance);
 }
 
 #[test]

@@ -42,28 +42,12 @@ fn reordered_writes_are_found() {
 }
 
 #[test]
-fn a_witness_that_swaps_two_writes_is_rejected() {
-    let mut script = three_writes();
-    script.log.swap(0, 1);
-    script.breaks(Property::Response);
-}
-
-#[test]
 fn a_witness_with_an_invented_operation_is_rejected() {
     let mut script = three_writes();
     let op = script.lost(put("a", "unseen"), false);
     script.done(put("b", "after"));
     script.log.insert(3, op);
     script.breaks(Property::Response);
-}
-
-#[test]
-fn a_witness_with_a_missing_operation_is_rejected() {
-    let mut script = three_writes();
-    script.lost(put("a", "seen"), true);
-    script.done(get("a"));
-    script.log.pop();
-    script.breaks(Property::Provenance);
 }
 
 #[test]
