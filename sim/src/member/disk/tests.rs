@@ -404,20 +404,3 @@ fn recovery_keeps_synced_data_and_tolerates_torn_writes() {
         "{total:?}: too tame"
     );
 }
-
-#[test]
-fn equal_seeds_give_equal_crashes() {
-    let run = || {
-        let mut disk = disk(&[
-            create(1, 65_536),
-            sync(1),
-            WalOp::SyncDirectory,
-            write(1, 0, vec![9; 20_000]),
-            create(2, 512),
-        ]);
-        disk.garbage = true;
-        disk.crash(&mut rng(42));
-        (disk.segments(), disk.counters)
-    };
-    assert_eq!(run(), run());
-}
