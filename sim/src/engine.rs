@@ -2,6 +2,7 @@
 
 pub mod clock;
 pub mod event;
+pub mod jobs;
 pub mod listed;
 pub mod network;
 pub mod nodes;

@@ -1,9 +1,10 @@
 //! Plants the bugs of `sim/mutants`. Only the copy of the simulator that `sim/mutate` builds has them.
 
-use super::{CLEAN, VIOLATION, cli::Arguments, find_first, regressions::saved, shrink::neighbour};
+use super::{CLEAN, VIOLATION, cli::Arguments, regressions::saved, shrink::neighbour};
 use crate::checks::{history::CheckOptions, invariants::Checker};
+use crate::engine::{jobs::find_first, run::run};
+use crate::explore;
 use crate::faults::{nemesis, schedule::Schedule};
-use crate::{engine::run::run, explore};
 use anstream::println;
 use std::{fs, time::Instant};
 

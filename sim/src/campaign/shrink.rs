@@ -1,11 +1,11 @@
 //! Shrinks a failing schedule (delta debugging; Zeller and Hildebrandt, 2002): removes halves, quarters and
 //! finally single faults and client steps, then shortens times.
 
-use super::find_first;
 use crate::checks::history::CheckOptions;
 use crate::checks::invariants::Checker;
 use crate::clients::script::ScriptStep;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
+use crate::engine::jobs::find_first;
 use crate::engine::run::run;
 use crate::engine::trace::SharedTraceLog;
 use crate::faults::schedule::{Fault, Schedule};

@@ -4,9 +4,9 @@
 //! moment, most of these runs escape the violation. After it, none does.
 
 use super::Report;
-use crate::campaign::run_each;
 use crate::checks::history::CheckOptions;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
+use crate::engine::jobs::run_each;
 use crate::engine::randomness::Redraw;
 use crate::engine::run::run;
 use crate::faults::schedule::Schedule;
