@@ -73,9 +73,7 @@ pub enum Lane {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
     /// A fault, and its planned end if it lasts.
-    Fault {
-        until: Option<Nanos>,
-    },
+    Fault { until: Option<Nanos> },
     /// A process starts or dies.
     Restart,
     /// Any other rare event, such as a snapshot or a phase of the run.
@@ -92,31 +90,22 @@ pub enum Kind {
     Commit,
     /// A member copies, syncs or drops entries, or learns of their commit.
     Replication,
+    /// A member applies entries.
     Apply,
     /// Work of the state store.
     Store,
     /// `arrival` is `None` if the message is lost or still on its way.
-    Message {
-        to: usize,
-        arrival: Option<Nanos>,
-        topic: Topic,
-    },
+    Message { to: usize, arrival: Option<Nanos>, topic: Topic },
     /// A member receives a message late, or for the second time.
     LateMessage(Topic),
-    Call {
-        op: OpId,
-        member: usize,
-    },
+    /// A client sends an operation to a member.
+    Call { op: OpId, member: usize },
     /// A step of a member for a request.
     Service,
-    Return {
-        op: OpId,
-        is_ok: bool,
-    },
-    Delivery {
-        op: OpId,
-        through: Revision,
-    },
+    /// An operation ends for its client.
+    Return { op: OpId, is_ok: bool },
+    /// A response of a watch reaches its client.
+    Delivery { op: OpId, through: Revision },
 }
 
 /// The topic of a message between members.

@@ -20,35 +20,17 @@ pub type Value = Vec<u8>;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Record {
-    Invoke {
-        op: OpId,
-        client: ClientId,
-        at: Nanos,
-        request: Request,
-    },
-    Return {
-        op: OpId,
-        at: Nanos,
-        outcome: Outcome,
-    },
+    /// A client is about to send a request.
+    Invoke { op: OpId, client: ClientId, at: Nanos, request: Request },
+    /// The client has its response, or has given up.
+    Return { op: OpId, at: Nanos, outcome: Outcome },
     /// From here on `client` is connected to one incarnation of `member`, until the next such record. The
     /// revisions that it reads there must not decrease.
-    Attached {
-        client: ClientId,
-        at: Nanos,
-        member: u64,
-    },
+    Attached { client: ClientId, at: Nanos, member: u64 },
     /// A watch delivered events or progress.
-    Delivered {
-        watch: OpId,
-        at: Nanos,
-        delivery: Delivery,
-    },
+    Delivered { watch: OpId, at: Nanos, delivery: Delivery },
     /// A fault was injected. For human readers only.
-    Fault {
-        at: Nanos,
-        what: String,
-    },
+    Fault { at: Nanos, what: String },
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

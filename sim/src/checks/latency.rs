@@ -35,20 +35,13 @@ const KILL_PAUSE: Nanos = 4 * SECOND;
 pub(crate) enum Measurement {
     #[default]
     Due,
-    Write {
-        op: OpId,
-        sent: Nanos,
-        attempt: u32,
-    },
+    /// A measured write waits for its response.
+    Write { op: OpId, sent: Nanos, attempt: u32 },
     /// The pause after a slow write.
-    Pause {
-        attempt: u32,
-    },
-    Failover {
-        killed: Nanos,
-        attempt: u32,
-        is_fast: bool,
-    },
+    Pause { attempt: u32 },
+    /// The leader was killed, and has no successor yet.
+    Failover { killed: Nanos, attempt: u32, is_fast: bool },
+    /// Nothing is left to measure.
     Done,
 }
 

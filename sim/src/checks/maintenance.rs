@@ -39,13 +39,11 @@ pub(crate) struct Maintenance {
 
 #[derive(Debug)]
 enum Step {
-    Ask {
-        member: usize,
-        text: String,
-        body: Body,
-        expected: Result<(), RequestError>,
-    },
+    /// Sends a request that has exactly one correct response.
+    Ask { member: usize, text: String, body: Body, expected: Result<(), RequestError> },
+    /// Pauses the process of a member.
     Pause(usize),
+    /// Ends such a pause.
     Resume(usize),
     /// Lets two election timeouts pass, so that the leader knows which members answer.
     Wait,

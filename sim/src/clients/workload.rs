@@ -30,34 +30,20 @@ const EARLY_OPERATIONS: u64 = 20;
 /// An action of a client that waits for a result.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Action {
+    /// Waits for this long.
     Sleep(Nanos),
     /// Waits until this time.
     Until(Nanos),
-    Call {
-        member: usize,
-        op: OpId,
-        request: Request,
-    },
-    Watch {
-        member: usize,
-        op: OpId,
-        request: Watch,
-    },
-    V2 {
-        member: usize,
-        op: OpId,
-        call: v2::V2Call,
-    },
-    Lock {
-        member: usize,
-        op: OpId,
-        call: LockCall,
-    },
+    /// Sends a request for keys or leases.
+    Call { member: usize, op: OpId, request: Request },
+    /// Opens a watch.
+    Watch { member: usize, op: OpId, request: Watch },
+    /// Sends a request of the v2 API.
+    V2 { member: usize, op: OpId, call: v2::V2Call },
+    /// Sends a request for a lock or an election.
+    Lock { member: usize, op: OpId, call: LockCall },
     /// Waits for the next delivery of a watch, at most for `max_wait`.
-    Delivery {
-        watch: OpId,
-        max_wait: Nanos,
-    },
+    Delivery { watch: OpId, max_wait: Nanos },
 }
 
 /// An action of a client that does not wait.

@@ -29,237 +29,107 @@ const DRIFT_PPM_MIN: u64 = 100_000;
 pub enum Fault {
     /// The process dies. Its disk keeps everything that was synced, and some of the other writes, in any
     /// order and possibly torn. `at_write`: not at once, but in the middle of the next write to its log.
-    Kill {
-        member: usize,
-        down_ms: u64,
-        at_write: bool,
-    },
-    KillAll {
-        down_ms: u64,
-    },
+    Kill { member: usize, down_ms: u64, at_write: bool },
+    /// All processes die at the same moment.
+    KillAll { down_ms: u64 },
     /// The next `times` leaders die at most `most_ms` after their election, and only their first few appends
     /// are sent. This produces the case of figure 8 in the Raft paper.
-    Storm {
-        times: u64,
-        most_ms: u64,
-    },
+    Storm { times: u64, most_ms: u64 },
     /// The process stops while its clocks continue (SIGSTOP).
-    Pause {
-        member: usize,
-        ms: u64,
-    },
+    Pause { member: usize, ms: u64 },
     /// All messages to the member are lost (`inbound`), or all messages from it.
-    OneWay {
-        member: usize,
-        inbound: bool,
-        ms: u64,
-    },
+    OneWay { member: usize, inbound: bool, ms: u64 },
     /// The members in `side` (one bit each) and all others cannot reach each other.
-    Symmetric {
-        side: u64,
-        ms: u64,
-    },
+    Symmetric { side: u64, ms: u64 },
     /// Two halves of the cluster are connected only through one member.
-    Bridge {
-        middle: usize,
-        ms: u64,
-    },
+    Bridge { middle: usize, ms: u64 },
     /// Every member reaches only the one in the middle.
-    Star {
-        middle: usize,
-        ms: u64,
-    },
+    Star { middle: usize, ms: u64 },
     /// The members form a row that starts with `first`: each reaches only its neighbours.
-    Chain {
-        first: usize,
-        ms: u64,
-    },
-    Loss {
-        permille: u64,
-        ms: u64,
-    },
-    Duplicate {
-        permille: u64,
-        ms: u64,
-    },
-    Reorder {
-        permille: u64,
-        spread_ms: u64,
-        ms: u64,
-    },
-    DelayTail {
-        permille: u64,
-        most_ms: u64,
-        ms: u64,
-    },
-    SlowDisk {
-        member: usize,
-        sync_ms: u64,
-        ms: u64,
-    },
+    Chain { first: usize, ms: u64 },
+    /// `permille` of a thousand messages are lost.
+    Loss { permille: u64, ms: u64 },
+    /// `permille` of a thousand messages arrive twice.
+    Duplicate { permille: u64, ms: u64 },
+    /// Some messages are up to `spread_ms` late, and later ones may overtake them.
+    Reorder { permille: u64, spread_ms: u64, ms: u64 },
+    /// Some messages are up to `most_ms` late, and hold up the later ones of their connection.
+    DelayTail { permille: u64, most_ms: u64, ms: u64 },
+    /// Syncs take up to `sync_ms`.
+    SlowDisk { member: usize, sync_ms: u64, ms: u64 },
     /// The next sync fails and may lose what it should have synced. The process stops.
-    FsyncError {
-        member: usize,
-        down_ms: u64,
-    },
+    FsyncError { member: usize, down_ms: u64 },
     /// Writes fail until there is space again. The process stops.
-    DiskFull {
-        member: usize,
-        ms: u64,
-    },
+    DiskFull { member: usize, ms: u64 },
     /// The process dies, and a bit of its synced log flips.
-    BitRot {
-        member: usize,
-        down_ms: u64,
-    },
+    BitRot { member: usize, down_ms: u64 },
     /// A bit of the synced log flips while the process runs.
-    LogRot {
-        member: usize,
-    },
+    LogRot { member: usize },
     /// One read of the state store fails, after `reads` successful ones.
-    ReadError {
-        member: usize,
-        reads: u64,
-    },
+    ReadError { member: usize, reads: u64 },
     /// One read of the state store fails that applying the next entries needs.
-    ApplyReadError {
-        member: usize,
-    },
+    ApplyReadError { member: usize },
     /// This many reads of the watch hub fail, at most one in each of its turns.
-    HubReadError {
-        member: usize,
-        times: u64,
-    },
+    HubReadError { member: usize, times: u64 },
     /// A row of the state store is damaged.
-    RowRot {
-        member: usize,
-    },
+    RowRot { member: usize },
     /// A bit flips in memory: of a value, or of the index entry of a key.
-    MemoryRot {
-        member: usize,
-        of_value: bool,
-    },
+    MemoryRot { member: usize, of_value: bool },
     /// The process dies, and a byte in the journal of its state store is damaged, synced or not.
-    JournalRot {
-        member: usize,
-        down_ms: u64,
-    },
+    JournalRot { member: usize, down_ms: u64 },
     /// The process dies, and its state store falls back to the sync before the newest one. `at_release`: not
     /// at once, but directly after the next removal of a segment from its log.
-    LoseSync {
-        member: usize,
-        down_ms: u64,
-        at_release: bool,
-    },
-    ClockDrift {
-        member: usize,
-        ppm: i64,
-        ms: u64,
-    },
-    ClockOffset {
-        member: usize,
-        wall_ms: i64,
-    },
-    ClockStep {
-        member: usize,
-        wall_ms: i64,
-    },
+    LoseSync { member: usize, down_ms: u64, at_release: bool },
+    /// Both clocks of the member run fast or slow by `ppm` millionths.
+    ClockDrift { member: usize, ppm: i64, ms: u64 },
+    /// The wall clock is wrong by `wall_ms`.
+    ClockOffset { member: usize, wall_ms: i64 },
+    /// The wall clock jumps by `wall_ms`.
+    ClockStep { member: usize, wall_ms: i64 },
     /// Clients compact to the newest revision while others read and watch around it.
-    Compaction {
-        times: u64,
-    },
+    Compaction { times: u64 },
     /// An operator browses the member and restores a backup of it, see [`crate::checks::inspection`].
-    Inspect {
-        member: usize,
-    },
+    Inspect { member: usize },
     /// Leadership is transferred. If `deaf_ms` is above 0, the old leader receives no messages for that long
     /// and may believe that it still leads.
-    Transfer {
-        target: usize,
-        deaf_ms: u64,
-    },
+    Transfer { target: usize, deaf_ms: u64 },
     /// During the next snapshot transfer, sender and receiver cannot reach each other for `ms`.
-    SnapshotCut {
-        ms: u64,
-    },
+    SnapshotCut { ms: u64 },
     /// A bit flips in a chunk of the next snapshot transfer.
     SnapshotFlip,
     /// The sender of the next snapshot dies.
-    SenderKill {
-        down_ms: u64,
-    },
+    SenderKill { down_ms: u64 },
     /// The receiver of the next snapshot dies in one phase: before it begins, stores rows, syncs, logs the
     /// installation, or switches to the received state, or after the switch.
-    ReceiverKill {
-        phase: u64,
-        down_ms: u64,
-    },
+    ReceiverKill { phase: u64, down_ms: u64 },
     /// An operator changes the members.
     Reconfigure(Change),
     /// Windows, batches, segments and slices are tiny in this run.
     Tiny,
     /// All clocks drift, alternately fast and slow, so that leases run at another rate under each new leader.
-    LeaseDrift {
-        ppm: u64,
-        ms: u64,
-    },
+    LeaseDrift { ppm: u64, ms: u64 },
     /// The wall clock jumps ahead and back, again and again.
-    ClockStrobe {
-        member: usize,
-        wall_ms: i64,
-        period_ms: u64,
-        ms: u64,
-    },
+    ClockStrobe { member: usize, wall_ms: i64, period_ms: u64, ms: u64 },
     /// Every turn of the process takes `turn_us` longer.
-    SlowCpu {
-        member: usize,
-        turn_us: u64,
-        ms: u64,
-    },
+    SlowCpu { member: usize, turn_us: u64, ms: u64 },
     /// Up to `gap_us` pass between the effects of each flush of the log half. Sometimes the process dies in
     /// such a gap.
-    Stutter {
-        member: usize,
-        gap_us: u64,
-        ms: u64,
-    },
+    Stutter { member: usize, gap_us: u64, ms: u64 },
     /// A scenario, from the next moment at which there is a leader.
     Scenario(Scenario),
     /// The members in `side` (one bit each) die one after another within `within_ms`.
-    KillTogether {
-        side: u64,
-        within_ms: u64,
-        down_ms: u64,
-    },
+    KillTogether { side: u64, within_ms: u64, down_ms: u64 },
     /// The process dies, its disk is replaced by an empty one, and it restarts under its old id.
-    Wipe {
-        member: usize,
-        down_ms: u64,
-    },
+    Wipe { member: usize, down_ms: u64 },
     /// The process dies, and for `ms` after its restart some of its files cannot be opened.
-    Shortage {
-        member: usize,
-        down_ms: u64,
-        ms: u64,
-    },
+    Shortage { member: usize, down_ms: u64, ms: u64 },
     /// The process dies, and an operator moves one of its directories away or replaces it.
-    Mislay {
-        member: usize,
-        directory: Directory,
-        down_ms: u64,
-    },
+    Mislay { member: usize, directory: Directory, down_ms: u64 },
     /// The process dies, and while it is down, an operator starts the member several times on a copy of its
     /// log from before its last start.
-    OldCopy {
-        member: usize,
-        down_ms: u64,
-    },
+    OldCopy { member: usize, down_ms: u64 },
     /// One member receives no messages for `lag_ms`. Then all other members die and lose their state stores.
-    LoseStates {
-        spared: usize,
-        lag_ms: u64,
-        down_ms: u64,
-    },
+    LoseStates { spared: usize, lag_ms: u64, down_ms: u64 },
 }
 
 /// A directory that an operator moves by mistake.
@@ -279,26 +149,17 @@ pub enum Directory {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Change {
     /// Adds a member; `learner`: as a learner, to be promoted later.
-    Grow {
-        learner: bool,
-    },
-    Shrink {
-        voter: u64,
-    },
+    Grow { learner: bool },
+    /// Removes a voter.
+    Shrink { voter: u64 },
     /// Removes the leader.
     Depose,
     /// Moves a member to another address.
-    Move {
-        voter: u64,
-    },
+    Move { voter: u64 },
     /// Replaces two voters by two new ones in one change.
-    Swap {
-        voter: u64,
-    },
+    Swap { voter: u64 },
     /// A member loses its disk for good and is replaced by a new member.
-    Replace {
-        voter: u64,
-    },
+    Replace { voter: u64 },
 }
 
 /// A class `in Fault` counts the variant of [`Fault`] with the same name.
