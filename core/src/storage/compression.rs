@@ -63,6 +63,8 @@ impl<'a> Value<'a> {
     /// CRC-32C of the plain value.
     pub fn checksum(self) -> u32 {
         match self {
+            // Saves a call for each tombstone.
+            Self::Plain([]) => 0,
             Self::Plain(value) => crc32c::crc32c(value),
             Self::Compressed(compressed) => compressed.word(1),
         }

@@ -70,6 +70,8 @@ impl IndexLog {
         self.changes.extend_from_slice(&version.pack());
         if self.changes.len() >= ROW_BYTES {
             self.flush(batch);
+            // More changes of a large command follow.
+            self.changes.reserve(ROW_BYTES + ROW_BYTES / 8);
         }
     }
 

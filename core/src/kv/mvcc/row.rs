@@ -6,7 +6,7 @@ use crate::storage::compression::{Compressed, Value};
 use crate::storage::protobuf::{bytes_tag, number_tag, put_bytes, put_number, put_varint, take_varint};
 use crate::types::{LeaseId, Revision};
 use alloc::vec::Vec;
-use bytes::{Buf, Bytes};
+use bytes::{Buf, Bytes, BytesMut};
 
 /// One version of a key, decoded.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -39,6 +39,9 @@ enum Stored {
 /// only key and mod revision.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Row(Bytes);
+
+/// Size of an allocation that rows share. Each of them keeps all of it in memory.
+const SHARED_BYTES_MAX: usize = 4 << 10;
 
 const KIND_PUT: u8 = 0;
 const KIND_DELETE: u8 = 1;
@@ -123,6 +126,15 @@ impl Row {
         out.push(kind);
         fields.encode_into(&mut out);
         Self(out.into())
+    }
+
+    /// Moves the row to `shared`. If that is full, allocates room for `rows` rows of this size.
+    pub fn move_to(self, shared: &mut BytesMut, rows: usize) -> Self {
+        if shared.capacity() < self.len() {
+            *shared = BytesMut::with_capacity(rows.saturating_mul(self.len()).min(SHARED_BYTES_MAX));
+        }
+        shared.extend_from_slice(&self.0);
+        Self(shared.split().freeze())
     }
 
     /// Returns `None` if the bytes are not a valid row.

@@ -12,7 +12,7 @@ use crate::storage::compression::Value;
 use crate::storage::{Direction, ReadFailed, StateReader, Table, parse_revision_key, revision_key};
 use crate::types::{KeyRange, LeaseId, Revision, RevisionId};
 use alloc::{format, vec::Vec};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use core::ops::ControlFlow;
 
 /// For at least this many rows of neighbouring revisions, one scan is cheaper than single reads.
@@ -147,12 +147,14 @@ impl<R: StateReader> Store<R> {
             return 0;
         }
         self.advance_to(first);
-        let (mut rows, mut id) = (Vec::new(), first);
+        let (mut rows, mut shared, mut id) = (Vec::new(), BytesMut::new(), first);
         self.index.push_to_each(bounds.start(), bounds.end(), |key, before| {
             if before.lease != LeaseId(0) {
                 self.leases.detach(before.lease, key.into());
             }
             let (version, row) = tombstone(id, key);
+            // A large delete spends much of its time on fresh memory, and two allocations for each row need more.
+            let row = row.move_to(&mut shared, count as usize);
             self.size.push(key, true, &version);
             if rows.len() == CACHED_AT_ONCE {
                 self.cached.append(rows.drain(..));

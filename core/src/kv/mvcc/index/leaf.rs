@@ -259,7 +259,7 @@ impl PackedLeaf {
 
     /// Makes room for one more version of usual size for each of `keys` keys.
     pub fn reserve_versions(&mut self, keys: usize) {
-        self.bytes.reserve_exact(keys * 14);
+        self.bytes.reserve_exact(keys * 17);
     }
 
     /// Removes versions of a key, and the key itself if none is left.
