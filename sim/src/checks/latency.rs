@@ -39,7 +39,7 @@ pub(crate) enum Measurement {
     Write { op: OpId, sent: Nanos, attempt: u32 },
     /// The pause after a slow write.
     Pause { attempt: u32 },
-    /// The leader was killed, and has no successor yet.
+    /// The leader was killed. `is_fast`: its successor was elected in time.
     Failover { killed: Nanos, attempt: u32, is_fast: bool },
     /// Nothing is left to measure.
     Done,
