@@ -85,6 +85,10 @@ pub(super) struct ClusterFlags {
     /// Start the first election after half of the election timeout
     #[arg(long, default_value = "true")]
     pub initial_election_tick_advance: bool,
+    /// Preference for this member as the leader, from 0 to 255. The leadership moves to the healthy member with
+    /// the highest priority. With 0, this member leads only while no other member can
+    #[arg(long, default_value = "1")]
+    pub leader_priority: u8,
     /// Reject membership changes that could cost the cluster its quorum
     #[arg(long, default_value = "true")]
     pub strict_reconfig_check: bool,

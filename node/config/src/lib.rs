@@ -130,6 +130,7 @@ pub struct Config {
     pub progress_interval: Duration,
     pub pre_vote: bool,
     pub initial_election_tick_advance: bool,
+    pub leader_priority: u8,
     /// Reject membership changes that could cost the cluster its quorum.
     pub strict_reconfig_check: bool,
     pub learners_max: usize,
@@ -246,6 +247,7 @@ impl Config {
             election_timeout: Duration::from_millis(cluster.election_timeout),
             pre_vote: cluster.pre_vote,
             initial_election_tick_advance: cluster.initial_election_tick_advance,
+            leader_priority: cluster.leader_priority,
             strict_reconfig_check: cluster.strict_reconfig_check,
             learners_max: cluster.max_learners,
 
