@@ -68,7 +68,7 @@ mod log_check;
 mod log_tail;
 mod membership;
 mod message;
-mod proposal;
+pub(crate) mod proposal;
 mod quorum;
 pub(crate) mod read_index;
 pub(crate) mod reconfiguration;
@@ -99,7 +99,7 @@ use self::{
     log_check::LogCheck,
     log_tail::Log,
     membership::Membership,
-    proposal::{Content, Proposals},
+    proposal::{Content, PENDING_TIMEOUTS_MAX, Proposals},
     read_index::Reads,
     shared::Shared,
 };
@@ -263,10 +263,10 @@ impl Consensus {
             return leader.heartbeat_at;
         }
         let Shared { settings, proposals, reads, election_at, .. } = &self.shared;
-        let waiting = [proposals.oldest_held(), reads.oldest_unsent()].into_iter().flatten();
-        waiting
-            .map(|since| since + settings.election_timeout)
-            .fold(self.ask_again_at().min(*election_at), Monotonic::min)
+        let held =
+            proposals.oldest_held().map(|since| since + settings.election_timeout * PENDING_TIMEOUTS_MAX);
+        let unsent = reads.oldest_unsent().map(|since| since + settings.election_timeout);
+        held.into_iter().chain(unsent).fold(self.ask_again_at().min(*election_at), Monotonic::min)
     }
 
     /// Handles one input. Writes and appends gather until `flush`.
@@ -340,7 +340,12 @@ impl Consensus {
     /// Emits at most one WAL write, and as many appends to each peer as its window allows.
     pub fn flush(&mut self, now: Now, out: &mut Vec<ConsensusEffect>) {
         self.shared.now = self.shared.now.max(now.monotonic);
+        self.shared.proposals.drop_cancelled();
         self.shared.proposals.start_waiting(self.shared.now);
+        if self.shared.proposals.has_undecided(self.shared.term) {
+            // The committed entries show which commands this flush must repeat.
+            self.shared.deliver(out);
+        }
         if let Some((leader, shared)) = self.leading() {
             leader.append_held(shared, out);
             leader.advance_commit(shared);

@@ -52,6 +52,7 @@ pub const LIMIT_CONSTANTS: &[(&str, &dyn core::fmt::Debug)] = named_constants! {
     crate::kv::mvcc::txn => APPLY_READ_BYTES;
     crate::command => COMMAND_BYTES COMMAND_KEYS_MAX LEASE_TTL_MAX_S TXN_DEPTH_MAX;
     crate::consensus::durability => OUTSTANDING_WRITES_MAX WAITING_MESSAGES_MAX;
+    crate::consensus::proposal => PENDING_TIMEOUTS_MAX;
     crate::consensus::read_index => READS_PER_MESSAGE;
     crate::consensus::reconfiguration => CHANGES_WAITING_MAX;
     crate::consensus::senders => AHEAD_MAX;

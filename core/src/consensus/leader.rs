@@ -1,8 +1,12 @@
 //! The leader's own data and duties: heartbeats, check-quorum and leadership transfer.
 
 use super::{
-    ConsensusEffect, Payload, RaftMessage, Reconfiguration, proposal::DedupWindow, quorum,
-    read_index::Rounds, replication::Progress, shared::Shared,
+    ConsensusEffect, Payload, RaftMessage, Reconfiguration,
+    proposal::{DedupWindow, Deferred},
+    quorum,
+    read_index::Rounds,
+    replication::Progress,
+    shared::Shared,
 };
 use crate::types::entry::Configuration;
 use crate::types::{LogIndex, MemberId, Monotonic};
@@ -18,6 +22,7 @@ pub(super) struct Leader {
     pub(super) rounds: Rounds,
     /// Forwarded requests of this term, by the member that received them.
     pub(super) dedup: BTreeMap<MemberId, DedupWindow>,
+    pub(super) deferred: Deferred,
     /// Membership changes that wait for the previous one. Bounded by `CHANGES_WAITING_MAX`.
     pub(super) changes: VecDeque<Reconfiguration>,
     /// Whether the last change was a promotion that is not applied yet.
@@ -47,6 +52,7 @@ impl Leader {
             peers: others.map(|id| (id, Progress::new(term_start, now))).collect(),
             rounds: Rounds::default(),
             dedup: BTreeMap::new(),
+            deferred: Deferred::default(),
             changes: VecDeque::new(),
             promotes: false,
             transfer: None,

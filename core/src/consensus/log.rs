@@ -90,7 +90,7 @@ impl Shared {
             let term = entries.last().map_or(Term::default(), |last| last.id.term);
             out.push(ConsensusEffect::State(ToStateHalf::Apply { entries, replies }));
             self.delivered = through;
-            self.give_up_proposals_before(term, out);
+            self.settle_proposals_before(term, out);
         }
     }
 

@@ -1,10 +1,18 @@
 //! Proposals on their way into the log. The member that receives a request forwards it to the leader, which
 //! appends it at most once.
 //!
-//! A proposal that an earlier leader may have in its log is never proposed again. If the next leader has the
-//! entry too, the client gets its reply once the entry is applied. Otherwise the client is told that the
-//! outcome is *unknown*, as soon as this member commits an entry of a later term. Further waiting is useless,
-//! because no entry of the earlier term can follow that entry.
+//! If the leader is lost, this member *repeats* the commands that clients still wait for. No command is
+//! committed twice:
+//!
+//! 1. An attempt belongs to one term. Only the leader of that term appends it, at most once, as an entry of
+//!    that term. Copies that arrive in a later term are rejected.
+//! 2. Terms never decrease in the log. So once an entry of a later term is committed, the attempt is either
+//!    before this entry or lost for ever.
+//! 3. This member looks for its requests in every committed entry. It begins the next attempt only after it
+//!    has reached an entry of a later term without finding the request.
+//!
+//! A snapshot hides entries from step 3, so an attempt that it may contain is never repeated: its outcome is
+//! *unknown*. A restart ends all requests, and their ids are never used again.
 
 use super::{
     Consensus, ConsensusEffect, ForwardError, ForwardMessage, Payload, PendingReply, Proposal,
@@ -12,15 +20,17 @@ use super::{
 };
 use crate::command::limit::Limit;
 use crate::command::{self, RequestError};
+use crate::types::entry::ENTRY_OVERHEAD_BYTES;
 use crate::types::{Incarnation, LocalRequestId, MemberId, Monotonic, RequestId, Term};
 use alloc::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     vec::Vec,
 };
+use bytes::Bytes;
 
-/// Election timeouts after which the outcome of a sent proposal counts as unknown, because the message may be
-/// lost.
-const SENT_TIMEOUTS_MAX: u32 = 5;
+/// Election timeouts after which a proposal is given up, counted over all its attempts. This is enough to
+/// notice a silent leader, and for a second election after a split vote.
+pub(crate) const PENDING_TIMEOUTS_MAX: u32 = 5;
 /// The leader rejects proposals while too many of its entries are not durable on its own disk. The limit is
 /// `unapplied_entries` times this factor.
 const UNDURABLE_FACTOR: u64 = 8;
@@ -28,7 +38,8 @@ const UNDURABLE_FACTOR: u64 = 8;
 /// This member's proposals that are not committed yet.
 #[derive(Debug, Default)]
 pub(super) struct Proposals {
-    /// Proposals in no log yet, oldest first: there is no leader, or a leadership transfer is in progress.
+    /// Proposals in no log yet, oldest first. They wait for a leader, for the end of a leadership transfer,
+    /// or for the outcome of older proposals.
     held: VecDeque<Held>,
     /// Proposals that were appended or forwarded.
     sent: BTreeMap<RequestId, Sent>,
@@ -36,14 +47,19 @@ pub(super) struct Proposals {
     waiters: usize,
     /// The newest term of any committed entry.
     committed_term: Term,
+    /// Requests that were cancelled since the last flush. Bounded by the inputs of one flush.
+    cancelled: BTreeSet<LocalRequestId>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct Sent {
     /// Only the leader of this term may append the proposal.
     term: Term,
     since: Monotonic,
     waiter: Option<Waiter>,
+    is_command: bool,
+    /// The command, while it may be repeated. It shares its bytes with the entry or the message.
+    repeatable: Option<Bytes>,
 }
 
 #[derive(Debug)]
@@ -91,6 +107,36 @@ impl Proposals {
         });
     }
 
+    /// Whether a command of an earlier term may still be repeated. Newer proposals wait meanwhile, so that
+    /// the commands of this member keep their order.
+    pub(super) fn has_undecided(&self, term: Term) -> bool {
+        self.committed_term < term
+            && self.sent.values().any(|sent| sent.term < term && sent.repeatable.is_some())
+    }
+
+    /// Prevents the repetition of commands that an installed snapshot may contain. `term` is that of its last
+    /// entry.
+    pub(super) fn on_snapshot(&mut self, term: Term) {
+        self.sent.values_mut().filter(|sent| sent.term <= term).for_each(|sent| sent.repeatable = None);
+    }
+
+    /// Withdraws the cancelled proposals that are in no log, and prevents the repetition of the others.
+    pub(super) fn drop_cancelled(&mut self) {
+        if self.cancelled.is_empty() {
+            return;
+        }
+        let (cancelled, before) = (core::mem::take(&mut self.cancelled), self.held.len());
+        let is_cancelled = |waiter: Option<Waiter>| {
+            waiter.and_then(|waiter| waiter.local_id).is_some_and(|id| cancelled.contains(&id))
+        };
+        self.held.retain(|held| !is_cancelled(held.waiter));
+        self.waiters -= before - self.held.len();
+        self.sent
+            .values_mut()
+            .filter(|sent| is_cancelled(sent.waiter))
+            .for_each(|sent| sent.repeatable = None);
+    }
+
     /// Returns the client that the state half must answer after applying the committed request.
     pub(super) fn committed(&mut self, request: RequestId, now: Monotonic) -> Option<PendingReply> {
         let waiter = match self.sent.remove(&request) {
@@ -123,7 +169,11 @@ impl Proposals {
         term: Term,
         error: RequestError,
     ) -> Option<ConsensusEffect> {
-        self.sent.get(&request).filter(|sent| sent.term == term)?;
+        let sent = self.sent.get(&request).filter(|sent| sent.term == term)?;
+        // This error answers a late message of an earlier attempt. The current attempt may be in the log.
+        if sent.is_command && error == RequestError::LeaderChanged {
+            return None;
+        }
         let sent = self.sent.remove(&request)?;
         Some(self.reject(request, sent.waiter, error))
     }
@@ -165,10 +215,25 @@ impl DedupWindow {
     }
 }
 
+/// Forwarded proposals that wait for the end of a leadership transfer. If the transfer fails, the leader
+/// appends them. Otherwise it drops them, and their members repeat them.
+#[derive(Debug, Default)]
+pub(super) struct Deferred {
+    proposals: BTreeMap<MemberId, Vec<Proposal>>,
+    /// Counts against the limit `unapplied_bytes`.
+    bytes: usize,
+}
+
 impl Leader {
-    /// Appends held proposals, unless a leadership transfer is in progress.
+    /// Appends deferred and held proposals, unless a leadership transfer is in progress.
     pub(super) fn append_held(&mut self, shared: &mut Shared, out: &mut Vec<ConsensusEffect>) {
         if self.transfer.is_some() {
+            return;
+        }
+        for (from, proposals) in core::mem::take(&mut self.deferred).proposals {
+            self.append_or_defer(from, proposals, shared, out);
+        }
+        if shared.proposals.has_undecided(shared.term) {
             return;
         }
         while let Some(held) = shared.proposals.held.pop_front() {
@@ -186,33 +251,32 @@ impl Leader {
         }
     }
 
-    /// Appends new proposals and rejects the others. Rejected requests are added to the `DedupWindow` too: a
-    /// duplicated message must not append a request whose rejection was reported.
-    fn append_forwarded(
+    /// Accepts new proposals of another member, and rejects those for which the log has no room.
+    fn append_or_defer(
         &mut self,
         from: MemberId,
         proposals: Vec<Proposal>,
         shared: &mut Shared,
         out: &mut Vec<ConsensusEffect>,
     ) {
-        let window_max = shared.settings.limits.forward_window;
         let mut rejected = Vec::new();
-        let mut error = ForwardError::NotLeader;
         for proposal in proposals {
-            if !self.dedup.entry(proposal.request.member).or_default().insert(proposal.request, window_max) {
-                continue;
-            }
-            if self.transfer.is_some() {
+            let bytes = shared.log.unapplied_bytes() + self.deferred.bytes;
+            if shared.is_full() || bytes > shared.settings.limits.unapplied_bytes {
                 rejected.push(proposal.request);
-            } else if shared.is_full() {
-                error = ForwardError::TooMany;
-                rejected.push(proposal.request);
+            } else if self.transfer.is_some() || self.deferred.bytes > 0 {
+                self.deferred.bytes += ENTRY_OVERHEAD_BYTES + proposal.command.len();
+                self.deferred.proposals.entry(from).or_default().push(proposal);
             } else {
                 shared.append_proposal(proposal);
             }
         }
         if !rejected.is_empty() {
-            shared.send(from, ForwardMessage::Rejected { requests: rejected, error }, out);
+            shared.send(
+                from,
+                ForwardMessage::Rejected { requests: rejected, error: ForwardError::TooMany },
+                out,
+            );
         }
     }
 }
@@ -232,14 +296,23 @@ impl Shared {
 
     /// Records that a request is in a leader's log or on its way there, and returns its content.
     fn mark_sent(&mut self, held: Held) -> Content {
-        let sent = Sent { term: self.term, since: held.since.unwrap_or(self.now), waiter: held.waiter };
+        let command =
+            if let Content::Command(proposal) = &held.content { Some(&proposal.command) } else { None };
+        let has_client = held.waiter.is_some_and(|waiter| waiter.local_id.is_some());
+        let sent = Sent {
+            term: self.term,
+            since: held.since.unwrap_or(self.now),
+            waiter: held.waiter,
+            is_command: command.is_some(),
+            repeatable: command.filter(|_| has_client).cloned(),
+        };
         self.proposals.sent.insert(held.request(), sent);
         held.content
     }
 
     /// Forwards held proposals to the leader. Without a leader they wait, see `expire_proposals`.
     pub(super) fn forward_held(&mut self, out: &mut Vec<ConsensusEffect>) {
-        let Some(leader) = self.leader else { return };
+        let Some(leader) = self.leader.filter(|_| !self.proposals.has_undecided(self.term)) else { return };
         let limits = self.settings.limits;
         let mut batch: Vec<Proposal> = Vec::new();
         let mut bytes = 0;
@@ -290,9 +363,9 @@ impl Shared {
             .or_else(|| is_too_large.then_some(Limit::UnappliedBytes))
     }
 
-    /// Gives up proposals sent in earlier terms, because an entry of `term` is committed. They will never be
-    /// committed, unless they are part of an installed snapshot.
-    pub(super) fn give_up_proposals_before(&mut self, term: Term, out: &mut Vec<ConsensusEffect>) {
+    /// Repeats or gives up proposals sent in earlier terms, because an entry of `term` is committed. They will
+    /// never be committed, unless they are part of an installed snapshot.
+    pub(super) fn settle_proposals_before(&mut self, term: Term, out: &mut Vec<ConsensusEffect>) {
         if term <= self.proposals.committed_term {
             return;
         }
@@ -300,22 +373,30 @@ impl Shared {
         let is_lost = |(_, sent): &(&RequestId, &Sent)| sent.term < term;
         let lost: Vec<RequestId> =
             self.proposals.sent.iter().filter(is_lost).map(|(request, _)| *request).collect();
+        let mut newer = core::mem::take(&mut self.proposals.held);
         for request in lost {
-            let waiter = self.proposals.sent.remove(&request).and_then(|sent| sent.waiter);
-            out.push(self.proposals.reject(request, waiter, RequestError::OutcomeUnknown));
+            let Sent { since, waiter, repeatable, .. } =
+                self.proposals.sent.remove(&request).expect("listed above");
+            if let Some(command) = repeatable {
+                let content = Content::Command(Proposal { request, command });
+                self.proposals.held.push_back(Held { since: Some(since), waiter, content });
+            } else {
+                out.push(self.proposals.reject(request, waiter, RequestError::OutcomeUnknown));
+            }
         }
+        self.proposals.held.append(&mut newer);
     }
 
-    /// Rejects proposals that were held for an election timeout: they are in no log. Gives up those sent
-    /// several timeouts ago: their outcome is unknown.
+    /// Ends proposals after [`PENDING_TIMEOUTS_MAX`]. A held one will never be committed. The outcome of a sent
+    /// one is unknown, because its message may be lost or late.
     pub(super) fn expire_proposals(&mut self, out: &mut Vec<ConsensusEffect>) {
-        let (now, limit) = (self.now, self.settings.election_timeout);
+        let (now, limit) = (self.now, self.settings.election_timeout * PENDING_TIMEOUTS_MAX);
         let is_over = |held: &mut Held| held.since.is_some_and(|since| now.since(since) >= limit);
         while let Some(held) = self.proposals.held.pop_front_if(is_over) {
             out.push(self.proposals.reject(held.request(), held.waiter, RequestError::NoLeader));
         }
         while let Some(oldest) = self.proposals.sent.first_entry() {
-            if now.since(oldest.get().since) < limit * SENT_TIMEOUTS_MAX {
+            if now.since(oldest.get().since) < limit {
                 break;
             }
             let (request, sent) = oldest.remove_entry();
@@ -325,6 +406,17 @@ impl Shared {
 }
 
 impl Consensus {
+    /// The client of this request has left. If the request is a proposal, no further attempt begins.
+    pub fn cancel(&mut self, local_id: LocalRequestId) {
+        self.shared.proposals.cancelled.insert(local_id);
+    }
+
+    /// Forwarded proposals that wait for the end of a leadership transfer. For observers.
+    #[must_use]
+    pub fn deferred_proposals(&self) -> usize {
+        self.leader().map_or(0, |leader| leader.deferred.proposals.values().map(Vec::len).sum())
+    }
+
     /// Removes the waiters whose deadline has passed. The last field of a result is true if the request is in
     /// no log: it is withdrawn and will never be applied. Otherwise its outcome is unknown.
     pub fn expire_waiters(
@@ -339,8 +431,10 @@ impl Consensus {
             over.is_none()
         });
         for (request, sent) in sent {
-            let over = sent.waiter.take_if(|waiter| is_over(waiter.deadline));
-            expired.extend(over.map(|waiter| (*request, waiter, false)));
+            if let Some(waiter) = sent.waiter.take_if(|waiter| is_over(waiter.deadline)) {
+                sent.repeatable = None;
+                expired.push((*request, waiter, false));
+            }
         }
         *waiters -= expired.len();
         expired
@@ -380,7 +474,7 @@ impl Consensus {
 
     /// Only the current leader answers. A member that no longer leads sends no rejection: it may have
     /// appended a copy of the proposal earlier in this term, so the outcome must stay unknown.
-    fn on_forward(&mut self, from: MemberId, proposals: Vec<Proposal>, out: &mut Vec<ConsensusEffect>) {
+    fn on_forward(&mut self, from: MemberId, mut proposals: Vec<Proposal>, out: &mut Vec<ConsensusEffect>) {
         if proposals.iter().any(|proposal| proposal.request.member != from) {
             return self.shared.report_invalid(
                 from,
@@ -389,7 +483,12 @@ impl Consensus {
             );
         }
         if let Some((leader, shared)) = self.leading() {
-            leader.append_forwarded(from, proposals, shared, out);
+            // Rejected requests enter the window, too: a duplicated message must not append a request after
+            // its rejection was reported.
+            let window = leader.dedup.entry(from).or_default();
+            proposals
+                .retain(|proposal| window.insert(proposal.request, shared.settings.limits.forward_window));
+            leader.append_or_defer(from, proposals, shared, out);
         }
     }
 

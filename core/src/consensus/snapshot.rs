@@ -149,7 +149,8 @@ impl Shared {
             self.acknowledge(leader, index, 0);
         }
         out.push(ConsensusEffect::State(ToStateHalf::Install { last, write }));
-        self.give_up_proposals_before(last.term, out);
+        self.proposals.on_snapshot(last.term);
+        self.settle_proposals_before(last.term, out);
     }
 
     /// Replaces the state under an unchanged log. Entries after `last` are applied again, to the new state.

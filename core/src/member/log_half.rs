@@ -426,7 +426,8 @@ impl LogHalf {
         self.reads.cancel(local_id);
         self.early.retain(|(_, request)| request.local_id != local_id);
         self.transfers.retain(|transfer| transfer.local_id != local_id);
-        // A proposal cannot be cancelled. Its answer will be dropped.
+        // A proposal that was sent may still be applied. Its answer will be dropped.
+        self.consensus.cancel(local_id);
     }
 
     // Peers.

@@ -53,6 +53,7 @@ pub(super) struct Position {
     pub commit: LogIndex,
     pub applied: LogIndex,
     pub proposals: u64,
+    pub deferred: usize,
 }
 
 impl Position {
@@ -69,6 +70,7 @@ impl Position {
             commit: status.committed,
             applied: status.applied,
             proposals: status.proposals_pending,
+            deferred: log.consensus().deferred_proposals(),
         }
     }
 }

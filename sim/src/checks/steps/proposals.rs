@@ -26,7 +26,9 @@ impl Proposals {
                 let is_new = |proposal: &&Proposal| Some(&proposal.request) > self.newest.get(&from);
                 check_forwarded(step, proposals.iter().filter(is_new).count())?;
             }
-            Some((_, Message::Forward(ForwardMessage::Rejected { requests, .. }))) => {
+            Some((_, Message::Forward(ForwardMessage::Rejected { requests, error })))
+                if *error != ForwardError::NotLeader =>
+            {
                 for (request, _) in step.log.consensus().waited_for_after(0) {
                     let is_rejected = requests.contains(&request) && self.forwarded.contains(&request);
                     ensure!(
@@ -66,13 +68,15 @@ fn requests_in(message: &Message) -> Vec<RequestId> {
 
 fn check_forwarded(step: &LogStep, new: usize) -> Result<(), String> {
     let mut decided = (step.after.last.index.0 - step.before.last.index.0) as usize;
+    decided += step.after.deferred - step.before.deferred;
     for sent in step.sent() {
         if let Message::Forward(ForwardMessage::Rejected { requests, error }) = &sent.message {
             decided += requests.len();
-            ensure!(*error != ForwardError::TooMany || may_reject(step), "has room, but sends {sent}");
+            let lacks_room = may_reject(step) || step.after.deferred > 0;
+            ensure!(*error == ForwardError::TooMany && lacks_room, "has room, but sends {sent}");
         }
     }
-    ensure!(decided >= new, "appends or rejects only {decided} of {new} new proposals");
+    ensure!(decided >= new, "appends, defers or rejects only {decided} of {new} new proposals");
     Ok(())
 }
 
@@ -82,6 +86,9 @@ fn check_limits(step: &LogStep) -> Result<(), String> {
         pending <= step.raft.limits.pending_proposals as u64,
         "exceeds its limit with {pending} proposals"
     );
+    let keeps_deferred =
+        step.input.is_none() && step.after.deferred > 0 && step.log.consensus().accepts_own();
+    ensure!(!keeps_deferred, "defers {} proposals without a leadership transfer", step.after.deferred);
     let is_command = |entry: &Entry| matches!(entry.payload, Payload::Command { .. });
     if step.after.leads
         && last != step.before.last

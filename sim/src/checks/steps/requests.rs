@@ -9,8 +9,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 /// With thousands of requests, a half checks their deadlines only every few milliseconds.
 pub(super) const DEADLINE_SLACK: Duration = Duration::from_millis(5);
-/// After this many election timeouts, a member may give up a proposal that it has sent.
-const SENT_TIMEOUTS: u32 = 5;
+/// After this many election timeouts, a member may give up a proposal.
+const PENDING_TIMEOUTS: u32 = 5;
 
 #[derive(Debug, Default)]
 pub(super) struct Requests {
@@ -27,6 +27,8 @@ struct Waiting {
     term: Term,
     require_leader: bool,
     growth_bytes: u64,
+    /// The request is a membership change, or a snapshot may contain it.
+    may_fail_with_leader: bool,
     /// The target of a leadership transfer.
     target: Option<MemberId>,
 }
@@ -45,6 +47,9 @@ impl Requests {
                     );
                 }
                 LogEffect::State(ToStateHalf::Serve { local_id, .. }) => drop(self.waiting.remove(local_id)),
+                LogEffect::State(ToStateHalf::Install { .. }) => {
+                    self.waiting.values_mut().for_each(|request| request.may_fail_with_leader = true);
+                }
                 LogEffect::State(ToStateHalf::Apply { replies, .. }) => {
                     for reply in replies {
                         self.waiting.remove(&reply.local_id);
@@ -84,6 +89,7 @@ impl Requests {
                     term: step.before.term,
                     require_leader: request.require_leader,
                     growth_bytes: if let Body::Propose(of) = &request.body { of.growth_bytes } else { 0 },
+                    may_fail_with_leader: matches!(request.body, Body::Reconfigure(_)),
                     target: if let Body::Transfer(target) = request.body { Some(target) } else { None },
                 };
                 self.waiting.insert(request.local_id, waiting);
@@ -99,16 +105,16 @@ impl Requests {
     }
 
     fn is_true(&self, step: &LogStep, request: &Waiting, reply: &Result<MemberReply, RequestError>) -> bool {
-        let has_waited =
-            |timeouts: u32| step.now.since(request.arrived) >= step.raft.election_timeout * timeouts;
+        let has_waited = step.now.since(request.arrived) >= step.raft.election_timeout * PENDING_TIMEOUTS;
         let (is_over, leader) = (request.deadline <= step.now, step.after.leader);
         match reply {
             Ok(MemberReply::Transferred) => request.target.is_none() || request.target == leader,
             Err(RequestError::TimedOut { .. }) => is_over,
             Err(RequestError::OutcomeUnknown { .. }) => {
-                is_over || step.after.term > request.term || has_waited(SENT_TIMEOUTS)
+                is_over || has_waited || (request.may_fail_with_leader && step.after.term > request.term)
             }
-            Err(RequestError::NoLeader) => (request.require_leader && leader.is_none()) || has_waited(1),
+            Err(RequestError::NoLeader) => (request.require_leader && leader.is_none()) || has_waited,
+            Err(RequestError::LeaderChanged) => request.may_fail_with_leader,
             Err(RequestError::NotLeader) => !step.after.leads,
             Err(RequestError::NoSpace) => {
                 let needed = self.stored_bytes + request.growth_bytes;
