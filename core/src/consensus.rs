@@ -50,7 +50,7 @@
 //! **The files.** [`Consensus`] dispatches inputs and changes roles, see [`election`]. [`shared`] holds what
 //! every role has, [`leader`] what only a leader has. [`mod@log`] has the steps that change the log.
 //! [`replication`] sends entries and [`follower`] accepts them. [`proposal`] and [`read_index`] each contain
-//! both the follower's side and the leader's side.
+//! both the follower's side and the leader's side. [`priority`] moves the leadership to a preferred member.
 //!
 //! The members change one step at a time, see [`reconfiguration`]. Messages of a removed member are ignored,
 //! unless it still leads.
@@ -68,6 +68,7 @@ mod log_check;
 mod log_tail;
 mod membership;
 mod message;
+mod priority;
 pub(crate) mod proposal;
 mod quorum;
 pub(crate) mod read_index;
@@ -101,7 +102,7 @@ use self::{
     membership::Membership,
     proposal::{Content, PENDING_TIMEOUTS_MAX, Proposals},
     read_index::Reads,
-    shared::Shared,
+    shared::{Preference, Shared},
 };
 use crate::kv::lease::LeaseClockCounts;
 use crate::types::{
@@ -213,6 +214,7 @@ impl Consensus {
             acknowledgement: None,
             proposals: Proposals::default(),
             reads: Reads::default(),
+            preference: Preference::default(),
             announced: (term, Role::Follower, None),
             leader_changes: 0,
             led: LeaderCounts::default(),
@@ -418,11 +420,11 @@ impl Consensus {
         }
     }
 
-    /// The member that a leader should transfer leadership to: the voter with the longest log, and among
-    /// equals the one heard last. `None` if this member does not lead or is the only voter.
+    /// The member that a leader should transfer leadership to: the voter with the highest priority, then
+    /// with the longest log. `None` if this member does not lead or is the only voter.
     #[must_use]
     pub fn successor(&self) -> Option<MemberId> {
-        self.leader()?.successor(self.configuration())
+        self.leader()?.successor(&self.shared)
     }
 
     /// The part of the log kept only for other members. Takes time in proportion to the number of segments.
@@ -563,6 +565,7 @@ impl Consensus {
             RaftMessage::Heartbeat { commit, round, replicated } => {
                 if self.follow(from, out) {
                     self.shared.on_heartbeat(from, commit, round, replicated, out);
+                    self.shared.announce_priority(from, out);
                 }
             }
             RaftMessage::HeartbeatReply { round } => {
@@ -571,6 +574,7 @@ impl Consensus {
                 }
             }
             RaftMessage::TimeoutNow => self.on_timeout_now(from, out),
+            RaftMessage::Priority(priority) => self.on_priority(from, priority, out),
         }
     }
 

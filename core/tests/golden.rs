@@ -136,6 +136,7 @@ fn raft_number(message: &RaftMessage) -> u8 {
         RaftMessage::Heartbeat { .. } => 7,
         RaftMessage::HeartbeatReply { .. } => 8,
         RaftMessage::TimeoutNow => 9,
+        RaftMessage::Priority(_) => 10,
     }
 }
 
@@ -203,6 +204,7 @@ fn raft_messages() -> Vec<RaftMessage> {
         RaftMessage::Heartbeat { commit: LogIndex(302), round: 10, replicated: LogIndex(150) },
         RaftMessage::HeartbeatReply { round: 10 },
         RaftMessage::TimeoutNow,
+        RaftMessage::Priority(200),
     ]
 }
 
@@ -507,7 +509,7 @@ fn commands() -> Vec<Command> {
 #[test]
 fn every_message_between_members_keeps_its_bytes() {
     assert_all_shown(&messages(), concern_number, 6);
-    assert_all_shown(&raft_messages(), raft_number, 10);
+    assert_all_shown(&raft_messages(), raft_number, 11);
     assert_all_shown(&read_messages(), read_number, 3);
     assert_all_shown(&forward_messages(), forward_number, 3);
     assert_all_shown(&changes(), change_number, 5);

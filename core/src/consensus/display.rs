@@ -165,6 +165,7 @@ impl RaftMessage {
             }
             Self::HeartbeatReply { round } => write!(f, "HeartbeatReply@{term} round={round}"),
             Self::TimeoutNow => write!(f, "TimeoutNow@{term}"),
+            Self::Priority(priority) => write!(f, "Priority@{term} {priority}"),
         }
     }
 }
@@ -214,6 +215,7 @@ impl Display for ConsensusEffect {
                 write!(f, "became follower(n{leader})@{term}")
             }
             Self::RoleChanged { term, role, .. } => write!(f, "became {role}@{term}"),
+            Self::Yielding { to } => write!(f, "yielding to n{to}"),
             Self::Lease { from, .. } => write!(f, "n{from} sends a message about leases"),
             Self::LogDamaged { segment, through } => {
                 write!(f, "segment {segment} is damaged: sync the state through {through}")

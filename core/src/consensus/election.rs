@@ -31,7 +31,7 @@ impl Shared {
         if self.settings.advance_first_election && self.settings.pre_vote && self.election_at > self.now {
             let early = self.settings.heartbeat_interval * FIRST_TIMEOUT_HEARTBEATS;
             let drawn = self.draw_below(self.settings.election_timeout / FIRST_TIMEOUT_DIVISOR);
-            self.election_at = self.election_at.min(self.now + early + drawn);
+            self.election_at = self.election_at.min(self.now + early + drawn + self.campaign_delay());
         }
     }
 
@@ -83,7 +83,7 @@ impl Shared {
         }
     }
 
-    fn may_lead(&self) -> bool {
+    pub(super) fn may_lead(&self) -> bool {
         self.membership.may_lead(self.member(), self.commit)
             && !self.durability.has_failed()
             && !self.has_no_state
@@ -145,7 +145,7 @@ impl Consensus {
         }
         shared.forget_leader(out);
         let early = shared.now + shared.draw_below(shared.settings.election_timeout / EARLY_PRE_VOTE_DIVISOR);
-        shared.election_at = shared.election_at.min(early);
+        shared.election_at = shared.election_at.min(early + shared.campaign_delay());
     }
 
     fn campaign(&mut self, out: &mut Vec<ConsensusEffect>) {

@@ -105,6 +105,8 @@ pub enum ConsensusEffect {
     Reject(RequestId, Option<Waiter>, RequestError),
     /// The term, the role or the known leader has changed.
     RoleChanged { term: Term, role: Role, leader: Option<MemberId> },
+    /// This leader transfers its leadership to a member with a higher priority.
+    Yielding { to: MemberId },
     /// A message about leases from another member in the current term.
     Lease { from: MemberId, message: LeaseMessage },
     /// A segment of this member's log is corrupt. It is removed once the state is synced through that entry.

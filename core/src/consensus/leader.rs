@@ -8,7 +8,6 @@ use super::{
     replication::Progress,
     shared::Shared,
 };
-use crate::types::entry::Configuration;
 use crate::types::{LogIndex, MemberId, Monotonic};
 use alloc::{
     collections::{BTreeMap, VecDeque},
@@ -20,6 +19,8 @@ pub(super) struct Leader {
     /// All other members, and recently removed ones.
     pub(super) peers: BTreeMap<MemberId, Progress>,
     pub(super) rounds: Rounds,
+    /// The voters that have reported a priority in this term.
+    pub(super) standings: BTreeMap<MemberId, Standing>,
     /// Forwarded requests of this term, by the member that received them.
     pub(super) dedup: BTreeMap<MemberId, DedupWindow>,
     pub(super) deferred: Deferred,
@@ -42,6 +43,16 @@ pub(super) struct Transfer {
     pub(super) asked: bool,
 }
 
+/// The leader's record of a member that reports its priority.
+#[derive(Debug)]
+pub(super) struct Standing {
+    pub(super) priority: u8,
+    pub(super) reported: Monotonic,
+    /// An end of the leader's log and its time. It advances once the member has this entry.
+    pub(super) goal: (LogIndex, Monotonic),
+    pub(super) healthy_since: Option<Monotonic>,
+}
+
 impl Leader {
     /// Starts to lead the current term by appending an empty entry.
     pub(super) fn new(shared: &mut Shared) -> Self {
@@ -51,6 +62,7 @@ impl Leader {
         let leader = Self {
             peers: others.map(|id| (id, Progress::new(term_start, now))).collect(),
             rounds: Rounds::default(),
+            standings: BTreeMap::new(),
             dedup: BTreeMap::new(),
             deferred: Deferred::default(),
             changes: VecDeque::new(),
@@ -78,6 +90,7 @@ impl Leader {
         }
         self.heartbeat_at = shared.now + interval;
         self.send_heartbeats(shared, out);
+        self.yield_if_due(shared, out);
         shared.release_log();
         shared.durability.idle(shared.now, interval);
         true
@@ -114,12 +127,14 @@ impl Leader {
 
     // Leadership transfer (Raft thesis §3.10).
 
-    /// The member to transfer leadership to: the voter with the longest log, and among equals the one heard
-    /// last. `None` if this member is the only voter.
-    pub(super) fn successor(&self, configuration: &Configuration) -> Option<MemberId> {
-        let voters = self.peers.iter().filter(|(id, _)| configuration.is_voter(**id));
+    /// The member to transfer leadership to: the voter with the highest priority, then with the longest log,
+    /// then the one heard last. `None` if this member is the only voter.
+    pub(super) fn successor(&self, shared: &Shared) -> Option<MemberId> {
+        let voters = self.peers.iter().filter(|(id, _)| shared.configuration().is_voter(**id));
         voters
-            .max_by_key(|(id, peer)| (peer.matched, peer.heard, core::cmp::Reverse(**id)))
+            .max_by_key(|(id, peer)| {
+                (self.rank(**id, shared), peer.matched, peer.heard, core::cmp::Reverse(**id))
+            })
             .map(|(id, _)| *id)
     }
 
@@ -135,7 +150,7 @@ impl Leader {
     /// Transfers leadership to the [`Self::successor`]. Called when this member should no longer lead.
     pub(super) fn transfer_away(&mut self, shared: &Shared) {
         if self.transfer.is_none()
-            && let Some(target) = self.successor(shared.configuration())
+            && let Some(target) = self.successor(shared)
         {
             self.transfer_to(target, shared);
         }

@@ -58,6 +58,9 @@ pub enum RaftMessage {
     HeartbeatReply { round: u64 },
     /// Start a campaign now (leadership transfer, Raft thesis §3.10).
     TimeoutNow,
+    /// The sender's priority as a leader, or 0 while it should not lead. From a leader, it also requests the
+    /// receiver's priority.
+    Priority(u8),
 }
 
 /// Linearizable reads that a follower received (ReadIndex, Raft thesis §6.4).
@@ -213,6 +216,7 @@ impl Message {
                     | RaftMessage::Appended { .. }
                     | RaftMessage::AppendRejected { .. }
                     | RaftMessage::HeartbeatReply { .. }
+                    | RaftMessage::Priority(_)
                     | RaftMessage::PreVote { .. }
                     | RaftMessage::RequestVote { .. }
             ),
@@ -266,6 +270,7 @@ impl RaftMessage {
             Self::PreVoteReply { .. }
             | Self::Vote { .. }
             | Self::HeartbeatReply { .. }
+            | Self::Priority(_)
             | Self::TimeoutNow => LogIndex(0),
         }
     }

@@ -19,6 +19,8 @@ pub struct Settings {
     /// Shorten the first election timeout after a start if `pre_vote` is on; with pre-votes, an early
     /// campaign cannot depose a leader (etcd's `--initial-election-tick-advance`).
     pub advance_first_election: bool,
+    /// A leader yields to a healthy voter with a higher value. The default is 1; 0 also delays campaigns.
+    pub priority: u8,
     /// Reject membership changes that would cost the quorum (etcd's `--strict-reconfig-check`).
     pub strict_reconfig: bool,
     /// Maximum number of learners (etcd's `--max-learners`).

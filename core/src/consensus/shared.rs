@@ -56,6 +56,7 @@ pub(super) struct Shared {
     pub(super) acknowledgement: Option<Acknowledgement>,
     pub(super) proposals: Proposals,
     pub(super) reads: Reads,
+    pub(super) preference: Preference,
     pub(super) announced: (Term, Role, Option<MemberId>),
     pub(super) leader_changes: u64,
     pub(super) led: LeaderCounts,
@@ -71,6 +72,16 @@ pub(super) struct Acknowledgement {
     pub(super) to: MemberId,
     pub(super) matched: LogIndex,
     pub(super) round: u64,
+}
+
+/// The data about priorities that outlives a term.
+#[derive(Debug, Default)]
+pub(super) struct Preference {
+    pub(super) report_at: Monotonic,
+    pub(super) declines_until: Monotonic,
+    /// The last attempt to yield.
+    pub(super) yielded_at: Monotonic,
+    pub(super) doublings: u32,
 }
 
 impl Shared {
@@ -147,7 +158,8 @@ impl Shared {
         let alone = configuration.outgoing.is_empty()
             && configuration.voters.len() == 1
             && configuration.is_voter(self.settings.member);
-        self.election_at = if alone { self.now } else { self.now + timeout + self.draw_below(timeout / 2) };
+        let earliest = self.now + timeout + self.campaign_delay();
+        self.election_at = if alone { self.now } else { earliest + self.draw_below(timeout / 2) };
     }
 
     pub(super) fn draw_below(&mut self, limit: Duration) -> Duration {

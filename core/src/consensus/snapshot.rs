@@ -73,6 +73,9 @@ impl Consensus {
         message: SnapshotMessage,
         out: &mut Vec<ConsensusEffect>,
     ) {
+        if matches!(message, SnapshotMessage::Offer(_) | SnapshotMessage::Chunk { .. }) {
+            self.decline_leadership();
+        }
         match message {
             SnapshotMessage::Lost { released } => self.shared.on_state_lost(from, released, out),
             SnapshotMessage::Want { .. } if self.leader().is_none() => {}
@@ -86,6 +89,7 @@ impl Consensus {
     /// keeps voting and acknowledging. If it leads, it transfers leadership first, because others receive the
     /// leader's state.
     pub(super) fn ask_for_state(&mut self, first: LogIndex, out: &mut Vec<ConsensusEffect>) {
+        self.decline_leadership();
         if let Some((leader, shared)) = self.leading() {
             leader.transfer_away(shared);
         } else if let Some(leader) = self.shared.leader {

@@ -94,6 +94,7 @@ impl Display for MemberEvent {
             Self::NoLongerFresh => write!(f, "no longer fresh"),
             Self::BanIgnored(reason) => write!(f, "ban ignored: {reason}"),
             Self::Removed => write!(f, "this member was removed"),
+            Self::Yielding { to } => write!(f, "yielding to n{to}"),
             Self::HandingOver { to } => write!(f, "handing over to n{to}"),
             Self::LogDamaged(segment) => write!(f, "segment {segment} of the log is damaged"),
             Self::Compacting(revision) => write!(f, "compacting at revision {revision}"),

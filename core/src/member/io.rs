@@ -105,6 +105,8 @@ pub enum MemberEvent {
     Removed,
     /// This leader transfers its leadership, because it is about to stop.
     HandingOver { to: MemberId },
+    /// This leader transfers its leadership to a member with a higher priority.
+    Yielding { to: MemberId },
     /// A segment of the log is corrupt. It is removed once the state is synced beyond it.
     LogDamaged(SegmentId),
     /// This leader compacts up to that revision, according to its retention settings.

@@ -400,7 +400,7 @@ impl LogHalf {
         }
     }
 
-    /// Transfers leadership to the voter with the longest log, because this member is about to stop.
+    /// Transfers leadership to the best other voter, because this member is about to stop.
     fn hand_over(
         &mut self,
         now: Now,
@@ -409,6 +409,7 @@ impl LogHalf {
         out: &mut Vec<LogEffect>,
     ) {
         let timeline = Timeline::accepted(now.monotonic);
+        self.consensus.decline_leadership();
         let Some(target) = self.consensus.successor() else {
             return out.push(LogEffect::Reply(local_id, Ok(MemberReply::Transferred), timeline));
         };
@@ -530,6 +531,7 @@ impl LogHalf {
             ConsensusEffect::RoleChanged { term, role, leader } => {
                 self.on_role_changed(now, term, role, leader, out)
             }
+            ConsensusEffect::Yielding { to } => out.push(LogEffect::Event(MemberEvent::Yielding { to })),
             ConsensusEffect::LogDamaged { segment, through } => {
                 out.push(LogEffect::Event(MemberEvent::LogDamaged(segment)));
                 out.push(LogEffect::State(ToStateHalf::SyncThrough(through)));

@@ -31,7 +31,7 @@ pub enum Body {
     Lease(LeaseCall),
     /// Transfer leadership to that member. Answered once it leads; rejected unless this member leads.
     Transfer(MemberId),
-    /// Transfer leadership to the voter with the longest log, because this member is about to stop. Answered
+    /// Transfer leadership to the best other voter, because this member is about to stop. Answered
     /// once another member leads.
     HandOver,
     /// Check that both halves run. The reply is [`MemberReply::Ready`], without a quorum.

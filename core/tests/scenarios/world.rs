@@ -36,6 +36,8 @@ pub struct Options {
     pub pre_vote: bool,
     pub advance_first_election: bool,
     pub strict_reconfig: bool,
+    /// The priorities of the first members. All others have 1.
+    pub priorities: &'static [u8],
     pub segment_bytes: u64,
     /// Replaces the bootstrap configuration of all members.
     pub configuration: Option<Configuration>,
@@ -49,6 +51,7 @@ impl Default for Options {
             pre_vote: true,
             advance_first_election: false,
             strict_reconfig: true,
+            priorities: &[],
             segment_bytes: 64 << 10,
             configuration: None,
             seed: 0,
@@ -237,6 +240,7 @@ impl World {
             advance_first_election: self.options.advance_first_election,
             strict_reconfig: self.options.strict_reconfig,
             learners_max: 1,
+            priority: self.options.priorities.get(id as usize - 1).copied().unwrap_or(1),
             seed: rng_seed,
             limits: self.options.limits,
         };
@@ -659,6 +663,7 @@ impl World {
             | ConsensusEffect::Reject(..)
             | ConsensusEffect::RoleChanged { .. }
             | ConsensusEffect::Lease { .. }
+            | ConsensusEffect::Yielding { .. }
             | ConsensusEffect::LogDamaged { .. }
             | ConsensusEffect::InvalidMessage { .. } => {}
         }

@@ -290,6 +290,7 @@ impl Cluster {
             election_timeout: ELECTION_TIMEOUT,
             pre_vote: true,
             advance_first_election: false,
+            priority: 1,
             strict_reconfig: true,
             learners_max: 1,
             seed: [id as u8; 32],

@@ -41,6 +41,7 @@ pub(crate) fn consensus_settings(member: MemberId, incarnation: Incarnation) -> 
         election_timeout: ELECTION_TIMEOUT,
         pre_vote: true,
         advance_first_election: false,
+        priority: 1,
         strict_reconfig: true,
         learners_max: 1,
         seed: [1; 32],

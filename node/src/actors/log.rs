@@ -161,6 +161,10 @@ impl LogActor {
                 target: "quorate", transferee_id = %to,
                 "transferring leadership"
             ),
+            MemberEvent::Yielding { to } => tracing::info!(
+                target: "quorate", transferee_id = %to,
+                "transferring leadership to a member with a higher --leader-priority"
+            ),
             MemberEvent::LogDamaged(segment) => {
                 tracing::error!(
                     target: "quorate", segment = %segment_file_name(segment),

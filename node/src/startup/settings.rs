@@ -60,6 +60,7 @@ pub(super) fn consensus(
         election_timeout: config.election_timeout,
         pre_vote: config.pre_vote,
         advance_first_election: config.initial_election_tick_advance,
+        priority: config.leader_priority,
         strict_reconfig: config.strict_reconfig_check,
         learners_max: config.learners_max,
         seed,

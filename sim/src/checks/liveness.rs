@@ -49,6 +49,8 @@ pub(crate) struct LivenessChecks {
     /// The member that restarts once clients have stopped.
     pub(crate) late: Option<usize>,
     returning: Option<Returning>,
+    /// When a leader last began to yield to a member with a higher priority.
+    pub(crate) yielded: Option<Nanos>,
 }
 
 /// A member that catches up over a slow link.
@@ -101,6 +103,11 @@ impl LivenessChecks {
         for member in self.waiting.clone() {
             self.on_probe(world, sessions, member);
         }
+    }
+
+    /// The checks of each step judge whether the leader had a reason to yield.
+    pub fn has_yielded_recently(&self, world: &World) -> bool {
+        self.yielded.is_some_and(|at| at + 2 * STEADY_TIMEOUTS * world.parameters.election > world.now)
     }
 
     /// A leader with a diverged state steps down, which changes the term.

@@ -8,6 +8,7 @@ mod elections;
 mod event;
 mod follower;
 mod leader;
+mod priorities;
 mod proposals;
 mod publication;
 mod read_rounds;
@@ -38,6 +39,7 @@ pub(crate) struct StepChecks {
     elections: elections::Elections,
     responses: responses::Responses,
     leader: Option<(leader::Leader, read_rounds::ReadRounds)>,
+    priorities: priorities::Priorities,
     proposals: proposals::Proposals,
     requests: requests::Requests,
     publication: publication::Publication,
@@ -62,6 +64,7 @@ impl StepChecks {
             elections: elections::Elections::new(view.applied().index >= log.status().applied),
             responses: responses::Responses::default(),
             leader: None,
+            priorities: priorities::Priorities::default(),
             proposals: proposals::Proposals::default(),
             requests: requests::Requests::default(),
             publication: publication::Publication::new(view.applied().index),
@@ -110,6 +113,7 @@ impl StepChecks {
             }
         };
         note(Checker::Elections, self.elections.on_step(step));
+        note(Checker::Elections, self.priorities.on_step(step));
         note(Checker::Replication, self.responses.on_step(step));
         if !step.after.leads {
             if let Some((leader, _)) = self.leader.take() {

@@ -124,6 +124,7 @@ pub fn is_significant(message: &Message) -> bool {
         Message::Raft(
             RaftMessage::Heartbeat { .. }
             | RaftMessage::HeartbeatReply { .. }
+            | RaftMessage::Priority(_)
             | RaftMessage::PreVoteReply { .. },
         ) => false,
         _ => true,

@@ -49,6 +49,8 @@ pub struct Parameters {
     pub fails_log_reads: bool,
     /// If false, a leader accepts membership changes that would cost it its quorum.
     pub strict_reconfig: bool,
+    /// The leader priorities of the first members. All others have the default.
+    pub priorities: Vec<u8>,
 }
 
 impl Parameters {
@@ -178,6 +180,7 @@ impl Parameters {
             upgrades: seed % 28 >= 25 && !schedule.reconfigures(),
             fails_log_reads: matches!(seed % 28, 23 | 24),
             strict_reconfig: seed.is_multiple_of(2),
+            priorities: priorities(schedule, apart(44)),
             apply_stall: if rng.permille(200) {
                 rng.long_tail(50 * MILLISECOND, 1_500 * MILLISECOND)
             } else {
@@ -301,6 +304,14 @@ fn batch_limits(rng: &mut Rng, mut batch_rng: Rng) -> BatchLimits {
         batch.report_delay = Duration::from_nanos(rng.below(most));
     }
     batch
+}
+
+/// Runs that count terms or measure times after the faults have no priorities.
+fn priorities(schedule: &Schedule, mut rng: Rng) -> Vec<u8> {
+    let measures =
+        schedule.measures_latency || schedule.standing_cut.is_some() || schedule.slow_return.is_some();
+    let members = if !measures && rng.permille(300) { 7 } else { 0 };
+    (0..members).map(|_| *rng.pick(&[0, 1, 2, 2, 3])).collect()
 }
 
 /// Most runs keep all history, so that clients can read old revisions.

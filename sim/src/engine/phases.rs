@@ -87,7 +87,10 @@ impl Simulation {
             self.repairs.check_could_start(&mut self.world, member);
         }
         let (before, after) = (self.liveness.term, self.world.members.max_term());
-        if before != after && !LivenessChecks::has_diverged_recently(&self.world, &self.memory_rot) {
+        if before != after
+            && !self.liveness.has_yielded_recently(&self.world)
+            && !LivenessChecks::has_diverged_recently(&self.world, &self.memory_rot)
+        {
             let text = format!(
                 "all members serve, but within {STEADY_TIMEOUTS} election timeouts term {before} \
                  became {after}"

@@ -282,6 +282,7 @@ impl Process {
             election_timeout: Duration::ZERO,
             pre_vote: scope.pre_vote,
             advance_first_election: false,
+            priority: 1,
             strict_reconfig: false,
             learners_max: 1,
             seed: SEED,

@@ -311,6 +311,7 @@ impl Simulation {
         match event {
             MemberEvent::RoleChanged { term, role, .. } => {
                 let has_reason = LivenessChecks::has_diverged_recently(&self.world, &self.memory_rot)
+                    || self.liveness.has_yielded_recently(&self.world)
                     || self.maintenance.has_begun;
                 if self.world.members[member].leads() && !has_reason {
                     EffortChecks::check_step_down(&mut self.world.view(), self.leases.promoted, member, term);
@@ -338,6 +339,7 @@ impl Simulation {
                 self.world.on_publish_name(member);
             }
             MemberEvent::NoLongerFresh => self.world.members.process_mut(member).connections.lose_freshness(),
+            MemberEvent::Yielding { .. } => self.liveness.yielded = Some(self.world.now),
             MemberEvent::BanIgnored(_)
             | MemberEvent::HandingOver { .. }
             | MemberEvent::Compacting(_)

@@ -191,6 +191,7 @@ impl Simulation {
             election_timeout: Duration::from_nanos(self.world.parameters.election),
             pre_vote: true,
             advance_first_election: true,
+            priority: self.world.parameters.priorities.get(member).copied().unwrap_or(1),
             strict_reconfig: self.world.parameters.strict_reconfig,
             learners_max: 1,
             seed: bytes(self.world.schedule.seed, Purpose::Core, (member as u64) << 32 ^ incarnation.0),

@@ -70,7 +70,9 @@ impl Recording {
             RaftMessage::Append { entries, .. } if entries.is_empty() => Topic::Heartbeat,
             RaftMessage::Append { .. } => Topic::Append,
             RaftMessage::Appended { .. } | RaftMessage::AppendRejected { .. } => Topic::Acknowledgement,
-            RaftMessage::Heartbeat { .. } | RaftMessage::HeartbeatReply { .. } => Topic::Heartbeat,
+            RaftMessage::Heartbeat { .. } | RaftMessage::HeartbeatReply { .. } | RaftMessage::Priority(_) => {
+                Topic::Heartbeat
+            }
             _ => Topic::Election,
         };
         let text: Text = match message {
@@ -102,6 +104,7 @@ impl Recording {
                 format!("heartbeat of term {term}, round {round}, commit index {commit}").into()
             }
             RaftMessage::HeartbeatReply { round } => format!("answers the heartbeat of round {round}").into(),
+            RaftMessage::Priority(priority) => format!("reports the priority {priority}").into(),
             RaftMessage::TimeoutNow => about!([term], "hands over the leadership of term {term}"),
         };
         (topic, text)

@@ -218,6 +218,7 @@ impl Host {
             election_timeout: Duration::from_secs(1),
             pre_vote: true,
             advance_first_election: false,
+            priority: 1,
             strict_reconfig: true,
             learners_max: 1,
             seed: [0; 32],

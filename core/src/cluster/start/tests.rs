@@ -232,6 +232,7 @@ fn member_without_state_votes_for_unknown_candidates() {
             election_timeout: Duration::from_secs(1),
             pre_vote: true,
             advance_first_election: false,
+            priority: 1,
             strict_reconfig: true,
             learners_max: 1,
             seed: [1; 32],

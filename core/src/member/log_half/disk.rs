@@ -26,6 +26,9 @@ impl LogHalf {
             out.push(LogEffect::Event(MemberEvent::DiskExhausted(is_exhausted)));
             out.push(LogEffect::State(ToStateHalf::HoldRows(is_exhausted)));
         }
+        if self.disk.headroom(0).is_low() {
+            self.consensus.decline_leadership();
+        }
         let log_bytes = self.disk.log_bytes();
         self.consensus.shorten_log(log_bytes);
         if log_bytes.is_some() {

@@ -1,0 +1,5 @@
+harm: Members with equal priorities pass the leadership back and forth.
+changes:
+  - file: core/src/consensus/priority.rs
+    old: standing.priority > own
+    new: standing.priority >= own
