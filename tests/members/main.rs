@@ -8,6 +8,7 @@ mod contract;
 mod contract_page;
 mod encryption;
 mod hostile;
+mod leader_changes;
 mod logs;
 mod secured;
 

@@ -1,5 +1,5 @@
 //! A forwarded proposal that arrives in a later term is not appended, even by the same leader, because the
-//! member that forwarded it has already reported an unknown outcome.
+//! member that forwarded it may have repeated it.
 
 use crate::world::World;
 use quorate_core::consensus::{Envelope, ForwardMessage, Message};

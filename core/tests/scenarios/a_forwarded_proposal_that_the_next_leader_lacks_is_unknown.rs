@@ -1,5 +1,5 @@
-//! A follower's proposal belongs to the term in which it was forwarded, and is never sent again. Its outcome
-//! is unknown once the follower has a committed entry of a later term.
+//! A forwarded proposal that no client waits for is never sent again. It is given up once the follower has a
+//! committed entry of a later term.
 
 use crate::world::World;
 use quorate_core::command::RequestError;

@@ -1,5 +1,4 @@
-//! Entries of a deposed leader may or may not be committed by its successor, so their clients get an unknown
-//! outcome, never a failure.
+//! A deposed leader does not repeat a lost proposal that no client waits for. It reports an unknown outcome.
 
 use crate::world::World;
 use quorate_core::command::RequestError;

@@ -93,7 +93,7 @@ fn run(seed: u64, tally: &mut Tally) {
         for _ in 0..rng.next_u64() % 6 {
             let id = 1 + rng.next_u64() % count;
             if world.is_up(id) {
-                requests.push(world.propose(id));
+                requests.push(world.request(id));
                 world.read(id);
             }
         }

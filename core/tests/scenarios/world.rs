@@ -11,12 +11,12 @@ use quorate_core::consensus::{
 };
 use quorate_core::consensus::{
     ConsensusEffect, ConsensusInput, MemberHistory, MembershipChange, Proposal, Reconfiguration, ToStateHalf,
-    WalWork,
+    Waiter, WalWork,
 };
 use quorate_core::storage::WalOp;
 use quorate_core::types::{
-    ClusterId, Incarnation, LogId, LogIndex, MemberId, Monotonic, Now, ReadId, RequestId, SegmentId,
-    StateNumber, Term, WallMs,
+    ClusterId, Incarnation, LocalRequestId, LogId, LogIndex, MemberId, Monotonic, Now, ReadId, RequestId,
+    SegmentId, StateNumber, Term, WallMs, timeline::Timeline,
 };
 use quorate_core::wal::{Identity, Planner, Recovered, Recovery, WalSettings, bootstrap_entries};
 use rand_chacha::ChaCha8Rng;
@@ -375,6 +375,17 @@ impl World {
         request
     }
 
+    /// Proposes a command that a client waits for.
+    pub fn request(&mut self, id: u64) -> RequestId {
+        let (request, mut input) = self.proposal(id);
+        if let ConsensusInput::Propose(_, waiter) = &mut input {
+            let local_id = Some(LocalRequestId(request.sequence));
+            *waiter = Some(Waiter { local_id, deadline: Monotonic::NEVER, timeline: Timeline::default() });
+        }
+        self.step(id, input);
+        request
+    }
+
     pub fn proposal(&mut self, id: u64) -> (RequestId, ConsensusInput) {
         self.sequence += 1;
         let request = RequestId {
@@ -532,6 +543,10 @@ impl World {
 
     pub fn consensus(&self, id: u64) -> &Consensus {
         self.members[&id].consensus.as_ref().expect("the member is down")
+    }
+
+    pub fn consensus_mut(&mut self, id: u64) -> &mut Consensus {
+        self.members.get_mut(&id).unwrap().consensus.as_mut().expect("the member is down")
     }
 
     pub fn is_up(&self, id: u64) -> bool {

@@ -2,8 +2,8 @@
 //! pages in docs/design quote each trace, and `design` checks that they are equal. `member`, `disk` and
 //! `leases` test the log half, `state_half` and `installs` the state half.
 
+mod a_deposed_leader_repeats_its_write;
 mod a_diverged_state_is_replaced;
-mod a_lost_leader_leaves_an_unknown_outcome;
 mod a_member_far_behind_receives_a_snapshot;
 mod a_put_from_request_to_reply;
 mod a_read_at_a_follower;

@@ -1,10 +1,10 @@
 //! A partitioned leader accepts a write that it cannot commit. Another leader is elected. When the old one
-//! learns of it, it can only report that the outcome is unknown.
+//! learns of it, it forwards the write to the new leader.
 
 use crate::cluster::Cluster;
 
 #[test]
-fn a_lost_leader_leaves_an_unknown_outcome() {
+fn a_deposed_leader_repeats_its_write() {
     let mut cluster = Cluster::new();
     cluster.show_only(&[1, 2]);
     cluster.isolate(1);
@@ -13,5 +13,6 @@ fn a_lost_leader_leaves_an_unknown_outcome() {
     cluster.elect(2);
     cluster.heal();
     cluster.beat(2);
+    assert_eq!(cluster.view(1).revision().0, 2, "the write must be applied once");
     insta::assert_snapshot!(cluster.trace());
 }
