@@ -1,10 +1,13 @@
 //! The leader's own data and duties: heartbeats, check-quorum and leadership transfer.
 
 use super::{
-    ConsensusEffect, Payload, RaftMessage, Reconfiguration, proposal::DedupWindow, quorum,
-    read_index::Rounds, replication::Progress, shared::Shared,
+    ConsensusEffect, Payload, RaftMessage, Reconfiguration,
+    proposal::{DedupWindow, Deferred},
+    quorum,
+    read_index::Rounds,
+    replication::Progress,
+    shared::Shared,
 };
-use crate::types::entry::Configuration;
 use crate::types::{LogIndex, MemberId, Monotonic};
 use alloc::{
     collections::{BTreeMap, VecDeque},
@@ -16,8 +19,11 @@ pub(super) struct Leader {
     /// All other members, and recently removed ones.
     pub(super) peers: BTreeMap<MemberId, Progress>,
     pub(super) rounds: Rounds,
+    /// The voters that have reported a priority in this term.
+    pub(super) standings: BTreeMap<MemberId, Standing>,
     /// Forwarded requests of this term, by the member that received them.
     pub(super) dedup: BTreeMap<MemberId, DedupWindow>,
+    pub(super) deferred: Deferred,
     /// Membership changes that wait for the previous one. Bounded by `CHANGES_WAITING_MAX`.
     pub(super) changes: VecDeque<Reconfiguration>,
     /// Whether the last change was a promotion that is not applied yet.
@@ -37,6 +43,16 @@ pub(super) struct Transfer {
     pub(super) asked: bool,
 }
 
+/// The leader's record of a member that reports its priority.
+#[derive(Debug)]
+pub(super) struct Standing {
+    pub(super) priority: u8,
+    pub(super) reported: Monotonic,
+    /// An end of the leader's log and its time. It advances once the member has this entry.
+    pub(super) goal: (LogIndex, Monotonic),
+    pub(super) healthy_since: Option<Monotonic>,
+}
+
 impl Leader {
     /// Starts to lead the current term by appending an empty entry.
     pub(super) fn new(shared: &mut Shared) -> Self {
@@ -46,7 +62,9 @@ impl Leader {
         let leader = Self {
             peers: others.map(|id| (id, Progress::new(term_start, now))).collect(),
             rounds: Rounds::default(),
+            standings: BTreeMap::new(),
             dedup: BTreeMap::new(),
+            deferred: Deferred::default(),
             changes: VecDeque::new(),
             promotes: false,
             transfer: None,
@@ -72,6 +90,7 @@ impl Leader {
         }
         self.heartbeat_at = shared.now + interval;
         self.send_heartbeats(shared, out);
+        self.yield_if_due(shared, out);
         shared.release_log();
         shared.durability.idle(shared.now, interval);
         true
@@ -108,12 +127,14 @@ impl Leader {
 
     // Leadership transfer (Raft thesis §3.10).
 
-    /// The member to transfer leadership to: the voter with the longest log, and among equals the one heard
-    /// last. `None` if this member is the only voter.
-    pub(super) fn successor(&self, configuration: &Configuration) -> Option<MemberId> {
-        let voters = self.peers.iter().filter(|(id, _)| configuration.is_voter(**id));
+    /// The member to transfer leadership to: the voter with the highest priority, then with the longest log,
+    /// then the one heard last. `None` if this member is the only voter.
+    pub(super) fn successor(&self, shared: &Shared) -> Option<MemberId> {
+        let voters = self.peers.iter().filter(|(id, _)| shared.configuration().is_voter(**id));
         voters
-            .max_by_key(|(id, peer)| (peer.matched, peer.heard, core::cmp::Reverse(**id)))
+            .max_by_key(|(id, peer)| {
+                (self.rank(**id, shared), peer.matched, peer.heard, core::cmp::Reverse(**id))
+            })
             .map(|(id, _)| *id)
     }
 
@@ -129,7 +150,7 @@ impl Leader {
     /// Transfers leadership to the [`Self::successor`]. Called when this member should no longer lead.
     pub(super) fn transfer_away(&mut self, shared: &Shared) {
         if self.transfer.is_none()
-            && let Some(target) = self.successor(shared.configuration())
+            && let Some(target) = self.successor(shared)
         {
             self.transfer_to(target, shared);
         }
