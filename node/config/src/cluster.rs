@@ -65,6 +65,11 @@ pub(super) struct ClusterFlags {
     /// "new" to start a new cluster, "existing" to join a running cluster (run `etcdctl member add` first)
     #[arg(long, default_value = "new", value_parser = state)]
     pub initial_cluster_state: ClusterState,
+    /// Join the members of --initial-cluster without `member add`, and replace this member if its data is
+    /// lost or damaged. A new cluster starts only once all listed members run without data, and never with
+    /// --initial-cluster-state=existing. Set this flag on all members
+    #[arg(long)]
+    pub auto_join: bool,
     /// Name of the cluster, equal on all members. Prevents members of different clusters from connecting
     #[arg(long, default_value = "etcd-cluster")]
     pub initial_cluster_token: String,

@@ -100,6 +100,7 @@ pub struct Config {
     /// Where to learn the members, if `--initial-cluster` does not list them.
     pub discovery: Option<Discovery>,
     pub initial_cluster_state: ClusterState,
+    pub auto_join: bool,
     pub initial_cluster_token: String,
     /// If set, this member continues as a cluster of one, because the other members are lost. The value is
     /// the number to add to the revision.
@@ -240,6 +241,7 @@ impl Config {
 
             discovery: flags.discovery.settings(&cluster.initial_cluster, &given)?,
             initial_cluster_state: cluster.initial_cluster_state,
+            auto_join: cluster.auto_join,
             initial_cluster_token: cluster.initial_cluster_token,
             force_new_cluster: cluster.force_new_cluster.then_some(cluster.force_new_cluster_bump_amount),
             heartbeat_interval: Duration::from_millis(cluster.heartbeat_interval),
