@@ -6,6 +6,7 @@ mod ignored;
 use super::{
     api::{ApiFlags, LimitFlags},
     auth_token::AuthFlags,
+    backup::BackupSettings,
     cluster::{ClusterFlags, MemberFlags},
     discovery::DiscoveryFlags,
     given::Given,
@@ -31,6 +32,8 @@ pub(super) struct Flags {
     pub discovery: DiscoveryFlags,
     #[command(flatten, next_help_heading = "Storage")]
     pub storage: StorageFlags,
+    #[command(flatten, next_help_heading = "Backup and restore")]
+    pub backup: BackupSettings,
     #[command(flatten, next_help_heading = "TLS for clients")]
     pub client_tls: ClientTlsFlags,
     #[command(flatten, next_help_heading = "TLS between members")]

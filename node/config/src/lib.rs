@@ -11,6 +11,7 @@
 
 mod api;
 mod auth_token;
+mod backup;
 mod cluster;
 pub mod discovery;
 mod feature_gates;
@@ -30,6 +31,7 @@ pub mod tls;
 
 pub use api::{Keepalive, MAX_REQUEST_BYTES_CEILING};
 pub use auth_token::TokenSettings;
+pub use backup::BackupSettings;
 pub use cluster::{ClusterState, InitialClusterError, initial_cluster};
 pub use feature_gates::FeatureGates;
 pub use logs::{
@@ -87,6 +89,7 @@ pub struct Config {
     pub checks_peer_addresses: bool,
     /// File with the master keys. If there is one, the data directory is encrypted.
     pub encryption_key_file: Option<PathBuf>,
+    pub backup: BackupSettings,
     pub advertise_client_urls: Vec<Url>,
     pub advertise_peer_urls: Vec<Url>,
     /// `advertise_peer_urls` if the flag was set, otherwise empty: the default is often wrong for a member
@@ -207,6 +210,11 @@ impl Config {
     fn from_given(mut given: Given) -> Result<Self> {
         let flags = Flags::parse(&given)?;
         check(&flags, &given)?;
+        let backup_keys = flags
+            .backup
+            .backup_encryption_key_file
+            .clone()
+            .or_else(|| flags.storage.encryption_key_file.clone());
         let Flags { member, cluster, storage, auth, api, limits, logs, .. } = flags;
         let peer_urls = cluster.initial_advertise_peer_urls;
         let has_peer_urls = given.is_set("initial-advertise-peer-urls");
@@ -256,6 +264,7 @@ impl Config {
             corrupt_check_time: Some(storage.corrupt_check_time)
                 .filter(|time| !time.is_zero())
                 .unwrap_or(CORRUPT_CHECK_TIME),
+            backup: BackupSettings { backup_encryption_key_file: backup_keys, ..flags.backup },
             encryption_key_file: storage.encryption_key_file,
             unsafe_no_fsync: storage.unsafe_no_fsync,
 
@@ -304,10 +313,15 @@ fn check(flags: &Flags, given: &Given) -> Result<()> {
         "--advertise-client-urls is required when --listen-client-urls is set explicitly"
     );
     // An empty value probably comes from an unset variable, and would turn encryption off.
-    ensure!(
-        flags.storage.encryption_key_file.is_some() || !given.is_set("encryption-key-file"),
-        "--encryption-key-file is empty: give the path of the file with the master keys, or remove the flag"
-    );
+    for (name, file) in [
+        ("encryption-key-file", &flags.storage.encryption_key_file),
+        ("backup-encryption-key-file", &flags.backup.backup_encryption_key_file),
+    ] {
+        ensure!(
+            file.is_some() || !given.is_set(name),
+            "--{name} is empty: give the path of the file with the master keys, or remove the flag"
+        );
+    }
     // etcd-manager of kOps reads a backup through a member with a Unix socket and --force-new-cluster.
     if !flags.cluster.force_new_cluster
         && let Some(url) = flags.member.listen_peer_urls.iter().find(|url| url.is_unix())
