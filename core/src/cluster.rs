@@ -2,6 +2,7 @@
 //! member, which features all members know, and which member continues after a lost quorum.
 
 pub mod admission;
+pub mod auto_join;
 pub mod feature_level;
 pub mod joining;
 pub mod start;

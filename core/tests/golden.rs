@@ -221,6 +221,8 @@ fn change_number(change: &MembershipChange) -> u8 {
         MembershipChange::Update { .. } => 2,
         MembershipChange::Remove(_) => 3,
         MembershipChange::Replace { .. } => 4,
+        MembershipChange::Join { .. } => 5,
+        MembershipChange::Graduate(_) => 6,
     }
 }
 
@@ -233,8 +235,10 @@ fn changes() -> Vec<MembershipChange> {
         MembershipChange::Remove(member),
         MembershipChange::Replace {
             removed: BTreeSet::from([member]),
-            added: BTreeMap::from([(MemberId(0xd), peer_urls)]),
+            added: BTreeMap::from([(MemberId(0xd), peer_urls.clone())]),
         },
+        MembershipChange::Join { member: MemberId(0xd), peer_urls, replaced: Some(member) },
+        MembershipChange::Graduate(member),
     ]
 }
 
@@ -510,7 +514,7 @@ fn every_message_between_members_keeps_its_bytes() {
     assert_all_shown(&raft_messages(), raft_number, 10);
     assert_all_shown(&read_messages(), read_number, 3);
     assert_all_shown(&forward_messages(), forward_number, 3);
-    assert_all_shown(&changes(), change_number, 5);
+    assert_all_shown(&changes(), change_number, 7);
     assert_all_shown(&CHANGE_ERRORS, change_error_number, 8);
     assert_all_shown(&lease_messages(), lease_number, 3);
     assert_all_shown(&snapshot_messages(), snapshot_number, 7);

@@ -239,7 +239,7 @@ impl Joining {
     }
 }
 
-fn configuration(members: &[ClusterMember]) -> Configuration {
+pub(super) fn configuration(members: &[ClusterMember]) -> Configuration {
     let ids = |learners: bool| {
         members.iter().filter(|member| member.is_learner == learners).map(|member| member.member).collect()
     };

@@ -140,6 +140,11 @@ impl Consensus {
 
     pub(super) fn on_peer_closed(&mut self, peer: MemberId, out: &mut Vec<ConsensusEffect>) {
         let shared = &mut self.shared;
+        if let State::Leader(leader) = &mut self.state
+            && let Some(progress) = leader.peers.get_mut(&peer)
+        {
+            progress.is_closed = true;
+        }
         if shared.leader != Some(peer) || peer == shared.member() {
             return;
         }

@@ -97,6 +97,7 @@ impl Leader {
         let newest = self.rounds.newest;
         let progress = self.peers.get_mut(&from)?;
         progress.heard = now;
+        progress.is_closed = false;
         progress.round = progress.round.max(round.min(newest));
         Some(progress)
     }

@@ -34,6 +34,9 @@ use alloc::vec::Vec;
 /// Maximum number of changes that wait for the previous one.
 pub(crate) const CHANGES_WAITING_MAX: usize = 64;
 
+/// Maximum number of learners beyond `learners_max`, for members that join by themselves.
+const JOINING_MAX: usize = 4;
+
 /// Tenths of the leader's log that a learner needs for its promotion, as in etcd.
 const READY_TENTHS: u64 = 9;
 
@@ -81,7 +84,10 @@ impl Leader {
         {
             match self.check_change(&reconfiguration.change, shared) {
                 Ok(next) => {
-                    self.promotes = matches!(reconfiguration.change, MembershipChange::Promote(_));
+                    self.promotes = matches!(
+                        reconfiguration.change,
+                        MembershipChange::Promote(_) | MembershipChange::Graduate(_)
+                    );
                     let step = shared.configuration().step_to(next);
                     self.configure(Some(reconfiguration), step, shared);
                 }
@@ -118,16 +124,50 @@ impl Leader {
             self.check_quorum_after(change, shared)?;
         }
         let next = present.changed(change, &shared.history.removed)?;
-        if next.learners.len() > shared.settings.learners_max.max(present.learners.len()) {
+        self.check_unattended(change, &next, shared)?;
+        let joining = if matches!(change, MembershipChange::Join { .. }) { JOINING_MAX } else { 0 };
+        if next.learners.len()
+            > shared.settings.learners_max.saturating_add(joining).max(present.learners.len())
+        {
             return Err(ChangeError::TooManyLearners);
         }
-        if let MembershipChange::Promote(learner) = change {
+        if let MembershipChange::Promote(learner) | MembershipChange::Graduate(learner) = change {
             let matched = self.peers.get(learner).map_or(0, |peer| peer.matched.0);
             if u128::from(matched) * 10 < u128::from(shared.log.last().index.0) * u128::from(READY_TENTHS) {
                 return Err(ChangeError::LearnerNotReady);
             }
         }
         Ok(next)
+    }
+
+    /// No operator has judged the changes of [`crate::cluster::auto_join`]. So they never remove a member that
+    /// answers, and the present voters must be able to form the next quorum alone.
+    fn check_unattended(
+        &self,
+        change: &MembershipChange,
+        next: &Configuration,
+        shared: &Shared,
+    ) -> Result<(), ChangeError> {
+        let voters = &shared.configuration().voters;
+        let answers = |member: &&MemberId| **member == shared.member() || self.answers(**member, shared);
+        let keeps_quorum = voters.iter().filter(answers).count() >= quorum::majority(next.voters.len());
+        // A new leader counts the silence from its election.
+        let is_silent = |peer: &Progress| shared.now.since(peer.heard) >= shared.settings.election_timeout;
+        match change {
+            MembershipChange::Join { replaced: Some(old), .. }
+                if !self.peers.get(old).is_some_and(is_silent) =>
+            {
+                Err(ChangeError::PeerUrlExists)
+            }
+            MembershipChange::Graduate(learner) if !answers(&learner) => Err(ChangeError::LearnerNotReady),
+            // A cluster of one could never grow otherwise.
+            MembershipChange::Join { .. } | MembershipChange::Graduate(_)
+                if !keeps_quorum && voters.len() > 1 =>
+            {
+                Err(ChangeError::Unhealthy)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Rejects changes that would leave too few running members for a quorum (etcd's
@@ -168,11 +208,11 @@ impl Leader {
         }
     }
 
-    /// Whether a member was heard recently in this term.
+    /// Whether a member was heard recently in this term, and is still connected.
     fn answers(&self, member: MemberId, shared: &Shared) -> bool {
         let heard = |peer: &Progress| {
             let is_recent = shared.now.since(peer.heard) < shared.settings.election_timeout;
-            peer.matched.0 > 0 && is_recent
+            peer.matched.0 > 0 && is_recent && !peer.is_closed
         };
         self.peers.get(&member).is_some_and(heard)
     }

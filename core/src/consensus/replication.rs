@@ -61,6 +61,8 @@ pub(super) struct Progress {
     pub(super) round: u64,
     /// The last sign of life in this term.
     pub(super) heard: Monotonic,
+    /// The connection of the member has closed since then.
+    pub(super) is_closed: bool,
 }
 
 impl Leader {
@@ -266,6 +268,7 @@ impl Progress {
             read: Vec::new(),
             round: 0,
             heard: now,
+            is_closed: false,
         }
     }
 

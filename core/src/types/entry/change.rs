@@ -24,6 +24,10 @@ pub enum MembershipChange {
     Remove(MemberId),
     /// Replace several members by several others at once.
     Replace { removed: BTreeSet<MemberId>, added: BTreeMap<MemberId, Vec<String>> },
+    /// Add a learner that joins by itself, and remove the silent member that had its address.
+    Join { member: MemberId, peer_urls: Vec<String>, replaced: Option<MemberId> },
+    /// Make such a learner a voter, if the new quorum does not depend on it.
+    Graduate(MemberId),
 }
 
 /// Why a membership change was rejected. Append-only, as above.
@@ -86,6 +90,13 @@ impl Configuration {
             }
             MembershipChange::Update { member, peer_urls } => next.set_peer_urls(*member, peer_urls)?,
             MembershipChange::Remove(member) => next.remove(*member)?,
+            MembershipChange::Join { member, peer_urls, replaced } => {
+                replaced.iter().try_for_each(|old| next.remove(*old))?;
+                next.add(*member, peer_urls, true, removed)?;
+            }
+            MembershipChange::Graduate(member) => {
+                return self.changed(&MembershipChange::Promote(*member), removed);
+            }
             MembershipChange::Replace { removed: leaving, added } => {
                 leaving.iter().try_for_each(|member| next.remove(*member))?;
                 added
@@ -170,6 +181,9 @@ impl Display for MembershipChange {
         match self {
             Self::Add { member, learner: true, .. } => write!(f, "add learner n{member}"),
             Self::Add { member, .. } => write!(f, "add n{member}"),
+            Self::Join { member, replaced: Some(old), .. } => write!(f, "join n{member} in place of n{old}"),
+            Self::Join { member, .. } => write!(f, "join n{member}"),
+            Self::Graduate(member) => write!(f, "graduate n{member}"),
             Self::Promote(member) => write!(f, "promote n{member}"),
             Self::Update { member, .. } => write!(f, "update n{member}"),
             Self::Remove(member) => write!(f, "remove n{member}"),

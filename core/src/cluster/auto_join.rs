@@ -1,0 +1,138 @@
+//! Lets a process without usable data become a member by itself (`--auto-join`).
+//!
+//! ```text
+//! applicant ── new id ──> sponsor ── Join ──> leader: removes the old id, and adds the new one as a learner
+//!           <─ members ──                                  learner, once it has caught up ── Graduate ──> voter
+//! ```
+//!
+//! The process is the *applicant*, and each running member that it asks is a *sponsor*. The applicant stores
+//! its new id before it asks, and every step can be repeated. So one lost disk causes one replacement, however
+//! often a process crashes. `docs/design/consensus.md` explains why this is safe.
+
+mod applicant;
+#[cfg(test)]
+mod tests;
+
+use crate::cluster::admission::{ClusterMembers, Roster};
+use crate::cluster::start::StartError;
+use crate::command::Member;
+use crate::types::entry::MembershipChange;
+use crate::types::{ClusterId, MemberId, Term};
+use crate::wal::{BOOTSTRAP_TERM, WalDamage};
+use alloc::{format, string::String, vec::Vec};
+pub use applicant::{Applicant, Decision};
+use core::time::Duration;
+use serde::{Deserialize, Serialize};
+
+/// A member does not replace a damaged log if it has moved its files aside this often within
+/// [`REPLACEMENTS_PERIOD`], because its disk is probably broken.
+pub const REPLACEMENTS_MAX: usize = 3;
+/// See [`REPLACEMENTS_MAX`].
+pub const REPLACEMENTS_PERIOD: Duration = Duration::from_secs(3_600);
+
+/// The request to become a member, with the new id and the flags of the applicant.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the description of the type explains its fields")]
+pub struct Application {
+    pub member: MemberId,
+    pub name: String,
+    pub peer_urls: Vec<String>,
+    pub token: String,
+}
+
+/// The cluster that a process would found. All founders must have the same plan.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Plan {
+    /// The hash of the members and the token in the flags.
+    pub cluster: ClusterId,
+    /// Whether the first state comes from a backup.
+    pub restores: bool,
+}
+
+impl Plan {
+    /// Whether a founder in this term still lets the others found the cluster. After the first election has
+    /// begun, an empty process may have voted and lost its disk, so it must not use the id of a founder.
+    /// `is_imported`: the state comes from files, and no quorum has confirmed it.
+    #[must_use]
+    pub fn is_open(self, term: Term, is_imported: bool) -> bool {
+        term <= BOOTSTRAP_TERM || self.restores && is_imported && term == BOOTSTRAP_TERM.next()
+    }
+}
+
+/// The response to an [`Application`]. Append-only: the variant numbers are on the wire.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum JoinReply {
+    /// The process is an applicant, too. It has this id, and is ready for this plan.
+    Applying(MemberId, Option<Plan>),
+    /// The process has founded a cluster, see [`Plan::is_open`].
+    Founded(Plan),
+    /// The committed members, including the applicant.
+    Accepted(ClusterMembers),
+    /// The id of the application cannot be used any more.
+    Spent,
+    /// The reason why the applicant must ask again. Hosts also report a missing response this way.
+    Wait(String),
+}
+
+/// Whether a new member may take the place of one that cannot start. Data that may be intact needs an
+/// operator: unreadable files, a newer format, or a missing key.
+#[must_use]
+pub fn is_beyond_repair(error: StartError, damage: Option<&WalDamage>) -> bool {
+    !matches!(error, StartError::LogUnreadable | StartError::StateUnreadable)
+        && !matches!(damage, Some(WalDamage::Newer { .. } | WalDamage::Locked { .. }))
+}
+
+/// The id of an earlier application, if the process must apply with it again. `lost`: the owner of the data
+/// that cannot be used.
+#[must_use]
+pub fn id_to_keep(stored: Option<MemberId>, lost: Option<MemberId>) -> Option<MemberId> {
+    stored.filter(|stored| Some(*stored) != lost)
+}
+
+/// The change that a sponsor proposes for an application. `occupant`: the applicant that answers at the URLs
+/// of the application, if any.
+///
+/// # Errors
+/// The response, if the application needs no change or must not have one.
+pub fn sponsor(
+    application: &Application,
+    occupant: Option<MemberId>,
+    cluster: ClusterId,
+    roster: &Roster,
+) -> Result<MembershipChange, JoinReply> {
+    let Application { member, name, peer_urls, .. } = application;
+    if occupant != Some(*member) {
+        return Err(JoinReply::Wait(format!(
+            "another process answers at {}; stop that process, or give this member its own peer URLs",
+            peer_urls.join(",")
+        )));
+    }
+    if roster.removed.contains(member) || roster.has_started(*member) {
+        return Err(JoinReply::Spent);
+    }
+    let is_there = |known: &&Member| known.peer_urls.iter().any(|url| peer_urls.contains(url));
+    let replaced = roster.members.iter().find(is_there).map(|known| known.id);
+    if replaced == Some(*member) {
+        return Err(JoinReply::Accepted(roster.describe(cluster)));
+    }
+    let is_namesake = |known: &&Member| known.name == *name || known.id == *member;
+    match roster.members.iter().find(is_namesake) {
+        Some(known) if replaced.is_none() => Err(JoinReply::Wait(format!(
+            "member {name} has the peer URLs {}; use these URLs or another --name, or run `quorate member \
+             remove {}`",
+            known.peer_urls.join(","),
+            known.id
+        ))),
+        _ => Ok(MembershipChange::Join { member: *member, peer_urls: peer_urls.clone(), replaced }),
+    }
+}
+
+/// The change that a learner proposes once it has published its name. `listed`: the number of members in its
+/// flags. Two voters fail more often than one, so a second voter waits until the third is ready, too.
+#[must_use]
+pub fn graduation(own: MemberId, members: &[Member], listed: usize) -> Option<MembershipChange> {
+    let ready = || members.iter().filter(|member| member.is_learner && !member.name.is_empty());
+    let voters = members.iter().filter(|member| !member.is_learner).count();
+    let is_due = ready().any(|member| member.id == own) && voters + ready().count() >= listed.min(3);
+    is_due.then_some(MembershipChange::Graduate(own))
+}
