@@ -6,7 +6,7 @@ use super::{
     page::{Format, Page},
 };
 use crate::client::{Client, call::rpc};
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use prost::Message;
 use quorate_web::proto::etcdserverpb::{
@@ -44,8 +44,15 @@ pub enum Request {
         #[arg(long, value_name = "URLS", value_delimiter = ',', required = true)]
         peer_urls: Vec<String>,
     },
-    /// Remove a member for good
-    Remove(Target),
+    /// Remove a member for good, unless too few running members would remain for a quorum
+    Remove {
+        /// ID of the member, in hexadecimal
+        #[arg(value_parser = member_id, required_unless_present = "name")]
+        id: Option<u64>,
+        /// Name of the member, instead of its ID
+        #[arg(long, conflicts_with = "id")]
+        name: Option<String>,
+    },
 }
 
 #[derive(Args, Debug)]
@@ -90,12 +97,32 @@ pub async fn run(client: &Client, page: &mut Page, request: Request) -> Result<(
             let updated = rpc!(client, Write, ClusterClient::member_update, request)?;
             show_change(page, &updated, updated.header, id, "updated in");
         }
-        Request::Remove(Target { id }) => {
-            let removed = rpc!(client, Write, ClusterClient::member_remove, MemberRemoveRequest { id })?;
+        Request::Remove { id, name } => {
+            let id = match id {
+                Some(id) => id,
+                None => id_of(client, &name.unwrap_or_default()).await?,
+            };
+            let removed = rpc!(client, Write, ClusterClient::member_remove, MemberRemoveRequest { id });
+            let removed = removed.map_err(|mut failure| {
+                if failure.message.ends_with("unhealthy cluster") {
+                    failure.message += ": the remaining members would have no quorum; first start or remove \
+                        the members that are down (`quorate status`)";
+                }
+                failure
+            })?;
             show_change(page, &removed, removed.header, id, "removed from");
         }
     }
     Ok(())
+}
+
+async fn id_of(client: &Client, name: &str) -> Result<u64> {
+    let mut members = list(client, Consistency::Linearizable).await?.members;
+    members.retain(|member| member.name == name && !name.is_empty());
+    match &members[..] {
+        [member] => Ok(member.id),
+        _ => bail!("{} members have the name {name:?}; give an ID from `quorate member list`", members.len()),
+    }
 }
 
 pub async fn list(client: &Client, consistency: Consistency) -> Result<MemberListResponse> {
