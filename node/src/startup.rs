@@ -1,6 +1,7 @@
 //! The life of a member's process: open sockets and files, recover the state, serve, hand over leadership,
 //! exit.
 
+mod applicant;
 mod banner;
 mod discovery;
 pub(crate) mod join;
@@ -10,6 +11,7 @@ mod serve;
 mod service_manager;
 mod settings;
 mod signals;
+mod sponsor;
 mod token_keys;
 
 use crate::{
@@ -20,7 +22,7 @@ use crate::{
         tls::{Acceptor, check_files, self_signed},
         transport::PeerTls,
     },
-    storage::{data_dir::DataDir, keep_files_private},
+    storage::{aside, data_dir::DataDir, keep_files_private},
     telemetry::{member_names::MEMBER_NAMES, threads},
     url::Url,
 };
@@ -71,7 +73,15 @@ pub fn run(config: Config) -> Result<()> {
         target: "quorate", budget_bytes = config.memory.bytes, derived_from = %config.memory.because,
         "memory budget for buffers and caches (--memory-budget-bytes)"
     );
-    let mut recovered = recover::recover(&directory, &flags, config.memory)?;
+    let joined = if config.auto_join && config.force_new_cluster.is_none() {
+        applicant::recover_or_join(&config, &directory, &sockets.peers, &tls.peers, &system)?
+    } else {
+        None
+    };
+    let mut recovered = match joined {
+        Some(recovered) => recovered,
+        None => recover::recover(&directory, &flags, config.memory)?,
+    };
     warn_of_ignored_flags(&config, &flags, &recovered);
     if recovered.machine.view().removed().contains(&recovered.identity.member) {
         log_removed(&directory, recovered.identity.member);
@@ -146,6 +156,7 @@ fn open_directory(config: &Config) -> Result<DataDir> {
     if let Some(keeper) = directory.unlock(config.encryption_key_file.as_deref())? {
         keeper.start().map_err(no_thread)?;
     }
+    aside::finish(&directory)?;
     Ok(directory)
 }
 
@@ -203,7 +214,11 @@ impl Tls {
 /// As in etcd, the flags that describe a new cluster have no effect once there is data. If they differ from
 /// the data, `--data-dir` may be wrong.
 fn warn_of_ignored_flags(config: &Config, flags: &Flags<'_>, recovered: &RecoveredMember) {
-    if recovered.founded || flags.join.is_some() || !config.has_founding_flags && flags.discover.is_none() {
+    if recovered.founded
+        || config.auto_join
+        || flags.join.is_some()
+        || !config.has_founding_flags && flags.discover.is_none()
+    {
         return;
     }
     if flags.discover.is_some() {

@@ -1,5 +1,6 @@
 //! Files of the data directory: the write-ahead log (WAL), the state store, and their encryption.
 
+pub(crate) mod aside;
 pub mod data_dir;
 pub mod durable;
 pub mod encryption;

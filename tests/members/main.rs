@@ -1,5 +1,6 @@
 //! Tests with real members that need nothing but Rust and a C compiler. `cargo test` runs them.
 
+mod auto_join;
 mod backup;
 mod chaos;
 mod client_commands;

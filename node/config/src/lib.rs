@@ -299,6 +299,12 @@ impl Config {
             spans: flags.tracing.enable_distributed_tracing.then_some(flags.tracing.spans),
             warnings: Vec::new(),
         };
+        ensure!(
+            !config.auto_join
+                || config.pre_vote && config.strict_reconfig_check && config.discovery.is_none(),
+            "--auto-join needs --pre-vote=true, --strict-reconfig-check=true, and --initial-cluster instead of \
+             the flags for discovery"
+        );
         let mut warnings = given.warnings;
         warnings.extend(config.feature_gates.warnings());
         warnings.extend(config.unsafe_no_fsync.then(|| FSYNC_WARNING.into()));

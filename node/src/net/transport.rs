@@ -11,6 +11,7 @@
 mod clocks;
 pub(crate) mod connection;
 pub(crate) mod frame;
+pub(crate) mod lobby;
 mod peer_tls;
 mod peers;
 mod reach;
@@ -28,6 +29,7 @@ pub use peer_tls::PeerTls;
 use peers::Peers;
 use quorate_core::{
     cluster::admission::{Addresses, Admission, OwnLog, Roster},
+    cluster::auto_join::{Application, JoinReply},
     consensus::{Configuration, Envelope},
     types::{ClusterId, Incarnation, MemberId},
 };
@@ -67,6 +69,10 @@ pub type NewestRoster =
 /// Answers a question of another member's console.
 pub type Answer = Arc<dyn Fn(Vec<u8>) -> futures::future::BoxFuture<'static, Vec<u8>> + Send + Sync>;
 
+/// Answers a process that wants to become a member.
+pub type AnswerApplication =
+    Arc<dyn Fn(Application) -> futures::future::BoxFuture<'static, JoinReply> + Send + Sync>;
+
 /// Settings and callbacks of the transport.
 #[derive(Clone)]
 pub(crate) struct PeerSettings {
@@ -89,6 +95,8 @@ pub(crate) struct PeerSettings {
     pub roster: CurrentRoster,
     pub newest_roster: NewestRoster,
     pub answer: Answer,
+    /// `None` without `--auto-join`.
+    pub sponsor: Option<AnswerApplication>,
     pub observations: Observations,
     pub traffic: Traffic,
     pub clocks: MemberClocks,

@@ -1,5 +1,6 @@
 //! Connections between members: the transport's settings, and the sockets of `--listen-peer-urls`.
 
+use super::sponsor::answer_applications;
 use crate::{
     actors::{MemberHandle, PeerInbox},
     clock::Clock,
@@ -67,6 +68,10 @@ pub(super) fn settings(
         answer: Arc::new({
             let (backend, server) = (backend.clone(), context.server_context.clone());
             move |question| Box::pin(answer_member(backend.clone(), server.clone(), question))
+        }),
+        sponsor: config.auto_join.then(|| {
+            let begun = own_log.lock().unwrap_or_else(PoisonError::into_inner).begun().term;
+            answer_applications(config, backend.clone(), Arc::clone(&shared), tls.clone(), begun)
         }),
         observations: context.server_context.observations().clone(),
         newest_roster: Arc::new(move || {

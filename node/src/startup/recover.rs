@@ -20,6 +20,7 @@ use quorate_config::{
 use quorate_core::{
     cluster::{
         admission::Announced,
+        auto_join::is_beyond_repair,
         feature_level::FeatureLevel,
         start::{self, LogFound, Place, Start, StateFound},
     },
@@ -67,6 +68,11 @@ impl Flags<'_> {
             || self.founding.as_ref().is_ok_and(|founding| founding.members.len() > 1)
     }
 }
+
+/// The error of a start after which only a new member can take this place.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct BeyondRepair(String);
 
 /// The state from which a member starts.
 #[derive(Debug)]
@@ -254,10 +260,12 @@ impl Found {
         let wal = directory.wal().display().to_string();
         let state = directory.states().path(self.state_number).display().to_string();
         let in_state = self.describe_state();
-        bail!(rejected.explain(
+        let text = rejected.explain(
             Place { directory: &wal, found: &in_log },
             Place { directory: &state, found: &in_state },
-        ))
+        );
+        let damage = if let Err(LogError::Damaged(damage)) = log { Some(damage) } else { None };
+        Err(if is_beyond_repair(rejected, damage) { BeyondRepair(text).into() } else { anyhow!(text) })
     }
 
     /// Replaces a state store that cannot be used by an empty one, and keeps the damaged files.

@@ -1,7 +1,7 @@
 //! A running member: its threads, its servers, and their orderly end.
 
 use super::{
-    Sockets, Tls, banner, log_removed, peers,
+    Sockets, Tls, applicant, banner, log_removed, peers,
     recover::RecoveredMember,
     service_manager::ServiceManager,
     settings,
@@ -24,7 +24,7 @@ use crate::{
         transport::Transport,
     },
     random,
-    storage::{data_dir::DataDir, space, state::Persister, wal::Wal},
+    storage::{data_dir::DataDir, owner, space, state::Persister, wal::Wal},
     telemetry::{
         audit_file::AuditFile, client_events, logging, process_metrics::ProcessMetrics,
         slow_syncs::SlowSyncs, spans::Spans, threads,
@@ -91,6 +91,9 @@ pub(super) async fn serve(
     tls: Tls,
 ) -> Result<()> {
     Descriptors::of_process().require_enough()?;
+    let (own, had_data) = (recovered.identity.member, !recovered.founded);
+    // A learner that an operator has added stays a learner.
+    let graduates = config.auto_join && owner::applicant(directory.root())? == Some(own);
     let member = RunningMember::start(config, directory, recovered, tls)?;
     member.serve_peers(sockets.peers)?;
     // Health checks are served before clients, so that operators can see why a starting member is not ready.
@@ -107,6 +110,10 @@ pub(super) async fn serve(
         member.announce().await;
         member.context.server_context.observations().mark_current();
         actix_rt::spawn(peers::confirm_log(member.backend.clone(), Arc::clone(&member.own_log)));
+        if graduates {
+            let listed = member.config.initial_cluster.as_ref().map_or(0, |members| members.len());
+            actix_rt::spawn(applicant::graduate(member.backend.clone(), own, listed));
+        }
         ready.send_replace(true);
         anyhow::Ok(())
     };
@@ -127,12 +134,27 @@ pub(super) async fn serve(
     // This closes the connections that are still held back, so that an early stop does not wait for them.
     drop(ready);
     let reason = match early_stop {
+        Some(StopReason::Removed) if member.config.auto_join && had_data => applicant::start_again(own),
         Some(reason) => reason,
         None => {
             member.report_ready(addresses);
             signals.next().await
         }
     };
+    if member.config.auto_join && matches!(reason, StopReason::Removed) {
+        // After an exit, a supervisor would start this member again, and that would undo the removal.
+        tracing::warn!(
+            target: "quorate", member_id = %own,
+            "this member was removed, and serves no clients; stop this process. At its next start, it joins \
+             as a new member (--auto-join)"
+        );
+        let _ = member.stop.send(true);
+        if let Some(server) = server.take() {
+            sleep(DRAIN_TIMEOUT).await;
+            server.stop(false).await;
+        }
+        signals.until_signal().await;
+    }
     member.stop(server, reason).await
 }
 
@@ -445,6 +467,7 @@ impl RunningMember {
                 tracing::info!(target: "quorate", signal, "received signal; shutting down");
                 self.transfer_leadership().await;
             }
+            StopReason::Removed if self.config.auto_join => {}
             StopReason::Removed => log_removed(&self.directory, self.context.shared.member.member),
         }
         self.log_actor.do_send(Stop);

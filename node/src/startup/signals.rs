@@ -31,6 +31,13 @@ impl Signals {
         })
     }
 
+    pub(super) async fn until_signal(&mut self) {
+        tokio::select! {
+            _ = self.terminate.recv() => {}
+            _ = self.interrupt.recv() => {}
+        }
+    }
+
     pub(super) async fn next(&mut self) -> StopReason {
         tokio::select! {
             _ = self.terminate.recv() => StopReason::Signal("terminated"),

@@ -10,6 +10,8 @@ use quorate_core::{storage::codec, types::MemberId};
 use std::{fs, io, path::Path};
 
 const NAME: &str = "member/owner";
+/// The id with which this directory has last applied to a cluster (`--auto-join`).
+const APPLICANT: &str = "member/applicant";
 const VERSION: u8 = 1;
 
 /// The error for the operator, if the log of `member` is in the data directory of another member.
@@ -33,19 +35,33 @@ pub fn conflict(root: &Path, member: MemberId) -> Result<Option<String>> {
 /// # Errors
 /// The file cannot be read or written.
 pub fn record(root: &Path, member: MemberId) -> Result<()> {
-    if read(root)? == Some(member) {
+    write_id(&root.join(NAME), member)
+}
+
+pub(crate) fn record_applicant(root: &Path, member: MemberId) -> Result<()> {
+    write_id(&root.join(APPLICANT), member)
+}
+
+pub(crate) fn applicant(root: &Path) -> Result<Option<MemberId>> {
+    read_id(&root.join(APPLICANT))
+}
+
+fn write_id(path: &Path, member: MemberId) -> Result<()> {
+    if read_id(path)? == Some(member) {
         return Ok(());
     }
-    let path = root.join(NAME);
-    durable::replace(&path, &codec::encoded(VERSION, &member)).map_err(failed("write", &path))
+    durable::replace(path, &codec::encoded(VERSION, &member)).map_err(failed("write", path))
 }
 
 /// Returns `None` if the file is damaged or missing, as after an import. The id in the log is then trusted.
-fn read(root: &Path) -> Result<Option<MemberId>> {
-    let path = root.join(NAME);
-    match fs::read(&path) {
+pub(crate) fn read(root: &Path) -> Result<Option<MemberId>> {
+    read_id(&root.join(NAME))
+}
+
+fn read_id(path: &Path) -> Result<Option<MemberId>> {
+    match fs::read(path) {
         Ok(bytes) => Ok(codec::decode(VERSION, &bytes, bytes.len()).ok().map(|(owner, _)| owner)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(failed("read", &path)(error)),
+        Err(error) => Err(failed("read", path)(error)),
     }
 }

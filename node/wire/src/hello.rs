@@ -13,6 +13,7 @@ pub use quorate_core::cluster::{
 };
 use quorate_core::{
     cluster::admission::{AdmissionError, REMOVED},
+    cluster::auto_join::Application,
     storage::codec,
     types::{ClusterId, MemberId, WallMs},
 };
@@ -24,6 +25,8 @@ pub const MAGIC: &[u8; 8] = b"QUORATE\n";
 pub const MEMBERS_REQUEST: &[u8; 8] = b"QUORATE?";
 /// The first bytes before a [`Question`]. The response is one frame with the bytes of the answer.
 pub const QUESTION: &[u8; 8] = b"QUORATE=";
+/// The first bytes before a [`JoinRequest`]. The response is a [`quorate_core::cluster::auto_join::JoinReply`].
+pub const JOIN: &[u8; 8] = b"QUORATE+";
 /// The version of the frames on a peer connection.
 pub const PROTOCOL: u8 = 1;
 
@@ -92,6 +95,15 @@ pub struct Question {
     pub peer_urls: Vec<String>,
     /// Only the console knows this format.
     pub body: Vec<u8>,
+}
+
+/// A request between an applicant and a sponsor, see [`quorate_core::cluster::auto_join`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum JoinRequest {
+    /// The sender wants to become a member.
+    Apply(Application),
+    /// A sponsor with these URLs asks which applicant runs at the address.
+    Identify(Vec<String>),
 }
 
 /// The response to a hello. Either side also sends it before it closes a connection.

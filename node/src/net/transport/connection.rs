@@ -4,8 +4,8 @@ use super::{
     PeerEvent, Transport,
     frame::{FrameReader, ReadError},
     hello::{
-        Channel, ClusterReply, Hello, HelloReply, MAGIC, MEMBERS_REQUEST, PROTOCOL, PeerIdentity,
-        PeerRejection, QUESTION, Question, check_answerer,
+        Channel, ClusterReply, Hello, HelloReply, JOIN, JoinRequest, MAGIC, MEMBERS_REQUEST, PROTOCOL,
+        PeerIdentity, PeerRejection, QUESTION, Question, check_answerer,
     },
     peer_tls::PeerTls,
 };
@@ -22,7 +22,7 @@ use crate::{
 };
 use prometheus_client::metrics::counter::Counter;
 use quorate_core::{
-    cluster::admission::REMOVED,
+    cluster::{admission::REMOVED, auto_join::JoinReply},
     storage::codec::{self, FrameError},
     types::MemberId,
 };
@@ -78,11 +78,11 @@ pub(crate) const PINGS_MAX: usize = 4_096;
 /// The first bytes of an HTTP response, read as the length of a frame.
 const HTTP: usize = u32::from_le_bytes(*b"HTTP") as usize;
 /// Pause after a failure to accept a connection, for example without a free file descriptor.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The reason why a connection ended.
 #[derive(Debug, thiserror::Error)]
-enum End {
+pub(super) enum End {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
@@ -262,6 +262,20 @@ pub async fn request_members(urls: &[Url], tls: &PeerTls) -> Result<ClusterReply
     reply.map_err(|_| "no answer in time")?.map_err(|end| end.to_string())
 }
 
+/// Sends a request of `--auto-join` to the process at one of these URLs.
+pub(crate) async fn request_join(
+    urls: &[String],
+    tls: &PeerTls,
+    request: &JoinRequest,
+) -> Result<JoinReply, String> {
+    let (urls, mut bytes) = (Url::list(urls)?, JOIN.to_vec());
+    codec::encode(PROTOCOL, request, &mut bytes);
+    // A sponsor must give up before its applicant does, so that the applicant learns the reason.
+    let limit = if matches!(request, JoinRequest::Apply(_)) { 2 * ANSWER_TIMEOUT } else { HELLO_TIMEOUT };
+    let reply = timeout(limit, Box::pin(exchange(&urls, tls, &bytes, limit))).await;
+    reply.map_err(|_| "no answer in time")?.map_err(|end| end.to_string())
+}
+
 /// Sends a question of the console to the member at one of these URLs, and returns its answer.
 ///
 /// # Errors
@@ -415,9 +429,7 @@ async fn accept_hello(
     // The certificate is checked after the hello, so that the peer waits for the reply and can log the reason
     // of a rejection.
     let peer_urls = match &hello {
-        Ok(Ok(Opening::Hello(Hello { peer_urls, .. }) | Opening::Question(Question { peer_urls, .. }))) => {
-            peer_urls.as_slice()
-        }
+        Ok(Ok(opening)) => opening.peer_urls(),
         _ => &[],
     };
     let certificate = settings.tls.check(&stream, address, peer_urls).await;
@@ -427,6 +439,20 @@ async fn accept_hello(
             certificate?;
             close_with(transport, &mut stream, (settings.answer)(question.body).await).await?;
             return Ok(None);
+        }
+        Ok(Ok(Opening::Join(request))) => {
+            let reply = match (&certificate, request, &settings.sponsor) {
+                (Err(rejection), ..) => JoinReply::Wait(rejection.to_string()),
+                (_, JoinRequest::Apply(application), Some(sponsor)) => sponsor(application).await,
+                (_, JoinRequest::Apply(_), None) => {
+                    JoinReply::Wait("runs without --auto-join; set this flag on all members".into())
+                }
+                (_, JoinRequest::Identify(_), _) => {
+                    JoinReply::Wait(format!("member {} still runs there", settings.member))
+                }
+            };
+            close_with(transport, &mut stream, reply).await?;
+            return certificate.map(|()| None).map_err(End::Certificate);
         }
         Ok(Ok(Opening::MembersRequest)) => {
             answer(transport, &mut stream, certificate.clone()).await?;
@@ -446,7 +472,11 @@ async fn accept_hello(
     };
     let admitted = certificate
         .map_err(|reason| PeerRejection::Rejected(reason.to_string()))
-        .and_then(|()| hello.check_receiver(settings.cluster, settings.member))
+        .and_then(|()| match hello.check_receiver(settings.cluster, settings.member) {
+            // A removed member must learn of its removal even if all members that it knows were replaced.
+            Err(_) if (settings.roster)().removed.contains(&hello.from.member) => Err(PeerRejection::Removed),
+            checked => checked,
+        })
         .and_then(|()| transport.admit(&hello.from, &hello.peer_urls));
     if let Err(rejection) = admitted {
         close_with(transport, &mut stream, rejection.clone().into_reply()).await?;
@@ -539,18 +569,35 @@ async fn answer(
 }
 
 /// The first message of a connection.
-enum Opening {
+pub(super) enum Opening {
     Hello(Hello),
     MembersRequest,
     Question(Question),
+    Join(JoinRequest),
 }
 
-async fn read_opening(stream: &mut Stream, reader: &mut FrameReader) -> Result<Opening, End> {
+impl Opening {
+    /// The URLs that the sender gives for itself.
+    pub(super) fn peer_urls(&self) -> &[String] {
+        match self {
+            Self::Hello(Hello { peer_urls, .. })
+            | Self::Question(Question { peer_urls, .. })
+            | Self::Join(JoinRequest::Identify(peer_urls)) => peer_urls,
+            Self::Join(JoinRequest::Apply(application)) => &application.peer_urls,
+            Self::MembersRequest => &[],
+        }
+    }
+}
+
+pub(super) async fn read_opening(stream: &mut Stream, reader: &mut FrameReader) -> Result<Opening, End> {
     if reader.expect(stream, MEMBERS_REQUEST).await?.is_ok() {
         return Ok(Opening::MembersRequest);
     }
     if reader.expect(stream, QUESTION).await?.is_ok() {
         return Ok(Opening::Question(reader.read(stream).await?.body));
+    }
+    if reader.expect(stream, JOIN).await?.is_ok() {
+        return Ok(Opening::Join(reader.read(stream).await?.body));
     }
     if let Err(first) = reader.expect(stream, MAGIC).await? {
         return Err(End::Foreign(match first {

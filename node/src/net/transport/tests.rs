@@ -74,6 +74,7 @@ async fn peer_with_roster(member: u64, fresh: bool, silence: Duration, roster: R
             Box::pin(async move { answer })
         }),
         answer: Arc::new(|question| Box::pin(async move { [b"about ", &question[..]].concat() })),
+        sponsor: None,
         observations: Observations::default(),
         traffic: Traffic::default(),
         clocks: MemberClocks::new(MemberId(member), now_of(member)),

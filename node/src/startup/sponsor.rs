@@ -1,0 +1,117 @@
+//! Answers processes that want to become members (`--auto-join`). They have proved their identity as peers, so
+//! they need no user.
+
+use crate::{
+    actors::{MemberHandle, Shared},
+    net::transport::{AnswerApplication, PeerTls, connection::request_join, hello::JoinRequest},
+};
+use quorate_config::{Config, identity::Founding};
+use quorate_core::{
+    cluster::{
+        admission::{Announced, Roster},
+        auto_join::{Application, JoinReply, Plan, sponsor},
+        joining::CONFIRM_TIMEOUT,
+    },
+    types::{Term, timeline::Timeline},
+};
+use quorate_web::{
+    api_error::ApiError,
+    backend::{Backend as _, Consistency, Context},
+};
+use std::{sync::Arc, time::Instant};
+
+const NO_QUORUM: &str = "belongs to a cluster, but reaches no quorum; start the other members that have data, \
+     or run `quorate recover` if most of them are lost";
+
+struct Sponsor {
+    backend: MemberHandle,
+    shared: Arc<Shared>,
+    tls: PeerTls,
+    token: String,
+    /// The cluster that the flags describe.
+    founding: Option<(Plan, Founding)>,
+    /// The term of the last entry at the start of this process.
+    begun: Term,
+}
+
+pub(super) fn plan(config: &Config, founding: &Founding) -> Plan {
+    Plan { cluster: founding.cluster, restores: config.backup.restore_from.is_some() }
+}
+
+pub(super) fn answer_applications(
+    config: &Config,
+    backend: MemberHandle,
+    shared: Arc<Shared>,
+    tls: PeerTls,
+    begun: Term,
+) -> AnswerApplication {
+    let token = config.initial_cluster_token.clone();
+    let listed = config.initial_cluster.as_ref().ok();
+    let founding = listed.and_then(|members| Founding::new(members, &config.name, &token).ok());
+    let founding = founding.map(|founding| (plan(config, &founding), founding));
+    let own = Arc::new(Sponsor { backend, shared, tls, token, founding, begun });
+    Arc::new(move |application: Application| {
+        let own = Arc::clone(&own);
+        Box::pin(async move { own.answer(&application).await.unwrap_or_else(JoinReply::Wait) })
+    })
+}
+
+impl Sponsor {
+    async fn answer(&self, application: &Application) -> Result<JoinReply, String> {
+        if application.token != self.token {
+            return Err("has a different --initial-cluster-token".into());
+        }
+        if let Some(plan) = self.open_plan() {
+            return Ok(JoinReply::Founded(plan));
+        }
+        let (cluster, own) = (self.shared.member.cluster, self.shared.member.member);
+        let peer_urls = self.shared.configuration.borrow().peer_urls.get(&own).cloned().unwrap_or_default();
+        let urls = &application.peer_urls;
+        let occupant = match request_join(urls, &self.tls, &JoinRequest::Identify(peer_urls)).await {
+            Ok(JoinReply::Applying(member, _)) => Some(member),
+            Ok(JoinReply::Wait(error)) | Err(error) => {
+                return Err(format!("cannot reach this process at {}: {error}", urls.join(",")));
+            }
+            Ok(_) => None,
+        };
+        let context = || Context::internal(Some(Instant::now() + CONFIRM_TIMEOUT));
+        let confirmed =
+            self.backend.view(Consistency::Linearizable, context(), &mut Timeline::default()).await;
+        confirmed.map_err(|_| NO_QUORUM)?;
+        let decide = || {
+            sponsor(
+                application,
+                occupant,
+                cluster,
+                &Roster::new(&self.backend.current(), &Announced::default()),
+            )
+        };
+        let change = match decide() {
+            Ok(change) => change,
+            Err(reply) => return Ok(reply),
+        };
+        let outcome = self.backend.reconfigure(change.clone(), context()).await;
+        if outcome.is_ok() {
+            tracing::info!(target: "quorate", name = application.name, %change, "accepted a new member (--auto-join)");
+        }
+        // Another sponsor may have made the same change.
+        decide().err().ok_or_else(|| {
+            let error = outcome.err().map(|error| ApiError::from(error).reply().text.into_owned());
+            format!(
+                "the leader accepts a member once a quorum answers, and an earlier member at the same URLs is \
+                 silent ({})",
+                error.unwrap_or_default()
+            )
+        })
+    }
+
+    /// The plan of the flags, if this member has founded that cluster and waits for the other founders.
+    fn open_plan(&self) -> Option<Plan> {
+        let (plan, founding) = self.founding.as_ref()?;
+        let founders = founding.members.iter().map(|(id, _)| id);
+        let is_founder = self.shared.configuration.borrow().voters.iter().eq(founders);
+        let is_founder = is_founder && founding.member == self.shared.member.member;
+        let term = self.backend.status().raft.term.max(self.begun);
+        (is_founder && plan.is_open(term, self.backend.current().import_check().is_some())).then_some(*plan)
+    }
+}
