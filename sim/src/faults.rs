@@ -1,6 +1,7 @@
 //! Faults: the schedule that lists them, the nemesis that draws the schedule from a seed, and the code that
 //! injects the faults.
 
+pub mod auto_join;
 pub mod clocks;
 pub mod control;
 pub mod directories;

@@ -9,7 +9,7 @@ use crate::engine::run::run;
 use crate::engine::simulation::Outcomes;
 use crate::engine::trace::SharedTraceLog;
 use crate::faults::nemesis;
-use crate::faults::schedule::{Change, Directory, Fault, FaultClass, Schedule, ScheduledFault};
+use crate::faults::schedule::{Arrival, Change, Directory, Fault, FaultClass, Schedule, ScheduledFault};
 use quorate_checker::history::{Outcome, Record, Refused};
 use std::{path::Path, sync::Arc};
 
@@ -192,6 +192,16 @@ fn membership_changes_cause_no_violation() {
         (1..).zip(changes).map(|(at, change)| at_ms(3_000 * at, Fault::Reconfigure(change))).collect();
     let schedules = (0..4).map(|seed| quiet(seed, faults.clone()));
     check_matter(schedules, &[FaultClass::Move, FaultClass::Swap, FaultClass::Replace]);
+}
+
+#[test]
+fn members_replace_and_add_themselves() {
+    let arrivals = [Arrival::Twin, Arrival::Damaged, Arrival::TwoNew, Arrival::TwoWiped];
+    let faults: Vec<_> = (1..)
+        .zip(arrivals)
+        .map(|(at, arrival)| at_ms(4_000 * at, Fault::AutoJoin { arrival, voter: 1 }))
+        .collect();
+    check_matter((0..4).map(|seed| quiet(seed, faults.clone())), &[FaultClass::AutoJoin]);
 }
 
 #[test]

@@ -86,6 +86,7 @@ pub(crate) enum Event {
     FaultEnd { item: usize },
     Scenario { item: usize, step: Step },
     Phase(Phase),
+    Apply,
 }
 
 impl Event {

@@ -172,6 +172,7 @@ impl Simulation {
             return Some("most members are down".into());
         }
         LivenessChecks::unfinished_upgrade(world)
+            .or_else(|| self.arrivals.unfinished())
             .or_else(|| world.members.stuck_compaction())
             .or_else(|| self.memory_rot.diverged_member(&world.members))
             .or_else(|| EffortChecks::overdue_sync(world))

@@ -27,6 +27,7 @@ use crate::engine::randomness::{Purpose, Rng};
 use crate::engine::tasks;
 use crate::engine::trace::{Hash128, SharedTraceLog};
 use crate::engine::world::World;
+use crate::faults::auto_join::Arrivals;
 use crate::faults::clocks::ClockFaults;
 use crate::faults::control::control;
 use crate::faults::directories::DirectoryFaults;
@@ -81,6 +82,7 @@ pub(crate) struct Simulation {
     pub memory_rot: MemoryRotState,
     pub old_copies: OldCopies,
     pub operator: Operator,
+    pub arrivals: Arrivals,
     pub snapshot_faults: SnapshotFaults,
     /// The committed log has been processed through this index.
     pub followed: LogIndex,
@@ -188,6 +190,7 @@ impl Simulation {
             leader_faults: LeaderFaults::default(),
             memory_rot: MemoryRotState::default(),
             old_copies: OldCopies::default(),
+            arrivals: Arrivals::default(),
             operator: Operator::new(LogIndex(world.schedule.members as u64), 0),
             snapshot_faults: SnapshotFaults::default(),
             followed: LogIndex(0),
@@ -351,6 +354,11 @@ impl Simulation {
                 }
             }
             Event::Operate => control!(self).on_operate(),
+            Event::Apply => {
+                for (member, place) in self.arrivals.on_round(world) {
+                    self.start(member, Some(place));
+                }
+            }
             Event::Authorize => self.auth.on_authorize(world),
             Event::Rejoin => world.network.remove_disturbance(OPERATOR_CUT),
             Event::Intrude => self.continued.on_intrusion(world),

@@ -184,6 +184,7 @@ impl Simulation {
             }
             Fault::Inspect { member } => inspect(&mut world.view(), member),
             Fault::Tiny => {}
+            Fault::AutoJoin { arrival, voter } => self.arrivals.on_fault(control!(self), arrival, voter),
             Fault::Scenario(_) => self.scenarios.on_step(control!(self), item, Step::Begin),
             Fault::Reconfigure(change) => self.operator.order(world, change),
             Fault::OneWay { ms, .. }

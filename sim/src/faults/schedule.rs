@@ -196,6 +196,11 @@ pub enum Fault {
     },
     /// An operator changes the members.
     Reconfigure(Change),
+    /// Processes join by themselves. `voter` selects one of the current voters, modulo their number.
+    AutoJoin {
+        arrival: Arrival,
+        voter: usize,
+    },
     /// Windows, batches, segments and slices are tiny in this run.
     Tiny,
     /// All clocks drift, alternately fast and slow, so that leases run at another rate under each new leader.
@@ -260,6 +265,18 @@ pub enum Fault {
         lag_ms: u64,
         down_ms: u64,
     },
+}
+
+/// The processes of [`Fault::AutoJoin`]. A disk is lost only if a quorum remains.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Arrival {
+    Wiped,
+    TwoWiped,
+    Damaged,
+    /// Their flags list only themselves and the voter.
+    TwoNew,
+    /// An empty process has the flags of the voter, which keeps running.
+    Twin,
 }
 
 /// A directory that an operator moves by mistake.
@@ -398,6 +415,7 @@ fault_classes! {
     Move: "the new address was committed",
     Swap: "the joint configuration was committed",
     Replace: "the lost member was removed",
+    AutoJoin in Fault: "a new member became a voter by itself",
     /// A majority of the voters lost its disks for good, and the best survivor continued alone.
     LostQuorum: "the new cluster rejected a process with the data of the lost one",
 }
@@ -451,7 +469,8 @@ impl Fault {
     /// Whether a member may lose its log or its state for good.
     #[must_use]
     pub const fn may_lose_data(&self) -> bool {
-        self.condemns().is_some() || matches!(self, Self::Reconfigure(_) | Self::Mislay { .. })
+        self.condemns().is_some()
+            || matches!(self, Self::Reconfigure(_) | Self::Mislay { .. } | Self::AutoJoin { .. })
     }
 
     /// The member that the fault may put beyond repair.
@@ -554,10 +573,10 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl Schedule {
-    /// Whether an operator changes the members.
+    /// Whether the members change.
     #[must_use]
     pub fn reconfigures(&self) -> bool {
-        self.faults.iter().any(|item| matches!(item.fault, Fault::Reconfigure(_)))
+        self.faults.iter().any(|item| matches!(item.fault, Fault::Reconfigure(_) | Fault::AutoJoin { .. }))
     }
 
     /// The drift that checks must tolerate, in millionths, also if no clock drifts in this run.

@@ -153,6 +153,9 @@ impl Simulation {
         host.mislaid = Mislaid::default();
         let has_entries = log.as_ref().is_ok_and(|log| log.planner.end().index > LogIndex(0));
         if !has_entries && member >= self.world.schedule.members && place.is_none() {
+            if self.arrivals.on_start(&mut self.world, member) {
+                return;
+            }
             return self.world.begin_joining(member, log.ok().map(|log| log.identity));
         }
         let recovered = log.unwrap_or_else(|_| self.world.begin_log(member, place.as_ref()));
