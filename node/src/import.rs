@@ -40,7 +40,7 @@ use std::{
 /// The directory, within the final one, in which a restore writes its files.
 pub const RESTORING: &str = "quorate-restoring";
 /// The number of the imported state. Number 0 belongs to the state of a new log.
-const IMPORTED_STATE: StateNumber = StateNumber(1);
+pub(crate) const IMPORTED_STATE: StateNumber = StateNumber(1);
 /// Bytes that are read at a time to compute the digest.
 const READ_BYTES: usize = 1 << 20;
 

@@ -1,11 +1,13 @@
 //! The life of a member's process: open sockets and files, recover the state, serve, hand over leadership,
 //! exit.
 
+pub mod backup;
 mod banner;
 mod discovery;
 pub(crate) mod join;
 mod peers;
 pub mod recover;
+pub mod restore;
 mod serve;
 mod service_manager;
 mod settings;
@@ -42,7 +44,7 @@ use recover::{Flags, RecoveredMember};
 ///
 /// # Errors
 /// The reason why the member cannot start, for the operator.
-pub fn run(config: Config) -> Result<()> {
+pub fn run(config: Config, restore_backup: restore::Restore) -> Result<()> {
     for warning in &config.warnings {
         tracing::warn!(target: "quorate", "{warning}");
     }
@@ -73,6 +75,21 @@ pub fn run(config: Config) -> Result<()> {
     );
     let mut recovered = recover::recover(&directory, &flags, config.memory)?;
     warn_of_ignored_flags(&config, &flags, &recovered);
+    // Only a founder has entries in a new log, and this log is not on the disk yet.
+    if let Some(location) = config.backup.restore_from.as_deref().map(std::path::Path::new)
+        && recovered.founded
+        && !recovered.log.entries.is_empty()
+    {
+        let founding = found()?;
+        drop(recovered);
+        let running = system.block_on(restore::running_cluster(&founding, &tls.peers))?;
+        let (settings, directory) = (&config.backup, &directory);
+        restore::run(
+            &restore::Request { location, settings, directory, founding: &founding, running },
+            restore_backup,
+        )?;
+        recovered = recover::recover(directory, &flags, config.memory)?;
+    }
     if recovered.machine.view().removed().contains(&recovered.identity.member) {
         log_removed(&directory, recovered.identity.member);
         return Ok(());
@@ -143,6 +160,7 @@ fn open_directory(config: &Config) -> Result<DataDir> {
     import::require_finished_restore(&config.data_dir)?;
     etcd_data::take_over(config)?;
     let mut directory = DataDir::open(&config.data_dir, config.wal_dir.as_deref())?;
+    restore::discard_unfinished(&directory)?;
     if let Some(keeper) = directory.unlock(config.encryption_key_file.as_deref())? {
         keeper.start().map_err(no_thread)?;
     }
@@ -211,6 +229,12 @@ fn warn_of_ignored_flags(config: &Config, flags: &Flags<'_>, recovered: &Recover
         return;
     }
     let described = match &flags.founding {
+        // A restore gives the cluster another id.
+        Ok(founding)
+            if config.backup.restore_from.is_some() && founding.member == recovered.identity.member =>
+        {
+            return;
+        }
         Ok(founding) if founding.identity() == recovered.identity => return,
         Ok(founding) => {
             format!("the flags describe member {} of cluster {}", founding.member, founding.cluster)

@@ -29,6 +29,10 @@ pub struct BackupSettings {
     /// effect if this member has data, or joins a running cluster
     #[arg(long, value_parser = location)]
     pub restore_from: Option<String>,
+    /// Number that --restore-from adds to the revision; older revisions count as compacted. Use 1000000000 for
+    /// Kubernetes and other clients that watch keys
+    #[arg(long, default_value = "0", value_parser = clap::value_parser!(i64).range(0..1 << 62))]
+    pub restore_bump_revision: i64,
 }
 
 fn location(text: &str) -> Result<String, ValueError> {

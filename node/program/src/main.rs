@@ -41,7 +41,7 @@ fn main() -> ExitCode {
         tracing::error!(target: "quorate", %error, "cannot start this member");
         return ExitCode::FAILURE;
     }
-    match startup::run(config) {
+    match startup::run(config, quorate_tools::restore_founder) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!(target: "quorate", error = format!("{error:#}"), "cannot start this member");

@@ -281,6 +281,8 @@ pub(crate) struct ListenerOptions {
     /// Serve only metrics and health checks, from this backend, even before the member is ready.
     pub probes: Option<MemberHandle>,
     pub readiness: Readiness,
+    /// Every client is the user root. Only for a socket that no other system user can reach.
+    pub is_root: bool,
     /// All sockets of a server share one limiter.
     pub limiter: Arc<ConnectionLimiter>,
 }
@@ -293,6 +295,7 @@ impl Default for ListenerOptions {
             only: None,
             probes: None,
             readiness: Readiness::default(),
+            is_root: false,
             limiter: Arc::new(ConnectionLimiter::new(WORKER_CONNECTIONS)),
         }
     }
@@ -465,9 +468,13 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Worker<T> {
                 let connection = self.server_context.connect(Origin {
                     address,
                     has_certificate: shown.is_some(),
-                    certificate_name,
-                    names_user,
-                    skips_host_check: is_safe,
+                    certificate_name: if self.options.is_root {
+                        Some("root".into())
+                    } else {
+                        certificate_name
+                    },
+                    names_user: names_user || self.options.is_root,
+                    skips_host_check: is_safe || self.options.is_root,
                     is_early: !readiness.is_ready(),
                 });
                 let activity = Arc::clone(&counted.activity);

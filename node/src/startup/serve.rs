@@ -1,5 +1,6 @@
 //! A running member: its threads, its servers, and their orderly end.
 
+use super::backup::{BackupMetrics, Supervisor};
 use super::{
     Sockets, Tls, banner, log_removed, peers,
     recover::RecoveredMember,
@@ -153,6 +154,7 @@ struct RunningMember {
     /// See [`crate::net::transport::PeerSettings::own_log`].
     own_log: Arc<Mutex<OwnLog>>,
     audit: Option<AuditFile>,
+    backup_metrics: BackupMetrics,
     spans: Option<Spans>,
     service_manager: ServiceManager,
     /// Ends the gRPC servers.
@@ -191,6 +193,8 @@ impl RunningMember {
         let mut metrics = Registry::default();
         snapshots.register(&mut metrics);
         compactions.register(&mut metrics);
+        let backup_metrics = BackupMetrics::default();
+        metrics.register_collector(Box::new(backup_metrics.clone()));
         register_metrics(&mut metrics, &wal, &persister, &shared);
         register_features(&mut metrics, &config.feature_gates);
         let audit =
@@ -268,6 +272,7 @@ impl RunningMember {
             fresh,
             own_log,
             audit,
+            backup_metrics,
             spans,
             service_manager: ServiceManager::of_process(),
             stop,
@@ -420,6 +425,13 @@ impl RunningMember {
         let http_clients = http_clients
             .into_iter()
             .map(|endpoint| endpoint.with_options(&options(Some(HttpVersion::Http1))));
+        let backup = Supervisor {
+            config: self.config.clone(),
+            backend: self.backend.clone(),
+            shared: Arc::clone(&self.context.shared),
+            metrics: self.backup_metrics.clone(),
+        };
+        let clients = clients.chain(backup.start(readiness.clone()));
         let workers = settings::workers();
         let connections = Descriptors::of_process().for_clients().min(workers * WORKER_CONNECTIONS);
         let server =

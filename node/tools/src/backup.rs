@@ -12,13 +12,20 @@
 //! watch starts again at the last saved revision. If the cluster has different changes at this revision, or
 //! does not have the revision, the cluster was restored from other data. The backup then begins a new history
 //! with a new snapshot.
+//!
+//! For a bucket, the directory is a temporary working copy, and the mirror uploads its changes.
 
+mod bucket;
 mod cluster;
 pub mod directory;
+pub mod founding;
 mod metrics;
+mod mirror;
 mod recorder;
 mod snapshots;
+mod uploads;
 mod verification;
+pub mod working_copy;
 
 use crate::{
     backup::directory::{BackupDir, History, Unversioned},
@@ -30,8 +37,10 @@ use crate::{
     output::{Outcome, print_line, report},
 };
 use anyhow::{Context as _, Result};
+use bucket::Bucket;
 use clap::Args;
 use metrics::{Progress, Task};
+use mirror::Mirror;
 use quorate_config::flags::parse_duration;
 use quorate_core::types::{ClusterId, Revision, WallMs};
 use quorate_etcd::Confirmation;
@@ -40,6 +49,7 @@ use quorate_web::proto::{etcdserverpb::RangeRequest, mvccpb::Event};
 use recorder::{Recorder, Stop};
 use std::{
     cell::{Cell, RefCell},
+    io,
     ops::ControlFlow,
     path::PathBuf,
     process::ExitCode,
@@ -50,6 +60,8 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 use tonic::{Code, Status};
+use uploads::Backlog;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// First and longest pause before another attempt.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -69,9 +81,16 @@ const STOP_LIMIT: Duration = Duration::from_secs(5);
 
 #[derive(Args, Debug)]
 pub struct Options {
-    /// Directory for the backup. It is created if it does not exist
-    #[arg(long, value_name = "DIRECTORY")]
+    /// Directory for the backup, which is created if needed, or s3://BUCKET/PREFIX. The variables AWS_* give the
+    /// endpoint and the credentials
+    #[arg(long, value_name = "DIRECTORY|URL")]
     to: PathBuf,
+    /// Directory for temporary files of a backup to a bucket (default: TMPDIR or /tmp)
+    #[arg(long, value_name = "DIRECTORY")]
+    work_dir: Option<PathBuf>,
+    /// Run as the child of a member. The value is the cluster ID that the flags of this member describe
+    #[arg(long, hide = true, value_name = "ID", value_parser = cluster_id)]
+    for_member: Option<ClusterId>,
     /// Encrypt the backup with the first master key in this file, which has the format of a member's file
     #[arg(long, value_name = "FILE")]
     encryption_key_file: Option<PathBuf>,
@@ -80,7 +99,7 @@ pub struct Options {
     once: bool,
     /// ID of the cluster to back up, in hexadecimal (default: the one in the backup). Needed after a restore,
     /// which creates a new cluster
-    #[arg(long, value_name = "ID", value_parser = |text: &str| u64::from_str_radix(text, 16).map(ClusterId))]
+    #[arg(long, value_name = "ID", value_parser = cluster_id)]
     cluster_id: Option<ClusterId>,
     /// Maximum time until a change is on stable storage
     #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = duration)]
@@ -99,6 +118,10 @@ pub struct Options {
     metrics_file: Option<PathBuf>,
 }
 
+fn cluster_id(text: &str) -> Result<ClusterId> {
+    Ok(ClusterId(u64::from_str_radix(text, 16)?))
+}
+
 fn duration(text: &str) -> Result<Duration> {
     parse_duration(text).context("expected a duration such as 30s or 1h30m")
 }
@@ -110,6 +133,8 @@ struct Backup<'a> {
     directory: BackupDir,
     recorder: RefCell<Recorder>,
     progress: RefCell<Progress>,
+    /// `None` without a bucket.
+    backlog: Option<Backlog>,
     /// The position in `--endpoints` of the member that sent the last snapshot.
     source: Cell<usize>,
     /// `None` until the first answer, in a new backup.
@@ -121,13 +146,30 @@ struct Backup<'a> {
 pub async fn run(client: &Client, options: Options) -> Outcome {
     keep_files_private();
     let key_file = options.encryption_key_file.as_deref();
-    let directory = BackupDir::open(&options.to, key_file)?;
+    if options.for_member.is_some() {
+        follow_member();
+    }
+    let mut mirror = open_mirror(&options).await?;
+    let directory =
+        BackupDir::open(mirror.as_ref().map_or(&options.to, |mirror| &mirror.copy.root), key_file)?;
     let histories = History::all(directory.root(), key_file)?;
     let saved = histories.iter().flat_map(|history| &history.bases).next_back().map(|base| base.cluster);
-    let cluster = options.cluster_id.or(saved);
-    let continued = histories
+    let cluster = match options.cluster_id {
+        None if mirror.is_some() || options.for_member.is_some() => {
+            cluster::admit(client, &options, &histories).await?
+        }
+        given => given.or(saved),
+    };
+    let mut continued = histories
         .last()
         .filter(|last| !options.once && cluster == saved && last.is_encrypted() == key_file.is_some());
+    if let Some(mirror) = &mut mirror {
+        mirror.claim().await?;
+        if continued.is_some() {
+            mirror.fetch_newest(History::is_database).await?;
+        }
+        continued = continued.filter(|_| !mirror.is_damaged);
+    }
     let recorder = continued.map(Recorder::resume).transpose()?.unwrap_or_default();
     let progress = Progress::of(&histories);
     let backup = Backup {
@@ -136,13 +178,21 @@ pub async fn run(client: &Client, options: Options) -> Outcome {
         directory,
         recorder: recorder.into(),
         progress: progress.into(),
+        backlog: mirror.is_some().then(Backlog::default),
         source: Cell::new(0),
         cluster: Cell::new(cluster),
         following: Cell::new(None),
     };
     backup.identify_cluster().await?;
     if options.once {
-        let saved = backup.save_once().await;
+        let mut saved = tokio::select! {
+            saved = backup.save_once() => saved,
+            error = backup.upload_regularly(mirror.as_mut()) => Err(error),
+        };
+        if let Some(mirror) = mirror.as_ref().filter(|_| saved.is_ok()) {
+            let (before, used) = mirror.used();
+            saved = mirror.bucket.sweep(before, used).await;
+        }
         if let Err(error) = &saved {
             backup.progress.borrow_mut().fail(Task::Snapshots, &format!("{error:#}"));
         }
@@ -167,11 +217,29 @@ pub async fn run(client: &Client, options: Options) -> Outcome {
         () = backup.save_snapshots() => {}
         () = backup.verify_regularly() => {}
         () = backup.follow_master_keys() => {}
+        error = backup.upload_regularly(mirror.as_mut()) => return Err(error),
         () = stop => {}
     }
     backup.recorder.borrow_mut().sync()?;
     backup.write_metrics();
     Ok(ExitCode::SUCCESS)
+}
+
+async fn open_mirror(options: &Options) -> Result<Option<Mirror>> {
+    let Some(bucket) = Bucket::at(&options.to)? else { return Ok(None) };
+    // With a fixed name, the next start deletes the files that a crash has left.
+    let name = format!("quorate-backup-{:x}", xxh3_64(bucket.url.as_bytes()));
+    let root = options.work_dir.clone().unwrap_or_else(std::env::temp_dir).join(name);
+    Box::pin(Mirror::open(bucket, root)).await.map(Some)
+}
+
+/// Ends this process with the member that has started it, or before that member if memory runs out.
+fn follow_member() {
+    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
+    std::thread::spawn(|| {
+        let _ = io::copy(&mut io::stdin(), &mut io::sink());
+        std::process::exit(0);
+    });
 }
 
 impl Backup<'_> {
@@ -183,7 +251,7 @@ impl Backup<'_> {
             let error = match self.follow().await {
                 Ok(Stop::Full) => {
                     // The writer keeps the unwritten changes. The watch continues once they are written.
-                    while self.recorder.borrow_mut().sync().is_err() {
+                    while self.recorder.borrow_mut().sync().is_err() || self.waits_for_bucket() {
                         sleep(PAUSE).await;
                     }
                     continue;
@@ -224,7 +292,12 @@ impl Backup<'_> {
             let began = Instant::now();
             let record = |events: &[Event], reached: i64| {
                 let mut recorder = self.recorder.borrow_mut();
+                let before = recorder.bytes();
                 recorder.record(events, Clock.now().wall)?;
+                self.count_unsent(recorder.bytes().saturating_sub(before));
+                if self.waits_for_bucket() {
+                    return ControlFlow::Break(Stop::Full);
+                }
                 self.following.set((reached >= recorder.newest().0).then_some(began));
                 ControlFlow::Continue(())
             };
@@ -309,7 +382,7 @@ impl Backup<'_> {
         let (asked, watch) = (Clock.now().wall, self.following.get());
         let seen = self.client.ask(async |member| self.look(member).await).await?;
         self.progress.borrow_mut().status = Some(seen.status);
-        if watch.is_none() {
+        if watch.is_none() || self.waits_for_bucket() {
             return Ok(());
         }
         let (found, revision) = self
@@ -323,15 +396,20 @@ impl Backup<'_> {
         }
         self.progress.borrow_mut().succeed(Task::Checks);
         let read = Confirmation { time: Clock.now().wall, revision };
+        let before = self.recorder.borrow().bytes();
         if watch != self.following.get()
             || !self.recorder.borrow_mut().sample(known, asked, read, seen.status)
         {
             return Ok(());
         }
+        self.count_unsent(self.recorder.borrow().bytes().saturating_sub(before));
         let moment = Confirmation { time: asked, revision: seen.revision };
         for _ in 0..CHECK_ATTEMPTS {
             if self.recorder.borrow_mut().confirm(moment, seen.status) {
-                self.progress.borrow_mut().current = Some(asked);
+                match &self.backlog {
+                    Some(backlog) => backlog.recorded.set(Some(asked)),
+                    None => self.progress.borrow_mut().current = Some(asked),
+                }
                 if self.progress.borrow_mut().succeed(Task::Changes) {
                     say("all changes are saved again");
                 }
@@ -359,7 +437,8 @@ impl Backup<'_> {
             self.verify(&history, base, base.revision).await?;
         }
         self.prune()?;
-        let path = history.snapshot(&base);
+        self.uploaded().await;
+        let path = if self.backlog.is_some() { self.options.to.clone() } else { history.snapshot(&base) };
         say(&format!("saved revision {} to {}", base.revision, path.display()));
         Ok(())
     }

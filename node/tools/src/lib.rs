@@ -29,6 +29,8 @@ mod snapshot;
 mod status;
 mod top;
 
+pub use backup::founding::restore_founder;
+
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use client::Connection;
 use command_line::{commands_first, help, plain_switches};
@@ -176,7 +178,7 @@ async fn perform(parsed: &ArgMatches, is_etcdctl: bool) -> Outcome {
         ClientCommand::Subscribe(request) => message::subscribe(&connection.client().await?, request).await,
         ClientCommand::Barrier(request) => barrier::run(&connection.client().await?, request).await,
         ClientCommand::Top(options) => top::run(&connection.client().await?, options).await,
-        ClientCommand::Backup(options) => backup::run(&connection.client().await?, options).await,
+        ClientCommand::Backup(options) => Box::pin(backup::run(&connection.client().await?, options)).await,
         ClientCommand::Snapshot(request) => Box::pin(snapshot::run(&connection, request)).await,
         ClientCommand::Status(options) => Box::pin(status::run(&connection, options)).await,
         ClientCommand::Migrate(options) => migrate::run(&connection, options).await,

@@ -1,6 +1,7 @@
 //! Creates the data directory of a new member that starts with existing data. The directory gets its final
 //! name only when it is complete.
 
+use crate::backup::working_copy::DOWNLOAD;
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use quorate_config::identity::Founding;
@@ -89,20 +90,11 @@ impl NewMember {
     /// The new cluster.
     #[must_use]
     pub fn destination(&self) -> Destination {
-        let (entries, configuration) = bootstrap_entries(&self.founding.members);
         let names = self.members.keys().filter_map(|name| {
             let member = Founding::new(&self.members, name, &self.token).ok()?.member;
             Some((member, MemberAttributes { member, name: name.clone(), client_urls: Vec::new() }))
         });
-        Destination {
-            // A term above that of new members: this one has data.
-            applied: LogId { term: BOOTSTRAP_TERM.next(), index: LogIndex(entries.len() as u64) },
-            configuration,
-            attributes: names.collect(),
-            removed: [].into(),
-            bump_revision: 0,
-            mark_compacted: false,
-        }
+        Destination { attributes: names.collect(), ..destination(&self.founding) }
     }
 
     /// The log of the new member, which has no entries.
@@ -120,11 +112,25 @@ impl NewMember {
     }
 }
 
+/// A new cluster, without the names of its members.
+pub fn destination(founding: &Founding) -> Destination {
+    let (entries, configuration) = bootstrap_entries(&founding.members);
+    Destination {
+        // A term above that of new members: this one has data.
+        applied: LogId { term: BOOTSTRAP_TERM.next(), index: LogIndex(entries.len() as u64) },
+        configuration,
+        attributes: [].into(),
+        removed: [].into(),
+        bump_revision: 0,
+        mark_compacted: false,
+    }
+}
+
 /// An empty directory may exist already: it may be the mount point of a volume. So the files are moved into
 /// it when all are complete.
 fn require_absent(path: &Path, flag: &str) -> Result<()> {
     let is_foreign = |file: io::Result<fs::DirEntry>| {
-        file.map(|file| file.file_name() != RESTORING && file.file_name() != LOST_AND_FOUND)
+        file.map(|file| [RESTORING, DOWNLOAD, LOST_AND_FOUND].iter().all(|own| file.file_name() != *own))
     };
     match fs::read_dir(path).and_then(|files| files.map(is_foreign).collect::<Result<Vec<_>, _>>()) {
         Ok(found) if found.contains(&true) => {

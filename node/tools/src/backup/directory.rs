@@ -49,14 +49,14 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339, macros::form
 
 const HISTORY: &str = "history-";
 const MARKER: &str = "made-by-quorate";
-const KEY: &str = "data-key";
+pub const KEY: &str = "data-key";
 const UNFINISHED: &str = "unfinished";
 /// The directory for trial restores.
 const TRIAL: &str = "trial";
 const SNAPSHOT: &str = "snapshot-";
 const CHANGES: &str = "changes-";
 /// The description of a snapshot is beside it, with this extension.
-const DESCRIPTION: &str = "json";
+pub const DESCRIPTION: &str = "json";
 const SAMPLES: &str = "samples";
 
 /// A backup directory that this process writes to.
@@ -159,6 +159,16 @@ impl BackupDir {
         let directory = Self { root: root.to_owned(), key_file: key_file.map(Path::to_owned), _lock: lock };
         directory.follow_master_keys()?;
         Ok(directory)
+    }
+
+    /// Fails if a backup writes to the directory.
+    pub fn require_unused(root: &Path) -> Result<()> {
+        if File::open(root.join("lock"))
+            .is_ok_and(|file| Flock::lock(file, FlockArg::LockSharedNonblock).is_err())
+        {
+            bail!("`quorate backup` or a member writes to {}: stop it", root.display());
+        }
+        Ok(())
     }
 
     /// Encrypts the data keys of all histories with the first master key.
@@ -264,7 +274,7 @@ impl History {
             let path = entry.map_err(failed("read", &history.path))?.path();
             if let Some(first) = number_in(&path, CHANGES) {
                 history.changes.push((Revision(first), path));
-            } else if is_snapshot(&path) && path.extension().is_none() {
+            } else if Self::is_database(&path) {
                 let description = path.with_extension(DESCRIPTION);
                 let text = fs::read(&description).map_err(failed("read", &description))?;
                 let base = serde_json::from_slice(&text);
@@ -281,6 +291,44 @@ impl History {
     #[must_use]
     pub const fn is_encrypted(&self) -> bool {
         !matches!(self.key, Ok(None))
+    }
+
+    /// All files that a copy of this history needs.
+    pub fn files(&self) -> Vec<PathBuf> {
+        let mut files = vec![self.path.join(MARKER)];
+        files.extend(self.is_encrypted().then(|| self.path.join(KEY)));
+        files.extend(self.changes.iter().map(|(_, path)| path.clone()));
+        for base in &self.bases {
+            files.extend(
+                ["", SAMPLES, DESCRIPTION].map(|extension| self.snapshot(base).with_extension(extension)),
+            );
+        }
+        files
+    }
+
+    /// The snapshots, samples and changes before the snapshot with the time `first`, and the others.
+    pub fn split(histories: &[Self], first: Option<WallMs>) -> (Vec<PathBuf>, Vec<PathBuf>) {
+        let (mut before, mut rest) = (Vec::new(), Vec::new());
+        for history in histories {
+            let mut skipped = 0;
+            for base in &history.bases {
+                if Some(base.time) == first && before.is_empty() {
+                    skipped =
+                        history.changes.len() - changes::files_after(&history.changes, base.revision).len();
+                    before.append(&mut rest);
+                }
+                rest.extend(["", SAMPLES].map(|extension| history.snapshot(base).with_extension(extension)));
+            }
+            let mut paths = history.changes.iter().map(|(_, path)| path.clone());
+            before.extend(paths.by_ref().take(skipped));
+            rest.extend(paths);
+        }
+        (before, rest)
+    }
+
+    /// Whether the file is a snapshot itself.
+    pub fn is_database(path: &Path) -> bool {
+        is_snapshot(path) && path.extension().is_none()
     }
 
     /// Opens a file of this history with changes or samples.

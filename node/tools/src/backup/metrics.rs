@@ -8,6 +8,7 @@ use prometheus_client::{
     registry::Registry,
 };
 use quorate_core::types::WallMs;
+use quorate_node::startup::backup::GAUGES;
 use std::{collections::BTreeMap, path::Path};
 
 /// A part of the backup that can fail on its own.
@@ -19,6 +20,8 @@ pub(super) enum Task {
     Verification,
     Metrics,
     Keys,
+    Uploads,
+    Deletions,
 }
 
 /// Times are `None` until the first success.
@@ -61,29 +64,13 @@ impl Progress {
 
     pub fn write(&self, path: &Path) -> Result<()> {
         let mut metrics = Registry::default();
-        let times = [
-            (
-                "quorate_backup_changes_saved_until_timestamp_seconds",
-                "Time up to which all changes are saved",
-                self.current,
-            ),
-            ("quorate_backup_snapshot_timestamp_seconds", "Time of the newest snapshot", self.snapshot),
-            (
-                "quorate_backup_verified_timestamp_seconds",
-                "Time of the newest successful trial restore",
-                self.verified,
-            ),
-        ];
-        for (name, help, time) in times {
+        let [times @ .., failing] = GAUGES;
+        for ((name, help), time) in times.into_iter().zip([self.current, self.snapshot, self.verified]) {
             let seconds = time.map_or(0.0, |time| time.0 as f64 / 1_000.0);
             metrics.register(name, help, ConstGauge::new(seconds));
         }
         metrics.register("quorate_backup_errors", "Failed attempts", ConstCounter::new(self.errors));
-        metrics.register(
-            "quorate_backup_failing",
-            "Tasks with a failed last attempt",
-            ConstGauge::new(self.failing.len() as i64),
-        );
+        metrics.register(failing.0, failing.1, ConstGauge::new(self.failing.len() as i64));
         let mut text = String::new();
         encode(&mut text, &metrics)?;
         // The collector usually runs as another user.

@@ -134,9 +134,13 @@ impl Recorder {
 
     /// Bytes of changes and samples since the last snapshot.
     pub fn bytes(&self) -> u64 {
-        self.open
-            .as_ref()
-            .map_or(0, |open| open.bytes + open.samples.as_ref().map_or(0, |samples| samples.file.bytes()))
+        self.open.as_ref().map_or(0, |open| {
+            open.bytes
+                + open
+                    .samples
+                    .as_ref()
+                    .map_or(0, |samples| samples.file.bytes() + samples.file.waiting_bytes() as u64)
+        })
     }
 
     /// The revision at which the next watch starts. The watch repeats the newest saved revision, so that its

@@ -37,6 +37,8 @@ impl Backup<'_> {
             let pruned = self.prune();
             match saved.and_then(|base| pruned.map(|()| base)) {
                 Ok(base) => {
+                    // Snapshots must not pile up while a bucket is unreachable.
+                    self.uploaded().await;
                     self.progress.borrow_mut().succeed(Task::Snapshots);
                     say(&format!("saved a snapshot of revision {}", base.revision));
                     pause = PAUSE;

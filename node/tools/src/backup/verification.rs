@@ -3,6 +3,7 @@
 use super::{Backup, PAUSE, metrics::Task, say};
 use crate::{
     backup::directory::{History, Moment, Point, Source},
+    backup::working_copy::{DOWNLOAD, WorkingCopy},
     client::Channel,
 };
 use anyhow::{Result, anyhow, bail, ensure};
@@ -87,11 +88,15 @@ impl Backup<'_> {
                 expected = present;
             }
         }
-        let (root, unfinished) = (self.directory.root().to_owned(), history.trial());
+        self.uploaded().await;
+        let (location, unfinished) = (self.options.to.clone(), history.trial());
+        let place = self.directory.root().join(DOWNLOAD);
         let key_file = self.options.encryption_key_file.clone();
         let tried = spawn_blocking(move || {
             let point = Point { revision, snapshot: base.time };
-            let tried = try_restore(&root, key_file.as_deref(), &unfinished, point, &expected);
+            let copy = WorkingCopy::of(&location, place, Some(Moment::Point(point)))?;
+            let root = copy.as_ref().map_or(&location, |copy| &copy.root);
+            let tried = try_restore(root, key_file.as_deref(), &unfinished, point, &expected);
             unfinished.remove()?;
             tried
         });

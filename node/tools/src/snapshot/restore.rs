@@ -2,6 +2,7 @@
 
 use crate::{
     backup::directory::{ENDED_LEASE_TTL_S, Moment, RestoredFrom, Source, show_time},
+    backup::working_copy::{DOWNLOAD, WorkingCopy},
     new_member::{self, NewMember},
     output::report,
 };
@@ -15,10 +16,10 @@ use std::path::PathBuf;
 
 #[derive(Args, Debug)]
 pub struct Options {
-    /// Snapshot file, or directory of `quorate backup`
+    /// Snapshot file, or directory or s3://BUCKET/PREFIX of `quorate backup`
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Moment to restore from a backup directory: a revision, a time such as 2026-12-24T14:30:00Z or "5m ago",
+    /// Moment to restore from a backup: a revision, a time such as 2026-12-24T14:30:00Z or "5m ago",
     /// or the restore point that another restore has printed (default: the newest)
     #[arg(long, value_name = "REVISION|TIME|POINT", value_parser = Moment::parse)]
     at: Option<Moment>,
@@ -60,9 +61,12 @@ pub fn run(options: &Options) -> Result<()> {
     }
     let mut member = NewMember::new(&options.member)?;
     let path = options.file.display();
-    let source = if options.file.is_dir() {
+    let moment = options.at.unwrap_or(Moment::Newest);
+    let copy = WorkingCopy::of(&options.file, member.data_dir.join(DOWNLOAD), Some(moment))?;
+    let root = copy.as_ref().map_or(&options.file, |copy| &copy.root);
+    let source = if root.is_dir() {
         let key_file = options.member.encryption_key_file.as_deref();
-        Source::backup(&options.file, key_file, options.at.unwrap_or(Moment::Newest))?
+        Source::backup(root, key_file, moment)?
     } else if options.at.is_some() {
         bail!("--at needs a directory of `quorate backup`, but {path} is a file");
     } else {

@@ -5,6 +5,7 @@ use super::{
     spans::Contents,
 };
 use crate::{
+    backup::working_copy::{DOWNLOAD, WorkingCopy},
     etcdctl::page::Format,
     output::{etcd_size, print},
 };
@@ -16,7 +17,7 @@ use std::path::PathBuf;
 
 #[derive(Args, Debug)]
 pub struct Options {
-    /// Snapshot file, or directory of `quorate backup`
+    /// Snapshot file, or directory or s3://BUCKET/PREFIX of `quorate backup`
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// File with the master keys, if `quorate backup` ran with --encryption-key-file
@@ -25,8 +26,11 @@ pub struct Options {
 }
 
 pub fn run(options: &Options, format: Format) -> Result<()> {
-    if options.file.is_dir() {
-        let contents = Contents::read(&options.file, options.encryption_key_file.as_deref())?;
+    let place = std::env::temp_dir().join(format!("{DOWNLOAD}-{}", std::process::id()));
+    let copy = WorkingCopy::of(&options.file, place, None)?;
+    let root = copy.as_ref().map_or(&options.file, |copy| &copy.root);
+    if root.is_dir() {
+        let contents = Contents::read(root, options.encryption_key_file.as_deref())?;
         print(&match format {
             Format::Json => format!("{}\n", contents.json()),
             _ => contents.table(),

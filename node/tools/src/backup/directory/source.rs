@@ -89,7 +89,11 @@ impl Source {
     /// # Errors
     /// The backup does not contain the moment, has several contents for it, or is damaged.
     pub fn backup(root: &Path, key_file: Option<&Path>, moment: Moment) -> Result<Self> {
-        let histories = History::all(root, key_file)?;
+        Self::among(root, &History::all(root, key_file)?, moment)
+    }
+
+    /// As [`Self::backup`], for some histories of the directory.
+    pub fn among(root: &Path, histories: &[History], moment: Moment) -> Result<Self> {
         let mut choices = Vec::new();
         for history in histories.iter().rev() {
             match choices_in(history, moment) {
@@ -104,7 +108,7 @@ impl Source {
             }
         }
         match &choices[..] {
-            [] => bail!(missing(root, moment, &histories)),
+            [] => bail!(missing(root, moment, histories)),
             [(Content { damage: Some(damage), result, .. }, revision)]
                 if !matches!(moment, Moment::Point(_)) =>
             {
@@ -400,6 +404,12 @@ fn missing(root: &Path, moment: Moment, histories: &[History]) -> String {
 }
 
 impl History {
+    /// The restore point of [`Moment::Newest`], if it can be read.
+    pub fn newest_point(&self) -> Option<Point> {
+        let (content, revision) = choices_in(self, Moment::Newest).ok()?.pop()?;
+        Some(Point { revision, snapshot: content.result.time })
+    }
+
     /// Everything in a snapshot except its keys.
     ///
     /// # Errors
