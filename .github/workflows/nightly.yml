@@ -58,7 +58,7 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/tools
-      - if: matrix.stage == 'long'
+      - if: matrix.stage == 'long' || matrix.stage == 'clients'
         uses: mamba-org/setup-micromamba@v2
       - run: .ci/run ${{ matrix.stage }}
       - if: failure() || cancelled() || matrix.stage == 'benchmark'

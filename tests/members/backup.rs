@@ -2,10 +2,10 @@
 
 use harness::{
     authority::Authority,
-    backup::{Backup, NO_VERIFICATION, restore, save},
+    backup::{Backup, NO_VERIFICATION, restore, save, wait_saved_by, wipe},
     content, files,
     prelude::*,
-    secured::prepare_peers,
+    secured::{Secured, prepare_peers},
     users::{self, FAST_LOGINS, PASSWORD},
 };
 use std::{fs, process::Command};
@@ -182,5 +182,35 @@ async fn a_cluster_of_one_gets_the_bump_of_its_revision() -> Result<()> {
         .extend(["--force-new-cluster", "--force-new-cluster-bump-amount=1000"].map(String::from));
     member.restart().await?;
     assert_eq!(member.client.revision().await?, 1_001);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_member_with_tls_and_users_backs_up_and_restores_itself() -> Result<()> {
+    let mut secured = Secured::mutual(Server::Quorate, Authority::new()?, &[FAST_LOGINS]).await?;
+    let cluster = &mut secured.cluster;
+    let directory = cluster.path("backup");
+    cluster.set("k", "saved").await?;
+    users::enable(cluster).await?;
+    cluster.members[0].set("--backup-to", &directory);
+    cluster.members[0].set("--backup-verify-interval", "0");
+    cluster.members[0].restart().await?;
+    wait_saved_by(cluster).await?;
+
+    wipe(cluster)?;
+    cluster.start_all().await?;
+    cluster.members[0].wait_logged(&["is the backup of another cluster", "--restore-from"]).await?;
+
+    wipe(cluster)?;
+    cluster.members[0].set("--restore-from", &format!("{directory}-missing"));
+    cluster.members[0].start_failing(&["cannot restore", "--restore-from"]).await?;
+    cluster.members[0].set("--restore-from", &directory);
+    cluster.members[0].start().await?;
+    wait_saved_by(cluster).await?;
+
+    // A member with data does not read the backup.
+    cluster.members[0].set("--restore-from", &format!("{directory}-missing"));
+    cluster.members[0].restart().await?;
+    assert_eq!(cluster.login("root", PASSWORD).await?.value("k").await?, "saved");
     Ok(())
 }

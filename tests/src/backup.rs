@@ -42,6 +42,28 @@ pub fn restore(program: &Path, snapshot: &str, member: &Member) -> Result<()> {
     programs::output(&mut restore_command(program, snapshot, member)).map(drop)
 }
 
+/// Waits until a member with `--backup-to` has saved everything up to now.
+pub async fn wait_saved_by(cluster: &Cluster) -> Result<()> {
+    const METRIC: &str = "quorate_backup_changes_saved_until_timestamp_seconds";
+    let now = std::time::UNIX_EPOCH.elapsed()?.as_secs_f64();
+    let has_saved = |member: &Member| member.client.metric(METRIC).is_ok_and(|time| time > now);
+    eventually("a member has saved everything", async || {
+        Ok(cluster.running().any(|(_, member)| has_saved(member)))
+    })
+    .await
+    .with_context(|| cluster.running().map(|(_, member)| member.last_lines()).collect::<String>())
+}
+
+/// Kills all members and takes their data away.
+pub fn wipe(cluster: &mut Cluster) -> Result<()> {
+    cluster.kill_all()?;
+    for member in &cluster.members {
+        // A deletion could fail while the backup of the member is ending.
+        fs::rename(&member.data_dir, tempfile::tempdir_in(cluster.folder())?.keep())?;
+    }
+    Ok(())
+}
+
 /// A directory with a continuous backup, and the newest process that writes to it.
 #[derive(Debug)]
 pub struct Backup {

@@ -1,0 +1,180 @@
+//! Backups to a real S3 server. SeaweedFS comes from conda-forge, which needs `micromamba`.
+
+use harness::{
+    authority::Authority,
+    backup::{wait_saved_by, wipe},
+    prelude::*,
+    secured::prepare_peers,
+    users::{self, FAST_LOGINS, PASSWORD},
+};
+use std::{fs, process::Command};
+
+const URL: &str = "s3://backups/one";
+const USERS: &str = r#"{"identities": [
+    {"name": "writer", "credentials": [{"accessKey": "writer", "secretKey": "secret"}], "actions": ["Admin"]},
+    {"name": "reader", "credentials": [{"accessKey": "reader", "secretKey": "secret"}], "actions": ["Read", "List"]}
+]}"#;
+
+/// A server with the bucket `backups`.
+struct S3 {
+    process: Process,
+    address: String,
+    folder: String,
+}
+
+impl S3 {
+    async fn start(cluster: &Cluster) -> Result<Self> {
+        let (prefix, lock) =
+            (programs::workspace().join("target/tools/seaweedfs"), programs::lock("seaweedfs")?);
+        if !prefix.join("bin/weed").exists() {
+            let install = "create --yes --channel conda-forge seaweedfs=4.18 --prefix".split(' ');
+            programs::output(Command::new("micromamba").args(install).arg(&prefix))?;
+        }
+        drop(lock);
+        let (folder, mut address) = (cluster.path("s3"), String::new());
+        fs::create_dir(&folder)?;
+        fs::write(format!("{folder}/users.json"), USERS)?;
+        let flags = "-logtostderr server -dir=. -ip=127.0.0.1 -s3 -s3.config=users.json -s3.port.iceberg=0 \
+                     -master.peers=none -master.volumeSizeLimitMB=64 -volume.max=100 -volume.minFreeSpace=0 \
+                     -filer.localSocket=filer.sock -s3.localSocket=s3.sock";
+        let mut command = Command::new(prefix.join("bin/weed"));
+        command.current_dir(&folder).args(flags.split(' '));
+        for part in ["master", "volume", "filer", "s3"] {
+            for port in ["port.grpc", "port"] {
+                address = free_address()?;
+                command.arg(format!("-{part}.{port}={}", address.trim_start_matches("127.0.0.1:")));
+            }
+        }
+        let server = Self { process: Process::spawn(&mut command)?, address, folder };
+        eventually("the bucket exists", async || Ok(Some(server.curl("", &["-XPUT"])?))).await?;
+        Ok(server)
+    }
+
+    fn curl(&self, path: &str, flags: &[&str]) -> Result<String> {
+        let signed =
+            "-fsS --aws-sigv4 aws:amz:us-east-1:s3 -u writer:secret -H x-amz-content-sha256:UNSIGNED-PAYLOAD";
+        let url = format!("http://{}/backups{path}", self.address);
+        programs::output(Command::new("curl").args(signed.split(' ')).args(flags).arg(url))
+    }
+
+    fn variables(&self, user: &str) -> [(String, String); 4] {
+        [
+            ("AWS_ENDPOINT_URL".into(), format!("http://{}", self.address)),
+            ("AWS_ACCESS_KEY_ID".into(), user.into()),
+            ("AWS_SECRET_ACCESS_KEY".into(), "secret".into()),
+            ("TMPDIR".into(), self.folder.clone()),
+        ]
+    }
+
+    fn quorate(&self, user: &str, arguments: &str) -> Result<Process> {
+        let mut command = Command::new(programs::quorate()?);
+        command.current_dir(&self.folder).env_clear().envs(self.variables(user));
+        Process::spawn(command.args(arguments.split(' ')))
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_survives_the_loss_of_all_disks() -> Result<()> {
+    let authority = Authority::new()?;
+    let mut cluster = prepare_peers(Server::Quorate, 3, &authority, &[FAST_LOGINS, "--backup-to", URL])?;
+    cluster.encrypt()?;
+    let s3 = S3::start(&cluster).await?;
+    cluster.members.iter_mut().for_each(|member| member.environment.extend(s3.variables("writer")));
+    cluster.start_all().await?;
+    let set = async |cluster: &Cluster, key: &str, value: &str| {
+        eventually("a write succeeds", async || Ok(Some(cluster.set(key, value).await?))).await
+    };
+    for number in 0..sized(20, 300) {
+        set(&cluster, &format!("large-{number}"), &"x".repeat(1 << 20)).await?;
+    }
+    wait_saved_by(&cluster).await?;
+    for _ in 0..sized(1, 10) {
+        cluster.kill_leader().await?;
+        cluster.start_all().await?;
+        set(&cluster, "k", "after a new leader").await?;
+        wait_saved_by(&cluster).await?;
+    }
+    let status =
+        format!("snapshot status {URL} -w json --encryption-key-file={}", cluster.path("master-keys"));
+    let spans = s3.quorate("reader", &status)?.wait_success().await?;
+    ensure!(spans.contains("lastRevision"), "{spans}");
+
+    s3.process.pause()?;
+    set(&cluster, "k", "without the bucket").await?;
+    s3.process.resume()?;
+    users::enable(&cluster).await?;
+    wait_saved_by(&cluster).await?;
+    if sized(false, true) {
+        // The claim is this duration: no older write is lost.
+        cluster.login("root", PASSWORD).await?.set("last", "saved").await?;
+        tokio::time::sleep(Duration::from_secs(5)).await;
+    }
+
+    wipe(&mut cluster)?;
+    cluster.members.iter_mut().for_each(|member| member.set("--restore-from", URL));
+    // The third member starts after the others have continued the backup.
+    cluster.members[..2].iter_mut().try_for_each(Member::spawn)?;
+    wait_saved_by(&cluster).await?;
+    cluster.start_all().await?;
+    for member in &cluster.members {
+        let read = async || {
+            let root = member.client.login("root", PASSWORD).await?;
+            Ok(Some([root.value("k").await?, root.value("last").await?]))
+        };
+        assert_eq!(eventually("root reads", read).await?, ["without the bucket", sized("", "saved")]);
+    }
+
+    let member = &mut cluster.members[2];
+    member.kill()?;
+    fs::rename(&member.data_dir, member.data_dir.with_extension("lost"))?;
+    member.start_failing(&["still runs", "--restore-from never replaces"]).await.map(drop)
+}
+
+#[tokio::test]
+async fn an_unreachable_bucket_shows_in_the_metrics_of_the_leader() -> Result<()> {
+    let mut cluster = Cluster::prepare(Server::Quorate, 1, &["--backup-to", URL])?;
+    let mut s3 = S3::start(&cluster).await?;
+    cluster.members[0].environment.extend(s3.variables("writer"));
+    cluster.start_all().await?;
+    let is_positive = async |name: &str| eventually(name, async || Ok(cluster.metric(name)? > 0.0)).await;
+    is_positive("quorate_backup_verified_timestamp_seconds").await?;
+    s3.process.kill()?;
+    is_positive("quorate_backup_failing").await?;
+    cluster.members[0].wait_logged(&["cannot write to s3://backups/one", "AWS_ENDPOINT_URL"]).await?;
+    cluster.set("k", "v").await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn bad_input_gets_an_error_and_changes_no_backup() -> Result<()> {
+    let cluster = Cluster::start(Server::Quorate, 1, &[]).await?;
+    let other = Cluster::start(Server::Quorate, 1, &[]).await?;
+    let s3 = S3::start(&cluster).await?;
+    let backup = |of: &Cluster, url: &str| format!("backup --once --endpoints {} --to {url}", of.address);
+    cluster.set("k", "v").await?;
+    s3.quorate("writer", &backup(&cluster, URL))?.wait_success().await?;
+    let head = s3.curl("/one/head", &[])?;
+    for (user, command, error) in [
+        ("writer", backup(&cluster, "s3://missing/one"), "NoSuchBucket; create the bucket"),
+        ("writer", backup(&cluster, "ftp://backups"), "expected s3://BUCKET/PREFIX"),
+        ("revoked", backup(&cluster, URL), "renew AWS_ACCESS_KEY_ID"),
+        ("reader", backup(&cluster, URL), "cannot write to s3://backups/one: AccessDenied"),
+        ("writer", backup(&other, URL), "is the backup of another cluster"),
+        ("reader", "snapshot restore s3://backups/two".to_owned(), "has no backup"),
+    ] {
+        s3.quorate(user, &command)?.wait_failure(&[error]).await?;
+        assert_eq!(s3.curl("/one/head", &[])?, head);
+    }
+    let restore = |to: &str| s3.quorate("reader", &format!("snapshot restore {URL} --data-dir {to}"));
+    assert_contains(&restore("whole")?.wait_success().await?, &["restored revision 2"]);
+
+    let listed = s3.curl("?prefix=one", &[])?;
+    for key in listed.split(['<', '>']).filter(|word| word.starts_with("one/pieces/")) {
+        s3.curl(&format!("/{key}"), &["-XPUT", "-d", "half"])?;
+    }
+    restore("cut")?.wait_failure(&["one/pieces/", "is missing or damaged"]).await?;
+    s3.quorate("writer", &format!("{} --retention=0", backup(&cluster, URL)))?.wait_success().await?;
+    restore("cut")?.wait_success().await?;
+    assert!(!s3.curl("?prefix=one", &[])?.contains("one/pieces/1-"), "the retention deletes old objects");
+    Ok(())
+}
