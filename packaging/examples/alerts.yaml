@@ -2,7 +2,7 @@
 # with its name in docs/guides/alerts.md; replace DOCS by the address where you keep the documents.
 #
 # The rules select all jobs with "etcd" or "quorate" in their name. The alerts about backups use the metrics that
-# `quorate backup --metrics-file` writes for the node exporter.
+# `quorate backup --metrics-file` writes for the node exporter, or that the leader exports with --backup-to.
 groups:
   - name: quorate-cluster
     rules:
@@ -158,6 +158,13 @@ groups:
         annotations:
           summary: "the backup lacks the changes of the last {{ $value | humanizeDuration }}"
           runbook_url: DOCS/guides/alerts.md#quoratebackupbehind
+      - alert: quorateBackupSlow
+        expr: timestamp(quorate_backup_changes_saved_until_timestamp_seconds) - quorate_backup_changes_saved_until_timestamp_seconds > 30
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the bucket or the disk of the backup is slow or unreachable"
+          runbook_url: DOCS/guides/alerts.md#quoratebackupslow
       - alert: quorateBackupMissing
         expr: absent(quorate_backup_snapshot_timestamp_seconds)
         for: 15m
