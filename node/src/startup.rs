@@ -1,10 +1,10 @@
 //! The life of a member's process: open sockets and files, recover the state, serve, hand over leadership,
 //! exit.
 
-pub mod backup;
 mod banner;
 mod discovery;
 pub(crate) mod join;
+pub mod own_backup;
 mod peers;
 pub mod recover;
 pub mod restore;

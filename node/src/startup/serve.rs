@@ -1,6 +1,6 @@
 //! A running member: its threads, its servers, and their orderly end.
 
-use super::backup::{BackupMetrics, Supervisor};
+use super::own_backup::{BackupMetrics, Supervisor};
 use super::{
     Sockets, Tls, banner, log_removed, peers,
     recover::RecoveredMember,

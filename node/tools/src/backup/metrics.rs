@@ -8,7 +8,7 @@ use prometheus_client::{
     registry::Registry,
 };
 use quorate_core::types::WallMs;
-use quorate_node::startup::backup::GAUGES;
+use quorate_node::startup::own_backup::GAUGES;
 use std::{collections::BTreeMap, path::Path};
 
 /// A part of the backup that can fail on its own.
