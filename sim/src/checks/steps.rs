@@ -3,6 +3,7 @@
 //! These checks know no faults and excuse none. Each keeps its own record of one process, so a wrong vote or
 //! commit is a violation even if it never does harm.
 
+mod agreement;
 mod backlog;
 mod elections;
 mod event;
@@ -44,6 +45,7 @@ pub(crate) struct StepChecks {
     requests: requests::Requests,
     publication: publication::Publication,
     snapshots: snapshots::Snapshots,
+    agreement: agreement::Agreement,
     backlog: backlog::Backlog,
 }
 
@@ -69,6 +71,7 @@ impl StepChecks {
             requests: requests::Requests::default(),
             publication: publication::Publication::new(view.applied().index),
             snapshots: snapshots::Snapshots::default(),
+            agreement: agreement::Agreement::default(),
             backlog: backlog::Backlog::default(),
         }
     }
@@ -157,6 +160,7 @@ impl StepChecks {
         };
         checks.judge(Checker::Requests, self.member, self.publication.on_step(step));
         checks.judge(Checker::Replication, self.member, self.snapshots.on_step(step));
+        checks.judge(Checker::Digests, self.member, self.agreement.on_step(step));
     }
 
     /// The run is over, and the cluster is idle.

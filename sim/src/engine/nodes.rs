@@ -17,13 +17,15 @@ use std::{collections::BTreeMap, future::poll_fn};
 type Handler = Rc<OnceCell<Box<dyn Fn(Nanos, Option<usize>, Event)>>>;
 
 thread_local! {
-    static POSTED: RefCell<Weak<RefCell<EventQueue>>> = const { RefCell::new(Weak::new()) };
+    /// The queues of all nodes, by their rank.
+    static QUEUES: RefCell<Vec<Weak<RefCell<EventQueue>>>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Passes an event from a task to the simulation, in the same nanosecond. The events of older tasks come
 /// first, so that the random order of madsim's polls has no effect.
 pub(crate) fn post(event: Event) {
-    if let Some(queue) = POSTED.with_borrow(Weak::upgrade) {
+    let rank = event.runs_in().map_or(0, |(member, _)| member + 1);
+    if let Some(queue) = QUEUES.with_borrow(|queues| queues[rank].upgrade()) {
         queue.borrow_mut().push(tasks::now(), tasks::running(), event);
     }
 }
@@ -37,8 +39,8 @@ pub(crate) struct Nodes {
 impl Nodes {
     pub fn new(members: usize) -> Self {
         let handler = Handler::default();
+        QUEUES.take();
         let supervisor = Node::new(None, &handler);
-        POSTED.set(Rc::downgrade(&supervisor.queue));
         let members = (0..members).map(|member| Node::new(Some(member), &handler)).collect();
         Self { supervisor, members, handler }
     }
@@ -97,6 +99,7 @@ impl Node {
             EventQueue { events: BTreeMap::new(), pushed: 0, clock, rank, task: Waker::noop().clone() };
         let node =
             Self { handle: tasks::create_node(), queue: Rc::new(RefCell::new(queue)), is_paused: false };
+        QUEUES.with_borrow_mut(|queues| queues.push(Rc::downgrade(&node.queue)));
         node.start(member, handler);
         node
     }

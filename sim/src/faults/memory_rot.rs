@@ -35,8 +35,6 @@ pub(crate) struct MemoryRotState {
     receivers: BTreeSet<usize>,
     /// Members that have ever sent or received one. A quorum of them can outvote a correct member.
     involved: BTreeSet<usize>,
-    /// Members in which a bit has ever flipped.
-    rotten: BTreeSet<usize>,
     /// When a member last reported that its state has diverged.
     pub(crate) last_divergence: Option<Nanos>,
 }
@@ -63,7 +61,6 @@ impl MemoryRotState {
         host.diverged = true;
         world.log(|| about!([member], "{rot:?} rots in the memory of {member}"));
         self.any = true;
-        self.rotten.insert(member);
         if !of_value {
             // Writes the key again: its next version inherits the error from the damaged index entry.
             Self::put_for_rot(world, sessions, item);
@@ -92,10 +89,10 @@ impl MemoryRotState {
                 }
             }
             // The cluster waits for an operator, so the run ends here.
-            DigestEvent::Undecided(_) if self.any && self.can_block(world) => world.done = true,
+            DigestEvent::Undecided(_) if self.any => world.done = true,
             DigestEvent::Undecided(of) => {
                 let text =
-                    about!([member], "{member} finds no quorum for a state, although there is one: {of}");
+                    about!([member], "{member} finds no quorum for a state without a fault: {of}");
                 world.checks.report(Checker::Digests, text);
             }
             _ if self.receivers.contains(&member) || self.can_outvote(world) => {}
@@ -143,14 +140,6 @@ impl MemoryRotState {
         let founded = world.schedule.members as u64;
         world.checks.configurations().any(|(index, (_, members))| {
             index.0 >= founded && is_quorum(members, |id| self.involved.contains(&index_of(id)))
-        })
-    }
-
-    /// Whether the members that never had a damaged state are too few for a quorum.
-    fn can_block(&self, world: &World) -> bool {
-        let (founded, damaged) = (world.schedule.members as u64, &self.rotten | &self.involved);
-        world.checks.configurations().any(|(index, (_, members))| {
-            index.0 >= founded && !is_quorum(members, |id| !damaged.contains(&index_of(id)))
         })
     }
 

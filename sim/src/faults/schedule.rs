@@ -105,10 +105,7 @@ pub enum Fault {
     /// An operator changes the members.
     Reconfigure(Change),
     /// Processes join by themselves. `voter` selects one of the current voters, modulo their number.
-    AutoJoin {
-        arrival: Arrival,
-        voter: usize,
-    },
+    AutoJoin { arrival: Arrival, voter: usize },
     /// Windows, batches, segments and slices are tiny in this run.
     Tiny,
     /// All clocks drift, alternately fast and slow, so that leases run at another rate under each new leader.

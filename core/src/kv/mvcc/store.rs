@@ -153,7 +153,7 @@ impl<R: StateReader> Store<R> {
                 self.leases.detach(before.lease, key.into());
             }
             let (version, row) = tombstone(id, key);
-            // A large delete spends much of its time on fresh memory, and two allocations for each row need more.
+            // A large delete spends much of its time on page faults, and a separate row needs more memory.
             let row = row.move_to(&mut shared, count as usize);
             self.size.push(key, true, &version);
             if rows.len() == CACHED_AT_ONCE {
