@@ -38,8 +38,9 @@ fn versions(protocol: &Protocol) -> Vec<&'static SupportedProtocolVersion> {
         .collect()
 }
 
+/// The algorithms of all TLS connections.
 #[expect(deprecated, reason = "it lacks post-quantum key exchange, which is known")]
-pub(super) fn cryptography() -> CryptoProvider {
+pub fn cryptography() -> CryptoProvider {
     ring::default_provider()
 }
 

@@ -27,7 +27,7 @@ impl Agreement {
                 }
                 StateEffect::Digest(DigestEvent::Undecided(of)) => {
                     let (view, digest) = (step.state.view(), |id| self.digests.get(&(of, id)));
-                    let Some(members) = view.configuration() else { continue };
+                    let members = view.configuration();
                     let has_quorum = |of: &u128| is_quorum(members, |id| digest(id) == Some(of));
                     let is_decided = members.voters.iter().filter_map(|id| digest(*id)).any(has_quorum);
                     ensure!(!is_decided, "asks for an alarm, although it knows the digest of a quorum: {of}");

@@ -13,9 +13,9 @@ use object_store::{
         HttpService,
     },
 };
-use quorate_node::{client::root_cause, full_text, net::tls::server_verifier};
+use quorate_node::{client::root_cause, full_text, net::tls::{cryptography, server_verifier}};
 use std::{env, error::Error, sync::Arc, time::Duration};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto::ring::default_provider};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 /// Time limit for a request with its whole response.
@@ -31,7 +31,7 @@ pub struct Connector {
 
 impl Connector {
     pub fn new() -> anyhow::Result<Self> {
-        let mut tls = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        let mut tls = ClientConfig::builder_with_provider(Arc::new(cryptography()))
             .with_safe_default_protocol_versions()?
             .with_root_certificates(RootCertStore::empty())
             .with_no_client_auth();
