@@ -2,7 +2,9 @@ name: gate
 
 on:
   push:
+    branches: ["**"]
   pull_request:
+  workflow_call: # for a release
 
 permissions:
   contents: read
