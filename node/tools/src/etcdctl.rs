@@ -1,5 +1,6 @@
 //! The commands of etcdctl, with its arguments, output and exit codes: see docs/reference/client.md.
 
+mod accounts;
 mod alarm;
 mod auth;
 mod endpoint;

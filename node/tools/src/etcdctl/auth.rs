@@ -5,12 +5,13 @@ use crate::{
     client::{Client, call::rpc},
     failure::Failure,
 };
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use clap::Subcommand;
 use quorate_web::proto::etcdserverpb::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthStatusRequest, AuthUserGrantRoleRequest,
     auth_client::AuthClient,
 };
+use std::path::PathBuf;
 
 #[derive(Subcommand, Debug)]
 pub enum Request {
@@ -20,6 +21,11 @@ pub enum Request {
     Disable,
     /// Print whether authentication is enabled
     Status,
+    /// Create or update the users and roles of a file, and enable authentication. May be repeated
+    Apply {
+        /// YAML file with `users` and `roles`: see docs/guides/users.md
+        file: PathBuf,
+    },
 }
 
 pub async fn run(client: &Client, page: &mut Page, request: Request) -> Result<()> {
@@ -35,6 +41,12 @@ pub async fn run(client: &Client, page: &mut Page, request: Request) -> Result<(
                 result => result?,
             }
             page.line("Authentication Enabled");
+        }
+        Request::Apply { file } => {
+            let applied = Box::pin(super::accounts::apply(client, &file)).await;
+            applied.with_context(|| format!("cannot apply {}", file.display()))?;
+            enable(client).await?;
+            page.line("Users and roles are up to date, and authentication is enabled");
         }
         Request::Disable => {
             rpc!(client, Write, AuthClient::auth_disable, AuthDisableRequest {})?;
