@@ -1,0 +1,81 @@
+{{/* Kubernetes cannot create the pods of a stateful set with a name of more than 52 characters. */}}
+{{- define "quorate.name" -}}
+{{- $name := contains "quorate" .Release.Name | ternary .Release.Name (print .Release.Name "-quorate") -}}
+{{- .Values.fullnameOverride | default $name | replace "." "-" | trunc 52 | trimAll "-" -}}
+{{- end -}}
+
+{{/* Each member has the host name POD.DOMAIN. */}}
+{{- define "quorate.domain" -}}
+{{ include "quorate.name" . }}-members.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{/* Empty without TLS. */}}
+{{- define "quorate.tlsSecret" -}}
+{{ .Values.tls.certManager.enabled | ternary (print (include "quorate.name" .) "-member") .Values.tls.secretName }}
+{{- end -}}
+
+{{- define "quorate.scheme" -}}
+http{{ if include "quorate.tlsSecret" . }}s{{ end }}
+{{- end -}}
+
+{{- define "quorate.url" -}}
+{{ include "quorate.scheme" . }}://{{ include "quorate.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:2379
+{{- end -}}
+
+{{/* Takes the context and a component. */}}
+{{- define "quorate.podLabels" -}}
+app.kubernetes.io/name: quorate
+app.kubernetes.io/instance: {{ include "quorate.name" (first .) | quote }}
+app.kubernetes.io/component: {{ last . }}
+{{- end -}}
+
+{{- define "quorate.selector" -}}
+{{ include "quorate.podLabels" (list . "member") }}
+{{- end -}}
+
+{{/* Takes the context and the end of the name. More labels may follow. */}}
+{{- define "quorate.metadata" -}}
+{{- $root := first . -}}
+metadata:
+  name: {{ print (include "quorate.name" $root) (last .) | quote }}
+  namespace: {{ quote $root.Release.Namespace }}
+  labels:
+    app.kubernetes.io/name: quorate
+    app.kubernetes.io/instance: {{ include "quorate.name" $root | quote }}
+    app.kubernetes.io/version: {{ quote $root.Chart.AppVersion }}
+    app.kubernetes.io/managed-by: {{ $root.Release.Service }}
+{{- end -}}
+
+{{/* A service named etcd would add variables ETCD_*, so service links are off. */}}
+{{- define "quorate.pod" -}}
+serviceAccountName: {{ .Values.serviceAccount.name | default (include "quorate.name" .) | quote }}
+automountServiceAccountToken: false
+enableServiceLinks: false
+securityContext: {{ toJson .Values.podSecurityContext }}
+{{- range $field, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
+{{- if $value }}
+{{ $field }}: {{ toJson $value }}
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{- define "quorate.container" -}}
+{{- with .Values.image -}}
+image: "{{ .repository }}{{ if .digest }}@{{ .digest }}{{ else }}:{{ .tag | default $.Chart.AppVersion }}{{ end }}"
+imagePullPolicy: {{ .pullPolicy }}
+{{- end }}
+securityContext: {{ toJson .Values.securityContext }}
+terminationMessagePolicy: FallbackToLogsOnError
+command: [quorate]
+{{- end -}}
+
+{{/* The variables for client commands in a pod. */}}
+{{- define "quorate.clientEnv" -}}
+{{- if include "quorate.tlsSecret" . }}
+- {name: ETCDCTL_CACERT, value: /etc/quorate/tls/ca.crt}
+{{- if .Values.tls.requireClientCertificates }}
+- {name: ETCDCTL_CERT, value: /etc/quorate/tls/tls.crt}
+- {name: ETCDCTL_KEY, value: /etc/quorate/tls/tls.key}
+{{- end }}
+{{- end }}
+{{- end -}}
