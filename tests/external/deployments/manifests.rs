@@ -1,7 +1,8 @@
-//! Starts members from the files in `packaging/examples` as Kubernetes and Compose do: with their commands,
+//! Starts members from the files in `packaging` as Kubernetes and Compose do: with their commands,
 //! variables, names, volumes, secrets, users and health checks. The manifests are not tried with etcd,
 //! because their health checks use commands that only Quorate has.
 
+mod chart;
 mod compose;
 mod kubernetes;
 
@@ -41,8 +42,8 @@ exec "$@"
 /// A file with the description of a cluster.
 struct Manifest {
     file: &'static str,
-    /// Reads the text of the file, and adds secrets to the directory of the node.
-    read: fn(&str, &Path) -> Result<Vec<Container>>,
+    /// Reads the text of the file.
+    read: fn(&str) -> Result<Vec<Container>>,
     /// The variables with which etcdctl connects.
     client: &'static [&'static str],
 }
@@ -87,7 +88,7 @@ impl Manifest {
         let text = fs::read_to_string(examples().join(self.file))?.replace(ADDRESS, &first);
         let node = tempfile::tempdir()?;
         write_files(KUBEADM_PKI, node.path(), "control-plane", &first)?;
-        let containers = (self.read)(&text, node.path())?;
+        let containers = (self.read)(&text)?;
         sites.truncate(containers.len());
         let mut cluster = Cluster::prepare_at(Server::Quorate, sites, &[])?;
         let mut hosts = "127.0.0.1 localhost\n".to_owned();
@@ -124,7 +125,7 @@ impl Manifest {
 impl Container {
     fn configure(&self, member: &mut Member, node: &Path) -> Result<()> {
         let root = member.data_dir.clone();
-        programs::output(Command::new("cp").arg("-r").arg(node).arg(root.join(&NODE[1..])))?;
+        programs::output(Command::new("cp").arg("-rT").arg(node).arg(root.join(&NODE[1..])))?;
         for (source, _) in &self.volumes {
             let folder = root.join(&source[1..]);
             if !folder.exists() {
@@ -133,13 +134,19 @@ impl Container {
                 fs::set_permissions(&folder, Permissions::from_mode(0o2775))?;
             }
         }
+        member.arguments = self.with_volumes(self.command.iter().cloned());
+        member.environment.retain(|(name, _)| name == "PATH");
+        member.environment.extend(self.environment.iter().cloned());
+        Ok(())
+    }
+
+    /// A command that mounts the volumes before it runs `command`.
+    fn with_volumes(&self, command: impl Iterator<Item = String>) -> Vec<String> {
         let volumes = self.volumes.iter().map(|(source, target)| format!("{source}:{target}"));
         let volumes = volumes.collect::<Vec<_>>().join(" ");
         let read_only = self.is_read_only.to_string();
-        member.arguments = ["sh", "-c", MOUNT, "mount", &volumes, &read_only].map(str::to_owned).into();
-        member.arguments.extend(self.command.iter().cloned());
-        member.environment.extend(self.environment.iter().cloned());
-        Ok(())
+        let mount = ["sh", "-c", MOUNT, "mount", &volumes, &read_only].map(str::to_owned);
+        mount.into_iter().chain(command).collect()
     }
 
     async fn wait_healthy(&self, member: &Member) -> Result<()> {
@@ -179,22 +186,6 @@ async fn the_example_of_a_static_pod_starts() -> Result<()> {
             "ETCDCTL_CACERT=/node/etc/kubernetes/pki/etcd/ca.crt",
             "ETCDCTL_CERT=/node/etc/kubernetes/pki/etcd/healthcheck-client.crt",
             "ETCDCTL_KEY=/node/etc/kubernetes/pki/etcd/healthcheck-client.key",
-        ],
-    }
-    .try_out()
-    .await
-}
-
-#[tokio::test]
-async fn the_example_of_a_stateful_set_starts() -> Result<()> {
-    Manifest {
-        file: "stateful-set.yaml",
-        read: kubernetes::stateful_set,
-        client: &[
-            "ETCDCTL_ENDPOINTS=https://quorate:2379",
-            "ETCDCTL_CACERT=/node/secrets/quorate-client/ca.crt",
-            "ETCDCTL_CERT=/node/secrets/quorate-client/tls.crt",
-            "ETCDCTL_KEY=/node/secrets/quorate-client/tls.key",
         ],
     }
     .try_out()

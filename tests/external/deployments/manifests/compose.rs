@@ -3,7 +3,7 @@
 use super::{Check, Container, NODE};
 use anyhow::{Context as _, Result, bail};
 use serde::Deserialize;
-use std::{collections::BTreeMap, path::Path};
+use std::collections::BTreeMap;
 
 /// The command of the image, see `packaging/Containerfile`.
 const COMMAND: &str = "etcd";
@@ -26,7 +26,7 @@ struct HealthCheck {
     test: Vec<String>,
 }
 
-pub(super) fn services(text: &str, _: &Path) -> Result<Vec<Container>> {
+pub(super) fn services(text: &str) -> Result<Vec<Container>> {
     let project: Project = serde_saphyr::from_str(text)?;
     project.services.into_iter().map(|(name, service)| service.container(name)).collect()
 }

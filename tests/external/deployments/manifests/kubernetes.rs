@@ -1,21 +1,31 @@
 //! Reads manifests of Kubernetes.
 
-use super::{Check, Container, NODE, examples};
-use anyhow::{Context as _, Result, anyhow, bail};
+use super::{Check, Container, NODE};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use harness::programs;
 use serde::{Deserialize, de::DeserializeOwned};
-use serde_json::{Value, json};
-use std::{collections::BTreeMap, fs, path::Path, process::Command};
+use serde_json::Value;
+use std::{collections::BTreeMap, fs, path::Path};
 
 type Texts = BTreeMap<String, String>;
 
+pub(super) const NAMESPACE: &str = "shop";
+
+/// The objects of a namespace.
+#[derive(Default)]
+pub(super) struct Objects(Vec<Object>);
+
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct Object {
     kind: String,
     metadata: Metadata,
     #[serde(default)]
     spec: Value,
+    #[serde(default)]
+    data: Texts,
+    #[serde(default)]
+    string_data: Texts,
 }
 
 #[derive(Deserialize)]
@@ -49,6 +59,11 @@ struct StatefulSet {
     selector: Selector,
     template: Template,
     volume_claim_templates: Vec<Claim>,
+}
+
+#[derive(Deserialize)]
+struct Job {
+    template: Template,
 }
 
 #[derive(Deserialize)]
@@ -90,6 +105,8 @@ struct Volume {
     name: String,
     host_path: Option<HostPath>,
     secret: Option<SecretName>,
+    config_map: Option<Metadata>,
+    empty_dir: Option<Value>,
 }
 
 #[derive(Deserialize)]
@@ -111,10 +128,13 @@ struct PodContainer {
     args: Vec<String>,
     #[serde(default)]
     env: Vec<Variable>,
+    #[serde(default)]
+    env_from: Vec<Value>,
+    #[serde(default)]
     ports: Vec<Port>,
-    startup_probe: Probe,
-    liveness_probe: Probe,
-    readiness_probe: Probe,
+    startup_probe: Option<Probe>,
+    liveness_probe: Option<Probe>,
+    readiness_probe: Option<Probe>,
     #[serde(default)]
     security_context: Limits,
     volume_mounts: Vec<Mount>,
@@ -124,6 +144,8 @@ struct PodContainer {
 #[serde(rename_all = "camelCase")]
 struct Variable {
     name: String,
+    value: Option<String>,
+    #[serde(default)]
     value_from: Value,
 }
 
@@ -161,76 +183,111 @@ struct Mount {
     mount_path: String,
 }
 
-pub(super) fn static_pod(text: &str, _: &Path) -> Result<Vec<Container>> {
+pub(super) fn static_pod(text: &str) -> Result<Vec<Container>> {
     let pod: Object = serde_saphyr::from_str(text)?;
     let spec: Pod = serde_json::from_value(pod.spec)?;
-    Ok(vec![spec.container(&pod.metadata.name, Vec::new(), &[])?])
+    Ok(vec![spec.container(&pod.metadata.name, &[], &Objects::default())?])
 }
 
-pub(super) fn stateful_set(text: &str, node: &Path) -> Result<Vec<Container>> {
-    create_secrets(node)?;
-    let objects: Vec<Object> = serde_saphyr::from_multiple(text)?;
-    let sets = of_kind::<StatefulSet>(&objects, "StatefulSet")?;
-    let [(name, set)] = &sets[..] else { bail!("the file has no single stateful set") };
-    let labels = &set.template.metadata.labels;
-    let selects = |selector: &Texts| selector.iter().all(|(name, value)| labels.get(name) == Some(value));
-    let budgets = of_kind::<DisruptionBudget>(&objects, "PodDisruptionBudget")?;
-    let selectors = budgets.iter().map(|(_, budget)| &budget.selector).chain([&set.selector]);
-    if budgets.is_empty() || !selectors.into_iter().all(|selector| selects(&selector.match_labels)) {
-        bail!("the stateful set or its disruption budget selects other pods");
-    }
-    let services = of_kind::<Service>(&objects, "Service")?;
-    let container = |number| {
-        let pod = format!("{name}-{number}");
-        let dns_name = |(service, spec): &(String, Service)| match &spec.cluster_ip {
-            // Each pod has a name of its own in the service that governs the set.
-            Some(_) => (*service == set.service_name).then(|| format!("{pod}.{service}")),
-            None => Some(service.clone()),
-        };
-        let names = services.iter().filter(|(_, spec)| selects(&spec.selector)).filter_map(dns_name);
-        set.template.spec.container(&pod, names.collect(), &set.volume_claim_templates)
-    };
-    (0..set.replicas).map(container).collect()
-}
-
-/// The names and specifications of all objects of a kind.
-fn of_kind<T: DeserializeOwned>(objects: &[Object], kind: &str) -> Result<Vec<(String, T)>> {
-    let of_kind = objects.iter().filter(|object| object.kind == kind);
-    let read =
-        |object: &Object| Ok((object.metadata.name.clone(), serde_json::from_value(object.spec.clone())?));
-    of_kind.map(read).collect()
-}
-
-/// Runs the command that operators run before they create the stateful set.
-fn create_secrets(node: &Path) -> Result<()> {
-    #[derive(Deserialize)]
-    struct Secret {
-        metadata: Metadata,
-        data: Texts,
-    }
-    let created =
-        programs::output(Command::new(examples().join("certificates")).arg(node.join("authority")))?;
-    for secret in serde_saphyr::from_multiple::<Secret>(&created)? {
-        let folder = node.join("secrets").join(secret.metadata.name);
-        fs::create_dir_all(&folder)?;
-        for (name, content) in secret.data {
-            fs::write(folder.join(name), STANDARD.decode(content)?)?;
+impl Objects {
+    pub(super) fn read(text: &str) -> Result<Self> {
+        let mut objects: Vec<Object> = serde_saphyr::from_multiple(text)?;
+        for secret in objects.iter_mut().filter(|object| object.kind == "Secret") {
+            for content in secret.data.values_mut() {
+                *content = String::from_utf8(STANDARD.decode(content.as_str())?)?;
+            }
+            secret.data.append(&mut secret.string_data);
         }
+        Ok(Self(objects))
     }
-    Ok(())
+
+    /// Writes the secrets and config maps into the directory of a node.
+    pub(super) fn write_files(&self, node: &Path) -> Result<()> {
+        for object in &self.0 {
+            let folder = node.join(&object.kind).join(&object.metadata.name);
+            for (name, content) in &object.data {
+                fs::create_dir_all(&folder)?;
+                fs::write(folder.join(name), content)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The containers of the stateful set.
+    pub(super) fn members(&self) -> Result<Vec<Container>> {
+        let sets = self.of_kind::<StatefulSet>("StatefulSet")?;
+        let [(name, set)] = &sets[..] else { bail!("there is no single stateful set") };
+        let labels = &set.template.metadata.labels;
+        let selects = |selector: &Texts| selector.iter().all(|(name, value)| labels.get(name) == Some(value));
+        let budgets = self.of_kind::<DisruptionBudget>("PodDisruptionBudget")?;
+        ensure!(budgets.len() == usize::from(set.replicas > 1), "wrong number of disruption budgets");
+        for selector in budgets.iter().map(|(_, budget)| &budget.selector).chain([&set.selector]) {
+            ensure!(selects(&selector.match_labels), "{:?} selects other pods", selector.match_labels);
+        }
+        let services = self.of_kind::<Service>("Service")?;
+        let container = |number: usize| -> Result<Container> {
+            let pod = format!("{name}-{number}");
+            let dns_name = |(service, spec): &(String, Service)| match &spec.cluster_ip {
+                // Each pod has a name of its own in the service that governs the set.
+                Some(_) => (*service == set.service_name).then(|| format!("{pod}.{service}")),
+                // Without a load balancer, a service leads to its first pod.
+                None => (number == 0).then(|| service.clone()),
+            };
+            let names = services.iter().filter(|(_, spec)| selects(&spec.selector)).filter_map(dns_name);
+            let names = names.map(|name| format!("{name}.{NAMESPACE}.svc.cluster.local")).collect();
+            Ok(Container { names, ..set.template.spec.container(&pod, &set.volume_claim_templates, self)? })
+        };
+        (0..set.replicas).map(container).collect()
+    }
+
+    pub(super) fn jobs(&self) -> Result<Vec<Container>> {
+        let jobs = self.of_kind::<Job>("Job")?;
+        jobs.iter().map(|(name, job)| job.template.spec.container(name, &[], self)).collect()
+    }
+
+    /// The names and specifications of all objects of a kind.
+    pub(super) fn of_kind<T: DeserializeOwned>(&self, kind: &str) -> Result<Vec<(String, T)>> {
+        let of_kind = self.0.iter().filter(|object| object.kind == kind);
+        let read =
+            |object: &Object| Ok((object.metadata.name.clone(), serde_json::from_value(object.spec.clone())?));
+        of_kind.map(read).collect()
+    }
+
+    fn data(&self, kind: &str, reference: &Value) -> Option<&Texts> {
+        let name = reference["name"].as_str()?;
+        Some(&self.0.iter().find(|object| object.kind == kind && object.metadata.name == name)?.data)
+    }
+
+    fn environment(&self, container: &PodContainer, pod: &str) -> Result<Texts> {
+        let entry = |kind: &str, reference: &Value| -> Option<String> {
+            self.data(kind, reference)?.get(reference["key"].as_str()?).cloned()
+        };
+        let mut environment = Texts::new();
+        for source in &container.env_from {
+            environment.extend(self.data("Secret", &source["secretRef"]).context("unknown secret")?.clone());
+        }
+        for Variable { name, value, value_from } in &container.env {
+            let value = match value {
+                Some(value) => Some(expand(value, &environment)),
+                None if value_from["fieldRef"]["fieldPath"] == "metadata.name" => Some(pod.to_owned()),
+                None => entry("Secret", &value_from["secretKeyRef"])
+                    .or_else(|| entry("ConfigMap", &value_from["configMapKeyRef"])),
+            };
+            environment.insert(name.clone(), value.with_context(|| format!("{name} has no value"))?);
+        }
+        Ok(environment)
+    }
+}
+
+fn expand(text: &str, environment: &Texts) -> String {
+    environment.iter().fold(text.to_owned(), |text, (name, value)| text.replace(&format!("$({name})"), value))
 }
 
 impl Pod {
-    fn container(&self, pod: &str, names: Vec<String>, claims: &[Claim]) -> Result<Container> {
+    fn container(&self, pod: &str, claims: &[Claim], objects: &Objects) -> Result<Container> {
         let [container] = &self.containers;
-        let pod_name = json!({"fieldRef": {"fieldPath": "metadata.name"}});
-        if container.env.iter().any(|variable| variable.value_from != pod_name) {
-            bail!("only variables with the name of the pod are supported");
-        }
-        let expand = |word: &String| {
-            let one = |word: String, variable: &Variable| word.replace(&format!("$({})", variable.name), pod);
-            container.env.iter().fold(word.clone(), one)
-        };
+        let environment = objects.environment(container, pod)?;
+        let words = container.command.iter().chain(&container.args).map(|word| expand(word, &environment));
         let volume = |mount: &Mount| {
             let source = self.source(&mount.name, claims)?;
             Ok((format!("{NODE}{source}"), mount.mount_path.clone()))
@@ -243,10 +300,10 @@ impl Pod {
         );
         let user = user.split(' ').map(str::to_owned).filter(|_| *run_as_user != 0);
         Ok(Container {
-            names,
-            environment: Vec::new(),
-            command: user.chain(container.command.iter().chain(&container.args).map(expand)).collect(),
-            checks: probes.into_iter().map(|probe| container.check(probe)).collect::<Result<_, _>>()?,
+            names: Vec::new(),
+            command: user.chain(words).collect(),
+            environment: environment.into_iter().collect(),
+            checks: probes.into_iter().flatten().map(|probe| container.check(probe)).collect::<Result<_, _>>()?,
             volumes: container.volume_mounts.iter().map(volume).collect::<Result<_>>()?,
             group: *fs_group,
             is_read_only: container.security_context.read_only_root_filesystem,
@@ -260,7 +317,9 @@ impl Pod {
         }
         match self.volumes.iter().find(|known| known.name == volume) {
             Some(Volume { host_path: Some(host), .. }) => Ok(host.path.clone()),
-            Some(Volume { secret: Some(secret), .. }) => Ok(format!("/secrets/{}", secret.secret_name)),
+            Some(Volume { secret: Some(secret), .. }) => Ok(format!("/Secret/{}", secret.secret_name)),
+            Some(Volume { config_map: Some(map), .. }) => Ok(format!("/ConfigMap/{}", map.name)),
+            Some(Volume { empty_dir: Some(_), .. }) => Ok(format!("/volumes/{volume}")),
             _ => Err(anyhow!("the pod has no volume {volume}")),
         }
     }
