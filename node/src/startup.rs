@@ -1,15 +1,19 @@
 //! The life of a member's process: open sockets and files, recover the state, serve, hand over leadership,
 //! exit.
 
+mod applicant;
 mod banner;
 mod discovery;
 pub(crate) mod join;
+pub mod own_backup;
 mod peers;
 pub mod recover;
+pub mod restore;
 mod serve;
 mod service_manager;
 mod settings;
 mod signals;
+mod sponsor;
 mod token_keys;
 
 use crate::{
@@ -20,7 +24,7 @@ use crate::{
         tls::{Acceptor, check_files, self_signed},
         transport::PeerTls,
     },
-    storage::{data_dir::DataDir, keep_files_private},
+    storage::{aside, data_dir::DataDir, keep_files_private},
     telemetry::{member_names::MEMBER_NAMES, threads},
     url::Url,
 };
@@ -42,7 +46,7 @@ use recover::{Flags, RecoveredMember};
 ///
 /// # Errors
 /// The reason why the member cannot start, for the operator.
-pub fn run(config: Config) -> Result<()> {
+pub fn run(config: Config, restore_backup: restore::Restore) -> Result<()> {
     for warning in &config.warnings {
         tracing::warn!(target: "quorate", "{warning}");
     }
@@ -71,8 +75,31 @@ pub fn run(config: Config) -> Result<()> {
         target: "quorate", budget_bytes = config.memory.bytes, derived_from = %config.memory.because,
         "memory budget for buffers and caches (--memory-budget-bytes)"
     );
-    let mut recovered = recover::recover(&directory, &flags, config.memory)?;
+    let joined = if config.auto_join && config.force_new_cluster.is_none() {
+        applicant::recover_or_join(&config, &directory, &sockets.peers, &tls.peers, &system)?
+    } else {
+        None
+    };
+    let mut recovered = match joined {
+        Some(recovered) => recovered,
+        None => recover::recover(&directory, &flags, config.memory)?,
+    };
     warn_of_ignored_flags(&config, &flags, &recovered);
+    // Only a founder has entries in a new log, and this log is not on the disk yet.
+    if let Some(location) = config.backup.restore_from.as_deref().map(std::path::Path::new)
+        && recovered.founded
+        && !recovered.log.entries.is_empty()
+    {
+        let founding = found()?;
+        drop(recovered);
+        let running = system.block_on(restore::running_cluster(&founding, &tls.peers))?;
+        let (settings, directory) = (&config.backup, &directory);
+        restore::run(
+            &restore::Request { location, settings, directory, founding: &founding, running },
+            restore_backup,
+        )?;
+        recovered = recover::recover(directory, &flags, config.memory)?;
+    }
     if recovered.machine.view().removed().contains(&recovered.identity.member) {
         log_removed(&directory, recovered.identity.member);
         return Ok(());
@@ -143,9 +170,11 @@ fn open_directory(config: &Config) -> Result<DataDir> {
     import::require_finished_restore(&config.data_dir)?;
     etcd_data::take_over(config)?;
     let mut directory = DataDir::open(&config.data_dir, config.wal_dir.as_deref())?;
+    restore::discard_unfinished(&directory)?;
     if let Some(keeper) = directory.unlock(config.encryption_key_file.as_deref())? {
         keeper.start().map_err(no_thread)?;
     }
+    aside::finish(&directory)?;
     Ok(directory)
 }
 
@@ -203,7 +232,11 @@ impl Tls {
 /// As in etcd, the flags that describe a new cluster have no effect once there is data. If they differ from
 /// the data, `--data-dir` may be wrong.
 fn warn_of_ignored_flags(config: &Config, flags: &Flags<'_>, recovered: &RecoveredMember) {
-    if recovered.founded || flags.join.is_some() || !config.has_founding_flags && flags.discover.is_none() {
+    if recovered.founded
+        || config.auto_join
+        || flags.join.is_some()
+        || !config.has_founding_flags && flags.discover.is_none()
+    {
         return;
     }
     if flags.discover.is_some() {
@@ -211,6 +244,12 @@ fn warn_of_ignored_flags(config: &Config, flags: &Flags<'_>, recovered: &Recover
         return;
     }
     let described = match &flags.founding {
+        // A restore gives the cluster another id.
+        Ok(founding)
+            if config.backup.restore_from.is_some() && founding.member == recovered.identity.member =>
+        {
+            return;
+        }
         Ok(founding) if founding.identity() == recovered.identity => return,
         Ok(founding) => {
             format!("the flags describe member {} of cluster {}", founding.member, founding.cluster)

@@ -14,6 +14,7 @@ use crate::campaign::progress::{Campaign, Merged, Progress};
 use crate::campaign::shrink::shrink;
 use crate::campaign::totals::Totals;
 use crate::checks::history::CheckOptions;
+use crate::engine::jobs::run_each;
 use crate::engine::run::run;
 use crate::engine::simulation::Outcomes;
 use crate::explore;
@@ -27,15 +28,13 @@ use std::{
     ops::Range,
     path::Path,
     process::ExitCode,
-    sync::Mutex,
-    thread,
     time::{Duration, Instant},
 };
 
 pub const CLEAN: u8 = 0;
 pub const VIOLATION: u8 = 1;
 const USAGE: u8 = 2;
-/// No violation was found, but a history could not be decided, or a shard is missing.
+/// No violation was found, but a shard is missing or a scope is too large.
 pub const UNDECIDED: u8 = 3;
 /// A campaign that is killed loses the results of at most this much time.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -120,13 +119,12 @@ fn command_without_seed(arguments: &Arguments) -> String {
     let mutant = arguments.mutant.as_ref().map_or(String::new(), |name| format!(" --mutant {name}"));
     let without =
         arguments.without_checker.map_or(String::new(), |checker| format!(" --without-checker {checker}"));
-    let search = if arguments.search { " --search" } else { "" };
     let check = if arguments.check { " --check" } else { "" };
-    format!("{program}{mutant}{without}{search}{check}")
+    format!("{program}{mutant}{without}{check}")
 }
 
 fn check_options(arguments: &Arguments) -> CheckOptions {
-    CheckOptions { ignored: arguments.without_checker, by_search: arguments.search }
+    CheckOptions { ignored: arguments.without_checker }
 }
 
 fn statistics(totals: &Totals, arguments: &Arguments) -> String {
@@ -157,9 +155,9 @@ fn run_one(schedule: &Schedule, arguments: &Arguments) -> Result<u8, String> {
         return Ok(VIOLATION);
     }
     if !arguments.explain {
-        println!("seed {}: {}", schedule.seed, outcomes.undecided.as_deref().unwrap_or("no violation found"));
+        println!("seed {}: no violation found", schedule.seed);
     }
-    Ok(if outcomes.undecided.is_some() { UNDECIDED } else { CLEAN })
+    Ok(CLEAN)
 }
 
 /// Prints and writes as much of a run's report as the arguments request, and at least a violation.
@@ -221,13 +219,10 @@ fn run_many(seeds: &Range<u64>, arguments: &Arguments) -> Result<u8, String> {
         let schedule = nemesis::schedule(*seed);
         println!();
         tell(&schedule, &run(&schedule, options, None), arguments)?;
+        return Ok(VIOLATION);
     }
-    match merged.exit_code_of_seeds() {
-        CLEAN => println!("no violation found"),
-        UNDECIDED => println!("no violation found, but some seeds are undecided"),
-        _ => {}
-    }
-    Ok(merged.exit_code_of_seeds())
+    println!("no violation found");
+    Ok(CLEAN)
 }
 
 /// Runs the seeds of a shard until none is left or the time is over.
@@ -247,7 +242,7 @@ fn run_remaining(progress: &mut Progress, arguments: &Arguments) -> Result<(), S
         let outcomes = run(&schedule, check_options(arguments), None);
         let verdict = verdict(&schedule, &outcomes, arguments);
         bar.inc(1);
-        if let Some(text) = verdict.as_ref().or(outcomes.undecided.as_ref()) {
+        if let Some(text) = &verdict {
             // With `suspend`, the line is printed even if no progress bar is shown.
             bar.suspend(|| println!("seed {seed}: {text}"));
         }
@@ -262,42 +257,4 @@ fn run_remaining(progress: &mut Progress, arguments: &Arguments) -> Result<(), S
     });
     bar.finish_and_clear();
     saved.and_then(|()| save(progress))
-}
-
-/// Calls `work` for each number on `jobs` threads. Starts no further call once `on_done` returns false.
-pub fn run_each<T>(
-    numbers: Range<u64>,
-    jobs: u16,
-    work: impl Fn(u64) -> T + Sync,
-    on_done: impl FnMut(u64, T) -> bool + Send,
-) {
-    let (numbers, on_done) = (Mutex::new(numbers), Mutex::new(on_done));
-    let next = || numbers.lock().expect("no job panics").next();
-    thread::scope(|scope| {
-        for _ in 0..jobs {
-            scope.spawn(|| {
-                while let Some(number) = next() {
-                    let result = work(number);
-                    let mut on_done = on_done.lock().expect("no job panics");
-                    if !(*on_done)(number, result) {
-                        *numbers.lock().expect("no job panics") = 0..0;
-                    }
-                }
-            });
-        }
-    });
-}
-
-/// The lowest number for which `work` finds something.
-fn find_first<T: Send>(
-    numbers: Range<u64>,
-    jobs: u16,
-    work: impl Fn(u64) -> Option<T> + Sync,
-) -> Option<(u64, T)> {
-    let mut found: Vec<(u64, T)> = Vec::new();
-    run_each(numbers, jobs, work, |number, result| {
-        found.extend(result.map(|result| (number, result)));
-        found.is_empty()
-    });
-    found.into_iter().min_by_key(|(number, _)| *number)
 }

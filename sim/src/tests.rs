@@ -1,7 +1,7 @@
 //! Tests of whole runs: they are repeatable, faults have effects, and no check fails.
 
 use crate::campaign::{regressions::saved, shrink::neighbour};
-use crate::checks::history::{CheckOptions, CheckOutcome, check_history};
+use crate::checks::history::{CheckOptions, check_history};
 use crate::checks::invariants::Checker;
 use crate::checks::situations::Situation;
 use crate::clients::mix::Mix;
@@ -9,7 +9,7 @@ use crate::engine::run::run;
 use crate::engine::simulation::Outcomes;
 use crate::engine::trace::SharedTraceLog;
 use crate::faults::nemesis;
-use crate::faults::schedule::{Change, Directory, Fault, FaultClass, Schedule, ScheduledFault};
+use crate::faults::schedule::{Arrival, Change, Directory, Fault, FaultClass, Schedule, ScheduledFault};
 use quorate_checker::history::{Outcome, Record, Refused};
 use std::{path::Path, sync::Arc};
 
@@ -163,20 +163,11 @@ fn a_partition_of_a_running_member_matters() {
 }
 
 #[test]
-fn the_log_has_every_acknowledged_write_and_search_agrees() {
-    let outcomes = pass(&Schedule { without_leases: true, mix: Mix::default(), ..nemesis::schedule(3) });
-    assert!(outcomes.recorded.witness.is_whole && outcomes.recorded.witness.entries.len() > 500);
-    let mut recorded = outcomes.recorded;
-    assert!(matches!(
-        check_history(&recorded, CheckOptions { by_search: true, ..CheckOptions::default() }),
-        CheckOutcome::Passed
-    ));
+fn a_log_without_some_acknowledged_writes_is_a_violation() {
+    let mut recorded = pass(&quiet(3, Vec::new())).recorded;
     // Some entries change nothing that a client sees.
     recorded.witness.entries.drain(100..110);
-    assert!(matches!(
-        check_history(&recorded, CheckOptions::default()),
-        CheckOutcome::Failed(Checker::Linearizability, _)
-    ));
+    assert!(matches!(check_history(&recorded, CheckOptions::default()), Some((Checker::Linearizability, _))));
 }
 
 #[test]
@@ -192,6 +183,16 @@ fn membership_changes_cause_no_violation() {
         (1..).zip(changes).map(|(at, change)| at_ms(3_000 * at, Fault::Reconfigure(change))).collect();
     let schedules = (0..4).map(|seed| quiet(seed, faults.clone()));
     check_matter(schedules, &[FaultClass::Move, FaultClass::Swap, FaultClass::Replace]);
+}
+
+#[test]
+fn members_replace_and_add_themselves() {
+    let arrivals = [Arrival::Twin, Arrival::Damaged, Arrival::TwoNew, Arrival::TwoWiped];
+    let faults: Vec<_> = (1..)
+        .zip(arrivals)
+        .map(|(at, arrival)| at_ms(4_000 * at, Fault::AutoJoin { arrival, voter: 1 }))
+        .collect();
+    check_matter((0..4).map(|seed| quiet(seed, faults.clone())), &[FaultClass::AutoJoin]);
 }
 
 #[test]

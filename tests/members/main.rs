@@ -1,5 +1,6 @@
 //! Tests with real members that need nothing but Rust and a C compiler. `cargo test` runs them.
 
+mod auto_join;
 mod backup;
 mod chaos;
 mod client_commands;
@@ -8,6 +9,7 @@ mod contract;
 mod contract_page;
 mod encryption;
 mod hostile;
+mod leader_changes;
 mod logs;
 mod secured;
 

@@ -11,12 +11,12 @@ use quorate_core::consensus::{
 };
 use quorate_core::consensus::{
     ConsensusEffect, ConsensusInput, MemberHistory, MembershipChange, Proposal, Reconfiguration, ToStateHalf,
-    WalWork,
+    Waiter, WalWork,
 };
 use quorate_core::storage::WalOp;
 use quorate_core::types::{
-    ClusterId, Incarnation, LogId, LogIndex, MemberId, Monotonic, Now, ReadId, RequestId, SegmentId,
-    StateNumber, Term, WallMs,
+    ClusterId, Incarnation, LocalRequestId, LogId, LogIndex, MemberId, Monotonic, Now, ReadId, RequestId,
+    SegmentId, StateNumber, Term, WallMs, timeline::Timeline,
 };
 use quorate_core::wal::{Identity, Planner, Recovered, Recovery, WalSettings, bootstrap_entries};
 use rand_chacha::ChaCha8Rng;
@@ -36,6 +36,8 @@ pub struct Options {
     pub pre_vote: bool,
     pub advance_first_election: bool,
     pub strict_reconfig: bool,
+    /// The priorities of the first members. All others have 1.
+    pub priorities: &'static [u8],
     pub segment_bytes: u64,
     /// Replaces the bootstrap configuration of all members.
     pub configuration: Option<Configuration>,
@@ -49,6 +51,7 @@ impl Default for Options {
             pre_vote: true,
             advance_first_election: false,
             strict_reconfig: true,
+            priorities: &[],
             segment_bytes: 64 << 10,
             configuration: None,
             seed: 0,
@@ -237,6 +240,7 @@ impl World {
             advance_first_election: self.options.advance_first_election,
             strict_reconfig: self.options.strict_reconfig,
             learners_max: 1,
+            priority: self.options.priorities.get(id as usize - 1).copied().unwrap_or(1),
             seed: rng_seed,
             limits: self.options.limits,
         };
@@ -367,6 +371,17 @@ impl World {
 
     pub fn propose(&mut self, id: u64) -> RequestId {
         let (request, input) = self.proposal(id);
+        self.step(id, input);
+        request
+    }
+
+    /// Proposes a command that a client waits for.
+    pub fn request(&mut self, id: u64) -> RequestId {
+        let (request, mut input) = self.proposal(id);
+        if let ConsensusInput::Propose(_, waiter) = &mut input {
+            let local_id = Some(LocalRequestId(request.sequence));
+            *waiter = Some(Waiter { local_id, deadline: Monotonic::NEVER, timeline: Timeline::default() });
+        }
         self.step(id, input);
         request
     }
@@ -530,6 +545,10 @@ impl World {
         self.members[&id].consensus.as_ref().expect("the member is down")
     }
 
+    pub fn consensus_mut(&mut self, id: u64) -> &mut Consensus {
+        self.members.get_mut(&id).unwrap().consensus.as_mut().expect("the member is down")
+    }
+
     pub fn is_up(&self, id: u64) -> bool {
         self.members[&id].consensus.is_some()
     }
@@ -659,6 +678,7 @@ impl World {
             | ConsensusEffect::Reject(..)
             | ConsensusEffect::RoleChanged { .. }
             | ConsensusEffect::Lease { .. }
+            | ConsensusEffect::Yielding { .. }
             | ConsensusEffect::LogDamaged { .. }
             | ConsensusEffect::InvalidMessage { .. } => {}
         }

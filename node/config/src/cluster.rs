@@ -65,6 +65,11 @@ pub(super) struct ClusterFlags {
     /// "new" to start a new cluster, "existing" to join a running cluster (run `etcdctl member add` first)
     #[arg(long, default_value = "new", value_parser = state)]
     pub initial_cluster_state: ClusterState,
+    /// Join the members of --initial-cluster without `member add`, and replace this member if its data is
+    /// lost or damaged. A new cluster starts only once all listed members run without data, and never with
+    /// --initial-cluster-state=existing. Set this flag on all members
+    #[arg(long)]
+    pub auto_join: bool,
     /// Name of the cluster, equal on all members. Prevents members of different clusters from connecting
     #[arg(long, default_value = "etcd-cluster")]
     pub initial_cluster_token: String,
@@ -85,6 +90,10 @@ pub(super) struct ClusterFlags {
     /// Start the first election after half of the election timeout
     #[arg(long, default_value = "true")]
     pub initial_election_tick_advance: bool,
+    /// Preference for this member as the leader, from 0 to 255. The leadership moves to the healthy member with
+    /// the highest priority. With 0, this member leads only while no other member can
+    #[arg(long, default_value = "1")]
+    pub leader_priority: u8,
     /// Reject membership changes that could cost the cluster its quorum
     #[arg(long, default_value = "true")]
     pub strict_reconfig_check: bool,

@@ -20,35 +20,17 @@ pub type Value = Vec<u8>;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Record {
-    Invoke {
-        op: OpId,
-        client: ClientId,
-        at: Nanos,
-        request: Request,
-    },
-    Return {
-        op: OpId,
-        at: Nanos,
-        outcome: Outcome,
-    },
+    /// A client is about to send a request.
+    Invoke { op: OpId, client: ClientId, at: Nanos, request: Request },
+    /// The client has its response, or has given up.
+    Return { op: OpId, at: Nanos, outcome: Outcome },
     /// From here on `client` is connected to one incarnation of `member`, until the next such record. The
     /// revisions that it reads there must not decrease.
-    Attached {
-        client: ClientId,
-        at: Nanos,
-        member: u64,
-    },
+    Attached { client: ClientId, at: Nanos, member: u64 },
     /// A watch delivered events or progress.
-    Delivered {
-        watch: OpId,
-        at: Nanos,
-        delivery: Delivery,
-    },
+    Delivered { watch: OpId, at: Nanos, delivery: Delivery },
     /// A fault was injected. For human readers only.
-    Fault {
-        at: Nanos,
-        what: String,
-    },
+    Fault { at: Nanos, what: String },
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -387,20 +369,6 @@ impl Keys {
             None => self.key == key,
             Some(end) => self.key.as_slice() <= key && (end.is_empty() || key < end.as_slice()),
         }
-    }
-
-    /// Whether any key is in both ranges.
-    #[must_use]
-    pub fn overlaps(&self, other: &Self) -> bool {
-        let starts_before_the_end_of = |a: &Self, b: &Self| match &b.end {
-            None => a.key <= b.key,
-            Some(end) => end.is_empty() || a.key < *end,
-        };
-        let empty = |keys: &Self| keys.end.as_ref().is_some_and(|end| !end.is_empty() && *end <= keys.key);
-        starts_before_the_end_of(self, other)
-            && starts_before_the_end_of(other, self)
-            && !empty(self)
-            && !empty(other)
     }
 }
 

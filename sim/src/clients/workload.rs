@@ -30,34 +30,20 @@ const EARLY_OPERATIONS: u64 = 20;
 /// An action of a client that waits for a result.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Action {
+    /// Waits for this long.
     Sleep(Nanos),
     /// Waits until this time.
     Until(Nanos),
-    Call {
-        member: usize,
-        op: OpId,
-        request: Request,
-    },
-    Watch {
-        member: usize,
-        op: OpId,
-        request: Watch,
-    },
-    V2 {
-        member: usize,
-        op: OpId,
-        call: v2::V2Call,
-    },
-    Lock {
-        member: usize,
-        op: OpId,
-        call: LockCall,
-    },
+    /// Sends a request for keys or leases.
+    Call { member: usize, op: OpId, request: Request },
+    /// Opens a watch.
+    Watch { member: usize, op: OpId, request: Watch },
+    /// Sends a request of the v2 API.
+    V2 { member: usize, op: OpId, call: v2::V2Call },
+    /// Sends a request for a lock or an election.
+    Lock { member: usize, op: OpId, call: LockCall },
     /// Waits for the next delivery of a watch, at most for `max_wait`.
-    Delivery {
-        watch: OpId,
-        max_wait: Nanos,
-    },
+    Delivery { watch: OpId, max_wait: Nanos },
 }
 
 /// An action of a client that does not wait.
@@ -175,9 +161,6 @@ pub struct WorkloadShape {
     pub pause: Nanos,
     pub write_permille: u64,
     pub value_bytes: u64,
-    /// Clients use leases. An expiry is not an operation of any client, so a search for a valid order
-    /// (`--search`) needs runs without leases.
-    pub leases: bool,
     pub mix: Mix,
 }
 
@@ -192,7 +175,7 @@ pub async fn operate(
     let mut member = rng.below(port.members() as u64) as usize;
     port.sleep(rng.below(shape.pause)).await;
     while !port.is_stopping() {
-        if shape.leases && rng.permille(LOCKS_PERMILLE) {
+        if rng.permille(LOCKS_PERMILLE) {
             if shape.mix.lock_sessions && lock_rng.permille(300) {
                 use_session(&port, member, &mut lock_rng).await;
             } else {
@@ -208,7 +191,7 @@ pub async fn operate(
         };
         let request = if asked_to_compact {
             Request::Compact { revision: known.max(1) }
-        } else if shape.leases && rng.permille(LEASES_PERMILLE) {
+        } else if rng.permille(LEASES_PERMILLE) {
             let is_early = *port.ops.borrow() < EARLY_OPERATIONS;
             lease_request(is_early.then(|| LONG_LEASES + i64::from(port.client)), &mut rng)
         } else {
