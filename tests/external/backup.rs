@@ -1,7 +1,7 @@
 //! Moves snapshots and data directories between real etcd and Quorate processes. All keys at every readable
 //! revision, leases, users and roles must remain equal, and so must etcd's own hash.
 
-mod bucket;
+pub(crate) mod bucket;
 mod continuous;
 mod large;
 mod model;

@@ -74,6 +74,17 @@ fn peer(path: &str, arguments: &[&str]) -> Result<PathBuf> {
     Ok(program)
 }
 
+/// Path of a program of conda-forge. At first use, `micromamba` installs its package in `target/tools/FOLDER`.
+pub fn from_conda(package: &str, folder: &str, name: &str) -> Result<PathBuf> {
+    let (_lock, prefix) = (lock(folder)?, workspace().join("target/tools").join(folder));
+    let program = prefix.join("bin").join(name);
+    if !program.exists() {
+        let install = ["create", "--yes", "--channel", "conda-forge", package, "--prefix"];
+        output(Command::new("micromamba").args(install).arg(prefix))?;
+    }
+    Ok(program)
+}
+
 /// Builds a package of a Go module in `tests/peers`, and returns the path of the program `name`.
 pub fn go_build(module: &str, package: &str, name: &str) -> Result<PathBuf> {
     let (_lock, program) = (lock(name)?, workspace().join("target/peers").join(name));

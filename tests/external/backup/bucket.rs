@@ -7,7 +7,7 @@ use harness::{
     secured::prepare_peers,
     users::{self, FAST_LOGINS, PASSWORD},
 };
-use std::{fs, process::Command};
+use std::{fs, path::PathBuf, process::Command};
 
 const URL: &str = "s3://backups/one";
 const USERS: &str = r#"{"identities": [
@@ -16,35 +16,37 @@ const USERS: &str = r#"{"identities": [
 ]}"#;
 
 /// A server with the bucket `backups`.
-struct S3 {
+pub(crate) struct S3 {
     process: Process,
-    address: String,
+    pub(crate) address: String,
     folder: String,
 }
 
 impl S3 {
     async fn start(cluster: &Cluster) -> Result<Self> {
-        let (prefix, lock) =
-            (programs::workspace().join("target/tools/seaweedfs"), programs::lock("seaweedfs")?);
-        if !prefix.join("bin/weed").exists() {
-            let install = "create --yes --channel conda-forge seaweedfs=4.18 --prefix".split(' ');
-            programs::output(Command::new("micromamba").args(install).arg(&prefix))?;
-        }
-        drop(lock);
+        Self::start_at(cluster, "127.0.0.1").await
+    }
+
+    pub(crate) fn program() -> Result<PathBuf> {
+        programs::from_conda("seaweedfs=4.18", "seaweedfs", "weed")
+    }
+
+    pub(crate) async fn start_at(cluster: &Cluster, ip: &str) -> Result<Self> {
         let (folder, mut address) = (cluster.path("s3"), String::new());
         fs::create_dir(&folder)?;
         fs::write(format!("{folder}/users.json"), USERS)?;
-        let flags = "-logtostderr server -dir=. -ip=127.0.0.1 -s3 -s3.config=users.json -s3.port.iceberg=0 \
+        let flags = "-logtostderr server -dir=. -s3 -s3.config=users.json -s3.port.iceberg=0 \
                      -master.peers=none -master.volumeSizeLimitMB=64 -volume.max=100 -volume.minFreeSpace=0 \
                      -filer.localSocket=filer.sock -s3.localSocket=s3.sock";
-        let mut command = Command::new(prefix.join("bin/weed"));
-        command.current_dir(&folder).args(flags.split(' '));
+        let mut command = Command::new(Self::program()?);
+        command.current_dir(&folder).args(flags.split(' ')).arg(format!("-ip={ip}"));
         for part in ["master", "volume", "filer", "s3"] {
             for port in ["port.grpc", "port"] {
                 address = free_address()?;
                 command.arg(format!("-{part}.{port}={}", address.trim_start_matches("127.0.0.1:")));
             }
         }
+        let address = address.replace("127.0.0.1", ip);
         let server = Self { process: Process::spawn(&mut command)?, address, folder };
         eventually("the bucket exists", async || Ok(Some(server.curl("", &["-XPUT"])?))).await?;
         Ok(server)

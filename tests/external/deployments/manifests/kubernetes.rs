@@ -248,8 +248,9 @@ impl Objects {
     /// The names and specifications of all objects of a kind.
     pub(super) fn of_kind<T: DeserializeOwned>(&self, kind: &str) -> Result<Vec<(String, T)>> {
         let of_kind = self.0.iter().filter(|object| object.kind == kind);
-        let read =
-            |object: &Object| Ok((object.metadata.name.clone(), serde_json::from_value(object.spec.clone())?));
+        let read = |object: &Object| {
+            Ok((object.metadata.name.clone(), serde_json::from_value(object.spec.clone())?))
+        };
         of_kind.map(read).collect()
     }
 
@@ -303,7 +304,11 @@ impl Pod {
             names: Vec::new(),
             command: user.chain(words).collect(),
             environment: environment.into_iter().collect(),
-            checks: probes.into_iter().flatten().map(|probe| container.check(probe)).collect::<Result<_, _>>()?,
+            checks: probes
+                .into_iter()
+                .flatten()
+                .map(|probe| container.check(probe))
+                .collect::<Result<_, _>>()?,
             volumes: container.volume_mounts.iter().map(volume).collect::<Result<_>>()?,
             group: *fs_group,
             is_read_only: container.security_context.read_only_root_filesystem,
