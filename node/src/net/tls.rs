@@ -23,7 +23,7 @@ pub use error::{CertificateRejection, TlsError};
 use quorate_config::tls::TlsSettings;
 use reload::Reloaded;
 pub(crate) use revocations::{REVOKED, Revocations};
-pub use settings::{check_authorities, check_client, check_files, server_verifier};
+pub use settings::{check_authorities, check_client, check_files, cryptography, server_verifier};
 use std::{cell::RefCell, io, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
