@@ -84,3 +84,19 @@ fn data_that_may_be_intact_is_not_replaced() {
     assert!(!is_beyond_repair(StartError::LogDamaged, Some(&WalDamage::Locked { segment })));
     assert!(!is_beyond_repair(StartError::LogUnreadable, None));
 }
+
+#[test]
+fn imported_data_is_no_consent_to_an_empty_cluster() {
+    assert!(PLAN.is_open(BOOTSTRAP_TERM, false));
+    assert!(!PLAN.is_open(BOOTSTRAP_TERM, true));
+    assert!(Plan { restores: true, ..PLAN }.is_open(BOOTSTRAP_TERM.next(), true));
+}
+
+#[test]
+fn a_founder_with_a_second_url_does_not_block_the_others() {
+    let mut applicant = Applicant::new(OWN, vec![urls(1)], Some(PLAN), Duration::from_secs(1), at(0));
+    applicant.on_hello(urls(11));
+    assert_ne!(applicant.decide(&[(urls(11), JoinReply::Founded(PLAN))], at(2)), Decision::Found);
+    applicant.on_hello(urls(11));
+    assert_eq!(applicant.decide(&[(urls(1), JoinReply::Founded(PLAN))], at(2)), Decision::Found);
+}
