@@ -9,7 +9,8 @@
 //! its new id before it asks, and every step can be repeated. So one lost disk causes one replacement, however
 //! often a process crashes. `docs/design/consensus.md` explains why this is safe.
 
-mod applicant;
+pub(crate) mod applicant;
+mod replacements;
 #[cfg(test)]
 mod tests;
 
@@ -22,6 +23,7 @@ use crate::wal::{BOOTSTRAP_TERM, WalDamage};
 use alloc::{format, string::String, vec::Vec};
 pub use applicant::{Applicant, Decision};
 use core::time::Duration;
+pub use replacements::{REPLACEMENT_PAUSE, REPLACEMENT_PAUSE_MAX, Replacements};
 use serde::{Deserialize, Serialize};
 
 /// A member does not replace a damaged log if it has moved its files aside this often within

@@ -3,13 +3,14 @@
 
 use crate::{
     actors::{MemberHandle, Shared},
+    clock::Clock,
     net::transport::{AnswerApplication, PeerTls, connection::request_join, hello::JoinRequest},
 };
 use quorate_config::{Config, identity::Founding};
 use quorate_core::{
     cluster::{
         admission::{Announced, Roster},
-        auto_join::{Application, JoinReply, Plan, sponsor},
+        auto_join::{Application, JoinReply, Plan, Replacements, sponsor},
         joining::CONFIRM_TIMEOUT,
     },
     types::{Term, timeline::Timeline},
@@ -18,7 +19,10 @@ use quorate_web::{
     api_error::ApiError,
     backend::{Backend as _, Consistency, Context},
 };
-use std::{sync::Arc, time::Instant};
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Instant,
+};
 
 const NO_QUORUM: &str = "belongs to a cluster, but reaches no quorum; start the other members that have data, \
      or run `quorate recover` if most of them are lost";
@@ -32,6 +36,7 @@ struct Sponsor {
     founding: Option<(Plan, Founding)>,
     /// The term of the last entry at the start of this process.
     begun: Term,
+    replacements: Mutex<Replacements>,
 }
 
 pub(super) fn plan(config: &Config, founding: &Founding) -> Plan {
@@ -49,7 +54,8 @@ pub(super) fn answer_applications(
     let listed = config.initial_cluster.as_ref().ok();
     let founding = listed.and_then(|members| Founding::new(members, &config.name, &token).ok());
     let founding = founding.map(|founding| (plan(config, &founding), founding));
-    let own = Arc::new(Sponsor { backend, shared, tls, token, founding, begun });
+    let own =
+        Arc::new(Sponsor { backend, shared, tls, token, founding, begun, replacements: Mutex::default() });
     Arc::new(move |application: Application| {
         let own = Arc::clone(&own);
         Box::pin(async move { own.answer(&application).await.unwrap_or_else(JoinReply::Wait) })
@@ -79,12 +85,10 @@ impl Sponsor {
             self.backend.view(Consistency::Linearizable, context(), &mut Timeline::default()).await;
         confirmed.map_err(|_| NO_QUORUM)?;
         let decide = || {
-            sponsor(
-                application,
-                occupant,
-                cluster,
-                &Roster::new(&self.backend.current(), &Announced::default()),
-            )
+            let roster = Roster::new(&self.backend.current(), &Announced::default());
+            let decision = sponsor(application, occupant, cluster, &roster);
+            let mut replacements = self.replacements.lock().unwrap_or_else(PoisonError::into_inner);
+            replacements.limit(application, decision, &roster.members, Clock.now().monotonic)
         };
         let change = match decide() {
             Ok(change) => change,
