@@ -14,6 +14,7 @@ mod service_manager;
 mod settings;
 mod signals;
 mod sponsor;
+mod stand_in;
 mod token_keys;
 
 use crate::{
@@ -41,6 +42,7 @@ use quorate_core::{
     types::MemberId,
 };
 use recover::{Flags, RecoveredMember};
+use stand_in::StandIn;
 
 /// Runs a member until a signal stops it or the cluster removes it.
 ///
@@ -55,6 +57,8 @@ pub fn run(config: Config, restore_backup: restore::Restore) -> Result<()> {
     let directory = open_directory(&config)?;
     let tls = Tls::read(&config, &directory)?;
     log_start(&config, &directory, &sockets.clients);
+    let stand_in =
+        config.auto_join.then(|| StandIn::start(&sockets.probes, tls.clients.as_ref())).transpose()?;
     let system = threads::system();
     let members = || system.block_on(discovery::first_members(&config));
     let ask_cluster =
@@ -115,7 +119,7 @@ pub fn run(config: Config, restore_backup: restore::Restore) -> Result<()> {
             );
         }
     }
-    system.block_on(serve::serve(config, directory, recovered, sockets, tls))
+    system.block_on(serve::serve(config, directory, recovered, sockets, tls, stand_in))
 }
 
 fn raise_limits(config: &Config) -> Result<()> {

@@ -87,7 +87,7 @@ resources:
   requests: {cpu: 200m, memory: 512Mi}
   limits: {memory: 2Gi}
 
-# A restore, or the wait for the other members, may take long.
+# A member is alive while it restores a backup or waits for the others. An import of data of etcd may take long.
 startupProbe: {periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 720}
 livenessProbe: {periodSeconds: 10, timeoutSeconds: 10, failureThreshold: 6}
 readinessProbe: {periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 3}

@@ -4,6 +4,7 @@
 mod acceptor;
 pub mod authority;
 pub(crate) mod client_io;
+pub(crate) mod early_probes;
 pub(crate) mod grpc_server;
 mod joined_frames;
 mod limiter;
@@ -287,6 +288,24 @@ pub(crate) struct ListenerOptions {
     pub limiter: Arc<ConnectionLimiter>,
 }
 
+impl ListenerOptions {
+    /// Detects the protocol, after the TLS handshake if there is one.
+    async fn open<T: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        mut io: T,
+    ) -> Result<(HttpVersion, Bytes, Stream<T>), Rejected> {
+        let (first, seen) = sniff(&mut io).await?;
+        match (first, &self.tls) {
+            (FirstBytes::Request(speaks), _) if self.is_plain => Ok((speaks, seen, Stream::Left(io))),
+            (FirstBytes::Request(_), _) => Err(Rejected::Plain),
+            (FirstBytes::Handshake, None) => Err(Rejected::Tls),
+            // Boxed: otherwise every connection's future would reserve memory for the large state of a
+            // handshake.
+            (FirstBytes::Handshake, Some(tls)) => Box::pin(handshake(tls, Rewound::new(seen, io))).await,
+        }
+    }
+}
+
 impl Default for ListenerOptions {
     fn default() -> Self {
         Self {
@@ -435,7 +454,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Worker<T> {
     async fn connection(&self, stream: T, address: Option<SocketAddr>) {
         let counted = self.options.limiter.count();
         let opened = tokio::select! {
-            opened = self.open(stream) => opened,
+            opened = self.options.open(stream) => opened,
             () = counted.must_close() => return,
         };
         match opened {
@@ -513,19 +532,6 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Worker<T> {
             matches!(io, Stream::Left(_)) || self.options.only == Some(HttpVersion::Http2);
         let pings = are_pings_counted.then(|| PingLimit::new(self.ping_interval));
         self.grpc.serve(ClientIo::http2(io, &seen, pings, connection, activity)).await;
-    }
-
-    /// Detects the protocol, after the TLS handshake if there is one.
-    async fn open(&self, mut io: T) -> Result<(HttpVersion, Bytes, Stream<T>), Rejected> {
-        let (first, seen) = sniff(&mut io).await?;
-        match (first, &self.options.tls) {
-            (FirstBytes::Request(speaks), _) if self.options.is_plain => Ok((speaks, seen, Stream::Left(io))),
-            (FirstBytes::Request(_), _) => Err(Rejected::Plain),
-            (FirstBytes::Handshake, None) => Err(Rejected::Tls),
-            // Boxed: otherwise every connection's future would reserve memory for the large state of a
-            // handshake.
-            (FirstBytes::Handshake, Some(tls)) => Box::pin(handshake(tls, Rewound::new(seen, io))).await,
-        }
     }
 
     fn reject(&self, address: Option<SocketAddr>, why: &Rejected) {

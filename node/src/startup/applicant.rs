@@ -2,7 +2,6 @@
 
 use super::{
     recover::{BeyondRepair, Flags, RecoveredMember, recover},
-    signals::Signals,
     sponsor::plan,
 };
 use crate::{
@@ -38,7 +37,7 @@ use std::{
     process::Command,
     time::{Duration, Instant},
 };
-use tokio::{net::TcpListener, sync::watch, time::sleep};
+use tokio::{net::TcpListener, time::sleep};
 
 /// Carries the id of a removed member across [`start_again`]. Its log may lack the removal.
 const REMOVED_VARIABLE: &str = "_QUORATE_REMOVED";
@@ -132,7 +131,7 @@ fn is_removed(recovered: &RecoveredMember) -> bool {
         || env::var(REMOVED_VARIABLE).is_ok_and(|removed| removed == member.to_string())
 }
 
-/// Serves the peer port and asks the other members, until there is a decision or a signal.
+/// Serves the peer port and asks the other members, until there is a decision.
 async fn apply(
     config: &Config,
     founding: &Founding,
@@ -156,13 +155,9 @@ async fn apply(
         let copy = copy.context("cannot serve members on --listen-peer-urls")?;
         lobbies.push(lobby::serve(copy, endpoint.is_secure, tls, &applicant));
     }
-    // The first process of a container ignores signals that have no handler.
-    let (_running, removed) = watch::channel(false);
-    let mut signals = Signals::new(removed)?;
     tokio::select! {
         decision = ask_in_rounds(&applicant, &request, tls) => Ok(decision),
         _ = lobbies.next() => bail!("--auto-join needs a TCP address in --listen-peer-urls"),
-        _ = signals.next() => bail!("stopped by a signal while waiting for the other members"),
     }
 }
 

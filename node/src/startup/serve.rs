@@ -7,6 +7,7 @@ use super::{
     service_manager::ServiceManager,
     settings,
     signals::{Signals, StopReason},
+    stand_in::StandIn,
     token_keys,
 };
 use crate::{
@@ -77,8 +78,6 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 const PROPOSAL_LIMIT: Duration = Duration::from_secs(1);
 /// A member that is not ready after this time serves the console for diagnosis.
 const DIAGNOSIS_AFTER: Duration = Duration::from_secs(2);
-/// Connections to `--listen-metrics-urls`.
-const PROBE_CONNECTIONS: usize = 64;
 
 /// Serves until a signal arrives or this member is removed from the cluster, and then ends the process.
 ///
@@ -90,6 +89,7 @@ pub(super) async fn serve(
     recovered: RecoveredMember,
     sockets: Sockets,
     tls: Tls,
+    stand_in: Option<StandIn>,
 ) -> Result<()> {
     Descriptors::of_process().require_enough()?;
     let (own, had_data) = (recovered.identity.member, !recovered.founded);
@@ -100,6 +100,7 @@ pub(super) async fn serve(
     // Health checks are served before clients, so that operators can see why a starting member is not ready.
     member.serve_probes(sockets.probes)?;
     let mut signals = Signals::new(member.context.shared.removed.subscribe())?;
+    drop(stand_in);
     // Clients are served after the announcement: before, a member list could lack the name and the addresses
     // of this member.
     let addresses: Vec<String> =
@@ -320,8 +321,8 @@ impl RunningMember {
             ..ListenerOptions::default()
         };
         let sockets = endpoints.into_iter().map(|endpoint| endpoint.with_options(&options)).collect();
-        let server =
-            listen::serve(sockets, 1, PROBE_CONNECTIONS, &self.context).context("cannot serve metrics")?;
+        let server = listen::serve(sockets, 1, listen::early_probes::PROBE_CONNECTIONS, &self.context)
+            .context("cannot serve metrics")?;
         actix_rt::spawn(listen::run(server));
         tracing::info!(target: "quorate", addresses = addresses.join(","), "serving metrics");
         Ok(())

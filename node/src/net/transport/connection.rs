@@ -78,7 +78,7 @@ pub(crate) const PINGS_MAX: usize = 4_096;
 /// The first bytes of an HTTP response, read as the length of a frame.
 const HTTP: usize = u32::from_le_bytes(*b"HTTP") as usize;
 /// Pause after a failure to accept a connection, for example without a free file descriptor.
-pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The reason why a connection ended.
 #[derive(Debug, thiserror::Error)]
