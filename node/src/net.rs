@@ -13,3 +13,9 @@ use tokio_util::either::Either;
 
 /// A connection with a member, without or with TLS.
 pub type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+
+/// A socket for both IP versions reports an IPv4 client as `::ffff:a.b.c.d`. This returns the IPv4 address.
+fn canonical(mut address: std::net::SocketAddr) -> std::net::SocketAddr {
+    address.set_ip(address.ip().to_canonical());
+    address
+}

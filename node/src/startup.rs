@@ -299,6 +299,7 @@ fn log_start(config: &Config, directory: &DataDir, clients: &[Endpoint]) {
     let data = std::path::absolute(directory.root()).unwrap_or_else(|_| directory.root().to_path_buf());
     let endpoint =
         clients.first().and_then(|endpoint| endpoint.urls().into_iter().next()).unwrap_or_default();
+    let endpoint = endpoint.replace("[::]", "127.0.0.1");
     tracing::info!(
         target: "quorate",
         name = config.name,

@@ -4,7 +4,6 @@
 replicas: 3
 # With "existing", members that have all lost their data never start an empty cluster. `restore.from` overrides this.
 initialClusterState: new
-listenAddress: 0.0.0.0 # "[::]" if the pods use IPv6
 
 image:
   repository: quorate

@@ -177,13 +177,13 @@ pub(crate) fn bind(url: &Url, flag: &str, reuse_port: bool) -> Result<Bound, Lis
             std::os::unix::net::UnixListener::bind(path).map(Bound::Unix)
         }
         Address::Tcp { host, port } => {
-            let host = match host.as_str() {
-                "localhost" => "127.0.0.1",
-                "" => "::",
-                host => host,
+            let on = |host: &str| bind_tcp(host, port, reuse_port);
+            let listener = match host.as_str() {
+                "localhost" => on("127.0.0.1"),
+                // As in etcd, each wildcard accepts both IPv4 and IPv6, if the system has IPv6.
+                "" | "0.0.0.0" | "::" => on("::").or_else(|_| on("0.0.0.0")),
+                host => on(host),
             };
-            let listener =
-                if reuse_port { bind_shared(host, port) } else { std::net::TcpListener::bind((host, port)) };
             listener.map(Bound::Tcp)
         }
     };
@@ -207,13 +207,16 @@ pub(crate) fn bind(url: &Url, flag: &str, reuse_port: bool) -> Result<Bound, Lis
     bound.map_err(|error| ListenError { url: url.clone(), flag: flag.to_owned(), source: explain(error) })
 }
 
-/// Binds like the standard library, and sets SO_REUSEPORT before.
-fn bind_shared(host: &str, port: u16) -> io::Result<std::net::TcpListener> {
+/// Binds like the standard library, which lacks these options.
+fn bind_tcp(host: &str, port: u16, reuse_port: bool) -> io::Result<std::net::TcpListener> {
     let address = (host, port).to_socket_addrs()?.next();
     let address = address.ok_or_else(|| io::Error::other("the host name has no address"))?;
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
-    socket.set_reuse_port(true)?;
+    socket.set_reuse_port(reuse_port)?;
+    if address.is_ipv6() {
+        socket.set_only_v6(false)?;
+    }
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
     Ok(socket.into())
@@ -359,7 +362,8 @@ pub(crate) fn serve(
         }
         builder = match socket {
             Bound::Tcp(listener) => builder.listen("clients", listener, move || {
-                let accept = |tcp: TcpStream| (tcp.peer_addr().ok(), Accepted::Left(tcp));
+                let accept =
+                    |tcp: TcpStream| (tcp.peer_addr().ok().map(super::canonical), Accepted::Left(tcp));
                 Worker::<Accepted>::factory::<TcpStream>(context.clone(), options.clone(), accept)
             })?,
             Bound::Unix(listener) => builder.listen_uds("clients", listener, move || {

@@ -57,9 +57,9 @@ spec:
             - --initial-cluster=$(MEMBERS)
             - --initial-advertise-peer-urls={{ $scheme }}://$(POD).{{ $domain }}:2380
             - --advertise-client-urls={{ $scheme }}://$(POD).{{ $domain }}:2379
-            - --listen-peer-urls={{ $scheme }}://{{ .Values.listenAddress }}:2380
-            - --listen-client-urls={{ $scheme }}://{{ .Values.listenAddress }}:2379
-            - --listen-metrics-urls=http://{{ .Values.listenAddress }}:2381
+            - --listen-peer-urls={{ $scheme }}://0.0.0.0:2380
+            - --listen-client-urls={{ $scheme }}://0.0.0.0:2379
+            - --listen-metrics-urls=http://0.0.0.0:2381
             {{- if $secrets.tls }}
             - --cert-file=/etc/quorate/tls/tls.crt
             - --key-file=/etc/quorate/tls/tls.key

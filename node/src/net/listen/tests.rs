@@ -124,6 +124,18 @@ async fn a_protocol_of_other_urls_is_rejected() {
 }
 
 #[test]
+fn the_ipv4_wildcard_accepts_both_ip_versions() {
+    let url = Url::parse("http://0.0.0.0:0").unwrap();
+    let Bound::Tcp(listener) = bind(&url, "listen-client-urls", false).unwrap() else { panic!("a TCP URL") };
+    for host in
+        ["127.0.0.1", "::1"].into_iter().filter(|host| std::net::TcpListener::bind((*host, 0)).is_ok())
+    {
+        let client = std::net::TcpStream::connect((host, listener.local_addr().unwrap().port())).unwrap();
+        assert_eq!(crate::net::canonical(listener.accept().unwrap().1), client.local_addr().unwrap());
+    }
+}
+
+#[test]
 fn a_port_can_be_shared_with_reuse_port() {
     let Bound::Tcp(first) =
         bind(&Url::parse("http://127.0.0.1:0").unwrap(), "listen-client-urls", true).unwrap()

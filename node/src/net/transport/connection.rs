@@ -381,7 +381,7 @@ pub(super) async fn accept(transport: Transport, listener: TcpListener, is_secur
     let mut is_logged = false;
     loop {
         let (stream, address) = match listener.accept().await {
-            Ok(accepted) => accepted,
+            Ok((stream, address)) => (stream, crate::net::canonical(address)),
             Err(error) => {
                 if !std::mem::replace(&mut is_logged, true) {
                     tracing::warn!(
