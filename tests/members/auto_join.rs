@@ -7,6 +7,7 @@ use harness::{
     prelude::*,
     secured::{prepare_peers, show_to_peers},
     users::{self, FAST_LOGINS},
+    wait::assert_within,
 };
 use std::{collections::BTreeSet, fs};
 
@@ -57,20 +58,39 @@ fn remove(cluster: &Cluster, index: usize) -> Result<String> {
     programs::run_quorate(&["member", "remove", "--name", name, "--endpoints", endpoint])
 }
 
+/// Starts the members with TLS for clients, and returns such a client of each.
+async fn start_with_tls(cluster: &mut Cluster, authority: &Authority) -> Result<Vec<Client>> {
+    let pair = authority.issue("server")?;
+    cluster
+        .members
+        .iter_mut()
+        .for_each(|member| member.arguments.extend(pair.flags("cert-file", "key-file")));
+    cluster.start_with_tls().await?.iter().map(|address| Client::tls(address, authority, None)).collect()
+}
+
 #[tokio::test]
 async fn wiping_disks_with_tls_and_users_keeps_the_history_linearizable() -> Result<()> {
     let authority = Authority::new()?;
     let flags = [&FLAGS[..], &[WHOLE_LOG, FAST_LOGINS, "--auth-token-ttl=86400"][..]].concat();
     let mut cluster = prepare_peers(Server::Quorate, 3, &authority, &flags)?;
-    cluster.start_all().await?;
+    let secure = start_with_tls(&mut cluster, &authority).await?;
+    let plain = Vec::from_iter(cluster.members.iter().map(|member| member.client.clone()));
     let root = users::enable(&cluster).await?;
-    cluster.members.iter_mut().for_each(|member| member.client = member.client.with_token(&root));
-    let history =
+    let connect = |cluster: &mut Cluster, clients: &[Client]| {
+        for (member, client) in cluster.members.iter_mut().zip(clients) {
+            member.client = client.with_token(&root);
+        }
+    };
+    connect(&mut cluster, &secure);
+    let mut history =
         History::record(&cluster, Mix { writers: 4, pause: Duration::from_millis(20), ..Mix::default() });
+    // The health checks of the test have no TLS.
+    connect(&mut cluster, &plain);
     for round in 0..sized(3, 100) {
         let index: usize = round % 3;
         history.progress(20).await?;
         history.kill(&mut cluster, index)?;
+        history.keep_log(&cluster.members[index])?;
         fs::remove_dir_all(&cluster.members[index].data_dir)?;
         cluster.members[index].start().await?;
         wait_whole(&cluster).await?;
@@ -81,17 +101,25 @@ async fn wiping_disks_with_tls_and_users_keeps_the_history_linearizable() -> Res
 
 #[tokio::test]
 async fn a_damaged_member_is_replaced_once_despite_crashes() -> Result<()> {
-    let mut cluster = Cluster::start(Server::Quorate, 3, &FLAGS).await?;
+    let authority = Authority::new()?;
+    let mut cluster = prepare_peers(Server::Quorate, 3, &authority, &FLAGS)?;
+    let writer = start_with_tls(&mut cluster, &authority).await?.remove(0);
     let letters = std::iter::successors(Some(1_u64), |state| Some(state * 48_271 % 0x7fff_ffff));
     let large: String = letters.take(1 << 20).map(|state| char::from(33 + (state % 90) as u8)).collect();
     for key in 0..sized(1, 1_024) {
         set(&cluster, &format!("k{key}"), &large).await?;
     }
+    let load = Load::start(Pace::PerSecond(sized(50, 1_000)), async move |_, number| {
+        writer.set(&format!("load{number}"), "v").await?;
+        Ok(())
+    });
+    load.progress(1).await?;
     let member = &mut cluster.members[2];
     wipe(member)?;
     let wiped = Instant::now();
     member.start().await?;
-    println!("whole again after {:?}", wiped.elapsed());
+    assert_within("whole again", wiped.elapsed(), Duration::from_secs(30));
+    load.stop().await?;
     let old = member.id().await?;
     member.kill()?;
     for segment in files::segments(&member.data_dir)? {
@@ -117,6 +145,33 @@ async fn a_damaged_member_is_replaced_once_despite_crashes() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_member_that_always_loses_its_encrypted_log_must_pause() -> Result<()> {
+    let mut cluster = Cluster::prepare(Server::Quorate, 3, &FLAGS)?;
+    cluster.encrypt()?;
+    let log = cluster.path("log");
+    cluster.members[2].set("--wal-dir", &log);
+    cluster.start_all().await?;
+    set(&cluster, "k", "v").await?;
+    let member = &mut cluster.members[2];
+    // The pause doubles, so it soon exceeds the time of a round.
+    for round in 0..12 {
+        assert_eq!(value(member, "k").await?, "v");
+        member.kill()?;
+        if round > 0 {
+            fs::remove_dir_all(&member.data_dir)?;
+        }
+        fs::remove_dir_all(&log)?;
+        member.spawn()?;
+        let pauses = || member.log_text().is_ok_and(|text| text.contains("new IDs in a row"));
+        eventually("the member joins or pauses", async || Ok(pauses() || member.is_ready().await)).await?;
+        if pauses() {
+            return Ok(());
+        }
+    }
+    bail!("the member was replaced without a pause")
+}
+
+#[tokio::test]
 async fn strangers_twins_and_an_empty_majority_wait_and_say_why() -> Result<()> {
     let authority = Authority::new()?;
     let flags = [&FLAGS[..], &["--peer-cert-allowed-cn=member"][..]].concat();
@@ -126,9 +181,13 @@ async fn strangers_twins_and_an_empty_majority_wait_and_say_why() -> Result<()> 
     twin.set("--data-dir", &cluster.path("twin"));
     twin.set("--listen-peer-urls", &format!("https://{}", free_address()?));
     twin.set("--listen-client-urls", &format!("http://{}", free_address()?));
+    let probes = Client::new(&free_address()?);
+    twin.set("--listen-metrics-urls", &format!("http://{probes}"));
     twin.spawn()?;
     twin.wait_logged(&[WAITING, "still runs there"]).await?;
-    twin.kill()?;
+    assert_eq!([probes.get_page("/livez")?.0, probes.get_page("/readyz")?.0], [200, 503]);
+    assert!(probes.get_page(&"/long".repeat(4_000)).is_err());
+    assert!(twin.stop().await?.success());
     show_to_peers(&mut twin, &authority.issue("stranger")?);
     twin.spawn()?;
     twin.wait_logged(&[WAITING, "certificate"]).await?;
