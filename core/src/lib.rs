@@ -47,6 +47,8 @@ macro_rules! named_constants {
 pub const LIMIT_CONSTANTS: &[(&str, &dyn core::fmt::Debug)] = named_constants! {
     crate::cluster::admission => MEMBERS_SEEN_MAX MEMBER_CONNECTIONS_MAX;
     crate::cluster::admission::addresses => HELLO_URLS_MAX;
+    crate::cluster::auto_join => REPLACEMENTS_MAX REPLACEMENTS_PERIOD REPLACEMENT_PAUSE REPLACEMENT_PAUSE_MAX;
+    crate::cluster::auto_join::applicant => CALLERS_MAX;
     crate::kv::browse => PAGE_ENTRIES_MAX PAGE_KEY_BYTES;
     crate::kv::browse::search => SLICE_BYTES;
     crate::kv::mvcc::txn => APPLY_READ_BYTES;
@@ -54,7 +56,7 @@ pub const LIMIT_CONSTANTS: &[(&str, &dyn core::fmt::Debug)] = named_constants! {
     crate::consensus::durability => OUTSTANDING_WRITES_MAX WAITING_MESSAGES_MAX;
     crate::consensus::proposal => PENDING_TIMEOUTS_MAX;
     crate::consensus::read_index => READS_PER_MESSAGE;
-    crate::consensus::reconfiguration => CHANGES_WAITING_MAX;
+    crate::consensus::reconfiguration => CHANGES_WAITING_MAX JOINING_MAX;
     crate::consensus::senders => AHEAD_MAX;
     crate::cluster::joining => JOIN_TIMEOUT;
     crate::machine::compaction_hashes => KEPT_MAX PENDING_MAX;

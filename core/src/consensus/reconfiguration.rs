@@ -35,7 +35,7 @@ use alloc::vec::Vec;
 pub(crate) const CHANGES_WAITING_MAX: usize = 64;
 
 /// Maximum number of learners beyond `learners_max`, for members that join by themselves.
-const JOINING_MAX: usize = 4;
+pub(crate) const JOINING_MAX: usize = 4;
 
 /// Tenths of the leader's log that a learner needs for its promotion, as in etcd.
 const READY_TENTHS: u64 = 9;

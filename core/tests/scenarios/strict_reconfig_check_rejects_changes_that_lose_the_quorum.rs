@@ -70,3 +70,16 @@ fn learners_are_limited() {
     world.wake(1);
     assert_eq!(change_error(&mut world, add(5, true)), Some(RequestError::TooManyLearners));
 }
+
+#[test]
+fn joining_learners_are_limited() {
+    let mut world = World::new(3);
+    world.elect(1);
+    for id in 4..=9 {
+        world.settle();
+        world.wake(1);
+        let peer_urls = vec![format!("http://joining{id}")];
+        let join = MembershipChange::Join { member: MemberId(id), peer_urls, replaced: None };
+        assert_eq!(change_error(&mut world, join), (id == 9).then_some(RequestError::TooManyLearners));
+    }
+}

@@ -14,6 +14,7 @@ const CONSTANTS: &[(&str, &dyn Debug)] = quorate_core::named_constants! {
     crate::limits::descriptors => UNIDENTIFIED_PEERS_MAX UNIDENTIFIED_PEERS_MIN;
     crate::net::listen => FIRST_BYTES_TIMEOUT WORKER_CONNECTIONS;
     crate::net::listen::client_io => HEADERS_TIMEOUT;
+    crate::net::listen::early_probes => PROBE_BYTES PROBE_CONNECTIONS;
     crate::net::listen::grpc_server => HTTP2_HEADER_BYTES;
     crate::net::listen::ping_limit => IDLE_INTERVAL STRIKES_MAX;
     crate::net::tls => HANDSHAKES_MAX HANDSHAKE_TIMEOUT;
