@@ -57,7 +57,7 @@ impl Plan {
     /// `is_imported`: the state comes from files, and no quorum has confirmed it.
     #[must_use]
     pub fn is_open(self, term: Term, is_imported: bool) -> bool {
-        if is_imported { self.restores && term <= BOOTSTRAP_TERM.next() } else { term <= BOOTSTRAP_TERM }
+        term <= BOOTSTRAP_TERM || self.restores && is_imported && term == BOOTSTRAP_TERM.next()
     }
 }
 

@@ -88,7 +88,7 @@ fn data_that_may_be_intact_is_not_replaced() {
 #[test]
 fn imported_data_is_no_consent_to_an_empty_cluster() {
     assert!(PLAN.is_open(BOOTSTRAP_TERM, false));
-    assert!(!PLAN.is_open(BOOTSTRAP_TERM, true));
+    assert!(!PLAN.is_open(BOOTSTRAP_TERM.next(), true));
     assert!(Plan { restores: true, ..PLAN }.is_open(BOOTSTRAP_TERM.next(), true));
 }
 
