@@ -245,11 +245,14 @@ impl Release {
         eventually(command, async || self.exec(number, &format!("quorate {command}")).map(Some)).await
     }
 
-    /// The rows of `member list`, which must have no learner.
+    /// The rows of `member list`, once it has no learner.
     async fn voters(&self) -> Result<Vec<String>> {
-        let list = self.quorate(0, "member list --user=root:secret").await?;
-        ensure!(list.lines().all(|row| row.ends_with("false")), "a member is a learner: {list}");
-        Ok(list.lines().map(str::to_owned).collect())
+        eventually("all members vote", async || {
+            let list = self.exec(0, "quorate member list --user=root:secret")?;
+            ensure!(list.lines().all(|row| row.ends_with("false")), "a member is a learner: {list}");
+            Ok(Some(Vec::from_iter(list.lines().map(str::to_owned))))
+        })
+        .await
     }
 
     async fn assert_value(&self, value: &str) -> Result<()> {
