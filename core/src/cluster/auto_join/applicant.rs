@@ -32,8 +32,6 @@ pub struct Applicant {
     listed: Vec<Vec<String>>,
     /// Members that have connected. They prove that a cluster exists, even if the flags are outdated.
     callers: BTreeSet<Vec<String>>,
-    /// Other URLs of listed founders, such as an address for a host name. At most `CALLERS_MAX`.
-    aliases: Vec<Vec<String>>,
     plan: Option<Plan>,
     listens_until: Monotonic,
 }
@@ -50,7 +48,7 @@ impl Applicant {
         now: Monotonic,
     ) -> Self {
         let listens_until = now + election_timeout * LISTEN_TIMEOUTS;
-        Self { member, listed, callers: BTreeSet::new(), aliases: Vec::new(), plan, listens_until }
+        Self { member, listed, callers: BTreeSet::new(), plan, listens_until }
     }
 
     /// The peer URLs of each process to ask.
@@ -61,7 +59,7 @@ impl Applicant {
 
     /// Records that a member with these URLs has tried to connect.
     pub fn on_hello(&mut self, peer_urls: Vec<String>) {
-        let is_listed = self.listed.iter().chain(&self.aliases).flatten().any(|url| peer_urls.contains(url));
+        let is_listed = self.listed.iter().flatten().any(|url| peer_urls.contains(url));
         if !is_listed && self.callers.len() < CALLERS_MAX {
             self.callers.insert(peer_urls);
         }
@@ -96,9 +94,6 @@ impl Applicant {
                     "has no usable data"
                 }
                 JoinReply::Applying(_, Some(plan)) | JoinReply::Founded(plan) if self.plan == Some(*plan) => {
-                    if self.callers.remove(urls) && self.aliases.len() < CALLERS_MAX {
-                        self.aliases.push(urls.clone());
-                    }
                     consents += usize::from(self.listed.contains(urls));
                     "has no data"
                 }

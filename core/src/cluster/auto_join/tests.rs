@@ -92,15 +92,6 @@ fn imported_data_is_no_consent_to_an_empty_cluster() {
     assert!(Plan { restores: true, ..PLAN }.is_open(BOOTSTRAP_TERM.next(), true));
 }
 
-#[test]
-fn a_founder_with_a_second_url_does_not_block_the_others() {
-    let mut applicant = Applicant::new(OWN, vec![urls(1)], Some(PLAN), Duration::from_secs(1), at(0));
-    applicant.on_hello(urls(11));
-    assert_ne!(applicant.decide(&[(urls(11), JoinReply::Founded(PLAN))], at(2)), Decision::Found);
-    applicant.on_hello(urls(11));
-    assert_eq!(applicant.decide(&[(urls(1), JoinReply::Founded(PLAN))], at(2)), Decision::Found);
-}
-
 /// The seconds of an hour at which a new id is accepted, if these hosts lose their disks in turn.
 fn accepted_at(hosts: u64, is_learner: bool) -> Vec<u64> {
     let members = Vec::from_iter((0..hosts).map(|host| member(host, "", is_learner)));
