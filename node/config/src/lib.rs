@@ -12,6 +12,7 @@
 mod api;
 mod auth_token;
 mod backup;
+pub mod bucket_limits;
 mod cluster;
 pub mod discovery;
 mod feature_gates;

@@ -4,7 +4,7 @@
 use crate::{
     actors::{MemberHandle, Shared},
     net::listen::{Bound, ListenerOptions, readiness::Readiness},
-    storage::error::failed,
+    storage::{error::failed, owner},
 };
 use anyhow::{Context as _, Result, bail, ensure};
 use prometheus_client::{
@@ -12,7 +12,7 @@ use prometheus_client::{
     encoding::{DescriptorEncoder, EncodeMetric as _},
     metrics::{MetricType, gauge::ConstGauge},
 };
-use quorate_config::{Config, identity::Founding};
+use quorate_config::{Config, bucket_limits::MARGIN_BYTES, identity::Founding};
 use quorate_web::backend::Backend as _;
 use std::{
     env, fmt,
@@ -24,7 +24,7 @@ use std::{
     path::{PathBuf, absolute},
     process::Stdio,
     sync::{Arc, Mutex, PoisonError},
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 use tokio::{
     io::{AsyncBufReadExt as _, BufReader},
@@ -43,10 +43,8 @@ pub const GAUGES: [(&str, &str); 4] = [
 /// Interval at which the role, the free space and the metrics of the child are read.
 const INTERVAL: Duration = Duration::from_millis(200);
 /// First and longest pause before a failed backup starts again.
-const PAUSE: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// The backup stops if the disk has less than this above the reserve of the member.
-const MARGIN_BYTES: u64 = 256 << 20;
 const FAILING: &str = "quorate_backup_failing 1";
 const WORK: &str = "work";
 const METRICS: &str = "work/metrics";
@@ -65,10 +63,10 @@ pub(super) struct Supervisor {
 impl Supervisor {
     /// Starts the task, and returns the socket that the member must serve. `None` without `--backup-to`.
     pub fn start(self, readiness: Readiness) -> Option<(Bound, ListenerOptions)> {
-        let to = self.config.backup.backup_to.clone()?;
         let folder = self.folder();
         // A new directory is certainly private. If the old one remains, the next step fails.
         let _ = fs::remove_dir_all(&folder);
+        let to = self.config.backup.backup_to.clone()?;
         let opened = DirBuilder::new().mode(0o700).create(&folder).and_then(|()| File::open(&folder));
         // The real path may be too long for a socket.
         let socket = opened
@@ -113,7 +111,7 @@ impl Supervisor {
             if let Err(error) = ended {
                 pause = if began.elapsed() > PAUSE_MAX { PAUSE } else { (pause * 2).min(PAUSE_MAX) };
                 tracing::warn!(
-                    target: "quorate", to, error = format!("{error:#}"), pause_s = pause.as_secs(),
+                    target: "quorate", to, error = format!("{error:#}"), pause_s = pause.as_secs_f64(),
                     "the backup has stopped, and starts again after a pause"
                 );
                 self.metrics.update(FAILING);
@@ -173,6 +171,8 @@ impl Supervisor {
         ]);
         command.arg("--to").arg(if to.contains("://") { PathBuf::from(to) } else { absolute(to)? });
         command.arg(format!("--for-member={:x}", founding.map_or(0, |founding| founding.cluster.0)));
+        let since = owner::since(&self.config.data_dir).unwrap_or_else(|_| SystemTime::now());
+        command.arg(format!("--member-since={}", since.duration_since(UNIX_EPOCH)?.as_millis()));
         command.arg(format!("--retention={}ms", backup.backup_retention.as_millis()));
         command.arg(format!("--base-interval={}ms", backup.backup_base_interval.as_millis()));
         command.arg(format!("--verify-interval={}ms", backup.backup_verify_interval.as_millis()));
@@ -182,6 +182,10 @@ impl Supervisor {
         command
             .env_clear()
             .envs(env::vars_os().filter(|(name, _)| !name.as_encoded_bytes().starts_with(b"ETCD")));
+        for name in ["AWS_CA_BUNDLE", "AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"]
+        {
+            command.envs(env::var_os(name).and_then(|file| Some((name, absolute(file).ok()?))));
+        }
         command.current_dir(self.folder()).kill_on_drop(true);
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
         Ok(command)

@@ -15,6 +15,7 @@
 //!
 //! For a bucket, the directory is a temporary working copy, and the mirror uploads its changes.
 
+mod admission;
 mod bucket;
 mod cluster;
 pub mod directory;
@@ -91,6 +92,9 @@ pub struct Options {
     /// Run as the child of a member. The value is the cluster ID that the flags of this member describe
     #[arg(long, hide = true, value_name = "ID", value_parser = cluster_id)]
     for_member: Option<ClusterId>,
+    /// Unix time in milliseconds at which the member of --for-member got its data directory
+    #[arg(long, hide = true, value_name = "TIME")]
+    member_since: Option<u64>,
     /// Encrypt the backup with the first master key in this file, which has the format of a member's file
     #[arg(long, value_name = "FILE")]
     encryption_key_file: Option<PathBuf>,
@@ -156,7 +160,7 @@ pub async fn run(client: &Client, options: Options) -> Outcome {
     let saved = histories.iter().flat_map(|history| &history.bases).next_back().map(|base| base.cluster);
     let cluster = match options.cluster_id {
         None if mirror.is_some() || options.for_member.is_some() => {
-            cluster::admit(client, &options, &histories).await?
+            Box::pin(admission::admit(client, &options, &histories, mirror.as_mut())).await?
         }
         given => given.or(saved),
     };
@@ -230,7 +234,7 @@ async fn open_mirror(options: &Options) -> Result<Option<Mirror>> {
     // With a fixed name, the next start deletes the files that a crash has left.
     let name = format!("quorate-backup-{:x}", xxh3_64(bucket.url.as_bytes()));
     let root = options.work_dir.clone().unwrap_or_else(std::env::temp_dir).join(name);
-    Box::pin(Mirror::open(bucket, root)).await.map(Some)
+    Box::pin(Mirror::open(bucket, root, options.for_member.is_some())).await.map(Some)
 }
 
 /// Ends this process with the member that has started it, or before that member if memory runs out.
@@ -263,6 +267,10 @@ impl Backup<'_> {
                             &format!("{error:#}; the history may lack its last changes"),
                         );
                     }
+                    while let Err(error) = Box::pin(self.admit_again()).await {
+                        self.failed(Task::Changes, &format!("{error:#}"));
+                        sleep(PAUSE_MAX).await;
+                    }
                     format!("changes may be missing: {reason}; beginning a new history with a snapshot")
                 }
                 Err(status) => format!("cannot follow the changes of the cluster: {}", next_step(&status)),
@@ -271,6 +279,16 @@ impl Backup<'_> {
             pause = if self.recorder.borrow().newest() > before { PAUSE } else { (pause * 2).min(PAUSE_MAX) };
             sleep(pause).await;
         }
+    }
+
+    /// The cluster may have started empty in the meantime. The child of a member does not outlive its cluster.
+    async fn admit_again(&self) -> Result<()> {
+        let options = self.options;
+        if self.backlog.is_some() && options.cluster_id.or(options.for_member).is_none() {
+            let histories = History::all(self.directory.root(), options.encryption_key_file.as_deref())?;
+            admission::admit(self.client, options, &histories, None).await?;
+        }
+        Ok(())
     }
 
     /// Records changes until something stops the watch.

@@ -17,6 +17,7 @@ use object_store::{
     Error, ObjectStore, ObjectStoreExt as _, PutMode, RetryConfig, UpdateVersion, aws::AmazonS3Builder,
     path::Path as Key, prefix::PrefixStore,
 };
+use quorate_config::bucket_limits::RETRIES;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,10 +30,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 const HEAD: &str = "head";
 const PIECES: &str = "pieces";
-/// Retries of one request, before its error is reported.
-const RETRIES: usize = 3;
-/// Pieces that are sent or received at the same time.
-pub const PIECES_AT_ONCE: usize = 4;
 /// A running backup replaces the head about once a second. After this time without a change, it counts as ended.
 const QUIET_TIME: Duration = Duration::from_secs(3);
 

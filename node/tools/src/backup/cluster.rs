@@ -1,13 +1,13 @@
 //! Asks the cluster what it has now. Only members of one cluster count: a member that has restarted without its
 //! data may have founded another one.
 
-use super::{Backup, Options, founding, next_step};
+use super::Backup;
 use crate::{
-    backup::directory::{History, Unversioned},
-    client::{ANSWER_LIMIT, Channel, Client, leases, member_status, reader, requests::only},
+    backup::directory::Unversioned,
+    client::{ANSWER_LIMIT, Channel, leases, member_status, reader, requests::only},
     output::report,
 };
-use anyhow::{Result, anyhow, bail, ensure};
+use anyhow::{Result, bail};
 use futures::future::join_all;
 use quorate_core::types::{ClusterId, Revision};
 use quorate_web::proto::quoratepb::{V2RowsRequest, backup_client::BackupClient};
@@ -22,37 +22,6 @@ pub(super) struct Seen {
     pub revision: Revision,
     /// See [`quorate_etcd::Base::status`].
     pub status: u64,
-}
-
-/// The id of the running cluster, if it may continue a backup: it has the saved data, or was restored from its end.
-pub(super) async fn admit(
-    client: &Client,
-    options: &Options,
-    histories: &[History],
-) -> Result<Option<ClusterId>> {
-    let found = client.range(&only("\0")).await.map_err(|status| anyhow!(next_step(&status)))?;
-    let header = found.header.unwrap_or_default();
-    let (found, to) = (ClusterId(header.cluster_id), options.to.display());
-    let newest = histories.iter().rev().find_map(|history| Some((history, history.bases.last()?)));
-    let Some((history, base)) = newest else { return Ok(None) };
-    let point = history.newest_point();
-    let restored = options.for_member.zip(point).map(|(founded, point)| founding::cluster_id(founded, point));
-    let saved = point.map_or(base.revision, |point| point.revision);
-    let remedy = match options.for_member {
-        Some(_) => "restore the backup with --restore-from, or choose another --backup-to".to_owned(),
-        None => {
-            format!("choose another --to, or add --cluster-id {found} if this cluster has the wanted data")
-        }
-    };
-    // A cluster that has lost all disks has its old id.
-    ensure!(
-        restored == Some(found) || (found == base.cluster && header.revision >= saved.0),
-        "{to} is the backup of another cluster: it has revision {saved} of cluster {}, but the members have \
-         revision {} of cluster {found}; {remedy}",
-        base.cluster,
-        header.revision
-    );
-    Ok(Some(found))
 }
 
 impl Backup<'_> {

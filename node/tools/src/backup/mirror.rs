@@ -1,7 +1,7 @@
 //! Repeats the changes of a working copy in its bucket. Each round stores the directory as it was at one moment.
 
 use super::{
-    bucket::{Bucket, Damaged, Files, Head, InUse, PIECES_AT_ONCE, Piece, PieceId, Stored},
+    bucket::{Bucket, Damaged, Files, Head, InUse, Piece, PieceId, Stored},
     directory::{DESCRIPTION, History, Moment},
     working_copy::{WorkingCopy, first_needed},
 };
@@ -9,6 +9,7 @@ use crate::output::report;
 use anyhow::{Result, anyhow, bail, ensure};
 use futures::future::try_join_all;
 use object_store::{PutMode, UpdateVersion};
+use quorate_config::bucket_limits::{PIECE_BYTES, PIECES_AT_ONCE};
 use quorate_core::types::WallMs;
 use quorate_node::storage::error::failed;
 use std::{
@@ -21,7 +22,6 @@ use std::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-const PIECE_BYTES: u64 = 4 << 20;
 /// Small pieces at the end of a file are merged up to this size, so that a restore needs few requests.
 const MERGED_BYTES: u64 = 2 << 20;
 /// A larger head moves its files to [`Head::older`].
@@ -40,16 +40,18 @@ pub struct Mirror {
     head: Head,
     files: Files,
     condition: PutMode,
-    /// Snapshots take several rounds, so that they do not delay changes.
+    /// Snapshots take several rounds, so that they do not delay changes. Other files are here after an error.
     unfinished: BTreeMap<String, Vec<Piece>>,
     sent: BTreeMap<String, Stamp>,
     has_changed: bool,
 }
 
 impl Mirror {
-    /// Downloads the newest changes, and writes nothing to the bucket.
-    pub async fn open(bucket: Bucket, root: PathBuf) -> Result<Self> {
-        let (head, condition) = bucket.quiet_head().await?.unwrap_or((Head::default(), PutMode::Create));
+    /// Downloads the newest changes, and writes nothing to the bucket. A leader does not wait for the end of
+    /// another backup, because [`Self::claim`] stops that one.
+    pub async fn open(bucket: Bucket, root: PathBuf, is_leader: bool) -> Result<Self> {
+        let found = if is_leader { bucket.head().await? } else { bucket.quiet_head().await? };
+        let (head, condition) = found.unwrap_or((Head::default(), PutMode::Create));
         let files = bucket.files(&head).await?;
         let copy = WorkingCopy::create(root, &bucket, &files).await?;
         let head = Head { writer: RandomState::new().hash_one(0_u8), next: (head.next.0 + 1, 0), ..head };
@@ -85,10 +87,10 @@ impl Mirror {
     pub async fn fetch_newest(&mut self, is_wanted: fn(&Path) -> bool) -> Result<()> {
         let histories = History::all(&self.copy.root, None)?;
         let (_, mut needed) = History::split(&histories, first_needed(&histories, Moment::Newest));
-        needed.retain(|path| is_wanted(path));
+        needed.retain(|path| is_wanted(path) && fs::metadata(path).is_ok_and(|file| file.len() == 0));
         match self.copy.fetch(&self.bucket, &self.files, &needed).await {
             Err(error) if error.is::<Damaged>() => {
-                report(format_args!("{error:#}; beginning a new history with a snapshot"));
+                report(format_args!("{error:#}; this history cannot continue"));
                 self.is_damaged = true;
                 Ok(())
             }
@@ -168,7 +170,7 @@ impl Mirror {
             file.read_exact_at(&mut buffer, offset).map(|()| buffer).map_err(failed("read", path))
         };
         let known = self.files.get(name).map(|stored| stored.pieces().to_vec());
-        let mut pieces = known.or_else(|| self.unfinished.get(name).cloned()).unwrap_or_default();
+        let mut pieces = self.unfinished.get(name).cloned().or(known).unwrap_or_default();
         let mut end: u64 = pieces.iter().map(|piece| piece.bytes).sum();
         while let Some(&last) = pieces.last() {
             // A data key is replaced, and an incomplete last record is cut off.
@@ -189,8 +191,8 @@ impl Mirror {
                 end += bytes;
             }
             pieces.extend(try_join_all(uploads).await?);
+            self.unfinished.insert(name.to_owned(), pieces.clone());
             if end < length && History::is_database(path) {
-                self.unfinished.insert(name.to_owned(), pieces);
                 return Ok(None);
             }
         }

@@ -5,17 +5,13 @@ use super::{
 };
 use anyhow::{Error, Result};
 use futures::FutureExt as _;
+use quorate_config::bucket_limits::{SWEEP_DELAY, UNSENT_BYTES_MAX};
 use quorate_core::types::WallMs;
-use std::{cell::Cell, future::pending, time::Duration};
+use std::{cell::Cell, future::pending};
 use tokio::{
     task::{JoinHandle, spawn_local},
     time::{Instant, sleep, sleep_until},
 };
-
-/// With more bytes of changes than this waiting for the bucket, the backup stops reading from the cluster.
-const UNSENT_BYTES_MAX: u64 = 128 << 20;
-/// Time for which an unused piece stays, because a restore may still read it.
-const SWEEP_DELAY: Duration = Duration::from_secs(300);
 
 /// The distance between the working copy and the bucket.
 #[derive(Debug, Default)]

@@ -2,12 +2,13 @@
 //! code for directories sees all names.
 
 use super::{
-    bucket::{Bucket, Files, PIECES_AT_ONCE, Stored},
+    bucket::{Bucket, Files, Stored},
     directory::{History, KEY, Moment, Point},
 };
 use anyhow::{Context as _, Result, anyhow, ensure};
 use futures::{StreamExt as _, stream};
 use nix::fcntl::{Flock, FlockArg};
+use quorate_config::bucket_limits::PIECES_AT_ONCE;
 use quorate_core::types::WallMs;
 use quorate_node::storage::{durable::parent, error::failed};
 use std::{

@@ -13,14 +13,16 @@ use object_store::{
         HttpService,
     },
 };
-use quorate_node::{client::root_cause, full_text, net::tls::{cryptography, server_verifier}};
+use quorate_config::bucket_limits::{BODY_BYTES_MAX, REQUEST_LIMIT};
+use quorate_node::{
+    client::root_cause,
+    full_text,
+    net::tls::{cryptography, server_verifier},
+};
 use std::{env, error::Error, sync::Arc, time::Duration};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-/// Time limit for a request with its whole response.
-const REQUEST_LIMIT: Duration = Duration::from_secs(30);
-const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Clone, Debug)]
 pub struct Connector {
@@ -50,7 +52,7 @@ impl Connector {
             return Err(format!("{reason}: set AWS_CA_BUNDLE to a file with CA certificates").into());
         }
         let (head, body) = self.client.request(request).await?.into_parts();
-        let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await?.to_bytes();
+        let body = Limited::new(body, BODY_BYTES_MAX).collect().await?.to_bytes();
         Ok(HttpResponse::from_parts(head, body.into()))
     }
 }

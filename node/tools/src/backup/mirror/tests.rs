@@ -10,7 +10,7 @@ use tempfile::TempDir;
 async fn start() -> (TempDir, Mirror, History) {
     let folder = tempfile::tempdir().unwrap();
     let bucket = Bucket { url: "s3://test".into(), store: Arc::new(InMemory::new()) };
-    let mut mirror = Mirror::open(bucket, folder.path().join("first")).await.unwrap();
+    let mut mirror = Mirror::open(bucket, folder.path().join("first"), false).await.unwrap();
     mirror.claim().await.unwrap();
     let history = BackupDir::open(&mirror.copy.root, None).unwrap().begin_history().unwrap();
     (folder, mirror, history)
@@ -101,7 +101,7 @@ async fn a_replaced_writer_cannot_change_the_backup() {
     let (folder, mut first, history) = start().await;
     first.upload(None).await.unwrap();
     let (before, used) = first.used();
-    let mut second = Mirror::open(first.bucket.clone(), folder.path().join("second")).await.unwrap();
+    let mut second = Mirror::open(first.bucket.clone(), folder.path().join("second"), true).await.unwrap();
     second.claim().await.unwrap();
     let path = history.changes_from(Revision(2));
     fs::write(second.copy.root.join(first.copy.name(&path)), [2]).unwrap();
