@@ -200,6 +200,14 @@ async fn a_member_with_tls_and_users_backs_up_and_restores_itself() -> Result<()
     wipe(cluster)?;
     cluster.start_all().await?;
     cluster.members[0].wait_logged(&["is the backup of another cluster", "--restore-from"]).await?;
+    // Neither a higher revision nor a compaction hides the mistake.
+    eventually("a write succeeds", async || Ok(Some(cluster.set("k", "mistaken").await?))).await?;
+    let revision = cluster.set("k", "mistaken").await?;
+    cluster.members[0]
+        .wait_logged(&["is the backup of another", &format!("have revision {revision} ")])
+        .await?;
+    cluster.compact(revision).await?;
+    cluster.members[0].wait_logged(&["may be the backup of another cluster"]).await?;
 
     wipe(cluster)?;
     cluster.members[0].set("--restore-from", &format!("{directory}-missing"));
@@ -213,4 +221,21 @@ async fn a_member_with_tls_and_users_backs_up_and_restores_itself() -> Result<()
     cluster.members[0].restart().await?;
     assert_eq!(cluster.login("root", PASSWORD).await?.value("k").await?, "saved");
     Ok(())
+}
+
+#[tokio::test]
+async fn a_member_continues_its_backup_after_a_compaction() -> Result<()> {
+    let mut cluster = Cluster::start(Server::Quorate, 1, &["--backup-verify-interval=0"]).await?;
+    let directory = cluster.path("backup");
+    cluster.set("unchanged", "v").await?;
+    cluster.members[0].set("--backup-to", &directory);
+    cluster.members[0].restart().await?;
+    wait_saved_by(&cluster).await?;
+    cluster.members[0].set("--backup-to", "/dev/null/unusable");
+    cluster.members[0].restart().await?;
+    eventually("a write succeeds", async || Ok(Some(cluster.set("k", "missed").await?))).await?;
+    cluster.compact(cluster.set("k", "missed").await?).await?;
+    cluster.members[0].set("--backup-to", &directory);
+    cluster.members[0].restart().await?;
+    wait_saved_by(&cluster).await
 }

@@ -1,5 +1,7 @@
 //! Backups to a real S3 server. SeaweedFS comes from conda-forge, which needs `micromamba`.
 
+mod proxy;
+
 use harness::{
     authority::Authority,
     backup::{wait_saved_by, wipe},
@@ -7,6 +9,7 @@ use harness::{
     secured::prepare_peers,
     users::{self, FAST_LOGINS, PASSWORD},
 };
+use proxy::Fault;
 use std::{fs, path::PathBuf, process::Command};
 
 const URL: &str = "s3://backups/one";
@@ -148,6 +151,61 @@ async fn an_unreachable_bucket_shows_in_the_metrics_of_the_leader() -> Result<()
 }
 
 #[tokio::test]
+async fn a_backup_over_https_outlasts_the_faults_of_its_bucket() -> Result<()> {
+    let mut cluster = Cluster::prepare(Server::Quorate, 1, &["--backup-to", URL])?;
+    let (s3, authority, stranger) = (S3::start(&cluster).await?, Authority::new()?, Authority::new()?);
+    let (url, faults) = proxy::start(s3.address.clone(), &authority).await?;
+    let trusting = |trusted: &Authority| {
+        let [_, user, secret, _] = s3.variables("writer");
+        [user, secret, ("AWS_ENDPOINT_URL".into(), url.clone()), ("AWS_CA_BUNDLE".into(), trusted.ca())]
+    };
+    let mut status = Command::new(programs::quorate()?);
+    status.env_clear().envs(trusting(&stranger)).args(["snapshot", "status", URL]);
+    Process::spawn(&mut status)?.wait_failure(&["cannot read s3://backups/one", "certificate"]).await?;
+
+    cluster.members[0].environment.extend(trusting(&authority));
+    cluster.start_all().await?;
+    wait_saved_by(&cluster).await?;
+    for (fault, error) in [
+        (Fault::Reject(507, "XMinioStorageFull"), "give the bucket more space"),
+        (Fault::Reject(400, "ExpiredToken"), "renew AWS_ACCESS_KEY_ID"),
+    ] {
+        faults.send(fault)?;
+        cluster.set("k", error).await?;
+        cluster.members[0].wait_logged(&["cannot write to s3://backups/one", error]).await?;
+    }
+    faults.send(Fault::Stall)?;
+    let revision = cluster.set("k", "while the bucket is slow").await?;
+    let saved_until = || cluster.metric("quorate_backup_changes_saved_until_timestamp_seconds");
+    eventually("the metric of the alert falls behind", async || {
+        Ok(std::time::UNIX_EPOCH.elapsed()?.as_secs_f64() - saved_until()? > sized(8.0, 45.0))
+    })
+    .await?;
+    faults.send(Fault::None)?;
+    wait_saved_by(&cluster).await?;
+    let restored = s3.quorate("reader", &format!("snapshot restore {URL}"))?.wait_success().await?;
+    assert_contains(&restored, &[&format!("restored revision {revision}")]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn unchanged_keys_identify_a_cluster_after_a_compaction() -> Result<()> {
+    let mut cluster = Cluster::start(Server::Quorate, 1, &[]).await?;
+    let s3 = S3::start(&cluster).await?;
+    let backup = format!("backup --once --endpoints {} --to {URL}", cluster.address);
+    for key in ["a", "b"] {
+        cluster.compact(cluster.set(key, "saved").await?).await?;
+        s3.quorate("writer", &backup)?.wait_success().await?;
+    }
+    wipe(&mut cluster)?;
+    cluster.start_all().await?;
+    for key in ["a", "b", "c"] {
+        cluster.compact(cluster.set(key, "mistaken").await?).await?;
+    }
+    s3.quorate("writer", &backup)?.wait_failure(&["is the backup of another cluster"]).await.map(drop)
+}
+
+#[tokio::test]
 async fn bad_input_gets_an_error_and_changes_no_backup() -> Result<()> {
     let cluster = Cluster::start(Server::Quorate, 1, &[]).await?;
     let other = Cluster::start(Server::Quorate, 1, &[]).await?;
@@ -175,7 +233,13 @@ async fn bad_input_gets_an_error_and_changes_no_backup() -> Result<()> {
         s3.curl(&format!("/{key}"), &["-XPUT", "-d", "half"])?;
     }
     restore("cut")?.wait_failure(&["one/pieces/", "is missing or damaged"]).await?;
-    s3.quorate("writer", &format!("{} --retention=0", backup(&cluster, URL)))?.wait_success().await?;
+    s3.quorate("writer", &backup(&cluster, URL))?
+        .wait_failure(&["cannot be compared", "--cluster-id"])
+        .await?;
+    let id = cluster.status().await?.header.unwrap_or_default().cluster_id;
+    s3.quorate("writer", &format!("{} --retention=0 --cluster-id={id:x}", backup(&cluster, URL)))?
+        .wait_success()
+        .await?;
     restore("cut")?.wait_success().await?;
     assert!(!s3.curl("?prefix=one", &[])?.contains("one/pieces/1-"), "the retention deletes old objects");
     Ok(())
