@@ -18,6 +18,8 @@ pub(super) struct Leader {
     /// The other members of the configuration.
     peers: BTreeMap<MemberId, Peer>,
     heartbeat_at: Monotonic,
+    /// When the term began, and its first cluster time in milliseconds.
+    elected: Option<(Monotonic, u64)>,
 }
 
 #[derive(Debug, Default)]
@@ -33,6 +35,8 @@ impl Leader {
     pub fn new(step: &LogStep) -> Self {
         let heartbeat_at = step.now + step.raft.heartbeat_interval;
         let mut leader = Self { term_start: step.after.last.index, heartbeat_at, ..Self::default() };
+        let time = step.log.consensus().cluster_time().filter(|_| !step.before.leads);
+        leader.elected = time.map(|time| (step.now, time.0));
         leader.configure(step);
         leader
     }
@@ -55,6 +59,11 @@ impl Leader {
             ensure!(step.after.commit >= needed, "changes the members before entry {needed} is committed");
         }
         self.check_heartbeats(step)?;
+        if let (None, Some((since, first))) = (step.input, self.elected) {
+            let least = first + step.now.since(since).as_millis() as u64;
+            let time = step.log.consensus().cluster_time().map_or(least, |time| time.0);
+            ensure!(time >= least, "has the cluster time {time} instead of at least {least}");
+        }
         step.effects.iter().try_for_each(|effect| match effect {
             LogEffect::Send(envelope) => self.check_message(step, envelope),
             LogEffect::State(ToStateHalf::SendSnapshot { to, first }) => self.check_snapshot(*to, *first),
