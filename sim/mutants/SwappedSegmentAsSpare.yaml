@@ -1,4 +1,4 @@
-harm: The self.content.segment of the WAL counts as a spare file if it has the name of one, so its entries are lost.
+harm: The newest segment of the WAL counts as a spare file if it has the name of one, so its entries are lost.
 changes:
   - file: core/src/wal/recovery.rs
     old: written > self.content.segment

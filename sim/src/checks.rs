@@ -5,6 +5,7 @@ mod checker;
 pub mod cluster_time;
 pub mod counters;
 pub mod digests;
+pub mod drills;
 pub mod effort;
 mod ensure;
 pub mod history;

@@ -1,7 +1,7 @@
 //! Faults that wait for an election: storms of kills, and transfers of the leadership.
 
 use crate::engine::clock::{MILLISECOND, Nanos};
-use crate::engine::event::Event;
+use crate::engine::event::{Event, Phase};
 use crate::engine::world::World;
 use crate::faults::schedule::{Fault, FaultClass};
 use quorate_core::consensus::{Envelope, Message, RaftMessage};
@@ -34,6 +34,11 @@ impl LeaderFaults {
 
     /// Returns true if the message must not be sent.
     pub fn on_message(&mut self, world: &World, from: usize, envelope: &Envelope) -> bool {
+        // Transfers to a preferred member fail, so that the same leader has to try again.
+        if matches!(envelope.message, Message::Raft(RaftMessage::TimeoutNow)) {
+            let has_priorities = !world.parameters.priorities.is_empty();
+            return world.schedule.mix.drills && has_priorities && world.phase == Phase::Chaos;
+        }
         let Message::Raft(RaftMessage::Append { entries, .. }) = &envelope.message else { return false };
         match self.appends_left.get_mut(&(from, world.members[from].incarnation)) {
             Some(left) if !entries.is_empty() => std::mem::replace(left, left.saturating_sub(1)) == 0,

@@ -1,6 +1,7 @@
 //! Sends messages between members and delivers them.
 
 use crate::checks::situations::Situation;
+use crate::engine::event::Phase;
 use crate::engine::network::{Content, Greeting, Packet, Transmission, is_significant};
 use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
@@ -27,6 +28,14 @@ impl World {
             return self.fault_counters.reached(Situation::LateMessageAtWipedMember);
         }
         self.on_message_from(to, from);
+        // A leader may send an empty append at any time. It must not commit the entries that follow it.
+        if let Message::Raft(RaftMessage::Append { previous, commit, round, ref entries }) = envelope.message
+            && (self.schedule.mix.drills && self.phase == Phase::Chaos && !entries.is_empty())
+            && previous.index < commit.min(self.members.process(to).log.consensus().last().index)
+        {
+            let message = Message::Raft(RaftMessage::Append { previous, entries: Vec::new(), commit, round });
+            self.send_to_log_half(to, LogInput::Peer(Envelope { message, ..envelope }));
+        }
         self.send_to_log_half(to, LogInput::Peer(envelope));
     }
 

@@ -1,0 +1,5 @@
+harm: "After a truncation at the start of a term, the log reports the term of removed entries."
+changes:
+  - file: core/src/wal/log.rs
+    old: "self.terms[self.terms.len() - 1].index >= from"
+    new: "self.terms[self.terms.len() - 1].index > from"

@@ -1,0 +1,6 @@
+harm: "A transaction with a put in its failure branch or in a nested one passes the NOSPACE alarm."
+changes:
+  - file: core/src/machine/apply.rs
+    after: "Command::Txn(txn) =>"
+    old: "txn.has_put()"
+    new: "txn.success.iter().any(|op| matches!(op, crate::command::Op::Put(_)))"

@@ -1,0 +1,6 @@
+harm: "An observer misses a change of the leader that directly follows its query."
+changes:
+  - file: core/src/kv/lock_queue/observation.rs
+    after: "self.follow(leader.as_ref(),"
+    old: "reply.revision.next()"
+    new: "reply.revision.next().next()"

@@ -1,0 +1,81 @@
+//! Many overlapping watches, and an observer at each revision, miss no event of a history.
+
+use super::store::{State, keys};
+use crate::{checks::ensure::ensure, engine::randomness::Rng};
+use quorate_core::kv::lock_queue::{Observation, Source, leader_query};
+use quorate_core::kv::mvcc::{Event, EventKind};
+use quorate_core::types::{KeyRange, Monotonic, Now, Revision, StreamId, WatchId};
+use quorate_core::watch::{HubEffect, HubLimits, WatchHub, WatchInput, WatchRequest};
+
+/// More turns than all watches together have events.
+const TURNS_MAX: usize = 50_000;
+
+fn history(views: &[State]) -> Vec<Event> {
+    views[views.len() - 1].events(Revision(1), usize::MAX, usize::MAX).expect("all rows are in memory")
+}
+
+fn wants(watch: &WatchRequest, event: &Event) -> bool {
+    let KeyRange { key, end } = &watch.range;
+    let is_filtered = if event.kind == EventKind::Put { watch.no_put } else { watch.no_delete };
+    let has_key = event.key == *key || (event.key > *key && event.key < *end);
+    has_key && !is_filtered && event.id.main >= watch.start_revision
+}
+
+pub(super) fn drill_hub(rng: &mut Rng, views: &[State]) -> Result<(), String> {
+    let [slice_events, stream_bytes, hub_bytes] =
+        [30, 20_000, 40_000].map(|n| rng.between(n / 10, n) as usize);
+    let limits = HubLimits { slice_events, stream_bytes, hub_bytes, ..HubLimits::default() };
+    let (now, stream, mut out, mut undrained) = (Now::default(), StreamId(1), Vec::new(), 0);
+    let mut hub = WatchHub::new(limits, views[0].clone(), now);
+    hub.step(now, WatchInput::Open(stream), &mut out);
+    // The request of each watch, its events, and whether it was cancelled.
+    let mut watches = Vec::<(WatchRequest, Vec<(Revision, bytes::Bytes)>, bool)>::new();
+    for turn in 0..TURNS_MAX {
+        if let Some(view) = views.get(turn) {
+            hub.step(now, WatchInput::Published(view.clone()), &mut out);
+            for _ in 0..if turn % 16 == 0 { 6 } else { 0 } {
+                let start_revision = Revision(rng.between(1, view.revision().0 as u64 + 2) as i64);
+                let request = WatchRequest { range: keys(rng), start_revision, ..WatchRequest::default() };
+                watches.push((request.clone(), Vec::new(), false));
+                hub.step(now, WatchInput::Create(stream, request), &mut out);
+            }
+            hub.step(now, WatchInput::Cancel(stream, WatchId(rng.below(super::STEPS) as i64)), &mut out);
+        } else if hub.behind() == 0 && hub.deadline() == Monotonic::NEVER {
+            break;
+        }
+        hub.flush(now, &mut out);
+        for HubEffect { response, .. } in out.drain(..) {
+            let has_room = undrained < stream_bytes.min(hub_bytes / 2);
+            ensure!(has_room || response.events.is_empty(), "events follow {undrained} bytes: {limits:?}");
+            undrained += response.bytes();
+            let (_, found, is_cancelled) = &mut watches[response.watch.0 as usize];
+            found.extend(response.events.iter().map(|event| (event.kv.mod_revision(), event.kv.key())));
+            *is_cancelled |= response.canceled == Some(quorate_core::watch::Canceled::Requested);
+        }
+        if rng.permille(500) {
+            hub.step(now, WatchInput::Drained(stream, std::mem::take(&mut undrained)), &mut out);
+        }
+    }
+    let events = history(views);
+    for (watch, found, is_cancelled) in watches {
+        let wanted = events.iter().filter(|of| wants(&watch, of)).map(|of| (of.id.main, of.key.clone()));
+        let expected = Vec::from_iter(wanted.take(if is_cancelled { found.len() } else { usize::MAX }));
+        ensure!(found == expected, "{watch:?} gets {found:?} instead of {expected:?}");
+    }
+    Ok(())
+}
+
+/// The watch that follows a query begins with the next revision exactly if this revision changes the leader.
+pub(super) fn drill_observer(views: &[State]) -> Result<(), String> {
+    let (events, query) = (history(views), leader_query(b"l"));
+    let observe =
+        |view: &State| Observation::new(b"l").on_queried(&view.read_txn(&query).expect("in memory"));
+    for pair in views.windows(2) {
+        let (leader, Source::Watch(watch)) = observe(&pair[0]) else { return Err("nobody watches".into()) };
+        let next = pair[1].revision();
+        let change = (leader.map(|of| of.kv) != observe(&pair[1]).0.map(|of| of.kv)).then_some(next);
+        let seen = events.iter().find(|of| of.id.main <= next && wants(&watch, of)).map(|of| of.id.main);
+        ensure!(seen == change, "an observer sees a change at {seen:?} instead of {change:?}: {watch:?}");
+    }
+    Ok(())
+}
