@@ -34,7 +34,7 @@ use std::{
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Mutations share a run only within a batch of this size. So the runs of a full batch do not depend on the
-/// size of the sample or on the sharding, and their results in the journal can be reused.
+/// size of the sample or on the sharding, and their results in the journal can be reused with the same `--jobs`.
 const BATCH: usize = 250;
 
 /// Generate mutations of the core and report which of them the simulator finds
@@ -127,10 +127,13 @@ fn decide(mutations: &[Mutation], runner: &Runner, arguments: &Arguments) -> Res
         outcome.failure.clone().map_or(Ok(outcome), error)
     })?;
     let (sample, (part, parts)) = (sample(mutations, arguments), arguments.shard);
-    let batches = sample.chunks(BATCH).enumerate().skip(part).step_by(parts);
-    let fates = in_parallel(batches, arguments.jobs, |(number, batch)| {
-        eprintln!("trying batch {} of {}", number + 1, sample.len().div_ceil(BATCH));
-        batch::decide(batch, &unmutated, arguments.tries, &|seed, planted| runner.run(seed, planted))
+    let batches = sample.chunks(BATCH).skip(part).step_by(parts);
+    // Every job gets a share of each batch, so that a small sample keeps all jobs busy, too.
+    let shares: Vec<&[usize]> =
+        batches.flat_map(|batch| batch.chunks(batch.len().div_ceil(arguments.jobs.get()))).collect();
+    let fates = in_parallel(shares.iter().enumerate(), arguments.jobs, |(number, share)| {
+        eprintln!("trying share {} of {}", number + 1, shares.len());
+        batch::decide(share, &unmutated, arguments.tries, &|seed, planted| runner.run(seed, planted))
     })?;
     Ok(fates.into_iter().flatten().collect())
 }
