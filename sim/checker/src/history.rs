@@ -248,7 +248,7 @@ pub enum Response {
     },
 }
 
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct KeyValue {
     #[serde(with = "text")]
     pub key: Key,

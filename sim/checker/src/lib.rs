@@ -44,7 +44,7 @@ use operation::History;
 /// Checks a whole history: the linearizability of all responses, and the guarantees of all watches.
 ///
 /// The check is complete and uses no sampling. The records must be in the order in which they happened (see
-/// [`history`]). The witness is replayed in time linear in the length of the history.
+/// [`history`]). The witness is replayed in time almost linear in the length of the history.
 pub fn check(records: &[Record], witness: &Witness) -> Result<Stats, Violation> {
     let history = History::gather(records)?;
     let log = LogOrder::replay(&history, witness)?;

@@ -1,7 +1,7 @@
 //! Replays the witness through the sequential model, and compares every entry with the recorded responses.
 
 use crate::history::{OpId, Refused, Request, Response};
-use crate::model::{Change, FIRST_REVISION, Model, NEVER_COMPACTED};
+use crate::model::{FIRST_REVISION, Model, NEVER_COMPACTED};
 use crate::operation::{History, OpOutcome, Operation, Place, short};
 use crate::violation::{Checked, Property, Violation};
 use crate::witness::{Entry, Step, Witness};
@@ -21,10 +21,8 @@ pub(crate) struct LogOrder<'a> {
     pub(crate) writers: Vec<usize>,
     /// The entry of each operation.
     pub(crate) places: Vec<Option<LogPlace>>,
-    /// The revision at each place.
+    /// The revision at each place. It never decreases.
     revisions: Vec<i64>,
-    /// The place at which each revision was made, including the first revision.
-    made_at: Vec<LogPlace>,
     /// The places of compactions, and the revisions that they compacted to. Both ascend.
     floors: Vec<(LogPlace, i64)>,
     /// The latest call of all entries through each place.
@@ -43,7 +41,6 @@ impl<'a> LogOrder<'a> {
             writers: Vec::new(),
             places: vec![None; history.operations.len()],
             revisions: vec![FIRST_REVISION],
-            made_at: vec![0],
             floors: Vec::new(),
             called: vec![0],
             no_space: false,
@@ -65,18 +62,8 @@ impl<'a> LogOrder<'a> {
             log.check_readers(&mut readers)?;
         }
         if let Some(&(revision, index)) = readers.first() {
-            let text = format!(
-                "{} returned revision {revision}, but the log ends at revision {}",
-                history.operations[index],
-                log.last()
-            );
-            return Err(log.violation(
-                Property::Provenance,
-                [history.operations[index].id],
-                Some(revision),
-                log.entries.len(),
-                text,
-            ));
+            let read = &history.operations[index];
+            return Err(log.beyond_end(read.id, revision, &format!("{read} returned")));
         }
         log.check_acknowledged()?;
         Ok(log)
@@ -93,12 +80,12 @@ impl<'a> LogOrder<'a> {
 
     /// The first place with `revision`, which must exist.
     pub(crate) fn first_place(&self, revision: i64) -> LogPlace {
-        self.made_at[from_first(revision)]
+        self.revisions.partition_point(|at| *at < revision)
     }
 
     /// The last place with `revision`.
     pub(crate) fn last_place(&self, revision: i64) -> LogPlace {
-        self.made_at.get(from_first(revision) + 1).map_or(self.end(), |next| next - 1)
+        self.first_place(revision + 1) - 1
     }
 
     pub(crate) fn revision_at(&self, place: LogPlace) -> i64 {
@@ -155,6 +142,12 @@ impl<'a> LogOrder<'a> {
         Violation::new(property, operations, revision, text.into() + &self.around(place))
     }
 
+    /// A client has seen a revision that the log never reaches. `who_saw`: a subject and a verb.
+    pub(crate) fn beyond_end(&self, op: OpId, revision: i64, who_saw: &str) -> Violation {
+        let text = format!("{who_saw} revision {revision}, but the log ends at revision {}", self.last());
+        self.violation(Property::Provenance, [op], Some(revision), self.end(), text)
+    }
+
     /// Successful operations that are not in the log, by the revision of their response.
     fn readers(&self) -> Vec<(i64, usize)> {
         let operations = self.history.operations.iter().enumerate();
@@ -191,15 +184,9 @@ impl<'a> LogOrder<'a> {
         let mut called = self.called[place - 1];
         match entry.step {
             Step::NoSpace(raised) => self.no_space = raised,
-            Step::Expired(lease) => {
-                let changes = self.model.end_lease(lease);
-                self.commit(place, changes);
-            }
-            Step::Bumped(revisions) => {
-                let raised = self.model.bump(revisions);
-                self.made_at.resize(from_first(raised) + 1, place);
-                self.floors.push((place, raised));
-            }
+            // An expiry has the effect of a revocation: none if the lease does not exist.
+            Step::Expired(lease) => drop(self.model.apply(&Request::LeaseRevoke { lease })),
+            Step::Bumped(revisions) => self.floors.push((place, self.model.bump(revisions))),
             Step::Operation(op) => {
                 let Some(&index) = numbers.get(&op) else {
                     let text =
@@ -242,20 +229,20 @@ impl<'a> LogOrder<'a> {
             return Err(self.violation(Property::Provenance, [operation.id], Some(self.last()), place, text));
         }
         self.steps += 1;
-        let floor = self.floor_at(place);
+        let (before, floor) = (self.last(), self.model.compacted());
         let result = if is_forbidden {
             Err(Refused::Other("NOSPACE".into()))
         } else {
-            self.model.evaluate(operation.request, self.last(), floor)
+            self.model.apply(operation.request)
         };
         let wrong = |property, revision, text: String| -> Checked {
             Err(self.violation(property, [operation.id], Some(revision), place, text))
         };
         match (&result, operation.outcome) {
             (_, OpOutcome::Unknown) | (Err(Refused::Other(_)), OpOutcome::Refused(Refused::Other(_))) => {}
-            (Ok(evaluation), OpOutcome::Ok { response, .. }) => {
-                if !same(&evaluation.response, response, false) {
-                    let text = format!("{operation} should have returned {}", short(&evaluation.response));
+            (Ok(expected), OpOutcome::Ok { response, .. }) => {
+                if !same(expected, response, false) {
+                    let text = format!("{operation} should have returned {}", short(expected));
                     return wrong(Property::Response, response.revision(), text);
                 }
             }
@@ -266,32 +253,20 @@ impl<'a> LogOrder<'a> {
             }
             (Err(refused), _) => {
                 let text = format!("{operation} should have failed: {}", short(refused));
-                return wrong(Property::Response, self.last(), text);
+                return wrong(Property::Response, before, text);
             }
-            (Ok(evaluation), OpOutcome::Refused(_)) => {
-                let text = format!("{operation} should have returned {}", short(&evaluation.response));
-                return wrong(Property::Error, self.last(), text);
+            (Ok(expected), OpOutcome::Refused(_)) => {
+                let text = format!("{operation} should have returned {}", short(expected));
+                return wrong(Property::Error, before, text);
             }
         }
-        let Ok(evaluation) = result else { return Ok(()) };
-        if let Request::Compact { revision } = operation.request {
-            self.floors.push((place, *revision));
+        if self.model.compacted() > floor {
+            self.floors.push((place, self.model.compacted()));
         }
-        self.model.note(operation.request);
-        if self.commit(place, evaluation.changes) {
+        if self.last() > before {
             self.writers.push(index);
         }
         Ok(())
-    }
-
-    /// Makes a revision of the changes, if there are any.
-    fn commit(&mut self, place: LogPlace, changes: Vec<Change>) -> bool {
-        let changed = !changes.is_empty();
-        if changed {
-            self.model.commit(changes);
-            self.made_at.push(place);
-        }
-        changed
     }
 
     fn check_acknowledged(&self) -> Checked {
@@ -315,10 +290,6 @@ impl<'a> LogOrder<'a> {
             None => Some(self.end()),
         }
     }
-}
-
-fn from_first(revision: i64) -> usize {
-    usize::try_from(revision - FIRST_REVISION).expect("a revision of the store")
 }
 
 /// Whether the request needs space in any branch.

@@ -19,7 +19,8 @@ pub struct Model {
     revision: i64,
     compacted: i64,
     index: BTreeMap<Key, usize>,
-    keys: Vec<(Key, Vec<Version>)>,
+    /// All versions of each key, including its deletions.
+    keys: Vec<Vec<KeyValue>>,
     /// Every change in order: the index of its key in `keys`, and of its version there.
     changes: Vec<(usize, usize)>,
     /// Where the changes of each revision begin, from the second revision on.
@@ -30,28 +31,12 @@ pub struct Model {
     bumps: Vec<i64>,
 }
 
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct Version {
-    mod_revision: i64,
-    create_revision: i64,
-    version: i64,
-    /// `None`: the key was deleted.
-    value: Option<Value>,
-    lease: i64,
-}
-
 /// The response to an operation, and its changes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Evaluation {
     pub response: Response,
-    pub changes: Vec<Change>,
-}
-
-/// `kv`: the new key-value; `None`: the key was deleted.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Change {
-    pub key: Key,
-    pub kv: Option<KeyValue>,
+    /// The new key-values. That of a deleted key has the version 0.
+    pub changes: Vec<KeyValue>,
 }
 
 impl Default for Model {
@@ -84,32 +69,16 @@ impl Model {
     /// Executes one operation on the newest state.
     pub fn apply(&mut self, request: &Request) -> Result<Response, Refused> {
         let evaluation = self.evaluate(request, self.revision, self.compacted)?;
-        if let Request::Compact { revision } = request {
-            self.compacted = *revision;
-        }
-        self.note(request);
-        if !evaluation.changes.is_empty() {
-            self.commit(evaluation.changes);
-        }
-        Ok(evaluation.response)
-    }
-
-    /// Records the effect of an executed request on the leases.
-    pub fn note(&mut self, request: &Request) {
         match request {
+            Request::Compact { revision } => self.compacted = *revision,
             Request::LeaseGrant { lease, .. } => drop(self.leases.insert(*lease)),
             Request::LeaseRevoke { lease } => drop(self.leases.remove(lease)),
             _ => {}
         }
-    }
-
-    /// Ends a lease if it exists. Returns the deletion of its keys.
-    pub fn end_lease(&mut self, lease: i64) -> Vec<Change> {
-        if self.leases.remove(&lease) {
-            self.keys_of(lease).map(|key| Change { key, kv: None }).collect()
-        } else {
-            Vec::new()
+        if !evaluation.changes.is_empty() {
+            self.commit(evaluation.changes);
         }
+        Ok(evaluation.response)
     }
 
     /// The keys with this lease at the newest revision, in ascending order.
@@ -129,37 +98,14 @@ impl Model {
     }
 
     /// Makes `changes` the next revision.
-    pub fn commit(&mut self, changes: Vec<Change>) {
-        assert!(!changes.is_empty(), "a revision needs a change");
+    fn commit(&mut self, changes: Vec<KeyValue>) {
         self.revision += 1;
         self.starts.push(self.changes.len());
-        for Change { key, kv } in changes {
-            let place = match self.index.get(&key) {
-                Some(&place) => place,
-                None => {
-                    self.index.insert(key.clone(), self.keys.len());
-                    self.keys.push((key, Vec::new()));
-                    self.keys.len() - 1
-                }
-            };
-            let versions = &mut self.keys[place].1;
-            self.changes.push((place, versions.len()));
-            versions.push(match kv {
-                Some(kv) => Version {
-                    mod_revision: self.revision,
-                    create_revision: kv.create_revision,
-                    version: kv.version,
-                    value: Some(kv.value),
-                    lease: kv.lease,
-                },
-                None => Version {
-                    mod_revision: self.revision,
-                    create_revision: 0,
-                    version: 0,
-                    value: None,
-                    lease: 0,
-                },
-            });
+        for kv in changes {
+            let place = *self.index.entry(kv.key.clone()).or_insert(self.keys.len());
+            self.keys.resize_with(self.index.len(), Vec::new);
+            self.changes.push((place, self.keys[place].len()));
+            self.keys[place].push(kv);
         }
     }
 
@@ -186,23 +132,22 @@ impl Model {
 
     /// The keys that a revision changed, in order, and whether each was deleted.
     pub fn changed_keys(&self, revision: i64) -> impl Iterator<Item = (&Key, bool)> + '_ {
-        self.changes_of(revision)
-            .iter()
-            .map(|&(place, version)| (&self.keys[place].0, self.keys[place].1[version].value.is_none()))
+        let changes = self.changes_of(revision).iter().map(|&(place, version)| &self.keys[place][version]);
+        changes.map(|kv| (&kv.key, is_deletion(kv)))
     }
 
     /// The first revision from `from` on that changed `key` in a wanted way. `wanted` receives whether the
     /// key was deleted.
     pub fn next_change(&self, key: &[u8], from: i64, wanted: impl Fn(bool) -> bool) -> Option<i64> {
-        let versions = &self.keys[*self.index.get(key)?].1;
+        let versions = &self.keys[*self.index.get(key)?];
         let start = versions.partition_point(|v| v.mod_revision < from);
-        versions[start..].iter().find(|v| wanted(v.value.is_none())).map(|v| v.mod_revision)
+        versions[start..].iter().find(|v| wanted(is_deletion(v))).map(|v| v.mod_revision)
     }
 
     /// The key-value of `key` at revision `at`.
     #[must_use]
     pub fn get(&self, key: &[u8], at: i64) -> Option<KeyValue> {
-        self.live(*self.index.get(key)?, at).map(|version| key_value(key, version))
+        self.live(*self.index.get(key)?, at).cloned()
     }
 
     fn changes_of(&self, revision: i64) -> &[(usize, usize)] {
@@ -216,30 +161,24 @@ impl Model {
     }
 
     fn event(&self, place: usize, version: usize) -> Event {
-        let (key, versions) = &self.keys[place];
-        let now = &versions[version];
+        let now = &self.keys[place][version];
         // A txn may change a key twice. Both events refer to the state before the txn, unless they create it.
         let before = self.live(place, now.mod_revision - 1).filter(|_| now.version != 1);
-        let prev_kv = before.map(|before| key_value(key, before));
-        Event { deleted: now.value.is_none(), kv: key_value(key, now), prev_kv }
+        Event { deleted: is_deletion(now), kv: now.clone(), prev_kv: before.cloned() }
     }
 
-    fn live(&self, place: usize, at: i64) -> Option<&Version> {
-        let versions = &self.keys[place].1;
+    fn live(&self, place: usize, at: i64) -> Option<&KeyValue> {
+        let versions = &self.keys[place];
         let newest = match versions.last() {
             Some(last) if last.mod_revision <= at => last,
             _ => &versions[versions.partition_point(|v| v.mod_revision <= at).checked_sub(1)?],
         };
-        newest.value.is_some().then_some(newest)
+        (!is_deletion(newest)).then_some(newest)
     }
 
     /// The existing keys of a range at revision `at`, in ascending order.
-    fn live_in<'a>(
-        &'a self,
-        keys: &'a Keys,
-        at: i64,
-    ) -> Box<dyn Iterator<Item = (&'a [u8], &'a Version)> + 'a> {
-        let live = move |(key, &place): (&'a Key, &usize)| Some((key.as_slice(), self.live(place, at)?));
+    fn live_in<'a>(&'a self, keys: &'a Keys, at: i64) -> Box<dyn Iterator<Item = &'a KeyValue> + 'a> {
+        let live = move |(_, &place): (&Key, &usize)| self.live(place, at);
         match &keys.end {
             None => Box::new(self.index.get_key_value(&keys.key).and_then(live).into_iter()),
             Some(end) if end.is_empty() => Box::new(self.index.range(keys.key.clone()..).filter_map(live)),
@@ -285,7 +224,7 @@ impl Model {
 
     /// Every key in the range must satisfy the compare. An empty range counts as one missing key.
     fn holds(&self, compare: &Compare, at: i64) -> bool {
-        let mut found = self.live_in(&compare.keys, at).map(|(_, version)| Some(version)).peekable();
+        let mut found = self.live_in(&compare.keys, at).map(Some).peekable();
         if found.peek().is_none() {
             return satisfies(compare, None);
         }
@@ -293,17 +232,17 @@ impl Model {
     }
 }
 
-fn satisfies(compare: &Compare, stored: Option<&Version>) -> bool {
-    let number = |f: fn(&Version) -> i64, given: &i64| stored.map_or(0, f).cmp(given);
+fn satisfies(compare: &Compare, stored: Option<&KeyValue>) -> bool {
+    let number = |f: fn(&KeyValue) -> i64, given: &i64| stored.map_or(0, f).cmp(given);
     let order = match &compare.target {
         Target::Version(given) => number(|v| v.version, given),
         Target::Create(given) => number(|v| v.create_revision, given),
         Target::Mod(given) => number(|v| v.mod_revision, given),
         Target::Lease(given) => number(|v| v.lease, given),
         // A missing key has no value, so every comparison with it is false.
-        Target::Value(given) => match stored.and_then(|v| v.value.as_ref()) {
+        Target::Value(given) => match stored {
             None => return false,
-            Some(value) => value.cmp(given),
+            Some(kv) => kv.value.cmp(given),
         },
     };
     match compare.relation {
@@ -328,15 +267,8 @@ fn sort(kvs: &mut [KeyValue], target: SortTarget, order: SortOrder) {
     });
 }
 
-fn key_value(key: &[u8], version: &Version) -> KeyValue {
-    KeyValue {
-        key: key.to_vec(),
-        create_revision: version.create_revision,
-        mod_revision: version.mod_revision,
-        version: version.version,
-        value: version.value.clone().unwrap_or_default(),
-        lease: version.lease,
-    }
+const fn is_deletion(kv: &KeyValue) -> bool {
+    kv.version == 0
 }
 
 /// An operation in progress: its own changes, on top of the state at its start.
@@ -345,7 +277,7 @@ struct Execution<'a> {
     at: i64,
     current: BTreeMap<Key, Option<KeyValue>>,
     /// As in etcd, a delete with an open end may cover a key that the same txn puts. Both changes count.
-    changes: Vec<Change>,
+    changes: Vec<KeyValue>,
 }
 
 impl Execution<'_> {
@@ -386,17 +318,17 @@ impl Execution<'_> {
         let taken = if is_plain { limit.saturating_add(1) } else { usize::MAX };
         let mut kvs = Vec::new();
         let mut count = 0;
-        let mut take = |kv: &dyn Fn() -> KeyValue| {
+        let take = |kv: &KeyValue| {
             count += 1;
             if !range.count_only && kvs.len() < taken {
-                kvs.push(kv());
+                kvs.push(kv.clone());
             }
         };
         if range.revision > 0 || self.changes.is_empty() {
             let at = if range.revision > 0 { range.revision } else { self.at };
-            self.model.live_in(&range.keys, at).for_each(|(key, version)| take(&|| key_value(key, version)));
+            self.model.live_in(&range.keys, at).for_each(take);
         } else {
-            self.newest(&range.keys).values().for_each(|kv| take(&|| kv.clone()));
+            self.newest(&range.keys).values().for_each(take);
         }
         let within = |revision, min, max| (min == 0 || revision >= min) && (max == 0 || revision <= max);
         kvs.retain(|kv| {
@@ -448,7 +380,8 @@ impl Execution<'_> {
 
     fn change(&mut self, key: Key, kv: Option<KeyValue>) {
         self.current.insert(key.clone(), kv.clone());
-        self.changes.push(Change { key, kv });
+        let deletion = KeyValue { key, mod_revision: self.at + 1, ..KeyValue::default() };
+        self.changes.push(kv.unwrap_or(deletion));
     }
 
     fn newest_of(&self, key: &[u8]) -> Option<KeyValue> {
@@ -456,11 +389,8 @@ impl Execution<'_> {
     }
 
     fn newest(&self, keys: &Keys) -> BTreeMap<Key, KeyValue> {
-        let mut found: BTreeMap<_, _> = self
-            .model
-            .live_in(keys, self.at)
-            .map(|(key, version)| (key.to_vec(), key_value(key, version)))
-            .collect();
+        let mut found: BTreeMap<_, _> =
+            self.model.live_in(keys, self.at).map(|kv| (kv.key.clone(), kv.clone())).collect();
         for (key, kv) in self.current.iter().filter(|(key, _)| keys.contains(key)) {
             match kv {
                 Some(kv) => found.insert(key.clone(), kv.clone()),

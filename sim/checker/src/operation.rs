@@ -55,13 +55,11 @@ pub(crate) struct History<'a> {
     pub(crate) attached: Vec<(Place, ClientId)>,
     /// For each record, the operation that it calls or returns.
     pub(crate) moments: Vec<Option<usize>>,
-    pub(crate) length: usize,
 }
 
 impl<'a> History<'a> {
     pub(crate) fn gather(records: &'a [Record]) -> Result<Self, Violation> {
-        let mut history =
-            Self { moments: vec![None; records.len()], length: records.len(), ..Self::default() };
+        let mut history = Self { moments: vec![None; records.len()], ..Self::default() };
         let mut known: HashMap<OpId, Slot> = HashMap::new();
         let mut now: Nanos = 0;
         for (place, record) in records.iter().enumerate() {
@@ -172,13 +170,6 @@ impl<'a> Operation<'a> {
     pub(crate) const fn response(&self) -> Option<&'a Response> {
         match self.outcome {
             OpOutcome::Ok { response, .. } => Some(response),
-            _ => None,
-        }
-    }
-
-    pub(crate) const fn refused(&self) -> Option<&'a Refused> {
-        match self.outcome {
-            OpOutcome::Refused(refused) => Some(refused),
             _ => None,
         }
     }

@@ -14,7 +14,15 @@ use std::fmt;
 
 /// Checks the placement. Returns the number of steps.
 pub(crate) fn check(history: &History<'_>, log: &LogOrder<'_>) -> Checked<u64> {
-    let mut placement = Placement::new(history, log);
+    let mut placement = Placement {
+        history,
+        log,
+        bound: Bound::default(),
+        at_call: vec![Bound::default(); history.operations.len()],
+        sessions: HashMap::new(),
+        session_at_call: HashMap::new(),
+        steps: 0,
+    };
     placement.check_watches()?;
     placement.run()?;
     Ok(placement.steps)
@@ -47,45 +55,18 @@ struct Placement<'a> {
     steps: u64,
 }
 
-impl<'a> Placement<'a> {
-    fn new(history: &'a History<'a>, log: &'a LogOrder<'a>) -> Self {
-        Self {
-            history,
-            log,
-            bound: Bound::default(),
-            at_call: vec![Bound::default(); history.operations.len()],
-            sessions: HashMap::new(),
-            session_at_call: HashMap::new(),
-            steps: 0,
-        }
-    }
-
+impl Placement<'_> {
     /// No watch may deliver a revision before all operations that led to it were called.
     fn check_watches(&mut self) -> Checked {
         for watch in &self.history.watches {
+            let name = format!("watch {}", watch.id);
             for (moment, revision) in watch.sightings() {
                 self.steps += 1;
                 if revision > self.log.last() {
-                    let text = format!(
-                        "watch {} delivered revision {revision}, but the log ends at revision {}",
-                        watch.id,
-                        self.log.last()
-                    );
-                    return Err(self.log.violation(
-                        Property::Provenance,
-                        [watch.id],
-                        Some(revision),
-                        self.log.end(),
-                        text,
-                    ));
+                    return Err(self.log.beyond_end(watch.id, revision, &format!("{name} delivered")));
                 }
                 if revision > 0 {
-                    self.check_called(
-                        self.log.first_place(revision),
-                        moment,
-                        watch.id,
-                        &format_args!("watch {}", watch.id),
-                    )?;
+                    self.check_called(self.log.first_place(revision), moment, watch.id, &name)?;
                 }
             }
         }
@@ -94,7 +75,7 @@ impl<'a> Placement<'a> {
 
     fn run(&mut self) -> Checked {
         let mut attached = self.history.attached.iter().peekable();
-        for moment in 0..self.history.length {
+        for moment in 0..self.history.moments.len() {
             self.steps += 1;
             if let Some((_, client)) = attached.next_if(|(at, _)| *at == moment) {
                 self.sessions.insert(*client, (moment, Bound::default()));
@@ -165,21 +146,15 @@ impl<'a> Placement<'a> {
     ) -> Checked<LogPlace> {
         let revision = response.revision();
         let (first, last) = (self.log.first_place(revision), self.log.last_place(revision));
-        let uncompacted = self
-            .log
-            .last_uncompacted(operation.request, response)
-            .filter(|&uncompacted| first <= uncompacted);
-        let Some(uncompacted) = uncompacted else {
+        let compacted = |ids: Vec<OpId>, place: LogPlace, text: String| {
+            self.log.violation(Property::Compaction, ids, Some(revision), place, text)
+        };
+        let uncompacted = self.log.last_uncompacted(operation.request, response);
+        let Some(uncompacted) = uncompacted.filter(|&uncompacted| first <= uncompacted) else {
             let text = format!(
                 "{operation} succeeded, although its data was compacted before revision {revision} was made"
             );
-            return Err(self.log.violation(
-                Property::Compaction,
-                [operation.id],
-                Some(revision),
-                first,
-                text,
-            ));
+            return Err(compacted(vec![operation.id], first, text));
         };
         self.check_called(first, operation.returned, operation.id, operation)?;
         let place = first.max(earliest.place);
@@ -192,7 +167,7 @@ impl<'a> Placement<'a> {
                 "{operation} succeeded, although its data had been compacted before the call: {by} had \
                  returned"
             );
-            return Err(self.log.violation(Property::Compaction, ids, Some(revision), place, text));
+            return Err(compacted(ids, place, text));
         }
         Ok(place)
     }
@@ -214,22 +189,13 @@ impl<'a> Placement<'a> {
             }
             _ => self.find_error(operation, refused, earliest.place),
         };
-        match found {
-            Some(place) if self.log.called_through(place) < operation.returned => Ok(Some(place)),
-            _ => {
-                let (ids, by) = self.history.name(operation, earliest.by);
-                let text = format!(
-                    "the error of {operation} was never true during the call, which began after {by}"
-                );
-                Err(self.log.violation(
-                    Property::Error,
-                    ids,
-                    Some(self.log.revision_at(earliest.place)),
-                    earliest.place,
-                    text,
-                ))
-            }
+        if found.is_some_and(|place| self.log.called_through(place) < operation.returned) {
+            return Ok(found);
         }
+        let (ids, by) = self.history.name(operation, earliest.by);
+        let text = format!("the error of {operation} was never true during the call, which began after {by}");
+        let revision = self.log.revision_at(earliest.place);
+        Err(self.log.violation(Property::Error, ids, Some(revision), earliest.place, text))
     }
 
     /// Tries all places that the operation can have reached.

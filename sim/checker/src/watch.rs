@@ -8,7 +8,7 @@
 use crate::display::List;
 use crate::history::{Delivery, Event, KeyValue, OpId, Request, Watch};
 use crate::model::Model;
-use crate::operation::{History, Place, WatchRun, short};
+use crate::operation::{History, OpOutcome, Place, WatchRun, short};
 use crate::violation::{Checked, Property, Violation};
 
 /// Counters over all watches of a history.
@@ -25,7 +25,7 @@ pub(crate) fn check(history: &History<'_>, model: &Model) -> Checked<WatchCounte
     let compactions: Vec<_> = history
         .operations
         .iter()
-        .filter(|operation| operation.refused().is_none())
+        .filter(|operation| !matches!(operation.outcome, OpOutcome::Refused(_)))
         .filter_map(|operation| match operation.request {
             Request::Compact { revision } => Some((*revision, operation.called)),
             _ => None,
@@ -66,11 +66,8 @@ impl<'a> WatchCheck<'a> {
     fn run(mut self, counters: &mut WatchCounters) -> Checked {
         for (number, &(place, delivery)) in self.watch.deliveries.iter().enumerate() {
             if self.over {
-                return Err(self.violation(
-                    Property::WatchCancel,
-                    None,
-                    format!("delivered {} after it had ended", short(delivery)),
-                ));
+                let text = format!("delivered {} after it had ended", short(delivery));
+                return Err(self.violation(Property::WatchCancel, None, text));
             }
             match delivery {
                 Delivery::Events { revision, events } => {
@@ -94,11 +91,8 @@ impl<'a> WatchCheck<'a> {
 
     fn on_events(&mut self, number: usize, place: Place, header: i64, events: &[Event]) -> Checked {
         if events.is_empty() {
-            return Err(self.violation(
-                Property::WellFormed,
-                None,
-                "delivered a response without events that reports no progress".into(),
-            ));
+            let text = "delivered a response without events that reports no progress".into();
+            return Err(self.violation(Property::WellFormed, None, text));
         }
         for group in events.chunk_by(|a, b| a.kv.mod_revision == b.kv.mod_revision) {
             let revision = group[0].kv.mod_revision;
