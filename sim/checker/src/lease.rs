@@ -24,7 +24,7 @@ pub struct LeaseOracle {
 }
 
 /// A lease from its grant to its end.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct LeaseRecord {
     ttl_s: u64,
     /// When the grant was committed.
@@ -44,6 +44,7 @@ struct LeaseRecord {
 
 /// A description of a violation.
 pub type LeaseViolation = String;
+type Verdict = Result<(), LeaseViolation>;
 
 /// Keepalives up to this age may still renew a lease after healing, because a paused member may have held
 /// them.
@@ -56,32 +57,12 @@ impl LeaseOracle {
         Self { drift_ppm, slack, leases: BTreeMap::new(), ended: BTreeMap::new(), healed: None }
     }
 
-    /// The shortest true time in which some clock advances by the given number of seconds.
-    fn shortest(&self, seconds: u64) -> Nanos {
-        nanos(u128::from(seconds) * SECOND * MILLION / (MILLION + u128::from(self.drift_ppm)))
-    }
-
-    /// The longest true time in which some clock advances by the given number of seconds.
-    fn longest(&self, seconds: u64) -> Nanos {
-        nanos(u128::from(seconds) * SECOND * MILLION / (MILLION - u128::from(self.drift_ppm)))
-    }
-
     /// A grant was committed. `begun`: the earliest time from which a leader may count the time to live.
     pub fn granted(&mut self, lease: i64, ttl_s: i64, begun: Nanos, at: Nanos) {
         let ttl_s = u64::try_from(ttl_s).unwrap_or(0);
-        let due = at.saturating_add(self.longest(ttl_s));
-        self.leases.insert(
-            lease,
-            LeaseRecord {
-                ttl_s,
-                granted: at,
-                renewed: begun,
-                due,
-                remaining_s: None,
-                open: 0,
-                last_keepalive: None,
-            },
-        );
+        let due = at.saturating_add(longest(self.drift_ppm, ttl_s));
+        let record = LeaseRecord { ttl_s, granted: at, renewed: begun, due, ..LeaseRecord::default() };
+        self.leases.insert(lease, record);
     }
 
     /// A checkpoint with the remaining time of a lease was committed.
@@ -99,10 +80,10 @@ impl LeaseOracle {
     }
 
     /// An expiry was committed.
-    pub fn expired(&mut self, lease: i64, at: Nanos) -> Result<(), LeaseViolation> {
+    pub fn expired(&mut self, lease: i64, at: Nanos) -> Verdict {
         let Some(record) = self.leases.remove(&lease) else { return Ok(()) };
         self.ended.insert(lease, at);
-        let least = self.shortest(record.ttl_s);
+        let least = shortest(self.drift_ppm, record.ttl_s);
         if at < record.renewed.saturating_add(least) {
             return Err(format!(
                 "lease {lease:x} of {} s was renewed at {} and expired at {}: after {} instead of at least \
@@ -117,7 +98,7 @@ impl LeaseOracle {
         self.check_late(lease, &record, at)
     }
 
-    fn check_late(&self, lease: i64, record: &LeaseRecord, at: Nanos) -> Result<(), LeaseViolation> {
+    fn check_late(&self, lease: i64, record: &LeaseRecord, at: Nanos) -> Verdict {
         let Some(healed) = self.healed else { return Ok(()) };
         let latest = record.due.max(healed).saturating_add(self.slack);
         if at > latest && record.open == 0 {
@@ -132,10 +113,9 @@ impl LeaseOracle {
 
     /// A new leader starts to count the time to live of all leases.
     pub fn promoted(&mut self, at: Nanos) {
-        for lease in self.leases.keys().copied().collect::<Vec<_>>() {
-            let left = self.leases[&lease].remaining_s.unwrap_or(self.leases[&lease].ttl_s);
-            let due = at.saturating_add(self.longest(left));
-            let record = self.leases.get_mut(&lease).expect("just seen");
+        for record in self.leases.values_mut() {
+            let left = record.remaining_s.unwrap_or(record.ttl_s);
+            let due = at.saturating_add(longest(self.drift_ppm, left));
             record.due = record.due.max(due);
         }
     }
@@ -143,11 +123,11 @@ impl LeaseOracle {
     /// The cluster continues from a log without its later entries. Every lease in the log still exists. Under
     /// the new leader, each lease lasts at least for its remaining time according to the log.
     pub fn restarted(&mut self, at: Nanos) {
-        for lease in self.leases.keys().copied().collect::<Vec<_>>() {
-            let ttl_s = self.leases[&lease].ttl_s;
-            let passed_s = ttl_s - self.leases[&lease].remaining_s.unwrap_or(ttl_s).min(ttl_s);
-            let (passed, due) = (self.shortest(passed_s), at.saturating_add(self.longest(ttl_s)));
-            let record = self.leases.get_mut(&lease).expect("just seen");
+        for record in self.leases.values_mut() {
+            let ttl_s = record.ttl_s;
+            let passed_s = ttl_s - record.remaining_s.unwrap_or(ttl_s).min(ttl_s);
+            let (passed, due) =
+                (shortest(self.drift_ppm, passed_s), at.saturating_add(longest(self.drift_ppm, ttl_s)));
             (record.granted, record.renewed, record.due) = (at, at.saturating_sub(passed), due);
         }
     }
@@ -155,9 +135,8 @@ impl LeaseOracle {
     /// All faults are healed.
     pub fn healed(&mut self, at: Nanos) {
         self.healed = Some(at);
-        for lease in self.leases.keys().copied().collect::<Vec<_>>() {
-            let whole = self.longest(self.leases[&lease].ttl_s);
-            let record = self.leases.get_mut(&lease).expect("just seen");
+        for record in self.leases.values_mut() {
+            let whole = longest(self.drift_ppm, record.ttl_s);
             if record.last_keepalive.is_some_and(|last| last.saturating_add(LINGERING) > at) {
                 record.due = record.due.max(at.saturating_add(whole));
             }
@@ -180,8 +159,8 @@ impl LeaseOracle {
         called: Nanos,
         at: Nanos,
         answer: Option<Option<i64>>,
-    ) -> Result<(), LeaseViolation> {
-        let whole = self.leases.get(&lease).map_or(0, |record| self.longest(record.ttl_s));
+    ) -> Verdict {
+        let whole = self.leases.get(&lease).map_or(0, |record| longest(self.drift_ppm, record.ttl_s));
         if let Some(record) = self.leases.get_mut(&lease) {
             record.open = record.open.saturating_sub(1);
             record.due = record.due.max(at.saturating_add(whole));
@@ -199,7 +178,7 @@ impl LeaseOracle {
         called: Nanos,
         at: Nanos,
         answer: Option<(i64, i64)>,
-    ) -> Result<(), LeaseViolation> {
+    ) -> Verdict {
         self.check_answer(lease, called, at, answer.map(|(ttl_s, _)| ttl_s))?;
         match answer {
             Some((ttl_s, remaining_s)) if !(0..=ttl_s).contains(&remaining_s) => {
@@ -211,13 +190,7 @@ impl LeaseOracle {
 
     /// A lease in a response must have existed at some moment of the call. If the response says that it does
     /// not exist, it must have been absent at some moment.
-    fn check_answer(
-        &self,
-        lease: i64,
-        called: Nanos,
-        at: Nanos,
-        answer: Option<i64>,
-    ) -> Result<(), LeaseViolation> {
+    fn check_answer(&self, lease: i64, called: Nanos, at: Nanos, answer: Option<i64>) -> Verdict {
         let record = self.leases.get(&lease);
         match (answer, record) {
             (Some(_), None) if self.ended.get(&lease).is_none_or(|ended| *ended < called) => Err(format!(
@@ -258,6 +231,16 @@ impl LeaseOracle {
     pub fn count(&self) -> usize {
         self.leases.len()
     }
+}
+
+/// The shortest true time in which some clock advances by the given number of seconds.
+fn shortest(drift_ppm: u64, seconds: u64) -> Nanos {
+    nanos(u128::from(seconds) * SECOND * MILLION / (MILLION + u128::from(drift_ppm)))
+}
+
+/// The longest true time in which some clock advances by the given number of seconds.
+fn longest(drift_ppm: u64, seconds: u64) -> Nanos {
+    nanos(u128::from(seconds) * SECOND * MILLION / (MILLION - u128::from(drift_ppm)))
 }
 
 fn nanos(value: u128) -> Nanos {

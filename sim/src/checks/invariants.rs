@@ -202,11 +202,9 @@ impl Checks {
         let before = self.facts.committed.len();
         let safety = state_machine_safety::advance(&mut self.facts, member, &status, consensus);
         self.note(safety);
-        if self.facts.committed.len() > before {
-            // The founding configuration, one entry per member, is committed by definition.
-            if self.facts.committed.len() > founders {
-                self.note(committed_is_durable::check(&self.facts, consensus.configuration()));
-            }
+        // The founding configuration, one entry per member, is committed by definition.
+        if self.facts.committed.len() > before.max(founders) {
+            self.note(committed_is_durable::check(&self.facts, consensus.configuration()));
         }
     }
 

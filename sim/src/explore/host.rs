@@ -4,6 +4,7 @@
 //! search wakes the member.
 
 use super::disk::{Disk, SEED, WAL};
+use super::network::{MessageId, Messages};
 use super::properties::{Commit, Facts, History};
 use super::scope::Scope;
 use bytes::Bytes;
@@ -22,12 +23,12 @@ pub const MEMBERS: usize = 3;
 /// After one input, a member must have no work left after this many flushes.
 const FLUSHES_MAX: usize = 100;
 
-/// Something that happens to a member. `M` is a message, or its number.
+/// Something that happens to a member.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Event<M> {
+pub enum Event {
     /// A leader sends heartbeats. Any other member campaigns.
     Wake,
-    Receive(M),
+    Receive(MessageId),
     Write,
     Change(Change),
     /// The oldest pending write becomes durable.
@@ -104,10 +105,10 @@ impl Host {
         host
     }
 
-    pub fn step(&mut self, event: Event<&Envelope>, pace: Pace, output: &mut Output) {
+    pub fn step(&mut self, event: Event, pace: Pace, messages: &Messages, output: &mut Output) {
         match event {
             Event::Wake => self.input(ConsensusInput::Wake, output),
-            Event::Receive(envelope) => self.input(ConsensusInput::Receive(envelope.clone()), output),
+            Event::Receive(id) => self.input(ConsensusInput::Receive(messages.get(id).clone()), output),
             Event::Write => {
                 let proposal = Proposal { request: self.next_request(), command: Bytes::from_static(b"x") };
                 self.input(ConsensusInput::Propose(proposal, None), output);

@@ -7,7 +7,7 @@
 //! - It delivers *echoes* at once: messages that the receiver only answers, without changing its state.
 
 use super::host::{Change, Event, MEMBERS, Pace};
-use super::network::{MessageId, Network};
+use super::network::Network;
 use super::properties::check;
 use super::scope::{Budget, Cost, Scope};
 use super::states::{MemberStates, StateId, Step, Stop};
@@ -101,7 +101,7 @@ impl Search {
     }
 
     /// The events that may happen next, each with its member and its cost.
-    fn events(&self, cluster: Cluster, network: Network) -> Vec<(usize, Event<MessageId>, Option<Cost>)> {
+    fn events(&self, cluster: Cluster, network: Network) -> Vec<(usize, Event, Option<Cost>)> {
         let arrival = |id| (self.states.messages.receiver(id), Event::Receive(id), None);
         let mut events: Vec<_> = network.ids().map(arrival).collect();
         for (member, id) in cluster.members.into_iter().enumerate() {
@@ -123,13 +123,7 @@ impl Search {
     }
 
     /// Tries an event at each pace that the budget covers.
-    fn try_event(
-        &mut self,
-        from: u32,
-        member: usize,
-        event: Event<MessageId>,
-        budget: Budget,
-    ) -> Result<(), Stop> {
+    fn try_event(&mut self, from: u32, member: usize, event: Event, budget: Budget) -> Result<(), Stop> {
         let Node { cluster: Cluster { mut members, .. }, network, .. } = self.nodes[from as usize];
         let (before, mut synced) = (members[member], None);
         let paces = [

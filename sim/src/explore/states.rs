@@ -19,12 +19,12 @@ pub type StateId = u32;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Step {
-    pub event: Event<MessageId>,
+    pub event: Event,
     pub pace: Pace,
 }
 
 impl Step {
-    pub const fn synced(event: Event<MessageId>) -> Self {
+    pub const fn synced(event: Event) -> Self {
         Self { event, pace: Pace::Synced }
     }
 }
@@ -108,15 +108,8 @@ impl MemberStates {
 
     /// Runs one step. An assertion of the actor or a report of an invalid message is a violation.
     pub fn run(&self, host: &mut Host, step: Step, output: &mut Output) -> Result<(), Broken> {
-        let event = match step.event {
-            Event::Receive(id) => Event::Receive(self.messages.get(id)),
-            Event::Wake => Event::Wake,
-            Event::Write => Event::Write,
-            Event::Change(change) => Event::Change(change),
-            Event::Sync => Event::Sync,
-            Event::Crash => Event::Crash,
-        };
-        catch_unwind(AssertUnwindSafe(|| host.step(event, step.pace, output))).map_err(|panic| {
+        let run = AssertUnwindSafe(|| host.step(step.event, step.pace, &self.messages, output));
+        catch_unwind(run).map_err(|panic| {
             let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
             (Checker::Assertion, text.unwrap_or("the actor panicked").to_owned())
         })?;

@@ -269,12 +269,9 @@ impl SimDisk {
         self.pending.push(change);
     }
 
-    /// Removes files that no name leads to, neither now nor after a crash.
+    /// Removes files that no name leads to, neither now nor after a crash. All names must be durable.
     fn collect(&mut self) {
-        if self.pending.is_empty() {
-            let (names, durable) = (&self.names, &self.durable_names);
-            self.files.retain(|file, _| names.values().chain(durable.values()).any(|named| named == file));
-        }
+        self.files.retain(|file, _| self.names.values().any(|named| named == file));
     }
 }
 
@@ -342,13 +339,9 @@ impl File {
 
     fn read(&self, from: u64, to: u64) -> Bytes {
         let mut bytes = vec![0; usize::try_from(to - from).expect("a read that fits memory")];
-        let last = to.div_ceil(SECTOR as u64);
-        let sectors =
-            self.durable.range(from / SECTOR as u64..last).map(|(sector, content)| (*sector, content));
-        let newer = [&self.forgotten, &self.volatile]
-            .into_iter()
-            .flat_map(|cache| cache.range(from / SECTOR as u64..last));
-        for (sector, content) in sectors.chain(newer.map(|(sector, content)| (*sector, content))) {
+        let sectors = from / SECTOR as u64..to.div_ceil(SECTOR as u64);
+        let oldest_first = [&self.durable, &self.forgotten, &self.volatile];
+        for (sector, content) in oldest_first.into_iter().flat_map(|layer| layer.range(sectors.clone())) {
             let start = sector * SECTOR as u64;
             let range = from.max(start)..to.min(start + SECTOR as u64);
             let within = |at: u64, base: u64| usize::try_from(at - base).expect("within the read");

@@ -52,23 +52,12 @@ pub(crate) fn draw(seed: u64, members: usize, condemned: &[usize], faults: &mut 
         let (member, down_ms, ms) =
             (rng.below(members as u64) as usize, rng.long_tail(50, 3_000), rng.long_tail(500, 4_000));
         let state = *rng.pick(&[Directory::State, Directory::EarlierState, Directory::OtherState]);
+        let mut add = |fault| faults.push(ScheduledFault { at_ms, fault });
         match rng.below(4) {
-            0 => faults.push(ScheduledFault { at_ms, fault: Fault::Shortage { member, down_ms, ms } }),
-            1 => faults.extend(
-                (0..members)
-                    .map(|member| ScheduledFault { at_ms, fault: Fault::Shortage { member, down_ms, ms } }),
-            ),
-            2 if may_lose => {
-                let member = *rng.pick(condemned);
-                faults.push(ScheduledFault {
-                    at_ms,
-                    fault: Fault::Mislay { member, directory: state, down_ms },
-                });
-            }
-            _ => faults.push(ScheduledFault {
-                at_ms,
-                fault: Fault::Mislay { member, directory: Directory::Log, down_ms },
-            }),
+            0 => add(Fault::Shortage { member, down_ms, ms }),
+            1 => (0..members).for_each(|member| add(Fault::Shortage { member, down_ms, ms })),
+            2 if may_lose => add(Fault::Mislay { member: *rng.pick(condemned), directory: state, down_ms }),
+            _ => add(Fault::Mislay { member, directory: Directory::Log, down_ms }),
         }
     }
     faults.sort_by_key(|item| item.at_ms);
@@ -234,18 +223,10 @@ impl Simulation {
 impl World {
     pub fn open_machine(&self, member: usize, log: &Recovered) -> Result<Machine<MemoryStore>, ReadFailed> {
         let (host, limits) = (&self.members[member], &self.parameters.machine);
-        Machine::open(
-            MachineSettings {
-                member: log.identity.member,
-                incarnation: log.incarnation,
-                limits: MachineLimits {
-                    feature_level: self.feature_level(member),
-                    checked_bytes: if host.store.is_suspect { u64::MAX } else { limits.checked_bytes },
-                    ..self.parameters.machine
-                },
-            },
-            host.store.reader(),
-        )
+        let checked_bytes = if host.store.is_suspect { u64::MAX } else { limits.checked_bytes };
+        let limits = MachineLimits { feature_level: self.feature_level(member), checked_bytes, ..*limits };
+        let settings = MachineSettings { member: log.identity.member, incarnation: log.incarnation, limits };
+        Machine::open(settings, host.store.reader())
     }
 
     /// The newest feature level of the release that the member runs. In a run with upgrades, it rises at the
@@ -308,10 +289,7 @@ impl World {
             return Err((LogFound::Missing, "there is no segment".into()));
         }
         let mut recovery = Recovery::new(applied, self.parameters.wal, self.wal_seed(member));
-        let mut fed = Ok(());
-        for (segment, bytes) in segments {
-            fed = fed.and_then(|()| recovery.segment(segment, &bytes));
-        }
+        let fed = segments.iter().try_for_each(|(segment, bytes)| recovery.segment(*segment, bytes));
         fed.and_then(|()| recovery.finish()).map_err(|damage| match damage {
             WalDamage::Empty => (LogFound::Unfinished, damage.to_string()),
             damage => (LogFound::Damaged, damage.to_string()),

@@ -3,7 +3,7 @@
 //! soon as they are committed.
 
 use super::{CheckResult, Checker, Facts};
-use crate::recording::text::about;
+use crate::recording::text::{Text, about};
 use quorate_core::consensus::{Consensus, Payload, RaftStatus};
 use quorate_core::types::{LogId, LogIndex};
 
@@ -15,38 +15,27 @@ pub(super) fn advance(
 ) -> CheckResult {
     let commit = status.committed.0;
     let mirror = &facts.members[member];
+    let wrong = |index, text: Text| Err((Checker::StateMachineSafety, text.with(LogIndex(index))));
+    if commit == 0 {
+        return Ok(());
+    }
     let Some(own) = mirror.at(commit) else {
-        if commit == 0 {
-            return Ok(());
-        }
-        return Err((
-            Checker::StateMachineSafety,
-            about!([member], "{member} has commit index {commit}, beyond its log's end {}", mirror.end())
-                .with(LogIndex(commit)),
-        ));
+        let end = mirror.end();
+        let text = about!([member], "{member} has commit index {commit}, beyond its log's end {end}");
+        return wrong(commit, text);
     };
     let known = facts.committed.len() as u64;
-    if commit <= known {
-        let agreed = facts.committed[usize::try_from(commit - 1).expect("in memory")];
-        return if agreed == own {
-            Ok(())
-        } else {
-            Err((
-                Checker::StateMachineSafety,
-                about!([member], "{member} has committed a different entry at {commit} than other members")
-                    .with(LogIndex(commit)),
-            ))
-        };
+    if commit <= known && facts.committed[usize::try_from(commit - 1).expect("in memory")] != own {
+        let text =
+            about!([member], "{member} has committed a different entry at {commit} than other members");
+        return wrong(commit, text);
     }
-    if known > 0 && mirror.at(known) != facts.committed.last().copied() {
-        return Err((
-            Checker::StateMachineSafety,
-            about!(
-                [member],
-                "{member} commits through {commit}, but its log differs from the committed log at {known}"
-            )
-            .with(LogIndex(known)),
-        ));
+    if (1..commit).contains(&known) && mirror.at(known) != facts.committed.last().copied() {
+        let text = about!(
+            [member],
+            "{member} commits through {commit}, but its log differs from the committed log at {known}"
+        );
+        return wrong(known, text);
     }
     for index in known + 1..=commit {
         facts.committed.push(mirror.at(index).expect("at or below its end"));
