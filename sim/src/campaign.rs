@@ -13,7 +13,6 @@ use crate::campaign::mutants::{COMMAND, Mutants, failing_regression, find_all};
 use crate::campaign::progress::{Campaign, Merged, Progress};
 use crate::campaign::shrink::shrink;
 use crate::campaign::totals::Totals;
-use crate::checks::history::CheckOptions;
 use crate::engine::jobs::run_each;
 use crate::engine::run::run;
 use crate::engine::simulation::Outcomes;
@@ -86,7 +85,7 @@ fn execute(arguments: &Arguments, mutants: Option<&Mutants>) -> Result<u8, Strin
         |schedule: &Schedule| arguments.save.iter().try_for_each(|file| write(file, &schedule.to_text()));
     save(&schedule)?;
     if arguments.shrink {
-        schedule = shrink(&schedule, check_options(arguments), arguments.jobs, &save)?;
+        schedule = shrink(&schedule, arguments.without_checker, arguments.jobs, &save)?;
     }
     run_one(&schedule, arguments)
 }
@@ -123,18 +122,14 @@ fn command_without_seed(arguments: &Arguments) -> String {
     format!("{program}{mutant}{without}{check}")
 }
 
-fn check_options(arguments: &Arguments) -> CheckOptions {
-    CheckOptions { ignored: arguments.without_checker }
-}
-
 fn statistics(totals: &Totals, arguments: &Arguments) -> String {
     if arguments.statistics { totals.statistics() } else { String::new() }
 }
 
 fn run_one(schedule: &Schedule, arguments: &Arguments) -> Result<u8, String> {
-    let options = check_options(arguments);
+    let ignored = arguments.without_checker;
     let begun = Instant::now();
-    let outcomes = run(schedule, options, None);
+    let outcomes = run(schedule, ignored, None);
     let took = begun.elapsed();
     if outcomes.violation.is_none()
         && let Some(text) = verdict(schedule, &outcomes, arguments)
@@ -167,10 +162,10 @@ fn tell(schedule: &Schedule, outcomes: &Outcomes, arguments: &Arguments) -> Resu
         println!("--report FILE.html writes the timeline of this run");
         return Ok(());
     }
-    let options = check_options(arguments);
-    let mut report = Report::of(schedule, options, outcomes, command(arguments, schedule));
+    let ignored = arguments.without_checker;
+    let mut report = Report::of(schedule, ignored, outcomes, command(arguments, schedule));
     if let Some(runs) = arguments.inevitable {
-        report.measure_odds(schedule, options, runs, arguments.jobs);
+        report.measure_odds(schedule, ignored, runs, arguments.jobs);
     }
     report.last_notes(arguments.trace).iter().for_each(|note| println!("{note}"));
     if arguments.explain || report.odds.is_some() {
@@ -191,14 +186,14 @@ fn verdict(schedule: &Schedule, outcomes: &Outcomes, arguments: &Arguments) -> O
         let lines = violation.text.words.lines().take_while(|line| !line.starts_with(' '));
         return Some(format!("violation of {}: {}", violation.checker, Vec::from_iter(lines).join(" ")));
     }
-    let again = arguments.check.then(|| run(schedule, check_options(arguments), None).hash)?;
+    let again = arguments.check.then(|| run(schedule, arguments.without_checker, None).hash)?;
     (again != outcomes.hash).then(|| format!("two runs have different traces: {} and {again}", outcomes.hash))
 }
 
 fn run_many(seeds: &Range<u64>, arguments: &Arguments) -> Result<u8, String> {
-    let options = check_options(arguments);
+    let ignored = arguments.without_checker;
     let build =
-        arguments.results.as_ref().map(|_| run(&nemesis::schedule(0), options, None).hash.to_string());
+        arguments.results.as_ref().map(|_| run(&nemesis::schedule(0), ignored, None).hash.to_string());
     let campaign = Campaign {
         seeds: seeds.clone(),
         options: command_without_seed(arguments),
@@ -218,7 +213,7 @@ fn run_many(seeds: &Range<u64>, arguments: &Arguments) -> Result<u8, String> {
     if let Some(seed) = merged.totals.verdicts.keys().next() {
         let schedule = nemesis::schedule(*seed);
         println!();
-        tell(&schedule, &run(&schedule, options, None), arguments)?;
+        tell(&schedule, &run(&schedule, ignored, None), arguments)?;
         return Ok(VIOLATION);
     }
     println!("no violation found");
@@ -239,7 +234,7 @@ fn run_remaining(progress: &mut Progress, arguments: &Arguments) -> Result<(), S
     let run_seed = |position| {
         let seed = seed_of(position);
         let schedule = nemesis::schedule(seed);
-        let outcomes = run(&schedule, check_options(arguments), None);
+        let outcomes = run(&schedule, arguments.without_checker, None);
         let verdict = verdict(&schedule, &outcomes, arguments);
         bar.inc(1);
         if let Some(text) = &verdict {

@@ -7,7 +7,7 @@ mod selection;
 mod terminal;
 mod timeline;
 
-use crate::checks::history::{CheckOptions, check_history};
+use crate::checks::history::check_history;
 use crate::checks::invariants::{Checker, Violation};
 use crate::engine::clock::{MILLISECOND, Nanos};
 use crate::engine::parameters::Parameters;
@@ -46,8 +46,8 @@ pub struct Report {
 impl Report {
     /// Runs the schedule again, and records it. `expected`: the outcome of the run without a recording.
     #[must_use]
-    pub fn of(schedule: &Schedule, options: CheckOptions, expected: &Outcomes, command: String) -> Self {
-        let (outcomes, recording) = record(schedule, options);
+    pub fn of(schedule: &Schedule, ignored: Option<Checker>, expected: &Outcomes, command: String) -> Self {
+        let (outcomes, recording) = record(schedule, ignored);
         let violation = outcomes.violation.as_ref();
         let (title, property, mut verdict) = match violation {
             Some(Violation { checker, text, .. }) => {
@@ -93,15 +93,15 @@ impl Report {
 }
 
 /// Runs a schedule. Returns the recording of the world that has the violation, or else of the first world.
-fn record(schedule: &Schedule, options: CheckOptions) -> (Outcomes, Recording) {
+fn record(schedule: &Schedule, ignored: Option<Checker>) -> (Outcomes, Recording) {
     let log = SharedTraceLog::default();
-    let outcomes = run(schedule, options, Some(Arc::clone(&log)));
+    let outcomes = run(schedule, ignored, Some(Arc::clone(&log)));
     let mut worlds =
         std::mem::take(&mut log.lock().unwrap_or_else(PoisonError::into_inner).worlds).into_iter();
     let mut recording = worlds.next().unwrap_or_default();
     // The history of the first world is checked only after the second world has run.
     let is_of_first = |violation: &Violation| {
-        check_history(&outcomes.recorded, options).is_some_and(|(_, text)| text == violation.text)
+        check_history(&outcomes.recorded, ignored).is_some_and(|(_, text)| text == violation.text)
     };
     if let (Some(second), Some(violation)) = (worlds.next(), &outcomes.violation)
         && !is_of_first(violation)

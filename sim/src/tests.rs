@@ -1,7 +1,7 @@
 //! Tests of whole runs: they are repeatable, faults have effects, and no check fails.
 
 use crate::campaign::{regressions::saved, shrink::neighbour};
-use crate::checks::history::{CheckOptions, check_history};
+use crate::checks::history::check_history;
 use crate::checks::invariants::Checker;
 use crate::checks::situations::Situation;
 use crate::clients::mix::Mix;
@@ -32,7 +32,7 @@ fn at_ms(at_ms: u64, fault: Fault) -> ScheduledFault {
 /// Runs a schedule that must have no violation.
 #[track_caller]
 fn pass(schedule: &Schedule) -> Outcomes {
-    let outcomes = run(schedule, CheckOptions::default(), None);
+    let outcomes = run(schedule, None, None);
     assert_eq!(outcomes.violation, None, "the schedule for --replay:\n{}", schedule.to_text());
     outcomes
 }
@@ -57,7 +57,7 @@ fn a_seed_and_its_saved_schedule_give_equal_traces_and_histories() {
 #[test]
 fn random_faults_cause_no_violation() {
     for seed in 10..10 + runs(4, 8) {
-        let outcomes = run(&nemesis::schedule(seed), CheckOptions::default(), None);
+        let outcomes = run(&nemesis::schedule(seed), None, None);
         assert_eq!(outcomes.violation, None, "cargo run -p sim -- --seed {seed}");
     }
 }
@@ -73,7 +73,7 @@ fn replayed_client_steps_give_the_same_log() {
     let is_same = |seed: &u64| {
         let schedule = nemesis::schedule(*seed);
         let log = SharedTraceLog::default();
-        let drawn = run(&schedule, CheckOptions::default(), Some(Arc::clone(&log)));
+        let drawn = run(&schedule, None, Some(Arc::clone(&log)));
         let steps = std::mem::take(&mut log.lock().expect("the run is over").steps);
         let replayed = pass(&Schedule { scripted: true, steps, ..schedule });
         replayed.recorded.witness.entries == drawn.recorded.witness.entries
@@ -88,7 +88,7 @@ fn saved_regressions_find_no_violation() {
     assert!(saved.len() >= 5, "{} regressions", saved.len());
     for (file, schedule) in saved {
         for number in 0..runs(1, 3) {
-            let outcomes = run(&neighbour(&schedule, number), CheckOptions::default(), None);
+            let outcomes = run(&neighbour(&schedule, number), None, None);
             assert_eq!(outcomes.violation, None, "{file}, neighbour {number}");
         }
     }
@@ -167,7 +167,7 @@ fn a_log_without_some_acknowledged_writes_is_a_violation() {
     let mut recorded = pass(&quiet(3, Vec::new())).recorded;
     // Some entries change nothing that a client sees.
     recorded.witness.entries.drain(100..110);
-    assert!(matches!(check_history(&recorded, CheckOptions::default()), Some((Checker::Linearizability, _))));
+    assert!(matches!(check_history(&recorded, None), Some((Checker::Linearizability, _))));
 }
 
 #[test]
@@ -276,7 +276,7 @@ fn a_moved_directory_is_put_back_or_replaced_by_a_snapshot() {
         let may_fit = directory == Directory::OtherState;
         let mattered = (0..if may_fit { runs(1, 4) } else { 4 }).any(|seed| {
             let schedule = Schedule { short_log: true, ..quiet(seed, faults.clone()) };
-            let outcomes = run(&schedule, CheckOptions::default(), None);
+            let outcomes = run(&schedule, None, None);
             assert_eq!(outcomes.violation, None, "{directory:?}, seed {seed}");
             outcomes.fault_counters.mattered.contains_key(&FaultClass::Mislay)
         });
@@ -321,7 +321,7 @@ fn rare_situations_are_reached_and_raise_no_false_alarm() {
     ] {
         let schedule = load(&format!("situations/{situation:?}"));
         let is_reached = (0..SITUATION_NEIGHBOURS).any(|number| {
-            let outcomes = run(&neighbour(&schedule, number), CheckOptions::default(), None);
+            let outcomes = run(&neighbour(&schedule, number), None, None);
             assert_eq!(outcomes.violation, None, "{situation:?}, neighbour {number}");
             outcomes.fault_counters.situations.contains(&situation)
         });

@@ -1,7 +1,6 @@
 //! The entry point of the simulator's mutated copy. `ROOT` and `MUTANTS` are appended.
 
 use crate::campaign::mutants::Mutants;
-use crate::checks::history::CheckOptions;
 use crate::{campaign, engine::run::run, faults::nemesis};
 use quorate_core::switches::{self, MUTATIONS_MAX};
 use std::{env, process::ExitCode};
@@ -20,7 +19,7 @@ pub fn main() -> ExitCode {
         (0..MUTATIONS_MAX).for_each(switches::watch);
     }
     let schedule = nemesis::schedule(seed.parse().expect("SEED is a number"));
-    let outcomes = run(&schedule, CheckOptions::default(), None);
+    let outcomes = run(&schedule, None, None);
     match &outcomes.violation {
         Some(violation) => print!("{}", violation.checker),
         None => print!("-"),

@@ -1,7 +1,7 @@
 //! Plants the bugs of `sim/mutants`. Only the copy of the simulator that `sim/mutate` builds has them.
 
 use super::{CLEAN, VIOLATION, cli::Arguments, regressions::saved, shrink::neighbour};
-use crate::checks::{history::CheckOptions, invariants::Checker};
+use crate::checks::invariants::Checker;
 use crate::engine::{jobs::find_first, run::run};
 use crate::explore;
 use crate::faults::{nemesis, schedule::Schedule};
@@ -47,7 +47,7 @@ impl Mutants {
 
 /// The check that fails in a run.
 fn failed_check(schedule: &Schedule, ignored: Option<Checker>) -> Option<Checker> {
-    run(schedule, CheckOptions { ignored }, None).violation.map(|violation| violation.checker)
+    run(schedule, ignored, None).violation.map(|violation| violation.checker)
 }
 
 /// The seed that found a mutant when `table`, the text of `mutants.txt`, was made.

@@ -1,7 +1,6 @@
 //! Shrinks a failing schedule (delta debugging; Zeller and Hildebrandt, 2002): removes halves, quarters and
 //! finally single faults and client steps, then shortens times.
 
-use crate::checks::history::CheckOptions;
 use crate::checks::invariants::Checker;
 use crate::clients::script::ScriptStep;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
@@ -26,7 +25,7 @@ const NEIGHBOURS: usize = 40;
 type Save<'a> = dyn Fn(&Schedule) -> Result<(), String> + 'a;
 
 struct Shrinker<'a> {
-    options: CheckOptions,
+    ignored: Option<Checker>,
     jobs: u16,
     /// The check that found the failure. A violation of another check is another failure.
     checker: Checker,
@@ -44,19 +43,19 @@ struct Shrinker<'a> {
 /// The schedule has no violation, or the result cannot be saved.
 pub fn shrink(
     schedule: &Schedule,
-    options: CheckOptions,
+    ignored: Option<Checker>,
     jobs: u16,
     save: &Save<'_>,
 ) -> Result<Schedule, String> {
     let log = SharedTraceLog::default();
-    let outcomes = run(schedule, options, Some(Arc::clone(&log)));
+    let outcomes = run(schedule, ignored, Some(Arc::clone(&log)));
     let violation = outcomes.violation.ok_or("this run has no violation, so there is nothing to shrink")?;
     let style =
         ProgressStyle::with_template("{spinner} {elapsed}: {pos} runs, {msg}").expect("a valid template");
     let bar = ProgressBar::new_spinner().with_style(style);
     bar.enable_steady_tick(Duration::from_millis(200));
     let mut shrinking = Shrinker {
-        options,
+        ignored,
         jobs,
         checker: violation.checker,
         schedule: schedule.clone(),
@@ -92,13 +91,13 @@ impl Shrinker<'_> {
     fn try_each(&mut self, count: usize, candidate: impl Fn(usize) -> Schedule + Sync) -> Option<usize> {
         self.bar.set_message(format!("{} parts left", self.parts()));
         let bar = &self.bar;
-        let (options, checker, horizon) = (self.options, self.checker, self.fails_at.saturating_add(GRACE));
+        let (ignored, checker, horizon) = (self.ignored, self.checker, self.fails_at.saturating_add(GRACE));
         let (number, fails_at) = find_first(0..count as u64, self.jobs, |number| {
             bar.inc(1);
             let schedule = candidate(number as usize);
             // The second world of a lost quorum runs only if the whole first one passes.
             let horizon = schedule.lost_quorum_ms.is_none().then_some(horizon);
-            let found = run(&Schedule { horizon, ..schedule }, options, None).violation;
+            let found = run(&Schedule { horizon, ..schedule }, ignored, None).violation;
             found.filter(|found| found.checker == checker).map(|found| found.at)
         })?;
         self.fails_at = fails_at;

@@ -10,13 +10,6 @@ use quorate_core::command::{AlarmKind, Command, decode_command};
 use quorate_core::types::{LogIndex, RequestId, Revision};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Options for the checks.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct CheckOptions {
-    /// Violations of this check are ignored.
-    pub ignored: Option<Checker>,
-}
-
 /// The records of a run that are checked at its end.
 #[derive(Debug, Default)]
 pub struct Recorded {
@@ -77,9 +70,9 @@ pub fn witness(
     Witness { entries }
 }
 
-/// Returns the check that fails, and its words.
+/// Returns the check that fails, and its words. Violations of the check `ignored` do not count.
 #[must_use]
-pub fn check_history(recorded: &Recorded, options: CheckOptions) -> Option<(Checker, Text)> {
+pub fn check_history(recorded: &Recorded, ignored: Option<Checker>) -> Option<(Checker, Text)> {
     let (checker, text) = match check(&recorded.history, &recorded.witness) {
         Err(violation) => {
             let text = Text::from(violation.to_string()).with_all(violation.operations);
@@ -98,7 +91,7 @@ pub fn check_history(recorded: &Recorded, options: CheckOptions) -> Option<(Chec
             ),
         },
     };
-    (options.ignored != Some(checker)).then_some((checker, text))
+    (ignored != Some(checker)).then_some((checker, text))
 }
 
 const fn checker_for(property: Property) -> Checker {

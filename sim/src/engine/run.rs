@@ -1,6 +1,6 @@
 //! Runs one seed in a new thread. Returns its outcome, or the assertion that ended it.
 
-use crate::checks::history::{CheckOptions, check_history};
+use crate::checks::history::check_history;
 use crate::checks::invariants::{Checker, Violation};
 use crate::engine::clock::Nanos;
 use crate::engine::simulation::{Outcomes, Simulation};
@@ -33,11 +33,10 @@ fn catch_panics() {
 
 const SEED_THREAD: &str = "seed";
 
-/// Runs a schedule and checks its history. `log`: receives the trace.
+/// Runs a schedule and checks its history. `ignored`: a check that cannot fail. `log`: receives the trace.
 #[must_use]
-pub fn run(schedule: &Schedule, options: CheckOptions, log: Option<SharedTraceLog>) -> Outcomes {
+pub fn run(schedule: &Schedule, ignored: Option<Checker>, log: Option<SharedTraceLog>) -> Outcomes {
     catch_panics();
-    let ignored = options.ignored;
     let schedule = schedule.clone();
     let seed = schedule.seed;
     // The standard library seeds hash maps once per thread, so only a new thread is repeatable.
@@ -47,7 +46,7 @@ pub fn run(schedule: &Schedule, options: CheckOptions, log: Option<SharedTraceLo
                 Box::pin(Simulation::new(schedule, ignored, log.clone()).run()).await
             });
             // The second world begins before the end of the first, so it needs a new clock.
-            check_recorded(block_on(seed, first.recover(remains, ignored, log)), options)
+            check_recorded(block_on(seed, first.recover(remains, ignored, log)), ignored)
         }));
         result.map_err(|_| PANIC.with(|place| place.borrow_mut().take()).unwrap_or_else(|| "panic".into()))
     });
@@ -63,10 +62,10 @@ pub fn run(schedule: &Schedule, options: CheckOptions, log: Option<SharedTraceLo
     })
 }
 
-fn check_recorded(mut outcomes: Outcomes, options: CheckOptions) -> Outcomes {
+fn check_recorded(mut outcomes: Outcomes, ignored: Option<Checker>) -> Outcomes {
     if outcomes.violation.is_none() {
         let mut worlds = std::iter::once(&outcomes.recorded).chain(&outcomes.recorded_after);
-        let found = worlds.find_map(|recorded| check_history(recorded, options));
+        let found = worlds.find_map(|recorded| check_history(recorded, ignored));
         outcomes.violation = found.map(|(checker, text)| Violation { checker, at: outcomes.simulated, text });
     }
     outcomes

@@ -4,7 +4,7 @@
 //! moment, most of these runs escape the violation. After it, none does.
 
 use super::Report;
-use crate::checks::history::CheckOptions;
+use crate::checks::invariants::Checker;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
 use crate::engine::jobs::run_each;
 use crate::engine::randomness::Redraw;
@@ -77,7 +77,7 @@ impl Odds {
 
 impl Report {
     /// Does nothing if the run has no violation.
-    pub fn measure_odds(&mut self, schedule: &Schedule, options: CheckOptions, runs: u16, jobs: u16) {
+    pub fn measure_odds(&mut self, schedule: &Schedule, ignored: Option<Checker>, runs: u16, jobs: u16) {
         let Some(checker) = self.checker else { return };
         let horizon = Some(self.moment + GRACE);
         let bar = ProgressBar::new(TIMES as u64 * u64::from(runs));
@@ -85,7 +85,7 @@ impl Report {
             let variant =
                 |number| Schedule { redraw: Some(Redraw { from, number }), horizon, ..schedule.clone() };
             let mut failures = 0;
-            let run_variant = |number| run(&variant(number), options, None);
+            let run_variant = |number| run(&variant(number), ignored, None);
             run_each(0..u64::from(runs), jobs, run_variant, |_, outcomes| {
                 bar.inc(1);
                 failures += usize::from(outcomes.violation.is_some_and(|found| found.checker == checker));

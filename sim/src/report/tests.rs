@@ -14,16 +14,15 @@ fn quiet() -> Schedule {
 }
 
 fn report_of(schedule: &Schedule) -> Report {
-    let options = CheckOptions::default();
-    Report::of(schedule, options, &run(schedule, options, None), "the command".into())
+    Report::of(schedule, None, &run(schedule, None, None), "the command".into())
 }
 
 #[test]
 fn recording_does_not_change_a_run() {
     for seed in 0..crate::tests::runs(1, 3) {
         let schedule = nemesis::schedule(seed);
-        let (recorded, recording) = record(&schedule, CheckOptions::default());
-        assert_eq!(recorded.hash, run(&schedule, CheckOptions::default(), None).hash, "seed {seed}");
+        let (recorded, recording) = record(&schedule, None);
+        assert_eq!(recorded.hash, run(&schedule, None, None).hash, "seed {seed}");
         assert!(recording.notes.is_sorted_by_key(|note| note.at));
         assert!(recording.notes.iter().any(|note| note.kind == Kind::Commit));
         assert!(
@@ -79,7 +78,7 @@ fn a_page_stands_alone_and_ends_with_the_command() {
 fn new_random_numbers_change_only_later_events() {
     let from = 3 * SECOND;
     let history = |redraw| {
-        let (outcomes, recording) = record(&Schedule { redraw, ..quiet() }, CheckOptions::default());
+        let (outcomes, recording) = record(&Schedule { redraw, ..quiet() }, None);
         let earlier =
             recording.notes.iter().filter(|note| note.at < from).map(|note| (note.at, note.text.clone()));
         (earlier.collect::<Vec<_>>(), outcomes.hash)
