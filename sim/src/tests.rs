@@ -11,7 +11,7 @@ use crate::engine::trace::SharedTraceLog;
 use crate::faults::nemesis;
 use crate::faults::schedule::{Arrival, Change, Directory, Fault, FaultClass, Schedule, ScheduledFault};
 use quorate_checker::history::{Outcome, Record, Refused};
-use std::{path::Path, sync::Arc};
+use std::{collections::BTreeSet, path::Path, sync::Arc};
 
 /// The schedule of a rare situation must reach it with one of this many sets of random delays.
 const SITUATION_NEIGHBOURS: u64 = 100;
@@ -56,9 +56,11 @@ fn a_seed_and_its_saved_schedule_give_equal_traces_and_histories() {
 
 #[test]
 fn random_faults_cause_no_violation() {
+    let mut traces = BTreeSet::new();
     for seed in 10..10 + runs(4, 8) {
         let outcomes = run(&nemesis::schedule(seed), None, None);
         assert_eq!(outcomes.violation, None, "cargo run -p sim -- --seed {seed}");
+        assert!(traces.insert(outcomes.hash.to_string()), "seed {seed} has the trace of another seed");
     }
 }
 
@@ -123,23 +125,19 @@ fn a_wiped_member_is_rejected_while_others_serve() {
 }
 
 #[test]
-fn different_seeds_give_different_traces() {
-    assert_ne!(pass(&quiet(1, Vec::new())).hash, pass(&quiet(2, Vec::new())).hash);
-}
-
-#[test]
-fn clients_get_locks_and_events_from_the_handlers() {
-    let outcomes = pass(&quiet(0, Vec::new()));
-    let history = serde_json::to_string(&outcomes.recorded.history).expect("a history is JSON");
-    // Only the owner of a lock writes this key.
-    assert!(history.contains("l.guarded") && history.contains("Events"));
-}
-
-#[test]
 fn a_cluster_without_faults_has_one_leader_and_no_violation() {
-    let outcomes = pass(&quiet(1, Vec::new()));
+    let outcomes = pass(&quiet(0, Vec::new()));
     assert_eq!(outcomes.elections, 1);
     assert!(outcomes.completed > 1_000, "{} operations", outcomes.completed);
+
+    let mut recorded = outcomes.recorded;
+    let history = serde_json::to_string(&recorded.history).expect("a history is JSON");
+    // Only the owner of a lock writes this key.
+    assert!(history.contains("l.guarded") && history.contains("Events"), "clients get locks and events");
+
+    // A log without some acknowledged writes is a violation. Some entries change nothing that a client sees.
+    recorded.witness.entries.drain(100..110);
+    assert!(matches!(check_history(&recorded, None), Some((Checker::Linearizability, _))));
 }
 
 #[test]
@@ -160,14 +158,6 @@ fn a_partition_of_a_dead_member_does_not_matter() {
 fn a_partition_of_a_running_member_matters() {
     let faults = vec![at_ms(9_000, Fault::Symmetric { side: 0b001, ms: 1_000 })];
     check_matter([quiet(3, faults)], &[FaultClass::Symmetric]);
-}
-
-#[test]
-fn a_log_without_some_acknowledged_writes_is_a_violation() {
-    let mut recorded = pass(&quiet(3, Vec::new())).recorded;
-    // Some entries change nothing that a client sees.
-    recorded.witness.entries.drain(100..110);
-    assert!(matches!(check_history(&recorded, None), Some((Checker::Linearizability, _))));
 }
 
 #[test]

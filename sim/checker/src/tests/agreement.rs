@@ -19,15 +19,13 @@ fn tamper(records: &mut [Record], rng: &mut ChaCha8Rng) {
         };
         if of(&records[place]) != of(&records[place + 1]) {
             records.swap(place, place + 1);
-            let mut now = 0;
+            // Only the order of the records counts, but their times must not decrease.
             for record in records {
-                let (Record::Invoke { at, .. } | Record::Return { at, .. } | Record::Attached { at, .. }) =
+                if let Record::Invoke { at, .. } | Record::Return { at, .. } | Record::Attached { at, .. } =
                     record
-                else {
-                    continue;
-                };
-                now += 1;
-                *at = now;
+                {
+                    *at = 0;
+                }
             }
         }
         return;

@@ -24,15 +24,7 @@ pub(super) struct Settings {
 
 impl Settings {
     pub(super) const fn small() -> Self {
-        Self {
-            operations: 12,
-            clients: 4,
-            keys: 2,
-            watches: 0,
-            serializable: false,
-            unknown_percent: 15,
-            dull_values: false,
-        }
+        Self { operations: 12, clients: 4, watches: 0, serializable: false, ..Self::usual() }
     }
 
     pub(super) const fn usual() -> Self {

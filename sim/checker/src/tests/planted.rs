@@ -3,20 +3,6 @@
 use super::script::{Script, get, get_at, lost_write, put, stale_get, three_writes, two_puts};
 use crate::{Property, history::*};
 
-/// A read that returns the state before writes that had returned when it was called.
-fn stale_read() -> Script {
-    let mut script = three_writes();
-    let op = script.call(get("a"));
-    let old = script.model.evaluate(&get("a"), 2, -1).expect("valid").response;
-    script.ok(op, old);
-    script
-}
-
-#[test]
-fn a_stale_read_is_found() {
-    stale_read().breaks(Property::RealTime);
-}
-
 #[test]
 fn a_lost_acknowledged_write_is_found() {
     let mut script = lost_write();
@@ -109,9 +95,7 @@ fn a_txn_that_took_the_wrong_branch_is_found() {
 fn a_read_below_a_known_compaction_is_found() {
     let mut script = three_writes();
     script.done(Request::Compact { revision: 3 });
-    let op = script.call(get_at("a", 2));
-    let wrong = script.model.evaluate(&get_at("a", 2), 4, -1).expect("valid").response;
-    script.ok(op, wrong);
+    script.read_from(get_at("a", 2), 4);
     script.breaks(Property::Compaction);
 }
 
@@ -167,15 +151,11 @@ fn a_session_that_goes_back_is_found() {
     script.records.push(Record::Attached { client: 1, at: 0, member: 1 });
     script.done(put("a", "first"));
     script.done(put("a", "second"));
-    let op = script.call(stale_get("a"));
-    let old = script.model.evaluate(&stale_get("a"), 2, -1).expect("valid").response;
-    script.ok(op, old);
-    let mut elsewhere =
-        Script { records: script.records.clone(), log: script.log.clone(), ..Script::default() };
+    script.read_from(stale_get("a"), 2);
     script.breaks(Property::Session);
 
-    elsewhere.records.insert(5, Record::Attached { client: 1, at: 4, member: 2 });
-    elsewhere.holds();
+    script.records.insert(5, Record::Attached { client: 1, at: 4, member: 2 });
+    script.holds();
 }
 
 #[test]
@@ -199,16 +179,10 @@ fn malformed_records_are_rejected() {
     script.breaks(Property::WellFormed);
 }
 
-/// Three writes, and a watch on everything from revision 2 without deliveries.
-fn watched() -> (Script, OpId) {
+/// Three writes, and a watch on everything from revision 2 that delivers these revisions, one by one.
+fn delivered(revisions: &[i64]) -> (Script, OpId) {
     let mut script = three_writes();
     let watch = script.watch(Watch { start_revision: 2, ..Watch::default() });
-    (script, watch)
-}
-
-/// [`watched`] with these revisions delivered, one response for each.
-fn delivered(revisions: &[i64]) -> (Script, OpId) {
-    let (mut script, watch) = watched();
     for &revision in revisions {
         script.events(watch, script.true_events(revision));
     }
@@ -326,8 +300,10 @@ fn a_watch_is_cancelled_only_for_a_compaction_that_it_needed() {
 }
 
 #[test]
-fn a_violation_names_operations_and_revision() {
-    let text = stale_read().breaks(Property::RealTime).to_string();
+fn a_stale_read_is_found_with_its_operations_and_revision() {
+    let mut script = three_writes();
+    script.read_from(get("a"), 2);
+    let text = script.breaks(Property::RealTime).to_string();
     for part in [
         "RealTime violated at revision 2",
         "operation 4 of client 1",

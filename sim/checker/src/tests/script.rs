@@ -43,15 +43,21 @@ impl Script {
     }
 
     /// One operation from call to return, with the correct response.
-    pub(super) fn done(&mut self, request: Request) -> Response {
+    pub(super) fn done(&mut self, request: Request) {
         let op = self.call(request.clone());
         let answer = self.model.apply(&request);
         self.logged(op);
-        match &answer {
-            Ok(response) => self.ok(op, response.clone()),
-            Err(refused) => self.answer(op, Outcome::Refused(refused.clone())),
+        match answer {
+            Ok(response) => self.ok(op, response),
+            Err(refused) => self.answer(op, Outcome::Refused(refused)),
         }
-        answer.unwrap_or(Response::Compact { revision: 0 })
+    }
+
+    /// A read that returns the state at this revision, even if that is stale or compacted.
+    pub(super) fn read_from(&mut self, request: Request, revision: i64) {
+        let response = self.model.evaluate(&request, revision, -1).expect("valid").response;
+        let op = self.call(request);
+        self.ok(op, response);
     }
 
     /// An operation with unknown outcome. `carried_out`: whether it has an effect.

@@ -133,11 +133,10 @@ fn a_raised_revision_compacts_history_and_ends_watches() {
         let mut script = three_writes();
         let watch = script.watch(Watch { start_revision: 7, ..Watch::default() });
         script.model.bump(10);
-        let op = script.call(get_at("a", 3));
         if reads {
-            let old = script.model.evaluate(&get_at("a", 3), 14, -1).expect("valid").response;
-            script.ok(op, old);
+            script.read_from(get_at("a", 3), 14);
         } else {
+            let op = script.call(get_at("a", 3));
             script.answer(op, Outcome::Refused(Refused::Compacted));
         }
         script.done(get("a"));
@@ -205,23 +204,13 @@ fn a_violation_names_its_place_and_shows_the_log_around_it() {
 }
 
 #[test]
-fn random_histories_with_unknown_outcomes_verify_with_their_witness() {
-    for seed in 0..400 {
-        let settings =
-            Settings { unknown_percent: seed % 40, dull_values: seed % 3 == 0, ..Settings::usual() };
-        let (records, witness) = history_and_witness(seed, settings);
-        let stats = check(&records, &witness).expect("valid");
-        assert_eq!(stats.behind, [], "seed {seed}");
-    }
-}
-
-#[test]
-fn any_false_entry_for_an_acknowledged_operation_is_found() {
+fn random_histories_pass_until_a_record_or_an_entry_is_false() {
     let mut found = [0; KINDS];
     for seed in 0..800 {
         let settings =
             Settings { unknown_percent: seed % 40, dull_values: seed % 3 == 0, ..Settings::usual() };
         let (mut records, mut witness) = history_and_witness(seed, settings);
+        assert_eq!(check(&records, &witness).expect("valid").behind, [], "seed {seed}");
         let mut rng = ChaCha8Rng::seed_from_u64(!seed);
         let kind = seed as usize % KINDS;
         if tamper(kind, &mut records, &mut witness, &mut rng).is_some() {
