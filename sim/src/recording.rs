@@ -186,7 +186,6 @@ impl fmt::Display for Lane {
 }
 
 impl Note {
-    #[must_use]
     pub fn words(&self) -> String {
         let is_lost = matches!(self.kind, Kind::Message { arrival: None, .. });
         format!("{}{}", self.text, if is_lost { " (not received)" } else { "" })

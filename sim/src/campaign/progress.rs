@@ -57,7 +57,6 @@ pub struct Progress {
 }
 
 impl Progress {
-    #[must_use]
     pub fn new(campaign: Campaign, shard: Shard) -> Self {
         Self { campaign, shard, totals: Totals::default(), ahead: BTreeMap::new() }
     }
@@ -88,13 +87,11 @@ impl Progress {
             .map_err(|error| format!("{} is no file of --results: {error}", file.display()))
     }
 
-    #[must_use]
     pub fn to_text(&self) -> String {
         serde_json::to_string_pretty(self).expect("plain data") + "\n"
     }
 
     /// The positions in this shard that have not run yet.
-    #[must_use]
     pub fn remaining(&self) -> Range<u64> {
         let (seeds, Shard { number, count }) = (&self.campaign.seeds, self.shard);
         self.totals.seeds..seeds.end.saturating_sub(seeds.start).saturating_sub(number).div_ceil(count)
@@ -150,7 +147,6 @@ impl Merged {
     }
 
     /// A missing shard leaves the result open, because its seeds may have a violation.
-    #[must_use]
     pub fn exit_code(&self) -> u8 {
         let is_partial = (self.shards.len() as u64) < self.count;
         match self.totals.failed {

@@ -69,7 +69,6 @@ impl Totals {
     }
 
     /// The table of faults, the rare situations, and the cost.
-    #[must_use]
     pub fn statistics(&self) -> String {
         let mut text =
             "fault               fired  in seeds  mattered in   counts as mattering if\n".to_owned();

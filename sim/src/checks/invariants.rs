@@ -88,7 +88,6 @@ pub struct Checks {
 type CheckResult = Result<(), (Checker, Text)>;
 
 impl Checks {
-    #[must_use]
     pub fn new(members: usize, ignored: Option<Checker>) -> Self {
         Self {
             facts: Facts { members: vec![Mirror::default(); members], ..Facts::default() },
@@ -156,12 +155,10 @@ impl Checks {
     }
 
     /// Whether any write to the member's log was reported durable.
-    #[must_use]
     pub fn has_durable_log(&self, member: usize) -> bool {
         self.facts.members[member].has_begun()
     }
 
-    #[must_use]
     pub const fn has_found(&self) -> bool {
         self.found.is_some()
     }
@@ -332,7 +329,6 @@ impl Checks {
         self.facts.configurations_below(u64::MAX)
     }
 
-    #[must_use]
     pub fn committed(&self) -> LogIndex {
         LogIndex(self.facts.committed.len() as u64)
     }

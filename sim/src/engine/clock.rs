@@ -61,7 +61,6 @@ impl MemberClock {
         self.drift_ppm = ppm;
     }
 
-    #[must_use]
     pub fn drift_ppm(&self) -> i64 {
         self.drift_ppm
     }

@@ -132,7 +132,6 @@ pub fn is_significant(message: &Message) -> bool {
 }
 
 impl Network {
-    #[must_use]
     pub fn new(seed: u64) -> Self {
         let all = MEMBERS_MAX * MEMBERS_MAX * CONNECTIONS;
         Self {
@@ -186,7 +185,6 @@ impl Network {
         self.disturbances.iter().find(|d| d.class.is_cut() && d.links & link(from, to) != 0).map(|d| d.class)
     }
 
-    #[must_use]
     pub fn cuts(&self) -> Links {
         self.disturbances.iter().filter(|d| d.class.is_cut()).fold(0, |set, d| set | d.links)
     }

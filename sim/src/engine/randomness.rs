@@ -64,7 +64,6 @@ pub struct Rng {
 
 impl Rng {
     /// The stream for one purpose of one member or client (`part`).
-    #[must_use]
     pub fn new(seed: u64, purpose: Purpose, part: u64) -> Self {
         Self { stream: ChaCha8Rng::from_seed(bytes(seed, purpose, part)), moment: 0, is_new: false }
     }

@@ -79,7 +79,6 @@ pub struct Trace {
 }
 
 impl Trace {
-    #[must_use]
     pub fn new(log: Option<SharedTraceLog>) -> Self {
         if let Some(log) = &log {
             log.lock().unwrap_or_else(PoisonError::into_inner).worlds.push(Recording::default());

@@ -177,7 +177,6 @@ impl Simulation {
 }
 
 impl Remains {
-    #[must_use]
     pub const fn at(&self) -> Nanos {
         self.at
     }

@@ -279,7 +279,6 @@ fault_classes! {
 }
 
 impl FaultClass {
-    #[must_use]
     pub const fn is_cut(self) -> bool {
         matches!(
             self,
@@ -287,14 +286,12 @@ impl FaultClass {
         )
     }
 
-    #[must_use]
     pub const fn is_of_snapshots(self) -> bool {
         matches!(self, Self::SnapshotCut | Self::SnapshotFlip | Self::SenderKill | Self::ReceiverKill)
     }
 }
 
 impl Fault {
-    #[must_use]
     pub const fn class(&self) -> FaultClass {
         match self {
             Self::ApplyReadError { .. } => FaultClass::ReadError,
@@ -315,7 +312,6 @@ impl Fault {
     }
 
     /// The drift of clocks that the fault causes, in millionths.
-    #[must_use]
     pub const fn drift_ppm(&self) -> u64 {
         match *self {
             Self::ClockDrift { ppm, .. } => ppm.unsigned_abs(),
@@ -325,14 +321,12 @@ impl Fault {
     }
 
     /// Whether a member may lose its log or its state for good.
-    #[must_use]
     pub const fn may_lose_data(&self) -> bool {
         self.condemns().is_some()
             || matches!(self, Self::Reconfigure(_) | Self::Mislay { .. } | Self::AutoJoin { .. })
     }
 
     /// The member that the fault may put beyond repair.
-    #[must_use]
     pub const fn condemns(&self) -> Option<usize> {
         match *self {
             // The operator moves the directory back.
@@ -428,20 +422,17 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 
 impl Schedule {
     /// Whether the members change.
-    #[must_use]
     pub fn reconfigures(&self) -> bool {
         self.faults.iter().any(|item| matches!(item.fault, Fault::Reconfigure(_) | Fault::AutoJoin { .. }))
     }
 
     /// The drift that checks must tolerate, in millionths, also if no clock drifts in this run.
-    #[must_use]
     pub fn drift_ppm(&self) -> u64 {
         let drifts = self.faults.iter().map(|item| item.fault.drift_ppm());
         drifts.max().unwrap_or(0).max(DRIFT_PPM_MIN)
     }
 
     /// One line for the run, then one for each fault and client step.
-    #[must_use]
     pub fn to_text(&self) -> String {
         let line = |value: Result<String, serde_json::Error>| value.expect("plain data");
         let faults =

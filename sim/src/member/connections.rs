@@ -30,7 +30,6 @@ pub struct Connections {
 impl Connections {
     /// Creates the connection state for a process of `member` that starts from this log. `moves` is how often
     /// the member has changed its address.
-    #[must_use]
     pub fn new(
         member: MemberId,
         process: u64,
@@ -64,12 +63,10 @@ impl Connections {
         self.addresses.configure(configuration);
     }
 
-    #[must_use]
     pub const fn cluster(&self) -> ClusterId {
         self.identity.cluster
     }
 
-    #[must_use]
     pub const fn is_fresh(&self) -> bool {
         self.identity.fresh
     }
@@ -79,7 +76,6 @@ impl Connections {
     }
 
     /// The last entry of the log at the start of the process.
-    #[must_use]
     pub const fn begun(&self) -> LogId {
         self.own_log.begun()
     }

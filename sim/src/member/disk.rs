@@ -175,14 +175,12 @@ impl SimDisk {
     }
 
     /// Whether a crash now could lose data.
-    #[must_use]
     pub fn is_dirty(&self) -> bool {
         !self.pending.is_empty()
             || self.files.values().any(|file| !file.volatile.is_empty() || !file.forgotten.is_empty())
     }
 
     /// All segments in order of ids, as a reader sees them.
-    #[must_use]
     pub fn segments(&self) -> Vec<(SegmentId, Bytes)> {
         self.names
             .iter()
@@ -254,7 +252,6 @@ impl SimDisk {
         })
     }
 
-    #[must_use]
     pub fn has_rot(&self) -> bool {
         self.rotten().next().is_some()
     }

@@ -109,7 +109,6 @@ pub struct HostFaults {
 }
 
 impl Member {
-    #[must_use]
     pub fn new(seed: u64, index: usize) -> Self {
         let part = index as u64;
         let mut disk = SimDisk::default();
@@ -155,7 +154,6 @@ impl Member {
     }
 
     /// Extra time that every turn of either half takes.
-    #[must_use]
     pub fn turn_delay(&self) -> Nanos {
         self.faults.turn_delays.iter().map(|(_, cost)| cost).sum()
     }
@@ -170,7 +168,6 @@ impl Member {
     }
 
     /// Whether the member has run, and its data is as it left it.
-    #[must_use]
     pub fn is_intact(&self) -> bool {
         let is_damaged = self.lost
             || self.wiped
@@ -184,7 +181,6 @@ impl Member {
     }
 
     /// Whether the member has a state that it could send to others.
-    #[must_use]
     pub fn has_state(&self) -> bool {
         !self.state_lost && !self.store.is_empty()
     }
@@ -216,7 +212,6 @@ impl Member {
         reply
     }
 
-    #[must_use]
     pub fn leads(&self) -> bool {
         self.process.as_ref().is_some_and(|process| process.role == Role::Leader)
     }
@@ -328,7 +323,6 @@ pub struct Process {
 }
 
 impl Process {
-    #[must_use]
     pub fn new(
         incarnation: Incarnation,
         log: LogHalf,

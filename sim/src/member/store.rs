@@ -37,7 +37,6 @@ pub struct SimStore {
 }
 
 impl SimStore {
-    #[must_use]
     pub fn new() -> Self {
         Self {
             states: vec![MemoryStore::default()],
@@ -49,7 +48,6 @@ impl SimStore {
     }
 
     /// A copy, as if an operator had copied the directory.
-    #[must_use]
     pub fn copied(&self) -> Self {
         Self { states: vec![self.newest().clone()], ..Self::new() }
     }
@@ -64,25 +62,21 @@ impl SimStore {
         self.states.push(state);
     }
 
-    #[must_use]
     pub fn reader(&self) -> MemoryStore {
         self.newest().clone()
     }
 
     /// The size of all rows.
-    #[must_use]
     pub fn bytes(&self) -> u64 {
         self.newest().bytes()
     }
 
     /// Whether the store has no rows.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.newest().is_empty()
     }
 
     /// The number of batches that a crash could lose.
-    #[must_use]
     pub fn unsynced(&self) -> usize {
         self.states.len() - 1
     }
@@ -171,12 +165,10 @@ impl SimStore {
     }
 
     /// Whether any row is damaged.
-    #[must_use]
     pub fn has_rot(&self) -> bool {
         self.newest().has_rot()
     }
 
-    #[must_use]
     pub fn is_lost(&self) -> bool {
         self.lost
     }

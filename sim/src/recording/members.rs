@@ -51,7 +51,6 @@ impl Sample {
         Self { at, role: None, leader: None, ..self.clone() }
     }
 
-    #[must_use]
     pub fn role_text(&self) -> String {
         match (self.role, self.leader) {
             (None, _) => "down".into(),
@@ -61,7 +60,6 @@ impl Sample {
     }
 
     /// A cell for each of [`Self::COLUMNS`].
-    #[must_use]
     pub fn cells(&self) -> [String; 9] {
         [
             Lane::Member(self.member).to_string(),

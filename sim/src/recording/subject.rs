@@ -27,12 +27,10 @@ impl Subject {
         Self::Entries(LogIndex(first), LogIndex(last))
     }
 
-    #[must_use]
     pub const fn member(&self) -> Option<usize> {
         if let Self::Member(member) = self { Some(*member) } else { None }
     }
 
-    #[must_use]
     pub const fn operation(&self) -> Option<OpId> {
         if let Self::Operation(op) = self { Some(*op) } else { None }
     }

@@ -11,7 +11,6 @@ const SCRIPT: &str = include_str!("page.js");
 const STYLE: &str = include_str!("page.css");
 
 impl Report {
-    #[must_use]
     pub fn page(&self) -> String {
         let [title, setting, property, verdict, command] =
             [&self.title, &self.setting, &self.property, &self.verdict, &self.command]

@@ -9,13 +9,11 @@ const BAR: usize = 25;
 
 impl Report {
     /// The verdict and the facts.
-    #[must_use]
     pub fn summary(&self) -> String {
         let hint = "Add --explain for the events that led there, or --report FILE.html for a timeline.";
         format!("{}\n{hint}\nTo reproduce: {}\n", self.head(), self.command)
     }
 
-    #[must_use]
     pub fn explanation(&self) -> String {
         let row = |place: &usize| {
             let mark = if self.selection.facts.contains(place) { '>' } else { ' ' };
