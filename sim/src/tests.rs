@@ -126,11 +126,14 @@ fn a_wiped_member_is_rejected_while_others_serve() {
 
 #[test]
 fn a_cluster_without_faults_has_one_leader_and_no_violation() {
-    let outcomes = pass(&quiet(0, Vec::new()));
+    let outcomes = pass(&quiet(1, Vec::new()));
     assert_eq!(outcomes.elections, 1);
     assert!(outcomes.completed > 1_000, "{} operations", outcomes.completed);
+}
 
-    let mut recorded = outcomes.recorded;
+#[test]
+fn a_history_has_locks_and_events_and_needs_its_whole_log() {
+    let mut recorded = pass(&quiet(0, Vec::new())).recorded;
     let history = serde_json::to_string(&recorded.history).expect("a history is JSON");
     // Only the owner of a lock writes this key.
     assert!(history.contains("l.guarded") && history.contains("Events"), "clients get locks and events");

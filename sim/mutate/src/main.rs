@@ -34,7 +34,8 @@ use std::{
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Mutations share a run only within a batch of this size. So the runs of a full batch do not depend on the
-/// size of the sample or on the sharding, and their results in the journal can be reused with the same `--jobs`.
+/// size of the sample or on the sharding, and their results in the journal can be reused with the same
+/// `--jobs`.
 const BATCH: usize = 250;
 
 /// Generate mutations of the core and report which of them the simulator finds
