@@ -91,8 +91,7 @@ impl MemoryRotState {
             // The cluster waits for an operator, so the run ends here.
             DigestEvent::Undecided(_) if self.any => world.done = true,
             DigestEvent::Undecided(of) => {
-                let text =
-                    about!([member], "{member} finds no quorum for a state without a fault: {of}");
+                let text = about!([member], "{member} finds no quorum for a state without a fault: {of}");
                 world.checks.report(Checker::Digests, text);
             }
             _ if self.receivers.contains(&member) || self.can_outvote(world) => {}
