@@ -6,7 +6,7 @@ use quorate_core::types::{ClusterId, LogId, LogIndex, MemberId, RequestId, State
 use quorate_core::wal::{BOOTSTRAP_TERM, Identity, Planner, Record, Recovery, WalSettings, is_blank};
 
 pub(super) fn drill(rng: &mut Rng) -> Result<(), String> {
-    let settings = WalSettings { segment_bytes: 4 << 10, spare_segments: rng.below(3) as usize };
+    let settings = WalSettings { segment_bytes: 8 << 10, spare_segments: rng.below(3) as usize };
     let (mut term, mut commit, mut state) = (BOOTSTRAP_TERM, LogIndex(1), StateNumber::default());
     let mut log = vec![Entry { id: LogId { term, index: commit }, payload: Payload::Empty }];
     let (identity, mut disk) = (Identity { cluster: ClusterId(1), member: MemberId(1) }, SimDisk::default());
