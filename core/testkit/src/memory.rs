@@ -51,7 +51,7 @@ pub struct MemoryStore {
 #[derive(Clone, Debug, Default)]
 struct Rows {
     /// Chunks in key order: every key of a chunk is below every key of the next.
-    tables: [BTreeMap<u64, Chunk>; TABLES],
+    tables: [Arc<BTreeMap<u64, Chunk>>; TABLES],
     /// Size of all keys and values.
     bytes: u64,
     /// The number of corrupt rows.
@@ -113,7 +113,7 @@ impl MemoryStore {
     /// Whether the store has no rows.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.rows.tables.iter().all(BTreeMap::is_empty)
+        self.rows.tables.iter().all(|chunks| chunks.is_empty())
     }
 
     /// An empty store on the same device.
@@ -200,7 +200,8 @@ impl MemoryStore {
 
 impl Rows {
     fn put(&mut self, table: Table, row: Row) {
-        let chunk = Arc::make_mut(self.tables[table as usize].entry(chunk_of(table, &row.key)).or_default());
+        let chunks = Arc::make_mut(&mut self.tables[table as usize]);
+        let chunk = Arc::make_mut(chunks.entry(chunk_of(table, &row.key)).or_default());
         self.bytes += row_bytes(&row);
         self.rotten += usize::from(row.rotten);
         match position(chunk, &row.key) {
@@ -213,7 +214,7 @@ impl Rows {
     }
 
     fn delete(&mut self, table: Table, key: &Bytes) {
-        let (chunks, number) = (&mut self.tables[table as usize], chunk_of(table, key));
+        let (chunks, number) = (Arc::make_mut(&mut self.tables[table as usize]), chunk_of(table, key));
         let Some(chunk) = chunks.get_mut(&number) else { return };
         let Ok(at) = position(chunk, key) else { return };
         let removed = Arc::make_mut(chunk).remove(at);
@@ -241,6 +242,10 @@ fn row_bytes(row: &Row) -> u64 {
 fn chunk_of(table: Table, key: &[u8]) -> u64 {
     match (table, key.first_chunk::<CHUNK_PREFIX>()) {
         (Table::Revisions | Table::IndexLog, Some(main)) => u64::from_be_bytes(*main) >> CHUNK_BITS,
+        // Most writes change few kinds of rows, and the first two bytes tell the kinds apart.
+        (Table::Meta, _) => {
+            u16::from_be_bytes([0, 1_usize].map(|at| key.get(at).copied().unwrap_or(0))).into()
+        }
         _ => 0,
     }
 }
