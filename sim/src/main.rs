@@ -36,15 +36,20 @@ mod report;
 #[cfg(all(test, madsim))]
 mod tests;
 
+use std::process::ExitCode;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 #[cfg(madsim)]
-fn main() -> std::process::ExitCode {
+fn main() -> ExitCode {
     campaign::main(None)
 }
 
 /// Without `--cfg madsim` (if RUSTFLAGS is set, or cargo was started outside the repository), builds the
 /// simulator again with the flag and runs it.
 #[cfg(not(madsim))]
-fn main() -> std::process::ExitCode {
+fn main() -> ExitCode {
     let directory = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut flags = std::env::var("RUSTFLAGS").unwrap_or_default();
     flags.push_str(" --cfg madsim");
@@ -53,15 +58,13 @@ fn main() -> std::process::ExitCode {
     // A separate target directory, so that the two sets of flags do not evict each other's builds.
     command.arg("--target-dir").arg(directory.join("../target/madsim"));
     match command.arg("--").args(std::env::args_os().skip(1)).env("RUSTFLAGS", flags).status() {
-        Ok(status) => {
-            std::process::ExitCode::from(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
-        }
+        Ok(status) => ExitCode::from(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1)),
         Err(error) => {
             eprintln!(
                 "sim was built without --cfg madsim, and cargo could not be started to build it again: \
                  {error}"
             );
-            std::process::ExitCode::from(2)
+            ExitCode::from(2)
         }
     }
 }
