@@ -11,7 +11,7 @@ use madsim::time::TimeHandle;
 use std::cell::{OnceCell, RefCell};
 use std::rc::{Rc, Weak};
 use std::task::{Poll, Waker};
-use std::{collections::BTreeMap, future::poll_fn};
+use std::{collections::VecDeque, future::poll_fn};
 
 /// Handles an event at a time, on the node of a member or (`None`) on the node for faults and operators.
 type Handler = Rc<OnceCell<Box<dyn Fn(Nanos, Option<usize>, Event)>>>;
@@ -26,13 +26,13 @@ thread_local! {
 pub(crate) fn post(event: Event) {
     let rank = event.runs_in().map_or(0, |(member, _)| member + 1);
     if let Some(queue) = QUEUES.with_borrow(|queues| queues[rank].upgrade()) {
-        queue.borrow_mut().push(tasks::now(), tasks::running(), event);
+        let now = queue.borrow().clock.elapsed().as_secs();
+        queue.borrow_mut().push(now, tasks::running(), event);
     }
 }
 
 pub(crate) struct Nodes {
-    supervisor: Node,
-    members: Vec<Node>,
+    by_rank: Vec<Node>,
     handler: Handler,
 }
 
@@ -40,9 +40,7 @@ impl Nodes {
     pub fn new(members: usize) -> Self {
         let handler = Handler::default();
         QUEUES.take();
-        let supervisor = Node::new(None, &handler);
-        let members = (0..members).map(|member| Node::new(Some(member), &handler)).collect();
-        Self { supervisor, members, handler }
+        Self { by_rank: (0..=members).map(|rank| Node::new(rank, &handler)).collect(), handler }
     }
 
     /// Must be called before the first task runs.
@@ -51,12 +49,11 @@ impl Nodes {
     }
 
     pub fn add_member(&mut self) {
-        self.members.push(Node::new(Some(self.members.len()), &self.handler));
+        self.by_rank.push(Node::new(self.by_rank.len(), &self.handler));
     }
 
     pub fn plan(&self, at: Nanos, member: Option<usize>, event: Event) {
-        let node = member.map_or(&self.supervisor, |member| &self.members[member]);
-        node.queue.borrow_mut().push(at, 0, event);
+        self.by_rank[member.map_or(0, |member| member + 1)].queue.borrow_mut().push(at, 0, event);
     }
 
     pub fn spawn_client(&self, task: impl Future<Output = ()> + 'static) {
@@ -66,7 +63,7 @@ impl Nodes {
     /// Ends all tasks of the member. Its node restarts at once, to refuse requests until the next process
     /// runs.
     pub fn kill(&mut self, member: usize) {
-        let (runtime, node) = (Handle::current(), &mut self.members[member]);
+        let (runtime, node) = (Handle::current(), &mut self.by_rank[member + 1]);
         let id = node.handle.id();
         tasks::kill(id);
         runtime.restart(id);
@@ -76,7 +73,7 @@ impl Nodes {
 
     /// Returns whether the node has changed.
     pub fn set_paused(&mut self, member: usize, is_paused: bool) -> bool {
-        let node = &mut self.members[member];
+        let node = &mut self.by_rank[member + 1];
         match (std::mem::replace(&mut node.is_paused, is_paused), is_paused) {
             (false, true) => Handle::current().pause(node.handle.id()),
             (true, false) => Handle::current().resume(node.handle.id()),
@@ -93,58 +90,67 @@ struct Node {
 }
 
 impl Node {
-    fn new(member: Option<usize>, handler: &Handler) -> Self {
-        let (clock, rank) = (TimeHandle::current(), member.map_or(0, |member| member as u64 + 1));
-        let queue =
-            EventQueue { events: BTreeMap::new(), pushed: 0, clock, rank, task: Waker::noop().clone() };
-        let node =
-            Self { handle: tasks::create_node(), queue: Rc::new(RefCell::new(queue)), is_paused: false };
+    /// The node for faults and operators has the rank 0, and the members follow.
+    fn new(rank: usize, handler: &Handler) -> Self {
+        let queue = EventQueue { events: VecDeque::new(), clock: TimeHandle::current(), rank, task: None };
+        let node = Self { handle: tasks::create_node(), queue: Rc::new(queue.into()), is_paused: false };
         QUEUES.with_borrow_mut(|queues| queues.push(Rc::downgrade(&node.queue)));
-        node.start(member, handler);
+        node.start(rank.checked_sub(1), handler);
         node
     }
 
     fn start(&self, member: Option<usize>, handler: &Handler) {
         let (queue, handler, mut is_new) = (Rc::clone(&self.queue), Rc::clone(handler), true);
         let task = poll_fn(move |context| {
+            let task = queue.borrow_mut().task.take().filter(|_| !is_new);
             if std::mem::take(&mut is_new) {
-                queue.borrow_mut().hand_over(context.waker());
-                return Poll::Pending;
+                queue.borrow_mut().events.iter_mut().for_each(|planned| planned.has_timer = false);
+            } else {
+                let now = queue.borrow().clock.elapsed().as_secs();
+                let pop = || queue.borrow_mut().events.pop_front_if(|first| first.order.0 <= now);
+                while let Some(planned) = pop() {
+                    handler.get().expect("the world runs")(now, member, *planned.event);
+                }
             }
-            let (now, handle) = (tasks::now(), handler.get().expect("the world runs"));
-            loop {
-                let Some(event) = queue.borrow_mut().pop(now) else { return Poll::Pending };
-                handle(now, member, event);
-            }
+            queue.borrow_mut().task = task.or_else(|| Some(context.waker().clone()));
+            queue.borrow_mut().set_timer(0);
+            Poll::Pending
         });
         tasks::spawn_on(&self.handle, task);
     }
 }
 
-/// The planned events of a node. Each has a timer that wakes the task of the node.
+struct Planned {
+    /// The time and the posting task. Equal events keep the order of their arrival.
+    order: (Nanos, u64),
+    has_timer: bool,
+    event: Box<Event>,
+}
+
+/// The planned events of a node. An event gets its timer once it is the next, so madsim has few timers.
 struct EventQueue {
-    /// Ordered by time, posting task and arrival.
-    events: BTreeMap<(Nanos, u64, u64), Box<Event>>,
-    pushed: u64,
+    events: VecDeque<Planned>,
     clock: TimeHandle,
-    rank: u64,
-    task: Waker,
+    rank: usize,
+    /// The task of the node, while it waits.
+    task: Option<Waker>,
 }
 
 impl EventQueue {
     fn push(&mut self, at: Nanos, posting_task: u64, event: Event) {
-        self.pushed += 1;
-        self.events.insert((at, posting_task, self.pushed), Box::new(event));
-        tasks::wake_at(&self.clock, at, self.rank, &self.task);
+        let new = Planned { order: (at, posting_task), has_timer: false, event: Box::new(event) };
+        let position = self.events.partition_point(|planned| planned.order <= new.order);
+        self.events.insert(position, new);
+        if self.events[0].order.0 == at {
+            self.set_timer(position);
+        }
     }
 
-    fn pop(&mut self, now: Nanos) -> Option<Event> {
-        self.events.first_entry().filter(|first| first.key().0 <= now).map(|first| *first.remove())
-    }
-
-    fn hand_over(&mut self, task: &Waker) {
-        self.task.clone_from(task);
-        self.events.keys().for_each(|(at, ..)| tasks::wake_at(&self.clock, *at, self.rank, task));
+    fn set_timer(&mut self, position: usize) {
+        let (Some(task), Some(planned)) = (&self.task, self.events.get_mut(position)) else { return };
+        if !std::mem::replace(&mut planned.has_timer, true) {
+            tasks::wake_at(&self.clock, planned.order.0, self.rank as u64, task);
+        }
     }
 }
 
@@ -160,7 +166,7 @@ mod tests {
             nodes.handle_with(move |now, _, _| times.borrow_mut().push(now));
             for at in [1, 11, 31] {
                 nodes.plan(at, Some(0), Event::Operate);
-                tasks::spawn_on(&nodes.members[0].handle, async move {
+                tasks::spawn_on(&nodes.by_rank[1].handle, async move {
                     tasks::sleep(at + 1).await;
                     post(Event::Operate);
                 });
