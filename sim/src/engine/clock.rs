@@ -40,10 +40,8 @@ impl MemberClock {
     }
 
     fn monotonic(&self, at: Nanos) -> Nanos {
-        let passed = i128::from(at.saturating_sub(self.set_at));
-        self.base
-            + u64::try_from(passed * (MILLION + i128::from(self.drift_ppm)) / MILLION)
-                .expect("drift is above -1")
+        let passed = at.saturating_sub(self.set_at).cast_signed();
+        self.base + (passed + (passed * self.drift_ppm).div_euclid(MILLION as i64)).cast_unsigned()
     }
 
     /// The first moment at which this clock shows at least `deadline`; `None` for [`Monotonic::NEVER`].

@@ -287,10 +287,8 @@ impl Simulation {
         let is_later = at / MILLISECOND > self.world.now / MILLISECOND;
         self.events_at_once = if is_later { 0 } else { self.events_at_once + 1 };
         if self.events_at_once > EVENTS_AT_ONCE_MAX {
-            return ControlFlow::Break(Some((
-                Checker::Liveness,
-                format!("endless loop at {event:?}").into(),
-            )));
+            let text = format!("endless loop at {event:?}");
+            return ControlFlow::Break(Some((Checker::Liveness, text.into())));
         }
         if at >= self.loss {
             self.remains = self.copy_remains(self.loss);
@@ -311,10 +309,7 @@ impl Simulation {
         self.world.apply_pauses();
         self.record_members();
         let found = self.world.checks.found();
-        if found.is_some()
-            || self.world.done
-            || self.world.schedule.horizon.is_some_and(|horizon| at > horizon)
-        {
+        if found.is_some() || self.world.done || self.world.schedule.horizon.is_some_and(|end| at > end) {
             return ControlFlow::Break(found);
         }
         if at > WORLD_END {

@@ -5,10 +5,8 @@ use crate::clients::script::ScriptStep;
 use crate::engine::clock::Nanos;
 use crate::recording::Recording;
 use crate::recording::text::Text;
-use std::{
-    fmt,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// A rolling 128-bit hash that distinguishes two runs. It is not cryptographic.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -68,11 +68,8 @@ async fn transmit(mut packets: mpsc::UnboundedReceiver<Outgoing>, deliver: fn(Pa
         while clogged != cuts {
             let bit = (clogged ^ cuts).trailing_zeros() as usize;
             let (from, to) = (hosts[bit / MEMBERS_MAX].0, hosts[bit % MEMBERS_MAX].0);
-            if (cuts >> bit) & 1 == 1 {
-                net.clog_link(from, to)
-            } else {
-                net.unclog_link(from, to)
-            }
+            let change = if (cuts >> bit) & 1 == 1 { NetSim::clog_link } else { NetSim::unclog_link };
+            change(&net, from, to);
             clogged ^= 1 << bit;
         }
         let latency = tasks::until(&clock, arrival);
