@@ -12,14 +12,11 @@ const STEPS: u64 = 150;
 
 pub(crate) fn run(seed: u64, checks: &mut Checks) {
     let (rng, mut views) = (&mut Rng::new(seed, Purpose::Drill, 0), Vec::new());
-    for (checker, result) in [
-        (Checker::DurableLogSurvives, wal::drill(rng)),
-        (Checker::Quota, store::drill(rng, &mut views)),
-        (Checker::Watch, watchers::drill_hub(rng, &views)),
-        (Checker::Locks, watchers::drill_observer(&views)),
-    ] {
-        if let Err(text) = result {
-            checks.report(checker, format!("in a drill, {text}"));
-        }
+    let result = wal::drill(rng)
+        .and_then(|()| store::drill(rng, &mut views))
+        .and_then(|()| watchers::drill_hub(rng, &views))
+        .and_then(|()| watchers::drill_observer(&views));
+    if let Err(text) = result {
+        checks.report(Checker::Drills, format!("in a drill, {text}"));
     }
 }
