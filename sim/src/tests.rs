@@ -237,7 +237,9 @@ fn a_member_with_a_failed_read_stops_and_restarts() {
 #[test]
 fn members_catch_up_although_reads_of_the_log_fail() {
     let kill = |at: u64| at_ms(4_000 * at, Fault::Kill { member: 1, down_ms: 3_000, at_write: false });
-    check_matter([23, 24, 51].map(|seed| quiet(seed, (1..4).map(kill).collect())), &[FaultClass::ReadError]);
+    // The parameters of these seeds let reads of the log fail.
+    let schedules = (52..400).step_by(28).map(|seed| quiet(seed, (1..4).map(kill).collect()));
+    check_matter(schedules, &[FaultClass::ReadError]);
 }
 
 #[test]
@@ -291,9 +293,9 @@ fn a_member_that_joined_later_gets_its_lost_state_back() {
 /// The only member with a state has the shortest log, so it cannot be elected.
 #[test]
 fn members_without_a_state_get_one_although_there_is_no_leader() {
-    let schedules = (0..6).map(|seed| {
+    let schedules = (11..40).map(|seed| {
         let fault = Fault::LoseStates { spared: seed as usize % 3, lag_ms: 60, down_ms: 300 };
-        Schedule { short_log: true, ..quiet(seed, vec![at_ms(15_000, fault)]) }
+        Schedule { short_log: true, chaos_end_ms: 30_000, ..quiet(seed, vec![at_ms(15_000, fault)]) }
     });
     check_matter(schedules, &[FaultClass::LoseStates]);
 }

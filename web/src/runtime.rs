@@ -154,7 +154,7 @@ pub(crate) fn timeout<F: Future>(
     timeout_at(timer_now() + time, work)
 }
 
-/// Not an `async fn`, whose future would have room for `work` twice.
+/// As an `async fn`, this future would have room for `work` twice.
 pub(crate) fn timeout_at<F: Future>(
     deadline: Instant,
     work: F,
