@@ -14,7 +14,7 @@ pub(super) fn check(facts: &mut Facts, member: usize, reported: WriteNumber, sen
         _ => Subject::from(sent.term),
     };
     let wrong = |checker: Checker, why: String| {
-        Err((checker, about!([member], "{member} sends {sent}, but {why}").with(subject.clone())))
+        Err((checker, about!([member], "{member} sends `{sent}`, but {why}").with(subject.clone())))
     };
     if reported == WriteNumber(0) {
         return wrong(Checker::IncarnationGate, "its incarnation is not durable".into());
