@@ -11,7 +11,6 @@ use tokio_rustls::{
     TlsAcceptor,
     rustls::{
         ServerConfig,
-        crypto::ring::default_provider,
         pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
     },
 };
@@ -29,7 +28,7 @@ pub(super) enum Fault {
 pub(super) async fn start(server: String, authority: &Authority) -> Result<(String, watch::Sender<Fault>)> {
     let pair = authority.issue("bucket")?;
     let chain = vec![CertificateDer::from_pem_slice(&std::fs::read(&pair.cert)?)?];
-    let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+    let config = ServerConfig::builder_with_provider(Arc::new(quorate_node::net::tls::cryptography()))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_single_cert(chain, PrivateKeyDer::from_pem_slice(&std::fs::read(&pair.key)?)?)?;
