@@ -5,10 +5,12 @@
 
 mod agreement;
 mod backlog;
+mod batching;
 mod elections;
 mod event;
 mod follower;
 mod leader;
+mod notices;
 mod priorities;
 mod proposals;
 mod publication;
@@ -47,6 +49,8 @@ pub(crate) struct StepChecks {
     snapshots: snapshots::Snapshots,
     agreement: agreement::Agreement,
     backlog: backlog::Backlog,
+    batching: batching::Batching,
+    notices: notices::Notices,
 }
 
 impl StepChecks {
@@ -73,6 +77,8 @@ impl StepChecks {
             snapshots: snapshots::Snapshots::default(),
             agreement: agreement::Agreement::default(),
             backlog: backlog::Backlog::default(),
+            batching: batching::Batching::new(view.applied().index),
+            notices: notices::Notices::default(),
         }
     }
 
@@ -131,6 +137,7 @@ impl StepChecks {
         }
         note(Checker::Requests, self.proposals.on_step(step));
         note(Checker::Requests, self.requests.on_step(step));
+        note(Checker::Replication, self.notices.on_step(step));
         self.backlog.on_step(step);
     }
 
@@ -145,6 +152,7 @@ impl StepChecks {
     ) {
         let (is_flush, first) = (input.is_none(), out.len());
         let message = if let Some(StateInput::Log(message)) = &input { Some(message.clone()) } else { None };
+        let stored = if let Some(StateInput::Store(done)) = &input { Some(done.clone()) } else { None };
         match input {
             Some(input) => state.step(now, input, out),
             None => state.flush(now, out),
@@ -153,6 +161,7 @@ impl StepChecks {
             now: now.monotonic,
             is_flush,
             message: message.as_ref(),
+            stored: stored.as_ref(),
             effects: &out[first..],
             state,
             raft: &self.raft,
@@ -161,6 +170,10 @@ impl StepChecks {
         checks.judge(Checker::Requests, self.member, self.publication.on_step(step));
         checks.judge(Checker::Replication, self.member, self.snapshots.on_step(step));
         checks.judge(Checker::Digests, self.member, self.agreement.on_step(step));
+        if !out.iter().any(|effect| matches!(effect, StateEffect::Fatal(_))) {
+            checks.judge(Checker::Effort, self.member, self.batching.on_step(step));
+            checks.judge(Checker::Digests, self.member, self.agreement.check_scrub(step));
+        }
     }
 
     /// The run is over, and the cluster is idle.

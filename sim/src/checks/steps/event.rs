@@ -2,7 +2,7 @@
 
 use quorate_core::consensus::{Configuration, Envelope, Message, RaftMessage, Settings};
 use quorate_core::member::{
-    LogEffect, LogHalf, LogInput, MemberEvent, MemberSettings, StateEffect, StateHalf, ToStateHalf,
+    LogEffect, LogHalf, LogInput, MemberEvent, MemberSettings, StateEffect, StateHalf, StoreDone, ToStateHalf,
 };
 use quorate_core::types::{LogId, LogIndex, MemberId, Monotonic, Term};
 use quorate_testkit::MemoryStore;
@@ -33,6 +33,7 @@ pub(super) struct StateStep<'a> {
     pub is_flush: bool,
     /// The input, if it is from the log half.
     pub message: Option<&'a ToStateHalf>,
+    pub stored: Option<&'a StoreDone<MemoryStore>>,
     pub effects: &'a [StateEffect<MemoryStore>],
     /// The half after the step.
     pub state: &'a StateHalf<MemoryStore>,
@@ -54,6 +55,7 @@ pub(super) struct Position {
     pub applied: LogIndex,
     pub proposals: u64,
     pub deferred: usize,
+    pub reads: usize,
 }
 
 impl Position {
@@ -71,6 +73,7 @@ impl Position {
             applied: status.applied,
             proposals: status.proposals_pending,
             deferred: log.consensus().deferred_proposals(),
+            reads: log.backlog().iter().find(|count| count.0 == "pending reads").map_or(0, |count| count.1),
         }
     }
 }

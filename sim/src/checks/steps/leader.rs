@@ -27,6 +27,10 @@ struct Peer {
     matched: LogIndex,
     round: u64,
     heard: Monotonic,
+    /// While the logs certainly agree: no entry through this one is sent again.
+    sent: Option<LogIndex>,
+    /// The commit index of the last append, unless the leader has a reason to ask again.
+    told: Option<LogIndex>,
     /// The last index and the size of appends that certainly count against the window.
     in_flight: VecDeque<(LogIndex, usize)>,
 }
@@ -93,21 +97,26 @@ impl Leader {
     fn record(&mut self, step: &LogStep) {
         // After a failed read, the leader probes again.
         if matches!(step.input, Some(LogInput::Wal(WalDone::Read { .. }))) {
-            self.peers.values_mut().for_each(|peer| peer.in_flight.clear());
+            self.peers.values_mut().for_each(|peer| (peer.in_flight, peer.sent) = (VecDeque::new(), None));
         }
         let Some((from, Message::Raft(message))) = step.current() else { return };
         let Some(peer) = self.peers.get_mut(&from) else { return };
         let round = match *message {
             RaftMessage::Appended { matched, round } => {
+                peer.sent = peer.sent.max((matched > peer.matched).then_some(matched));
                 peer.matched = peer.matched.max(matched);
                 peer.in_flight.retain(|(last, _)| *last > matched);
                 round
             }
-            RaftMessage::AppendRejected { round, .. } => {
+            RaftMessage::AppendRejected { previous, round, .. } => {
+                peer.sent.take_if(|_| previous.index > peer.matched);
                 peer.in_flight.clear();
                 round
             }
-            RaftMessage::HeartbeatReply { round } => round,
+            RaftMessage::HeartbeatReply { round } => {
+                peer.told.take_if(|_| peer.matched < step.after.last.index);
+                round
+            }
             _ => return,
         };
         (peer.round, peer.heard) = (peer.round.max(round), step.now);
@@ -175,6 +184,14 @@ impl Leader {
             RaftMessage::TimeoutNow => matched == step.after.last.index,
             RaftMessage::Append { previous, entries, commit, .. } => {
                 peer.check_window(step, entries).map_err(|text| format!("{text}: {envelope}"))?;
+                let is_news = peer.told.replace(*commit) != Some(*commit) || !entries.is_empty();
+                if let Some(sent) = &mut peer.sent {
+                    ensure!(
+                        is_news && previous.index >= *sent,
+                        "repeats itself after entry {sent}: {envelope}"
+                    );
+                    *sent = entries.last().map_or(previous.index, |last| last.id.index);
+                }
                 previous.index >= matched && *commit == step.after.commit
             }
             _ => true,
@@ -186,7 +203,7 @@ impl Leader {
     /// `first` is the oldest entry that the leader can send.
     fn check_snapshot(&mut self, to: MemberId, first: LogIndex) -> Result<(), String> {
         let peer = self.peers.get_mut(&to).ok_or_else(|| format!("sends a snapshot to the removed n{to}"))?;
-        peer.in_flight.clear();
+        (peer.in_flight, peer.sent) = (VecDeque::new(), None);
         ensure!(
             peer.matched == LogIndex(0) || peer.matched.next() < first,
             "sends a snapshot to n{to}, which has entry {}, although it can send entries from {first} on",

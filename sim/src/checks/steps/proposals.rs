@@ -14,12 +14,16 @@ pub(super) struct Proposals {
     newest: BTreeMap<MemberId, RequestId>,
     /// The requests that this member has forwarded in its term.
     forwarded: BTreeSet<RequestId>,
+    /// The newest request that a leader may have, and the same for the leaders of earlier terms.
+    attempted: Option<RequestId>,
+    undecided: Option<RequestId>,
 }
 
 impl Proposals {
     pub fn on_step(&mut self, step: &LogStep) -> Result<(), String> {
         if step.after.term != step.before.term {
             self.forwarded.clear();
+            self.undecided = self.attempted;
         }
         match step.current() {
             Some((from, Message::Forward(ForwardMessage::Request(proposals)))) if step.after.leads => {
@@ -51,6 +55,12 @@ impl Proposals {
                 let fits = (1..=limits.append_entries).contains(&count) && bytes <= limits.append_bytes;
                 ensure!(count == 1 || fits, "forwards {count} proposals of {bytes} bytes in one message");
             }
+        }
+        if step.input.is_none() && step.after.leader.is_some() {
+            let waiting = || step.log.consensus().waited_for_after(0).map(|(request, _)| request);
+            self.attempted = self.attempted.max(waiting().max());
+            let may_hold = step.after.leads || waiting().min() <= self.undecided;
+            ensure!(may_hold || waiting().all(|id| self.forwarded.contains(&id)), "holds a proposal back");
         }
         check_limits(step)
     }

@@ -36,6 +36,8 @@ struct Waiting {
 impl Requests {
     pub fn on_step(&mut self, step: &LogStep) -> Result<(), String> {
         self.record(step);
+        let has_room = step.after.reads <= step.before.reads.max(step.raft.limits.pending_reads);
+        ensure!(has_room || step.received().is_some(), "exceeds its limit with {} reads", step.after.reads);
         for effect in step.effects {
             match effect {
                 LogEffect::Reply(local_id, reply, _) => {

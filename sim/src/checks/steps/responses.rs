@@ -25,6 +25,8 @@ pub(super) struct Responses {
     due: Vec<(MemberId, Response)>,
     written: WriteNumber,
     durable: WriteNumber,
+    /// The last write without the current term.
+    before_term: Option<WriteNumber>,
 }
 
 impl Responses {
@@ -52,6 +54,11 @@ impl Responses {
             }
             _ => {}
         }
+        self.before_term =
+            if step.after.term > step.before.term { Some(self.written) } else { self.before_term };
+        let rejection = Message::Raft(RaftMessage::PreVoteReply { granted: false });
+        let tells = step.sent().any(|sent| sent.term == step.after.term && sent.message == rejection);
+        ensure!(!tells || Some(self.durable) > self.before_term, "tells its term before it is durable");
         Ok(())
     }
 }

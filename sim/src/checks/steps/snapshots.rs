@@ -5,13 +5,14 @@ use super::event::StateStep;
 use crate::checks::ensure::ensure;
 use quorate_core::consensus::SnapshotMessage;
 use quorate_core::member::{Rows, SnapshotEvent, StateEffect, ToLogHalf, ToStateHalf};
-use quorate_core::types::{MemberId, SnapshotId};
+use quorate_core::types::{MemberId, Monotonic, SnapshotId};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
     /// The last offer of each transfer in progress.
     offered: BTreeMap<MemberId, SnapshotId>,
+    offered_at: BTreeMap<MemberId, Monotonic>,
     /// The log half waits for the end of these transfers.
     awaited: BTreeSet<MemberId>,
     /// The size of the chunks since the last request of each receiver.
@@ -45,6 +46,7 @@ impl Snapshots {
                         "rejects a snapshot without a damaged chunk: {what}"
                     );
                 }
+                StateEffect::Snapshot(SnapshotEvent::Sending { .. }) => self.offered_at.clear(),
                 StateEffect::Fatal(_) => self.awaited.clear(),
                 _ => {}
             }
@@ -70,7 +72,11 @@ impl Snapshots {
 
     fn on_sent(&mut self, step: &StateStep, to: MemberId, message: &SnapshotMessage) -> Result<(), String> {
         match message {
-            SnapshotMessage::Offer(snapshot) => drop(self.offered.insert(to, snapshot.id)),
+            SnapshotMessage::Offer(snapshot) => {
+                let is_new = self.offered.insert(to, snapshot.id).is_none();
+                let due = self.offered_at.insert(to, step.now).map(|at| at + step.settings.snapshot.retry);
+                ensure!(is_new || due <= Some(step.now), "repeats its offer to n{to} before {due:?}");
+            }
             SnapshotMessage::Chunk { snapshot, chunk, .. } => {
                 ensure!(self.offered.get(&to) == Some(snapshot), "sends n{to} a snapshot without an offer");
                 let rows = Rows::decode(chunk).map_err(|error| format!("sends a bad chunk: {error}"))?.rows;
