@@ -7,7 +7,7 @@ pub mod counters;
 pub mod digests;
 pub mod drills;
 pub mod effort;
-mod ensure;
+pub mod ensure;
 pub mod history;
 pub mod inspection;
 pub mod invariants;

@@ -271,9 +271,7 @@ fn a_moved_directory_is_put_back_or_replaced_by_a_snapshot() {
         let may_fit = directory == Directory::OtherState;
         let mattered = (0..if may_fit { runs(1, 4) } else { 4 }).any(|seed| {
             let schedule = Schedule { short_log: true, ..quiet(seed, faults.clone()) };
-            let outcomes = run(&schedule, None, None);
-            assert_eq!(outcomes.violation, None, "{directory:?}, seed {seed}");
-            outcomes.fault_counters.mattered.contains_key(&FaultClass::Mislay)
+            pass(&schedule).fault_counters.mattered.contains_key(&FaultClass::Mislay)
         });
         assert!(mattered || may_fit, "{directory:?}");
     }
@@ -315,11 +313,8 @@ fn rare_situations_are_reached_and_raise_no_false_alarm() {
         Situation::SurvivorWithFullDisk,
     ] {
         let schedule = load(&format!("situations/{situation:?}"));
-        let is_reached = (0..SITUATION_NEIGHBOURS).any(|number| {
-            let outcomes = run(&neighbour(&schedule, number), None, None);
-            assert_eq!(outcomes.violation, None, "{situation:?}, neighbour {number}");
-            outcomes.fault_counters.situations.contains(&situation)
-        });
+        let mut outcomes = (0..SITUATION_NEIGHBOURS).map(|number| pass(&neighbour(&schedule, number)));
+        let is_reached = outcomes.any(|of| of.fault_counters.situations.contains(&situation));
         assert!(is_reached, "the schedule of {situation:?} no longer reaches this situation");
     }
 }

@@ -104,18 +104,6 @@ impl AuthChecks {
             && self.rules_at(index).check(caller, command) == Verdict::UpToLease
     }
 
-    fn judge(&mut self, index: LogIndex, caller: Caller, command: &Command) -> Verdict {
-        let rules = self.rules_at(index);
-        let verdict = rules.check(caller, command);
-        if let (Command::Auth(change), Verdict::Allowed) = (command, verdict) {
-            let mut rules = rules.clone();
-            rules.change(change).expect("it was tried");
-            self.rules.insert(index, rules);
-        }
-        self.verdicts.insert(index, verdict);
-        verdict
-    }
-
     pub fn begin(&mut self, world: &mut World) {
         if world.schedule.authenticates {
             let begin = self.rng.between(SECOND, BEGIN_MAX);
@@ -129,9 +117,7 @@ impl AuthChecks {
             return;
         }
         self.rng.seek(world.now);
-        let alive: Vec<usize> = world.members.alive().collect();
-        if !alive.is_empty() {
-            let member = *self.rng.pick(&alive);
+        if let Some(member) = world.members.pick_alive(&mut self.rng) {
             let view = Arc::clone(&world.members.process(member).view);
             let command = Command::Auth(some_change(view.auth(), world.schedule.mix, &mut self.rng));
             world.log(|| about!([member], "the operator asks {member} for {command:?}"));
@@ -175,7 +161,7 @@ impl AuthChecks {
             _ => self.user_token(cluster.schedule.seed, cluster.members.process(member).view.applied().index),
         };
         self.callers.insert(op, caller);
-        cluster.trace.record(|recording| recording.add_caller(cluster.now, member, op, caller));
+        cluster.trace.record(|recording| recording.add_caller(member, op, caller));
         token
     }
 
@@ -208,10 +194,6 @@ impl AuthChecks {
         }
     }
 
-    pub fn caller_of(&self, op: OpId) -> Caller {
-        self.callers.get(&op).copied().unwrap_or_default()
-    }
-
     /// Records a committed command. Returns whether its caller has the permission for it.
     pub fn on_commit(
         &mut self,
@@ -220,12 +202,17 @@ impl AuthChecks {
         caller: Caller,
         command: &Command,
     ) -> bool {
-        !schedule.authenticates
-            || match self.judge(index, caller, command) {
-                Verdict::Allowed => true,
-                Verdict::UpToLease => !self.denied.contains(&index),
-                Verdict::Forbidden => false,
-            }
+        if !schedule.authenticates {
+            return true;
+        }
+        let verdict = self.rules_at(index).check(caller, command);
+        if let (Command::Auth(change), Verdict::Allowed) = (command, verdict) {
+            let mut rules = self.rules_at(index).clone();
+            rules.change(change).expect("it was tried");
+            self.rules.insert(index, rules);
+        }
+        self.verdicts.insert(index, verdict);
+        verdict == Verdict::Allowed || (verdict == Verdict::UpToLease && !self.denied.contains(&index))
     }
 
     /// The commands that a member applied or rejected in this turn.
@@ -252,23 +239,16 @@ impl AuthChecks {
             Some(Verdict::UpToLease) => self.revocation_verdict(cluster, member, index),
             verdict => verdict,
         };
-        match verdict {
-            Some(Verdict::Forbidden) if refused.is_none() => {
-                let text = about!(
-                    [member, index],
-                    "{member} executes entry {index}, which is forbidden to its caller"
-                );
-                cluster.checks.report(Checker::Auth, text);
+        let wrong = match (verdict, refused) {
+            (Some(Verdict::Forbidden), None) => {
+                format!("executes entry {index}, which is forbidden to its caller")
             }
-            Some(Verdict::Allowed) if matches!(refused, Some(ApplyError::Auth(_))) => {
-                let text = about!(
-                    [member, index],
-                    "{member} rejects entry {index}, which is allowed to its caller: {refused:?}"
-                );
-                cluster.checks.report(Checker::Auth, text);
+            (Some(Verdict::Allowed), Some(ApplyError::Auth(_))) => {
+                format!("rejects entry {index}, which is allowed to its caller: {refused:?}")
             }
-            _ => {}
-        }
+            _ => return,
+        };
+        cluster.checks.report(Checker::Auth, about!([member], "{member} {wrong}").with(index));
     }
 
     /// An ordinary user may revoke a lease only with the permission to write all its keys. `None` if the
@@ -295,7 +275,8 @@ impl AuthChecks {
         if !cluster.schedule.authenticates {
             return;
         }
-        let (caller, applied) = (self.caller_of(op), cluster.members.process(member).view.applied().index);
+        let caller = self.callers.get(&op).copied().unwrap_or_default();
+        let applied = cluster.members.process(member).view.applied().index;
         let rules = self.rules_at(applied);
         if let Some(key) = keys.iter().map(AsRef::as_ref).find(|key| !rules.allows(caller, key, false)) {
             let key = String::from_utf8_lossy(key).into_owned();
@@ -376,12 +357,8 @@ fn some_change(auth: &Auth, mix: Mix, rng: &mut Rng) -> AuthChange {
             AuthChange::RevokePermission { role, range: rng.pick(permissions).range.clone() }
         }
         _ => {
-            let kind = *rng.pick(&[
-                PermissionKind::Read,
-                PermissionKind::Write,
-                PermissionKind::ReadWrite,
-                PermissionKind::ReadWrite,
-            ]);
+            use PermissionKind::{Read, ReadWrite, Write};
+            let kind = *rng.pick(&[Read, Write, ReadWrite, ReadWrite]);
             AuthChange::GrantPermission { role, permission: Permission { kind, range: some_range(mix, rng) } }
         }
     }

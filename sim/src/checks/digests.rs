@@ -48,15 +48,14 @@ impl DigestChecks {
             }
             let (cached, limit) = (process.view.cached_bytes(), cluster.parameters.machine.cached_bytes);
             if cached > limit as u64 && self.changed_at + SETTLED <= cluster.now {
-                let text =
-                    about!([member], "{member} is idle, but caches {cached} bytes with a limit of {limit}");
-                cluster.checks.report(Checker::Cleanup, text);
+                let text = format!("is idle, but caches {cached} bytes with a limit of {limit}");
+                cluster.checks.blame(Checker::Cleanup, member, text);
             }
             let (digest, hash) = match process.view.hash_kv(Revision(0)) {
                 Ok(hash) => (process.view.digest(), hash.hash),
                 Err(error) => {
-                    let text = about!([member], "{member} cannot hash its state: {error:?}");
-                    return cluster.checks.report(Checker::Digests, text);
+                    let text = format!("cannot hash its state: {error:?}");
+                    return cluster.checks.blame(Checker::Digests, member, text);
                 }
             };
             let (other, other_digest, other_hash) = *first.get_or_insert((member, digest, hash));

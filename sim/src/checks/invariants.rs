@@ -85,7 +85,9 @@ pub struct Checks {
     found: Option<(Checker, Text)>,
 }
 
-type CheckResult = Result<(), (Checker, Text)>;
+type CheckResult = Result<(), Text>;
+/// The result of an invariant that belongs to several checks.
+type Verdict = Result<(), (Checker, Text)>;
 
 impl Checks {
     pub fn new(members: usize, ignored: Option<Checker>) -> Self {
@@ -156,7 +158,7 @@ impl Checks {
 
     /// Whether any write to the member's log was reported durable.
     pub fn has_durable_log(&self, member: usize) -> bool {
-        self.facts.members[member].has_begun()
+        self.facts.members[member].has_begun
     }
 
     pub const fn has_found(&self) -> bool {
@@ -175,15 +177,17 @@ impl Checks {
         }
     }
 
-    /// Reports an error, which is the rest of a sentence that begins with the member.
-    pub fn judge(&mut self, checker: Checker, member: usize, result: Result<(), String>) {
-        self.note(result.map_err(|text| (checker, about!([member], "{member} {text}"))));
+    /// Reports the rest of a sentence that begins with the member.
+    pub fn blame(&mut self, checker: Checker, member: usize, text: impl std::fmt::Display) {
+        self.report(checker, about!([member], "{member} {text}"));
     }
 
-    fn note(&mut self, found: CheckResult) {
-        if let Err((checker, text)) = found {
-            self.report(checker, text);
-        }
+    pub fn judge(&mut self, checker: Checker, member: usize, result: Result<(), String>) {
+        result.unwrap_or_else(|text| self.blame(checker, member, text));
+    }
+
+    fn note(&mut self, checker: Checker, result: CheckResult) {
+        result.unwrap_or_else(|text| self.report(checker, text));
     }
 
     /// After every step of a member: follows its log and commit index.
@@ -192,31 +196,32 @@ impl Checks {
             return;
         }
         let matching = log_matching::follow(&mut self.facts, member, consensus);
-        self.note(matching);
+        self.note(Checker::LogMatching, matching);
         let status = consensus.status();
         self.facts.members[member].hard_state = HardState { term: status.term, vote: consensus.vote() };
-        self.note(applied_at_most_committed::check(member, &status));
+        self.note(Checker::AppliedAtMostCommitted, applied_at_most_committed::check(member, &status));
         let before = self.facts.committed.len();
         let safety = state_machine_safety::advance(&mut self.facts, member, &status, consensus);
-        self.note(safety);
+        self.note(Checker::StateMachineSafety, safety);
         // The founding configuration, one entry per member, is committed by definition.
         if self.facts.committed.len() > before.max(founders) {
-            self.note(committed_is_durable::check(&self.facts, consensus.configuration()));
+            let durable = committed_is_durable::check(&self.facts, consensus.configuration());
+            self.note(Checker::CommittedIsDurable, durable);
         }
     }
 
     /// Checks the configuration that the consensus of a member uses.
     pub fn observe_configuration(&mut self, member: usize, used: &Configuration) {
         if !self.strangers.contains(&member) {
-            self.note(membership::in_force(&self.facts, member, used));
+            self.note(Checker::Membership, membership::in_force(&self.facts, member, used));
         }
     }
 
     pub fn on_role(&mut self, member: usize, term: Term, role: Role) {
         if role == Role::Leader && !self.strangers.contains(&member) {
             let safety = election_safety::elected(&mut self.facts, member, term);
-            self.note(safety);
-            self.note(leader_completeness::check(&self.facts, member, term));
+            self.note(Checker::ElectionSafety, safety);
+            self.note(Checker::LeaderCompleteness, leader_completeness::check(&self.facts, member, term));
         }
     }
 
@@ -226,24 +231,24 @@ impl Checks {
             return;
         }
         let durable = durable_before_sent::check(&mut self.facts, member, reported, envelope);
-        self.note(durable);
+        durable.unwrap_or_else(|(checker, text)| self.report(checker, text));
         if let Message::Raft(RaftMessage::PreVote { .. } | RaftMessage::RequestVote { .. }) = envelope.message
         {
-            self.note(membership::campaigns(&self.facts, member, envelope.from));
+            self.note(Checker::Membership, membership::campaigns(&self.facts, member, envelope.from));
         }
     }
 
     /// The log of the member is about to continue from a received state.
     pub fn on_install(&mut self, member: usize, last: LogId) {
         let installed = state_machine_safety::install(&mut self.facts, member, last);
-        self.note(installed);
+        self.note(Checker::StateMachineSafety, installed);
     }
 
     pub fn on_persist(&mut self, member: usize, applied: LogId) {
         if self.strangers.contains(&member) {
             return;
         }
-        self.note(state_behind_log::check(&self.facts, member, applied));
+        self.note(Checker::StateBehindLog, state_behind_log::check(&self.facts, member, applied));
     }
 
     pub fn on_write(&mut self, member: usize, number: WriteNumber) {
@@ -269,36 +274,28 @@ impl Checks {
             return;
         }
         let survived = durable_log_survives::check(&mut self.facts, member, consensus);
-        self.note(survived);
+        survived.unwrap_or_else(|(checker, text)| self.report(checker, text));
         let (found, durable) =
             (HardState { term, vote: consensus.vote() }, self.facts.members[member].durable_state);
         if !found.covers(durable.term, durable.vote) {
-            self.report(
-                Checker::VoteOnce,
-                about!([member], "{member} had synced {durable:?}, but restarts with {found:?}"),
-            );
+            let text = format!("had synced {durable:?}, but restarts with {found:?}");
+            self.blame(Checker::VoteOnce, member, text);
         }
     }
 
-    pub fn on_published(
-        &mut self,
-        member: usize,
-        revision: Revision,
-        applied: LogId,
-        members: &Configuration,
-    ) {
+    pub fn on_published(&mut self, member: usize, revision: Revision, applied: LogId, shown: &Configuration) {
         if self.strangers.contains(&member) {
             return;
         }
         let monotone = revision_monotone::check(&mut self.facts, member, revision, applied);
-        self.note(monotone);
-        self.note(membership::published(&self.facts, member, applied, members));
+        self.note(Checker::RevisionMonotone, monotone);
+        self.note(Checker::Membership, membership::published(&self.facts, member, applied, shown));
     }
 
     /// Checks a linearizable read. `committed`: the commit index when the read arrived; `applied`: that of
     /// the state in the response.
     pub fn on_read_answered(&mut self, member: usize, op: OpId, committed: LogIndex, applied: LogIndex) {
-        self.note(read_sees_committed::check(member, op, committed, applied));
+        self.note(Checker::ReadSeesCommitted, read_sees_committed::check(member, op, committed, applied));
     }
 
     /// The commands of the committed log in its order.

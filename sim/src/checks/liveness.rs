@@ -159,11 +159,8 @@ impl LivenessChecks {
         let (member, until) = (returning.member, returning.until);
         let applied = cluster.members[member].process.as_ref().map(|process| process.view.applied().index);
         if applied < Some(goal) && cluster.now > until {
-            let text = about!(
-                [member],
-                "{member} with its slow link does not catch up: it has applied {applied:?} of {goal}"
-            );
-            cluster.checks.report(Checker::Liveness, text);
+            let text = format!("with its slow link does not catch up: it has applied {applied:?} of {goal}");
+            cluster.checks.blame(Checker::Liveness, member, text);
         }
         applied >= Some(goal)
     }
@@ -250,9 +247,8 @@ impl LivenessChecks {
                 world.after(PROBE_PAUSE, Event::Probe { member });
             }
             Outcome::Refused(_) | Outcome::Unknown => {
-                let text =
-                    about!([member], "{member} rejects a write, although all faults are healed: {outcome:?}");
-                world.checks.report(Checker::Liveness, text);
+                let text = format!("rejects a write, although all faults are healed: {outcome:?}");
+                world.checks.blame(Checker::Liveness, member, text);
             }
         }
         if self.probes.is_empty() && self.waiting.is_empty() {
@@ -264,12 +260,11 @@ impl LivenessChecks {
     pub fn on_probe(&mut self, world: &mut World, sessions: &mut Sessions, member: usize) {
         let since = world.alive_since.expect("only then");
         if world.now > since + TIMEOUTS_MAX * world.parameters.election {
-            let text = about!(
-                [member],
-                "{member} has rejected every write for {TIMEOUTS_MAX} election timeouts, although \
+            let text = format!(
+                "has rejected every write for {TIMEOUTS_MAX} election timeouts, although \
                  all faults are healed"
             );
-            return world.checks.report(Checker::Liveness, text);
+            return world.checks.blame(Checker::Liveness, member, text);
         }
         self.waiting.remove(&member);
         let op = sessions.probe(world, member);

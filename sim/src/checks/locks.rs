@@ -10,7 +10,7 @@ use crate::checks::view::ClusterView;
 use crate::clients::locks::{Claim, NAME};
 use crate::engine::clock::{Nanos, SECOND};
 use crate::member::members::Members;
-use crate::recording::text::{Text, about};
+use crate::recording::text::about;
 use bytes::Bytes;
 use quorate_core::command;
 use quorate_core::kv::lock_queue::{self, below, leader_query, prefix};
@@ -33,64 +33,51 @@ pub(crate) struct LockChecks {
 
 impl LockChecks {
     pub fn on_claim(&mut self, cluster: &mut ClusterView, claim: Claim) {
-        match claim {
+        let text = match claim {
             Claim::Waits { member, key } => {
                 self.waiting.insert(key, member);
+                return;
             }
-            Claim::Ends { key } => drop(self.waiting.remove(&key)),
+            Claim::Ends { key } => return self.waiting.retain(|other, _| *other != key),
             Claim::Owns { created, revision } => {
                 let Some(first) = cluster.members.first_at(revision) else { return };
-                if first.as_ref().map(|first| first.create_revision()) != Some(created) {
-                    let first = first.map_or_else(
-                        || "nobody".into(),
-                        |first| format!("the client that queued at {}", first.create_revision()),
-                    );
-                    let text = about!(
-                        [created, revision],
-                        "the client that queued at {created} got the lock at revision {revision}, but \
-                         {first} is first in the queue"
-                    );
-                    cluster.checks.report(Checker::Locks, text);
-                }
-            }
-            Claim::Wrote { created, before } if before > created.0 => {
-                let text = about!(
-                    [created],
-                    "the lock owner that queued at {created} wrote after the one that queued at {before}"
+                let first = match first.map(|first| first.create_revision()) {
+                    Some(first) if first == created => return,
+                    Some(first) => format!("the client that queued at {first}"),
+                    None => "nobody".into(),
+                };
+                about!(
+                    [created, revision],
+                    "the client that queued at {created} got the lock at revision {revision}, but \
+                     {first} is first in the queue"
                 )
-                .with(Revision(before));
-                cluster.checks.report(Checker::Locks, text);
             }
-            Claim::Wrote { .. } => {}
-            Claim::Robbed { created } => {
-                let text = about!(
-                    [created],
-                    "the lock owner that queued at {created} lost its key to a call that it abandoned"
-                );
-                cluster.checks.report(Checker::Locks, text);
-            }
+            Claim::Wrote { created, before } if before > created.0 => about!(
+                [created],
+                "the lock owner that queued at {created} wrote after the one that queued at {before}"
+            )
+            .with(Revision(before)),
+            Claim::Wrote { .. } => return,
+            Claim::Robbed { created } => about!(
+                [created],
+                "the lock owner that queued at {created} lost its key to a call that it abandoned"
+            ),
             Claim::Leads { leader, after } => {
-                let modified = leader.kv.mod_revision();
+                let (modified, state) = (leader.kv.mod_revision(), leader.revision);
                 // The observer may have seen the leader's key as it was written, or as it is at this
                 // revision.
-                let (Some(then), Some(input)) =
-                    (cluster.members.first_at(modified), cluster.members.first_at(leader.revision))
-                else {
-                    return;
-                };
+                let firsts = [modified, state].map(|revision| cluster.members.first_at(revision));
+                let [Some(then), Some(input)] = firsts else { return };
                 let is_true = [then, input].into_iter().flatten().any(|first| first == leader.kv);
-                if !is_true || (leader.kv.create_revision(), modified) <= after {
-                    let text = Text::from(format!(
-                        "an observer was told in state {} that {:?} leads, after {after:?}",
-                        leader.revision,
-                        leader.kv.decode()
-                    ))
-                    .with(leader.revision)
-                    .with(modified);
-                    cluster.checks.report(Checker::Locks, text);
+                if is_true && (leader.kv.create_revision(), modified) > after {
+                    return;
                 }
+                let kv = leader.kv.decode();
+                about!([state], "an observer was told in state {state} that {kv:?} leads, after {after:?}")
+                    .with(modified)
             }
-        }
+        };
+        cluster.checks.report(Checker::Locks, text);
     }
 
     /// At the end of a run, a queue key without a lease would block the lock for ever.
@@ -132,10 +119,9 @@ impl LockChecks {
             self.first = first.map(|key| (key, cluster.now));
         }
         let (Some((key, since)), Some(healed)) = (&self.first, cluster.alive_since) else { return };
-        let Some(waits_at) = self.waiting.get(key).copied() else { return };
-        if !cluster.members.is_member(waits_at) {
+        let Some(&waits_at) = self.waiting.get(key).filter(|at| cluster.members.is_member(**at)) else {
             return;
-        }
+        };
         let delay = cluster.now.saturating_sub((*since).max(healed));
         if delay > NOTIFICATION_DELAY_MAX + 2 * cluster.parameters.apply_stall {
             let text = about!(

@@ -211,11 +211,8 @@ impl Maintenance {
         if answer != expected {
             let [answer, expected] = [answer, expected]
                 .map(|result| result.map_or_else(|error| format!("{error:?}"), |()| "success".into()));
-            let text = about!(
-                [member],
-                "{member} was asked to {text}, and answers with {answer} instead of {expected}"
-            );
-            world.checks.report(Checker::Maintenance, text);
+            let text = format!("was asked to {text}, and answers with {answer} instead of {expected}");
+            world.checks.blame(Checker::Maintenance, member, text);
         }
         world.after(0, Event::Phase(Phase::Maintaining));
     }

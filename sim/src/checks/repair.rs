@@ -7,7 +7,6 @@ use crate::engine::event::Phase;
 use crate::engine::network::MEMBERS_MAX;
 use crate::engine::world::World;
 use crate::faults::schedule::FaultClass;
-use crate::recording::text::about;
 use quorate_core::types::{LogIndex, SegmentId};
 use std::collections::BTreeMap;
 
@@ -71,7 +70,7 @@ impl RepairChecks {
             }
             Ok(_) => return,
         };
-        world.checks.judge(Checker::Repair, member, Err(text));
+        world.checks.blame(Checker::Repair, member, text);
     }
 
     /// A member reports a damaged segment. Only a fault in this very segment explains that.
@@ -84,9 +83,8 @@ impl RepairChecks {
         } else if process.failed_reads.contains(&segment) {
             cluster.fault_counters.mattered(FaultClass::ReadError);
         } else {
-            let text =
-                about!([member], "{member} finds segment {segment} damaged, although it has no flipped bit");
-            cluster.checks.report(Checker::Health, text);
+            let text = format!("finds segment {segment} damaged, although it has no flipped bit");
+            cluster.checks.blame(Checker::Health, member, text);
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Checks the responses of the v2 API against the committed log, which is replayed through a model of the
 //! tree.
 
+use crate::checks::ensure::ensure;
 use crate::checks::invariants::Checks;
 use crate::clients::v2::{Operation, Outcome, Sessions, V2Call, is_op};
 use crate::recording::text::{Text, about};
@@ -78,7 +79,12 @@ pub fn check(recorded: &Recorded) -> Result<(), Text> {
         called: BTreeMap::from([(recorded.fresh, 0)]),
         alarms: BTreeSet::new(),
     };
-    let mut reads = replay.reads();
+    // All reads, ordered by the index in their response.
+    let read = |(op, operation): (&OpId, &Operation)| match &operation.ended {
+        Some((_, Outcome::Got { index, .. })) => Some((*index, *op)),
+        _ => None,
+    };
+    let mut reads: BTreeSet<_> = recorded.ops.iter().filter_map(read).collect();
     let mut logged = BTreeSet::new();
     replay.check_reads(&mut reads)?;
     for entry in &recorded.log {
@@ -86,11 +92,10 @@ pub fn check(recorded: &Recorded) -> Result<(), Text> {
             Entry::Alarm { alarm, active: true } => drop(replay.alarms.insert(*alarm)),
             Entry::Alarm { alarm, active: false } => drop(replay.alarms.remove(alarm)),
             Entry::Change { op, at, request } => {
-                replay.apply_entry(*op, *at, request)?;
-                if let Some(op) = op
-                    && !logged.insert(*op)
-                {
-                    return Err(about!([op], "v2 operation {op} is in the log twice"));
+                let result = replay.apply_entry(*op, *at, request);
+                if let Some(op) = *op {
+                    judge(op, result)?;
+                    ensure!(logged.insert(op), [op], "v2 operation {op} is in the log twice");
                 }
                 replay.check_reads(&mut reads)?;
             }
@@ -104,56 +109,40 @@ pub fn check(recorded: &Recorded) -> Result<(), Text> {
             Some((_, Outcome::Changed(_))) if !logged.contains(op) => {
                 return Err(about!([op], "v2 operation {op} was answered but is not in the log"));
             }
-            Some((_, Outcome::Told(got))) => replay.check_event(*op, &operation.call, got)?,
+            Some((_, Outcome::Told(got))) => judge(*op, replay.check_event(&operation.call, got))?,
             _ => {}
         }
     }
     check_real_time(recorded)
 }
 
-impl Replay<'_> {
-    /// All reads, ordered by the index in their response.
-    fn reads(&self) -> BTreeSet<(u64, OpId)> {
-        let read = |(op, operation): (&OpId, &Operation)| match &operation.ended {
-            Some((_, Outcome::Got { index, .. })) => Some((*index, *op)),
-            _ => None,
-        };
-        self.recorded.ops.iter().filter_map(read).collect()
-    }
+/// An error is the rest of a sentence that begins with the operation.
+fn judge(op: OpId, result: Result<(), String>) -> Result<(), Text> {
+    result.map_err(|text| about!([op], "v2 operation {op} {text}"))
+}
 
+impl Replay<'_> {
     /// Checks the reads at the current index. The tree changes only together with its index.
     fn check_reads(&self, reads: &mut BTreeSet<(u64, OpId)>) -> Result<(), Text> {
-        while let Some((index, op)) = reads.first().copied().filter(|(index, _)| *index <= self.model.index())
-        {
-            reads.pop_first();
-            let operation = &self.recorded.ops[&op];
-            let (V2Call::Get { path, recursive, .. }, Some((returned, Outcome::Got { listing, .. }))) =
-                (&operation.call, &operation.ended)
-            else {
-                return Err(about!([op], "v2 operation {op} got a listing for {:?}", operation.call));
-            };
-            let expected = self.model.get(path, *recursive);
-            let got = listing.clone().map_err(|error| (error.code, error.cause));
-            if got != expected {
-                return Err(about!(
-                    [op],
-                    "v2 operation {op} read {path:?} at index {index} as {got:?}, but the log has \
-                     {expected:?}"
-                ));
-            }
-            let called = self.called.range(..=index).next_back().map_or(0, |(_, called)| *called);
-            if called > *returned {
-                return Err(about!(
-                    [op],
-                    "v2 operation {op} read index {index}, which a change reached only after the read had \
-                     returned"
-                ));
-            }
-        }
+        let mut due = reads.extract_if(..=(self.model.index(), OpId::MAX), |_| true);
+        due.try_for_each(|(index, op)| judge(op, self.check_read(index, &self.recorded.ops[&op])))
+    }
+
+    fn check_read(&self, index: u64, operation: &Operation) -> Result<(), String> {
+        let (V2Call::Get { path, recursive, .. }, Some((returned, Outcome::Got { listing, .. }))) =
+            (&operation.call, &operation.ended)
+        else {
+            return Err(format!("got a listing for {:?}", operation.call));
+        };
+        let expected = self.model.get(path, *recursive);
+        let got = listing.clone().map_err(|error| (error.code, error.cause));
+        ensure!(got == expected, "read {path:?} at index {index} as {got:?}, but the log has {expected:?}");
+        let called = self.called.range(..=index).next_back().map_or(0, |(_, called)| *called);
+        ensure!(called <= *returned, "read index {index}, which a change reached only after its return");
         Ok(())
     }
 
-    fn apply_entry(&mut self, op: Option<OpId>, at: WallMs, request: &Guarded) -> Result<(), Text> {
+    fn apply_entry(&mut self, op: Option<OpId>, at: WallMs, request: &Guarded) -> Result<(), String> {
         let operation = op.and_then(|op| self.recorded.ops.get(&op));
         let ended = operation.and_then(|operation| operation.ended.as_ref()).map(|(_, outcome)| outcome);
         let raised = |kind| self.alarms.iter().any(|alarm| alarm.kind == kind);
@@ -166,26 +155,18 @@ impl Replay<'_> {
             return match ended {
                 None | Some(Outcome::Unknown) => Ok(()),
                 Some(Outcome::Refused(why)) if why == "NoSpace" || why == "Corrupt" => Ok(()),
-                got => Err(Text::from(format!(
-                    "v2 operation {op:?} is forbidden by an alarm, but returned {got:?}"
-                ))
-                .with_all(op)),
+                got => Err(format!("is forbidden by an alarm, but returned {got:?}")),
             };
         }
         let done = self.users.apply(&mut self.model, at.0, request);
-        if let (Some(op), Some(operation)) = (op, operation) {
+        if let Some(operation) = operation {
             match ended {
                 None | Some(Outcome::Unknown) => {}
                 Some(Outcome::Changed(got)) => {
                     let got = got.clone().map(Some).map_err(|error| (error.code, error.cause));
-                    if got != done {
-                        return Err(about!(
-                            [op],
-                            "v2 operation {op} returned {got:?}, but the log has {done:?}"
-                        ));
-                    }
+                    ensure!(got == done, "returned {got:?}, but the log has {done:?}");
                 }
-                got => return Err(about!([op], "v2 operation {op} is in the log, but returned {got:?}")),
+                got => return Err(format!("is in the log, but returned {got:?}")),
             }
             let before = self.called.last_key_value().map_or(0, |(_, called)| *called);
             self.called.insert(self.model.index(), before.max(operation.called));
@@ -194,27 +175,19 @@ impl Replay<'_> {
         Ok(())
     }
 
-    fn check_event(&self, op: OpId, call: &V2Call, got: &Result<Event, v2::Error>) -> Result<(), Text> {
+    fn check_event(&self, call: &V2Call, got: &Result<Event, v2::Error>) -> Result<(), String> {
         let V2Call::Wait { point, from } = call else {
-            return Err(about!([op], "v2 operation {op} got an event without waiting for one"));
+            return Err("got an event without waiting for one".into());
         };
-        let expected = self
-            .events
-            .range(from..)
-            .map(|(_, event)| event)
-            .find(|event| !event.is_refresh && point.matches(event));
+        let mut events = self.events.range(from..).map(|(_, event)| event);
+        let expected = events.find(|event| !event.is_refresh && point.matches(event));
         match got {
             Ok(event) if Some(event) == expected => Ok(()),
-            Ok(event) => Err(about!(
-                [op],
-                "v2 operation {op} waited for {point:?} from {from} and got {event:?}, but the log has \
-                 {expected:?}"
+            Ok(event) => Err(format!(
+                "waited for {point:?} from {from} and got {event:?}, but the log has {expected:?}"
             )),
             Err(error) if error.index >= from + v2::HISTORY_EVENTS => Ok(()),
-            Err(error) => Err(about!(
-                [op],
-                "v2 operation {op} waited from {from} and got {error}, although the history is kept"
-            )),
+            Err(error) => Err(format!("waited from {from} and got {error}, although the history is kept")),
         }
     }
 }
@@ -251,17 +224,10 @@ fn check_real_time(recorded: &Recorded) -> Result<(), Text> {
     seen.sort_unstable_by_key(|(returned, ..)| *returned);
     for (_, index, op, operation) in &seen {
         let before = seen.iter().take_while(|(returned, ..)| *returned < operation.called);
-        let newest = match &operation.call {
-            V2Call::Get { quorum: true, .. } => before.max_by_key(|(_, index, ..)| *index),
-            V2Call::Get { quorum: false, .. } => {
-                let is_same = |other: &Operation| {
-                    (other.client, other.member, other.incarnation)
-                        == (operation.client, operation.member, operation.incarnation)
-                };
-                before.filter(|(.., other)| is_same(other)).max_by_key(|(_, index, ..)| *index)
-            }
-            _ => None,
-        };
+        let V2Call::Get { quorum, .. } = operation.call else { continue };
+        let session = |of: &Operation| (of.client, of.member, of.incarnation);
+        let binding = before.filter(|(.., other)| quorum || session(other) == session(operation));
+        let newest = binding.max_by_key(|(_, index, ..)| *index);
         if let Some((_, newest, earlier, _)) = newest.filter(|(_, newest, ..)| newest > index) {
             return Err(about!(
                 [op, earlier],

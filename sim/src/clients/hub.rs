@@ -146,8 +146,8 @@ impl Frontend<'_> {
         }
         stream.responses.send(response);
         let Some(op) = op else {
-            let text = about!([member], "{member} responds for watch {watch}, which is not on the stream");
-            return self.world.checks.report(Checker::Watch, text);
+            let text = format!("responds for watch {watch}, which is not on the stream");
+            return self.world.checks.blame(Checker::Watch, member, text);
         };
         self.auth.check_keys(&mut self.world.view(), member, op, &keys);
     }
@@ -159,12 +159,11 @@ impl Frontend<'_> {
         let on_hub: usize = streams.values().map(|stream| stream.watches.len()).sum();
         let (on_stream, limits) = (streams[&stream].watches.len(), &self.world.parameters.hub);
         if on_stream < limits.stream_watches && on_hub < limits.hub_watches {
-            let text = about!(
-                [member],
-                "{member} rejects a watch as one too many, although its stream has only \
+            let text = format!(
+                "rejects a watch as one too many, although its stream has only \
                  {on_stream} and its hub {on_hub}"
             );
-            self.world.checks.report(Checker::Watch, text);
+            self.world.checks.blame(Checker::Watch, member, text);
         }
     }
 }

@@ -30,7 +30,7 @@ impl Frontend<'_> {
     pub fn invoke_lock(&mut self, client: usize, member: usize, op: OpId, call: LockCall) {
         let world = &mut *self.world;
         let text = || Text::from(format!("{call:?}")).with(call.key().to_vec());
-        world.trace.record(|recording| recording.add_any_call(world.now, member, op, text()));
+        world.trace.record(|recording| recording.add_any_call(member, op, text()));
         let owned = self.sessions.fencing_tokens.get(&call.lease).copied();
         let operation =
             LockOperation { client, member, call, owned, written: None, failed_writes: 0, ended: false };
@@ -106,8 +106,8 @@ impl Frontend<'_> {
             LockReply::Failed => self.world.after(0, Event::Leave { member, op }),
             LockReply::Done => {}
         }
-        let (now, is_ok) = (self.world.now, reply != LockReply::Failed);
-        self.world.trace.record(|recording| recording.add_any_return(now, op, is_ok, &format!("{reply:?}")));
+        let is_ok = reply != LockReply::Failed;
+        self.world.trace.record(|recording| recording.add_any_return(op, is_ok, &format!("{reply:?}")));
         self.locks.on_claim(&mut self.world.view(), Claim::Ends { key: call.key() });
         self.resume_client(client, ActionResult::Lock(reply));
     }

@@ -7,7 +7,6 @@ use crate::engine::event::Event;
 use crate::engine::simulation::Simulation;
 use crate::faults::control::control;
 use crate::faults::schedule::FaultClass;
-use crate::recording::text::about;
 use quorate_checker::history::{OpId, Outcome, Refused, Response};
 use quorate_core::command::RequestError;
 use quorate_core::member::{LocalRequestId, MemberReply};
@@ -22,8 +21,8 @@ impl Simulation {
     ) {
         let process = self.world.members.process_mut(member);
         let Some(pending) = process.pending.remove(&local_id) else {
-            let text = about!([member], "{member} answers {local_id}, which is unknown or already answered");
-            return self.world.checks.report(Checker::Health, text);
+            let text = format!("answers {local_id}, which is unknown or already answered");
+            return self.world.checks.blame(Checker::Health, member, text);
         };
         if let Err(RequestError::TooManyRequests(_)) = answer
             && self.world.parameters.tiny
@@ -31,9 +30,8 @@ impl Simulation {
             self.world.fault_counters.mattered(FaultClass::Tiny);
         }
         if pending.exceeds_quota && answer.is_ok() {
-            let text =
-                about!([member], "{member} accepted {local_id}, which exceeds the quota of its state store");
-            return self.world.checks.report(Checker::Quota, text);
+            let text = format!("accepted {local_id}, which exceeds the quota of its state store");
+            return self.world.checks.blame(Checker::Quota, member, text);
         }
         if let Some((call, called)) = pending.call {
             self.leases.on_answer(&mut self.world.view(), call, called, &answer);

@@ -79,7 +79,7 @@ impl Sessions {
     }
 
     pub fn record_return(&mut self, world: &mut World, op: OpId, outcome: &Outcome) {
-        world.trace.record(|recording| recording.add_return(world.now, op, outcome));
+        world.trace.record(|recording| recording.add_return(op, outcome));
         self.history.push(Record::Return { op, at: world.now, outcome: outcome.clone() });
     }
 
@@ -91,7 +91,7 @@ impl Sessions {
         op: OpId,
         request: Request,
     ) {
-        world.trace.record(|recording| recording.add_call(world.now, member, op, &request));
+        world.trace.record(|recording| recording.add_call(member, op, &request));
         let name = client.map_or(PROBES + member as u32, |client| client as u32);
         self.record_call(world, name, member, op, request.clone());
         self.invoked += 1;

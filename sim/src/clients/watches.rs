@@ -22,24 +22,13 @@ const NO_WATCH: i64 = -1;
 
 impl Frontend<'_> {
     pub fn open_watch(&mut self, client: usize, member: usize, op: OpId, request: Watch) {
-        let now = self.world.now;
-        self.world
-            .trace
-            .record(|recording| recording.add_any_call(now, member, op, request.to_string().into()));
+        self.world.trace.record(|recording| recording.add_any_call(member, op, request.to_string().into()));
         self.sessions.record_call(self.world, client as u32, member, op, Request::Watch(request.clone()));
-        let stream = Stream {
-            client,
-            member,
-            incarnation: self.world.members[member].incarnation,
-            first: op,
-            request,
-            drain_delay: if self.world.rng.permille(300) {
-                self.world.rng.long_tail(MILLISECOND, 2 * SECOND)
-            } else {
-                MILLISECOND
-            },
-            ..Stream::default()
-        };
+        let (incarnation, rng) = (self.world.members[member].incarnation, &mut self.world.rng);
+        let drain_delay =
+            if rng.permille(300) { rng.long_tail(MILLISECOND, 2 * SECOND) } else { MILLISECOND };
+        let stream =
+            Stream { client, member, incarnation, first: op, request, drain_delay, ..Stream::default() };
         self.sessions.watches.insert(op, stream);
         let latency = self.world.client_latency();
         self.world.after(latency, Event::WatchOpen { op });
@@ -116,11 +105,8 @@ impl Frontend<'_> {
         }
         let close = matches!(signal, Signal::Close { .. });
         if close {
-            self.sessions.history.push(Record::Delivered {
-                watch,
-                at: self.world.now,
-                delivery: Delivery::Closed,
-            });
+            let record = Record::Delivered { watch, at: self.world.now, delivery: Delivery::Closed };
+            self.sessions.history.push(record);
         }
         self.signal(watch, close);
     }
@@ -201,7 +187,7 @@ impl Frontend<'_> {
         if let Delivery::Compacted { .. } | Delivery::Closed = delivery {
             self.signal(op, true);
         }
-        self.world.trace.record(|recording| recording.add_delivery(self.world.now, op, &delivery));
+        self.world.trace.record(|recording| recording.add_delivery(op, &delivery));
         let record = Record::Delivered { watch: op, at: self.world.now, delivery: delivery.clone() };
         self.sessions.history.push(record);
         self.resume_client(self.sessions.watches[&op].client, ActionResult::Delivery(Some(delivery)));

@@ -219,7 +219,7 @@ pub async fn observe(port: Port, seen: Rc<RefCell<Seen>>, mut rng: Rng, mix: Mix
     loop {
         let op = port.next_op();
         let member = rng.below(port.members() as u64) as usize;
-        let request = Watch { start_revision: template.start_revision, ..template.clone() };
+        let request = template.clone();
         match port.perform(Action::Watch { member, op, request }).await {
             ActionResult::Outcome(Outcome::Ok { response: Response::Watch { revision }, .. }) => {
                 last = last.max(revision)

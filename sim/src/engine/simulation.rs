@@ -133,7 +133,7 @@ impl Outcomes {
         trace_log: Option<SharedTraceLog>,
     ) -> Self {
         if let Some(remains) = remains.filter(|_| self.violation.is_none()) {
-            let loss = remains.at();
+            let loss = remains.at;
             if let Some(second) = remains.recover(ignored, trace_log) {
                 self.add(Box::pin(second.run()).await.0, loss);
             }

@@ -83,10 +83,7 @@ impl Arrivals {
         for _ in 0..count {
             let members = &control.world.members;
             let intact: Vec<usize> = members.voters().into_iter().filter(|of| !members[*of].lost).collect();
-            let agrees = |of: &usize| {
-                let process = members[*of].process.as_ref();
-                process.is_some_and(|run| *run.log.consensus().configuration() == members.configuration)
-            };
+            let agrees = |of: &usize| members.agrees(*of);
             let may_lose = intact.iter().all(agrees) && (intact.len() - 1) * 2 > members.voters().len();
             let (site, host) = (intact[voter % intact.len()], members.len());
             let damaged = (arrival == Arrival::Damaged).then_some(members[site].id);
@@ -121,8 +118,8 @@ impl Arrivals {
         let id = world.members[member].id;
         let (kept, stored) = (id_to_keep(own.stored, own.damaged), own.stored.replace(id));
         if kept != stored.filter(|stored| *stored == id) {
-            let text = about!([member], "{member} must use one new id, but keeps {kept:?} of {stored:?}");
-            world.checks.report(Checker::Membership, text);
+            let text = format!("must use one new id, but keeps {kept:?} of {stored:?}");
+            world.checks.blame(Checker::Membership, member, text);
         }
         let cluster = ClusterId(own.listed.iter().map(|seat| 1_u64 << *seat).sum());
         let plan = own.damaged.is_none().then_some(Plan { cluster, restores: false });
@@ -137,15 +134,12 @@ impl Arrivals {
         let (voters, mut places) = (world.members.voters(), Vec::new());
         let is_gone = |of: &usize| !world.members.is_member(*of) && !self.newcomers.contains_key(of);
         if let Some(member) = self.seats.iter().copied().find(is_gone) {
-            world
-                .checks
-                .report(Checker::Membership, about!([member], "{member} has its data, but is removed"));
+            world.checks.blame(Checker::Membership, member, "has its data, but is removed");
         }
         for member in Vec::from_iter(self.newcomers.keys().copied()) {
             let own = &self.newcomers[&member];
             if voters.contains(&member) && own.applicant.is_some() {
-                let text = about!([member], "{member} counts for the quorum, but has no data");
-                world.checks.report(Checker::Promotion, text);
+                world.checks.blame(Checker::Promotion, member, "counts for the quorum, but has no data");
             } else if voters.contains(&member) {
                 world.fault_counters.mattered(FaultClass::AutoJoin);
                 self.newcomers.remove(&member);
@@ -194,11 +188,8 @@ impl Arrivals {
             Decision::Wait(_) if crashes && own.damaged.is_some() => world.restart_after(member, delay),
             Decision::Wait(_) => {}
             Decision::Found | Decision::ChangeId => {
-                let text = about!(
-                    [member],
-                    "{member} is new to a living cluster, but decides {decision:?}: {round:?}"
-                );
-                world.checks.report(Checker::Membership, text);
+                let text = format!("is new to a living cluster, but decides {decision:?}: {round:?}");
+                world.checks.blame(Checker::Membership, member, text);
             }
         }
         None

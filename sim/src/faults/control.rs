@@ -53,22 +53,20 @@ impl Control<'_> {
         host.incarnation += 1;
         host.faults.fail_next_sync = None;
         host.faults.kill_at_write = None;
-        let before = host.disk.counters;
         // Usually the power of the machine fails, too. Otherwise unsynced data stays in the page cache.
         let permille =
             if process.down.is_some() { POWER_LOSS_AFTER_FAILURE_PERMILLE } else { POWER_LOSS_PERMILLE };
         let power_lost = host.disk_rng.permille(permille);
         if power_lost {
-            host.disk.crash(host.disk_rng.stream());
+            if host.disk.crash(host.disk_rng.stream()).any {
+                self.world.fault_counters.fired(FaultClass::Torn);
+            }
             host.has_lost_store |= host.store.crash(&mut host.store_rng, may_break);
             if let Some((_, store)) = &mut host.receiving {
                 store.crash(&mut host.store_rng, false);
             }
         } else {
             host.disk.kill(host.disk_rng.stream());
-        }
-        if host.disk.counters != before {
-            self.world.fault_counters.fired(FaultClass::Torn);
         }
         if let Some(write) = process.writes.front() {
             self.world.fault_counters.fired(FaultClass::SplitWrite);
@@ -91,15 +89,11 @@ impl Control<'_> {
     /// Whether a majority of the members stays intact if this member is damaged beyond repair, too. Always
     /// false in runs with membership changes, and for the last member that has a state.
     fn may_lose(&self, member: usize) -> bool {
-        let has_state = |other: usize| self.world.members[other].has_state();
-        if self.world.schedule.reconfigures()
-            || !(0..self.world.members.len()).filter(|other| *other != member).any(has_state)
-        {
-            return false;
-        }
-        let rotten =
-            (0..self.world.members.len()).filter(|other| *other != member && self.condemned(*other)).count();
-        (rotten + 1) * 2 < self.world.members.len()
+        let members = &self.world.members;
+        let others = || (0..members.len()).filter(move |other| *other != member);
+        let rotten = others().filter(|other| self.condemned(*other)).count();
+        let leaves_state = others().any(|other| members[other].has_state());
+        !self.world.schedule.reconfigures() && leaves_state && (rotten + 1) * 2 < members.len()
     }
 
     /// Whether the disk is beyond repair, or a scheduled fault may put it there.
@@ -170,8 +164,8 @@ impl Control<'_> {
     /// A removed member stops itself. Sometimes its operator starts it again.
     pub fn on_removed(&mut self, member: usize) {
         if self.world.members.is_member(member) {
-            let text = about!([member], "{member} stops because it was removed, but it is a member");
-            return self.world.checks.report(Checker::Membership, text);
+            let text = "stops because it was removed, but it is a member";
+            return self.world.checks.blame(Checker::Membership, member, text);
         }
         let host = &mut self.world.members[member];
         let again = host.rng.permille(300).then(|| host.rng.long_tail(50 * MILLISECOND, 3 * SECOND));

@@ -37,12 +37,11 @@ impl Continued {
         let Published { member, revision, applied, .. } = published;
         let Some(newest) = self.newest else { return };
         if applied >= self.ends.1 && revision <= newest && !cluster.members[member].left_behind {
-            let text = about!(
-                [member],
-                "{member} is at revision {revision} after the recovery, but clients have seen \
+            let text = format!(
+                "is at revision {revision} after the recovery, but clients have seen \
                  revision {newest} of the lost cluster"
             );
-            cluster.checks.report(Checker::RevisionMonotone, text);
+            cluster.checks.blame(Checker::RevisionMonotone, member, text);
         }
     }
 
@@ -52,9 +51,8 @@ impl Continued {
         for member in world.members.alive().collect::<Vec<_>>() {
             match world.check_hello(member, copy) {
                 Ok(()) => {
-                    let text =
-                        about!([member], "{member} accepts a process with the data from before the recovery");
-                    world.checks.report(Checker::Membership, text);
+                    let text = "accepts a process with the data from before the recovery";
+                    world.checks.blame(Checker::Membership, member, text);
                 }
                 Err(error) => {
                     world.log(|| about!([member], "{member} rejects the old copy: {error}"));

@@ -94,7 +94,7 @@ pub(crate) fn draw(seed: u64, faults: &[ScheduledFault]) -> Option<u64> {
 /// The data that the loss leaves, and the facts that the checks of the second world need.
 #[derive(Debug)]
 pub struct Remains {
-    at: Nanos,
+    pub at: Nanos,
     schedule: Schedule,
     parameters: Parameters,
     /// The number of members that ever existed, and those with intact disks.
@@ -177,10 +177,6 @@ impl Simulation {
 }
 
 impl Remains {
-    pub const fn at(&self) -> Nanos {
-        self.at
-    }
-
     /// The operator recovers the cluster. `None` if `quorate recover` advises against it.
     #[must_use]
     pub(crate) fn recover(
@@ -463,16 +459,11 @@ fn committed_in(facts: &Facts, found: &Found) -> impl Iterator<Item = LogId> {
 /// its effect.
 fn check_choice(facts: &Facts, found: &[Found], position: usize) -> Result<(), Text> {
     let end = |found: &Found| committed_in(facts, found).last().unwrap_or_default();
-    let (chosen, kept) = (&found[position].survivor, end(&found[position]));
+    let (chosen, kept) = (found[position].survivor.member, end(&found[position]));
     let better = found.iter().find(|other| !other.survivor.is_damaged && end(other).index > kept.index);
-    better.map_or(Ok(()), |other| {
-        Err(Text::from(format!(
-            "n{} continues with the committed entries up to {kept}, but n{} has them up to {}",
-            chosen.member,
-            other.survivor.member,
-            end(other)
-        ))
-        .with(chosen.member)
-        .with(end(other)))
-    })
+    let Some((other, end)) = better.map(|other| (other.survivor.member, end(other))) else { return Ok(()) };
+    Err(about!(
+        [chosen, end],
+        "{chosen} continues with the committed entries up to {kept}, but n{other} has them up to {end}"
+    ))
 }

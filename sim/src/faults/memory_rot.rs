@@ -68,10 +68,9 @@ impl MemoryRotState {
     }
 
     fn put_for_rot(world: &mut World, sessions: &mut Sessions, item: usize) {
-        let alive: Vec<usize> = world.members.alive().collect();
-        if !alive.is_empty() {
-            let mut rng = Rng::new(world.schedule.seed, Purpose::Store, 1 << 32 ^ item as u64);
-            sessions.put_as_world(world, *rng.pick(&alive), key(item));
+        let mut rng = Rng::new(world.schedule.seed, Purpose::Store, 1 << 32 ^ item as u64);
+        if let Some(member) = world.members.pick_alive(&mut rng) {
+            sessions.put_as_world(world, member, key(item));
         }
     }
 
@@ -84,15 +83,15 @@ impl MemoryRotState {
                 if world.fault_counters.note_failed_read(reason).is_none()
                     && !self.is_rotten_index(&world.members, member, reason)
                 {
-                    let text = about!([member], "{member} cannot read its state without a fault: {reason}");
-                    world.checks.report(Checker::Digests, text);
+                    let text = format!("cannot read its state without a fault: {reason}");
+                    world.checks.blame(Checker::Digests, member, text);
                 }
             }
             // The cluster waits for an operator, so the run ends here.
             DigestEvent::Undecided(_) if self.any => world.done = true,
             DigestEvent::Undecided(of) => {
-                let text = about!([member], "{member} finds no quorum for a state without a fault: {of}");
-                world.checks.report(Checker::Digests, text);
+                let text = format!("finds no quorum for a state without a fault: {of}");
+                world.checks.blame(Checker::Digests, member, text);
             }
             _ if self.receivers.contains(&member) || self.can_outvote(world) => {}
             DigestEvent::Diverged(_) if world.members[member].diverged => {
@@ -100,8 +99,7 @@ impl MemoryRotState {
             }
             DigestEvent::Diverged(_) if world.members[member].unreadable => {}
             DigestEvent::Diverged(of) => {
-                let text = about!([member], "{member} has diverged without a fault: {of}");
-                world.checks.report(Checker::Digests, text);
+                world.checks.blame(Checker::Digests, member, format!("has diverged without a fault: {of}"));
             }
         }
     }

@@ -96,6 +96,7 @@ pub fn schedule(seed: u64) -> Schedule {
     scenarios::draw(seed, members, &mut faults);
     start::draw(seed, members, &condemned, &mut faults);
     old_copy::draw(seed, members, &mut faults);
+    faults.sort_by_key(|item| item.at_ms);
     let lost_quorum_ms = lost_quorum::draw(seed, &faults);
     let loses_states = lost_quorum_ms.is_none() && lost_states::draw(seed, members, &mut faults);
     let authenticates = Rng::new(seed, Purpose::Auth, 0).permille(AUTHENTICATING_PERMILLE);
@@ -194,7 +195,6 @@ fn reconfigure(rng: &mut Rng, faults: &mut Vec<ScheduledFault>) {
         };
         faults.push(ScheduledFault { at_ms, fault: operator::change(rng) });
     }
-    faults.sort_by_key(|item| item.at_ms);
 }
 
 /// Adds damage that a running member can repair. The last bit flips so late that only this repair, and not
@@ -212,7 +212,6 @@ fn keep_rotting(rng: &mut Rng, condemned: &[usize], faults: &mut Vec<ScheduledFa
     }
     let member = *rng.pick(condemned);
     faults.push(ScheduledFault { at_ms: CHAOS_END_MS - 1, fault: Fault::LogRot { member } });
-    faults.sort_by_key(|item| item.at_ms);
 }
 
 fn slow_return(seed: u64, members: usize) -> Option<SlowReturn> {

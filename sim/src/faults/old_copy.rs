@@ -34,7 +34,6 @@ pub(crate) fn draw(seed: u64, members: usize, faults: &mut Vec<ScheduledFault>) 
             fault: Fault::OldCopy { member, down_ms: rng.between(1_000, 6_000) },
         });
     }
-    faults.sort_by_key(|item| item.at_ms);
 }
 
 /// A copy of a member's log, and the members that must reject it.
@@ -85,10 +84,8 @@ impl OldCopies {
         let Some(mut copy) = self.by_member.remove(&member) else { return };
         copy.starts += 1;
         let seed = bytes(world.schedule.seed, Purpose::OldCopy, copy.starts);
-        let mut recovery = Recovery::new(LogIndex(0), world.parameters.wal, seed);
-        let read =
-            copy.disk.segments().into_iter().try_for_each(|(id, content)| recovery.segment(id, &content));
-        let Ok(mut recovered) = read.and_then(|()| recovery.finish()) else { return };
+        let recovery = Recovery::new(LogIndex(0), world.parameters.wal, seed);
+        let Ok(mut recovered) = copy.disk.recover(recovery) else { return };
         let host = &world.members[member];
         let process = u64::MAX - (item as u64 * STARTS + copy.starts);
         let (silence, now) = (world.parameters.election, host.clock.now(world.now).monotonic);

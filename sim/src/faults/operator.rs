@@ -5,6 +5,7 @@
 //! One operator task in the schedule consists of a few changes. Each change is requested until it is made, or
 //! until it certainly cannot be made.
 
+use crate::checks::ensure::ensure;
 use crate::checks::invariants::Checker;
 use crate::clients::sessions::Sessions;
 use crate::engine::clock::{MILLISECOND, Nanos, SECOND};
@@ -88,7 +89,9 @@ impl Operator {
 
     pub fn request_next(&mut self, world: &mut World) {
         let Some(change) = self.steps.front().cloned() else { return };
-        let Some(mut member) = Self::pick_alive(world) else { return world.after(PAUSE, Event::Operate) };
+        let Some(mut member) = world.members.pick_alive(&mut world.rng) else {
+            return world.after(PAUSE, Event::Operate);
+        };
         let other = Self::concurrent_removal(world, &change);
         if let (MembershipChange::Remove(one), Some(MembershipChange::Remove(another))) = (&change, &other) {
             member = Self::isolate_leader(world, [*one, *another]).unwrap_or(member);
@@ -146,11 +149,6 @@ impl Operator {
         op
     }
 
-    fn pick_alive(world: &mut World) -> Option<usize> {
-        let alive: Vec<usize> = world.members.alive().collect();
-        (!alive.is_empty()).then(|| *world.rng.pick(&alive))
-    }
-
     /// The membership changes for an order; none if it is impossible at the moment.
     fn plan(&mut self, world: &mut World, order: &Change) -> Vec<MembershipChange> {
         let voters = world.members.voters();
@@ -206,13 +204,9 @@ impl Operator {
     /// Whether all members run with the same configuration and no change is in progress. Only then may a
     /// member be lost for good.
     pub fn is_settled(&self, world: &World) -> bool {
-        let agrees = |member: usize| {
-            let process = world.members[member].process.as_ref();
-            process.is_some_and(|run| *run.log.consensus().configuration() == world.members.configuration)
-        };
         world.now >= self.certain_from
             && !world.members.configuration.is_joint()
-            && world.members.current().into_iter().all(agrees)
+            && world.members.current().into_iter().all(|member| world.members.agrees(member))
     }
 
     /// Adds the given number of hosts, or none if the run would have too many members.
@@ -337,32 +331,25 @@ impl Operator {
             let Some(op) = request.as_ref().and_then(|request| sessions.proposed.get(request)) else {
                 continue;
             };
-            if !logged.insert(*op) {
-                return Err(about!([op], "change {op} is in the log twice, the second time at {index}"));
-            }
-            match self.outcomes.get(op) {
-                None | Some(Err(RequestError::OutcomeUnknown { .. })) => {}
-                Some(Err(error)) => {
-                    return Err(about!(
-                        [op],
-                        "change {op} was rejected with {error:?}, but is in the log at {index}"
-                    ));
-                }
-                Some(Ok(listed)) => {
-                    let of = |member: &Listed| (member.id, (member.peer_urls.clone(), member.is_learner));
-                    let listed: BTreeMap<_, _> = listed.iter().map(of).collect();
-                    let staying = configuration.without_outgoing();
-                    let is_learner = |id: &MemberId| staying.learners.contains(id);
-                    let urls = staying.peer_urls.iter();
-                    let expected = urls.map(|(id, urls)| (*id, (urls.clone(), is_learner(id)))).collect();
-                    if listed != expected {
-                        return Err(about!(
-                            [op],
-                            "change {op} returned {listed:?}, but the log has {expected:?}"
-                        ));
-                    }
-                }
-            }
+            ensure!(logged.insert(*op), [op], "change {op} is in the log twice, the second time at {index}");
+            let listed = match self.outcomes.get(op) {
+                None | Some(Err(RequestError::OutcomeUnknown { .. })) => continue,
+                Some(outcome) => outcome.as_ref().map_err(|error| {
+                    about!([op], "change {op} was rejected with {error:?}, but is in the log at {index}")
+                })?,
+            };
+            let of = |member: &Listed| (member.id, (member.peer_urls.clone(), member.is_learner));
+            let listed: BTreeMap<_, _> = listed.iter().map(of).collect();
+            let staying = configuration.without_outgoing();
+            let is_learner = |id: &MemberId| staying.learners.contains(id);
+            let urls = staying.peer_urls.iter();
+            let expected: BTreeMap<_, _> =
+                urls.map(|(id, urls)| (*id, (urls.clone(), is_learner(id)))).collect();
+            ensure!(
+                listed == expected,
+                [op],
+                "change {op} returned {listed:?}, but the log has {expected:?}"
+            );
         }
         let missing = self.outcomes.iter().find(|(op, outcome)| outcome.is_ok() && !logged.contains(op));
         missing.map_or(Ok(()), |(op, _)| Err(about!([op], "change {op} succeeded, but is not in the log")))

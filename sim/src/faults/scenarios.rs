@@ -82,7 +82,6 @@ pub(crate) fn draw(seed: u64, members: usize, faults: &mut Vec<ScheduledFault>) 
         }
         add(at_ms, Fault::Scenario(scenario));
     }
-    faults.sort_by_key(|item| item.at_ms);
 }
 
 impl Scenarios {

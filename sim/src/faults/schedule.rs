@@ -440,12 +440,8 @@ impl Schedule {
         let steps = self.steps.iter().map(|act| (act.at_ns, line(serde_json::to_string(act))));
         let mut lines: Vec<(Nanos, String)> = faults.chain(steps).collect();
         lines.sort_by_key(|(at, _)| *at);
-        let mut text = line(serde_json::to_string(self)) + "\n";
-        for (_, line) in lines {
-            text += &line;
-            text.push('\n');
-        }
-        text
+        lines.insert(0, (0, line(serde_json::to_string(self))));
+        lines.into_iter().map(|(_, line)| line + "\n").collect()
     }
 
     /// Parses the output of [`Self::to_text`]. Skips empty lines and lines that begin with `#`.

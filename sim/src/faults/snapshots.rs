@@ -144,15 +144,13 @@ impl SnapshotFaults {
             }
             SnapshotEvent::ReceivedBad { what, .. } => {
                 if !self.flipped {
-                    let text =
-                        about!([member], "{member} received a damaged snapshot without a fault: {what}");
-                    world.checks.report(Checker::Health, text);
+                    let text = format!("received a damaged snapshot without a fault: {what}");
+                    world.checks.blame(Checker::Health, member, text);
                 }
                 world.fault_counters.mattered(FaultClass::SnapshotFlip);
             }
             SnapshotEvent::NotStored { reason } => {
-                let text = about!([member], "{member} cannot store a snapshot: {reason}");
-                world.checks.report(Checker::Health, text);
+                world.checks.blame(Checker::Health, member, format!("cannot store a snapshot: {reason}"));
             }
             SnapshotEvent::SentChunk { .. }
             | SnapshotEvent::SendingEnded { .. }

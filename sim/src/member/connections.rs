@@ -4,9 +4,9 @@ use crate::engine::clock::Nanos;
 use crate::member::members::peer_urls;
 use quorate_core::cluster::admission::{Addresses, Admission, Announced, Channel, OwnLog, PeerIdentity};
 use quorate_core::command::Command;
-use quorate_core::consensus::{Configuration, Envelope};
+use quorate_core::consensus::Envelope;
 use quorate_core::machine::View;
-use quorate_core::types::{ClusterId, LogId, LogIndex, MemberId, Monotonic};
+use quorate_core::types::{LogId, LogIndex, MemberId, Monotonic};
 use quorate_core::wal::Recovered;
 use quorate_testkit::MemoryStore;
 use quorate_wire::queue::Queues;
@@ -38,7 +38,6 @@ impl Connections {
         silence: Nanos,
         now: Monotonic,
     ) -> Self {
-        let fresh = log.holds_only_bootstrap();
         Self {
             identity: PeerIdentity {
                 cluster: log.identity.cluster,
@@ -46,7 +45,7 @@ impl Connections {
                 release: String::new(),
                 incarnation: log.incarnation,
                 process,
-                fresh,
+                fresh: log.holds_only_bootstrap(),
                 log_end: log.planner.end(),
             },
             admission: Admission::new(log.identity.cluster, member, Duration::from_nanos(silence)),
@@ -57,22 +56,6 @@ impl Connections {
             accepted: BTreeMap::new(),
             queues: BTreeMap::new(),
         }
-    }
-
-    pub fn configure(&mut self, configuration: &Configuration) {
-        self.addresses.configure(configuration);
-    }
-
-    pub const fn cluster(&self) -> ClusterId {
-        self.identity.cluster
-    }
-
-    pub const fn is_fresh(&self) -> bool {
-        self.identity.fresh
-    }
-
-    pub fn lose_freshness(&mut self) {
-        self.identity.fresh = false;
     }
 
     /// The last entry of the log at the start of the process.

@@ -14,6 +14,7 @@
 use bytes::Bytes;
 use quorate_core::storage::WalOp;
 use quorate_core::types::SegmentId;
+use quorate_core::wal::{Recovered, Recovery, WalDamage};
 use rand_core::RngCore;
 use std::collections::BTreeMap;
 
@@ -38,14 +39,12 @@ pub enum DiskError {
     BeyondEnd(SegmentId),
 }
 
-/// The damage that crashes have done.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct DiskCounters {
-    /// Crashes that lost or damaged at least one sector, or lost a change of the directory.
-    pub crashes_that_mattered: u64,
-    pub sectors_lost: u64,
+/// The damage that a crash has done.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Damage {
+    /// A sector or a change of the directory was lost or damaged.
+    pub any: bool,
     pub sectors_garbled: u64,
-    pub names_lost: u64,
 }
 
 /// Identifies a file independently of its name.
@@ -85,7 +84,6 @@ pub struct SimDisk {
     pub failing_sync: bool,
     /// A crash may fill one sector with random bytes.
     pub garbage: bool,
-    pub counters: DiskCounters,
 }
 
 fn rename(names: &mut BTreeMap<SegmentId, FileId>, change: &NameChange) -> bool {
@@ -144,24 +142,22 @@ impl SimDisk {
     }
 
     /// The power fails and returns. A random part of the unsynced data is lost.
-    pub fn crash(&mut self, rng: &mut impl RngCore) {
-        let before = self.counters;
+    pub fn crash(&mut self, rng: &mut impl RngCore) -> Damage {
+        let mut damage = Damage::default();
         let mut names = self.durable_names.clone();
         for change in std::mem::take(&mut self.pending) {
-            if one_in(rng, 2) || !rename(&mut names, &change) {
-                self.counters.names_lost += 1;
-            }
+            damage.any |= one_in(rng, 2) || !rename(&mut names, &change);
         }
         self.names = names.clone();
         self.durable_names = names;
         self.collect();
-        let mut garbage = self.garbage && one_in(rng, 2);
+        let garbage = self.garbage && one_in(rng, 2);
         // Each crash keeps all, none or some of the sectors.
         let kept_of_four = below(rng, 5);
         for file in self.files.values_mut() {
-            file.crash(rng, kept_of_four, &mut garbage, &mut self.counters);
+            file.crash(rng, kept_of_four, garbage, &mut damage);
         }
-        self.counters.crashes_that_mattered += u64::from(self.counters != before);
+        damage
     }
 
     /// The process dies, but the machine continues to run. Only data that a failed sync has marked as clean
@@ -186,6 +182,11 @@ impl SimDisk {
             .iter()
             .map(|(segment, file)| (*segment, self.files[file].read(0, self.files[file].length)))
             .collect()
+    }
+
+    pub fn recover(&self, mut recovery: Recovery) -> Result<Recovered, WalDamage> {
+        self.segments().iter().try_for_each(|(segment, bytes)| recovery.segment(*segment, bytes))?;
+        recovery.finish()
     }
 
     /// The bytes that a reader sees: fewer at the end of the segment, none if the segment does not exist.
@@ -280,12 +281,8 @@ impl File {
             let sector = at / SECTOR as u64;
             let from = usize::try_from(at % SECTOR as u64).expect("less than a sector");
             let count = rest.len().min(SECTOR - from);
-            let cached = self
-                .forgotten
-                .remove(&sector)
-                .or_else(|| self.durable.get(&sector).copied())
-                .unwrap_or(ZEROS);
-            let content = self.volatile.entry(sector).or_insert(cached);
+            let cached = self.forgotten.remove(&sector).or_else(|| self.durable.get(&sector).copied());
+            let content = self.volatile.entry(sector).or_insert(cached.unwrap_or(ZEROS));
             content[from..from + count].copy_from_slice(&rest[..count]);
             rest = &rest[count..];
             at += count as u64;
@@ -310,26 +307,20 @@ impl File {
         }
     }
 
-    fn crash(
-        &mut self,
-        rng: &mut impl RngCore,
-        kept_of_four: u64,
-        garbage: &mut bool,
-        counters: &mut DiskCounters,
-    ) {
-        counters.sectors_lost += std::mem::take(&mut self.forgotten).len() as u64;
+    fn crash(&mut self, rng: &mut impl RngCore, kept_of_four: u64, garbage: bool, damage: &mut Damage) {
+        damage.any |= !std::mem::take(&mut self.forgotten).is_empty();
         for (sector, mut content) in std::mem::take(&mut self.volatile) {
-            if below(rng, 4) < kept_of_four {
+            let is_kept = below(rng, 4) < kept_of_four;
+            damage.any |= !is_kept;
+            if is_kept {
                 self.settle(sector, content);
-            } else if std::mem::take(garbage) {
+            } else if garbage && damage.sectors_garbled == 0 {
                 let durable = self.durable.get(&sector).unwrap_or(&ZEROS);
                 for (byte, _) in content.iter_mut().zip(durable).filter(|(byte, durable)| byte != durable) {
                     *byte = below(rng, 256).to_le_bytes()[0];
                 }
                 self.settle(sector, content);
-                counters.sectors_garbled += 1;
-            } else {
-                counters.sectors_lost += 1;
+                damage.sectors_garbled += 1;
             }
         }
     }

@@ -52,11 +52,8 @@ impl Simulation {
         let host = &mut self.world.members[member];
         let Some(process) = host.process.as_mut().filter(|process| !process.disk_busy) else { return };
         let Some(write) = process.writes.front_mut() else { return };
-        let mut full = false;
-        while let Some(op) = write.ops.front() {
-            if matches!(op, WalOp::Sync { .. } | WalOp::SyncDirectory) {
-                break;
-            }
+        let is_sync = |op: &WalOp| matches!(op, WalOp::Sync { .. } | WalOp::SyncDirectory);
+        while let Some(op) = write.ops.front().filter(|op| !is_sync(op)) {
             if tiny && matches!(op, WalOp::Create { .. } | WalOp::Recycle { .. }) {
                 self.world.fault_counters.mattered(FaultClass::Tiny);
             }
@@ -64,18 +61,14 @@ impl Simulation {
             match host.disk.apply(op) {
                 Ok(()) => drop(write.ops.pop_front()),
                 Err(DiskError::Full) => {
-                    full = true;
-                    break;
+                    self.world.fault_counters.mattered(FaultClass::DiskFull);
+                    return self.world.fail_disk(member, 500 * MILLISECOND);
                 }
                 Err(bad) => {
-                    let text = about!([member], "{member} requests an impossible disk operation: {bad}");
-                    return self.world.checks.report(Checker::Health, text);
+                    let text = format!("requests an impossible disk operation: {bad}");
+                    return self.world.checks.blame(Checker::Health, member, text);
                 }
             }
-        }
-        if full {
-            self.world.fault_counters.mattered(FaultClass::DiskFull);
-            return self.world.fail_disk(member, 500 * MILLISECOND);
         }
         let mut time = host.disk_rng.long_tail(200_000, 6 * MILLISECOND) + self.measurement.sync_delay();
         for (_, most) in &host.faults.slow {
@@ -112,8 +105,8 @@ impl Simulation {
             }
             (Ok(()), _) => {}
             (Err(bad), _) => {
-                let text = about!([member], "{member} requests an impossible disk operation: {bad}");
-                return self.world.checks.report(Checker::Health, text);
+                let text = format!("requests an impossible disk operation: {bad}");
+                return self.world.checks.blame(Checker::Health, member, text);
             }
         }
         if write.ops.is_empty() {

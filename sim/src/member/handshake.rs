@@ -142,16 +142,13 @@ impl World {
             }
             // A late hello can get a ban for a process that is no longer fresh, and must ignore it.
             HelloReply::Banned(reason)
-                if host.wiped || !self.members.process(member).connections.is_fresh() =>
+                if host.wiped || !self.members.process(member).connections.identity.fresh =>
             {
                 self.send_to_log_half(member, LogInput::Banned(reason))
             }
             HelloReply::Banned(reason) => {
-                let text = about!(
-                    [member],
-                    "{member} has all its data, but other members reject it permanently: {reason}"
-                );
-                self.checks.report(Checker::Membership, text);
+                let text = format!("has all its data, but other members reject it permanently: {reason}");
+                self.checks.blame(Checker::Membership, member, text);
             }
             HelloReply::Accepted(_) | HelloReply::Rejected(_) => {}
         }
@@ -173,7 +170,7 @@ impl World {
         if process.view.members().iter().any(|listed| listed.id == id && !listed.name.is_empty()) {
             return self.confirm_log(member);
         }
-        if process.connections.is_fresh() {
+        if process.connections.identity.fresh {
             // Others reject a member that has a name but starts without data.
             return self.plan(member, REMOVAL_CHECK_PAUSE, Job::Publish);
         }

@@ -70,8 +70,8 @@ impl World {
             _ => None,
         };
         if let JoinError::Wiped(_) = error {
-            let text = about!([member], "{member} never had data, but cannot join: {error}");
-            return self.checks.report(Checker::Membership, text);
+            let text = format!("never had data, but cannot join: {error}");
+            return self.checks.blame(Checker::Membership, member, text);
         }
         // Events for the ended process are ignored.
         host.incarnation += 1;
@@ -93,8 +93,7 @@ impl Members {
     }
 
     fn describe(&self, member: usize, roster: &Roster) -> ClusterReply {
-        let process = self.process(member);
-        ClusterReply::Members(roster.describe(process.connections.cluster()))
+        ClusterReply::Members(roster.describe(self.process(member).connections.identity.cluster))
     }
 }
 
@@ -154,8 +153,8 @@ impl Simulation {
         let host = &mut self.world.members[member];
         host.joining = None;
         if place.identity != (Identity { cluster: self.world.cluster, member: host.id }) {
-            let text = about!([member], "{member} joins as {:?}", place.identity);
-            return self.world.checks.report(Checker::Membership, text);
+            let text = format!("joins as {:?}", place.identity);
+            return self.world.checks.blame(Checker::Membership, member, text);
         }
         self.start(member, Some(place));
     }

@@ -1,5 +1,6 @@
 //! The hosts of a run, and which of them the committed log lists as members.
 
+use crate::engine::randomness::Rng;
 use crate::member::connections::Connections;
 use crate::member::host::{InitialCluster, Member, Process};
 use quorate_core::consensus::Configuration;
@@ -63,6 +64,16 @@ impl Members {
     /// Running processes of current members.
     pub fn alive(&self) -> impl Iterator<Item = usize> + '_ {
         (0..self.len()).filter(|member| self[*member].process.is_some() && self.is_member(*member))
+    }
+
+    pub fn pick_alive(&self, rng: &mut Rng) -> Option<usize> {
+        self.alive().nth(rng.below(self.alive().count() as u64) as usize)
+    }
+
+    /// Whether the member runs with the newest committed configuration.
+    pub fn agrees(&self, member: usize) -> bool {
+        let process = self[member].process.as_ref();
+        process.is_some_and(|run| *run.log.consensus().configuration() == self.configuration)
     }
 
     /// The running member that leads in the newest term.

@@ -15,8 +15,7 @@ use crate::member::host::Half;
 use crate::member::members::index_of;
 use crate::recording::text::about;
 use quorate_core::cluster::admission::AdmissionError;
-use quorate_core::command::Header;
-use quorate_core::command::{Command, decode_with_header};
+use quorate_core::command::{Command, Header, decode_with_header};
 use quorate_core::consensus::Role;
 use quorate_core::machine::View;
 use quorate_core::member::{
@@ -196,18 +195,14 @@ impl Simulation {
     /// Executes the effects of the state half in order, with pauses after published views, so that others run
     /// between a view and the responses that follow it.
     pub fn on_state_effects(&mut self, member: usize) {
-        let incarnation = self.world.members[member].incarnation;
         while let Some(process) = self.world.members[member].process.as_mut() {
             let Some(effect) = process.state_effects.pop_front() else { break };
             let pauses = matches!(effect, StateEffect::Publish(_)) && !process.state_effects.is_empty();
             self.execute_state(member, effect);
-            if pauses && self.world.members[member].incarnation == incarnation {
+            if pauses && self.world.members[member].process.is_some() {
                 let gap = self.world.members[member].rng.long_tail(1_000, 200_000);
                 return self.world.plan(member, gap, Job::StateEffects);
             }
-        }
-        if self.world.members[member].incarnation != incarnation {
-            return;
         }
         let Some(process) = self.world.members[member].process.as_mut() else { return };
         process.state_busy = false;
@@ -277,7 +272,7 @@ impl Simulation {
             }
             LogEffect::Reply(local_id, answer, _) => self.on_answer(member, local_id, answer),
             LogEffect::Connect(configuration) => {
-                self.world.members.process_mut(member).connections.configure(&configuration);
+                self.world.members.process_mut(member).connections.addresses.configure(&configuration);
             }
             LogEffect::Event(event) => self.on_member_event(member, event),
             LogEffect::Fatal(reason) => self.on_fatal(member, &reason),
@@ -323,9 +318,8 @@ impl Simulation {
             // The peer was started for a membership change that was truncated, so it is not a member.
             MemberEvent::InvalidMessage { peer, .. } if !self.world.members.is_member(index_of(peer)) => {}
             MemberEvent::InvalidMessage { peer, reason } => {
-                let text =
-                    about!([member], "{member} rejects a message of n{peer}, which is correct: {reason}");
-                self.world.checks.report(Checker::Health, text);
+                let text = format!("rejects a message of n{peer}, which is correct: {reason}");
+                self.world.checks.blame(Checker::Health, member, text);
             }
             MemberEvent::LogDamaged(segment) => {
                 self.repairs.on_log_damaged(&mut self.world.view(), member, segment)
@@ -338,7 +332,9 @@ impl Simulation {
                 self.world.plan(member, 0, Job::Dial);
                 self.world.on_publish_name(member);
             }
-            MemberEvent::NoLongerFresh => self.world.members.process_mut(member).connections.lose_freshness(),
+            MemberEvent::NoLongerFresh => {
+                self.world.members.process_mut(member).connections.identity.fresh = false
+            }
             MemberEvent::Yielding { .. } => self.liveness.yielded = Some(self.world.now),
             MemberEvent::BanIgnored(_)
             | MemberEvent::HandingOver { .. }

@@ -60,7 +60,6 @@ pub(crate) fn draw(seed: u64, members: usize, condemned: &[usize], faults: &mut 
             _ => add(Fault::Mislay { member, directory: Directory::Log, down_ms }),
         }
     }
-    faults.sort_by_key(|item| item.at_ms);
 }
 
 /// Why there is no usable log.
@@ -340,8 +339,8 @@ impl World {
             return true;
         }
         let checker = if found == StateFound::Damaged { Checker::Health } else { Checker::StateBehindLog };
-        let text = about!([member], "{member} discards its state without a fault: {found:?}, {state:?}");
-        self.checks.report(checker, text);
+        let text = format!("discards its state without a fault: {found:?}, {state:?}");
+        self.checks.blame(checker, member, text);
         false
     }
 
@@ -354,8 +353,7 @@ impl World {
         log: &Option<String>,
         state: &Result<Option<LogId>, ReadFailed>,
     ) {
-        self.trace
-            .log(self.now, || about!([member], "{member} does not start: {refused:?}, {log:?}, {state:?}"));
+        self.log(|| about!([member], "{member} does not start: {refused:?}, {log:?}, {state:?}"));
         let host = &mut self.members[member];
         let mislaid = std::mem::take(&mut host.mislaid);
         let (was_mislaid, failed) = (mislaid.is_any(), state.as_ref().err());
@@ -365,8 +363,8 @@ impl World {
                 if host.faults.short > 0 {
                     self.fault_counters.mattered(FaultClass::Shortage);
                 } else if failed.and_then(|of| self.fault_counters.note_failed_read(of.reason())).is_none() {
-                    let text = about!([member], "{member} cannot read its state without a fault: {state:?}");
-                    return self.checks.report(Checker::Health, text);
+                    let text = format!("cannot read its state without a fault: {state:?}");
+                    return self.checks.blame(Checker::Health, member, text);
                 }
             }
             StartError::StateLost => {
@@ -383,19 +381,16 @@ impl World {
                 self.fault_counters.mattered(FaultClass::Mislay);
             }
             StartError::LogTooShort => {
-                let text = about!([member], "{member} has applied {state:?}, beyond the end of its log");
-                return self.checks.report(Checker::StateBehindLog, text);
-            }
-            StartError::LogDamaged | StartError::LogMissing | StartError::LogUnfinished
-                if host.disk.has_rot() =>
-            {
-                self.fault_counters.mattered(FaultClass::BitRot);
-                return self.lose(member, &format!("{log:?}"));
+                let text = format!("has applied {state:?}, beyond the end of its log");
+                return self.checks.blame(Checker::StateBehindLog, member, text);
             }
             StartError::LogDamaged | StartError::LogMissing | StartError::LogUnfinished => {
-                let text =
-                    about!([member], "{member} rejects its log, although it has no flipped bit: {log:?}");
-                return self.checks.report(Checker::DurableLogSurvives, text);
+                if host.disk.has_rot() {
+                    self.fault_counters.mattered(FaultClass::BitRot);
+                    return self.lose(member, &format!("{log:?}"));
+                }
+                let text = format!("rejects its log, although it has no flipped bit: {log:?}");
+                return self.checks.blame(Checker::DurableLogSurvives, member, text);
             }
         }
         let down = self.members[member].rng.long_tail(20 * MILLISECOND, SECOND);

@@ -38,13 +38,8 @@ pub struct SimStore {
 
 impl SimStore {
     pub fn new() -> Self {
-        Self {
-            states: vec![MemoryStore::default()],
-            journal: 0,
-            lost: false,
-            earlier: None,
-            is_suspect: false,
-        }
+        let states = vec![MemoryStore::default()];
+        Self { states, journal: 0, lost: false, earlier: None, is_suspect: false }
     }
 
     /// A copy, as if an operator had copied the directory.

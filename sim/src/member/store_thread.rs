@@ -87,53 +87,49 @@ impl World {
             StoreWork::Persist { number, batch, .. } => {
                 host.store.commit(&batch);
                 process.persisted = number;
-                Some(StoreDone::Persisted { number, reader: host.store.reader() })
+                StoreDone::Persisted { number, reader: host.store.reader() }
             }
             StoreWork::Sync => {
                 host.store.sync();
-                Some(StoreDone::Synced(process.persisted))
+                StoreDone::Synced(process.persisted)
             }
             StoreWork::Clean(cleaning) => {
                 let deleted = host.store.clean(cleaning);
                 self.trace.log(self.now, || about!([member], "{member} deletes {deleted} rows of garbage"));
-                Some(StoreDone::Cleaned { reader: host.store.reader() })
+                StoreDone::Cleaned { reader: host.store.reader() }
             }
             StoreWork::BeginState { state, anew } => {
                 if anew || host.receiving.as_ref().is_none_or(|(number, _)| *number != state) {
                     host.receiving = Some((state, SimStore::new()));
                 }
-                Some(StoreDone::StateBegun {
-                    reader: host.receiving.as_ref().expect("made above").1.reader(),
-                })
+                StoreDone::StateBegun { reader: host.receiving.as_ref().expect("made above").1.reader() }
             }
             StoreWork::StoreRows { state, batch } => {
                 let (number, store) = host.receiving.as_mut().expect("begun before rows come");
                 assert_eq!(*number, state, "rows of another state");
                 store.commit(&batch);
-                Some(StoreDone::StateStored { reader: store.reader() })
+                StoreDone::StateStored { reader: store.reader() }
             }
             StoreWork::SyncState { state } => {
                 let (number, store) = host.receiving.as_mut().expect("begun before it is synced");
                 assert_eq!(*number, state, "another state than the one received");
                 // A received state has only one sync, and no earlier one to fall back to.
                 *store = store.copied();
-                Some(StoreDone::StateStored { reader: store.reader() })
+                StoreDone::StateStored { reader: store.reader() }
             }
             StoreWork::SwitchState { state } => {
                 let (number, store) = host.receiving.take().expect("received before it is switched to");
                 assert_eq!(number, state, "another state than the one received");
                 (host.store, host.state) = (store, state);
                 process.persisted = BatchNumber::default();
-                Some(StoreDone::Switched)
+                StoreDone::Switched
             }
             StoreWork::DropState { .. } => {
                 host.receiving = None;
-                None
+                return self.pump_store(member);
             }
         };
-        if let Some(done) = done {
-            self.send_to_state_half(member, StateInput::Store(done));
-        }
+        self.send_to_state_half(member, StateInput::Store(done));
         self.pump_store(member);
     }
 }

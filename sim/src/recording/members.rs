@@ -453,13 +453,10 @@ impl Observer<'_> {
             ) => {}
             LogEffect::Event(MemberEvent::RoleChanged { term, role, leader }) => {
                 let of = leader.map(|leader| format!(" of n{leader}")).unwrap_or_default();
-                if self.process.role == Role::Leader {
-                    self.note(
-                        Kind::Leadership,
-                        about!([term], "steps down and becomes {role}{of} in term {term}"),
-                    );
-                } else {
-                    self.note(Kind::Role, about!([term], "becomes {role}{of} in term {term}"));
+                let text = about!([term], "becomes {role}{of} in term {term}");
+                match self.process.role {
+                    Role::Leader => self.note(Kind::Leadership, text.after("steps down and ")),
+                    _ => self.note(Kind::Role, text),
                 }
             }
             LogEffect::Event(MemberEvent::Compacting(_)) => {

@@ -3,14 +3,13 @@
 use super::subject::Subject;
 use super::text::Text;
 use super::{Kind, Lane, Recording};
-use crate::engine::clock::Nanos;
 use quorate_checker::history::{Delivery, OpId, Outcome, Request};
 use quorate_core::command::{Command, Op, Txn};
 use quorate_core::kv::auth::{AuthChange, Caller};
 use quorate_core::types::{LeaseId, Revision};
 
 impl Recording {
-    pub fn add_call(&mut self, at: Nanos, member: usize, op: OpId, request: &Request) {
+    pub fn add_call(&mut self, member: usize, op: OpId, request: &Request) {
         let text = Text::from(request.to_string());
         let text = match request {
             Request::Range(range) => text.because_of([range.keys.key.clone()]),
@@ -21,21 +20,21 @@ impl Recording {
             | Request::LeaseTimeToLive { lease } => text.with(LeaseId(*lease)).because_of([LeaseId(*lease)]),
             _ => text,
         };
-        self.add_any_call(at, member, op, text);
+        self.add_any_call(member, op, text);
     }
 
-    pub fn add_any_call(&mut self, at: Nanos, member: usize, op: OpId, request: Text) {
+    pub fn add_any_call(&mut self, member: usize, op: OpId, request: Text) {
         let (client, name) = (Lane::of(op), Lane::Member(member));
         self.calls.insert(op, request.clone());
         let text = request.after(&format!("{client} sends operation {op} to {name}: "));
-        self.add(at, client, Kind::Call { op, member }, text.with(op));
+        self.add(self.now, client, Kind::Call { op, member }, text.with(op));
     }
 
-    pub fn add_caller(&mut self, at: Nanos, member: usize, op: OpId, caller: Caller) {
+    pub fn add_caller(&mut self, member: usize, op: OpId, caller: Caller) {
         let caller = self.caller(caller);
         self.calls.entry(op).or_default().causes.extend_from_slice(&caller.causes);
         let text = caller.after(&format!("operation {op} is sent as "));
-        self.add(at, Lane::Member(member), Kind::Service, text.with(op));
+        self.add(self.now, Lane::Member(member), Kind::Service, text.with(op));
     }
 
     pub(super) fn caller(&self, caller: Caller) -> Text {
@@ -43,23 +42,23 @@ impl Recording {
         user.cloned().unwrap_or_else(|| format!("{caller:?}").into())
     }
 
-    pub fn add_return(&mut self, at: Nanos, op: OpId, outcome: &Outcome) {
-        self.add_any_return(at, op, matches!(outcome, Outcome::Ok { .. }), &outcome.to_string());
+    pub fn add_return(&mut self, op: OpId, outcome: &Outcome) {
+        self.add_any_return(op, matches!(outcome, Outcome::Ok { .. }), &outcome.to_string());
     }
 
-    pub fn add_any_return(&mut self, at: Nanos, op: OpId, is_ok: bool, outcome: &str) {
+    pub fn add_any_return(&mut self, op: OpId, is_ok: bool, outcome: &str) {
         let text = self.step_of(op, format!("operation {op} returns: {outcome}"));
-        self.add(at, Lane::of(op), Kind::Return { op, is_ok }, text);
+        self.add(self.now, Lane::of(op), Kind::Return { op, is_ok }, text);
     }
 
-    pub fn add_delivery(&mut self, at: Nanos, op: OpId, delivery: &Delivery) {
+    pub fn add_delivery(&mut self, op: OpId, delivery: &Delivery) {
         let through = Revision(match delivery {
             Delivery::Events { events, .. } => events.last().map_or(0, |event| event.kv.mod_revision),
             Delivery::Progress { revision } | Delivery::Compacted { compact_revision: revision } => *revision,
             Delivery::Closed => 0,
         });
         let text = self.step_of(op, format!("watch {op} delivers {delivery}")).because_of([through]);
-        self.add(at, Lane::of(op), Kind::Delivery { op, through }, text);
+        self.add(self.now, Lane::of(op), Kind::Delivery { op, through }, text);
     }
 
     /// A step of an operation has the subjects and causes of the call, and follows from the earlier steps.

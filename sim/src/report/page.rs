@@ -12,37 +12,27 @@ const STYLE: &str = include_str!("page.css");
 
 impl Report {
     pub fn page(&self) -> String {
-        let [title, setting, property, verdict, command] =
-            [&self.title, &self.setting, &self.property, &self.verdict, &self.command]
-                .map(|text| escape(text));
-        let tone = if self.checker.is_some() { "bad" } else { "good" };
         let facts = self.list(self.notes(&self.selection.facts), usize::MAX);
-        let (found, events) = (self.heading_of_verdict(), self.heading_of_events());
-        let facts = section("The facts", &facts);
-        let events = section(events, &self.list(self.notes(&self.selection.events), LETTERS_MAX));
+        let events = self.list(self.notes(&self.selection.events), LETTERS_MAX);
         let last = self.list(self.notes(&self.selection.last), LETTERS_MAX);
-        let last = section("The last steps of the members involved", &last);
-        let odds = section(
-            "When did it become inevitable?",
-            &self.odds.iter().map(|odds| self.chart(odds)).collect::<String>(),
-        );
+        let odds: String = self.odds.iter().map(|odds| self.chart(odds)).collect();
         let columns: String =
             Sample::COLUMNS.iter().map(|name| format!("<th scope=col>{name}</th>")).collect();
         // Inside a script element, no text may look like a tag.
         let data = self.timeline().to_string().replace('<', "\\u003c");
         format!(
             include_str!("page.html"),
-            title = title,
-            setting = setting,
-            property = property,
-            verdict = verdict,
-            command = command,
-            tone = tone,
-            found = found,
-            facts = facts,
-            events = events,
-            last = last,
-            odds = odds,
+            title = escape(&self.title),
+            setting = escape(&self.setting),
+            property = escape(&self.property),
+            verdict = escape(&self.verdict),
+            command = escape(&self.command),
+            tone = if self.checker.is_some() { "bad" } else { "good" },
+            found = self.heading_of_verdict(),
+            facts = section("The facts", &facts),
+            events = section(self.heading_of_events(), &events),
+            last = section("The last steps of the members involved", &last),
+            odds = section("When did it become inevitable?", &odds),
             columns = columns,
             data = data,
             timeline = TIMELINE,

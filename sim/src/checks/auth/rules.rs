@@ -1,9 +1,10 @@
-//! A model of the permissions, derived from the log. It uses plain lists and linear search, so that it is
+//! A model of the permissions, derived from the log. It uses plain maps and linear search, so that it is
 //! independent of the production code.
 
 use quorate_core::command::{Command, DeleteRange, Op, Put, Txn};
 use quorate_core::kv::auth::{AuthChange, Caller, Permission, PermissionKind, ROOT, UserId};
 use quorate_core::types::{KeyRange, LeaseId};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The id in a token that is valid but names no user.
 pub const NOBODY: UserId = UserId(0);
@@ -25,17 +26,10 @@ impl Verdict {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct User {
-    name: String,
     id: UserId,
     /// Tokens from before this revision are invalid.
     password_since: u64,
-    roles: Vec<String>,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-struct Role {
-    name: String,
-    permissions: Vec<Permission>,
+    roles: BTreeSet<String>,
 }
 
 /// Users, roles and permissions after some entry of the log.
@@ -44,13 +38,13 @@ pub struct Rules {
     pub is_enabled: bool,
     /// The number of changes plus one. Users get it as their id.
     pub revision: u64,
-    users: Vec<User>,
-    roles: Vec<Role>,
+    users: BTreeMap<String, User>,
+    roles: BTreeMap<String, Vec<Permission>>,
 }
 
 impl Default for Rules {
     fn default() -> Self {
-        Self { is_enabled: false, revision: 1, users: Vec::new(), roles: Vec::new() }
+        Self { is_enabled: false, revision: 1, users: BTreeMap::new(), roles: BTreeMap::new() }
     }
 }
 
@@ -70,55 +64,42 @@ fn after(key: &[u8]) -> Vec<u8> {
 impl Rules {
     #[must_use]
     pub fn user(&self, name: &str) -> Option<UserId> {
-        self.users.iter().find(|user| user.name == name).map(|user| user.id)
+        self.users.get(name).map(|user| user.id)
     }
 
     /// The caller with a token that was issued to this user at this revision.
     #[must_use]
     pub fn caller(&self, name: &str, issued: u64) -> Caller {
-        let user = self.users.iter().find(|user| user.name == name && user.password_since <= issued);
+        let user = self.users.get(name).filter(|user| user.password_since <= issued);
         let id = user.map_or(NOBODY, |user| user.id);
         if issued < self.revision { Caller::OldToken(id) } else { Caller::User(id) }
     }
 
     /// `None`: the user does not exist, or the token is old.
+    fn account(&self, caller: Caller) -> Option<&User> {
+        self.users.values().find(|user| Caller::User(user.id) == caller)
+    }
+
     fn is_root(&self, caller: Caller) -> Option<bool> {
-        let Caller::User(id) = caller else { return None };
-        let user = self.users.iter().find(|user| user.id == id)?;
-        Some(user.roles.iter().any(|role| role == ROOT))
+        self.account(caller).map(|user| user.roles.contains(ROOT))
     }
 
     /// Whether the caller may read this key, or write it.
     #[must_use]
     pub fn allows(&self, caller: Caller, key: &[u8], writes: bool) -> bool {
-        match self.is_root(caller) {
-            _ if !self.is_enabled => return true,
-            None => return false,
-            Some(true) => return true,
-            Some(false) => {}
-        }
-        for user in self.users.iter().filter(|user| Caller::User(user.id) == caller) {
-            for role in self.roles.iter().filter(|role| user.roles.contains(&role.name)) {
-                for permission in &role.permissions {
-                    let is_kind = match permission.kind {
-                        PermissionKind::Read => !writes,
-                        PermissionKind::Write => writes,
-                        PermissionKind::ReadWrite => true,
-                    };
-                    if is_kind && has(&permission.range, key) {
-                        return true;
-                    }
-                }
-            }
-        }
-        false
+        let useless = if writes { PermissionKind::Read } else { PermissionKind::Write };
+        let is_permitted = |user: &User| {
+            let mut permissions = user.roles.iter().filter_map(|role| self.roles.get(role)).flatten();
+            user.roles.contains(ROOT) || permissions.any(|of| of.kind != useless && has(&of.range, key))
+        };
+        !self.is_enabled || self.account(caller).is_some_and(is_permitted)
     }
 
     /// Between two neighbouring ends of permissions, either all keys are allowed or none. So it is enough to
     /// test the first key of the range and every end of a permission inside it.
     fn allows_all(&self, caller: Caller, range: &KeyRange, writes: bool) -> bool {
         let mut tried = vec![range.key.to_vec()];
-        for permission in self.roles.iter().flat_map(|role| &role.permissions) {
+        for permission in self.roles.values().flatten() {
             let KeyRange { key, end } = &permission.range;
             tried.extend([key.to_vec(), after(key), end.to_vec()]);
         }
@@ -179,88 +160,50 @@ impl Rules {
     /// `None`: the change is rejected, and this copy of the rules must not be used any more.
     pub fn change(&mut self, change: &AuthChange) -> Option<()> {
         let next = self.revision + 1;
-        let has_changed = match change {
+        let require = |holds: bool| holds.then_some(());
+        let mut has_changed = true;
+        match change {
             AuthChange::Enable { .. } => {
-                let root = self.users.iter().find(|user| user.name == ROOT)?;
-                if !root.roles.iter().any(|role| role == ROOT) {
-                    return None;
-                }
-                self.is_enabled = true;
-                false
+                require(self.users.get(ROOT)?.roles.contains(ROOT))?;
+                (self.is_enabled, has_changed) = (true, false);
             }
-            AuthChange::Disable => std::mem::take(&mut self.is_enabled),
+            AuthChange::Disable => has_changed = std::mem::take(&mut self.is_enabled),
             AuthChange::AddUser { name, .. } => {
-                if name.is_empty() || self.user(name).is_some() {
-                    return None;
-                }
-                self.users.push(User {
-                    name: name.clone(),
-                    id: UserId(next),
-                    password_since: next,
-                    roles: Vec::new(),
-                });
-                true
+                let user = User { id: UserId(next), password_since: next, roles: BTreeSet::new() };
+                require(!name.is_empty() && self.users.insert(name.clone(), user).is_none())?;
             }
             AuthChange::DeleteUser { name } => {
-                self.user(name).filter(|_| !self.is_enabled || name != ROOT)?;
-                self.users.retain(|user| user.name != *name);
-                true
+                require(!self.is_enabled || name != ROOT)?;
+                self.users.remove(name)?;
             }
-            AuthChange::ChangePassword { name, .. } => {
-                self.users.iter_mut().find(|user| user.name == *name)?.password_since = next;
-                true
-            }
+            AuthChange::ChangePassword { name, .. } => self.users.get_mut(name)?.password_since = next,
             AuthChange::GrantRole { user, role } => {
-                if role != ROOT && !self.roles.iter().any(|known| known.name == *role) {
-                    return None;
-                }
-                let user = self.users.iter_mut().find(|known| known.name == *user)?;
-                let is_new = !user.roles.contains(role);
-                if is_new {
-                    user.roles.push(role.clone());
-                }
-                is_new
+                require(role == ROOT || self.roles.contains_key(role))?;
+                has_changed = self.users.get_mut(user)?.roles.insert(role.clone());
             }
             AuthChange::RevokeRole { user, role } => {
-                if self.is_enabled && user == ROOT && role == ROOT {
-                    return None;
-                }
-                let user = self.users.iter_mut().find(|known| known.name == *user)?;
-                let place = user.roles.iter().position(|known| known == role)?;
-                user.roles.remove(place);
-                true
+                require(!self.is_enabled || user != ROOT || role != ROOT)?;
+                require(self.users.get_mut(user)?.roles.remove(role))?;
             }
             AuthChange::AddRole { name } => {
-                if name.is_empty() || self.roles.iter().any(|role| role.name == *name) {
-                    return None;
-                }
-                self.roles.push(Role { name: name.clone(), permissions: Vec::new() });
-                true
+                require(!name.is_empty() && self.roles.insert(name.clone(), Vec::new()).is_none())?;
             }
             AuthChange::DeleteRole { name } => {
-                let place = self
-                    .roles
-                    .iter()
-                    .position(|role| role.name == *name && !(self.is_enabled && name == ROOT))?;
-                self.roles.remove(place);
-                for user in &mut self.users {
-                    user.roles.retain(|role| role != name);
-                }
-                true
+                require(!self.is_enabled || name != ROOT)?;
+                self.roles.remove(name)?;
+                self.users.values_mut().for_each(|user| user.roles.retain(|role| role != name));
             }
             AuthChange::GrantPermission { role, permission } => {
-                let permissions = &mut self.roles.iter_mut().find(|known| known.name == *role)?.permissions;
+                let permissions = self.roles.get_mut(role)?;
                 permissions.retain(|known| known.range != permission.range);
                 permissions.push(permission.clone());
-                true
             }
             AuthChange::RevokePermission { role, range } => {
-                let permissions = &mut self.roles.iter_mut().find(|known| known.name == *role)?.permissions;
+                let permissions = self.roles.get_mut(role)?;
                 let place = permissions.iter().position(|known| known.range == *range)?;
                 permissions.remove(place);
-                true
             }
-        };
+        }
         self.revision += u64::from(has_changed);
         Some(())
     }

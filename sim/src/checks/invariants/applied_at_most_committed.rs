@@ -1,7 +1,7 @@
 //! The applied index is at most the commit index (Raft Figure 2, rules for all servers: an entry is applied
 //! if `commitIndex > lastApplied`).
 
-use super::{CheckResult, Checker};
+use super::CheckResult;
 use crate::recording::text::about;
 use quorate_core::consensus::RaftStatus;
 
@@ -9,9 +9,6 @@ pub(super) fn check(member: usize, status: &RaftStatus) -> CheckResult {
     if status.applied <= status.committed {
         return Ok(());
     }
-    Err((
-        Checker::AppliedAtMostCommitted,
-        about!([member], "{member} applied {} but has committed only {}", status.applied, status.committed)
-            .with(status.applied),
-    ))
+    let RaftStatus { applied, committed, .. } = *status;
+    Err(about!([member, applied], "{member} applied {applied} but has committed only {committed}"))
 }

@@ -4,8 +4,8 @@
 
 use super::membership::is_quorum;
 use super::mirror::Mirror;
-use super::{CheckResult, Checker, Facts};
-use crate::recording::text::Text;
+use super::{CheckResult, Facts};
+use crate::recording::text::about;
 use crate::recording::words;
 use quorate_core::consensus::Configuration;
 use quorate_core::types::{LogIndex, MemberId};
@@ -26,9 +26,6 @@ pub(super) fn check(facts: &Facts, in_force: &Configuration) -> CheckResult {
     }
     let holders = words::names((0..facts.members.len()).filter(|at| holds(MemberId(*at as u64 + 1))));
     let voters = words::configuration(in_force);
-    Err((
-        Checker::CommittedIsDurable,
-        Text::from(format!("entry {newest} is committed, but durable only on {holders} of the {voters}"))
-            .with(LogIndex(newest)),
-    ))
+    let newest = LogIndex(newest);
+    Err(about!([newest], "entry {newest} is committed, but durable only on {holders} of the {voters}"))
 }

@@ -2,13 +2,13 @@
 //! persistent state is updated before responding). Without a durable incarnation, a member could use the same
 //! request ids again after a crash.
 
-use super::{CheckResult, Checker, Facts};
+use super::{Checker, Facts, Verdict};
 use crate::recording::subject::Subject;
 use crate::recording::text::about;
 use quorate_core::consensus::{Envelope, Message, RaftMessage};
 use quorate_core::types::{LogIndex, WriteNumber};
 
-pub(super) fn check(facts: &mut Facts, member: usize, reported: WriteNumber, sent: &Envelope) -> CheckResult {
+pub(super) fn check(facts: &mut Facts, member: usize, reported: WriteNumber, sent: &Envelope) -> Verdict {
     let subject = match sent.message {
         Message::Raft(RaftMessage::Appended { matched, .. }) => Subject::from(matched),
         _ => Subject::from(sent.term),
@@ -42,11 +42,9 @@ pub(super) fn check(facts: &mut Facts, member: usize, reported: WriteNumber, sen
     if matched == LogIndex(0) || mirror.hard_state.term > sent.term {
         return Ok(());
     }
-    if mirror.durable_end() < matched {
-        return wrong(
-            Checker::CommittedIsDurable,
-            format!("its log is durable only through {}", mirror.durable_end()),
-        );
+    let durable = mirror.durable_end();
+    if durable < matched {
+        return wrong(Checker::CommittedIsDurable, format!("its log is durable only through {durable}"));
     }
     let leader = facts.leaders.get(&sent.term).map(|leader| &facts.members[*leader]);
     let theirs = leader.filter(|log| log.hard_state.term == sent.term).and_then(|log| log.at(matched.0));

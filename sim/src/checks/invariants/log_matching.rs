@@ -2,7 +2,8 @@
 //! through that index (Raft §5.3, Figure 3: Log Matching). The chain hash of an entry covers all earlier
 //! ones, so one comparison is enough.
 
-use super::{CheckResult, Checker, Facts};
+use super::{CheckResult, Facts};
+use crate::checks::ensure::ensure;
 use crate::engine::trace::Hash128;
 use crate::recording::text::about;
 use quorate_core::consensus::{Consensus, Entry, Payload};
@@ -26,9 +27,8 @@ pub(super) fn follow(facts: &mut Facts, member: usize, consensus: &Consensus) ->
     for index in common + 1..=last.index.0 {
         let Some(entry) = consensus.entry(LogIndex(index)) else {
             let text =
-                about!([member], "{member}: entry {index} is new, but is not in memory and was never seen")
-                    .with(LogIndex(index));
-            return Err((Checker::LogMatching, text));
+                about!([member], "{member}: entry {index} is new, but is not in memory and was never seen");
+            return Err(text.with(LogIndex(index)));
         };
         let before = mirror.at(index - 1).map_or_else(Hash128::default, |known| known.1);
         let chain = chain(before, entry);
@@ -37,31 +37,24 @@ pub(super) fn follow(facts: &mut Facts, member: usize, consensus: &Consensus) ->
         if facts.known.len() <= at {
             facts.known.resize(at + 1, Vec::new());
         }
-        match facts.known[at].iter().find(|known| known.0 == entry.id.term) {
-            Some((_, other)) if *other != chain => {
-                let text = about!(
-                    [member],
-                    "entry {} of {member} differs from that of another member, or follows a different log",
-                    entry.id
-                )
-                .with(entry.id);
-                return Err((Checker::LogMatching, text));
+        let (id, term) = (entry.id, entry.id.term);
+        if let Some((_, other)) = facts.known[at].iter().find(|known| known.0 == term) {
+            ensure!(
+                *other == chain,
+                [member, id],
+                "entry {id} of {member} differs from that of another member, or follows a different log"
+            );
+            continue;
+        }
+        facts.known[at].push((term, chain));
+        match &entry.payload {
+            Payload::Command { request, command } => {
+                facts.commands.insert((index, term), (*request, command.clone()));
             }
-            Some(_) => {}
-            None => {
-                facts.known[at].push((entry.id.term, chain));
-                match &entry.payload {
-                    Payload::Command { request, command } => {
-                        facts.commands.insert((index, entry.id.term), (*request, command.clone()));
-                    }
-                    Payload::Configuration { request, configuration } => {
-                        facts
-                            .configurations
-                            .insert((index, entry.id.term), (*request, configuration.clone()));
-                    }
-                    Payload::Empty => {}
-                }
+            Payload::Configuration { request, configuration } => {
+                facts.configurations.insert((index, term), (*request, configuration.clone()));
             }
+            Payload::Empty => {}
         }
     }
     Ok(())

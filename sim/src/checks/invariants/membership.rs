@@ -1,7 +1,7 @@
 //! The members in any state are those of the last configuration that was applied to it. A member counts
 //! votes and copies by the last configuration in its log, committed or not (Raft §6).
 
-use super::{CheckResult, Checker, Facts};
+use super::{CheckResult, Facts};
 use crate::recording::text::about;
 use quorate_core::consensus::Configuration;
 use quorate_core::types::{LogId, LogIndex, MemberId, RequestId, Term};
@@ -36,14 +36,11 @@ pub(super) fn in_force(facts: &Facts, member: usize, used: &Configuration) -> Ch
     let log = &facts.members[member];
     let mut newest_first = facts.configurations.iter().rev();
     match newest_first.find(|((index, term), _)| log.at(*index).is_some_and(|(own, _)| own == *term)) {
-        Some(((index, _), (_, logged))) if logged != used => Err((
-            Checker::Membership,
-            about!(
-                [member],
-                "{member} uses {used:?}, but the last change in its log, at {index}, has {logged:?}"
-            )
-            .with(LogIndex(*index)),
-        )),
+        Some(((index, _), (_, logged))) if logged != used => Err(about!(
+            [member],
+            "{member} uses {used:?}, but the last change in its log, at {index}, has {logged:?}"
+        )
+        .with(LogIndex(*index))),
         _ => Ok(()),
     }
 }
@@ -54,17 +51,14 @@ pub(super) fn campaigns(facts: &Facts, member: usize, id: MemberId) -> CheckResu
     if all().any(|logged| logged.is_voter(id)) || !all().any(|logged| logged.learners.contains(&id)) {
         return Ok(());
     }
-    Err((Checker::Membership, about!([member], "{member} asks for votes, although it is a learner")))
+    Err(about!([member], "{member} asks for votes, although it is a learner"))
 }
 
 pub(super) fn published(facts: &Facts, member: usize, applied: LogId, shown: &Configuration) -> CheckResult {
     match facts.configurations_below(applied.index.0 + 1).next() {
-        Some((index, (_, logged))) if logged != shown => Err((
-            Checker::Membership,
-            about!(
-                [member, index],
-                "{member} has applied {applied} and shows {shown:?}, but entry {index} has {logged:?}"
-            ),
+        Some((index, (_, logged))) if logged != shown => Err(about!(
+            [member, index],
+            "{member} has applied {applied} and shows {shown:?}, but entry {index} has {logged:?}"
         )),
         _ => Ok(()),
     }

@@ -12,8 +12,8 @@ pub(super) struct Mirror {
     in_flight: VecDeque<(WriteNumber, u64, HardState)>,
     /// Entries through this index were reported durable and not truncated since.
     durable: u64,
-    /// Any write was reported durable.
-    has_begun: bool,
+    /// Any write was reported durable, so the disk has a log, even if an empty one.
+    pub(super) has_begun: bool,
     /// The hard state in memory, and that of the newest durable write.
     pub(super) hard_state: HardState,
     pub(super) durable_state: HardState,
@@ -45,11 +45,6 @@ impl Mirror {
 
     pub(super) fn durable_end(&self) -> LogIndex {
         LogIndex(self.durable)
-    }
-
-    /// Whether the disk has a log, even an empty one.
-    pub(super) fn has_begun(&self) -> bool {
-        self.has_begun
     }
 
     pub(super) fn truncate(&mut self, to: u64) {

@@ -1,8 +1,8 @@
 //! A member's state store is never ahead of its durable log. Otherwise a restart would find a state that its
 //! log does not explain.
 
-use super::{CheckResult, Checker, Facts};
-use crate::recording::text::about;
+use super::{CheckResult, Facts};
+use crate::checks::ensure::ensure;
 use quorate_core::types::{LogId, LogIndex};
 
 pub(super) fn check(facts: &Facts, member: usize, applied: LogId) -> CheckResult {
@@ -10,13 +10,11 @@ pub(super) fn check(facts: &Facts, member: usize, applied: LogId) -> CheckResult
     // Before the first write to the log is durable, no state may be stored, not even the initial one.
     let has =
         applied.index == LogIndex(0) || log.at(applied.index.0).is_some_and(|(term, _)| term == applied.term);
-    if log.has_begun() && log.durable_end() >= applied.index && has {
-        return Ok(());
-    }
-    let text = about!(
+    ensure!(
+        log.has_begun && log.durable_end() >= applied.index && has,
         [member, applied],
         "{member} stores its state at {applied}, but its log is durable only through {}",
         log.durable_end()
     );
-    Err((Checker::StateBehindLog, text))
+    Ok(())
 }

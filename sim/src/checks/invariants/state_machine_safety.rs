@@ -2,20 +2,15 @@
 //! that index (Raft §5.4.3, Figure 3: State Machine Safety). This check is stricter: it compares entries as
 //! soon as they are committed.
 
-use super::{CheckResult, Checker, Facts};
+use super::{CheckResult, Facts};
 use crate::recording::text::{Text, about};
 use quorate_core::consensus::{Consensus, Payload, RaftStatus};
 use quorate_core::types::{LogId, LogIndex};
 
-pub(super) fn advance(
-    facts: &mut Facts,
-    member: usize,
-    status: &RaftStatus,
-    consensus: &Consensus,
-) -> CheckResult {
+pub(super) fn advance(facts: &mut Facts, member: usize, status: &RaftStatus, log: &Consensus) -> CheckResult {
     let commit = status.committed.0;
     let mirror = &facts.members[member];
-    let wrong = |index, text: Text| Err((Checker::StateMachineSafety, text.with(LogIndex(index))));
+    let wrong = |index, text: Text| Err(text.with(LogIndex(index)));
     if commit == 0 {
         return Ok(());
     }
@@ -41,14 +36,10 @@ pub(super) fn advance(
         facts.committed.push(mirror.at(index).expect("at or below its end"));
         let term = status.term.max(facts.committed_in.last().copied().unwrap_or_default());
         facts.committed_in.push(term);
-        if let Some(Payload::Command { request, .. }) =
-            consensus.entry(LogIndex(index)).map(|entry| &entry.payload)
+        if let Some(Payload::Command { request, .. }) = log.entry(LogIndex(index)).map(|entry| &entry.payload)
             && let Some(first) = facts.requests.insert(*request, index)
         {
-            return Err((
-                Checker::StateMachineSafety,
-                about!([request], "request {request} was committed twice, at {first} and {index}"),
-            ));
+            return Err(about!([request], "request {request} was committed twice, at {first} and {index}"));
         }
     }
     Ok(())
@@ -62,9 +53,6 @@ pub(super) fn install(facts: &mut Facts, member: usize, last: LogId) -> CheckRes
             facts.members[member].install(committed);
             Ok(())
         }
-        _ => Err((
-            Checker::StateMachineSafety,
-            about!([member, last], "{member} installs a state at {last}, which was never committed"),
-        )),
+        _ => Err(about!([member, last], "{member} installs a state at {last}, which was never committed")),
     }
 }

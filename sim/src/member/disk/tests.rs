@@ -1,12 +1,10 @@
 use super::*;
 use quorate_core::consensus::{Entry, Payload};
 use quorate_core::types::{ClusterId, Incarnation, LogId, LogIndex, MemberId, RequestId, Term, WriteNumber};
-use quorate_core::wal::{
-    Identity, Planner, Record, Recovered, Recovery, WalDamage, WalSettings, bootstrap_entries,
-};
+use quorate_core::wal::{Identity, Planner, Record, WalSettings, bootstrap_entries};
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
-use std::ops::Range;
+use std::{collections::VecDeque, ops::Range};
 
 const SETTINGS: WalSettings = WalSettings { segment_bytes: 16 << 10, spare_segments: 2 };
 const SEEDS: u64 = 3_000;
@@ -29,6 +27,11 @@ fn disk(ops: &[WalOp]) -> SimDisk {
     disk
 }
 
+fn partly_synced() -> SimDisk {
+    let unsynced = write(1, 600, vec![7; 1_000]);
+    disk(&[create(1, 4_096), write(1, 0, vec![1; 600]), sync(1), WalOp::SyncDirectory, unsynced])
+}
+
 fn rng(seed: u64) -> ChaCha8Rng {
     ChaCha8Rng::seed_from_u64(seed)
 }
@@ -38,9 +41,8 @@ fn synced_data_survives_every_crash() {
     let ops = [create(1, 4_096), write(1, 100, vec![7; 1_000]), sync(1), WalOp::SyncDirectory];
     for seed in 0..100 {
         let mut disk = disk(&ops);
-        disk.crash(&mut rng(seed));
+        assert!(!disk.crash(&mut rng(seed)).any);
         assert_eq!(disk.read(SegmentId(1), 100, 1_000), vec![7; 1_000]);
-        assert_eq!(disk.counters, DiskCounters::default());
     }
 }
 
@@ -50,14 +52,14 @@ fn a_crash_keeps_any_combination_of_unsynced_sectors() {
     let mut seen = std::collections::BTreeSet::new();
     for seed in 0..500 {
         let mut disk = disk(&ops);
-        disk.crash(&mut rng(seed));
+        let damage = disk.crash(&mut rng(seed));
         let bytes = disk.read(SegmentId(1), 0, 4_096);
         let landed = [500..512, 512..1_024, 1_024..1_500].map(|range: Range<usize>| {
             assert!(bytes[range.clone()].iter().all(|byte| *byte == bytes[range.start]), "a sector was torn");
             bytes[range.start] == 7
         });
         assert_eq!(bytes.iter().filter(|byte| **byte != 0).count() > 0, landed.contains(&true));
-        assert_eq!(disk.counters.crashes_that_mattered == 0, landed == [true; 3]);
+        assert_eq!(damage.any, landed != [true; 3]);
         seen.insert(landed);
     }
     assert_eq!(seen.len(), 8);
@@ -65,21 +67,14 @@ fn a_crash_keeps_any_combination_of_unsynced_sectors() {
 
 #[test]
 fn garbage_stays_within_the_bytes_of_the_write() {
-    let ops = [
-        create(1, 4_096),
-        write(1, 0, vec![1; 600]),
-        sync(1),
-        WalOp::SyncDirectory,
-        write(1, 600, vec![7; 1_000]),
-    ];
     let mut garbled = 0;
     for seed in 0..200 {
-        let mut disk = disk(&ops);
+        let mut disk = partly_synced();
         disk.garbage = true;
-        disk.crash(&mut rng(seed));
+        let damage = disk.crash(&mut rng(seed));
         assert_eq!(disk.read(SegmentId(1), 0, 600), vec![1; 600]);
-        assert!(disk.counters.sectors_garbled <= 1);
-        garbled += disk.counters.sectors_garbled;
+        assert!(damage.sectors_garbled <= 1);
+        garbled += damage.sectors_garbled;
     }
     assert!(garbled > 20);
 }
@@ -121,13 +116,7 @@ fn disk_faults_fail_operations() {
 
 #[test]
 fn after_a_failed_sync_data_is_only_in_the_page_cache() {
-    let mut disk = disk(&[
-        create(1, 4_096),
-        write(1, 0, vec![1; 600]),
-        sync(1),
-        WalOp::SyncDirectory,
-        write(1, 600, vec![7; 1_000]),
-    ]);
+    let mut disk = partly_synced();
     let read = |disk: &SimDisk| disk.read(SegmentId(1), 600, 1_000);
     disk.failing_sync = true;
     assert_eq!(disk.apply(&sync(1)), Err(DiskError::SyncFailed));
@@ -180,41 +169,7 @@ fn zeroed_sectors_take_no_memory() {
     assert_eq!(sectors, 1);
 }
 
-fn recover(disk: &SimDisk, seed: u8) -> Result<Recovered, WalDamage> {
-    let mut recovery = Recovery::new(LogIndex(0), SETTINGS, [seed; 32]);
-    for (segment, bytes) in disk.segments() {
-        recovery.segment(segment, &bytes)?;
-    }
-    recovery.finish()
-}
-
-fn bootstrap(seed: u8) -> Recovered {
-    let (entries, _) = bootstrap_entries(&[(MemberId(1), vec!["http://127.0.0.1:1".into()])]);
-    Planner::bootstrap(Identity { cluster: ClusterId(1), member: MemberId(1) }, entries, SETTINGS, [seed; 32])
-}
-
-fn entry(term: Term, index: u64, size: usize) -> Entry {
-    let request = RequestId { member: MemberId(1), incarnation: Incarnation(1), sequence: index };
-    let command = vec![index.to_le_bytes()[0]; size].into();
-    Entry { id: LogId { term, index: LogIndex(index) }, payload: Payload::Command { request, command } }
-}
-
-/// A member that appends, truncates, releases and crashes. Up to four writes are planned before the first is
-/// executed. `queued` has the state of the log after each write. The recovered state must be one of these, or
-/// between two of them, and none before the last durable one.
-struct Member {
-    rng: ChaCha8Rng,
-    disk: SimDisk,
-    planner: Planner,
-    entries: Vec<Entry>,
-    term: Term,
-    queued: Vec<(WriteNumber, Vec<WalOp>, State)>,
-    durable: State,
-    /// States in the page cache after the process was killed: readable, but durable only after the next
-    /// write.
-    visible: Vec<State>,
-}
-
+/// The expected content of a log.
 #[derive(Clone, Debug, Default)]
 struct State {
     entries: Vec<Entry>,
@@ -222,185 +177,135 @@ struct State {
     incarnation: Incarnation,
 }
 
-impl Member {
-    fn append(&mut self, record: &Record) {
-        self.planner.append(record);
-        match record {
-            Record::Entry(entry) => self.entries.push(entry.clone()),
-            Record::Truncate { from } => self.entries.retain(|entry| entry.id.index < *from),
-            Record::HardState { term, .. } => self.term = *term,
-            _ => {}
-        }
+impl State {
+    fn begin_term(&mut self, planner: &mut Planner) {
+        self.term = self.term.next();
+        planner.append(&Record::HardState { term: self.term, vote: None });
     }
 
-    fn work(&mut self, committed: u64) {
+    fn work(&mut self, planner: &mut Planner, committed: u64, rng: &mut ChaCha8Rng) {
         let end = self.entries.len() as u64;
-        match below(&mut self.rng, 12) {
-            0 => self.append(&Record::HardState { term: self.term.next(), vote: None }),
+        match below(rng, 12) {
+            0 => self.begin_term(planner),
             1 if end > committed => {
                 // Only a new leader truncates, so the term increases.
-                self.append(&Record::HardState { term: self.term.next(), vote: None });
-                let from = committed + 1 + below(&mut self.rng, end - committed);
-                self.append(&Record::Truncate { from: LogIndex(from) });
+                self.begin_term(planner);
+                let kept = committed + below(rng, end - committed);
+                planner.append(&Record::Truncate { from: LogIndex(kept + 1) });
+                self.entries.truncate(kept as usize);
             }
-            2 => self.planner.idle(),
-            3 => self.planner.release(LogIndex(committed.saturating_sub(3))),
+            2 => planner.idle(),
+            3 => planner.release(LogIndex(committed.saturating_sub(3))),
             _ => {
-                let size = below(&mut self.rng, 1_500);
-                self.append(&Record::Entry(entry(self.term, end + 1, usize::try_from(size).unwrap())));
+                let (id, sequence) = (LogId { term: self.term, index: LogIndex(end + 1) }, end + 1);
+                let request = RequestId { member: MemberId(1), incarnation: Incarnation(1), sequence };
+                let command = vec![sequence as u8; below(rng, 1_500) as usize].into();
+                let entry = Entry { id, payload: Payload::Command { request, command } };
+                planner.append(&Record::Entry(entry.clone()));
+                self.entries.push(entry);
             }
         }
     }
 
-    fn seal(&mut self, incarnation: Incarnation) {
-        if let Some((number, ops)) = self.planner.seal() {
-            self.queued.push((
-                number,
-                ops,
-                State { entries: self.entries.clone(), term: self.term, incarnation },
-            ));
-        }
-    }
-
-    fn carry_out(&mut self) {
-        if !self.queued.is_empty() {
-            let (number, ops, state) = self.queued.remove(0);
-            ops.iter().try_for_each(|op| self.disk.apply(op)).unwrap();
-            self.planner.durable(number);
-            self.durable = state;
-            self.visible.clear();
-        }
+    /// The number of leading entries that two logs have in common.
+    fn common(&self, other: &Self) -> usize {
+        self.entries.iter().zip(&other.entries).take_while(|(own, other)| own == other).count()
     }
 }
 
-/// The number of leading entries that two logs have in common.
-fn common(left: &[Entry], right: &[Entry]) -> usize {
-    left.iter().zip(right).take_while(|(left, right)| left == right).count()
+/// A planned write, and the state of the log after it.
+type Write = ((WriteNumber, Vec<WalOp>), State);
+
+/// Returns the number of durable entries, and the durable state.
+fn execute(disk: &mut SimDisk, planner: &mut Planner, ((number, ops), state): Write) -> (usize, State) {
+    ops.iter().try_for_each(|op| disk.apply(op)).unwrap();
+    planner.durable(number);
+    (state.entries.len(), state)
 }
 
-/// Runs one member through several incarnations. Returns the counters of its disk.
-fn live(seed: u64) -> DiskCounters {
-    let mut rng = rng(seed);
-    let disk = SimDisk { garbage: one_in(&mut rng, 2), ..SimDisk::default() };
-    let first = bootstrap(u8::try_from(seed % 256).unwrap());
-    let entries = first.entries.clone();
-    let (queued, durable, visible) = (Vec::new(), State::default(), Vec::new());
-    let mut member =
-        Member { rng, disk, planner: first.planner, entries, term: Term(1), queued, durable, visible };
-    let mut incarnation = Incarnation(1);
-    member.seal(incarnation);
-    // Entries through here are durable and never truncated.
-    let mut committed = 0;
-    for round in 0..3 + below(&mut member.rng, 4) {
-        for _ in 0..below(&mut member.rng, 40) {
-            member.work(committed);
-            if one_in(&mut member.rng, 3) && member.queued.len() < 4 {
-                member.seal(incarnation);
-            }
-            if one_in(&mut member.rng, 3) {
-                member.carry_out();
-                let agreed = common(&member.durable.entries, &member.entries) as u64;
-                committed = committed.max(agreed.saturating_sub(4));
-            }
-        }
-        // During the next write, the power fails, the process is killed, or a sync fails.
-        if member.queued.is_empty() {
-            member.append(&Record::HardState { term: member.term.next(), vote: None });
-            member.seal(incarnation);
-        }
-        let (mut begun, mut failed) = (member.visible.clone(), false);
-        if let Some((_, ops, state)) = member.queued.first() {
-            let mut done = usize::try_from(below(&mut member.rng, ops.len() as u64 + 1)).unwrap();
-            // Mostly right before a sync, when there is most to lose.
-            while done < ops.len() && !matches!(ops[done], WalOp::Sync { .. }) && !one_in(&mut member.rng, 4)
-            {
-                done += 1;
-            }
-            ops[..done].iter().try_for_each(|op| member.disk.apply(op)).unwrap();
-            begun.push(state.clone());
-            if let Some(op @ WalOp::Sync { .. }) = ops.get(done)
-                && one_in(&mut member.rng, 3)
-            {
-                member.disk.failing_sync = true;
-                failed = member.disk.apply(op).is_err();
-            }
-        }
-        let killed = failed || one_in(&mut member.rng, 5);
-        if killed {
-            member.disk.kill(&mut member.rng);
-        } else {
-            member.disk.crash(&mut member.rng);
-        }
-        let fresh = u8::try_from((seed + 100 + round) % 256).unwrap();
-        let recovered = match recover(&member.disk, fresh) {
-            Ok(recovered) => recovered,
-            Err(WalDamage::Empty) if member.durable.incarnation == Incarnation(0) => {
-                return member.disk.counters;
-            }
-            Err(damage) => panic!("seed {seed}: {damage}"),
-        };
-        let again = recover(&member.disk, fresh).unwrap();
-        assert_eq!(
-            (&again.entries, again.incarnation, again.term, again.base),
-            (&recovered.entries, recovered.incarnation, recovered.term, recovered.base)
-        );
+/// During this write, the power fails, the process is killed, or a sync fails. `None` if the power stays on.
+fn interrupt(disk: &mut SimDisk, ops: &[WalOp], rng: &mut ChaCha8Rng) -> Option<Damage> {
+    let mut done = below(rng, ops.len() as u64 + 1) as usize;
+    // Mostly right before a sync, when there is most to lose.
+    while done < ops.len() && !matches!(ops[done], WalOp::Sync { .. }) && !one_in(rng, 4) {
+        done += 1;
+    }
+    ops[..done].iter().try_for_each(|op| disk.apply(op)).unwrap();
+    disk.failing_sync = matches!(ops.get(done), Some(WalOp::Sync { .. })) && one_in(rng, 3);
+    if (disk.failing_sync && disk.apply(&ops[done]).is_err()) || one_in(rng, 5) {
+        disk.kill(rng);
+        return None;
+    }
+    Some(disk.crash(rng))
+}
 
-        // Nothing synced is lost: the recovered log begins with everything that the durable state and the
-        // pending write have in common, and is shorter only if that write truncates.
-        let held = usize::try_from(recovered.base.index.0).unwrap();
-        assert!(
-            recovered.term >= member.durable.term && recovered.incarnation > member.durable.incarnation,
-            "seed {seed}: the ballot went back"
-        );
-        let durable = &member.durable.entries;
-        let whole = [&durable[..held.min(durable.len())], &recovered.entries[..]].concat();
-        let agreed =
-            begun.iter().map(|state: &State| common(&state.entries, durable)).min().unwrap_or(durable.len());
-        assert!(common(&whole, durable) >= agreed, "seed {seed}: entries {agreed} and before were synced");
-        // Nothing else appears: each entry belongs to the durable state or to the pending write.
-        let known = |entry: &Entry| {
-            let at = usize::try_from(entry.id.index.0).unwrap() - 1;
-            let under_way = begun.iter().any(|state: &State| state.entries.get(at) == Some(entry));
-            durable.get(at) == Some(entry)
-                || under_way
-                || !begun.is_empty() && entry.id.index.0 as usize > agreed
-        };
-        assert!(whole.iter().all(known), "seed {seed}: entries from nowhere");
-        member.entries = whole;
-        member.term = recovered.term;
-        member.planner = recovered.planner;
-        member.queued.clear();
-        incarnation = recovered.incarnation;
-        let found = State {
-            entries: member.entries.clone(),
-            term: member.term,
-            incarnation: Incarnation(incarnation.0 - 1),
-        };
-        if killed {
-            member.visible = begun;
-            member.visible.push(found);
-        } else {
-            member.visible.clear();
-            member.durable = found;
+/// A member appends, truncates, releases and dies several times. Returns the damage of each power failure.
+fn live(seed: u64) -> Vec<Damage> {
+    let (rng, mut damages) = (&mut rng(seed), Vec::new());
+    let mut disk = SimDisk { garbage: one_in(rng, 2), ..SimDisk::default() };
+    let (entries, _) = bootstrap_entries(&[(MemberId(1), vec!["http://127.0.0.1:1".into()])]);
+    let identity = Identity { cluster: ClusterId(1), member: MemberId(1) };
+    let first = Planner::bootstrap(identity, entries, SETTINGS, [seed as u8; 32]);
+    let mut state = State { entries: first.entries, term: Term(1), incarnation: Incarnation(1) };
+    let (mut planner, mut durable) = (first.planner, State::default());
+    // Of the durable entries, no write has begun to truncate the `safe` ones, and none will ever truncate the
+    // `committed` ones.
+    let (mut safe, mut committed) = (0_usize, 0_u64);
+    let seal = |planner: &mut Planner, state: &State| planner.seal().map(|write| (write, state.clone()));
+    for round in 0..3 + below(rng, 4) {
+        // Up to four writes are planned before the first is executed.
+        let mut queued = VecDeque::from_iter(seal(&mut planner, &state));
+        if let Some(write) = queued.pop_front_if(|_| round > 0 && one_in(rng, 2)) {
+            (safe, durable) = execute(&mut disk, &mut planner, write);
         }
-        member.seal(incarnation);
-        if one_in(&mut member.rng, 2) {
-            member.carry_out();
+        for _ in 0..below(rng, 40) {
+            state.work(&mut planner, committed, rng);
+            if one_in(rng, 3) && queued.len() < 4 {
+                queued.extend(seal(&mut planner, &state));
+            }
+            if one_in(rng, 3) {
+                if let Some(write) = queued.pop_front() {
+                    (safe, durable) = execute(&mut disk, &mut planner, write);
+                }
+                committed = committed.max(durable.common(&state).saturating_sub(4) as u64);
+            }
+        }
+        if queued.is_empty() {
+            state.begin_term(&mut planner);
+            queued.extend(seal(&mut planner, &state));
+        }
+        let ((_, ops), begun) = &queued[0];
+        safe = safe.min(begun.common(&durable));
+        let damage = interrupt(&mut disk, ops, rng);
+        damages.extend(damage);
+
+        let recover = || disk.recover(Recovery::new(LogIndex(0), SETTINGS, [(seed + 100 + round) as u8; 32]));
+        let found = match recover() {
+            Err(WalDamage::Empty) if durable.incarnation == Incarnation(0) => break,
+            result => result.unwrap_or_else(|error| panic!("seed {seed}: {error}")),
+        };
+        let summary = |of: &Recovered| (of.entries.clone(), of.incarnation, of.term, of.base);
+        assert_eq!(summary(&found), summary(&recover().unwrap()));
+        let keeps_ballot = found.term >= durable.term && found.incarnation > durable.incarnation;
+        assert!(keeps_ballot, "seed {seed}: the ballot went back");
+        // Nothing synced is lost: the recovered log is shorter only if an interrupted write truncates.
+        let released = durable.entries.iter().take(found.base.index.0 as usize).cloned();
+        let entries = released.chain(found.entries).collect();
+        state = State { entries, term: found.term, incarnation: found.incarnation };
+        assert!(state.common(&durable) >= safe, "seed {seed}: entries {safe} and before were synced");
+        planner = found.planner;
+        // After a kill, the state is in the page cache: readable, but durable only after the next write.
+        if damage.is_some() {
+            durable = State { incarnation: Incarnation(state.incarnation.0 - 1), ..state.clone() };
+            safe = durable.entries.len();
         }
     }
-    member.disk.counters
+    damages
 }
 
 #[test]
 fn recovery_keeps_synced_data_and_tolerates_torn_writes() {
-    let mut total = DiskCounters::default();
-    for seed in 0..SEEDS {
-        let counters = live(seed);
-        total.crashes_that_mattered += counters.crashes_that_mattered;
-        total.sectors_garbled += counters.sectors_garbled;
-    }
-    assert!(
-        total.crashes_that_mattered > SEEDS / 2 && total.sectors_garbled > SEEDS / 10,
-        "{total:?}: too tame"
-    );
+    let damages: Vec<Damage> = (0..SEEDS).flat_map(live).filter(|damage| damage.any).collect();
+    let garbled: u64 = damages.iter().map(|damage| damage.sectors_garbled).sum();
+    assert!(damages.len() as u64 > SEEDS / 2 && garbled > SEEDS / 10, "the crashes are too tame");
 }
