@@ -30,14 +30,12 @@ impl ClusterTimeCheck {
         if self.time.0 != term {
             self.time = (term, time);
         }
-        let (_, first) = self.time;
+        let (WallMs(first), WallMs(time)) = (self.time.1, time);
         let passed = advance_ms_max(cluster.now - since, cluster.schedule.drift_ppm());
-        if time.0 > first.0 + passed {
+        if time > first + passed {
             let text = about!(
                 [term],
-                "the cluster time went from {} to {} within {passed} ms of term {term}",
-                first.0,
-                time.0
+                "the cluster time went from {first} to {time} within {passed} ms of term {term}"
             );
             cluster.checks.report(Checker::V2, text);
         }

@@ -6,7 +6,7 @@ use crate::clients::v2::is_op;
 use crate::recording::text::{Text, about};
 use quorate_checker::history::{OpId, Record};
 use quorate_checker::{Entry, Property, Step, Witness, check};
-use quorate_core::command::{AlarmKind, Command, decode_command};
+use quorate_core::command::{AlarmChange, AlarmKind, Command, decode_command};
 use quorate_core::types::{LogIndex, RequestId, Revision};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,7 @@ pub fn witness(
     denied: &BTreeSet<LogIndex>,
 ) -> Witness {
     let mut entries = Vec::new();
-    let mut no_space = BTreeSet::new();
+    let mut no_space = BTreeMap::new();
     // The last entry that revoked or expired each lease.
     let mut ended = BTreeMap::new();
     for (index, request, command) in checks.committed_commands() {
@@ -37,33 +37,28 @@ pub fn witness(
         if op.is_some_and(|op| is_op(*op)) || denied.contains(&LogIndex(index)) {
             continue;
         }
-        if let Ok(Command::LeaseRevoke(revoke)) = decode_command(command) {
+        let command = decode_command(command);
+        if let Ok(Command::LeaseRevoke(revoke)) = &command {
             ended.insert(revoke.lease, LogIndex(index));
         }
-        let step = if let Some(op) = op {
-            Step::Operation(*op)
-        } else if let Ok(Command::Alarm(change)) = decode_command(command)
-            && change.alarm.kind == AlarmKind::NoSpace
-        {
-            if change.active {
-                no_space.insert(change.alarm.member)
-            } else {
-                no_space.remove(&change.alarm.member)
-            };
-            Step::NoSpace(!no_space.is_empty())
-        } else if let Ok(Command::LeaseExpire(expire)) = decode_command(command) {
-            // The lease was revoked in the meantime. If it was granted again, the entry does not concern the
-            // new lease.
-            if ended.get(&expire.lease).is_some_and(|ended| *ended > expire.granted) {
-                continue;
+        let step = match (op, command) {
+            (Some(op), _) => Step::Operation(*op),
+            (_, Ok(Command::Alarm(AlarmChange { alarm, active }))) if alarm.kind == AlarmKind::NoSpace => {
+                no_space.insert(alarm.member, active);
+                Step::NoSpace(no_space.values().any(|active| *active))
             }
-            ended.insert(expire.lease, LogIndex(index));
-            Step::Expired(expire.lease.0)
-        } else if let Ok(Command::BumpRevision(bump)) = decode_command(command) {
-            Step::Bumped(bump.revisions)
-        } else {
+            (_, Ok(Command::LeaseExpire(expire))) => {
+                // The lease was revoked in the meantime. If it was granted again, the entry does not concern
+                // the new lease.
+                if ended.get(&expire.lease).is_some_and(|ended| *ended > expire.granted) {
+                    continue;
+                }
+                ended.insert(expire.lease, LogIndex(index));
+                Step::Expired(expire.lease.0)
+            }
+            (_, Ok(Command::BumpRevision(bump))) => Step::Bumped(bump.revisions),
             // No client's operation, such as a member that publishes its name.
-            continue;
+            _ => continue,
         };
         entries.push(Entry { index, step });
     }

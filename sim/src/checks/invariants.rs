@@ -245,10 +245,9 @@ impl Checks {
     }
 
     pub fn on_persist(&mut self, member: usize, applied: LogId) {
-        if self.strangers.contains(&member) {
-            return;
+        if !self.strangers.contains(&member) {
+            self.note(Checker::StateBehindLog, state_behind_log::check(&self.facts, member, applied));
         }
-        self.note(Checker::StateBehindLog, state_behind_log::check(&self.facts, member, applied));
     }
 
     pub fn on_write(&mut self, member: usize, number: WriteNumber) {

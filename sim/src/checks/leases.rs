@@ -16,6 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How long after its time to live a lease may still exist.
 const SLACK: Nanos = 2 * SECOND;
 
+/// An error has the lease and the reason.
+type Finding = Result<(), (i64, String)>;
+
 #[derive(Debug)]
 pub(crate) struct LeaseChecks {
     pub(crate) oracle: LeaseOracle,
@@ -52,13 +55,7 @@ impl LeaseChecks {
         let _ = self.follow(index, term, command, 0);
     }
 
-    fn follow(
-        &mut self,
-        index: LogIndex,
-        term: Term,
-        command: &Command,
-        now: Nanos,
-    ) -> Result<(), (i64, String)> {
+    fn follow(&mut self, index: LogIndex, term: Term, command: &Command, now: Nanos) -> Finding {
         match command {
             Command::Alarm(AlarmChange { alarm, active }) if alarm.kind == AlarmKind::NoSpace => {
                 if *active {
@@ -141,7 +138,7 @@ impl LeaseChecks {
         Self::note(cluster, found.map_err(|why| (lease.0, why)));
     }
 
-    fn note(cluster: &mut ClusterView, found: Result<(), (i64, String)>) {
+    fn note(cluster: &mut ClusterView, found: Finding) {
         if let Err((lease, why)) = found {
             cluster.checks.report(Checker::Leases, Text::from(why).with(LeaseId(lease)));
         }

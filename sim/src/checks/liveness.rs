@@ -143,7 +143,7 @@ impl LivenessChecks {
         let slowest = 10_000 + 25 * world.parameters.workload.value_bytes;
         let bytes_per_second = (world.members[member].store.bytes() * 1_000 / state_ms).max(slowest);
         let link = SlowLink { to: member, bytes_per_second, delay: delay_ms * MILLISECOND };
-        world.network.slow_down(Some(link));
+        world.network.slow = Some(link);
         let away = world.parameters.limits.absent_after.as_nanos() as Nanos + SECOND;
         let until = world.now + away + RETURN_MAX;
         self.returning = Some(Returning { member, until, committed: world.checks.committed() });

@@ -78,12 +78,8 @@ impl RetentionChecks {
 
     /// After healing: the leader must have removed the history that is too old.
     pub fn check(&self, cluster: &mut ClusterView, promoted: (Term, Nanos)) {
-        let Some(leader) = cluster.members.alive().find(|member| cluster.members[*member].leads()) else {
-            return;
-        };
-        if cluster.alive_since.is_none() {
-            return;
-        }
+        let leader = cluster.members.alive().find(|member| cluster.members[*member].leads());
+        let Some(leader) = leader.filter(|_| cluster.alive_since.is_some()) else { return };
         let slack = SLACK + 2 * cluster.parameters.apply_stall;
         let since = (cluster.members[leader].running_since, promoted.1);
         let compacted_before =

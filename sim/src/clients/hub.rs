@@ -10,7 +10,7 @@ use crate::engine::event::{Event, Phase};
 use crate::faults::schedule::FaultClass;
 use crate::recording::text::about;
 use quorate_checker::history::OpId;
-use quorate_core::types::{Monotonic, StreamId};
+use quorate_core::types::StreamId;
 use quorate_core::watch::{Canceled, HubEffect, HubInput, WatchResponse};
 use quorate_testkit::MemoryStore;
 use quorate_web::backend::watch_stream::{HubRequest, WatchStreamRequest};
@@ -115,11 +115,7 @@ impl Frontend<'_> {
             let is_full = process.hub.is_over_budget(*id);
             stream.full.send_if_modified(|full| std::mem::replace(full, is_full) != is_full);
         }
-        let deadline = process.hub.deadline();
-        if deadline == Monotonic::NEVER {
-            return;
-        }
-        let Some(at) = host.clock.when(deadline) else { return };
+        let Some(at) = host.clock.when(process.hub.deadline()) else { return };
         let at = at.max(self.world.now + 300_000);
         if process.hub_wake_planned.is_none_or(|planned| planned > at) {
             process.hub_wake_planned = Some(at);

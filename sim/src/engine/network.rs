@@ -24,15 +24,8 @@ const fn connection(from: usize, to: usize, is_bulk: bool) -> usize {
 
 /// Both directions of every pair for which `apart` holds.
 pub fn links(members: usize, apart: impl Fn(usize, usize) -> bool) -> Links {
-    let mut set = 0;
-    for a in 0..members {
-        for b in 0..members {
-            if a != b && (apart(a, b) || apart(b, a)) {
-                set |= link(a, b);
-            }
-        }
-    }
-    set
+    let pairs = (0..members).flat_map(|a| (0..members).map(move |b| (a, b)));
+    pairs.filter(|&(a, b)| a != b && (apart(a, b) || apart(b, a))).fold(0, |set, (a, b)| set | link(a, b))
 }
 
 /// One write to a connection.
@@ -105,7 +98,8 @@ impl Transmission {
 pub struct Network {
     rng: Rng,
     disturbances: Vec<Disturbance>,
-    slow: Option<SlowLink>,
+    /// `None`: no link has a bandwidth limit.
+    pub slow: Option<SlowLink>,
     /// When each connection of the slow link is free again.
     busy_until: Vec<Nanos>,
     /// The newest arrival on each connection: unless reordered, messages arrive in the order in which they
@@ -162,11 +156,6 @@ impl Network {
         self.disturbances.retain(|disturbance| disturbance.id != id);
     }
 
-    /// `None` removes the bandwidth limit.
-    pub fn slow_down(&mut self, slow: Option<SlowLink>) {
-        self.slow = slow;
-    }
-
     /// Drops the queues towards a member whose process has ended.
     pub fn close_connections(&mut self, member: usize) {
         for from in 0..MEMBERS_MAX {
@@ -200,24 +189,18 @@ impl Network {
         }
         let mut ordered = true;
         let mut copy = None;
-        for disturbance in &self.disturbances {
-            if disturbance.links & link(from, to) == 0 {
-                continue;
-            }
+        for disturbance in self.disturbances.iter().filter(|of| of.links & link(from, to) != 0) {
             let class = disturbance.class;
+            let lost = Transmission { cause: Some(class), ..Transmission::default() };
             if class.is_cut() {
-                transmission.cause = Some(class);
-                return transmission;
+                return lost;
             }
             if !self.rng.permille(disturbance.permille) {
                 continue;
             }
             let delay = self.rng.below(disturbance.delay);
             match class {
-                FaultClass::Loss => {
-                    transmission.cause = Some(class);
-                    return transmission;
-                }
+                FaultClass::Loss => return lost,
                 FaultClass::Duplicate => copy = Some(delay),
                 FaultClass::Reorder => {
                     ordered = false;
@@ -260,7 +243,7 @@ mod tests {
     #[test]
     fn bulk_queues_on_a_slow_link_and_heartbeats_do_not() {
         let mut network = Network::new(1);
-        network.slow_down(Some(SlowLink { to: 1, bytes_per_second: 1_000, delay: 0 }));
+        network.slow = Some(SlowLink { to: 1, bytes_per_second: 1_000, delay: 0 });
         let mut send = |to, is_bulk| {
             network.send(0, 0, to, 1_000, is_bulk).arrivals[0].expect("nothing is lost") / SECOND
         };

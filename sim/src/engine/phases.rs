@@ -55,7 +55,7 @@ impl Simulation {
             Phase::Steady => self.check_steady(),
             Phase::Returning => {
                 if self.liveness.has_returned(&mut self.world.view()) {
-                    self.world.network.slow_down(None);
+                    self.world.network.slow = None;
                     self.liveness.plan_stop(&mut self.world);
                 } else {
                     self.world.after(RETURN_CHECK_PAUSE, Event::Phase(Phase::Returning));

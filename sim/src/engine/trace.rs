@@ -73,7 +73,8 @@ pub type SharedTraceLog = Arc<Mutex<TraceLog>>;
 pub struct Trace {
     pub hash: Hash128,
     log: Option<SharedTraceLog>,
-    ignores_steps: bool,
+    /// Clients of a second world are never replayed.
+    pub ignores_steps: bool,
 }
 
 impl Trace {
@@ -82,11 +83,6 @@ impl Trace {
             log.lock().unwrap_or_else(PoisonError::into_inner).worlds.push(Recording::default());
         }
         Self { hash: Hash128::default(), log, ignores_steps: false }
-    }
-
-    /// Clients of a second world are never replayed.
-    pub fn ignore_steps(&mut self) {
-        self.ignores_steps = true;
     }
 
     /// Adds a line if the trace is recorded.

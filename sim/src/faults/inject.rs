@@ -8,6 +8,7 @@ use crate::engine::simulation::Simulation;
 use crate::engine::world::World;
 use crate::faults::clocks::set_drift;
 use crate::faults::control::{Control, control};
+use crate::faults::leaders::deafen;
 use crate::faults::memory_rot::MemoryRotState;
 use crate::faults::schedule::{Fault, FaultClass};
 use crate::member::host::HostFaults;
@@ -157,9 +158,7 @@ impl Simulation {
                 control!(self).kill(member, Some(down_ms * MILLISECOND));
                 self.directory_faults.mislay(&mut self.world, &self.memory_rot, member, directory);
             }
-            Fault::LoseStates { spared, lag_ms, .. } => {
-                control!(self).begin_losing_states(item, spared, lag_ms)
-            }
+            Fault::LoseStates { spared, lag_ms, .. } => deafen(world, item, spared, lag_ms),
             Fault::ClockOffset { .. } | Fault::ClockStep { .. } => self.clock_faults.on_fault(world, &fault),
             Fault::ClockDrift { ms, .. } | Fault::LeaseDrift { ms, .. } | Fault::ClockStrobe { ms, .. } => {
                 self.clock_faults.on_fault(world, &fault);
@@ -301,15 +300,12 @@ impl World {
 }
 
 impl Members {
-    /// The links that a fault cuts between current members, numbered in order.
+    /// The links that a symmetric fault cuts between current members, numbered in order.
     fn links_among(&self, fault: &Fault) -> Links {
         let members = self.current();
         let cut = links_of(fault, members.len());
-        let numbered = || members.iter().copied().enumerate();
-        let pairs = numbered().flat_map(|(a, from)| numbered().map(move |(b, to)| (a, b, from, to)));
-        pairs
-            .filter(|(a, b, ..)| cut & link(*a, *b) != 0)
-            .fold(0, |set, (_, _, from, to)| set | link(from, to))
+        let number = |member: usize| members.iter().position(|other| *other == member);
+        links(self.len(), |a, b| number(a).zip(number(b)).is_some_and(|(a, b)| cut & link(a, b) != 0))
     }
 }
 

@@ -83,9 +83,7 @@ impl LeaderFaults {
         let body = if world.rng.permille(500) { Body::Transfer(id) } else { Body::HandOver };
         world.send_internal_request(leader, body);
         if deaf_ms > 0 {
-            world.fault_counters.fired(FaultClass::OneWay);
-            world.disturb(item as u64, &Fault::OneWay { member: leader, inbound: true, ms: deaf_ms });
-            world.after(deaf_ms * MILLISECOND, Event::FaultEnd { item });
+            deafen(world, item, leader, deaf_ms);
         }
     }
 
@@ -96,4 +94,11 @@ impl LeaderFaults {
             self.transfer_to = None;
         }
     }
+}
+
+/// Lets the member miss all messages for `ms`.
+pub(super) fn deafen(world: &mut World, item: usize, member: usize, ms: u64) {
+    world.fault_counters.fired(FaultClass::OneWay);
+    world.disturb(item as u64, &Fault::OneWay { member, inbound: true, ms });
+    world.after(ms * MILLISECOND, Event::FaultEnd { item });
 }

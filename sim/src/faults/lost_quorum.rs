@@ -187,7 +187,7 @@ impl Remains {
         let mut rng = Rng::new(self.schedule.seed, Purpose::LostQuorum, 2);
         let mut sim = Simulation::new(self.second_schedule(), ignored, trace_log);
         (sim.world.now, sim.world.parameters) = (self.at, self.parameters);
-        sim.world.trace.ignore_steps();
+        sim.world.trace.ignores_steps = true;
         while sim.world.members.len() < self.members {
             sim.world.add_host();
         }

@@ -30,13 +30,6 @@ pub(crate) fn draw(seed: u64, members: usize, faults: &mut Vec<ScheduledFault>) 
 }
 
 impl Control<'_> {
-    /// Lets the spared member miss all messages for `lag_ms`.
-    pub fn begin_losing_states(&mut self, item: usize, spared: usize, lag_ms: u64) {
-        self.world.fault_counters.fired(FaultClass::OneWay);
-        self.world.disturb(item as u64, &Fault::OneWay { member: spared, inbound: true, ms: lag_ms });
-        self.world.after(lag_ms * MILLISECOND, Event::FaultEnd { item });
-    }
-
     /// Kills the other members and deletes their states. A member keeps its state if it has released an entry
     /// that the spared member lacks, because this entry would be lost.
     pub fn lose_states(

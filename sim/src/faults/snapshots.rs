@@ -84,16 +84,20 @@ impl SnapshotFaults {
     }
 
     fn kill_soon(world: &mut World, member: usize, down: Nanos) {
-        let host = &mut world.members[member];
-        let at = host.rng.below(KILL_DELAY_MAX);
+        let at = world.members[member].rng.below(KILL_DELAY_MAX);
         world.kill_after(member, at, down);
     }
 
     /// Kills the receiver if a fault waits for this task.
     pub fn on_task(&mut self, world: &mut World, member: usize, task: &StoreWork) {
-        if let Some(phase) = phase_of(task) {
-            self.kill_receiver_in_phase(world, member, phase);
-        }
+        let phase = match task {
+            StoreWork::BeginState { .. } => 0,
+            StoreWork::StoreRows { .. } => 1,
+            StoreWork::SyncState { .. } => 2,
+            StoreWork::SwitchState { .. } => 4,
+            _ => return,
+        };
+        self.kill_receiver_in_phase(world, member, phase);
     }
 
     /// Kills the receiver if a fault waits for its log to install the snapshot. The sync of the log stalls,
@@ -158,15 +162,5 @@ impl SnapshotFaults {
             | SnapshotEvent::ReceivedChunk { .. }
             | SnapshotEvent::NotNeeded { .. } => {}
         }
-    }
-}
-
-fn phase_of(task: &StoreWork) -> Option<u64> {
-    match task {
-        StoreWork::BeginState { .. } => Some(0),
-        StoreWork::StoreRows { .. } => Some(1),
-        StoreWork::SyncState { .. } => Some(2),
-        StoreWork::SwitchState { .. } => Some(4),
-        _ => None,
     }
 }

@@ -21,7 +21,7 @@ use quorate_core::machine::View;
 use quorate_core::member::{
     LogEffect, LogInput, MemberEvent, StateEffect, StateInput, ToLogHalf, ToStateHalf, WalDone,
 };
-use quorate_core::types::{Monotonic, Now, Term};
+use quorate_core::types::{Now, Term};
 use quorate_core::watch::HubInput;
 use quorate_testkit::MemoryStore;
 use std::sync::Arc;
@@ -46,11 +46,7 @@ impl World {
     fn plan_wake(&mut self, member: usize, half: Half) {
         let host = &mut self.members[member];
         let Some(process) = host.process.as_mut() else { return };
-        let deadline = process.deadline(half);
-        if deadline == Monotonic::NEVER {
-            return;
-        }
-        let Some(at) = host.clock.when(deadline) else { return };
+        let Some(at) = host.clock.when(process.deadline(half)) else { return };
         let at = at.max(self.now + 1_000);
         let planned = &mut process.wake_planned[half as usize];
         if planned.is_none_or(|planned| planned > at || planned <= self.now) {

@@ -57,11 +57,10 @@ impl Mirror {
     /// member's log already contains the whole received log, it keeps its later entries, too.
     pub(super) fn install(&mut self, log: &[(Term, Hash128)]) {
         let agreed = self.log.iter().zip(log).take_while(|(own, other)| own == other).count();
-        if agreed == log.len() {
-            return;
+        if agreed < log.len() {
+            self.truncate(agreed as u64);
+            self.log.extend_from_slice(&log[agreed..]);
         }
-        self.truncate(agreed as u64);
-        self.log.extend_from_slice(&log[agreed..]);
     }
 
     pub(super) fn seal(&mut self, number: WriteNumber) {
