@@ -1,5 +1,7 @@
 //! Each run also drives single parts of a member with dense random inputs, which a cluster rarely produces.
 
+mod disk_space;
+mod sponsor;
 mod store;
 mod wal;
 mod watchers;
@@ -15,7 +17,10 @@ pub(crate) fn run(seed: u64, checks: &mut Checks) {
     let result = wal::drill(rng)
         .and_then(|()| store::drill(rng, &mut views))
         .and_then(|()| watchers::drill_hub(rng, &views))
-        .and_then(|()| watchers::drill_observer(&views));
+        .and_then(|()| watchers::drill_observer(&views))
+        .and_then(|()| disk_space::drill(rng))
+        .and_then(|()| sponsor::drill(rng))
+        .and_then(|()| if rng.permille(100) { store::drill_large_txn(rng) } else { Ok(()) });
     if let Err(text) = result {
         checks.report(Checker::Drills, format!("in a drill, {text}"));
     }

@@ -2,12 +2,14 @@
 
 use crate::{checks::ensure::ensure, engine::randomness::Rng};
 use quorate_core::command::{self, Alarm, AlarmChange, AlarmKind, Command, Op, Put, RequestError, Txn};
+use quorate_core::command::{OpReply, Range, Reply, SortOrder, SortTarget};
 use quorate_core::consensus::{Entry, Payload};
 use quorate_core::machine::{Machine, MachineEffect, MachineInput, MachineLimits, MachineSettings, View};
-use quorate_core::types::{Incarnation, KeyRange, LogId, MemberId, RequestId, Term};
+use quorate_core::types::{Incarnation, KeyRange, LogId, MemberId, RequestId, Revision, Term};
 use quorate_testkit::MemoryStore;
 use std::sync::Arc;
 
+pub(super) const MEMBER: MemberId = MemberId(1);
 pub(super) type State = Arc<View<MemoryStore>>;
 
 /// One key or an interval in the queue of the election `l`.
@@ -17,12 +19,30 @@ pub(super) fn keys(rng: &mut Rng) -> KeyRange {
     KeyRange { key: vec![b'l', b'/', first].into(), end: end.into() }
 }
 
-/// Adds the state after each txn to `views`.
-pub(super) fn drill(rng: &mut Rng, views: &mut Vec<State>) -> Result<(), String> {
-    let (member, incarnation) = (MemberId(1), Incarnation(1));
+pub(super) fn machine() -> Machine<MemoryStore> {
+    let (member, incarnation) = (MEMBER, Incarnation(1));
     let settings = MachineSettings { member, incarnation, limits: MachineLimits::default() };
     let mut machine = Machine::open(settings, MemoryStore::default()).expect("an empty store");
     machine.bootstrap(quorate_core::wal::bootstrap_entries(&[(member, Vec::new())]).1);
+    machine
+}
+
+fn apply(machine: &mut Machine<MemoryStore>, commands: &[Command]) -> Vec<Result<Reply, RequestError>> {
+    let (member, incarnation, mut out) = (MEMBER, Incarnation(1), Vec::new());
+    for command in commands.iter().map(command::encode_command) {
+        let id = LogId { term: Term(2), index: machine.applied().index.next() };
+        let request = RequestId { member, incarnation, sequence: id.index.0 };
+        let entry = Entry { id, payload: Payload::Command { request, command } };
+        machine.step(MachineInput::Apply([entry].into()), &mut out);
+    }
+    machine.flush(&mut out);
+    let reply = |effect| if let MachineEffect::Reply(_, reply) = effect { Some(reply) } else { None };
+    out.into_iter().filter_map(reply).collect()
+}
+
+/// Adds the state after each txn to `views`.
+pub(super) fn drill(rng: &mut Rng, views: &mut Vec<State>) -> Result<(), String> {
+    let (member, mut machine) = (MEMBER, machine());
     for _ in 0..super::STEPS {
         let (range, puts, active) = (keys(rng), rng.permille(700), rng.permille(300));
         let put = Op::Put(Put { key: range.key.clone(), ..Put::default() });
@@ -36,21 +56,39 @@ pub(super) fn drill(rng: &mut Rng, views: &mut Vec<State>) -> Result<(), String>
             [(AlarmKind::NoSpace, RequestError::NoSpace), (AlarmKind::Corrupt, RequestError::Corrupt)];
         let (kind, error) = rng.pick(&errors).clone();
         let alarm = |active| Command::Alarm(AlarmChange { alarm: Alarm { member, kind }, active });
-        let (commands, mut out) = ([alarm(active), Command::Txn(txn), alarm(false)], Vec::new());
-        for command in commands.iter().map(command::encode_command) {
-            let id = LogId { term: Term(2), index: machine.applied().index.next() };
-            let request = RequestId { member, incarnation, sequence: id.index.0 };
-            let entry = Entry { id, payload: Payload::Command { request, command } };
-            machine.step(MachineInput::Apply([entry].into()), &mut out);
-        }
-        machine.flush(&mut out);
+        let commands = [alarm(active), Command::Txn(txn), alarm(false)];
+        let found = apply(&mut machine, &commands).into_iter().find_map(Result::err);
         views.push(machine.view());
-        let found = out.into_iter().find_map(|effect| match effect {
-            MachineEffect::Reply(_, reply) => reply.err(),
-            _ => None,
-        });
         let expected = (active && (puts || kind == AlarmKind::Corrupt)).then_some(error);
         ensure!(found == expected, "{commands:?} have the error {found:?} instead of {expected:?}");
     }
+    Ok(())
+}
+
+/// A txn sorts and then deletes more values than a member reads at once. Client and watchers still get them.
+pub(super) fn drill_large_txn(rng: &mut Rng) -> Result<(), String> {
+    let (mut machine, range) = (machine(), KeyRange { key: vec![1].into(), end: vec![41].into() });
+    for key in 1..=40_u8 {
+        let (key, value) = (vec![key].into(), vec![rng.below(30) as u8; 110 << 10].into());
+        apply(&mut machine, &[Command::Put(Put { key, value, ..Put::default() })]);
+    }
+    let (all, limit) = (Range { range: range.clone(), ..Range::default() }, rng.between(1, 39) as i64);
+    let mut kvs = machine.view().range(&all).expect("in memory").kvs;
+    let sort = Range { limit, sort_order: SortOrder::Ascend, sort_target: SortTarget::Value, ..all };
+    let success = vec![Op::Range(sort), Op::DeleteRange(command::DeleteRange { range, prev_kv: false })];
+    let reply = apply(&mut machine, &[Command::Txn(Txn { success, ..Txn::default() })]).pop();
+    let Some(Ok(Reply::Txn(mut reply))) = reply else { return Err("a large txn fails".into()) };
+    let (view, mut exported) = (machine.view(), Vec::new());
+    view.export_newest(Revision(1), |_, _, kv| exported.push(kv.to_vec())).expect("in memory");
+    ensure!(kvs.iter().map(|kv| &kv.0).eq(exported.iter().take(40)), "an export differs from the puts");
+    let events = view.events(Revision(41), usize::MAX, usize::MAX).expect("in memory");
+    let sizes = view.before(&Vec::from_iter(&events), usize::MAX).expect("in memory");
+    let deletes = Vec::from_iter(events.into_iter().filter_map(|event| event.kv.into_plain()));
+    let previous = view.read_before(deletes.iter().zip(sizes.iter().flatten().map(|of| of.bytes() as u32)));
+    ensure!(previous.as_ref() == Ok(&kvs), "the previous values of a large delete differ from the puts");
+    kvs.sort_by_key(|kv| kv.value()[0]);
+    let sorted = view.complete(reply.responses.remove(0));
+    let is_right = matches!(sorted, Ok(OpReply::Range(of)) if of.more && of.kvs == kvs[..limit as usize]);
+    ensure!(is_right, "a deferred sort does not return the {limit} smallest values");
     Ok(())
 }

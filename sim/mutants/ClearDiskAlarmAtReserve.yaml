@@ -1,0 +1,5 @@
+harm: A member clears its disk alarm without a margin, so the next few writes raise the alarm again.
+changes:
+  - file: core/src/member/disk.rs
+    old: self.free_bytes >= self.reserve_bytes + self.reserve_bytes.min(RESERVE_BYTES) / 4
+    new: self.free_bytes >= self.reserve_bytes

@@ -1,0 +1,5 @@
+harm: A process whose disk is empty at every start replaces its member again and again, without a pause.
+changes:
+  - file: core/src/cluster/auto_join/replacements.rs
+    old: now.since(series.at) < series.pause()
+    new: 'false'
