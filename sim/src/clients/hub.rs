@@ -10,7 +10,7 @@ use crate::engine::event::{Event, Phase};
 use crate::faults::schedule::FaultClass;
 use crate::recording::text::about;
 use quorate_checker::history::OpId;
-use quorate_core::types::{Monotonic, StreamId};
+use quorate_core::types::StreamId;
 use quorate_core::watch::{Canceled, HubEffect, HubInput, WatchResponse};
 use quorate_testkit::MemoryStore;
 use quorate_web::backend::watch_stream::{HubRequest, WatchStreamRequest};
@@ -115,11 +115,7 @@ impl Frontend<'_> {
             let is_full = process.hub.is_over_budget(*id);
             stream.full.send_if_modified(|full| std::mem::replace(full, is_full) != is_full);
         }
-        let deadline = process.hub.deadline();
-        if deadline == Monotonic::NEVER {
-            return;
-        }
-        let Some(at) = host.clock.when(deadline) else { return };
+        let Some(at) = host.clock.when(process.hub.deadline()) else { return };
         let at = at.max(self.world.now + 300_000);
         if process.hub_wake_planned.is_none_or(|planned| planned > at) {
             process.hub_wake_planned = Some(at);
@@ -146,8 +142,8 @@ impl Frontend<'_> {
         }
         stream.responses.send(response);
         let Some(op) = op else {
-            let text = about!([member], "{member} responds for watch {watch}, which is not on the stream");
-            return self.world.checks.report(Checker::Watch, text);
+            let text = format!("responds for watch {watch}, which is not on the stream");
+            return self.world.checks.blame(Checker::Watch, member, text);
         };
         self.auth.check_keys(&mut self.world.view(), member, op, &keys);
     }
@@ -159,12 +155,11 @@ impl Frontend<'_> {
         let on_hub: usize = streams.values().map(|stream| stream.watches.len()).sum();
         let (on_stream, limits) = (streams[&stream].watches.len(), &self.world.parameters.hub);
         if on_stream < limits.stream_watches && on_hub < limits.hub_watches {
-            let text = about!(
-                [member],
-                "{member} rejects a watch as one too many, although its stream has only \
+            let text = format!(
+                "rejects a watch as one too many, although its stream has only \
                  {on_stream} and its hub {on_hub}"
             );
-            self.world.checks.report(Checker::Watch, text);
+            self.world.checks.blame(Checker::Watch, member, text);
         }
     }
 }

@@ -12,8 +12,8 @@ pub(super) struct Mirror {
     in_flight: VecDeque<(WriteNumber, u64, HardState)>,
     /// Entries through this index were reported durable and not truncated since.
     durable: u64,
-    /// Any write was reported durable.
-    has_begun: bool,
+    /// Any write was reported durable, so the disk has a log, even if an empty one.
+    pub(super) has_begun: bool,
     /// The hard state in memory, and that of the newest durable write.
     pub(super) hard_state: HardState,
     pub(super) durable_state: HardState,
@@ -47,11 +47,6 @@ impl Mirror {
         LogIndex(self.durable)
     }
 
-    /// Whether the disk has a log, even an empty one.
-    pub(super) fn has_begun(&self) -> bool {
-        self.has_begun
-    }
-
     pub(super) fn truncate(&mut self, to: u64) {
         self.log.truncate(usize::try_from(to).expect("in memory"));
         self.durable = self.durable.min(to);
@@ -62,11 +57,10 @@ impl Mirror {
     /// member's log already contains the whole received log, it keeps its later entries, too.
     pub(super) fn install(&mut self, log: &[(Term, Hash128)]) {
         let agreed = self.log.iter().zip(log).take_while(|(own, other)| own == other).count();
-        if agreed == log.len() {
-            return;
+        if agreed < log.len() {
+            self.truncate(agreed as u64);
+            self.log.extend_from_slice(&log[agreed..]);
         }
-        self.truncate(agreed as u64);
-        self.log.extend_from_slice(&log[agreed..]);
     }
 
     pub(super) fn seal(&mut self, number: WriteNumber) {
