@@ -150,7 +150,6 @@ impl Recording {
     }
 
     /// The state of each member at a time.
-    #[must_use]
     pub fn samples_at(&self, at: Nanos) -> Vec<&Sample> {
         let earlier = self.samples.iter().take_while(|sample| sample.at <= at);
         earlier.map(|sample| (sample.member, sample)).collect::<BTreeMap<_, _>>().into_values().collect()
@@ -159,7 +158,6 @@ impl Recording {
 
 impl Kind {
     /// Equal for events that differ only in their details.
-    #[must_use]
     pub fn sort(self) -> (Discriminant<Self>, Option<Topic>) {
         match self {
             Self::Message { topic, .. } | Self::LateMessage(topic) => (discriminant(&self), Some(topic)),

@@ -45,7 +45,6 @@ pub struct Report {
 
 impl Report {
     /// Runs the schedule again, and records it. `expected`: the outcome of the run without a recording.
-    #[must_use]
     pub fn of(schedule: &Schedule, ignored: Option<Checker>, expected: &Outcomes, command: String) -> Self {
         let (outcomes, recording) = record(schedule, ignored);
         let violation = outcomes.violation.as_ref();
@@ -71,7 +70,6 @@ impl Report {
     }
 
     /// The last events of the run.
-    #[must_use]
     pub fn last_notes(&self, count: usize) -> &[Note] {
         &self.recording.notes[self.recording.notes.len().saturating_sub(count)..]
     }

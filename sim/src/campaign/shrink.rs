@@ -221,7 +221,6 @@ fn without(schedule: &Schedule, first: usize, count: usize) -> Schedule {
 /// The same faults, requests and parameters with other random delays. A change of the actors moves everything
 /// by microseconds, so one of these variants (a *neighbour*) may find the bug when the saved schedule no
 /// longer does.
-#[must_use]
 pub fn neighbour(schedule: &Schedule, number: u64) -> Schedule {
     let parameters_of = schedule.parameters_of.or(Some(schedule.seed));
     Schedule { seed: schedule.seed + number, parameters_of, ..schedule.clone() }

@@ -29,7 +29,6 @@ pub struct Totals {
 
 impl Totals {
     /// `verdict`: why the seed has failed.
-    #[must_use]
     pub fn of(seed: u64, outcomes: &Outcomes, verdict: Option<String>) -> Self {
         let counters = &outcomes.fault_counters;
         let fault = |(class, times): (&FaultClass, &u64)| {

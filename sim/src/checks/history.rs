@@ -22,7 +22,6 @@ pub struct Recorded {
 
 /// The order of the committed log, in the types of the checker. `proposed`: the operation of each request.
 /// `denied`: entries that had no effect for lack of permission.
-#[must_use]
 pub fn witness(
     checks: &Checks,
     proposed: &BTreeMap<RequestId, OpId>,
@@ -66,7 +65,6 @@ pub fn witness(
 }
 
 /// Returns the check that fails, and its words. Violations of the check `ignored` do not count.
-#[must_use]
 pub fn check_history(recorded: &Recorded, ignored: Option<Checker>) -> Option<(Checker, Text)> {
     let (checker, text) = match check(&recorded.history, &recorded.witness) {
         Err(violation) => {

@@ -141,7 +141,6 @@ impl Checks {
     }
 
     /// The last entry of a member's log.
-    #[must_use]
     pub fn log_end(&self, member: usize) -> LogId {
         let log = &self.facts.members[member].log;
         let term = log.last().map_or(Term(0), |(term, _)| *term);
@@ -149,7 +148,6 @@ impl Checks {
     }
 
     /// The last committed entry that is durable in a member's log.
-    #[must_use]
     pub fn durable_committed(&self, member: usize) -> LogIndex {
         let mirror = &self.facts.members[member];
         let agreed = mirror.log.iter().zip(&self.facts.committed).take_while(|(own, other)| own == other);
@@ -166,7 +164,6 @@ impl Checks {
     }
 
     /// Takes the first violation, if any.
-    #[must_use]
     pub fn found(&mut self) -> Option<(Checker, Text)> {
         self.found.take()
     }
@@ -306,7 +303,6 @@ impl Checks {
     }
 
     /// The command of a committed entry with its term and request. `None` if the entry has no command.
-    #[must_use]
     pub fn committed_command(&self, index: LogIndex) -> Option<(Term, RequestId, &Bytes)> {
         let (term, _) = self.facts.committed.get(usize::try_from(index.0.checked_sub(1)?).ok()?)?;
         let (request, command) = self.facts.commands.get(&(index.0, *term))?;
@@ -314,7 +310,6 @@ impl Checks {
     }
 
     /// The configuration of a committed entry. `None` if the entry has none.
-    #[must_use]
     pub fn configuration_at(&self, index: LogIndex) -> Option<&Configuration> {
         let (at, (_, configuration)) = self.facts.configurations_below(index.0 + 1).next()?;
         (at == index).then_some(configuration)

@@ -28,7 +28,6 @@ enum Entry {
     Alarm { alarm: Alarm, active: bool },
 }
 
-#[must_use]
 pub(crate) fn recorded(
     checks: &Checks,
     proposed: &BTreeMap<RequestId, OpId>,

@@ -35,7 +35,6 @@ pub struct Mix {
 
 impl Mix {
     /// A run has at most one kind of large data, and none unless it `has_room`.
-    #[must_use]
     pub fn draw(seed: u64, has_room: bool) -> Self {
         let mut rng = Rng::new(seed, Purpose::Client, u64::MAX);
         let mut mix = Self { binary_keys: rng.permille(400), ..Self::default() };
@@ -57,19 +56,16 @@ impl Mix {
     }
 
     /// Whether the state becomes several times as large as with the plain workload.
-    #[must_use]
     pub const fn is_large(self) -> bool {
         self.prefix_bytes + self.suffix_bytes + self.value_threshold > 0 || self.bulk_keys > 0
     }
 
     /// The shared key with a number below 40. Keys have the order of their numbers, and begin with `k`.
-    #[must_use]
     pub fn key(self, number: u64) -> Vec<u8> {
         self.key_after(number, 0)
     }
 
     /// Adds `distance` to the last digit of the number, without a carry. The result may lie between two keys.
-    #[must_use]
     pub fn key_after(self, number: u64, distance: u64) -> Vec<u8> {
         const TENS: [&[u8]; 4] = [b"\0", b"/", b"\xff", b"\xff\xff\xff\xff"];
         const ONES: [&[u8]; 11] = [

@@ -19,7 +19,6 @@ pub struct ScriptStep {
 
 impl ScriptStep {
     /// The member that the step addresses.
-    #[must_use]
     pub const fn member(&self) -> Option<usize> {
         match self.action {
             Some(

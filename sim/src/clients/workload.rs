@@ -90,7 +90,6 @@ pub struct Port {
 }
 
 impl Port {
-    #[must_use]
     pub fn new(client: u32, members: Rc<Cell<usize>>) -> Self {
         Self { mailbox: Rc::default(), client, members, ops: Rc::default() }
     }
@@ -137,18 +136,15 @@ impl Port {
         self.mailbox.borrow().revision
     }
 
-    #[must_use]
     pub fn members(&self) -> usize {
         self.members.get()
     }
 
     /// The number of this v2 client.
-    #[must_use]
     pub const fn v2_number(&self) -> u32 {
         self.client - CLIENTS - WATCHERS
     }
 
-    #[must_use]
     pub fn is_stopping(&self) -> bool {
         self.mailbox.borrow().stopping
     }

@@ -26,7 +26,6 @@ pub struct MemberClock {
 }
 
 impl MemberClock {
-    #[must_use]
     pub fn now(&self, at: Nanos) -> Now {
         let monotonic = self.monotonic(at);
         let is_ahead =
@@ -45,7 +44,6 @@ impl MemberClock {
     }
 
     /// The first moment at which this clock shows at least `deadline`; `None` for [`Monotonic::NEVER`].
-    #[must_use]
     pub fn when(&self, deadline: Monotonic) -> Option<Nanos> {
         let shown = u64::try_from(deadline.0.as_nanos()).ok()?;
         let ahead = i128::from(shown.saturating_sub(self.base)) * MILLION;

@@ -13,7 +13,6 @@ pub const MEMBERS_MAX: usize = 11;
 /// A set of directed links.
 pub type Links = u128;
 
-#[must_use]
 pub const fn link(from: usize, to: usize) -> Links {
     1 << (from * MEMBERS_MAX + to)
 }
@@ -111,7 +110,6 @@ pub struct Network {
 
 /// Whether losing or delaying this message can change what happens next: it carries entries, a response about
 /// entries, a vote, or a client's request.
-#[must_use]
 pub fn is_significant(message: &Message) -> bool {
     match message {
         Message::Raft(RaftMessage::Append { entries, .. }) => !entries.is_empty(),
@@ -169,7 +167,6 @@ impl Network {
     }
 
     /// The fault that blocks all messages from one member to another, if any.
-    #[must_use]
     pub fn cut(&self, from: usize, to: usize) -> Option<FaultClass> {
         self.disturbances.iter().find(|d| d.class.is_cut() && d.links & link(from, to) != 0).map(|d| d.class)
     }

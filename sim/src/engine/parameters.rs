@@ -54,7 +54,6 @@ pub struct Parameters {
 }
 
 impl Parameters {
-    #[must_use]
     pub fn draw(schedule: &Schedule) -> Self {
         let seed = schedule.parameters_of.unwrap_or(schedule.seed);
         let mut rng = Rng::new(seed, Purpose::Parameters, 0);

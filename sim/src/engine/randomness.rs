@@ -49,7 +49,6 @@ impl Redraw {
     const DISTANCE: Nanos = 1 << 40;
 
     /// The time to pass to [`Rng::seek`].
-    #[must_use]
     pub const fn shift(self, now: Nanos) -> Nanos {
         if now < self.from { now } else { now + (self.number + 1) * Self::DISTANCE }
     }
@@ -113,7 +112,6 @@ impl Rng {
 }
 
 /// The seed for the random numbers of one actor.
-#[must_use]
 pub fn bytes(seed: u64, purpose: Purpose, part: u64) -> [u8; 32] {
     let mut bytes = [0; 32];
     bytes[..8].copy_from_slice(&seed.to_le_bytes());

@@ -34,7 +34,6 @@ fn catch_panics() {
 const SEED_THREAD: &str = "seed";
 
 /// Runs a schedule and checks its history. `ignored`: a check that cannot fail. `log`: receives the trace.
-#[must_use]
 pub fn run(schedule: &Schedule, ignored: Option<Checker>, log: Option<SharedTraceLog>) -> Outcomes {
     catch_panics();
     let schedule = schedule.clone();

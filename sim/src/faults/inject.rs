@@ -21,7 +21,6 @@ use quorate_checker::history::Record;
 const COMPACTION_MATTERS: u64 = 5 * SECOND;
 
 /// The directed links that a fault cuts.
-#[must_use]
 pub(crate) fn links_of(fault: &Fault, members: usize) -> Links {
     match *fault {
         Fault::OneWay { member, inbound, .. } => (0..members)

@@ -178,7 +178,6 @@ impl Simulation {
 
 impl Remains {
     /// The operator recovers the cluster. `None` if `quorate recover` advises against it.
-    #[must_use]
     pub(crate) fn recover(
         self,
         ignored: Option<Checker>,

@@ -46,7 +46,6 @@ const OVERLAPPING_PERMILLE: u64 = 500;
 /// ends its watches before they are checked for missing events.
 const MEASURING_PERMILLE: u64 = 300;
 
-#[must_use]
 pub fn schedule(seed: u64) -> Schedule {
     let mut rng = Rng::new(seed, Purpose::Schedule, 0);
     let members = if rng.permille(600) { 3 } else { 5 };

@@ -194,7 +194,6 @@ macro_rules! fault_classes {
             }
 
             /// The condition under which an injected fault of this class counts as having had an effect.
-            #[must_use]
             pub const fn mattered_means(self) -> &'static str {
                 match self { $(Self::$class => $condition,)* }
             }

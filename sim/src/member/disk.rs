@@ -190,7 +190,6 @@ impl SimDisk {
     }
 
     /// The bytes that a reader sees: fewer at the end of the segment, none if the segment does not exist.
-    #[must_use]
     pub fn read(&self, segment: SegmentId, offset: u64, length: u32) -> Bytes {
         let Some(file) = self.names.get(&segment).map(|file| &self.files[file]) else { return Bytes::new() };
         file.read(offset.min(file.length), (offset + u64::from(length)).min(file.length))

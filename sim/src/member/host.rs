@@ -186,7 +186,6 @@ impl Member {
     }
 
     /// The member without its process, in another world.
-    #[must_use]
     pub fn copied(&self, seed: u64, index: usize) -> Self {
         Self {
             disk: self.disk.clone(),
@@ -203,7 +202,6 @@ impl Member {
     }
 
     /// Reads from the published view for a check. This read does not use up a planned read error.
-    #[must_use]
     pub fn peek(&self, range: &Range) -> Option<RangeReply> {
         let view = &self.process.as_ref()?.view;
         let planned = self.store.fail_read(0);
@@ -377,7 +375,6 @@ impl Process {
     }
 
     /// When a half must run next if no input arrives.
-    #[must_use]
     pub fn deadline(&self, half: Half) -> Monotonic {
         match half {
             Half::Log => self.log.deadline(),

@@ -22,7 +22,6 @@ pub enum Subject {
 }
 
 impl Subject {
-    #[must_use]
     pub const fn entries(first: u64, last: u64) -> Self {
         Self::Entries(LogIndex(first), LogIndex(last))
     }
@@ -35,7 +34,6 @@ impl Subject {
         if let Self::Operation(op) = self { Some(*op) } else { None }
     }
 
-    #[must_use]
     pub fn overlaps(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Entries(first, last), Self::Entries(from, to)) => first <= to && from <= last,

@@ -23,24 +23,20 @@ pub struct Text {
 }
 
 impl Text {
-    #[must_use]
     pub fn with(self, subject: impl Into<Subject>) -> Self {
         self.with_all([subject])
     }
 
-    #[must_use]
     pub fn with_all(mut self, subjects: impl IntoIterator<Item = impl Into<Subject>>) -> Self {
         self.subjects.extend(subjects.into_iter().map(Into::<Subject>::into));
         self
     }
 
-    #[must_use]
     pub fn because_of(mut self, causes: impl IntoIterator<Item = impl Into<Subject>>) -> Self {
         self.causes.extend(causes.into_iter().map(Into::<Subject>::into));
         self
     }
 
-    #[must_use]
     pub fn after(mut self, prefix: &str) -> Self {
         self.words.insert_str(0, prefix);
         self

@@ -8,42 +8,35 @@ use quorate_core::kv::auth::{AuthChange, Permission};
 use quorate_core::types::{LogId, MemberId};
 use std::fmt::Display;
 
-#[must_use]
 pub fn seconds(at: Nanos) -> String {
     format!("{:.4} s", at as f64 / 1e9)
 }
 
 /// `entry 7`, or `entries 7 to 9`.
-#[must_use]
 pub fn entries(first: u64, last: u64) -> String {
     if first == last { format!("entry {first}") } else { format!("entries {first} to {last}") }
 }
 
 /// `n1 n2 n3`, or `none`.
-#[must_use]
 pub fn names(members: impl IntoIterator<Item = usize>) -> String {
     let names: Vec<String> = members.into_iter().map(|member| Lane::Member(member).to_string()).collect();
     if names.is_empty() { "none".into() } else { names.join(" ") }
 }
 
 /// `[a, b]`.
-#[must_use]
 pub fn list(items: impl IntoIterator<Item = impl Display>) -> String {
     format!("[{}]", items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", "))
 }
 
 /// The number by which the simulator knows a member.
-#[must_use]
 pub const fn index(member: MemberId) -> usize {
     member.0.saturating_sub(1) as usize
 }
 
-#[must_use]
 pub fn position(id: LogId) -> String {
     format!("index {} of term {}", id.index, id.term)
 }
 
-#[must_use]
 pub fn configuration(configuration: &Configuration) -> String {
     let Configuration { voters, outgoing, learners, .. } = configuration;
     let groups = [("voters", voters), ("jointly with", outgoing), ("learners", learners)];
@@ -52,7 +45,6 @@ pub fn configuration(configuration: &Configuration) -> String {
     texts.collect::<Vec<_>>().join(", ")
 }
 
-#[must_use]
 pub fn permission(Permission { kind, range }: &Permission) -> String {
     let end = match &range.end[..] {
         [] => String::new(),
@@ -63,7 +55,6 @@ pub fn permission(Permission { kind, range }: &Permission) -> String {
 }
 
 /// A command that is no operation of a client.
-#[must_use]
 pub fn command(command: &Command) -> String {
     match command {
         Command::LeaseExpire(expire) => {
@@ -86,7 +77,6 @@ pub fn command(command: &Command) -> String {
     }
 }
 
-#[must_use]
 pub fn shorten(text: &str, letters_max: usize) -> String {
     text.char_indices().nth(letters_max).map_or_else(|| text.into(), |(end, _)| format!("{}…", &text[..end]))
 }

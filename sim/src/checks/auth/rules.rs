@@ -62,13 +62,11 @@ fn after(key: &[u8]) -> Vec<u8> {
 }
 
 impl Rules {
-    #[must_use]
     pub fn user(&self, name: &str) -> Option<UserId> {
         self.users.get(name).map(|user| user.id)
     }
 
     /// The caller with a token that was issued to this user at this revision.
-    #[must_use]
     pub fn caller(&self, name: &str, issued: u64) -> Caller {
         let user = self.users.get(name).filter(|user| user.password_since <= issued);
         let id = user.map_or(NOBODY, |user| user.id);
@@ -85,7 +83,6 @@ impl Rules {
     }
 
     /// Whether the caller may read this key, or write it.
-    #[must_use]
     pub fn allows(&self, caller: Caller, key: &[u8], writes: bool) -> bool {
         let useless = if writes { PermissionKind::Read } else { PermissionKind::Write };
         let is_permitted = |user: &User| {
@@ -138,7 +135,6 @@ impl Rules {
         compares.chain(ops).fold(known, Verdict::max)
     }
 
-    #[must_use]
     pub fn check(&self, caller: Caller, command: &Command) -> Verdict {
         // An old token is good for requests that name no keys.
         let renewed = if let Caller::OldToken(id) = caller { Caller::User(id) } else { caller };
