@@ -10,7 +10,7 @@ use quorate_core::types::{LogIndex, Term};
 
 /// A short run without faults.
 fn quiet() -> Schedule {
-    Schedule { seed: 1, members: 3, chaos_end_ms: 5_000, ..Schedule::default() }
+    Schedule { seed: 1, members: 3, chaos_end_ms: 5_000, horizon: Some(6 * SECOND), ..Schedule::default() }
 }
 
 fn report_of(schedule: &Schedule) -> Report {
@@ -20,7 +20,8 @@ fn report_of(schedule: &Schedule) -> Report {
 #[test]
 fn recording_does_not_change_a_run() {
     for seed in 0..crate::tests::runs(1, 3) {
-        let schedule = nemesis::schedule(seed);
+        let horizon = Some(crate::tests::runs(15, 240) * SECOND);
+        let schedule = Schedule { horizon, ..nemesis::schedule(seed) };
         let (recorded, recording) = record(&schedule, None);
         assert_eq!(recorded.hash, run(&schedule, None, None).hash, "seed {seed}");
         assert!(recording.notes.is_sorted_by_key(|note| note.at));
