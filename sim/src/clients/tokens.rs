@@ -21,7 +21,7 @@ pub fn configure(server: &ServerContext, seed: u64) {
     }
 }
 
-/// The token of a user who has logged in at this auth revision. It never expires.
+/// The token from a login at this auth revision. It never expires.
 pub fn sign(seed: u64, name: &str, user: UserId, revision: u64) -> String {
     if are_json(seed) {
         let claims = serde_json::json!({ "username": name, "revision": revision });
