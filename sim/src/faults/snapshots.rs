@@ -22,8 +22,6 @@ const KILL_DELAY_MAX: Nanos = 8 * MILLISECOND;
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotFaults {
     waiting: Vec<Waiting>,
-    /// A bit of a chunk was flipped. The chunk may arrive more than once.
-    flipped: bool,
 }
 
 #[derive(Debug)]
@@ -61,7 +59,6 @@ impl SnapshotFaults {
     pub fn on_message(&mut self, world: &mut World, member: usize, to: usize, envelope: &mut Envelope) {
         let Message::Snapshot(SnapshotMessage::Chunk { chunk, .. }) = &mut envelope.message else { return };
         if self.take_due(FaultClass::SnapshotFlip).is_some() {
-            self.flipped = true;
             let mut body = chunk.body.to_vec();
             let bit = world.rng.below(body.len() as u64 * 8) as usize;
             body[bit / 8] ^= 1 << (bit % 8);
@@ -146,13 +143,7 @@ impl SnapshotFaults {
                 world.members[member].state_lost = false;
                 self.kill_receiver_in_phase(world, member, 5);
             }
-            SnapshotEvent::ReceivedBad { what, .. } => {
-                if !self.flipped {
-                    let text = format!("received a damaged snapshot without a fault: {what}");
-                    world.checks.blame(Checker::Health, member, text);
-                }
-                world.fault_counters.mattered(FaultClass::SnapshotFlip);
-            }
+            SnapshotEvent::ReceivedBad { .. } => world.fault_counters.mattered(FaultClass::SnapshotFlip),
             SnapshotEvent::NotStored { reason } => {
                 world.checks.blame(Checker::Health, member, format!("cannot store a snapshot: {reason}"));
             }

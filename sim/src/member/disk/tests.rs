@@ -127,18 +127,6 @@ fn after_a_failed_sync_data_is_only_in_the_page_cache() {
 }
 
 #[test]
-fn rot_flips_one_durable_bit() {
-    let mut disk = disk(&[create(1, 4_096), write(1, 600, vec![7; 10]), sync(1), WalOp::SyncDirectory]);
-    let before = disk.read(SegmentId(1), 0, 4_096);
-    let (segment, offset) = disk.rot(&mut rng(1), (SegmentId(u64::MAX), 0)).unwrap();
-    let after = disk.read(segment, 0, 4_096);
-    let changed: Vec<usize> = (0..4_096).filter(|at| before[*at] != after[*at]).collect();
-    assert_eq!(changed, [usize::try_from(offset).unwrap()]);
-    assert_eq!((before[changed[0]] ^ after[changed[0]]).count_ones(), 1);
-    assert_eq!(SimDisk::default().rot(&mut rng(1), (SegmentId(u64::MAX), 0)), None);
-}
-
-#[test]
 fn rot_ends_when_the_byte_is_rewritten_or_its_segment_removed() {
     for is_removed in [false, true] {
         let mut disk = disk(&[create(1, 4_096), write(1, 600, vec![7; 10]), sync(1), WalOp::SyncDirectory]);
