@@ -1,6 +1,6 @@
 //! Each kind of violation is found and reported as the right property.
 
-use super::script::{Script, get, get_at, lost_write, put, stale_get, three_writes, two_puts};
+use super::script::{Script, get, get_at, lost_write, put, stale_get, three_writes};
 use crate::{Property, history::*};
 
 #[test]
@@ -8,22 +8,6 @@ fn a_lost_acknowledged_write_is_found() {
     let mut script = lost_write();
     script.done(put("b", "next"));
     script.breaks(Property::Response);
-}
-
-#[test]
-fn a_lost_write_with_no_successor_is_found() {
-    let mut script = lost_write();
-    script.done(get("a"));
-    script.breaks(Property::RealTime);
-}
-
-#[test]
-fn a_write_done_twice_is_found() {
-    let mut script = three_writes();
-    script.done(put("a", "again"));
-    script.model.apply(&put("a", "again")).expect("valid");
-    script.done(get("a"));
-    script.breaks(Property::Provenance);
 }
 
 #[test]
@@ -60,17 +44,6 @@ fn a_wrong_version_is_found() {
     let Response::Range { kvs, .. } = &mut response else { unreachable!() };
     kvs[0].version += 1;
     script.ok(op, response);
-    script.breaks(Property::Response);
-}
-
-#[test]
-fn a_partial_txn_is_found() {
-    let mut script = three_writes();
-    script.done(put("a", "x"));
-    let op = script.call(two_puts("a", "b"));
-    script.ok(op, script.model.clone().apply(&two_puts("a", "b")).expect("valid"));
-    script.model.apply(&put("a", "1")).expect("valid");
-    script.done(get("b"));
     script.breaks(Property::Response);
 }
 

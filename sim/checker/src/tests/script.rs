@@ -136,7 +136,7 @@ pub(super) fn delete(key: &str) -> Request {
     Request::DeleteRange(DeleteRange { keys: Keys::one(key), prev_kv: false })
 }
 
-pub(super) fn two_puts(a: &str, b: &str) -> Request {
+fn two_puts(a: &str, b: &str) -> Request {
     Request::Txn(Txn { success: vec![put(a, "1"), put(b, "1")], ..Txn::default() })
 }
 
