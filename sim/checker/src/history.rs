@@ -35,8 +35,8 @@ pub enum Record {
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Outcome {
-    /// `rank`: the log index of the operation's entry, if the recorder knows it (only in simulations).
-    Ok { response: Response, rank: Option<u64> },
+    /// The operation has succeeded.
+    Ok { response: Response },
     /// The operation certainly had no effect.
     Refused(Refused),
     /// The operation had an effect, had none, or will still have one.

@@ -8,7 +8,7 @@
 //! let response = Response::Put { revision: 2, prev_kv: None };
 //! let history = [
 //!     Record::Invoke { op: 0, client: 0, at: 10, request },
-//!     Record::Return { op: 0, at: 20, outcome: Outcome::Ok { response, rank: None } },
+//!     Record::Return { op: 0, at: 20, outcome: Outcome::Ok { response } },
 //! ];
 //! let witness = Witness { entries: vec![Entry { index: 1, step: Step::Operation(0) }] };
 //! assert_eq!(check(&history, &witness).map(|stats| stats.writes), Ok(1));

@@ -1,8 +1,8 @@
 //! Replays the witness through the sequential model, and compares every entry with the recorded responses.
 
-use crate::history::{OpId, Refused, Request, Response};
+use crate::history::{OpId, Outcome, Refused, Request, Response};
 use crate::model::{FIRST_REVISION, Model, NEVER_COMPACTED};
-use crate::operation::{History, OpOutcome, Operation, Place, short};
+use crate::operation::{History, Operation, Place, short};
 use crate::violation::{Checked, Property, Violation};
 use crate::witness::{Entry, Step, Witness};
 use std::collections::HashMap;
@@ -17,8 +17,6 @@ pub(crate) struct LogOrder<'a> {
     history: &'a History<'a>,
     entries: &'a [Entry],
     pub(crate) model: Model,
-    /// The operations that made a revision.
-    pub(crate) writers: Vec<usize>,
     /// The entry of each operation.
     pub(crate) places: Vec<Option<LogPlace>>,
     /// The revision at each place. It never decreases.
@@ -38,7 +36,6 @@ impl<'a> LogOrder<'a> {
             history,
             entries: &witness.entries,
             model: Model::default(),
-            writers: Vec::new(),
             places: vec![None; history.operations.len()],
             revisions: vec![FIRST_REVISION],
             floors: Vec::new(),
@@ -215,14 +212,8 @@ impl<'a> LogOrder<'a> {
             );
             return Err(self.violation(Property::Provenance, [operation.id], Some(self.last()), place, text));
         }
-        if let OpOutcome::Ok { log_index: Some(reported), .. } = operation.outcome
-            && reported != log_index
-        {
-            let text = format!("{operation} returned from entry {reported}, but is entry {log_index}");
-            return Err(self.violation(Property::LogOrder, [operation.id], None, place, text));
-        }
         let is_forbidden = self.no_space && puts(operation.request);
-        if let OpOutcome::Refused(Refused::Other(_)) = operation.outcome
+        if let Outcome::Refused(Refused::Other(_)) = operation.outcome
             && !is_forbidden
         {
             let text = format!("{operation} was rejected without an effect, but is entry {log_index}");
@@ -239,15 +230,15 @@ impl<'a> LogOrder<'a> {
             Err(self.violation(property, [operation.id], Some(revision), place, text))
         };
         match (&result, operation.outcome) {
-            (_, OpOutcome::Unknown) | (Err(Refused::Other(_)), OpOutcome::Refused(Refused::Other(_))) => {}
-            (Ok(expected), OpOutcome::Ok { response, .. }) => {
+            (_, Outcome::Unknown) | (Err(Refused::Other(_)), Outcome::Refused(Refused::Other(_))) => {}
+            (Ok(expected), Outcome::Ok { response, .. }) => {
                 if !same(expected, response, false) {
                     let text = format!("{operation} should have returned {}", short(expected));
                     return wrong(Property::Response, response.revision(), text);
                 }
             }
-            (Err(refused), OpOutcome::Refused(reported)) if refused == reported => {}
-            (Err(Refused::Compacted), OpOutcome::Ok { response, .. }) => {
+            (Err(refused), Outcome::Refused(reported)) if refused == reported => {}
+            (Err(Refused::Compacted), Outcome::Ok { response, .. }) => {
                 let text = format!("{operation} succeeded, although everything below {floor} was compacted");
                 return wrong(Property::Compaction, response.revision(), text);
             }
@@ -255,16 +246,13 @@ impl<'a> LogOrder<'a> {
                 let text = format!("{operation} should have failed: {}", short(refused));
                 return wrong(Property::Response, before, text);
             }
-            (Ok(expected), OpOutcome::Refused(_)) => {
+            (Ok(expected), Outcome::Refused(_)) => {
                 let text = format!("{operation} should have returned {}", short(expected));
                 return wrong(Property::Error, before, text);
             }
         }
         if self.model.compacted() > floor {
             self.floors.push((place, self.model.compacted()));
-        }
-        if self.last() > before {
-            self.writers.push(index);
         }
         Ok(())
     }

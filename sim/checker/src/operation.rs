@@ -1,6 +1,6 @@
 //! Combines the records of a history: one value for each operation and each watch.
 
-use crate::history::{ClientId, Delivery, Nanos, OpId, Outcome, Record, Refused, Request, Response, Watch};
+use crate::history::{ClientId, Delivery, Nanos, OpId, Outcome, Record, Request, Response, Watch};
 use crate::violation::{Property, Violation};
 use std::collections::HashMap;
 use std::fmt;
@@ -17,14 +17,7 @@ pub(crate) struct Operation<'a> {
     pub(crate) called: Place,
     pub(crate) returned: Place,
     pub(crate) request: &'a Request,
-    pub(crate) outcome: OpOutcome<'a>,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum OpOutcome<'a> {
-    Ok { response: &'a Response, log_index: Option<u64> },
-    Refused(&'a Refused),
-    Unknown,
+    pub(crate) outcome: &'a Outcome,
 }
 
 #[derive(Debug)]
@@ -94,7 +87,7 @@ impl<'a> History<'a> {
                                 called: place,
                                 returned: NEVER,
                                 request,
-                                outcome: OpOutcome::Unknown,
+                                outcome: &Outcome::Unknown,
                             });
                             Slot::Operation(history.operations.len() - 1)
                         }
@@ -107,7 +100,12 @@ impl<'a> History<'a> {
                     Some(Slot::Operation(slot)) => {
                         let slot = *slot;
                         known.insert(*op, Slot::Returned);
-                        history.on_return(slot, place, outcome)?;
+                        // With an unknown outcome, the operation may still take effect, so it has no return.
+                        if *outcome != Outcome::Unknown {
+                            let operation = &mut history.operations[slot];
+                            (operation.outcome, operation.returned) = (outcome, place);
+                            history.moments[place] = Some(slot);
+                        }
                     }
                     Some(Slot::Watch(slot)) => {
                         if let Outcome::Ok { response, .. } = outcome {
@@ -140,47 +138,14 @@ impl<'a> History<'a> {
             None => (vec![operation.id], "the beginning".into()),
         }
     }
-
-    fn on_return(&mut self, slot: usize, place: Place, outcome: &'a Outcome) -> Result<(), Violation> {
-        let operation = &mut self.operations[slot];
-        match outcome {
-            Outcome::Ok { response, rank } => {
-                if !matches_request(operation.request, response) {
-                    let text = format!(
-                        "operation {} requested {}, but returned {}",
-                        operation.id,
-                        short(operation.request),
-                        short(response)
-                    );
-                    return Err(Violation::new(Property::Response, [operation.id], None, text));
-                }
-                operation.outcome = OpOutcome::Ok { response, log_index: *rank };
-            }
-            Outcome::Refused(refused) => operation.outcome = OpOutcome::Refused(refused),
-            // The operation may still take effect, so it has no return.
-            Outcome::Unknown => return Ok(()),
-        }
-        operation.returned = place;
-        self.moments[place] = Some(slot);
-        Ok(())
-    }
 }
 
 impl<'a> Operation<'a> {
     pub(crate) const fn response(&self) -> Option<&'a Response> {
         match self.outcome {
-            OpOutcome::Ok { response, .. } => Some(response),
+            Outcome::Ok { response, .. } => Some(response),
             _ => None,
         }
-    }
-
-    /// Whether the response says that something changed.
-    pub(crate) fn claims_change(&self) -> bool {
-        self.response().is_some_and(changes)
-    }
-
-    pub(crate) const fn is_unknown(&self) -> bool {
-        matches!(self.outcome, OpOutcome::Unknown)
     }
 }
 
@@ -196,40 +161,11 @@ fn malformed(op: OpId, what: &str) -> Violation {
     Violation::new(Property::WellFormed, [op], None, format!("operation {op} {what}"))
 }
 
-/// Whether the response has the type that belongs to the request.
-const fn matches_request(request: &Request, response: &Response) -> bool {
-    matches!(
-        (request, response),
-        (Request::Range(_), Response::Range { .. })
-            | (Request::Put(_), Response::Put { .. })
-            | (Request::DeleteRange(_), Response::DeleteRange { .. })
-            | (Request::Txn(_), Response::Txn { .. })
-            | (Request::Compact { .. }, Response::Compact { .. })
-            | (Request::LeaseGrant { .. }, Response::LeaseGrant { .. })
-            | (Request::LeaseRevoke { .. }, Response::LeaseRevoke { .. })
-    )
-}
-
-fn changes(response: &Response) -> bool {
-    match response {
-        Response::Put { .. } => true,
-        Response::DeleteRange { deleted, .. } => *deleted > 0,
-        Response::Txn { responses, .. } => responses.iter().any(changes),
-        // The response does not list the keys that were deleted with the lease.
-        Response::LeaseGrant { .. } | Response::LeaseRevoke { .. } | Response::LeaseTime { .. } => false,
-        Response::Range { .. } | Response::Compact { .. } | Response::Watch { .. } => false,
-    }
-}
-
 /// An operation in one line.
 impl fmt::Display for Operation<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "operation {} of client {} ({}", self.id, self.client, short(self.request))?;
-        match self.outcome {
-            OpOutcome::Ok { response, .. } => write!(f, " -> {})", short(response)),
-            OpOutcome::Refused(refused) => write!(f, " -> rejected: {})", short(refused)),
-            OpOutcome::Unknown => write!(f, " -> outcome unknown)"),
-        }
+        let (request, outcome) = (short(self.request), short(self.outcome));
+        write!(f, "operation {} of client {} ({request} -> {outcome})", self.id, self.client)
     }
 }
 

@@ -5,9 +5,9 @@
 //! earliest place leaves the most room for later operations, so if this placement fails, every other one
 //! fails, too.
 
-use crate::history::{ClientId, OpId, Refused, Request, Response};
+use crate::history::{ClientId, OpId, Outcome, Refused, Request, Response};
 use crate::log_order::{LogOrder, LogPlace};
-use crate::operation::{History, OpOutcome, Operation, Place};
+use crate::operation::{History, Operation, Place};
 use crate::violation::{Checked, Property, Violation};
 use std::collections::HashMap;
 use std::fmt;
@@ -113,12 +113,12 @@ impl Placement<'_> {
         };
         let place = match (self.log.places[index], operation.outcome) {
             (Some(place), _) => place,
-            (None, OpOutcome::Ok { response, .. }) => self.place_read(operation, response, earliest)?,
-            (None, OpOutcome::Refused(refused)) => match self.place_error(operation, refused, earliest)? {
+            (None, Outcome::Ok { response, .. }) => self.place_read(operation, response, earliest)?,
+            (None, Outcome::Refused(refused)) => match self.place_error(operation, refused, earliest)? {
                 Some(place) => place,
                 None => return Ok(()),
             },
-            (None, OpOutcome::Unknown) => unreachable!("an unknown outcome has no return"),
+            (None, Outcome::Unknown) => unreachable!("an unknown outcome has no return"),
         };
         if !may_be_stale {
             self.bound.raise(place, index);

@@ -1,26 +1,21 @@
 //! Statistics of a valid history.
 
-use crate::history::{OpId, Request};
+use crate::history::{OpId, Outcome};
 use crate::log_order::LogOrder;
-use crate::operation::{History, OpOutcome};
+use crate::operation::History;
 use crate::watch::WatchCounters;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Stats {
     /// Operations without watches.
     pub operations: u64,
-    /// Acknowledged operations that changed something.
+    /// Acknowledged operations in the log.
     pub writes: u64,
-    /// Acknowledged operations that changed nothing.
+    /// All other acknowledged operations.
     pub reads: u64,
-    /// Reads that may be stale.
-    pub serializable: u64,
     pub refused: u64,
     /// Operations with unknown outcome.
     pub unknown: u64,
-    /// Operations with unknown outcome that had an effect.
-    pub unknown_done: u64,
-    pub compactions: u64,
     /// The newest revision.
     pub revision: i64,
     pub watches: u64,
@@ -46,18 +41,12 @@ impl Stats {
         };
         for operation in &history.operations {
             match operation.outcome {
-                OpOutcome::Ok { .. } if operation.claims_change() => stats.writes += 1,
-                OpOutcome::Ok { .. } => {
-                    stats.reads += 1;
-                    stats.serializable += u64::from(operation.request.is_serializable());
-                    stats.compactions += u64::from(matches!(operation.request, Request::Compact { .. }));
-                }
-                OpOutcome::Refused(_) => stats.refused += 1,
-                OpOutcome::Unknown => stats.unknown += 1,
+                Outcome::Ok { .. } if operation.request.is_logged() => stats.writes += 1,
+                Outcome::Ok { .. } => stats.reads += 1,
+                Outcome::Refused(_) => stats.refused += 1,
+                Outcome::Unknown => stats.unknown += 1,
             }
         }
-        stats.unknown_done =
-            log.writers.iter().filter(|&&writer| history.operations[writer].is_unknown()).count() as u64;
         stats
     }
 }

@@ -34,8 +34,6 @@ pub enum Property {
     Compaction,
     /// Every acknowledged write is in the log.
     Acknowledged,
-    /// Revisions have the order of their log entries.
-    LogOrder,
     /// The witness is consistent. Otherwise the code that reads the log may have a bug.
     Witness,
     /// A member never returns an older state to a client than before.

@@ -6,9 +6,9 @@
 //! watch is a new watch from the revision after the last event.
 
 use crate::display::List;
-use crate::history::{Delivery, Event, KeyValue, OpId, Request, Watch};
+use crate::history::{Delivery, Event, KeyValue, OpId, Outcome, Request, Watch};
 use crate::model::Model;
-use crate::operation::{History, OpOutcome, Place, WatchRun, short};
+use crate::operation::{History, Place, WatchRun, short};
 use crate::violation::{Checked, Property, Violation};
 
 /// Counters over all watches of a history.
@@ -25,7 +25,7 @@ pub(crate) fn check(history: &History<'_>, model: &Model) -> Checked<WatchCounte
     let compactions: Vec<_> = history
         .operations
         .iter()
-        .filter(|operation| !matches!(operation.outcome, OpOutcome::Refused(_)))
+        .filter(|operation| !matches!(operation.outcome, Outcome::Refused(_)))
         .filter_map(|operation| match operation.request {
             Request::Compact { revision } => Some((*revision, operation.called)),
             _ => None,

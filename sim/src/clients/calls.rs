@@ -50,7 +50,7 @@ pub async fn call(channel: Channel, request: Request, options: CallOptions) -> O
         messages = messages.into_iter().map(|of| decode::<RangeStreamResponse>(of).range_response).collect();
     }
     // Protobuf merges concatenated messages.
-    Outcome::Ok { response: response(&request, messages.concat::<u8>().into()), rank: None }
+    Outcome::Ok { response: response(&request, messages.concat::<u8>().into()) }
 }
 
 /// `None` if a request with this error may have had an effect. Every other error promises that it had none.

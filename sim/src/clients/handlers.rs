@@ -98,14 +98,13 @@ impl Frontend<'_> {
         self.world.send_to_log_half(member, LogInput::Client(request));
     }
 
-    fn reply(&mut self, member: usize, op: OpId, mut outcome: Outcome) {
+    fn reply(&mut self, member: usize, op: OpId, outcome: Outcome) {
         let Some(operation) = self.sessions.ops.get(&op) else { return };
-        if let Outcome::Ok { response, rank } = &mut outcome {
-            *rank = operation.rank.map(|rank| rank.0);
-            // A response in slices may end after its permission has.
-            if operation.read_at == Some(self.world.members.process(member).view.applied().index) {
-                self.auth.check_response(&mut self.world.view(), member, op, response);
-            }
+        // A response in slices may end after its permission has.
+        if let Outcome::Ok { response } = &outcome
+            && operation.read_at == Some(self.world.members.process(member).view.applied().index)
+        {
+            self.auth.check_response(&mut self.world.view(), member, op, response);
         }
         self.world.reply(op, outcome);
     }

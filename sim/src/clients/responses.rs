@@ -52,7 +52,7 @@ impl Simulation {
             self.world.checks.on_read_answered(member, op, pending.committed, applied);
         }
         if let Some(operation) = self.sessions.ops.get_mut(&op) {
-            (operation.read_at, operation.rank) = (is_read.then_some(applied), pending.rank);
+            operation.read_at = is_read.then_some(applied);
         }
         if let Some(handler) = self.world.members.process_mut(member).worker.replies.remove(&local_id) {
             let _ = handler.send(answer);

@@ -26,8 +26,6 @@ pub(crate) struct Operation {
     pub(crate) deadline: Option<Nanos>,
     /// The applied index of the state that a read has seen.
     pub(crate) read_at: Option<LogIndex>,
-    /// The log index of a write.
-    pub(crate) rank: Option<LogIndex>,
 }
 
 /// A call of Lock or Election. It stays known after its end, because its handler may still run.
@@ -103,8 +101,7 @@ impl Sessions {
         let max_wait =
             if leaves { world.rng.long_tail(MILLISECOND, 2 * SECOND) } else { world.parameters.max_wait };
         let (request, invoked) = (Some(request), world.now);
-        let operation =
-            Operation { client, member, incarnation, request, invoked, deadline, read_at: None, rank: None };
+        let operation = Operation { client, member, incarnation, request, invoked, deadline, read_at: None };
         self.ops.insert(op, operation);
         let latency = world.client_latency();
         world.after(latency, Event::Request { op });

@@ -139,7 +139,7 @@ impl Frontend<'_> {
             if response.created && !created {
                 let outcome = match response.canceled {
                     true => Outcome::Refused(Refused::Other(response.cancel_reason.clone())),
-                    false => Outcome::Ok { response: Response::Watch { revision }, rank: None },
+                    false => Outcome::Ok { response: Response::Watch { revision } },
                 };
                 return self.on_created(op, outcome);
             }

@@ -12,17 +12,15 @@ use crate::member::store::SimStore;
 use quorate_checker::history::OpId;
 use quorate_core::cluster::joining::Joining;
 use quorate_core::command::{Range, RangeReply};
-use quorate_core::consensus::{Entry, Role};
+use quorate_core::consensus::Role;
 use quorate_core::kv::lease::LeaseCall;
 use quorate_core::kv::mvcc::Cleaning;
 use quorate_core::machine::View;
 use quorate_core::member::{
-    Body, LocalRequestId, LogEffect, LogHalf, LogInput, PendingReply, Request, StateEffect, StateHalf,
-    StateInput, StoreWork,
+    Body, LocalRequestId, LogEffect, LogHalf, LogInput, Request, StateEffect, StateHalf, StateInput,
+    StoreWork,
 };
 use quorate_core::storage::WalOp;
-#[expect(clippy::disallowed_types, reason = "only finds the entry of a request")]
-use quorate_core::types::RequestId;
 use quorate_core::types::{
     BatchNumber, Incarnation, LogId, LogIndex, MemberId, Monotonic, Revision, SegmentId, StateNumber, Term,
     WriteNumber,
@@ -257,8 +255,6 @@ pub struct PendingRequest {
     pub committed: LogIndex,
     /// The request exceeded the quota when the member received it.
     pub exceeds_quota: bool,
-    /// The log index of its entry.
-    pub rank: Option<LogIndex>,
     /// The client no longer waits for a response.
     pub cancelled: bool,
 }
@@ -398,19 +394,6 @@ impl Process {
         {
             pending.exceeds_quota =
                 prepared.growth_bytes > 0 && self.stored_bytes + prepared.growth_bytes > quota;
-        }
-    }
-
-    /// Records the log indexes of this process's requests.
-    pub fn rank(&mut self, member: MemberId, entries: &[Entry], reply: &[PendingReply]) {
-        for reply in reply {
-            let own = RequestId { member, incarnation: self.incarnation, sequence: reply.sequence };
-            let is_own = |entry: &&Entry| entry.payload.request() == Some(own);
-            if let (Some(entry), Some(pending)) =
-                (entries.iter().find(is_own), self.pending.get_mut(&reply.local_id))
-            {
-                pending.rank = Some(entry.id.index);
-            }
         }
     }
 }

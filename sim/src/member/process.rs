@@ -256,13 +256,8 @@ impl Simulation {
             LogEffect::Wal(work) => self.on_wal_work(member, work),
             LogEffect::Send(envelope) => self.send(member, envelope),
             LogEffect::State(message) => {
-                match &message {
-                    ToStateHalf::Apply { entries, replies } => {
-                        let host = &mut self.world.members[member];
-                        host.process.as_mut().expect("runs").rank(host.id, entries, replies);
-                    }
-                    ToStateHalf::Install { .. } => self.snapshot_faults.on_install(&mut self.world, member),
-                    _ => {}
+                if let ToStateHalf::Install { .. } = message {
+                    self.snapshot_faults.on_install(&mut self.world, member);
                 }
                 self.world.send_to_state_half(member, StateInput::Log(message));
             }

@@ -213,7 +213,7 @@ impl RecordedClient {
             return;
         };
         let response = Response::Watch { revision: wire::revision_of(created.header.as_ref()) };
-        self.recorder.returned(op, Outcome::Ok { response, rank: None });
+        self.recorder.returned(op, Outcome::Ok { response });
         loop {
             let next = &mut self.next_revision;
             let delivery = match watcher.next().await {

@@ -177,7 +177,7 @@ mod tests {
     }
 
     fn acknowledged(revision: i64) -> Outcome {
-        Outcome::Ok { response: Response::Put { revision, prev_kv: None }, rank: None }
+        Outcome::Ok { response: Response::Put { revision, prev_kv: None } }
     }
 
     #[test]

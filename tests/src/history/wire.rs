@@ -31,7 +31,7 @@ pub async fn send(client: &mut KvClient<Channel>, request: &Request) -> Outcome 
         Request::Watch(_) => unreachable!("watches have streams of their own"),
     };
     match response {
-        Ok(response) => Outcome::Ok { response, rank: None },
+        Ok(response) => Outcome::Ok { response },
         Err(status) => from_status(&status),
     }
 }

@@ -174,7 +174,7 @@ impl Generator {
         };
         let at = self.now();
         self.records.push(Record::Invoke { op, client, at, request: Request::Watch(request.clone()) });
-        let outcome = Outcome::Ok { response: Response::Watch { revision }, rank: None };
+        let outcome = Outcome::Ok { response: Response::Watch { revision } };
         self.records.push(Record::Return { op, at, outcome });
         let next = if start_revision > 0 { start_revision } else { revision + 1 };
         self.watches.push(OpenWatch { op, request, next });
@@ -233,7 +233,7 @@ impl Generator {
                 }
                 match answer {
                     _ if lost => Outcome::Unknown,
-                    Ok(response) => Outcome::Ok { response, rank: None },
+                    Ok(response) => Outcome::Ok { response },
                     Err(refused) => Outcome::Refused(refused),
                 }
             }

@@ -39,7 +39,7 @@ impl Script {
     }
 
     pub(super) fn ok(&mut self, op: OpId, response: Response) {
-        self.answer(op, Outcome::Ok { response, rank: None });
+        self.answer(op, Outcome::Ok { response });
     }
 
     /// One operation from call to return, with the correct response.

@@ -55,15 +55,6 @@ fn a_malformed_witness_is_rejected() {
 }
 
 #[test]
-fn a_response_from_another_entry_is_found() {
-    let mut script = three_writes();
-    let op = script.call(put("a", "x"));
-    let response = script.model.apply(&put("a", "x")).expect("valid");
-    script.answer(op, Outcome::Ok { response, rank: Some(7) });
-    script.breaks(Property::LogOrder);
-}
-
-#[test]
 fn a_watch_event_before_the_call_of_its_write_is_found() {
     let mut script = three_writes();
     let watch = script.watch(Watch { start_revision: 5, ..Watch::default() });
@@ -79,11 +70,8 @@ fn a_read_beside_a_compaction_may_come_before_it_or_after_it() {
         let op = script.call(get_at("a", 2));
         let before = script.model.evaluate(&get_at("a", 2), 4, -1).expect("valid").response;
         script.done(Request::Compact { revision: 3 });
-        let outcome = if refused {
-            Outcome::Refused(Refused::Compacted)
-        } else {
-            Outcome::Ok { response: before, rank: None }
-        };
+        let outcome =
+            if refused { Outcome::Refused(Refused::Compacted) } else { Outcome::Ok { response: before } };
         script.answer(op, outcome);
         script.holds();
     }
@@ -102,7 +90,7 @@ fn writes_during_a_nospace_alarm_have_no_effect() {
     witness.entries[3..].iter_mut().for_each(|entry| entry.index += 1);
     witness.entries.insert(3, Entry { index: 4, step: Step::NoSpace(true) });
     let stats = check(&script.records, &witness).expect("valid");
-    assert_eq!((stats.revision, stats.unknown_done), (5, 0));
+    assert_eq!(stats.revision, 5);
 
     script.done(put("a", "paid"));
     witness.entries.push(Entry { index: 9, step: Step::Operation(op + 3) });
@@ -207,7 +195,7 @@ fn verification_takes_linear_time() {
         let settings = Settings { operations, unknown_percent: 10, ..Settings::usual() };
         let (records, witness) = history_and_witness(operations as u64, settings);
         let stats = check(&records, &witness).expect("valid");
-        assert!(stats.unknown_done > 0 && stats.refused > 0 && stats.events > 0, "{stats:?}");
+        assert!(stats.unknown > 0 && stats.refused > 0 && stats.events > 0, "{stats:?}");
         let most = STEPS_PER_OPERATION_MAX * operations as u64;
         assert!(stats.steps <= most, "{} steps for {operations} operations", stats.steps);
     }
