@@ -1,7 +1,6 @@
 //! Explores every state of three production consensus actors within a small scope.
 //! `docs/testing/exploration.md` says which behaviours a scope includes, and which it does not.
 
-mod disk;
 mod host;
 mod mutants;
 mod network;

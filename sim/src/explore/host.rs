@@ -3,10 +3,10 @@
 //! The clock stands still and all timeouts are zero. So a timer is always due, and it fires whenever the
 //! search wakes the member.
 
-use super::disk::{Disk, SEED, WAL};
 use super::network::{MessageId, Messages};
 use super::properties::{Commit, Facts, History};
 use super::scope::Scope;
+use crate::member::disk::SimDisk;
 use bytes::Bytes;
 use quorate_core::consensus::{
     Configuration, Consensus, ConsensusEffect, ConsensusInput, Entry, Envelope, Limits, MemberHistory,
@@ -14,7 +14,7 @@ use quorate_core::consensus::{
 };
 use quorate_core::storage::WalOp;
 use quorate_core::types::{ClusterId, LogId, LogIndex, MemberId, Now, RequestId, WriteNumber};
-use quorate_core::wal::{BOOTSTRAP_TERM, Identity, Planner, Recovered};
+use quorate_core::wal::{BOOTSTRAP_TERM, Identity, Planner, Recovered, Recovery, WalSettings};
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::{fmt::Display, time::Duration};
@@ -22,6 +22,10 @@ use std::{fmt::Display, time::Duration};
 pub const MEMBERS: usize = 3;
 /// After one input, a member must have no work left after this many flushes.
 const FLUSHES_MAX: usize = 100;
+/// Segments are small, because every state of a member includes their bytes.
+const WAL: WalSettings = WalSettings { segment_bytes: 2 << 10, spare_segments: 0 };
+/// The seed of all randomness of the actor and its WAL.
+const SEED: [u8; 32] = [0; 32];
 
 /// Something that happens to a member.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -77,7 +81,8 @@ impl Output {
 #[derive(Debug)]
 pub struct Host {
     scope: Scope,
-    disk: Disk,
+    /// A write reaches the disk as a whole, at the moment of its sync.
+    disk: SimDisk,
     process: Process,
     history: History,
 }
@@ -100,7 +105,7 @@ impl Host {
             payload: Payload::Configuration { request: None, configuration: founders(scope) },
         };
         let process = Process::new(Planner::bootstrap(identity, vec![entry], WAL, SEED), scope);
-        let mut host = Self { scope, disk: Disk::default(), process, history: History::default() };
+        let mut host = Self { scope, disk: SimDisk::default(), process, history: History::default() };
         host.finish(Pace::Synced, &mut Output::default());
         host
     }
@@ -120,7 +125,7 @@ impl Host {
             Event::Sync => self.sync(output),
             Event::Crash => {
                 output.note(0, &format_args!("n{} crashes and restarts", self.id()));
-                self.process = Process::new(self.disk.recover(), self.scope);
+                self.process = Process::new(self.recover(), self.scope);
             }
         }
         self.finish(pace, output);
@@ -135,7 +140,7 @@ impl Host {
     }
 
     pub fn facts(&self) -> Facts {
-        Facts { log: self.log(), durable: self.disk.recover().entries, history: self.history.clone() }
+        Facts { log: self.log(), durable: self.recover().entries, history: self.history.clone() }
     }
 
     /// A hash of the whole state. `Debug` is derived for the actor and all its parts, so the text has every
@@ -148,7 +153,7 @@ impl Host {
         let (before, generator) = text.split_once(" rng: ChaCha8Rng {").expect("the actor has a generator");
         let (_, after) = generator.split_once("} }, ").expect("the generator ends");
         let mut hasher = DefaultHasher::new();
-        (before, after, &self.disk).hash(&mut hasher);
+        (before, after, self.disk.segments()).hash(&mut hasher);
         let first = hasher.finish();
         hasher.write_u8(0);
         u128::from(first) << 64 | u128::from(hasher.finish())
@@ -176,7 +181,7 @@ impl Host {
 
     fn sync(&mut self, output: &mut Output) {
         let (number, ops) = self.process.pending.pop_front().expect("a write is pending");
-        ops.into_iter().for_each(|op| self.disk.execute(op));
+        ops.iter().try_for_each(|op| self.disk.apply(op)).expect("the operations are possible");
         self.input(ConsensusInput::Durable(number), output);
     }
 
@@ -242,6 +247,10 @@ impl Host {
                 quorums,
             });
         }
+    }
+
+    fn recover(&self) -> Recovered {
+        self.disk.recover(Recovery::new(LogIndex(0), WAL, SEED)).expect("the log is intact")
     }
 
     fn id(&self) -> MemberId {
