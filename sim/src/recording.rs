@@ -22,7 +22,6 @@ use quorate_core::kv::auth::UserId;
 use quorate_core::types::Revision;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt,
     mem::{Discriminant, discriminant},
 };
 use subject::Subject;
@@ -55,7 +54,8 @@ pub struct Recording {
 }
 
 /// An event. Reports show its words, but read only its kind, subjects and causes.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, derive_more::Display)]
+#[display("{:>10}  {}", words::seconds(self.at), self.words())]
 pub struct Note {
     pub at: Nanos,
     pub lane: Lane,
@@ -63,10 +63,13 @@ pub struct Note {
     pub text: Text,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, derive_more::Display)]
 pub enum Lane {
+    #[display("cluster")]
     Cluster,
+    #[display("n{:x}", _0 + 1)]
     Member(usize),
+    #[display("client {_0}")]
     Client(u64),
 }
 
@@ -173,25 +176,9 @@ impl Lane {
     }
 }
 
-impl fmt::Display for Lane {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Cluster => write!(f, "cluster"),
-            Self::Member(member) => write!(f, "n{:x}", member + 1),
-            Self::Client(client) => write!(f, "client {client}"),
-        }
-    }
-}
-
 impl Note {
     pub fn words(&self) -> String {
         let is_lost = matches!(self.kind, Kind::Message { arrival: None, .. });
         format!("{}{}", self.text, if is_lost { " (not received)" } else { "" })
-    }
-}
-
-impl fmt::Display for Note {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:>10}  {}", words::seconds(self.at), self.words())
     }
 }

@@ -1,13 +1,13 @@
 //! The name of each check, and the property behind it in plain words.
 
 use crate::engine::listed::listed;
-use std::{fmt, str::FromStr};
+use std::str::FromStr;
 
 macro_rules! checkers {
     ($($name:ident: $title:literal, $rule:literal;)*) => {
         listed! {
             /// The checks that can find a violation. Each can be ignored, to see whether another one finds it.
-            #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+            #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, derive_more::Display)]
             pub enum Checker { $($name,)* }
         }
 
@@ -99,12 +99,6 @@ checkers! {
         "Queues and counters return to zero, caches keep their limits, and each queue key has a client.";
     Drills: "A single part differs from its model",
         "The WAL, the store, the watch hub and an observer each follow a model, also with dense inputs.";
-}
-
-impl fmt::Display for Checker {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
-    }
 }
 
 impl FromStr for Checker {

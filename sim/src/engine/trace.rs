@@ -5,11 +5,11 @@ use crate::clients::script::ScriptStep;
 use crate::engine::clock::Nanos;
 use crate::recording::Recording;
 use crate::recording::text::Text;
-use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// A rolling 128-bit hash that distinguishes two runs. It is not cryptographic.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, derive_more::Display)]
+#[display("{_0:016x}{_1:016x}")]
 pub struct Hash128(u64, u64);
 
 impl Default for Hash128 {
@@ -48,12 +48,6 @@ impl std::hash::Hasher for Hash128 {
 
     fn finish(&self) -> u64 {
         self.0
-    }
-}
-
-impl fmt::Display for Hash128 {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}{:016x}", self.0, self.1)
     }
 }
 

@@ -6,29 +6,17 @@ use crate::member::host::{InitialCluster, Member, Process};
 use quorate_core::consensus::Configuration;
 use quorate_core::types::{ClusterId, MemberId, Term};
 use quorate_core::wal::bootstrap_entries;
-use std::ops::{Deref, DerefMut};
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0x51);
 
 /// Every host that ever existed, by its index.
-#[derive(Debug)]
+#[derive(Debug, derive_more::Deref, derive_more::DerefMut)]
 pub(crate) struct Members {
+    #[deref]
+    #[deref_mut]
     hosts: Vec<Member>,
     /// The newest committed configuration.
     pub(crate) configuration: Configuration,
-}
-
-impl Deref for Members {
-    type Target = Vec<Member>;
-    fn deref(&self) -> &Vec<Member> {
-        &self.hosts
-    }
-}
-
-impl DerefMut for Members {
-    fn deref_mut(&mut self) -> &mut Vec<Member> {
-        &mut self.hosts
-    }
 }
 
 impl Members {
