@@ -368,6 +368,8 @@ impl Consensus {
         self.shared.check_log(out);
         self.shared.deliver(out);
         self.shared.evict();
+        #[cfg(debug_assertions)]
+        self.check_invariants_after_flush();
         self.shared.announce(self.role(), out);
         self.check_invariants();
     }
@@ -475,6 +477,13 @@ impl Consensus {
     #[must_use]
     pub const fn vote(&self) -> Option<MemberId> {
         self.shared.vote
+    }
+
+    /// The role, the end of the election timer, and whether a leadership transfer runs. For observers.
+    #[cfg(feature = "test-hooks")]
+    #[must_use]
+    pub fn election(&self) -> (Role, Monotonic, bool) {
+        (self.role(), self.shared.election_at, self.leader().is_some_and(|of| of.transfer.is_some()))
     }
 
     /// An entry that is still in memory. For observers.
@@ -620,6 +629,26 @@ impl Consensus {
             State::Candidate(_) => Role::Candidate,
             State::Leader(_) => Role::Leader,
         }
+    }
+
+    /// A flush leaves no work undone that is possible without another input.
+    #[cfg(debug_assertions)]
+    fn check_invariants_after_flush(&self) {
+        let Shared { log, membership, commit, now, settings, cluster_clock, .. } = &self.shared;
+        self.shared.proposals.check_invariants();
+        if let Some(Entry { payload: Payload::Command { command, .. }, .. }) = log.get(log.last().index) {
+            assert!(crate::command::time_of(command) <= Some(cluster_clock.logged), "a logged time is lost");
+        }
+        let Some(leader) = self.leader() else { return };
+        let change = membership.changed_at();
+        for (id, peer) in &leader.peers {
+            peer.check_invariants_after_flush(&self.shared);
+            let is_recent = *now < peer.heard + settings.election_timeout;
+            let may_stay = *commit < change || (is_recent && peer.matched.min(peer.commit_sent) < change);
+            assert!(may_stay || membership.current().contains(*id), "the removed {id} is still a peer");
+        }
+        let ends = leader.transfer.as_ref().map_or(Monotonic::NEVER, |of| of.deadline);
+        assert!(leader.heartbeat_at <= ends + settings.heartbeat_interval, "a transfer lasts too long");
     }
 
     /// Checks the invariants that must be true between any two inputs. The checks are cheap enough for

@@ -178,6 +178,17 @@ impl Proposals {
         Some(self.reject(request, sent.waiter, error))
     }
 
+    /// Checks only the oldest attempt, so that the time does not grow with the load.
+    #[cfg(debug_assertions)]
+    pub(super) fn check_invariants(&self) {
+        assert!(self.cancelled.is_empty(), "a cancellation outlives its flush");
+        assert!(self.held.back().is_none_or(|of| of.since.is_some()), "a held proposal would never expire");
+        let Some((request, oldest)) = self.sent.first_key_value() else { return };
+        let client = oldest.waiter.and_then(|of| of.local_id);
+        assert!(client.is_some() || oldest.repeatable.is_none(), "{request} has no client, but may repeat");
+        assert!(oldest.term >= self.committed_term, "{request} still waits for a past leader");
+    }
+
     /// Ends the wait for a request that was just removed.
     fn reject(&mut self, request: RequestId, waiter: Option<Waiter>, error: RequestError) -> ConsensusEffect {
         self.waiters -= usize::from(waiter.is_some());
