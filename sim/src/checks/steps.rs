@@ -6,6 +6,7 @@
 mod agreement;
 mod backlog;
 mod batching;
+mod campaigns;
 mod elections;
 mod event;
 mod follower;
@@ -40,6 +41,7 @@ pub(crate) struct StepChecks {
     removed: BTreeSet<MemberId>,
     has_failed: bool,
     elections: elections::Elections,
+    campaigns: campaigns::Campaigns,
     responses: responses::Responses,
     leader: Option<(leader::Leader, read_rounds::ReadRounds)>,
     priorities: priorities::Priorities,
@@ -68,6 +70,7 @@ impl StepChecks {
             removed: view.removed().clone(),
             has_failed: false,
             elections: elections::Elections::new(view.applied().index >= log.status().applied),
+            campaigns: campaigns::Campaigns::default(),
             responses: responses::Responses::default(),
             leader: None,
             priorities: priorities::Priorities::default(),
@@ -122,14 +125,16 @@ impl StepChecks {
             }
         };
         note(Checker::Elections, self.elections.on_step(step));
-        note(Checker::Elections, self.priorities.on_step(step));
+        note(Checker::Elections, self.campaigns.on_step(step, self.elections.has_state));
         note(Checker::Replication, self.responses.on_step(step));
         if !step.after.leads {
             if let Some((leader, _)) = self.leader.take() {
                 note(Checker::Elections, leader.on_step_down(step));
             }
             note(Checker::Replication, follower::check(step));
+            note(Checker::Elections, self.priorities.on_follower_step(step));
         } else if let Some((leader, rounds)) = &mut self.leader {
+            note(Checker::Elections, self.priorities.on_leader_step(step, leader));
             note(Checker::Replication, leader.on_step(step));
             note(Checker::ReadSeesCommitted, rounds.on_step(step, leader));
         } else {

@@ -5,7 +5,7 @@ use super::event::LogStep;
 use crate::checks::ensure::ensure;
 use crate::checks::invariants::is_quorum;
 use quorate_core::consensus::{Envelope, Message, RaftMessage};
-use quorate_core::member::{LogEffect, MemberEvent, ToStateHalf};
+use quorate_core::member::{LogEffect, MemberEvent};
 use quorate_core::types::{MemberId, Monotonic, Term};
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ pub(super) struct Elections {
     pre_votes: BTreeSet<(Term, MemberId)>,
     votes: BTreeSet<(Term, MemberId)>,
     leader_heard: Monotonic,
-    has_state: bool,
+    pub has_state: bool,
 }
 
 impl Elections {
@@ -34,8 +34,7 @@ impl Elections {
     }
 
     fn record(&mut self, step: &LogStep) {
-        self.has_state |=
-            step.effects.iter().any(|effect| matches!(effect, LogEffect::State(ToStateHalf::Install { .. })));
+        self.has_state |= step.installs();
         let Some(Envelope { from, term, message: Message::Raft(message), .. }) = step.received() else {
             return;
         };
@@ -96,10 +95,8 @@ fn check_term(step: &LogStep, has_leader: bool) -> Result<(), String> {
         "enters term {term} without a reason; live leader: {has_leader}"
     );
     let announces = |effect: &LogEffect| matches!(effect, LogEffect::Event(MemberEvent::RoleChanged { .. }));
-    ensure!(
-        !step.changes_term_or_leader() || step.effects.iter().any(announces),
-        "does not announce its new term or leader"
-    );
+    let is_silent = step.changes_term_or_leader() && !step.effects.iter().any(announces);
+    ensure!(!is_silent, "does not announce its new term or leader");
     Ok(())
 }
 

@@ -1,6 +1,6 @@
 //! One step of a half, as the checks receive it.
 
-use quorate_core::consensus::{Configuration, Envelope, Message, RaftMessage, Settings};
+use quorate_core::consensus::{Configuration, Envelope, Message, RaftMessage, Role, Settings};
 use quorate_core::member::{
     LogEffect, LogHalf, LogInput, MemberEvent, MemberSettings, StateEffect, StateHalf, StoreDone, ToStateHalf,
 };
@@ -49,6 +49,10 @@ pub(super) struct Position {
     pub vote: Option<MemberId>,
     pub leader: Option<MemberId>,
     pub leads: bool,
+    pub role: Role,
+    pub election_at: Monotonic,
+    pub transfers: bool,
+    pub is_alone: bool,
     pub last: LogId,
     pub durable: LogIndex,
     pub commit: LogIndex,
@@ -60,13 +64,18 @@ pub(super) struct Position {
 
 impl Position {
     pub fn of(log: &LogHalf) -> Self {
-        let status = log.consensus().status();
+        let (status, members) = (log.consensus().status(), log.consensus().configuration());
+        let (role, election_at, transfers) = log.consensus().election();
         Self {
             is_open: log.is_open(),
             term: status.term,
             vote: log.consensus().vote(),
             leader: status.leader,
             leads: status.leader == Some(status.member),
+            role,
+            election_at,
+            transfers,
+            is_alone: members.voters.len() == 1 && !members.is_joint() && members.is_voter(status.member),
             last: log.consensus().last(),
             durable: status.durable,
             commit: status.committed,
@@ -119,6 +128,14 @@ impl LogStep<'_> {
             LogEffect::Send(envelope) => Some(envelope),
             _ => None,
         })
+    }
+
+    pub fn wakes(&self) -> bool {
+        self.before.is_open && matches!(self.input, Some(LogInput::Wake))
+    }
+
+    pub fn installs(&self) -> bool {
+        self.effects.iter().any(|effect| matches!(effect, LogEffect::State(ToStateHalf::Install { .. })))
     }
 
     pub fn configuration(&self) -> &Configuration {

@@ -33,6 +33,9 @@ struct Peer {
     told: Option<LogIndex>,
     /// The last index and the size of appends that certainly count against the window.
     in_flight: VecDeque<(LogIndex, usize)>,
+    /// Unless the logs may agree, each response allows only one append.
+    may_agree: bool,
+    is_asked: bool,
 }
 
 impl Leader {
@@ -70,23 +73,29 @@ impl Leader {
         }
         step.effects.iter().try_for_each(|effect| match effect {
             LogEffect::Send(envelope) => self.check_message(step, envelope),
-            LogEffect::State(ToStateHalf::SendSnapshot { to, first }) => self.check_snapshot(*to, *first),
+            LogEffect::State(ToStateHalf::SendSnapshot { to, first }) => self.on_snapshot(step, *to, *first),
             _ => Ok(()),
         })
     }
 
     pub fn on_step_down(&self, step: &LogStep) -> Result<(), String> {
         let may_lead = !step.has_failed && self.configuration.is_voter(step.raft.member);
-        ensure!(
-            step.after.term > step.before.term || !may_lead || !self.hears_quorum(step),
-            "steps down, although a quorum has responded within the election timeout"
-        );
+        let has_reason = step.after.term > step.before.term || !may_lead || !self.hears_quorum(step);
+        ensure!(has_reason, "steps down, although a quorum has responded within the election timeout");
         Ok(())
     }
 
     /// Whether a quorum has responded to this read round. The leader is the only voter that is not a peer.
     pub fn is_confirmed(&self, round: u64) -> bool {
         is_quorum(&self.configuration, |id| self.peers.get(&id).is_none_or(|peer| peer.round >= round))
+    }
+
+    pub fn ticks(&self, step: &LogStep) -> bool {
+        step.wakes() && step.now >= self.heartbeat_at
+    }
+
+    pub fn matched(&self, id: MemberId, step: &LogStep) -> LogIndex {
+        self.peers.get(&id).map_or(step.after.durable, |peer| peer.matched)
     }
 
     fn hears_quorum(&self, step: &LogStep) -> bool {
@@ -104,12 +113,13 @@ impl Leader {
         let round = match *message {
             RaftMessage::Appended { matched, round } => {
                 peer.sent = peer.sent.max((matched > peer.matched).then_some(matched));
-                peer.matched = peer.matched.max(matched);
+                (peer.matched, peer.may_agree) = (peer.matched.max(matched), true);
                 peer.in_flight.retain(|(last, _)| *last > matched);
                 round
             }
             RaftMessage::AppendRejected { previous, round, .. } => {
                 peer.sent.take_if(|_| previous.index > peer.matched);
+                peer.may_agree &= previous.index <= peer.matched;
                 peer.in_flight.clear();
                 round
             }
@@ -119,12 +129,12 @@ impl Leader {
             }
             _ => return,
         };
-        (peer.round, peer.heard) = (peer.round.max(round), step.now);
+        (peer.round, peer.heard, peer.is_asked) = (peer.round.max(round), step.now, false);
     }
 
     fn check_commit(&self, step: &LogStep) -> Result<(), String> {
         let (commit, members) = (step.after.commit, &self.configuration);
-        let matched = |id: MemberId| self.peers.get(&id).map_or(step.after.durable, |peer| peer.matched);
+        let matched = |id: MemberId| self.matched(id, step);
         let is_durable = |index: LogIndex, on: &Configuration| is_quorum(on, |id| matched(id) >= index);
         let copies =
             || members.members().into_iter().map(|id| (id.0, matched(id).0)).collect::<BTreeMap<_, _>>();
@@ -152,22 +162,17 @@ impl Leader {
     }
 
     fn check_heartbeats(&mut self, step: &LogStep) -> Result<(), String> {
-        if matches!(step.input, Some(LogInput::Wake)) && step.now >= self.heartbeat_at {
+        if self.ticks(step) {
             self.heartbeat_at = step.now + step.raft.heartbeat_interval;
             ensure!(self.hears_quorum(step), "still leads after an election timeout without a quorum");
-            let is_heartbeat =
-                |sent: &&Envelope| matches!(sent.message, Message::Raft(RaftMessage::Heartbeat { .. }));
+            let beats = |of: &&Envelope| matches!(of.message, Message::Raft(RaftMessage::Heartbeat { .. }));
             for id in self.peers.keys() {
-                ensure!(
-                    step.sent().filter(is_heartbeat).any(|sent| sent.to == *id),
-                    "sends no heartbeat to n{id}"
-                );
+                ensure!(step.sent().filter(beats).any(|sent| sent.to == *id), "sends no heartbeat to n{id}");
             }
         }
-        ensure!(
-            step.input.is_some() || step.log.deadline() <= self.heartbeat_at,
-            "would miss its next heartbeat"
-        );
+        let (planned, due) = (step.log.consensus().deadline(), self.heartbeat_at);
+        let wakes = step.input.is_some() || step.log.deadline() <= due;
+        ensure!(planned == due && wakes, "does not plan its next heartbeat for {due:?}");
         Ok(())
     }
 
@@ -179,17 +184,21 @@ impl Leader {
         };
         let matched = peer.matched;
         let is_right = match message {
-            RaftMessage::Heartbeat { commit, .. } => *commit == step.after.commit.min(matched),
+            RaftMessage::Heartbeat { commit, replicated, .. } => {
+                let is_absent = step.now.since(peer.heard) >= step.raft.limits.absent_after;
+                let keeps_log = is_absent || peer.sent.is_none() || *replicated <= matched;
+                keeps_log && *commit == step.after.commit.min(matched)
+            }
             // With a shorter log, the successor would depose the leader and lose the election.
             RaftMessage::TimeoutNow => matched == step.after.last.index,
             RaftMessage::Append { previous, entries, commit, .. } => {
                 peer.check_window(step, entries).map_err(|text| format!("{text}: {envelope}"))?;
+                let was_asked = std::mem::replace(&mut peer.is_asked, true);
+                ensure!(peer.may_agree || !was_asked, "probes again without a response: {envelope}");
                 let is_news = peer.told.replace(*commit) != Some(*commit) || !entries.is_empty();
                 if let Some(sent) = &mut peer.sent {
-                    ensure!(
-                        is_news && previous.index >= *sent,
-                        "repeats itself after entry {sent}: {envelope}"
-                    );
+                    let advances = is_news && previous.index >= *sent;
+                    ensure!(advances, "repeats itself after entry {sent}: {envelope}");
                     *sent = entries.last().map_or(previous.index, |last| last.id.index);
                 }
                 previous.index >= matched && *commit == step.after.commit
@@ -201,8 +210,9 @@ impl Leader {
     }
 
     /// `first` is the oldest entry that the leader can send.
-    fn check_snapshot(&mut self, to: MemberId, first: LogIndex) -> Result<(), String> {
+    fn on_snapshot(&mut self, step: &LogStep, to: MemberId, first: LogIndex) -> Result<(), String> {
         let peer = self.peers.get_mut(&to).ok_or_else(|| format!("sends a snapshot to the removed n{to}"))?;
+        ensure!(step.now.since(peer.heard) < step.raft.election_timeout, "sends its state to silent n{to}");
         (peer.in_flight, peer.sent) = (VecDeque::new(), None);
         ensure!(
             peer.matched == LogIndex(0) || peer.matched.next() < first,
@@ -230,6 +240,9 @@ impl Peer {
             count == 1 || is_from_wal || (count <= limits.append_entries && bytes <= limits.append_bytes),
             "exceeds the limits of an append with {count} entries of {bytes} bytes"
         );
+        let next = step.log.consensus().entry(last.id.index.next()).filter(|_| !is_from_wal);
+        let has_room = next.is_some_and(|next| bytes + next.bytes() <= limits.append_bytes);
+        ensure!(!has_room || count >= limits.append_entries, "leaves out an entry that fits");
         Ok(())
     }
 }

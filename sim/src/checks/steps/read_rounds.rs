@@ -4,7 +4,7 @@
 use super::event::LogStep;
 use super::leader::Leader;
 use crate::checks::ensure::ensure;
-use quorate_core::consensus::{LeaseMessage, Message, RaftMessage, ReadMessage};
+use quorate_core::consensus::{LeaseMessage, Message, Message::Raft, RaftMessage::Heartbeat, ReadMessage};
 use quorate_core::member::{Body, LocalRequestId, LogEffect, LogInput, Request, ToStateHalf};
 use quorate_core::types::{LogIndex, ReadId};
 use std::collections::BTreeMap;
@@ -36,13 +36,13 @@ impl ReadRounds {
             self.confirmed = u64::MAX;
         }
         self.record(step, leader);
+        let is_old = |of: &Message| matches!(of, Raft(Heartbeat { round, .. }) if *round <= self.newest);
+        ensure!(step.wakes() || !step.sent().any(|sent| is_old(&sent.message)), "repeats a heartbeat");
         step.effects.iter().try_for_each(|effect| self.on_effect(effect, step.log.status().applied))?;
         // After a change of the quorum, the leader notices the end of a round only at the next response.
         if step.input.is_none() && leader.change.is_none() && step.after.commit >= leader.term_start {
-            ensure!(
-                self.wanted <= self.newest || self.confirmed != self.newest,
-                "begins no round for its reads"
-            );
+            let may_wait = self.wanted <= self.newest || self.confirmed != self.newest;
+            ensure!(may_wait, "begins no round for its reads");
         }
         Ok(())
     }
@@ -80,7 +80,7 @@ impl ReadRounds {
                 Message::Lease(LeaseMessage::Reply(answers)) => {
                     answers.iter().try_for_each(|(id, _)| self.check(Read::Forwarded(*id), applied))
                 }
-                Message::Raft(RaftMessage::Heartbeat { round, .. }) => {
+                Raft(Heartbeat { round, .. }) => {
                     self.newest = self.newest.max(*round);
                     Ok(())
                 }

@@ -1,4 +1,4 @@
-//! A member responds to the messages of its peers, at the latest when all its writes are durable. Retries
+//! A member responds to the messages of its peers, as soon as the promised data is durable. Retries
 //! would hide a missing response from all other checks.
 
 use super::event::LogStep;
@@ -27,6 +27,9 @@ pub(super) struct Responses {
     durable: WriteNumber,
     /// The last write without the current term.
     before_term: Option<WriteNumber>,
+    /// The last write without the current term and vote.
+    before_vote: WriteNumber,
+    may_acknowledge: bool,
 }
 
 impl Responses {
@@ -38,22 +41,37 @@ impl Responses {
         let due = step.accepted().and_then(|got| Some((got.from, Response::due_for(got, step)?)));
         let due = due.filter(|due| !self.due.contains(due));
         self.due.extend(due);
+        if (step.before.term, step.before.vote) != (step.after.term, step.after.vote) {
+            self.before_vote = self.written;
+        }
+        // An empty append that raises the commit index needs no response.
+        let message = step.received().map(|got| &got.message);
+        if let Some(Message::Raft(RaftMessage::Append { entries, .. })) = message {
+            self.may_acknowledge |= !entries.is_empty() || step.after.commit == step.before.commit;
+        }
+        self.may_acknowledge |= step.installs();
         for effect in step.effects {
             match effect {
                 LogEffect::Wal(WalWork::Write { number, .. }) => self.written = *number,
                 LogEffect::Send(sent) => {
-                    self.due.retain(|(to, kind)| *to != sent.to || Response::of(&sent.message) != Some(*kind))
+                    let response = Response::of(&sent.message);
+                    let is_new = step.input.is_none() && response == Some(Response::Appended);
+                    ensure!(self.may_acknowledge || !is_new, "sends {sent} without a request");
+                    self.due.retain(|(to, kind)| *to != sent.to || response != Some(*kind))
                 }
                 _ => {}
             }
         }
         match step.input {
             Some(LogInput::Wal(WalDone::Durable(number))) => self.durable = *number,
-            None if self.durable == self.written && !step.has_failed => {
-                ensure!(self.due.is_empty(), "has no write in progress, but has not sent {:?}", self.due)
+            None if (self.durable == self.written || self.durable > self.before_vote) && !step.has_failed => {
+                let writes = self.durable < self.written && step.after.durable < step.after.last.index;
+                let may_wait = self.due.iter().all(|due| writes && due.1 == Response::Appended);
+                ensure!(may_wait, "has not sent {:?}, although the promised data is durable", self.due)
             }
             _ => {}
         }
+        self.may_acknowledge &= step.input.is_some();
         self.before_term =
             if step.after.term > step.before.term { Some(self.written) } else { self.before_term };
         let rejection = Message::Raft(RaftMessage::PreVoteReply { granted: false });
