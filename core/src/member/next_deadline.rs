@@ -12,7 +12,7 @@ pub(crate) const LOOKED_AT_PER_MS: usize = 1_024;
 /// sorted set would cost two updates per request.
 #[derive(Debug)]
 pub(super) struct NextDeadline {
-    earliest: Monotonic,
+    pub(super) earliest: Monotonic,
     /// No check before this moment.
     not_before: Monotonic,
 }

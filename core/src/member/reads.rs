@@ -148,6 +148,17 @@ impl Reads {
         overdue
     }
 
+    /// Each read is retried in time, and consensus has all attempts that need an index.
+    #[cfg(feature = "test-hooks")]
+    pub(super) fn check(&self, now: Monotonic, retry: Duration, in_consensus: usize) {
+        for read in self.waiting.values() {
+            let latest = now + read.asked.map_or(read.pause, |_| retry);
+            assert!((self.due.earliest..=latest).contains(&read.again), "at {now:?}: {self:?}");
+        }
+        let attempts = self.waiting.values().filter(|read| read.asked.is_some() && read.call.is_none());
+        assert!(attempts.count() <= in_consensus, "consensus has only {in_consensus} of {self:?}");
+    }
+
     pub(super) fn check_invariants(&self) {
         assert!(
             self.asked.len() <= self.waiting.len(),

@@ -60,7 +60,9 @@ impl StepChecks {
         settings: MemberSettings,
         log: &LogHalf,
         view: &View<MemoryStore>,
+        now: Now,
     ) -> Self {
+        let repeat_at = now.monotonic + settings.agreement.repeat;
         Self {
             member,
             raft,
@@ -75,7 +77,7 @@ impl StepChecks {
             requests: requests::Requests::default(),
             publication: publication::Publication::new(view.applied().index),
             snapshots: snapshots::Snapshots::default(),
-            agreement: agreement::Agreement::default(),
+            agreement: agreement::Agreement::new(repeat_at),
             backlog: backlog::Backlog::default(),
             batching: batching::Batching::new(view.applied().index),
             notices: notices::Notices::default(),
@@ -150,7 +152,7 @@ impl StepChecks {
         input: Option<StateInput<MemoryStore>>,
         out: &mut Vec<StateEffect<MemoryStore>>,
     ) {
-        let (is_flush, first) = (input.is_none(), out.len());
+        let (is_flush, first, was_due) = (input.is_none(), out.len(), state.deadline() <= now.monotonic);
         let message = if let Some(StateInput::Log(message)) = &input { Some(message.clone()) } else { None };
         let stored = if let Some(StateInput::Store(done)) = &input { Some(done.clone()) } else { None };
         match input {
@@ -160,6 +162,7 @@ impl StepChecks {
         let step = &StateStep {
             now: now.monotonic,
             is_flush,
+            was_due,
             message: message.as_ref(),
             stored: stored.as_ref(),
             effects: &out[first..],
@@ -173,6 +176,7 @@ impl StepChecks {
         if !out.iter().any(|effect| matches!(effect, StateEffect::Fatal(_))) {
             checks.judge(Checker::Effort, self.member, self.batching.on_step(step));
             checks.judge(Checker::Digests, self.member, self.agreement.check_scrub(step));
+            checks.judge(Checker::Digests, self.member, self.agreement.check_repetition(step));
         }
     }
 

@@ -164,6 +164,29 @@ impl LeaseClock {
         at
     }
 
+    /// The deadline follows from the timings, and each pending entry was due and keeps its limit.
+    #[cfg(feature = "test-hooks")]
+    pub fn check(&self, now: Monotonic) {
+        let Some(tenure) = self.tenure.as_ref().filter(|tenure| tenure.to_load.is_none()) else { return };
+        assert!(tenure.is_ready && tenure.timings.len() == self.known.len(), "not loaded: {self:?}");
+        let (mut expiry, mut checkpoint, limits) = (Monotonic::NEVER, Monotonic::NEVER, self.limits);
+        for (timing, lease) in tenure.timings.values().zip(self.known.values()) {
+            let Timing { deadline, checkpoint_at: at, pending } = *timing;
+            assert_eq!(at < Monotonic::NEVER, seconds(lease.ttl_s) > limits.checkpoint_above, "{self:?}");
+            match pending {
+                None => (expiry, checkpoint) = (expiry.min(deadline), checkpoint.min(at)),
+                Some(Pending::Clearing) => checkpoint = Monotonic::default(),
+                Some(Pending::Checkpoint) => assert!(at <= now || lease.remaining_s.is_some(), "{self:?}"),
+                Some(Pending::Expiry) => assert!(deadline <= now, "an early expiry: {self:?}"),
+            }
+        }
+        let Tenure { pending_expiries: expiries, pending_checkpoints: checkpoints, .. } = *tenure;
+        assert!(expiries <= limits.pending_expiries && checkpoints <= limits.checkpoint_leases, "{self:?}");
+        let expiry = (expiries < limits.pending_expiries).then_some(expiry.max(tenure.paused_until));
+        let due = expiry.into_iter().chain((checkpoints == 0).then_some(checkpoint)).min();
+        assert_eq!(self.deadline(), due.unwrap_or(Monotonic::NEVER), "{self:?}");
+    }
+
     /// Loads a slice of the leases that existed when this leader was elected.
     pub fn load(&mut self) {
         let Some(tenure) = self.tenure.as_mut().filter(|tenure| tenure.is_ready) else { return };

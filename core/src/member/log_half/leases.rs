@@ -77,6 +77,13 @@ impl Leases {
 }
 
 impl LogHalf {
+    /// Asserts the invariants of all leases and reads that hold after a flush.
+    #[cfg(feature = "test-hooks")]
+    pub fn check_flushed(&self, now: Monotonic) {
+        self.leases.clock.check(now);
+        self.reads.check(now, self.settings.limits.read_retry, self.consensus.pending_reads());
+    }
+
     pub(super) fn flush_leases(&mut self, now: Now, out: &mut Vec<LogEffect>) {
         if !self.leases.gathered.is_empty() {
             self.ask_about_leases(now, out);

@@ -23,6 +23,7 @@ impl Backlog {
         if step.input.is_some() {
             return;
         }
+        step.log.check_flushed(step.now);
         let counts = step.log.backlog();
         self.now = step.now;
         self.empty_at.resize(counts.len(), step.now);

@@ -31,6 +31,8 @@ pub(super) struct LogStep<'a> {
 pub(super) struct StateStep<'a> {
     pub now: Monotonic,
     pub is_flush: bool,
+    /// The deadline of the half had passed before the step.
+    pub was_due: bool,
     /// The input, if it is from the log half.
     pub message: Option<&'a ToStateHalf>,
     pub stored: Option<&'a StoreDone<MemoryStore>>,

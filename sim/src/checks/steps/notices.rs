@@ -1,27 +1,54 @@
 //! The log half passes on each change of its durable log, each digest and its own removal exactly once.
+//! It reports new addresses and automatic compactions only when they are due.
 
 use super::event::LogStep;
 use crate::checks::ensure::ensure;
-use quorate_core::consensus::Message;
-use quorate_core::member::{LogEffect, LogInput, MemberEvent, ToLogHalf, ToStateHalf};
-use quorate_core::types::{LogIndex, WriteNumber};
+use quorate_core::consensus::{Configuration, Message};
+use quorate_core::member::{LogEffect, LogInput, MemberEvent, Retention, ToLogHalf, ToStateHalf};
+use quorate_core::types::{LogIndex, Monotonic, Revision, WriteNumber};
 
 #[derive(Debug, Default)]
 pub(super) struct Notices {
     durable: (LogIndex, WriteNumber),
     is_removed: bool,
     has_stopped: bool,
+    connected: Configuration,
+    compacted: Revision,
+    compact_at: Monotonic,
 }
 
 impl Notices {
     pub fn on_step(&mut self, step: &LogStep) -> Result<(), String> {
         let (own, members) = (step.raft.member, step.configuration());
+        if let Some(LogInput::State(ToLogHalf::Applied { compacted, .. })) = step.input {
+            self.compacted = *compacted;
+        }
         for effect in step.effects {
-            if let LogEffect::State(ToStateHalf::Durable { log, write }) = *effect {
-                ensure!(self.durable != (log, write), "reports the durable write {write} twice");
-                self.durable = (log, write);
-            } else if let LogEffect::State(ToStateHalf::Apply { .. } | ToStateHalf::Install { .. }) = effect {
-                ensure!(self.durable.0 == step.after.durable, "delivers before it reports its durable log");
+            match *effect {
+                LogEffect::State(ToStateHalf::Durable { log, write }) => {
+                    ensure!(self.durable != (log, write), "reports the durable write {write} twice");
+                    self.durable = (log, write);
+                }
+                LogEffect::State(ToStateHalf::Apply { .. } | ToStateHalf::Install { .. }) => {
+                    ensure!(self.durable.0 == step.after.durable, "delivers with a stale durable index");
+                }
+                LogEffect::State(ToStateHalf::Serve { index, .. } | ToStateHalf::ReportApplied { index }) => {
+                    ensure!(index.0 == 0 || index > step.log.status().applied, "awaits applied {index}");
+                }
+                LogEffect::Connect(ref peers) => {
+                    ensure!(step.after.is_open && self.connected != *peers, "connects without a reason");
+                    self.connected.clone_from(peers);
+                }
+                LogEffect::Event(MemberEvent::Compacting(revision)) => {
+                    let is_due = step.after.leads && revision > self.compacted && self.compact_at <= step.now;
+                    ensure!(is_due, "compacts at revision {revision} without a reason: {self:?}");
+                    self.compact_at = match step.settings.retention {
+                        Retention::All => Monotonic::NEVER,
+                        Retention::Time(period) => step.now + period / 10,
+                        Retention::Revisions { every, .. } => step.now + every,
+                    };
+                }
+                _ => {}
             }
         }
         match step.input {
