@@ -680,8 +680,16 @@ impl<H: History> WatchHub<H> {
     /// Checks that every watch is in exactly the group or state that it claims.
     fn check_sync_states(&self) {
         let mut count = (0, 0, 0);
-        for stream in self.streams.values() {
+        let (mut long_key_bytes, mut ticks) = (0, 0);
+        for (id, stream) in &self.streams {
+            assert!(stream.watches.len() <= self.limits.stream_watches, "a stream with too many watches");
+            assert!(stream.victims.is_empty() || stream.undrained_bytes > 0, "victims on a drained stream");
+            assert!(stream.tick.is_none_or(|at| self.ticks.contains(&(at, *id))), "a tick is not planned");
+            ticks += usize::from(stream.tick.is_some());
+            let lacks_tick = stream.tick.is_none() && !self.limits.progress_interval.is_zero();
             for (watch, watcher) in &stream.watches {
+                assert!(!(watcher.progress_notify && lacks_tick), "watch {watch} gets no progress");
+                long_key_bytes += watcher.interest.keys.long_bytes();
                 match watcher.sync_state {
                     SyncState::Synced => count.0 += 1,
                     SyncState::Unsynced(id) => {
@@ -695,6 +703,8 @@ impl<H: History> WatchHub<H> {
                 }
             }
         }
+        assert_eq!((long_key_bytes, ticks), (self.long_key_bytes, self.ticks.len()), "long keys and ticks");
+        self.synced.check_invariants();
         let unsynced: usize = self.unsynced.values().map(WatcherGroup::len).sum();
         let victims: usize = self.streams.values().map(|stream| stream.victims.len()).sum();
         assert_eq!(

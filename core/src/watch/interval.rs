@@ -93,6 +93,22 @@ impl<T> IntervalMap<T> {
     pub fn for_each<'a>(&'a self, mut visitor: impl FnMut(&'a Interval, &'a T)) {
         for_each(&self.root, &mut visitor);
     }
+
+    /// Panics unless heights and ends are correct. Visits every node.
+    pub fn check_invariants(&self) {
+        check(&self.root);
+    }
+}
+
+fn check<T>(tree: &Tree<T>) {
+    let Some(node) = tree else { return };
+    let (left, right) = (height(&node.left), height(&node.right));
+    assert!(left.abs_diff(right) <= 1, "children of height {left} and {right}");
+    assert_eq!(node.height, 1 + left.max(right), "a wrong height");
+    let below = [&node.left, &node.right].into_iter().flatten().map(|child| &child.farthest);
+    assert_eq!(&node.farthest, below.fold(&node.interval.end, Ord::max), "a wrong end");
+    check(&node.left);
+    check(&node.right);
 }
 
 fn visit<'a, T>(tree: &'a Tree<T>, key: &[u8], visitor: &mut impl FnMut(&'a T)) {
@@ -227,20 +243,6 @@ mod tests {
     use rand_chacha::ChaCha8Rng;
     use rand_core::{RngCore, SeedableRng};
 
-    /// Checks heights and ends. Returns the height.
-    fn check<T>(tree: &Tree<T>) -> u8 {
-        let Some(node) = tree else { return 0 };
-        let (left, right) = (check(&node.left), check(&node.right));
-        assert!(left.abs_diff(right) <= 1, "children of height {left} and {right}");
-        assert_eq!(node.height, 1 + left.max(right));
-        let mut farthest = node.interval.end.clone();
-        for child in [&node.left, &node.right].into_iter().flatten() {
-            farthest = farthest.max(child.farthest.clone());
-        }
-        assert_eq!(node.farthest, farthest);
-        node.height
-    }
-
     fn key(rng: &mut ChaCha8Rng, letters: u32) -> Bytes {
         let length = 1 + rng.next_u32() % 2;
         (0..length)
@@ -294,6 +296,7 @@ mod tests {
             let start = Bytes::copy_from_slice(&number.to_be_bytes());
             tree.insert(Interval { start, end: End::Open }, number);
         }
-        assert!(check(&tree.root) <= 18, "height {}", height(&tree.root));
+        tree.check_invariants();
+        assert!(height(&tree.root) <= 18, "height {}", height(&tree.root));
     }
 }

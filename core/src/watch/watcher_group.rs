@@ -222,6 +222,20 @@ impl WatcherGroup {
         self.members -= 1;
     }
 
+    /// Panics if a small group keeps a set without members, or its tree is malformed.
+    pub fn check_invariants(&self) {
+        const CHECKED_MEMBERS_MAX: usize = 32;
+        let check = |set: &WatcherSet| {
+            let is_used = set.by_needs.iter().all(|(_, members)| members.iter().next().is_some());
+            assert!(is_used && !set.by_needs.is_empty(), "a set without members");
+        };
+        if self.members <= CHECKED_MEMBERS_MAX {
+            self.ranges.check_invariants();
+            self.ranges.for_each(|_, set| check(set));
+            self.exact.values().for_each(check);
+        }
+    }
+
     /// Every member with its interest and its next revision.
     pub fn members(&self) -> Vec<(WatcherId, Interest, Revision)> {
         let mut all = Vec::with_capacity(self.members);

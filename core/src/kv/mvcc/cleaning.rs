@@ -110,9 +110,7 @@ impl Cleaning {
         let on_disk = |size: &Size| size.stored_bytes + size.versions * overhead_bytes;
         let mut all: u64 = parts.iter().map(|part| part.bytes).sum();
         let CleaningLimits { garbage_bytes, garbage_percent, .. } = self.limits;
-        if all.saturating_sub(on_disk(&self.size)) < garbage_bytes.max(all * garbage_percent / 100)
-            && garbage_bytes + garbage_percent > 0
-        {
+        if all.saturating_sub(on_disk(&self.size)) < garbage_bytes.max(all * garbage_percent / 100) {
             return Vec::new();
         }
         let mut needed = vec![Size::default(); parts.len()];

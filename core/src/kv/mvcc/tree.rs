@@ -397,6 +397,7 @@ impl<L: Leaf> BTree<L> {
     /// Panics unless order, sums and node sizes are correct. Visits every entry.
     pub fn check_invariants(&self) {
         if let Some(root) = &self.root {
+            assert!(matches!(root, Node::Leaf(_)) || root.len() > 1, "a root with one child");
             root.check(None, None);
         }
     }

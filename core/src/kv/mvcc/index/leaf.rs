@@ -486,12 +486,18 @@ impl Leaf for PackedLeaf {
             assert!((1..=RUN_BYTES_MAX).contains(&record.run().0.len()), "a run of a wrong length");
             assert!(record.side().is_none_or(|side| !side.is_empty()), "a slot names an empty side");
             assert!(record.long_key().is_none_or(|key| key.starts_with(self.prefix())), "a wrong prefix");
+            assert_eq!(
+                record.long_key().is_some(),
+                record.key_len() > SHORT_KEY_BYTES_MAX,
+                "a misplaced key"
+            );
             let (mut marks, mut before) = (self.marks, None);
             record.versions().for_each(|version| marks.note(before.replace(version).as_ref(), &version));
             assert_eq!(marks, self.marks, "the marks of a leaf miss a version");
         }
         let used = self.sides.iter().flat_map(|sides| sides.iter()).filter(|side| !side.is_empty()).count();
         assert_eq!(used, self.records().filter_map(KeyRecord::side).count(), "a side without a slot");
+        assert_eq!(self.sides.is_some(), used > 0, "unused sides are kept");
     }
 }
 
