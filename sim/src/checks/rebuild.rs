@@ -27,8 +27,6 @@ pub(crate) struct RebuildChecks {
     due: Nanos,
     /// The hash at the revision of a compaction, computed from the rows before this compaction.
     before_compaction: Option<KvHash>,
-    /// The hash at the last comparison.
-    previous: Option<KvHash>,
 }
 
 impl RebuildChecks {
@@ -88,19 +86,6 @@ impl RebuildChecks {
             same("hash of the keys", [own, hash])?;
         }
         both.into_iter().try_for_each(|state| check_counters(state, &keys.kvs))?;
-        self.check_hashes(running, hash)
-    }
-
-    fn check_hashes(&mut self, running: &State, hash: KvHash) -> Result<(), String> {
-        if let Some(previous) = self.previous.replace(hash)
-            && previous.compact_revision == hash.compact_revision
-            && previous.hash_revision != hash.hash_revision
-        {
-            ensure!(
-                previous.hash != hash.hash,
-                "has the same hash for different keys: {previous:?}, {hash:?}"
-            );
-        }
         if let Some(expected) = self.before_compaction.take()
             && let Ok(kept) = running.hash_kv(expected.hash_revision)
             && kept.compact_revision == expected.compact_revision

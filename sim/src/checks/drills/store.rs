@@ -20,24 +20,32 @@ pub(super) fn keys(rng: &mut Rng) -> KeyRange {
 }
 
 pub(super) fn machine() -> Machine<MemoryStore> {
+    machine_with(MachineLimits::default())
+}
+
+pub(super) fn machine_with(limits: MachineLimits) -> Machine<MemoryStore> {
     let (member, incarnation) = (MEMBER, Incarnation(1));
-    let settings = MachineSettings { member, incarnation, limits: MachineLimits::default() };
+    let settings = MachineSettings { member, incarnation, limits };
     let mut machine = Machine::open(settings, MemoryStore::default()).expect("an empty store");
     machine.bootstrap(quorate_core::wal::bootstrap_entries(&[(member, Vec::new())]).1);
     machine
 }
 
-fn apply(machine: &mut Machine<MemoryStore>, commands: &[Command]) -> Vec<Result<Reply, RequestError>> {
+pub(super) fn run(machine: &mut Machine<MemoryStore>, all: &[Command]) -> Vec<MachineEffect<MemoryStore>> {
     let (member, incarnation, mut out) = (MEMBER, Incarnation(1), Vec::new());
-    for command in commands.iter().map(command::encode_command) {
+    for command in all.iter().map(command::encode_command) {
         let id = LogId { term: Term(2), index: machine.applied().index.next() };
         let request = RequestId { member, incarnation, sequence: id.index.0 };
         let entry = Entry { id, payload: Payload::Command { request, command } };
         machine.step(MachineInput::Apply([entry].into()), &mut out);
     }
     machine.flush(&mut out);
+    out
+}
+
+fn apply(machine: &mut Machine<MemoryStore>, commands: &[Command]) -> Vec<Result<Reply, RequestError>> {
     let reply = |effect| if let MachineEffect::Reply(_, reply) = effect { Some(reply) } else { None };
-    out.into_iter().filter_map(reply).collect()
+    run(machine, commands).into_iter().filter_map(reply).collect()
 }
 
 /// Adds the state after each txn to `views`.
@@ -90,5 +98,22 @@ pub(super) fn drill_large_txn(rng: &mut Rng) -> Result<(), String> {
     let sorted = view.complete(reply.responses.remove(0));
     let is_right = matches!(sorted, Ok(OpReply::Range(of)) if of.more && of.kvs == kvs[..limit as usize]);
     ensure!(is_right, "a deferred sort does not return the {limit} smallest values");
+    Ok(())
+}
+
+/// After an entry of etcd, a member continues only if the quorum reports the hash of its content.
+pub(super) fn drill_import(rng: &mut Rng) -> Result<(), String> {
+    let put = Command::Put(Put { key: "imported/key".into(), value: "value".into(), ..Put::default() });
+    let payload = Payload::Command { request: RequestId::of_etcd(1), command: command::encode_command(&put) };
+    let (mut machine, agrees) = (machine(), rng.permille(500));
+    let id = LogId { term: Term(2), index: machine.applied().index.next() };
+    machine.step(MachineInput::Apply([Entry { id, payload }].into()), &mut Vec::new());
+    apply(&mut machine, &[Command::Import(command::ImportStep::Begin { token_key: "key".into() })]);
+    let hash = machine.view().hash_kv(Revision(0)).map(|of| of.hash);
+    ensure!(hash == Ok(1_101_250_374), "the hash {hash:?} differs from that of other releases");
+    let own = machine.view().import_check().ok_or("an import is unchecked")?.next_command(MEMBER, "".into());
+    let other = Command::Import(command::ImportStep::Report { member: MEMBER, hash: 0 });
+    apply(&mut machine, &[if agrees { own } else { other }]);
+    ensure!(machine.view().import_check().is_none() == agrees, "an import ignores the hash of the quorum");
     Ok(())
 }

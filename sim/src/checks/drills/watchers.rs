@@ -1,6 +1,6 @@
 //! Many overlapping watches, and an observer at each revision, miss no event of a history.
 
-use super::store::{State, keys};
+use super::{pack, store::State, store::keys};
 use crate::{checks::ensure::ensure, engine::randomness::Rng};
 use quorate_core::kv::lock_queue::{Observation, Source, leader_query};
 use quorate_core::kv::mvcc::{Event, EventKind};
@@ -76,6 +76,50 @@ pub(super) fn drill_observer(views: &[State]) -> Result<(), String> {
         let change = (leader.map(|of| of.kv) != observe(&pair[1]).0.map(|of| of.kv)).then_some(next);
         let seen = events.iter().find(|of| of.id.main <= next && wants(&watch, of)).map(|of| of.id.main);
         ensure!(seen == change, "an observer sees a change at {seen:?} instead of {change:?}: {watch:?}");
+    }
+    Ok(())
+}
+
+/// A lone watch gets full slices, responses and fragments, and progress exactly when it is due.
+pub(super) fn drill_sizes(rng: &mut Rng, views: &[State]) -> Result<(), String> {
+    let (first, last, second) = (&views[0], &views[views.len() - 1], std::time::Duration::from_secs(1));
+    let mut most = HubLimits { progress_interval: second * 2, ..HubLimits::default() };
+    let mut draw = |limits: [u64; 3]| limits.map(|n| rng.between(1, n) as usize);
+    [most.slice_events, most.catch_up_revisions, most.unmerged_events] = draw([10, 4, 5]);
+    [most.slice_bytes, most.response_bytes, most.fragment_bytes] = draw([120, 150, 100]);
+    let [is_synced, fragment, progress_notify] = [500; 3].map(|n| rng.permille(n));
+    let (range, start_revision) = (KeyRange { key: "l".into(), end: "m".into() }, first.revision().next());
+    let watch = WatchRequest { range, start_revision, fragment, progress_notify, ..WatchRequest::default() };
+    let (now, id, mut out) = (Now::default(), StreamId(1), Vec::new());
+    let mut hub = WatchHub::new(most, if is_synced { first.clone() } else { last.clone() }, now);
+    hub.step(now, WatchInput::Open(id), &mut out);
+    hub.step(now, WatchInput::Create(id, watch), &mut Vec::new());
+    hub.step(now, WatchInput::Published(last.clone()), &mut out);
+    let events = last.events(first.revision(), usize::MAX, usize::MAX).expect("in memory");
+    let revisions = pack(&events, |of, next| of[0].id.main == next.id.main);
+    let size = |of: &[Event], flat: usize| of.iter().map(|of| flat + of.kv.plain_bytes()).sum::<usize>();
+    let has_room = |of: &[Event]| of.len() < most.slice_events && size(of, 0) < most.slice_bytes;
+    for slice in pack(&revisions, |of, _| has_room(&of.concat())) {
+        let (merges, mut expected) = (!is_synced || slice.concat().len() > most.unmerged_events, Vec::new());
+        let fits = |of: &[Event], next: &[Event]| size(of, 16) + size(next, 16) <= most.response_bytes;
+        let count = if merges { most.catch_up_revisions } else { 1 };
+        for of in pack(&slice, |of, next| of.len() < count && fits(&of.concat(), next)) {
+            let fits = |of: &[Event], kv: usize| !fragment || size(of, 16) + 16 + kv < most.fragment_bytes;
+            expected.extend(pack(&of.concat(), |of, to| fits(of, to.kv.plain_bytes())).iter().map(Vec::len));
+        }
+        expected.extend((slice.last() == revisions.last()).then_some(0_usize));
+        if out.is_empty() {
+            hub.flush(now, &mut out);
+        }
+        hub.step(now, WatchInput::Progress(id), &mut out);
+        let found = Vec::from_iter(out.drain(..).map(|of| of.response.events.len()));
+        ensure!(found == expected, "responses have {found:?} events instead of {expected:?}: {most:?}");
+    }
+    for at in 1..=6_u32 {
+        let (monotonic, is_due) = (now.monotonic + second * at, progress_notify && at % 2 == 0);
+        ensure!((hub.deadline() <= monotonic) == is_due, "the hub has a wrong deadline after {at} s");
+        hub.flush(Now { monotonic, ..now }, &mut out);
+        ensure!(out.pop().is_some() == (is_due && at > 2 && !events.is_empty()), "wrong progress at {at} s");
     }
     Ok(())
 }
