@@ -87,8 +87,9 @@ impl Sponsor {
         let decide = || {
             let roster = Roster::new(&self.backend.current(), &Announced::default());
             let decision = sponsor(application, occupant, cluster, &roster);
+            let leads = self.backend.status().raft.leader == Some(own);
             let mut replacements = self.replacements.lock().unwrap_or_else(PoisonError::into_inner);
-            replacements.limit(application, decision, &roster.members, Clock.now().monotonic)
+            replacements.limit(application, decision, &roster.members, leads, Clock.now().monotonic)
         };
         let change = match decide() {
             Ok(change) => change,

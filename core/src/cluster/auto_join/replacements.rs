@@ -1,4 +1,5 @@
-//! Slows down a process whose disk is empty at every start. It cannot count its replacements, so sponsors do.
+//! Slows down a process whose disk is empty at every start. It cannot count its replacements, so the leader does.
+//! Followers replace no member: a second such process has forgotten all counts, but it never leads for long.
 
 use super::{Application, JoinReply, REPLACEMENTS_MAX, REPLACEMENTS_PERIOD};
 use crate::command::Member;
@@ -40,11 +41,15 @@ impl Replacements {
         application: &Application,
         decision: Result<MembershipChange, JoinReply>,
         members: &[Member],
+        leads: bool,
         now: Monotonic,
     ) -> Result<MembershipChange, JoinReply> {
         let (newest, urls) = (application.member, &application.peer_urls);
         self.0.retain(|_, series| now.since(series.at) < REPLACEMENTS_PERIOD);
         match (&decision, self.0.get(urls)) {
+            (Ok(MembershipChange::Join { replaced: Some(_), .. }), _) if !leads => {
+                return Err(JoinReply::Wait("is a follower, and only the leader replaces a member".into()));
+            }
             (Ok(MembershipChange::Join { replaced: Some(old), .. }), Some(series))
                 if now.since(series.at) < series.pause() =>
             {
@@ -57,8 +62,7 @@ impl Replacements {
             }
             (Err(JoinReply::Accepted(_)), series) if series.is_none_or(|series| series.newest != newest) => {
                 let count = series.map_or(0, |series| series.count) + 1;
-                // A member that votes while another one joins has recovered. So disks can be changed in turn.
-                self.0.retain(|at, _| members.iter().any(|known| known.is_learner && known.peer_urls == *at));
+                self.0.retain(|at, _| members.iter().any(|known| known.peer_urls == *at));
                 self.0.insert(urls.clone(), Series { newest, at: now, count });
             }
             _ => {}

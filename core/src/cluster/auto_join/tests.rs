@@ -93,14 +93,15 @@ fn imported_data_is_no_consent_to_an_empty_cluster() {
 }
 
 /// The seconds of an hour at which a new id is accepted, if these hosts lose their disks in turn.
-fn accepted_at(hosts: u64, is_learner: bool) -> Vec<u64> {
-    let members = Vec::from_iter((0..hosts).map(|host| member(host, "", is_learner)));
+fn accepted_at(hosts: u64, leads: bool) -> Vec<u64> {
+    let members = Vec::from_iter((0..hosts).map(|host| member(host, "", false)));
     let mut replacements = Replacements::default();
     Vec::from_iter((0..3_600_u64).filter(|&second| {
         let (member, peer_urls) = (MemberId(second), urls(second % hosts));
         let join = MembershipChange::Join { member, peer_urls: peer_urls.clone(), replaced: Some(OWN) };
         let application = Application { member, name: String::new(), peer_urls, token: String::new() };
-        let mut passes = |decision| replacements.limit(&application, decision, &members, at(second)).is_ok();
+        let mut passes =
+            |decision| replacements.limit(&application, decision, &members, leads, at(second)).is_ok();
         let accepted = JoinReply::Accepted(Roster::default().describe(PLAN.cluster));
         // An applicant that asks twice counts once.
         passes(Ok(join)) && !passes(Err(accepted.clone())) && !passes(Err(accepted))
@@ -109,7 +110,7 @@ fn accepted_at(hosts: u64, is_learner: bool) -> Vec<u64> {
 
 #[test]
 fn a_disk_that_is_always_empty_is_replaced_ever_more_slowly() {
-    assert_eq!(accepted_at(1, false), [0, 1, 2, 12, 32, 72, 152, 312, 632, 1_272, 2_172, 3_072]);
+    assert_eq!(accepted_at(1, true), [0, 1, 2, 12, 32, 72, 152, 312, 632, 1_272, 2_172, 3_072]);
     assert_eq!(accepted_at(2, true).len(), 24);
-    assert_eq!(accepted_at(3, false).len(), 3_600);
+    assert!(accepted_at(1, false).is_empty());
 }
