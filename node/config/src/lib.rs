@@ -45,6 +45,7 @@ use discovery::Discovery;
 use flags::Flags;
 use given::{Given, UsageError};
 use help::Commands;
+use identity::Founding;
 use memory::MemoryBudget;
 use quorate_core::member::Retention;
 use quorate_web::url::{NO_UNIX_PEERS, Url};
@@ -167,6 +168,14 @@ pub struct Config {
 }
 
 impl Config {
+    /// The cluster that the flags describe.
+    ///
+    /// # Errors
+    /// `--initial-cluster` is invalid, or lacks this member.
+    pub fn founding(&self) -> Result<Founding> {
+        Ok(Founding::new(&self.initial_cluster.clone()?, &self.name, &self.initial_cluster_token)?)
+    }
+
     /// Reads the arguments and the environment of this process.
     ///
     /// # Errors

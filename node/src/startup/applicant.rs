@@ -58,17 +58,11 @@ pub(super) fn recover_or_join(
     tls: &PeerTls,
     system: &SystemRunner,
 ) -> Result<Option<RecoveredMember>> {
-    let founding = || {
-        anyhow::Ok(Founding::new(
-            &config.initial_cluster.clone()?,
-            &config.name,
-            &config.initial_cluster_token,
-        )?)
-    };
     let recover_at = |place: Option<Place>| {
         let join =
             |known: Option<Identity>| place.clone().ok_or_else(|| anyhow::Error::new(NoEntries(known)));
-        recover(directory, &Flags { founding: founding(), discover: None, join: Some(&join) }, config.memory)
+        let flags = Flags { founding: config.founding(), discover: None, join: Some(&join) };
+        recover(directory, &flags, config.memory)
     };
     let cause = match recover_at(None) {
         Ok(recovered) if !is_removed(&recovered) => return Ok(Some(recovered)),
@@ -83,7 +77,7 @@ pub(super) fn recover_or_join(
         directory.root().display()
     );
     let founding =
-        founding().with_context(|| format!("{cause}, and this member cannot join (--auto-join)"))?;
+        config.founding().with_context(|| format!("{cause}, and this member cannot join (--auto-join)"))?;
     tracing::warn!(
         target: "quorate", reason = %cause,
         "this member has no usable data, and asks the other members to accept it (--auto-join)"
@@ -164,7 +158,6 @@ async fn apply(
 async fn ask_in_rounds(applicant: &RefCell<Applicant>, request: &JoinRequest, tls: &PeerTls) -> Decision {
     let (mut logged, mut logged_at) = (String::new(), Instant::now());
     loop {
-        sleep(ASK_AGAIN_AFTER).await;
         let contacts = applicant.borrow().contacts();
         let ask = |urls: Vec<String>| async move {
             let reply = request_join(&urls, tls, request).await;
@@ -184,6 +177,7 @@ async fn ask_in_rounds(applicant: &RefCell<Applicant>, request: &JoinRequest, tl
             tracing::warn!(target: "quorate", reason, "waiting for the other members (--auto-join)");
             (logged, logged_at) = (reason, Instant::now());
         }
+        sleep(ASK_AGAIN_AFTER).await;
     }
 }
 

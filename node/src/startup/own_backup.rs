@@ -12,7 +12,7 @@ use prometheus_client::{
     encoding::{DescriptorEncoder, EncodeMetric as _},
     metrics::{MetricType, gauge::ConstGauge},
 };
-use quorate_config::{Config, bucket_limits::MARGIN_BYTES, identity::Founding};
+use quorate_config::{Config, bucket_limits::MARGIN_BYTES};
 use quorate_web::backend::Backend as _;
 use std::{
     env, fmt,
@@ -156,9 +156,7 @@ impl Supervisor {
     }
 
     fn command(&self, to: &str) -> Result<Command> {
-        let Config { backup, initial_cluster, name, initial_cluster_token, .. } = &self.config;
-        let members = initial_cluster.as_ref().ok();
-        let founding = members.and_then(|members| Founding::new(members, name, initial_cluster_token).ok());
+        let (backup, founding) = (&self.config.backup, self.config.founding());
         // This path stays valid when an upgrade replaces the file.
         let mut command = Command::new("/proc/self/exe");
         command.arg0("quorate").args([

@@ -51,9 +51,7 @@ pub(super) fn answer_applications(
     begun: Term,
 ) -> AnswerApplication {
     let token = config.initial_cluster_token.clone();
-    let listed = config.initial_cluster.as_ref().ok();
-    let founding = listed.and_then(|members| Founding::new(members, &config.name, &token).ok());
-    let founding = founding.map(|founding| (plan(config, &founding), founding));
+    let founding = config.founding().ok().map(|founding| (plan(config, &founding), founding));
     let own =
         Arc::new(Sponsor { backend, shared, tls, token, founding, begun, replacements: Mutex::default() });
     Arc::new(move |application: Application| {
