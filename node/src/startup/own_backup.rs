@@ -116,6 +116,9 @@ impl Supervisor {
                 );
                 self.metrics.update(FAILING);
                 sleep(pause).await;
+            } else {
+                // A first attempt often collides with the last upload of the old leader. Such failures must not add up.
+                pause = PAUSE;
             }
         }
     }
